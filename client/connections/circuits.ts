@@ -22,8 +22,10 @@ import {
 } from '../../protocol/connections/frames.ts'
 import {
   type CircuitRoute,
+  isChooser,
   RELAY_TICK_MS,
   RelayTable,
+  type RoomMember,
 } from '../../protocol/connections/relay-table.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -143,7 +145,10 @@ export class Circuits {
     void this.#traffic.sendNow(parseEndpointKey(relay), { kind: 'forward', as, peer, bytes })
   }
 
-  /** Sends a frame encrypted end to end. Resolves to true if the peer has acknowledged it. */
+  /**
+   * Sends a frame encrypted end to end. Resolves to true if the peer has acknowledged it. A failure
+   * is not an error here, because circuits exist only while the usual paths are failing.
+   */
   #sendOverLink(peer: string, frame: Frame): Promise<boolean> {
     return this.#host.peers
       .send(parseEndpointKey(peer), encodeFrame(frame), { mayHandshake: true })
@@ -196,11 +201,12 @@ export class Circuits {
         this.#sendThrough(relay, peer, 'closed', NO_BYTES)
       }
 
-      this.#host.report.dropped('stale')
-    } else if (as === 'record') {
+      return this.#host.report.dropped('stale')
+    }
+
+    if (as === 'record') {
       circuit.end.receive('relay', bytes)
-    } else {
-      // The frame says that the circuit is closed.
+    } else if (as === 'closed') {
       this.closeIntroduced(peer)
     }
   }
@@ -282,14 +288,14 @@ export class Circuits {
   }
 
   /** Closes a circuit when its ends connect directly, or when the peer or the relay is gone. */
-  #linkChanged(changed: string): void {
+  #linkChanged(changedPeer: string): void {
     for (const [peer, { route }] of [...this.#open]) {
-      if (peer !== changed && route.relay !== changed) {
+      if (peer !== changedPeer && route.relay !== changedPeer) {
         continue
       }
 
-      const isGone = getLinks(this.#host).find(parseEndpointKey(peer)) === undefined
-      if (isGone || this.#isDirect(peer) || !this.#isDirect(route.relay)) {
+      const hasLinkEnded = getLinks(this.#host).find(parseEndpointKey(peer)) === undefined
+      if (hasLinkEnded || this.#isDirect(peer) || !this.#isDirect(route.relay)) {
         this.closeIntroduced(peer)
       }
     }
@@ -333,10 +339,16 @@ export class Circuits {
     const members = describeRoomMembers(this.#host, this.#settings)
     this.#table.tick(members, nowMs(), Math.random)
     this.#forwarder.offer(members.keys(), this.#table)
+    this.#closeUnchosen(members)
+    this.#openAndProbeChosen()
+  }
 
-    // Close the room circuits that the table no longer wants. If the table has chosen a relay for a
-    // peer, we also close an overlay's circuit to that peer. Otherwise a neighbour could force
-    // itself on us as the relay by introducing the peer.
+  /**
+   * Closes the room circuits that the table no longer wants. If the table has chosen a relay for a
+   * peer, we also close an overlay's circuit to that peer. Otherwise a neighbour could force itself
+   * on us as the relay by introducing the peer.
+   */
+  #closeUnchosen(members: ReadonlyMap<string, RoomMember>): void {
     for (const [peer, { kind, route }] of this.#open) {
       const chosen = this.#table.circuits.get(peer)
       const isGovernedByTable = kind === 'roomRequest' || chosen !== undefined
@@ -344,7 +356,9 @@ export class Circuits {
         this.#close(peer, { isCutOff: members.get(peer)?.isCutOff })
       }
     }
+  }
 
+  #openAndProbeChosen(): void {
     for (const [peer, route] of this.#table.circuits) {
       const alreadyOpen = this.#open.get(peer)
       const circuit = alreadyOpen ?? this.#openEnd(peer, route, 'roomRequest')
@@ -352,11 +366,10 @@ export class Circuits {
         continue
       }
 
-      // Of the two ends, the one with the lower key chooses the relay. It repeats its request for
-      // as long as a probe is unanswered.
+      // The end that has chosen the relay repeats its request for as long as a probe is unanswered.
       const isProbing = route.probedAtMs !== undefined
-      const isChooser = toEndpointKey(this.#host.self) < peer
-      if (isChooser && (alreadyOpen === undefined || isProbing)) {
+      const needsRequest = alreadyOpen === undefined || isProbing
+      if (needsRequest && isChooser(toEndpointKey(this.#host.self), peer)) {
         this.#request(peer, circuit)
       }
 

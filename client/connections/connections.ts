@@ -1,5 +1,5 @@
 // Creates the connection pool, bandwidth shaping (traffic.ts) and circuits of one client, and
-// routes incoming frames to them and to the overlays. index.ts loads this file on first use.
+// routes incoming frames to them and to the overlays. loader.ts loads this file on first use.
 //
 // The *pool* opens and closes direct links. A *circuit* is a link that a third peer relays. An
 // *overlay* is a mesh of links among the peers that joined the same name.

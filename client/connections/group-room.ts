@@ -32,7 +32,7 @@ interface GroupOptions {
   readonly isTemporary: boolean
   readonly traits: Traits
   /** Called when the roster or the room's state has changed. */
-  changed(): void
+  changed(room: GroupRoom): void
 }
 
 const FLAG = { relayPeer: 1, reachable: 2, server: 4, temporary: 8 } as const
@@ -60,7 +60,7 @@ export class GroupRoom {
     this.#host = host
     this.#isTemporary = isTemporary
     this.#traits = traits
-    this.#changed = oncePerMicrotask(changed)
+    this.#changed = oncePerMicrotask(() => changed(this))
     this.#room = meet(host, name, {
       metadata: this.#encodeMetadata(),
       joinTimeoutMs: JOIN_TIMEOUT_MS,
@@ -80,20 +80,20 @@ export class GroupRoom {
    * The permanent members of the group. The list includes this client if this is its home group.
    */
   get permanentMembers(): readonly OverlayMember[] {
-    return [...this.#members]
-      .filter(([, { isTemporary }]) => !isTemporary)
-      .map(([peer]) => this.member(peer) as OverlayMember)
+    return [...this.#members.values()]
+      .filter(({ isTemporary }) => !isTemporary)
+      .map((member) => this.#toLocalView(member))
   }
 
   /** Returns a member, with its join time converted to this client's clock. */
   member(peer: string): OverlayMember | undefined {
     const member = this.#members.get(peer)
-    if (member === undefined) {
-      return undefined
-    }
+    return member && this.#toLocalView(member)
+  }
 
+  #toLocalView(member: OverlayMember): OverlayMember {
     // Our own traits may be newer than our entry in the roster.
-    const ownTraits = peer === toEndpointKey(this.#host.self) ? this.#traits : undefined
+    const ownTraits = member.peer === toEndpointKey(this.#host.self) ? this.#traits : undefined
     const joinedAtMs = member.joinedAtMs + (this.#clockOffsetMs ?? 0)
     return { ...member, ...ownTraits, joinedAtMs }
   }

@@ -92,20 +92,18 @@ export class Groups {
       return this.#dispatch({ kind: 'group', group: 'temporary', members: [] })
     }
 
-    const changed = () => {
-      if (this.#temporary === room && room.state !== 'joining') {
-        this.#dispatch({ kind: 'group', group: 'temporary', members: room.permanentMembers })
-      }
-    }
-
-    const room = new GroupRoom(this.#host, {
+    this.#temporary = new GroupRoom(this.#host, {
       name: this.#temporaryName,
       isTemporary: true,
       traits: this.traits,
-      changed,
+      changed: (room) => this.#temporaryChanged(room),
     })
+  }
 
-    this.#temporary = room
+  #temporaryChanged(room: GroupRoom): void {
+    if (room === this.#temporary && room.state !== 'joining') {
+      this.#dispatch({ kind: 'group', group: 'temporary', members: room.permanentMembers })
+    }
   }
 
   connect(endpoint: Endpoint): void {
@@ -143,20 +141,12 @@ export class Groups {
     this.#rejoin?.cancel()
     this.#home?.leave()
 
-    const changed = () => {
-      if (this.#home === room) {
-        this.#homeChanged(room)
-      }
-    }
-
-    const room: GroupRoom = new GroupRoom(this.#host, {
+    this.#home = new GroupRoom(this.#host, {
       name,
       isTemporary: false,
       traits: this.traits,
-      changed,
+      changed: (room) => this.#homeChanged(room),
     })
-
-    this.#home = room
   }
 
   /**
@@ -165,7 +155,8 @@ export class Groups {
    * last list of members, so it still knows their roles and networks.
    */
   #homeChanged(room: GroupRoom): void {
-    if (room.state === 'joining') {
+    // A room that we have left may still report a change.
+    if (room !== this.#home || room.state === 'joining') {
       return
     }
 

@@ -1,22 +1,10 @@
 // The entry point of the connections feature, which manages a client's direct links and divides its
-// bandwidth. The functions here forward to the implementation in connections.ts, which `Loader`
+// bandwidth. The functions here forward to the implementation in connections.ts, which loader.ts
 // loads on first use.
 
-import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import { lazy } from '../../protocol/core/base/promises.ts'
-import {
-  type Contact,
-  type Feature,
-  type FeatureHost,
-  getFeatureHost,
-  loadCode,
-  nowMs,
-  oncePer,
-  type PeerId,
-  type Waypost,
-} from '../core/index.ts'
-import { extendCore, getLinkTuning, type StreamShaper } from '../core/internals.ts'
+import { type Contact, type Feature, loadCode, type PeerId, type Waypost } from '../core/index.ts'
+import { getLoader } from './loader.ts'
 import type {
   ConnectionsStatus,
   HeldLink,
@@ -25,12 +13,6 @@ import type {
   Overlay,
   OverlayListener,
 } from './types.ts'
-
-/**
- * While `yieldToChat` is active, bulk streams keep yielding for this long after each reliable
- * message, because people pause while they chat.
- */
-const CHAT_MS = 60_000
 
 export type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 export type { Share } from '../../protocol/core/base/traffic.ts'
@@ -126,8 +108,9 @@ export function yieldToChat(waypost: Waypost, signal: AbortSignal): void {
   signal.addEventListener('abort', () => loader.chatRequests--, { once: true })
 }
 
-/** Installs the feature. */
+/** Makes the client listen for this feature's frames, and shape its streams when necessary. */
 export function openConnections(waypost: Waypost): void {
+  // Creating the loader registers it with the client.
   getLoader(waypost)
 }
 
@@ -142,71 +125,3 @@ export const connections: Feature = {
   name: 'connections',
   load: async () => ({ open: openConnections }),
 }
-
-const getLoader = oncePer((waypost: Waypost) => new Loader(getFeatureHost(waypost, 'connections')))
-
-/**
- * Loads the implementation when a peer sends us a frame, or when a stream transfers data during a
- * call or a game.
- */
-class Loader {
-  /** The number of active `yieldToChat` requests. */
-  chatRequests = 0
-  readonly #host: FeatureHost
-  readonly load = lazy(() =>
-    loadCode(() => import('./connections.ts')).then(
-      ({ Connections }) => new Connections(this.#host, () => this.#isLive()),
-      (error) => {
-        this.#host.report.failure('loading')(error)
-        throw error
-      },
-    ),
-  )
-
-  constructor(host: FeatureHost) {
-    this.#host = host
-    host.peers.onMessage(
-      (from, bytes) => void this.load().then((loaded) => loaded.receive(from, bytes), ignore),
-    )
-
-    // The core asks a *shaper* before a stream sends data (`turn`), and tells it how much data has
-    // been transferred (`moved`). This placeholder loads the implementation once shaping is needed,
-    // and the implementation then replaces it. If loading fails, streams are not limited.
-    const streamShaper: StreamShaper = {
-      turn: (to, share, bytes) => {
-        if (!this.#isNeeded()) {
-          return undefined
-        }
-
-        return this.load().then(
-          ({ traffic }) => traffic.turn(to, share, bytes) ?? bytes,
-          () => bytes,
-        )
-      },
-      moved: (endpoint, isOurs, bytes) => {
-        if (this.#isNeeded()) {
-          this.load().then(({ traffic }) => traffic.moved(endpoint, isOurs, bytes), ignore)
-        }
-      },
-    }
-
-    extendCore(host, { streamShaper })
-  }
-
-  /** Streams bypass the implementation until it has been requested, or live traffic begins. */
-  #isNeeded(): boolean {
-    return this.load.promise !== undefined || this.#isLive()
-  }
-
-  /** Returns true during a call, a game or a chat, which bulk streams must not delay. */
-  #isLive(): boolean {
-    const { messageAtMs, datagramAtMs, isRealtime } = getLinkTuning(this.#host).activity
-    const isChatting = this.chatRequests > 0 && nowMs() < messageAtMs + CHAT_MS
-    const hasRecentDatagrams = nowMs() < datagramAtMs + LIVE_MS
-
-    return isChatting || isRealtime || hasRecentDatagrams
-  }
-}
-
-/** Ignores a failure to load the implementation, which `load` has already reported. */
-const ignore = () => {}

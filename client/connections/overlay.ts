@@ -50,7 +50,7 @@ interface Neighbour {
    */
   paidUntilMs: number
   /** True while the link is silent, but has not yet failed. */
-  isSuspected?: boolean
+  isSuspected: boolean
 }
 
 export class ManagedOverlay implements Overlay, JoinedOverlay {
@@ -59,7 +59,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
    * Identifies the overlay in frames. The number only has to distinguish the few overlays of one
    * client, so a weak hash is enough.
    */
-  readonly #number: number
+  readonly #id: number
   readonly #listener: OverlayListener
   readonly #connections: Connections
   readonly #groups: Groups
@@ -75,13 +75,13 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     const { host, settings, pool, circuits, overlays } = connections
     host.signal.throwIfAborted()
     this.#name = name
-    this.#number = hash(name)
+    this.#id = hash(name)
 
-    if (overlays.has(this.#number)) {
+    if (overlays.has(this.#id)) {
       throw new RangeError(`joinOverlay: '${name}' has already been joined`)
     }
 
-    overlays.set(this.#number, this)
+    overlays.set(this.#id, this)
     this.#listener = listener
     this.#connections = connections
     this.#groups = new Groups(host, settings, (input) => {
@@ -188,7 +188,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
 
     // A message that is too large for a datagram is sent reliably.
     const reliable = options.reliable !== false || bytes.length > DATAGRAM_BYTES_MAX
-    const frame = { kind: 'data', overlay: this.#number, bytes } as const
+    const frame = { kind: 'data', overlay: this.#id, bytes } as const
     return this.#connections.traffic.send(to, frame, { ...options, reliable })
   }
 
@@ -203,7 +203,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
 
     this.#left.abort()
     this.#runner.stop()
-    this.#connections.overlays.delete(this.#number)
+    this.#connections.overlays.delete(this.#id)
 
     for (const peer of this.#neighbours.keys()) {
       this.#perform({ kind: 'send', peer, message: { kind: 'prune' } })
@@ -255,7 +255,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   #setSuspected(neighbour: Neighbour, { isSuspected }: { isSuspected: boolean }): void {
-    if (isSuspected === (neighbour.isSuspected ?? false)) {
+    if (isSuspected === neighbour.isSuspected) {
       return
     }
 
@@ -323,23 +323,30 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       case 'send':
         traffic.sendNow(endpoint, {
           kind: 'topology',
-          overlay: this.#number,
+          overlay: this.#id,
           message: effect.message,
         })
         return
 
       case 'neighbour':
-        if (this.#left.signal.aborted) {
-          return
-        }
-
-        if (effect.isNeighbour) {
-          this.#neighbours.set(peer, { endpoint, paidUntilMs: FULL })
-        } else {
-          this.#neighbours.delete(peer)
-        }
-
-        return this.#listener.neighbour(endpoint, effect.isNeighbour)
+        return this.#neighbourChanged(endpoint, effect)
     }
+  }
+
+  #neighbourChanged(
+    endpoint: Endpoint,
+    { peer, isNeighbour }: Extract<TopologyEffect, { kind: 'neighbour' }>,
+  ): void {
+    if (this.#left.signal.aborted) {
+      return
+    }
+
+    if (isNeighbour) {
+      this.#neighbours.set(peer, { endpoint, paidUntilMs: FULL, isSuspected: false })
+    } else {
+      this.#neighbours.delete(peer)
+    }
+
+    this.#listener.neighbour(endpoint, isNeighbour)
   }
 }

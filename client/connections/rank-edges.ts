@@ -38,25 +38,34 @@ async function timedFetch(edge: string, path: string) {
   const url = edge.replace(/\/$/, '') + path
   const response = await fetch(url, init)
 
-  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader()
-  let text = ''
-  let chunk = await reader?.read()
-  while (chunk?.value && text.length < READ_BYTES_MAX) {
-    text += chunk.value
-    chunk = await reader?.read()
-  }
-
-  await reader?.cancel()
-
+  const text = await readStart(response)
   if (!response.ok) {
     throw new Error(`${response.url} answered with status ${response.status}`)
   }
 
-  return { text: text.slice(0, READ_BYTES_MAX), ms: nowMs() - startMs }
+  return { text, ms: nowMs() - startMs }
+}
+
+/** Reads up to `READ_BYTES_MAX` of a response's body, and discards the rest. */
+async function readStart(response: Response): Promise<string> {
+  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader()
+  if (reader === undefined) {
+    return ''
+  }
+
+  let text = ''
+  let chunk = await reader.read()
+  while (chunk.value && text.length < READ_BYTES_MAX) {
+    text += chunk.value
+    chunk = await reader.read()
+  }
+
+  await reader.cancel()
+  return text.slice(0, READ_BYTES_MAX)
 }
 
 /** Measures one edge. Failed requests lower its score instead of throwing. */
-async function measure(url: string, network: string) {
+async function measure(url: string, network: string): Promise<RankedEdge> {
   const requests = Array.from({ length: SAMPLES }, async () => {
     const { text, ms } = await timedFetch(url, `/v1/bootstrap?network=${network}`)
     return { ms, difficulty: Number(JSON.parse(text).difficulty) || 0 }

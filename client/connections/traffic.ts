@@ -149,7 +149,7 @@ export class Traffic implements StreamShaper {
     link: Endpoint & { wake(): void },
     lane: string,
     options: Parameters<FeatureHost['peers']['send']>[2] = {},
-  ) {
+  ): ((bytes: number) => boolean) | undefined {
     const isChannelLane = lane === 'control' || lane === 'replies'
     const { priority = 'normal', share = isChannelLane ? 'live' : 'exempt' } = options
 
@@ -160,11 +160,8 @@ export class Traffic implements StreamShaper {
     }
 
     const request = { kind: 'fragment', peer: toEndpointKey(link), share, priority } as const
-    const credits = this.#credits.get(link) ?? {}
-    this.#credits.set(link, credits)
-    credits[lane] ??= { bytes: 0, isRequested: false }
+    const credit = this.#getCredit(link, lane)
 
-    const credit = credits[lane]
     return (bytes: number) => {
       // The lane lacks credit for this fragment. It asks for more, and the grant wakes the link,
       // which then calls the gate again.
@@ -189,6 +186,14 @@ export class Traffic implements StreamShaper {
       credit.bytes -= bytes
       return true
     }
+  }
+
+  #getCredit(link: Endpoint, lane: string): LaneCredit {
+    const credits = this.#credits.get(link) ?? {}
+    this.#credits.set(link, credits)
+    credits[lane] ??= { bytes: 0, isRequested: false }
+
+    return credits[lane]
   }
 
   /** Resolves when a frame may be sent to the edge. Returns undefined if no limit applies. */
@@ -284,7 +289,7 @@ export class Traffic implements StreamShaper {
 
   /**
    * Hands a frame to the link. The share `exempt` keeps the link from applying the bandwidth limits
-   * to it a second time.
+   * to it a second time. A peer can leave at any time, so a failed send only resolves to false.
    */
   #transmit(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions): Promise<boolean> {
     return this.#host.peers.send(to, bytes, { ...options, share: 'exempt' }).then(

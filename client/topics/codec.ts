@@ -49,6 +49,18 @@ export interface CheckResult {
   readonly value?: unknown
 }
 
+interface SignOptions {
+  readonly flags: Omit<MessageFlags, 'isCompressed'>
+  /** A smaller value is not compressed. */
+  readonly compressFromBytes: number
+  /** The current time on the edge's clock. */
+  readonly nowMs: number
+  /** The id of our last reliable message. */
+  readonly previousId?: string | undefined
+  /** The id that this message had before, if it is being sent again with a new timestamp. */
+  readonly originalId?: string | undefined
+}
+
 export class TopicCodec {
   readonly #host: FeatureHost
   readonly #cipher: TopicCipher
@@ -99,19 +111,12 @@ export class TopicCodec {
   }
 
   /**
-   * Compresses, encrypts and signs a message. Calls must not overlap. `nowMs` is on the edge's
-   * clock. Rejects with `too-large` if the body does not fit.
-   *
-   * `previousId` names our last reliable message. `originalId` is the id that this message had
-   * before, if it is being sent again with a new timestamp.
+   * Compresses, encrypts and signs an encoded value. Calls must not overlap. Rejects with
+   * `too-large` if the body does not fit.
    */
   async sign(
     plain: Uint8Array,
-    flags: Omit<MessageFlags, 'isCompressed'>,
-    compressFromBytes: number,
-    nowMs: number,
-    previousId?: string,
-    originalId?: string,
+    { flags, compressFromBytes, nowMs, previousId, originalId }: SignOptions,
   ): Promise<{ readonly publisherKey: PublisherKey; readonly message: TopicMessage }> {
     const compressed = plain.length >= compressFromBytes ? await compress(plain) : undefined
     const key = await this.#currentKey(nowMs)
@@ -179,10 +184,7 @@ export class TopicCodec {
 
     const [value] = values
     const validated = await this.#schema?.['~standard'].validate(value)
-    const checked = (validated ?? { value }) as {
-      readonly value?: unknown
-      readonly issues?: unknown
-    }
+    const checked: { readonly value?: unknown; readonly issues?: unknown } = validated ?? { value }
 
     return checked.issues === undefined
       ? { verdict: 'valid', value: checked.value }

@@ -22,7 +22,9 @@ export interface NeighbourPorts {
   readonly name: string
   readonly closed: AbortSignal
   dispatch(input: GossipInput): void
+  /** Asks the relay to assign us to groups again. It answers with a `groups` frame. */
   requestGroups(): void
+  /** Counts a failure in the client's metrics. */
   dropped(reason: string): void
 }
 
@@ -90,7 +92,11 @@ export class Neighbours {
       this.#regroupLater()
     }
 
-    void this.#enterGroups({ haveChanged: false })
+    this.#leaveOutdatedOverlay()
+
+    if (this.#overlay === undefined) {
+      void this.#joinOverlay()
+    }
   }
 
   #onGroups(groups: Groups): void {
@@ -103,7 +109,13 @@ export class Neighbours {
 
     this.#wantsGroups = false
     this.#groups = { ...groups, count: groupCount(this.#size) }
-    void this.#enterGroups({ haveChanged: true })
+    this.#leaveOutdatedOverlay()
+
+    if (this.#overlay === undefined) {
+      void this.#joinOverlay()
+    } else {
+      this.#enterGroups()
+    }
   }
 
   /**
@@ -136,55 +148,59 @@ export class Neighbours {
     }
   }
 
-  /**
-   * Joins the assigned groups, unless we are the only subscriber. This method runs again whenever
-   * the relay reports a new size.
-   */
-  async #enterGroups({ haveChanged }: { readonly haveChanged: boolean }): Promise<void> {
-    // The edge's key has changed, and with it the overlay's name, so we leave the old overlay.
-    if (this.#overlay !== undefined && this.#joinedKey !== this.#edgeKey) {
-      this.#overlay.leave()
-      this.#overlay = undefined
-
-      for (const endpoint of this.#endpoints.values()) {
-        this.#remove(endpoint)
-      }
-    }
-
-    if (this.#overlay === undefined) {
-      const isAlone = this.#size < 2
-      if (this.#isJoining || this.#groups === undefined || isAlone || this.#ports.closed.aborted) {
-        return
-      }
-
-      this.#isJoining = true
-      this.#overlay = await this.#join().catch(() => {
-        // The overlay code failed to load. We try again when the next `groups` frame arrives, and
-        // rely on the relay alone until then.
-        this.#ports.dropped('links-unavailable')
-        this.#regroupLater()
-        return undefined
-      })
-
-      this.#isJoining = false
-
-      if (this.#ports.closed.aborted) {
-        return this.#overlay?.leave()
-      }
-    } else if (!haveChanged) {
-      // We are already in the overlay, and in the right groups.
+  /** If the edge's key has changed, so has the overlay's name, and we leave the old overlay. */
+  #leaveOutdatedOverlay(): void {
+    if (this.#overlay === undefined || this.#joinedKey === this.#edgeKey) {
       return
     }
 
-    const { home, temporary } = this.#groups as Groups
-    this.#overlay?.setGroups(
+    this.#overlay.leave()
+    this.#overlay = undefined
+
+    for (const endpoint of this.#endpoints.values()) {
+      this.#remove(endpoint)
+    }
+  }
+
+  /** Joins the overlay once we have been assigned to groups, unless we are the only subscriber. */
+  async #joinOverlay(): Promise<void> {
+    const isAlone = this.#size < 2
+    if (this.#isJoining || this.#groups === undefined || isAlone || this.#ports.closed.aborted) {
+      return
+    }
+
+    this.#isJoining = true
+    this.#overlay = await this.#openOverlay().catch(() => {
+      // The overlay's code failed to load. We count that, rely on the relay alone for now, and try
+      // again at its next `size` or `groups` frame.
+      this.#ports.dropped('links-unavailable')
+      this.#regroupLater()
+      return undefined
+    })
+    this.#isJoining = false
+
+    if (this.#ports.closed.aborted) {
+      this.#overlay?.leave()
+    } else {
+      this.#enterGroups()
+    }
+  }
+
+  /** Tells the overlay our groups and the topic's size, so that it starts to open links. */
+  #enterGroups(): void {
+    if (this.#overlay === undefined || this.#groups === undefined) {
+      return
+    }
+
+    const { home, temporary } = this.#groups
+    this.#overlay.setGroups(
       `waypost/group/${home}`,
       temporary === home ? undefined : `waypost/group/${temporary}`,
     )
-    this.#overlay?.setSize(this.#size)
+    this.#overlay.setSize(this.#size)
   }
 
-  #join(): Promise<Overlay> {
+  #openOverlay(): Promise<Overlay> {
     const { waypost, name, dispatch, dropped } = this.#ports
     this.#joinedKey = this.#edgeKey
 

@@ -31,9 +31,12 @@ export interface PublisherPorts {
   readonly codec: TopicCodec
   /** Aborted when the topic closes. Pending `send` calls reject with its reason. */
   readonly closed: AbortSignal
+  /** Resolves to the time on the edge's clock. After a sleep, that may take a reconnect. */
   edgeTime(): Promise<number>
+  /** Returns the minimum size of a message that is worth compressing. */
   compressFromBytes(): number
   dispatch(input: GossipInput): void
+  /** Counts a lost message in the client's metrics. */
   dropped(reason: string): void
   /** Observes a signed message, and the result of sending it. */
   trace(message: TopicMessage, sent: Promise<void>): void
@@ -56,8 +59,9 @@ interface OutgoingMessage extends PromiseWithResolvers<void> {
   originalId?: string
   /** The number of peers that must confirm the message. */
   readonly confirmationsNeeded: number
-  /** The number of peers that have confirmed it. Undefined until the relay has accepted it. */
-  confirmations?: number
+  /** The number of peers that have confirmed it so far. */
+  confirmations: number
+  isAcceptedByRelay: boolean
 }
 
 export class Publisher {
@@ -67,7 +71,7 @@ export class Publisher {
   /** The promises of all unsettled `send` calls, including those not yet signed. */
   readonly #pending = new Set<Promise<void>>()
   /**
-   * The id of our last confirmed reliable message, followed by the ids of later reliable messages
+   * The id of our last accepted reliable message, followed by the ids of later reliable messages
    * that are still pending. The next message names the last id in this list as its predecessor.
    */
   #predecessors: string[] = []
@@ -146,6 +150,8 @@ export class Publisher {
       plain,
       flags: { priority, isReliable: reliable },
       confirmationsNeeded: options.confirmations ?? 0,
+      confirmations: 0,
+      isAcceptedByRelay: false,
     }
 
     const late = () => timeoutError(timeoutMs, outgoing)
@@ -167,8 +173,7 @@ export class Publisher {
         return
       }
 
-      const isAcceptedByRelay = outgoing.confirmations !== undefined
-      if (!isAcceptedByRelay) {
+      if (!outgoing.isAcceptedByRelay) {
         this.#removePredecessor(id)
       }
 
@@ -185,16 +190,14 @@ export class Publisher {
     const { codec, edgeTime, compressFromBytes, dispatch } = this.#ports
     const { plain, flags, originalId } = outgoing
 
-    const timeMs = await edgeTime()
-    const previousId = this.#predecessors.at(-1)
-    const signed = await codec.sign(
-      plain,
+    const edgeMs = await edgeTime()
+    const signed = await codec.sign(plain, {
       flags,
-      compressFromBytes(),
-      timeMs,
-      previousId,
+      compressFromBytes: compressFromBytes(),
+      nowMs: edgeMs,
+      previousId: this.#predecessors.at(-1),
       originalId,
-    )
+    })
 
     if (outgoing.ended?.aborted) {
       return
@@ -233,34 +236,58 @@ export class Publisher {
 
   /** Handles the relay's acceptance (`sent`) or refusal, or a neighbour's confirmation. */
   answered(effect: Extract<GossipEffect, { kind: 'sent' | 'confirmed' | 'refused' }>): void {
-    const { id } = effect
+    switch (effect.kind) {
+      case 'sent':
+        return this.#onAccepted(effect.id)
+      case 'confirmed':
+        return this.#onConfirmed(effect.id, effect.count)
+      case 'refused':
+        return this.#onRefused(effect)
+    }
+  }
+
+  #onAccepted(id: string): void {
+    // We will never again have to fall back on an earlier message as the predecessor of the next.
+    const index = this.#predecessors.indexOf(id)
+    if (index > 0) {
+      this.#predecessors.splice(0, index)
+    }
+
     const outgoing = this.#awaitingAnswer.get(id)
-
-    if (effect.kind === 'refused') {
-      this.#awaitingAnswer.delete(id)
-      this.#removePredecessor(id)
-      return outgoing?.reject(refusalError(effect, this.#ports.name))
-    }
-
-    if (effect.kind === 'sent') {
-      // The relay has accepted this message, so we will never have to fall back on an earlier one
-      // as the predecessor of the next.
-      this.#predecessors.splice(0, Math.max(0, this.#predecessors.indexOf(id)))
-    }
-
     if (outgoing === undefined) {
       return
     }
 
-    outgoing.confirmations = effect.kind === 'sent' ? 0 : effect.count
+    outgoing.isAcceptedByRelay = true
 
-    if (outgoing.confirmations === outgoing.confirmationsNeeded) {
+    if (outgoing.confirmationsNeeded === 0) {
       this.#awaitingAnswer.delete(id)
       outgoing.resolve()
-    } else if (effect.kind === 'sent') {
+    } else {
       // The relay has the message, so the machine can start to ask our neighbours.
       this.#ports.dispatch({ kind: 'collect', id, needed: outgoing.confirmationsNeeded })
     }
+  }
+
+  #onConfirmed(id: string, count: number): void {
+    const outgoing = this.#awaitingAnswer.get(id)
+    if (outgoing === undefined) {
+      return
+    }
+
+    outgoing.confirmations = count
+
+    if (count === outgoing.confirmationsNeeded) {
+      this.#awaitingAnswer.delete(id)
+      outgoing.resolve()
+    }
+  }
+
+  #onRefused(refusal: Extract<GossipEffect, { kind: 'refused' }>): void {
+    const outgoing = this.#awaitingAnswer.get(refusal.id)
+    this.#awaitingAnswer.delete(refusal.id)
+    this.#removePredecessor(refusal.id)
+    outgoing?.reject(refusalError(refusal, this.#ports.name))
   }
 
   /** Resolves once every message sent so far has been confirmed or has failed. */
@@ -311,9 +338,7 @@ function refusalError(
 }
 
 function timeoutError(timeoutMs: number, outgoing: OutgoingMessage): WaypostError {
-  const { confirmations, confirmationsNeeded } = outgoing
-
-  const isAcceptedByRelay = confirmations !== undefined
+  const { confirmations, confirmationsNeeded, isAcceptedByRelay } = outgoing
   if (isAcceptedByRelay) {
     return new WaypostError(
       'timeout',

@@ -34,7 +34,7 @@ import { Inbox } from './inbox.ts'
 import { Neighbours } from './neighbours.ts'
 import { Publisher } from './publisher.ts'
 import { RelaySocket } from './relay-socket.ts'
-import { reportLinks, traceMessage } from './telemetry.ts'
+import { reportLinks, traceReceived, traceSent } from './telemetry.ts'
 
 /** How long `close` waits for pending messages to be confirmed. */
 const FLUSH_TIMEOUT_MS = 1_000
@@ -104,7 +104,7 @@ export class Subscription {
 
     this.#publisher = new Publisher({
       name,
-      trace: (message, sent) => traceMessage(host, message, sent),
+      trace: (message, sent) => traceSent(host, message, sent),
       codec: this.#codec,
       dropped: host.report.dropped,
       closed: closing.signal,
@@ -261,7 +261,7 @@ export class Subscription {
 
     const sentAt = new Date(messageTimeMs(message.id, this.#gossip.edgeTime(nowMs())))
     const via = effect.from === RELAY ? 'relay' : 'direct'
-    traceMessage(this.#host, message, via)
+    traceReceived(this.#host, message, via)
 
     this.#forEachInbox((inbox) => inbox.deliver(value, { from, sentAt, via }))
   }

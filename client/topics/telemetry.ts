@@ -37,30 +37,33 @@ export function reportLinks(host: FeatureHost, neighbours: Neighbours, closed: A
   closed.addEventListener('abort', () => topics.delete(neighbours))
 }
 
-/** `outcome` is the result of publishing the message, or the route by which it has arrived. */
-export function traceMessage(
-  { report }: FeatureHost,
+/** Records a span that lasts until our own message has been sent, or has failed. */
+export function traceSent(host: FeatureHost, message: TopicMessage, sent: Promise<void>): void {
+  const endSpan = startSpan(host, message, { isSender: true })
+  if (endSpan !== undefined) {
+    sent.then(
+      () => endSpan('done'),
+      () => endSpan('failed'),
+    )
+  }
+}
+
+/** Records the route by which a message has arrived. */
+export function traceReceived(
+  host: FeatureHost,
   message: TopicMessage,
-  outcome: Promise<void> | 'direct' | 'relay',
+  via: 'direct' | 'relay',
 ): void {
-  const isSender = typeof outcome !== 'string'
-  const bytes = message.bytes.length
-  const end = report.tracer?.start({
+  const endSpan = startSpan(host, message, { isSender: false })
+  endSpan?.(via)
+}
+
+/** Returns the function that ends the span, or undefined if the message is not sampled. */
+function startSpan(host: FeatureHost, message: TopicMessage, { isSender }: { isSender: boolean }) {
+  return host.report.tracer?.start({
     type: 'topic message',
     id: readTraceId(message),
-    bytes,
+    bytes: message.bytes.length,
     isSender,
   })
-  if (end === undefined) {
-    return
-  }
-
-  if (isSender) {
-    outcome.then(
-      () => end('done'),
-      () => end('failed'),
-    )
-  } else {
-    end(outcome)
-  }
 }

@@ -3,10 +3,8 @@
 // class hosts the relay machine (protocol/topics/relay/machine.ts), and provides that machine with
 // sockets, calls to other relay objects, and signature verification.
 //
-// The objects of a large topic call each other to forward messages. A *closed* edge requires
-// tokens, and an *open* one does not. On a closed edge, each subscriber has a *lease*, which is its
-// time-limited access, and the edge *endorses* the key of each publisher by signing it. A *sweep*
-// removes the subscribers that have stopped pinging.
+// A *closed* edge requires tokens. Each of its subscribers has a *lease*, which is its time-limited
+// access, and the edge *endorses* the key of each publisher by signing it.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
@@ -32,7 +30,7 @@ import {
   RELAYED_AHEAD_MAX_MS,
   TOPIC_PING_MS,
 } from '../../protocol/topics/limits.ts'
-import type { PublisherKey } from '../../protocol/topics/message.ts'
+import type { PublisherKey, TopicMessage } from '../../protocol/topics/message.ts'
 import {
   CRASH_CHECK_MS,
   RELAY_CALL_TIMEOUT_MS,
@@ -254,37 +252,48 @@ export class TopicRelay extends SocketObject<Settings> {
       const lease = this.sockets.leaseOf(socket)
       const maySend = ((lease?.denied ?? 0) & DENIED.send) === 0
       const verify = this.#dispatch({ kind: 'frame', socket, frame, maySend })
-      if (verify !== undefined) {
-        await this.#verify(verify, lease)
+      if (verify?.message !== undefined) {
+        await this.#verifyMessage(socket, verify.publisherKey, verify.message)
+      } else if (verify !== undefined) {
+        await this.#verifyKey(socket, verify.publisherKey, lease)
       }
     }
   }
 
-  /** Verifies a publisher key or a message for the machine. A forgery closes the socket. */
-  async #verify(
-    { socket, publisherKey, message }: VerifyEffect,
-    lease: Lease | undefined,
+  /** Verifies a message for the machine. A forgery closes the socket. */
+  async #verifyMessage(
+    socket: WebSocket,
+    publisherKey: PublisherKey,
+    message: TopicMessage,
   ): Promise<void> {
-    const isGenuine =
-      message === undefined
-        ? await this.#signatures.isPublisherKey(publisherKey)
-        : await this.#signatures.isMessageOf(publisherKey, message)
-    if (!isGenuine) {
+    if (!(await this.#signatures.isMessageOf(publisherKey, message))) {
       return this.sockets.close(socket, 'malformed')
     }
 
-    const needsEndorsement = message === undefined && lease !== undefined
-    const acceptedKey = needsEndorsement
-      ? await this.#endorse(socket, publisherKey, lease)
-      : publisherKey
+    this.#dispatch({ kind: 'verified', socket, publisherKey, message })
+  }
+
+  /** Verifies a publisher key for the machine. A forgery closes the socket. */
+  async #verifyKey(
+    socket: WebSocket,
+    publisherKey: PublisherKey,
+    lease: Lease | undefined,
+  ): Promise<void> {
+    if (!(await this.#signatures.isPublisherKey(publisherKey))) {
+      return this.sockets.close(socket, 'malformed')
+    }
+
+    // Only a closed edge gives out leases.
+    const acceptedKey =
+      lease === undefined ? publisherKey : await this.#endorse(socket, publisherKey, lease)
     if (acceptedKey !== undefined) {
-      this.#dispatch({ kind: 'verified', socket, publisherKey: acceptedKey, message })
+      this.#dispatch({ kind: 'verified', socket, publisherKey: acceptedKey })
     }
   }
 
   /**
    * A closed edge endorses the socket's own publisher key. It accepts another peer's key only if
-   * that key is already endorsed.
+   * that key is already endorsed. Resolves to the endorsed key, or to undefined if it is refused.
    */
   async #endorse(
     socket: WebSocket,
@@ -423,10 +432,14 @@ export class TopicRelay extends SocketObject<Settings> {
    */
   async #call(node: string, call: RelayCall): Promise<void> {
     const relay = (stub: RelayStub) => withDeadline(stub.relay(call), RELAY_CALL_TIMEOUT_MS)
+
+    // The other object has timed out, restarted or is overloaded. A reply without a tally tells the
+    // machine that the call has failed.
     const tally = await this.#relays.call(node, relay).catch(() => undefined)
     this.#dispatch({ kind: 'reply', from: node, call, tally })
   }
 
+  /** Removes the subscribers that have stopped pinging. */
   #sweep(): void {
     this.sockets.sweep(SWEEP_INTERVAL_MS)
   }

@@ -116,7 +116,7 @@ class DatagramSender {
 
 class DatagramReceiver {
   /** The highest number received so far, for each remainder modulo `WINDOW`. */
-  readonly #seen = new Uint32Array(WINDOW)
+  readonly #highestNumbers = new Uint32Array(WINDOW)
   /** The current measurement, which covers the datagrams with numbers above `after`. */
   #sample: { readonly after: number; received: number } | undefined
   /** Earlier datagrams may have been delivered before error correction was turned on. */
@@ -133,10 +133,10 @@ class DatagramReceiver {
     // A datagram that is older than the first original we saw may have been delivered before error
     // correction was turned on. We have no record of those, so we treat it as a duplicate.
     const mayBeDelivered = number < this.#firstNumber
-    const isDuplicate = number <= (this.#seen[number % WINDOW] as number)
+    const isDuplicate = number <= (this.#highestNumbers[number % WINDOW] as number)
     const isNew = !mayBeDelivered && !isDuplicate
     if (isNew) {
-      this.#seen[number % WINDOW] = number
+      this.#highestNumbers[number % WINDOW] = number
     }
 
     return {

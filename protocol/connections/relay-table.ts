@@ -66,6 +66,7 @@ export interface RoomMember extends LinkQuality {
   readonly directMs: number | undefined
 }
 
+/** One circuit. The host sets `isStalled` and `probedAtMs`, from which `tick` detects a failure. */
 export interface CircuitRoute {
   readonly relay: string
   /**
@@ -81,6 +82,8 @@ export interface CircuitRoute {
   /** When the unanswered probe was sent, if there is one. */
   probedAtMs?: number | undefined
 }
+
+type OfferedRoute = RelayOffer['routes'][number]
 
 export class RelayTable {
   /** The circuits that should be open, keyed by the peer at the other end. */
@@ -109,8 +112,8 @@ export class RelayTable {
     this.#settings = settings
   }
 
-  /** Returns the relay's reputation. A relay that we have not used yet starts in the middle. */
-  getRelayRecord(relay: string) {
+  /** Returns the record of a relay's reputation. A new one is created in the middle of the range. */
+  getRelayRecord(relay: string): { reputation: number } {
     const { id } = parseEndpointKey(relay)
     const record = this.#relayRecords.get(id) ?? { reputation: 0.5 }
     this.#relayRecords.set(id, record)
@@ -127,7 +130,7 @@ export class RelayTable {
       return []
     }
 
-    const routes: RelayOffer['routes'][number][] = []
+    const routes: OfferedRoute[] = []
     for (const [peer, { rooms, isCutOff, directMs, bandwidthKbps }] of this.#members) {
       if (peer === neighbour || directMs === undefined) {
         continue
@@ -154,8 +157,9 @@ export class RelayTable {
 
   /** Returns true if the peer may request a circuit through this relay. */
   mayRequest(relay: string, peer: string): boolean {
-    const isChooser = peer < this.#self
-    return isChooser && this.#isDirect(relay) && needsRelay(this.#members.get(peer))
+    return (
+      isChooser(peer, this.#self) && this.#isDirect(relay) && needsRelay(this.#members.get(peer))
+    )
   }
 
   /**
@@ -243,7 +247,7 @@ export class RelayTable {
     // We choose one tick after the need arose, so that the offers of all relays have had time to
     // arrive.
     for (const [peer, member] of previousMembers) {
-      if (this.#self < peer && needsRelay(member)) {
+      if (isChooser(this.#self, peer) && needsRelay(member)) {
         this.#choose(peer, nowMs, random)
       }
     }
@@ -290,24 +294,24 @@ export class RelayTable {
     // failure we therefore choose at random. Otherwise every relay that lies would be tried before
     // the first honest one.
     const strategy = failures.length > 0 ? 'random' : this.#settings.relayStrategy
-    const rated = [...this.#offers].flatMap(([relay, { region, load, routes }]) => {
-      const secondHop = routes.find((route) => route.peer === peer)
+    const rated = [...this.#offers].flatMap(([relay, offer]) => {
+      const secondHop = offer.routes.find((route) => route.peer === peer)
       if (secondHop === undefined) {
         return []
       }
 
-      const { directMs = 0, bandwidthKbps = secondHop.kbps } = this.#members.get(relay) ?? {}
-      const latencyMs = directMs + secondHop.directMs
-      const bandwidthMbps = Math.min(bandwidthKbps, secondHop.kbps, Number.MAX_SAFE_INTEGER) / 1_000
-      const reliability = this.getRelayRecord(relay).reputation
-      const score = relayScore({ latencyMs, bandwidthMbps, region, load, reliability }, this.region)
+      const score = this.#score(relay, offer, secondHop)
 
       // Relays are tried in the order of their last failure. One without any gets -1, and is first.
       const failureIndex = failures.findLastIndex(({ id }) => id === parseEndpointKey(relay).id)
 
-      // The strategy picks one of these values. A higher one is better, and the score breaks ties.
-      const diverse = regionsInUse.includes(region) ? 0 : 1
-      const preferences = { score: 0, 'least-loaded': -load, diverse, random: random() }
+      // Each strategy has its own measure, in which a higher value is better. The score breaks ties.
+      const preferences = {
+        score: 0,
+        'least-loaded': -offer.load,
+        diverse: regionsInUse.includes(offer.region) ? 0 : 1,
+        random: random(),
+      }
 
       return { relay, failureIndex, score, preference: preferences[strategy] }
     })
@@ -319,6 +323,21 @@ export class RelayTable {
       this.circuits.set(peer, this.newRoute(best.relay))
     }
   }
+
+  /** Scores the whole path: our link to the relay, and the relay's link to the other end. */
+  #score(relay: string, { region, load }: RelayOffer, secondHop: OfferedRoute): number {
+    const { directMs = 0, bandwidthKbps = secondHop.kbps } = this.#members.get(relay) ?? {}
+    const latencyMs = directMs + secondHop.directMs
+    const bandwidthMbps = Math.min(bandwidthKbps, secondHop.kbps, Number.MAX_SAFE_INTEGER) / 1_000
+    const reliability = this.getRelayRecord(relay).reputation
+
+    return relayScore({ latencyMs, bandwidthMbps, region, load, reliability }, this.region)
+  }
+}
+
+/** Of the two ends of a circuit, the one with the lower key chooses the relay. */
+export function isChooser(end: string, otherEnd: string): boolean {
+  return end < otherEnd
 }
 
 /** Returns true if neither the edge nor a direct link reaches the member. */

@@ -84,3 +84,9 @@ export function rateFor(rate: Rate, { isReliable }: { readonly isReliable: boole
 export function isRelayable(timeMs: number, edgeMs: number): boolean {
   return timeMs >= edgeMs - RELAYED_AGE_MAX_MS && timeMs <= edgeMs + RELAYED_AHEAD_MAX_MS
 }
+
+/** Returns true if a message with this timestamp falls within the lifetime of its publisher key. */
+export function isKeyValidAt(key: { readonly expiresAtMs: number }, timeMs: number): boolean {
+  const lifeLeftMs = key.expiresAtMs - timeMs
+  return lifeLeftMs >= 0 && lifeLeftMs <= PUBLISHER_KEY_LIFETIME_MS
+}

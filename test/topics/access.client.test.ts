@@ -40,12 +40,11 @@ async function attacker(name: string, access: Access) {
   relay.socket.start()
   await expect.poll(() => frames[0]?.kind).toBe('welcome')
   const codec = new TopicCodec(host, name, PUBLIC, undefined)
-  const signed = await codec.sign(
-    encodeCbor(['spam'], 'message'),
-    { priority: 'normal', isReliable: true },
-    512,
-    Date.now(),
-  )
+  const signed = await codec.sign(encodeCbor(['spam'], 'message'), {
+    flags: { priority: 'normal', isReliable: true },
+    compressFromBytes: 512,
+    nowMs: Date.now(),
+  })
 
   return { relay, frames, state, codec, ...signed }
 }

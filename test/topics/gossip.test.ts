@@ -3,8 +3,8 @@
 import { expect, it } from 'vitest'
 import { idFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { REPAIR_MS } from '../../protocol/topics/gossip/continuity.ts'
-import { AGE_MAX_MS, GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
-import { Gossip, MESH_RATE } from '../../protocol/topics/gossip/machine.ts'
+import { AGE_MAX_MS, GOSSIP_DEFAULTS, MESH_RATE } from '../../protocol/topics/gossip/limits.ts'
+import { Gossip } from '../../protocol/topics/gossip/machine.ts'
 import {
   type GossipEffect,
   type GossipInput,

@@ -17,17 +17,12 @@ import type { Machine } from '../../core/base/machine-interface.ts'
 import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import type { Share } from '../../core/base/traffic.ts'
 import { LIVE_MS, SLOW_KBPS } from '../limits.ts'
+import { DownloadLimits } from './download-limits.ts'
 import { ForwardingLimits } from './forwarding-limits.ts'
 import { Pacer } from './pacer.ts'
 import { PeerState, UNLIMITED } from './peer-state.ts'
 import { type SendRequest, Shares } from './shares.ts'
-import type {
-  BandwidthConfig,
-  BandwidthEffect,
-  BandwidthInput,
-  Limit,
-  SendPolicy,
-} from './types.ts'
+import type { BandwidthConfig, BandwidthEffect, BandwidthInput, SendPolicy } from './types.ts'
 
 /** Maximum number of messages that may wait for bandwidth. Further messages are refused. */
 export const WAITING_MESSAGES_MAX = 10_000
@@ -47,16 +42,6 @@ const FAR_BATCH_MS = 20
  */
 const CHUNK_MS = 10
 const CHUNK_BYTES_MIN = 1_000
-/**
- * A sender yields to a receiver's live traffic only for `LIVE_MS` after the receiver's last `limit`
- * message. While data arrives, the receiver therefore repeats that message at this interval.
- */
-const RESEND_LIMIT_MS = LIVE_MS / 3
-/**
- * The download limit is divided only among peers that stream, or whose messages use more than this
- * fraction of it. Otherwise each line of a chat would halve the speed of a file.
- */
-const BUSY_SENDER_FRACTION = 0.02
 /** A link counts as slow for this long after it was congested. */
 const SLOW_MS = 60_000
 
@@ -72,7 +57,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
    */
   readonly #delayed: { readonly request: SendRequest; readonly atMs: number }[] = []
   readonly #forwarding: ForwardingLimits
-  #hasLimitedDownload = false
+  readonly #download: DownloadLimits
   #nowMs = 0
   #effects: BandwidthEffect[] = []
 
@@ -80,11 +65,21 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#config = config
     this.#shares = new Shares(config.settings)
     this.#forwarding = new ForwardingLimits(config.settings)
+    this.#download = new DownloadLimits({
+      settings: config.settings,
+      isLive: () => this.#isLive,
+      send: (peer, limit) => this.#effects.push({ kind: 'limit', peer, ...limit }),
+    })
   }
 
   get wakeAtMs(): number | undefined {
     const atMs = Math.min(this.#delayed[0]?.atMs ?? UNLIMITED, this.#shares.readyAtMs)
     return atMs === UNLIMITED ? undefined : Math.max(Math.ceil(atMs), Math.floor(this.#nowMs))
+  }
+
+  /** Returns false if the host need not report incoming messages, because they have no limit. */
+  get limitsDownload(): boolean {
+    return this.#download.hasEverBeenLimited()
   }
 
   /**
@@ -154,10 +149,10 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   #handle(input: BandwidthInput): void {
     switch (input.kind) {
       case 'message':
-        return this.#requestMessage(input, input.forOthers)
+        return this.#requestMessage(input)
 
       case 'fragment':
-        return this.#requestFragment(input, input.isCounted)
+        return this.#requestFragment(input)
 
       case 'stream':
         return this.#requestStream(input)
@@ -169,14 +164,13 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
           return this.#getState(input.peer).acknowledged(input.bytes, this.#nowMs)
         }
 
-        this.#getState(input.peer).busyAtMs = this.#nowMs
-        return this.#refreshLimit(input.peer)
+        return this.#download.receivedStreamData(input.peer, this.#nowMs)
 
       case 'received':
-        return this.#countReceived(input.peer, input.bytes)
+        return this.#download.receivedMessage(input.peer, input.bytes, this.#nowMs)
 
       case 'reachable':
-        return this.#announceLimit(input.peer)
+        return this.#download.announce(input.peer, this.#nowMs)
 
       case 'probed':
         return this.#states.get(input.peer)?.pacer?.probed(QUEUE_DELAY_MS, this.#nowMs)
@@ -191,6 +185,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       case 'linkChanged':
         if (input.hasEnded) {
           this.#states.delete(input.peer)
+          this.#download.forget(input.peer)
         } else if (this.#states.has(input.peer)) {
           this.#getState(input.peer).pacer = undefined
         }
@@ -200,23 +195,14 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   // ---- messages ---------------------------------------------------------------------------------
 
   /** Refuses a message, or delays it for the per-peer limit and for the batch that it joins. */
-  #requestMessage(request: SendRequest, forOthers: boolean): void {
-    const { ticket, peer, bytes, priority } = request
+  #requestMessage(request: SendRequest & { readonly forOthers: boolean }): void {
+    const { ticket, peer, bytes, priority, forOthers } = request
     const { peerUploadKbps, burstMs } = this.#config.settings
     const state = this.#getState(peer)
     const { batchMs, isSlow } = this.policy(peer, this.#nowMs)
 
-    // We refuse any message if the queue is full. We also refuse to forward one for another peer if
-    // the link is slow and the message is not urgent, or if it exceeds the forwarding limits.
-    const isUrgent = priority === 'critical' || priority === 'high'
     const isFull = this.#delayed.length + this.#shares.length >= WAITING_MESSAGES_MAX
-    const isTooSlowToForward = forOthers && isSlow && !isUrgent
-    let isAllowed = !isFull && !isTooSlowToForward
-    if (isAllowed && forOthers) {
-      isAllowed = this.#forwarding.tryCharge(state.forwarded, bytes, this.#nowMs)
-    }
-
-    if (!isAllowed) {
+    if (isFull || (forOthers && !this.#tryChargeForwarding(request, { isSlow }))) {
       this.#effects.push({ kind: 'grant', ticket, bytes: 0 })
       return
     }
@@ -235,8 +221,21 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#delay(request, Math.max(atMs, state.batchUntilMs))
   }
 
+  /** Charges the forwarding limits. On a slow link, only urgent messages are forwarded at all. */
+  #tryChargeForwarding(
+    { peer, bytes, priority }: SendRequest,
+    { isSlow }: Pick<SendPolicy, 'isSlow'>,
+  ): boolean {
+    const isUrgent = priority === 'critical' || priority === 'high'
+    if (isSlow && !isUrgent) {
+      return false
+    }
+
+    return this.#forwarding.tryCharge(this.#getState(peer).forwarded, bytes, this.#nowMs)
+  }
+
   /** Delays a fragment for our upload limit, the peer's download limit and `sendsPerSecond`. */
-  #requestFragment(request: SendRequest, isCounted: boolean): void {
+  #requestFragment(request: SendRequest & { readonly isCounted: boolean }): void {
     const { peerUploadKbps, sendsPerSecond, priorityRatio, burstMs } = this.#config.settings
     const { upload, sends, requested, requestedKbps } = this.#getState(request.peer)
 
@@ -246,7 +245,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
 
     // `Bucket` takes its rate in kilobits per second. Charging each message as one kilobit turns
     // that into messages per second.
-    const countedAtMs = isCounted
+    const countedAtMs = request.isCounted
       ? sends[rank]?.reserve(KILOBIT_BYTES, perSecond, burstMs, this.#nowMs)
       : 0
     const atMs = upload.reserve(request.bytes, peerUploadKbps, burstMs, this.#nowMs)
@@ -271,7 +270,9 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const nowMs = this.#nowMs
     const state = this.#getState(peer)
     const pacer = this.#yields(peer, share, nowMs) ? this.#getPacer(peer) : undefined
-    if (pacer?.shouldProbe(nowMs)) {
+    pacer?.checkOverdueProbe(nowMs)
+
+    if (pacer?.tryStartProbe(nowMs)) {
       this.#effects.push({ kind: 'probe', peer })
     }
 
@@ -310,73 +311,6 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   get #isLive(): boolean {
     const { bulkYields } = this.#config.settings
     return bulkYields === 'always' || (bulkYields === 'auto' && this.#config.isLive())
-  }
-
-  // ---- download limits --------------------------------------------------------------------------
-  //
-  // Only a sender can control its rate, so a receiver tells each peer its part of the limit. That
-  // rate holds until it is replaced, so that it also covers a burst after a long silence.
-
-  /**
-   * True if we have, or have ever had, a download limit. A peer that was unreachable when the limit
-   * was lifted may still observe it, so we must keep telling senders the current value.
-   */
-  get limitsDownload(): boolean {
-    const { downloadKbps, peerDownloadKbps } = this.#config.settings
-    this.#hasLimitedDownload ||= Math.min(downloadKbps, peerDownloadKbps) < UNLIMITED
-    return this.#hasLimitedDownload
-  }
-
-  /** Counts a message. A peer that sends enough of them gets a part of the download limit. */
-  #countReceived(peer: string, bytes: number): void {
-    const state = this.#getState(peer)
-    if (this.#nowMs >= state.received.sinceMs + RESEND_LIMIT_MS) {
-      state.received = { sinceMs: this.#nowMs, bytes: 0 }
-    }
-
-    state.received.bytes += bytes
-
-    const kbps = (state.received.bytes * 8) / RESEND_LIMIT_MS
-    if (kbps > BUSY_SENDER_FRACTION * this.#config.settings.downloadKbps) {
-      state.busyAtMs = this.#nowMs
-    }
-
-    this.#refreshLimit(peer)
-  }
-
-  /** Repeats our limit to a peer that is sending to us, at most once per `RESEND_LIMIT_MS`. */
-  #refreshLimit(peer: string): void {
-    const { sentLimit } = this.#getState(peer)
-    if (sentLimit !== undefined && this.#nowMs < sentLimit.atMs + RESEND_LIMIT_MS) {
-      return
-    }
-
-    if (this.#isLive || this.limitsDownload) {
-      this.#sendLimit(peer, { isLive: this.#isLive, kbps: this.#downloadKbpsFor(peer) })
-    }
-  }
-
-  /** Sends our limit to a peer, unless it already has this rate. */
-  #announceLimit(peer: string): void {
-    const kbps = this.#downloadKbpsFor(peer)
-    if (kbps !== this.#getState(peer).sentLimit?.kbps) {
-      this.#sendLimit(peer, { isLive: this.#isLive, kbps })
-    }
-  }
-
-  #sendLimit(peer: string, limit: Limit): void {
-    this.#getState(peer).sentLimit = { kbps: limit.kbps, atMs: this.#nowMs }
-    this.#effects.push({ kind: 'limit', peer, ...limit })
-  }
-
-  /** Divides our download limit equally between this peer and the other busy senders. */
-  #downloadKbpsFor(peer: string): number {
-    const { downloadKbps, peerDownloadKbps } = this.#config.settings
-    const otherSenders = [...this.#states].filter(
-      ([other, { busyAtMs }]) => other !== peer && this.#nowMs < busyAtMs + RESEND_LIMIT_MS,
-    )
-
-    return Math.min(peerDownloadKbps, downloadKbps / (otherSenders.length + 1))
   }
 
   // ---- helpers ----------------------------------------------------------------------------------

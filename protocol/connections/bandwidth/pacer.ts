@@ -4,7 +4,7 @@
 // when the queue overflows.
 //
 // The bandwidth machine (machine.ts) creates a pacer for each peer whose bulk streams must make way
-// for such traffic. It calls `reserve` for each chunk, sends a *probe* when `shouldProbe` says so,
+// for such traffic. It calls `reserve` for each chunk, sends a *probe* if `tryStartProbe` allows it,
 // and reports the answer with `probed`. A probe is a tiny message whose acknowledgement measures
 // the round trip. Only one is in flight at a time.
 
@@ -103,18 +103,17 @@ export class Pacer {
     return atMs
   }
 
-  /**
-   * Returns true if a probe should be sent now. Also slows down if the last probe is overdue, which
-   * is an early sign of congestion.
-   */
-  shouldProbe(nowMs: number): boolean {
-    const sinceProbeMs = nowMs - this.#probedAtMs
+  /** Slows down if the last probe is overdue, which is an early sign of congestion. */
+  checkOverdueProbe(nowMs: number): void {
     if (this.#isProbeInFlight && nowMs >= this.#overdueAtMs) {
       this.kbps = Math.max(FLOOR_KBPS, this.kbps / 2)
       this.#overdueAtMs = nowMs + OVERDUE_MS
     }
+  }
 
-    if (this.#isProbeInFlight || sinceProbeMs < PROBE_MS) {
+  /** Starts to time a probe if one is due. If this returns true, the caller must send it. */
+  tryStartProbe(nowMs: number): boolean {
+    if (this.#isProbeInFlight || nowMs - this.#probedAtMs < PROBE_MS) {
       return false
     }
 

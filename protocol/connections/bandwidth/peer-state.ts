@@ -26,12 +26,6 @@ export class PeerState {
   pacer: Pacer | undefined
   /** When the current batch of messages will be sent. */
   batchUntilMs = 0
-  /** When the peer last used enough of our download to get a part of the limit. */
-  busyAtMs = Number.NEGATIVE_INFINITY
-  /** The bytes of the messages that the peer has sent us recently. */
-  received = { sinceMs: Number.NEGATIVE_INFINITY, bytes: 0 }
-  /** The download limit that we last asked this peer to observe. */
-  sentLimit: { readonly kbps: number; readonly atMs: number } | undefined
   /**
    * The most recently measured throughput of our streams. It is undefined until the streams have
    * transferred data for one second.

@@ -17,6 +17,7 @@ import { estimateMs, KM_PER_MS } from './coordinates.ts'
 import type { Group } from './group.ts'
 import { type Candidate, computeScore, lowest, type Neighbour } from './neighbour.ts'
 import type { Slots } from './slots.ts'
+import { TemporaryGroup } from './temporary-group.ts'
 import type { OverlayMember, Slot, TopologyConfig } from './types.ts'
 
 /**
@@ -27,8 +28,7 @@ const BETTER_BY = 0.2
 
 export class Candidates {
   readonly backoff = new Backoff()
-  /** The roster of the second group, while we are in it. */
-  temporary: Group | undefined
+  readonly temporary = new TemporaryGroup()
   isEdgeOffline = false
   readonly #config: TopologyConfig
   readonly #slots: Slots
@@ -59,9 +59,8 @@ export class Candidates {
       return this.#nearest(this.#missingHubs(available)) ?? this.#nearest(available)
     }
 
-    return (
-      pickOne(availableIn(this.temporary), random) ?? pickOne(availableIn(this.#slots.home), random)
-    )
+    const fromSecondGroup = pickOne(availableIn(this.temporary.group), random)
+    return fromSecondGroup ?? pickOne(availableIn(this.#slots.home), random)
   }
 
   /** Returns true if the slot is filled by proximity, and false if it is filled at random. */
@@ -178,7 +177,7 @@ export class Candidates {
     for (const { member: introducer } of bestFirst) {
       const through = introducer.peer
       const available = (this.introductions.get(through) ?? [])
-        .map((peer) => this.introducedBy(through, peer, nowMs) as OverlayMember)
+        .flatMap((peer) => this.introducedBy(through, peer, nowMs) ?? [])
         .filter((member) => this.#isAvailable(member, nowMs))
       const member = pickOne(available, this.#config.random)
       if (member !== undefined) {

@@ -1,7 +1,7 @@
 // Chooses the neighbours of one peer in one overlay. The peer has slots for near, random and
 // supernode links (slots.ts). To fill a slot, the peer picks a candidate (candidates.ts), holds a
 // link to that candidate, and sends `graft`. The candidate answers with `accept` or `prune`.
-// Periodic rounds retry empty slots, replace slow near links and rotate old random links. See
+// Empty slots are retried in periodic rounds, which also replace neighbours (rounds.ts). See
 // ../README.md.
 //
 // Candidates come from *groups*, which are hidden rooms whose member lists are called *rosters*.
@@ -15,14 +15,14 @@
 // 3. A neighbour that is being replaced is pruned only after its replacement has accepted.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
+import { NEVER } from '../../core/base/units.ts'
 import type { TopologyMessage } from '../frames.ts'
 import { ANSWER_WAIT_MS, DELIVERY_RATIO_MIN, INTRODUCTIONS_MAX, RETRY_MS } from '../limits.ts'
 import { Candidates } from './candidates.ts'
 import type { Cluster } from './clusters.ts'
 import { Group } from './group.ts'
-import { type Candidate, lowest, Neighbour } from './neighbour.ts'
-import { OwnPlacement } from './own-placement.ts'
+import { type Candidate, Neighbour } from './neighbour.ts'
+import { ROUND_MS, Rounds } from './rounds.ts'
 import { ShapeChoice } from './shape-choice.ts'
 import { Slots } from './slots.ts'
 import type {
@@ -41,13 +41,6 @@ import type {
  * messages until its next round.
  */
 const REFUSALS_MAX = 3
-/** How often a peer tries to fill empty slots. */
-const DISCOVER_MS = 30_000
-/** How often a peer prunes surplus neighbours and looks for a better near neighbour. */
-const OPTIMISE_MS = MINUTE_MS
-/** How often a peer replaces one random link that is older than `ROTATE_AGE_MS`. */
-const ROTATE_MS = 5 * MINUTE_MS
-const ROTATE_AGE_MS = HOUR_MS
 /** A neighbour is replaced after it has failed to deliver messages for this long. */
 export const FAILING_MS_MAX = 30_000
 /** Number of forged messages after which a neighbour is dropped. */
@@ -62,28 +55,13 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   readonly #config: TopologyConfig
   readonly #slots: Slots
   readonly #candidates: Candidates
-  readonly #placement: OwnPlacement
-  readonly #shape = new ShapeChoice()
+  readonly #rounds: Rounds
+  readonly #shapeChoice = new ShapeChoice()
   /** The number of peers in the overlay. No link is opened until it is known. */
   #size: number | undefined
-  /** When the next round runs. A round also optimises and rotates if those are due. */
-  #discoverAtMs = NEVER
-  #optimiseAtMs = NEVER
-  #rotateAtMs = NEVER
   /** The number of candidates that have refused us or failed to connect since the last round. */
   #refusals = 0
-  /**
-   * The deadline for the roster of a group that this peer has joined temporarily. It is undefined
-   * if there is no such group.
-   */
-  #rosterDeadlineMs: number | undefined
-  /** False once this round has joined the second group. */
-  #mayJoinTemporary = true
   #nextPeerRequestAtMs = 0
-  /** The near neighbour for which the last round found a better replacement. */
-  #outscored: Neighbour | undefined
-  /** The random neighbour that will be pruned once its replacement has joined. */
-  #rotating: Neighbour | undefined
   #nowMs = 0
   #effects: TopologyEffect[] = []
 
@@ -91,7 +69,14 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#config = config
     this.#slots = new Slots(config.self, config.settings)
     this.#candidates = new Candidates(config, this.#slots)
-    this.#placement = new OwnPlacement(config, this.#slots)
+    this.#rounds = new Rounds(config, this.#slots, this.#candidates, {
+      emit: (effect) => this.#effects.push(effect),
+      prune: (neighbour) => this.#drop(neighbour, 'retry'),
+      replace: (neighbour, candidate) => {
+        const replacement = this.#hold(candidate, neighbour.slot, { isChosen: true })
+        replacement.replaces = neighbour.member.peer
+      },
+    })
   }
 
   get shape(): Shape {
@@ -111,9 +96,9 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   }
 
   get wakeAtMs(): number | undefined {
-    let atMs = Math.min(this.#discoverAtMs, this.#shape.wakeAtMs ?? NEVER)
+    let atMs = Math.min(this.#rounds.wakeAtMs, this.#shapeChoice.wakeAtMs ?? NEVER)
     if (this.#awaitsRoster) {
-      atMs = Math.min(atMs, this.#rosterDeadlineMs ?? NEVER)
+      atMs = Math.min(atMs, this.#candidates.temporary.rosterDeadlineMs)
     }
 
     for (const neighbour of this.#slots.taken.values()) {
@@ -148,7 +133,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     switch (input.kind) {
       case 'size':
         if (this.#size === undefined) {
-          this.#startRounds()
+          this.#rounds.start(this.#nowMs)
         }
 
         this.#size = input.size
@@ -176,17 +161,23 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         return
 
       case 'wake':
-        // A joined neighbour is overdue because it has stopped delivering messages. Any other has
-        // merely failed to connect or answer, and may be tried again soon.
-        for (const neighbour of [...this.#slots.taken.values()]) {
-          if (this.#nowMs >= this.#deadlineMs(neighbour)) {
-            this.#drop(neighbour, neighbour.state === 'joined' ? 'avoid' : 'retry')
-          }
-        }
+        return this.#wake()
+    }
+  }
 
-        if (this.#nowMs >= this.#discoverAtMs) {
-          this.#runRound()
-        }
+  #wake(): void {
+    // A joined neighbour is overdue because it has stopped delivering messages. Any other has
+    // merely failed to connect or answer, and may be tried again soon.
+    for (const neighbour of [...this.#slots.taken.values()]) {
+      if (this.#nowMs >= this.#deadlineMs(neighbour)) {
+        this.#drop(neighbour, neighbour.state === 'joined' ? 'avoid' : 'retry')
+      }
+    }
+
+    if (this.#nowMs >= this.#rounds.wakeAtMs) {
+      this.#refusals = 0
+      this.#candidates.temporary.allowJoin()
+      this.#rounds.run(this.#nowMs)
     }
   }
 
@@ -194,7 +185,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     if (group === 'home') {
       this.#slots.home = Group.of(members)
     } else {
-      this.#candidates.temporary = Group.of(members)
+      this.#candidates.temporary.group = Group.of(members)
     }
   }
 
@@ -234,8 +225,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       return neighbour.recordDelivery(conduct === 'delivered', this.#nowMs)
     }
 
-    neighbour.forged++
-    if (neighbour.forged < FORGED_MAX) {
+    neighbour.forgedMessages++
+    if (neighbour.forgedMessages < FORGED_MAX) {
       return
     }
 
@@ -249,7 +240,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       return failingSinceMs === undefined ? NEVER : failingSinceMs + FAILING_MS_MAX
     }
 
-    return sinceMs + (state === 'grafting' ? ANSWER_WAIT_MS : DISCOVER_MS)
+    return sinceMs + (state === 'grafting' ? ANSWER_WAIT_MS : ROUND_MS)
   }
 
   // ---- messages ---------------------------------------------------------------------------------
@@ -299,7 +290,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
    * so that it cannot reset its score or rate limit by rejoining.
    */
   #onPrune(neighbour: Neighbour): void {
-    const hasMisbehaved = neighbour.forged > 0 || neighbour.deliveryRatio < DELIVERY_RATIO_MIN
+    const hasMisbehaved =
+      neighbour.forgedMessages > 0 || neighbour.deliveryRatio < DELIVERY_RATIO_MIN
     const isBrief = neighbour.state === 'joined' && this.#nowMs - neighbour.sinceMs < RETRY_MS
     this.#drop(neighbour, hasMisbehaved ? 'avoid' : 'retry', { sendsPrune: false })
 
@@ -367,12 +359,12 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const slots = this.#slots
 
     // The initial shape of a large overlay depends on the roster, so wait for the roster.
-    if (this.#shape.shape === undefined && slots.home.members.length === 0) {
+    if (this.#shapeChoice.shape === undefined && slots.home.members.length === 0) {
       return
     }
 
-    this.#shape.update(this.#size, slots.home.isStable(this.#nowMs), this.#nowMs)
-    slots.shape = this.#shape.shape as Shape
+    const isStable = slots.home.isStable(this.#nowMs)
+    slots.shape = this.#shapeChoice.update(this.#size, isStable, this.#nowMs)
 
     const { settings } = this.#config
     slots.clusters =
@@ -386,17 +378,17 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       }
     }
 
-    if (this.#rotating !== undefined) {
-      this.#tryFill('random', this.#rotating)
+    if (this.#rounds.rotating !== undefined) {
+      this.#tryFill('random', this.#rounds.rotating)
     }
 
     // A rotation gets one attempt to find a replacement. If that attempt is still waiting for the
-    // second group's roster, we keep `#rotating` and try again at the next input.
+    // second group's roster, we keep the rotation and try again at the next input.
     if (this.#awaitsRoster) {
       return
     }
 
-    this.#rotating = undefined
+    this.#rounds.rotating = undefined
 
     // New links connect through the second group, so we stay in it until all have been answered.
     const pendingLinks = slots.count(({ state }) => state !== 'joined')
@@ -459,138 +451,27 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   /** True if we have asked to join the second group, and its roster may still arrive. */
   get #awaitsRoster(): boolean {
     const { temporary, isEdgeOffline } = this.#candidates
-    const isBeforeDeadline = this.#nowMs < (this.#rosterDeadlineMs ?? 0)
-    return temporary === undefined && !isEdgeOffline && isBeforeDeadline
+    return !isEdgeOffline && temporary.awaitsRoster(this.#nowMs)
   }
 
-  /**
-   * A peer temporarily joins another group at most once per round, because each join costs a
-   * request to the edge.
-   */
+  /** Joins the second group, if it may have candidates that the home group lacks. */
   #joinTemporary(): void {
+    const { temporary, isEdgeOffline } = this.#candidates
     const isOnlyGroup =
       this.#slots.shape === 'complete' || this.#slots.home.members.length >= (this.#size ?? 0)
-    const hasAlreadyJoined = this.#rosterDeadlineMs !== undefined || !this.#mayJoinTemporary
-    if (isOnlyGroup || this.#candidates.isEdgeOffline || hasAlreadyJoined) {
+    if (isOnlyGroup || isEdgeOffline || !temporary.mayJoin) {
       return
     }
 
-    this.#mayJoinTemporary = false
-    this.#rosterDeadlineMs = this.#nowMs + ANSWER_WAIT_MS
+    temporary.join(this.#nowMs)
     this.#effects.push({ kind: 'temporaryJoin', isWanted: true })
   }
 
   #leaveTemporary(): void {
-    if (this.#rosterDeadlineMs === undefined) {
-      return
-    }
-
-    this.#rosterDeadlineMs = undefined
-    this.#candidates.temporary = undefined
-    this.#effects.push({ kind: 'temporaryJoin', isWanted: false })
-  }
-
-  // ---- rounds -----------------------------------------------------------------------------------
-
-  /**
-   * Schedules the first rounds. They are brought forward by a random time, so that peers that
-   * joined together do not all act at the same moment.
-   */
-  #startRounds(): void {
-    const startMs = this.#nowMs - (this.#config.random() * DISCOVER_MS) / 2
-    this.#discoverAtMs = startMs + DISCOVER_MS
-    this.#optimiseAtMs = startMs + OPTIMISE_MS
-    this.#rotateAtMs = startMs + ROTATE_MS
-  }
-
-  #runRound(): void {
-    this.#discoverAtMs = this.#nowMs + DISCOVER_MS
-    this.#refusals = 0
-    this.#mayJoinTemporary = true
-
-    for (const neighbour of this.#slots.joined) {
-      neighbour.roundTripMs =
-        this.#config.getRoundTripMs?.(neighbour.member.peer) ?? neighbour.roundTripMs
-    }
-
-    if (!this.#candidates.isEdgeOffline) {
-      this.#effects.push(...this.#placement.update())
-    }
-
-    if (this.#nowMs >= this.#optimiseAtMs) {
-      this.#optimiseAtMs = this.#nowMs + OPTIMISE_MS
-      this.#optimise()
-    }
-
-    if (this.#nowMs < this.#rotateAtMs || this.#slots.shape === 'complete') {
-      return
-    }
-
-    // Mark one old random link of our own choice. `#fillSlots` then looks for its replacement.
-    this.#rotateAtMs = this.#nowMs + ROTATE_MS
-    this.#rotating = this.#slots.joined.find(
-      ({ slot, isChosen, sinceMs }) =>
-        slot === 'random' && isChosen && this.#nowMs - sinceMs >= ROTATE_AGE_MS,
-    )
-  }
-
-  /** Prunes the neighbours that exceed a limit, and looks for a closer one. */
-  #optimise(): void {
-    const slots = this.#slots
-
-    // Bring each neighbour's roster entry up to date.
-    for (const member of slots.home.members) {
-      const neighbour = slots.taken.get(member.peer)
-      if (neighbour !== undefined) {
-        neighbour.member = member
-      }
-    }
-
-    for (const neighbour of slots.joined) {
-      neighbour.decay()
-    }
-
-    let surplus = slots.surplus(this.#nowMs)
-    while (surplus !== undefined) {
-      this.#drop(surplus, 'retry')
-      surplus = slots.surplus(this.#nowMs)
-    }
-
-    if (!this.#candidates.isEdgeOffline) {
-      this.#replaceWorstNearLink()
-    }
-  }
-
-  /** Replaces the worst near neighbour once two consecutive rounds have found a better one. */
-  #replaceWorstNearLink(): void {
-    const { self, joined } = this.#slots
-    const candidates = this.#candidates
-
-    // Links to light peers and links that hold latency clusters together are never replaced.
-    const isReplaceable = ({ slot, member, roundTripMs }: Neighbour) =>
-      slot === 'near' &&
-      member.isRelayPeer &&
-      !candidates.isClusterLink(self, member, roundTripMs) &&
-      !candidates.isClusterLink(member, self, roundTripMs)
-    const worst = lowest(joined.filter(isReplaceable), (neighbour) => neighbour.score(this.#nowMs))
-
-    const outscoredLastRound = this.#outscored
-    this.#outscored = undefined
-    if (worst === undefined) {
-      return
-    }
-
-    const better =
-      candidates.hubInsteadOf(worst, this.#nowMs) ?? candidates.betterThan(worst, this.#nowMs)
-    if (better === undefined) {
-      return
-    }
-
-    if (worst === outscoredLastRound) {
-      const replacement = this.#hold(better, 'near', { isChosen: true })
-      replacement.replaces = worst.member.peer
-    } else {
-      this.#outscored = worst
+    const { temporary } = this.#candidates
+    if (temporary.isJoined) {
+      temporary.leave()
+      this.#effects.push({ kind: 'temporaryJoin', isWanted: false })
     }
   }
 

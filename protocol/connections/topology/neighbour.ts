@@ -41,7 +41,7 @@ export class Neighbour {
    */
   replaces: string | undefined
   /** The number of messages with a wrong signature that the neighbour has forwarded. */
-  forged = 0
+  forgedMessages = 0
   /** Set while the neighbour delivers too few of the messages that it advertises. */
   failingSinceMs: number | undefined
   #advertised = 0

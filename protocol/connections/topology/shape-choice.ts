@@ -28,22 +28,21 @@ export class ShapeChoice {
     return this.#changeAtMs
   }
 
-  update(size: number, isStable: boolean, nowMs: number): void {
-    const next = this.#fittingShape(size, isStable)
-    if (next === this.shape) {
-      this.#changeAtMs = undefined
-      return
-    }
+  /** Returns the shape that applies from now on. */
+  update(size: number, isStable: boolean, nowMs: number): Shape {
+    const fitting = this.#fittingShape(size, isStable)
 
     // The first shape applies at once. A later change must stay due for `SHAPE_DELAY_MS`.
-    this.#changeAtMs ??= this.shape === undefined ? nowMs : nowMs + SHAPE_DELAY_MS
-
-    if (nowMs < this.#changeAtMs) {
-      return
+    if (this.shape !== undefined && this.shape !== fitting) {
+      this.#changeAtMs ??= nowMs + SHAPE_DELAY_MS
+      if (nowMs < this.#changeAtMs) {
+        return this.shape
+      }
     }
 
-    this.shape = next
+    this.shape = fitting
     this.#changeAtMs = undefined
+    return fitting
   }
 
   #fittingShape(size: number, isStable: boolean): Shape {

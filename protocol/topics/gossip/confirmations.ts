@@ -18,7 +18,7 @@ export class Confirmations {
    * For each message id, the number of confirmations that it needs, and the peers that have
    * confirmed it.
    */
-  readonly pending = new Map<string, { readonly needed: number; readonly peers: Set<string> }>()
+  readonly #pending = new Map<string, { readonly needed: number; readonly peers: Set<string> }>()
   readonly #ports: Ports
 
   constructor(ports: Ports) {
@@ -27,13 +27,17 @@ export class Confirmations {
 
   /** Starts to collect confirmations for a message. The neighbours are asked at the next `wake`. */
   collect(id: string, needed: number, nowMs: number): void {
-    this.pending.set(id, { needed, peers: new Set() })
+    this.#pending.set(id, { needed, peers: new Set() })
     this.wakeAtMs = Math.min(this.wakeAtMs, nowMs)
+  }
+
+  cancel(id: string): void {
+    this.#pending.delete(id)
   }
 
   /** Records that a peer has the message. Several tabs of one peer count once. */
   confirmed(id: string, peer: string): void {
-    const entry = this.pending.get(id)
+    const entry = this.#pending.get(id)
     if (entry === undefined || entry.peers.has(peer)) {
       return
     }
@@ -42,7 +46,7 @@ export class Confirmations {
 
     const count = entry.peers.size
     if (count === entry.needed) {
-      this.pending.delete(id)
+      this.#pending.delete(id)
     }
 
     this.#ports.emit({ kind: 'confirmed', id, count })
@@ -54,10 +58,10 @@ export class Confirmations {
       return
     }
 
-    this.wakeAtMs = this.pending.size === 0 ? NEVER : nowMs + this.#ports.settings.wantMs
+    this.wakeAtMs = this.#pending.size === 0 ? NEVER : nowMs + this.#ports.settings.wantMs
 
     for (const [to, { peer }] of this.#ports.neighbours) {
-      const ids = [...this.pending].filter(([, { peers }]) => !peers.has(peer)).map(([id]) => id)
+      const ids = [...this.#pending].filter(([, { peers }]) => !peers.has(peer)).map(([id]) => id)
       for (const frame of idFrames('confirm', ids)) {
         this.#ports.emit({ kind: 'send', to, frames: [frame] })
       }

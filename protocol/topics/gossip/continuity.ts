@@ -45,7 +45,7 @@ const TIMESTAMP_LEAD_MS = 1_000
 
 export class Continuity {
   readonly #emit: Emit
-  #relayState: 'lost' | 'replaying' | 'live' = 'lost'
+  #relayState: 'interrupted' | 'replaying' | 'live' = 'interrupted'
   /** When the relay last finished a replay, or welcomed us for the first time. */
   #liveAtMs = NEVER
   /**
@@ -55,12 +55,9 @@ export class Continuity {
   #expectedSinceMs = NEVER
   /** Edge time of the latest welcome. */
   #welcomedAtMs = NEVER
-  /**
-   * The edge times up to which we have received everything from the relay. The first is the
-   * timestamp of the newest relayed message, and the second is when we sent the last ping that was
-   * answered.
-   */
+  /** Edge time up to which we have received everything that the relay wrote. */
   #relayedUpToMs = -NEVER
+  /** Edge time at which we sent the last ping that the relay has answered. */
   #pingedAtMs = -NEVER
   #hasSwitchedEdge = false
   /**
@@ -122,7 +119,7 @@ export class Continuity {
     this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs }] })
 
     if (this.#hasSwitchedEdge) {
-      this.lost(nowMs)
+      this.reportLoss(nowMs)
     }
 
     this.#hasSwitchedEdge = false
@@ -140,14 +137,14 @@ export class Continuity {
    * relay to replay it.
    */
   interrupted(): void {
-    this.#relayState = 'lost'
+    this.#relayState = 'interrupted'
   }
 
   /**
    * Called when the client switches to another edge. The new relay cannot know what the previous
    * relay delivered.
    */
-  moved(): void {
+  switchedEdge(): void {
     this.#hasSwitchedEdge = true
   }
 
@@ -178,7 +175,7 @@ export class Continuity {
   /** Marks a message as missing. A loss is reported unless the message arrives in time. */
   expect(id: string, nowMs: number): void {
     if (this.#missing.size >= MISSING_IDS_MAX) {
-      this.lost(nowMs)
+      this.reportLoss(nowMs)
     } else if (!this.#missing.has(id)) {
       this.#missing.set(id, nowMs)
     }
@@ -189,7 +186,7 @@ export class Continuity {
   }
 
   /** Schedules a `missed` event, no sooner than `MISSED_EVERY_MS` after the previous one. */
-  lost(nowMs: number): void {
+  reportLoss(nowMs: number): void {
     // This report covers the whole outage, so a later replay need not reach back before this
     // welcome.
     if (this.#relayState === 'replaying') {

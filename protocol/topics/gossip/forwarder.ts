@@ -74,17 +74,32 @@ export class Forwarder {
     }
   }
 
+  /** Caches one of our own messages, and sends it to all neighbours in a frame of this kind. */
+  floodOwn(message: TopicMessage, kind: 'message' | 'unrelayed'): void {
+    const { neighbours, store, emit } = this.#ports
+    if (message.isReliable) {
+      store.cache(message)
+    }
+
+    for (const to of neighbours.keys()) {
+      emit({ kind: 'send', to, frames: [{ kind, message }] })
+    }
+  }
+
   /**
-   * Caches one of our own messages. With `as`, all neighbours are sent it in a frame of that kind.
-   * Otherwise it goes only to those that want bodies, and only the first time.
+   * Caches one of our own messages, and pushes it to the neighbours that want full messages. Does
+   * nothing if the message has been shared or flooded before.
    */
-  shareOwn(message: TopicMessage, as: 'message' | 'unrelayed' | undefined): void {
+  shareOwn(message: TopicMessage): void {
     const { neighbours, store, emit } = this.#ports
     const isNew = message.isReliable && store.cache(message)
+    if (!isNew) {
+      return
+    }
 
     for (const [to, { wantsBodies }] of neighbours) {
-      if (as !== undefined || (isNew && wantsBodies)) {
-        emit({ kind: 'send', to, frames: [{ kind: as ?? 'message', message }] })
+      if (wantsBodies) {
+        emit({ kind: 'send', to, frames: [{ kind: 'message', message }] })
       }
     }
   }

@@ -3,7 +3,8 @@
 // A topic's messages normally come from its *relay*, a Durable Object. Gossip lets a subscriber
 // fetch lost ones from its *neighbours*, the subscribers to which it has direct links.
 
-import { RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS } from '../limits.ts'
+import type { Rate } from '../../core/base/token-bucket.ts'
+import { PUBLISH_RATE, RELAYED_AGE_MAX_MS, RELAYED_AHEAD_MAX_MS } from '../limits.ts'
 
 /**
  * Tunes how the subscribers of a topic recover lost messages from each other. Durations are in
@@ -78,3 +79,11 @@ export const AHEAD_MAX_MS = 2 * RELAYED_AHEAD_MAX_MS
  * subscription.
  */
 export const CLOCK_ERROR_MS = 5_000
+/**
+ * The rate limit for each neighbour's frames. A second limit with the same rate applies to all
+ * messages whose first copy arrives over a direct link. Anything beyond either limit is dropped.
+ */
+export const MESH_RATE: Rate = {
+  perSecond: 2 * PUBLISH_RATE.perSecond,
+  burst: 2 * PUBLISH_RATE.burst,
+}

@@ -7,9 +7,8 @@
 // travels separately. The host does the cryptography: we emit `check`, and it answers with
 // `checked`.
 //
-// This file handles incoming frames, and delegates the rest. outbox.ts sends our own messages, and
-// forwarder.ts passes on those of others. wants.ts requests what we lack, publisher-keys.ts holds
-// messages until their key arrives, and store.ts remembers what we have seen.
+// This file follows a message from the relay to the application. neighbour-frames.ts handles what
+// neighbours send, outbox.ts sends our own messages, and forwarder.ts passes on those of others.
 //
 // Invariants
 // 1. A message is delivered at most once, after the host has verified it. The first copy wins.
@@ -24,20 +23,21 @@
 // Timers run on the host's monotonic clock. Only the timestamps in message ids are on the edge's
 // clock, which we learn from the *welcome*, the relay's first frame on each socket.
 
-import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
 import { NEVER, NO_BYTES } from '../../core/base/units.ts'
 import { FairRate } from '../fair-rate.ts'
-import { idFrames, type TopicFrame } from '../frames.ts'
-import { messageCost, PUBLISH_RATE, PUBLISHER_KEY_LIFETIME_MS, rateFor } from '../limits.ts'
+import type { TopicFrame } from '../frames.ts'
+import { isKeyValidAt, messageCost, rateFor } from '../limits.ts'
 import { messageTimeMs, type PublisherKey, type TopicMessage } from '../message.ts'
 import { Confirmations } from './confirmations.ts'
 import { Continuity } from './continuity.ts'
 import { EdgeClock } from './edge-clock.ts'
 import { Forwarder } from './forwarder.ts'
-import type { GossipSettings } from './limits.ts'
+import { type GossipSettings, MESH_RATE } from './limits.ts'
+import { Mode } from './mode.ts'
+import { NeighbourFrames } from './neighbour-frames.ts'
 import { Outbox } from './outbox.ts'
 import { Prober } from './prober.ts'
 import { PublisherKeys } from './publisher-keys.ts'
@@ -47,30 +47,10 @@ import { type Check, type GossipEffect, type GossipInput, type Neighbour, RELAY 
 import { Wants } from './wants.ts'
 
 /**
- * The rate limit for each neighbour's frames. A second limit with the same rate applies to all
- * messages whose first copy arrives over a direct link. Anything beyond either limit is dropped.
- */
-export const MESH_RATE: Rate = {
-  perSecond: 2 * PUBLISH_RATE.perSecond,
-  burst: 2 * PUBLISH_RATE.burst,
-}
-/** The cost of one announced id under `MESH_RATE`. */
-const ID_COST = 0.1
-/** The cost of sending our recent ids to a new neighbour. */
-const CATCH_UP_COST = MESH_RATE.burst / 10
-/**
  * Limits how many messages a subscriber submits to the relay on behalf of its neighbours. Messages
  * beyond this limit are only forwarded to other neighbours.
  */
 const SUBMIT_RATE: Rate = { perSecond: 6, burst: 36 }
-/**
- * How many ids of invalid messages are remembered. At the highest publishing rate, this covers the
- * default timeout of `send`.
- */
-const INVALID_IDS_MAX = 4_096
-
-type MessageFrame = Extract<TopicFrame, { kind: 'message' | 'unrelayed' }>
-type ModeFrame = Extract<TopicFrame, { kind: 'hello' | 'bodies' }>
 
 export interface GossipOptions {
   readonly settings: GossipSettings
@@ -78,11 +58,6 @@ export interface GossipOptions {
 }
 
 export class Gossip implements Machine<GossipInput, GossipEffect> {
-  /**
-   * True while we ask our neighbours to push full messages, instead of only announcing their ids.
-   */
-  wantsBodies = false
-  readonly #settings: GossipSettings
   readonly #clock = new EdgeClock()
   readonly #neighbours = new Map<string, Neighbour>()
   readonly #store: MessageStore
@@ -96,21 +71,10 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   readonly #forwarder: Forwarder
   readonly #prober: Prober
   readonly #references: References
-  /** Messages that were seen but not delivered, and must therefore not be confirmed. */
-  readonly #invalidIds = new BoundedMap<string, true>(INVALID_IDS_MAX)
+  readonly #mode: Mode
+  readonly #neighbourFrames: NeighbourFrames
   /** The key with which the edge endorses publishers, as of the latest welcome. */
   #edgeKey: Uint8Array = NO_BYTES
-  /**
-   * Messages that a neighbour delivered first, each with the deadline for the relay to deliver it
-   * too. The entries are ordered by deadline.
-   */
-  readonly #relayDeadlines = new Map<string, number>()
-  /**
-   * When the relay will have worked for `stableMs`, so that we can stop asking for full messages.
-   */
-  #stableAtMs = NEVER
-  /** False on a device that does not forward messages for others, such as a phone. */
-  #isRelayPeer = true
   /** The token bucket for `SUBMIT_RATE`. */
   #submitPaidUntilMs = FULL
   #effects: GossipEffect[] = []
@@ -119,7 +83,6 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   constructor({ settings, random }: GossipOptions) {
-    this.#settings = settings
     this.#store = new MessageStore(settings.cacheBytesMax)
     this.#wants = new Wants(settings, this.#emit)
     this.#publisherKeys = new PublisherKeys(this.#wants, this.#emit)
@@ -132,6 +95,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       store: this.#store,
       emit: this.#emit,
     }
+    this.#mode = new Mode({ ...shared, isRelayConnected: () => this.#outbox.isConnected })
     this.#confirmations = new Confirmations(shared)
     this.#forwarder = new Forwarder(shared)
     this.#prober = new Prober({ ...shared, wants: this.#wants })
@@ -148,16 +112,29 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       emit: this.#emit,
       publisherKeyOf: (session) => this.#publisherKeys.get(session),
       edgeTime: (nowMs) => this.edgeTime(nowMs),
-      share: (message, as) => this.#forwarder.shareOwn(message, as),
+      forwarder: this.#forwarder,
+    })
+
+    this.#neighbourFrames = new NeighbourFrames({
+      ...shared,
+      clock: this.#clock,
+      mode: this.#mode,
+      wants: this.#wants,
+      publisherKeys: this.#publisherKeys,
+      outbox: this.#outbox,
+      confirmations: this.#confirmations,
     })
   }
 
+  /** True while we ask our neighbours to push full messages, instead of only announcing ids. */
+  get wantsBodies(): boolean {
+    return this.#mode.wantsBodies
+  }
+
   get wakeAtMs(): number | undefined {
-    const [gapAtMs = NEVER] = this.#relayDeadlines.values()
     const atMs = Math.min(
-      gapAtMs,
+      this.#mode.wakeAtMs,
       this.#forwarder.wakeAtMs,
-      this.#stableAtMs,
       this.#prober.wakeAtMs,
       this.#wants.wakeAtMs,
       this.#outbox.wakeAtMs,
@@ -197,7 +174,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
           if (input.from === RELAY) {
             this.#onRelayFrame(frame, nowMs)
           } else {
-            this.#onNeighbourFrame(input.from, frame, nowMs)
+            this.#neighbourFrames.receive(input.from, frame, nowMs)
           }
         }
 
@@ -215,15 +192,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
           wantsBodies: false,
           isRelayPeer: false,
         })
-        return this.#send(input.neighbour, this.#modeFrame('hello'))
+        return this.#send(input.neighbour, this.#mode.toFrame('hello'))
 
       case 'unlinked':
         this.#neighbours.delete(input.neighbour)
         return
 
       case 'relayLost':
-        this.#stableAtMs = NEVER
-        this.#setMode({ wantsBodies: true })
+        this.#mode.relayLost()
         this.#continuity.interrupted()
         return this.#outbox.disconnected()
 
@@ -231,10 +207,10 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return this.#continuity.pinged(this.edgeTime(input.pingedAtMs))
 
       case 'moved':
-        return this.#continuity.moved()
+        return this.#continuity.switchedEdge()
 
       case 'relayPeer':
-        return this.#setMode({ isRelayPeer: input.isRelayPeer })
+        return this.#mode.change({ isRelayPeer: input.isRelayPeer })
 
       case 'publish':
         if (this.#publisherKeys.get(input.publisherKey.session) === undefined) {
@@ -248,7 +224,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return this.#confirmations.collect(input.id, input.needed, nowMs)
 
       case 'cancel':
-        this.#confirmations.pending.delete(input.id)
+        this.#confirmations.cancel(input.id)
         return this.#outbox.cancel(input.id)
     }
   }
@@ -272,7 +248,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'wantPublisherKey':
         return this.#outbox.publisherKeyWanted(nowMs)
       case 'size':
-        this.#outbox.size = frame.size
+        this.#outbox.topicSize = frame.size
         return
       case 'welcome':
         this.#setEdgeKey(frame.edgeKey)
@@ -280,7 +256,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'replayed':
         return this.#continuity.replayed(nowMs)
       case 'missed':
-        return this.#continuity.lost(nowMs)
+        return this.#continuity.reportLoss(nowMs)
     }
   }
 
@@ -292,7 +268,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const { id, session, isReliable } = message
     const edgeMs = this.edgeTime(nowMs)
     const isTimely = this.#clock.isTimely(id, nowMs)
-    this.#relayDeadlines.delete(id)
+    this.#mode.relayDelivered(id)
 
     if (isTimely) {
       this.#continuity.relayed(Math.min(messageTimeMs(id, edgeMs), edgeMs))
@@ -345,189 +321,12 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (isFirst) {
       this.#prober.start(nowMs)
     } else {
-      this.#stableAtMs = nowMs + this.#settings.stableMs
+      this.#mode.relayReconnected(nowMs)
     }
 
     this.#continuity.welcomed(edgeMs, stepMs, nowMs)
     this.#publisherKeys.repeatRelayRequests()
     this.#outbox.connected()
-  }
-
-  // ---- frames from neighbours -------------------------------------------------------------------
-
-  #onNeighbourFrame(from: string, frame: TopicFrame, nowMs: number): void {
-    const neighbour = this.#neighbours.get(from)
-    if (neighbour === undefined) {
-      return
-    }
-
-    switch (frame.kind) {
-      case 'message':
-      case 'unrelayed':
-        return this.#onPushedMessage(from, neighbour, frame, nowMs)
-
-      case 'have':
-        if (this.#tryCharge(neighbour, frame.ids.length * ID_COST, nowMs)) {
-          this.#onAnnouncedIds(from, frame.ids, nowMs)
-        }
-        return
-
-      case 'confirm':
-        return this.#onConfirmRequest(from, neighbour, frame.ids, nowMs)
-
-      case 'confirmed':
-        for (const id of frame.ids) {
-          this.#confirmations.confirmed(id, neighbour.peer)
-        }
-        return
-
-      case 'want':
-        return this.#sendRequested(from, neighbour, frame.ids, nowMs)
-
-      case 'publisherKey':
-        return this.#onPublisherKey(from, neighbour, frame.publisherKey, nowMs)
-
-      case 'wantPublisherKey': {
-        const publisherKey = this.#publisherKeys.get(frame.session)
-        if (publisherKey && this.#tryCharge(neighbour, messageCost(publisherKey), nowMs)) {
-          this.#send(from, { kind: 'publisherKey', publisherKey })
-        }
-
-        return
-      }
-
-      case 'hello':
-      case 'bodies':
-        return this.#onMode(from, neighbour, frame, nowMs)
-
-      default:
-        return this.#emit({ kind: 'drop', reason: 'unexpected' })
-    }
-  }
-
-  /** Tells a publisher which of its messages we have. The request also announces them. */
-  #onConfirmRequest(
-    from: string,
-    neighbour: Neighbour,
-    ids: readonly string[],
-    nowMs: number,
-  ): void {
-    if (!this.#tryCharge(neighbour, ids.length * ID_COST, nowMs)) {
-      return
-    }
-
-    this.#onAnnouncedIds(from, ids, nowMs)
-
-    const accepted = ids.filter((id) => this.#store.has(id) && !this.#invalidIds.has(id))
-    if (accepted.length > 0) {
-      this.#send(from, { kind: 'confirmed', ids: accepted })
-    }
-  }
-
-  #onPublisherKey(
-    from: string,
-    neighbour: Neighbour,
-    publisherKey: PublisherKey,
-    nowMs: number,
-  ): void {
-    const wasRequested = this.#wants.answered(publisherKey.session, from)
-    if (!wasRequested) {
-      // A late key still counts if this neighbour's message is waiting for it, because during an
-      // outage there may be no other source.
-      const isAwaited = this.#publisherKeys.isAwaited(publisherKey.session, from)
-      if (!isAwaited || !this.#tryCharge(neighbour, messageCost(publisherKey), nowMs)) {
-        return
-      }
-    }
-
-    this.#publisherKeys.received(from, publisherKey, nowMs)
-  }
-
-  /** Records a neighbour's mode. A new neighbour is also sent the ids of our recent messages. */
-  #onMode(from: string, neighbour: Neighbour, frame: ModeFrame, nowMs: number): void {
-    const isNew = frame.kind === 'hello' || !neighbour.isReady
-    neighbour.isReady = true
-    neighbour.wantsBodies = frame.wantsBodies
-    neighbour.isRelayPeer = frame.isRelayPeer
-
-    if (!isNew || !this.#tryCharge(neighbour, CATCH_UP_COST, nowMs)) {
-      return
-    }
-
-    const reply = frame.kind === 'hello' ? [this.#modeFrame('bodies')] : []
-    const recentIds = idFrames('have', this.#store.recentIds())
-    this.#send(from, ...reply, ...recentIds)
-  }
-
-  /** Charges a neighbour's rate limit. Returns false, and counts a drop, if it is exceeded. */
-  #tryCharge(neighbour: Neighbour, cost: number, nowMs: number, rate = MESH_RATE): boolean {
-    const paid = take(neighbour.paidUntilMs, rate, cost, nowMs)
-    if (paid.ok) {
-      neighbour.paidUntilMs = paid.paidUntilMs
-    } else {
-      this.#emit({ kind: 'drop', reason: 'rate-limited' })
-    }
-
-    return paid.ok
-  }
-
-  /** Handles a whole message from a neighbour, whether or not we requested it. */
-  #onPushedMessage(
-    from: string,
-    neighbour: Neighbour,
-    { kind, message }: MessageFrame,
-    nowMs: number,
-  ): void {
-    const { id } = message
-
-    // Answering our request improves the neighbour's score. We do not verify duplicates, so a
-    // neighbour could earn that with any bytes under a known id. We therefore ignore a duplicate
-    // unless it matches our copy exactly.
-    const known = this.#store.get(id)
-    if (known !== undefined && known !== message && !equalBytes(known.bytes, message.bytes)) {
-      return
-    }
-
-    this.#wants.answered(id, from)
-
-    if (!this.#tryCharge(neighbour, messageCost(message), nowMs, rateFor(MESH_RATE, message))) {
-      return
-    }
-
-    if (this.#store.has(id)) {
-      this.#outbox.seenByNeighbour(id)
-    } else if (!this.#clock.isTimely(id, nowMs)) {
-      this.#emit({ kind: 'drop', reason: 'stale' })
-    } else if (this.#clock.isSinceSubscription(id, nowMs)) {
-      this.#publisherKeys.check({ from, message, isUnrelayed: kind === 'unrelayed' }, nowMs)
-    }
-  }
-
-  /**
-   * Plans to request the messages that we lack. A working relay gets `wantMs` to deliver them
-   * first.
-   */
-  #onAnnouncedIds(from: string, ids: readonly string[], nowMs: number): void {
-    const requestAtMs = this.wantsBodies ? nowMs : nowMs + this.#settings.wantMs
-    for (const id of ids) {
-      if (this.#store.has(id)) {
-        this.#outbox.seenByNeighbour(id)
-      } else if (this.#clock.isTimely(id, nowMs) && this.#clock.isSinceSubscription(id, nowMs)) {
-        this.#wants.announced(id, from, requestAtMs)
-      }
-    }
-  }
-
-  #sendRequested(to: string, neighbour: Neighbour, ids: readonly string[], nowMs: number): void {
-    const frames: TopicFrame[] = []
-    for (const id of ids) {
-      const message = this.#store.get(id)
-      if (message !== undefined && this.#tryCharge(neighbour, messageCost(message), nowMs)) {
-        frames.push({ kind: 'message', message })
-      }
-    }
-
-    this.#send(to, ...frames)
   }
 
   // ---- verified messages ------------------------------------------------------------------------
@@ -569,7 +368,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
     // An invalid message was still signed by its publisher, so it counts as seen and leaves no gap.
     if (verdict === 'invalid') {
-      this.#invalidIds.set(id, true)
+      this.#store.markInvalid(id)
       return this.#emit({ kind: 'drop', reason: 'malformed' })
     }
 
@@ -584,15 +383,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   #admit(from: string, publisherKey: PublisherKey, message: TopicMessage, nowMs: number): boolean {
     const { id } = message
     if (from === RELAY) {
-      this.#relayDeadlines.delete(id)
+      this.#mode.relayDelivered(id)
     }
 
     if (this.#store.has(id)) {
       return false
     }
 
-    const keyLifeLeftMs = publisherKey.expiresAtMs - this.#clock.sentAtMs(id, nowMs)
-    if (keyLifeLeftMs < 0 || keyLifeLeftMs > PUBLISHER_KEY_LIFETIME_MS) {
+    if (!isKeyValidAt(publisherKey, this.#clock.sentAtMs(id, nowMs))) {
       this.#emit({ kind: 'drop', reason: 'stale' })
       return false
     }
@@ -625,14 +423,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     // If the relay has not delivered it too within `gapMs`, we conclude that it is losing messages.
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
     if (isRepair && this.#outbox.isConnected && this.#clock.isSinceConnection(id, nowMs)) {
-      this.#relayDeadlines.set(id, nowMs + this.#settings.gapMs)
+      this.#mode.expectFromRelay(id, nowMs)
     }
 
     if (isUnrelayed && isFromPublisher) {
       this.#submitForNeighbour(publisherKey, message, nowMs)
     }
 
-    if (this.#isRelayPeer) {
+    if (this.#mode.isRelayPeer) {
       this.#forwarder.forward(from, message, { isUnrelayed, isRepair }, nowMs)
     }
 
@@ -662,56 +460,12 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#outbox.wake(nowMs)
     this.#continuity.wake(nowMs)
     this.#confirmations.wake(nowMs)
-
     this.#forwarder.wake(nowMs)
     this.#prober.wake(nowMs)
-    this.#checkRelayDeadlines(nowMs)
-
-    if (nowMs >= this.#stableAtMs) {
-      this.#stableAtMs = NEVER
-      this.#setMode({ wantsBodies: false })
-    }
-  }
-
-  /** If the relay has failed to deliver a message in time, asks neighbours for full messages. */
-  #checkRelayDeadlines(nowMs: number): void {
-    for (const [id, atMs] of this.#relayDeadlines) {
-      if (atMs > nowMs) {
-        break
-      }
-
-      this.#relayDeadlines.delete(id)
-
-      if (this.#outbox.isConnected) {
-        this.#stableAtMs = nowMs + this.#settings.stableMs
-      }
-
-      this.#setMode({ wantsBodies: true })
-    }
-  }
-
-  /** Changes what we ask of our neighbours and offer to them, and tells them if it differs. */
-  #setMode(mode: { readonly wantsBodies?: boolean; readonly isRelayPeer?: boolean }): void {
-    const { wantsBodies = this.wantsBodies, isRelayPeer = this.#isRelayPeer } = mode
-    if (wantsBodies === this.wantsBodies && isRelayPeer === this.#isRelayPeer) {
-      return
-    }
-
-    this.wantsBodies = wantsBodies
-    this.#isRelayPeer = isRelayPeer
-
-    for (const to of this.#neighbours.keys()) {
-      this.#send(to, this.#modeFrame('bodies'))
-    }
-  }
-
-  #modeFrame(kind: 'hello' | 'bodies'): TopicFrame {
-    return { kind, wantsBodies: this.wantsBodies, isRelayPeer: this.#isRelayPeer }
+    this.#mode.wake(nowMs)
   }
 
   #send(to: string, ...frames: readonly TopicFrame[]): void {
-    if (frames.length > 0) {
-      this.#emit({ kind: 'send', to, frames })
-    }
+    this.#emit({ kind: 'send', to, frames })
   }
 }

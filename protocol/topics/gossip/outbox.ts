@@ -23,6 +23,7 @@ import {
   SMALL_TOPIC_BELOW,
 } from '../limits.ts'
 import { messageTimeMs, type PublisherKey, type TopicMessage } from '../message.ts'
+import type { Forwarder } from './forwarder.ts'
 import type { GossipSettings } from './limits.ts'
 import { type Emit, type Neighbour, RELAY } from './types.ts'
 import { UnreliablePacer } from './unreliable-pacer.ts'
@@ -37,13 +38,9 @@ export interface OutboxPorts {
   readonly settings: GossipSettings
   readonly neighbours: ReadonlyMap<string, Neighbour>
   readonly emit: Emit
+  readonly forwarder: Forwarder
   publisherKeyOf(session: string): PublisherKey | undefined
   edgeTime(nowMs: number): number
-  /**
-   * Makes the message available to neighbours. If `as` is given, also sends it to all of them in a
-   * frame of that kind.
-   */
-  share(message: TopicMessage, as?: 'message' | 'unrelayed'): void
 }
 
 interface OutboxEntry {
@@ -57,15 +54,15 @@ interface OutboxEntry {
   dueAtMs: number
   /** True if all neighbours were sent the message. */
   isFlooded: boolean
-  /** True once the application's `send` call has resolved. */
-  isSettled: boolean
+  /** True once we have emitted `sent`. Unlike `isConfirmed`, this survives a reconnect. */
+  isReportedSent: boolean
 }
 
 export class Outbox {
   /** True while the relay is connected. */
   isConnected = false
   /** The number of subscribers, as the relay last counted them. */
-  size = 0
+  topicSize = 0
   readonly #ports: OutboxPorts
   readonly #entries = new Map<string, OutboxEntry>()
   /** The earliest `dueAtMs` of any entry. */
@@ -119,7 +116,7 @@ export class Outbox {
       isEchoed: false,
       isConfirmed: false,
       isFlooded: false,
-      isSettled: false,
+      isReportedSent: false,
     }
     this.#entries.set(message.id, entry)
     this.#sendToRelay([message])
@@ -131,7 +128,7 @@ export class Outbox {
 
     if (!this.isConnected || message.priority === 'critical') {
       this.#flood(entry)
-    } else if (this.size < SMALL_TOPIC_BELOW && isKeyAccepted) {
+    } else if (this.topicSize < SMALL_TOPIC_BELOW && isKeyAccepted) {
       // Earlier messages go first, so that this one does not overtake them.
       for (const pending of this.#entries.values()) {
         if (!pending.isEchoed) {
@@ -150,7 +147,7 @@ export class Outbox {
 
   /** Stops resending a message whose sender has given up. An accepted message stays. */
   cancel(id: string): void {
-    if (this.#entries.get(id)?.isSettled === false) {
+    if (this.#entries.get(id)?.isReportedSent === false) {
       this.#entries.delete(id)
     }
   }
@@ -170,7 +167,7 @@ export class Outbox {
 
     for (const entry of this.#entries.values()) {
       entry.isConfirmed = false
-      if (!entry.isSettled || !entry.isEchoed) {
+      if (!entry.isReportedSent || !entry.isEchoed) {
         this.#flood(entry)
       }
     }
@@ -185,8 +182,8 @@ export class Outbox {
 
     entry.isConfirmed = true
     this.#acceptedSession = entry.message.session
-    this.#settle(entry)
-    this.#ports.share(entry.message)
+    this.#reportSent(entry)
+    this.#ports.forwarder.shareOwn(entry.message)
     this.#schedule(entry, nowMs + this.#ports.settings.echoTimeoutMs)
   }
 
@@ -202,7 +199,7 @@ export class Outbox {
     const entry = this.#entries.get(id)
     this.#entries.delete(id)
 
-    if (entry === undefined || entry.isSettled) {
+    if (entry === undefined || entry.isReportedSent) {
       return
     }
 
@@ -266,7 +263,7 @@ export class Outbox {
       this.#entries.delete(id)
 
       // The relay would no longer accept this timestamp, so the host must sign the message again.
-      if (!entry.isSettled) {
+      if (!entry.isReportedSent) {
         this.#ports.emit({ kind: 'stale', id })
       }
     }
@@ -333,21 +330,21 @@ export class Outbox {
    * Sends a message to all neighbours, once. As a plain `message`, it does not ask them to forward
    * it.
    */
-  #flood(entry: OutboxEntry, as: 'message' | 'unrelayed' = 'unrelayed'): void {
+  #flood(entry: OutboxEntry, kind: 'message' | 'unrelayed' = 'unrelayed'): void {
     if (entry.isFlooded) {
       return
     }
 
     entry.isFlooded = true
-    this.#ports.share(entry.message, as)
+    this.#ports.forwarder.floodOwn(entry.message, kind)
   }
 
-  #settle(entry: OutboxEntry): void {
-    if (!entry.isSettled) {
+  #reportSent(entry: OutboxEntry): void {
+    if (!entry.isReportedSent) {
       this.#ports.emit({ kind: 'sent', id: entry.message.id })
     }
 
-    entry.isSettled = true
+    entry.isReportedSent = true
   }
 
   #schedule(entry: OutboxEntry, dueAtMs: number): void {

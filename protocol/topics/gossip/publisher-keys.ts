@@ -17,7 +17,10 @@ import type { Wants } from './wants.ts'
  * Limits how many messages from one source may wait for their publisher's key, and for how long.
  * Excess messages are dropped, and the subscriber emits `missed` unless it receives another copy.
  */
-const HELD = { costMax: 2_000, ms: REPLAY_MS, retryMs: 5_000 } as const
+const WAITING_COST_MAX = 2_000
+const WAITING_MS_MAX = REPLAY_MS
+/** The minimum interval between two requests to the relay for the same key. */
+const REQUEST_AGAIN_MS = 5_000
 
 /**
  * A message that has not been verified yet. `isUnrelayed` means that we were asked to forward it.
@@ -28,7 +31,7 @@ export interface Arrival {
   readonly isUnrelayed: boolean
 }
 
-interface HeldMessages {
+interface WaitingMessages {
   readonly arrivals: Arrival[]
   readonly sinceMs: number
   /** When we last requested the key from the relay, or received it from the relay. */
@@ -43,9 +46,9 @@ export class PublisherKeys {
    * The messages that are waiting for a publisher key, grouped by the key's session id, oldest
    * first.
    */
-  readonly #held = new Map<string, HeldMessages>()
+  readonly #waiting = new Map<string, WaitingMessages>()
   /** For each source, the total `messageCost` of its waiting messages. */
-  readonly #heldCost = new Map<string, number>()
+  readonly #waitingCost = new Map<string, number>()
 
   constructor(wants: Wants, emit: Emit) {
     this.#wants = wants
@@ -58,7 +61,7 @@ export class PublisherKeys {
 
   /** Returns true if a message from this source is waiting for the key. */
   isAwaited(session: string, source: string): boolean {
-    return this.#held.get(session)?.arrivals.some(({ from }) => from === source) ?? false
+    return this.#waiting.get(session)?.arrivals.some(({ from }) => from === source) ?? false
   }
 
   /**
@@ -75,7 +78,7 @@ export class PublisherKeys {
     }
 
     if (from === RELAY) {
-      this.#getHeld(publisherKey.session, nowMs).requestedAtMs = nowMs
+      this.#getWaiting(publisherKey.session, nowMs).requestedAtMs = nowMs
     }
 
     this.#emit({ kind: 'check', from, publisherKey })
@@ -109,32 +112,32 @@ export class PublisherKeys {
       return this.#emit({ kind: 'check', publisherKey, ...arrival })
     }
 
-    const held = this.#getHeld(session, nowMs)
-    const cost = (this.#heldCost.get(from) ?? 0) + messageCost(message)
-    if (cost > HELD.costMax) {
+    const waiting = this.#getWaiting(session, nowMs)
+    const cost = (this.#waitingCost.get(from) ?? 0) + messageCost(message)
+    if (cost > WAITING_COST_MAX) {
       return this.#emit({ kind: 'drop', reason: 'too-much-held' })
     }
 
-    this.#heldCost.set(from, cost)
-    held.arrivals.push(arrival)
+    this.#waitingCost.set(from, cost)
+    waiting.arrivals.push(arrival)
 
     // A neighbour that sends a message should have its key, so this counts as announcing the key.
     if (from !== RELAY) {
       return this.#wants.announced(session, from, nowMs)
     }
 
-    // The relay is asked directly, but only once per `retryMs`.
-    if (held.requestedAtMs !== undefined && nowMs < held.requestedAtMs + HELD.retryMs) {
+    // The relay is asked directly, but only once per `REQUEST_AGAIN_MS`.
+    if (waiting.requestedAtMs !== undefined && nowMs < waiting.requestedAtMs + REQUEST_AGAIN_MS) {
       return
     }
 
-    held.requestedAtMs = nowMs
+    waiting.requestedAtMs = nowMs
     this.#emit({ kind: 'send', to: from, frames: [{ kind: 'wantPublisherKey', session }] })
   }
 
   /** Repeats pending key requests, which were lost with the previous socket. */
   repeatRelayRequests(): void {
-    for (const [session, { requestedAtMs }] of this.#held) {
+    for (const [session, { requestedAtMs }] of this.#waiting) {
       if (requestedAtMs !== undefined) {
         this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'wantPublisherKey', session }] })
       }
@@ -142,35 +145,35 @@ export class PublisherKeys {
   }
 
   /** Returns the session's waiting list, after discarding the lists that have waited too long. */
-  #getHeld(session: string, nowMs: number): HeldMessages {
-    for (const [oldest, { sinceMs }] of this.#held) {
-      if (nowMs - sinceMs < HELD.ms) {
+  #getWaiting(session: string, nowMs: number): WaitingMessages {
+    for (const [oldest, { sinceMs }] of this.#waiting) {
+      if (nowMs - sinceMs < WAITING_MS_MAX) {
         break
       }
 
       this.#release(oldest)
     }
 
-    const held = this.#held.get(session) ?? { arrivals: [], sinceMs: nowMs }
-    this.#held.set(session, held)
-    return held
+    const waiting = this.#waiting.get(session) ?? { arrivals: [], sinceMs: nowMs }
+    this.#waiting.set(session, waiting)
+    return waiting
   }
 
   /**
    * Removes and returns the session's waiting messages, and refunds their cost to their sources.
    */
   #release(session: string): readonly Arrival[] {
-    const { arrivals = [] } = this.#held.get(session) ?? {}
-    this.#held.delete(session)
+    const { arrivals = [] } = this.#waiting.get(session) ?? {}
+    this.#waiting.delete(session)
 
     for (const { from, message } of arrivals) {
-      const cost = (this.#heldCost.get(from) ?? 0) - messageCost(message)
+      const cost = (this.#waitingCost.get(from) ?? 0) - messageCost(message)
       // Rounding errors can leave a tiny remainder after the last message. Each message costs at
       // least 1, so anything below 0.5 means that none is left.
       if (cost < 0.5) {
-        this.#heldCost.delete(from)
+        this.#waitingCost.delete(from)
       } else {
-        this.#heldCost.set(from, cost)
+        this.#waitingCost.set(from, cost)
       }
     }
 

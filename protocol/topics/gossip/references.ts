@@ -69,7 +69,7 @@ export class References {
     // The original may be too old for us to be sure that we delivered it. We then report a loss,
     // because a message must never be delivered twice.
     if (!store.hasCertainly(originalId)) {
-      continuity.lost(nowMs)
+      continuity.reportLoss(nowMs)
     }
 
     return false

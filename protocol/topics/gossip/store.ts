@@ -22,8 +22,16 @@ const CATCH_UP_IDS_MAX = 256
  */
 const SESSIONS_MAX = 10_000
 
+/**
+ * How many ids of invalid messages are remembered. At the highest publishing rate, this covers the
+ * default timeout of `send`.
+ */
+const INVALID_IDS_MAX = 4_096
+
 export class MessageStore {
-  readonly #seen = new Set<string>()
+  readonly #seenIds = new Set<string>()
+  /** Messages that were seen but not delivered, for example because they fail the schema. */
+  readonly #invalidIds = new BoundedMap<string, true>(INVALID_IDS_MAX)
   /** The high-water mark of each session. */
   readonly #forgottenUpToMs = new BoundedMap<string, number>(SESSIONS_MAX, (evictedMs) => {
     this.#othersForgottenUpToMs = Math.max(evictedMs, this.#othersForgottenUpToMs ?? evictedMs)
@@ -42,7 +50,7 @@ export class MessageStore {
 
   /** Returns true if we have seen the message, or can no longer rule that out. */
   has(id: string): boolean {
-    if (this.#seen.has(id)) {
+    if (this.#seenIds.has(id)) {
       return true
     }
 
@@ -56,7 +64,12 @@ export class MessageStore {
    */
   hasCertainly(id: string): boolean {
     const upToMs = this.#forgottenUpToMs.get(messageSession(id))
-    return this.#seen.has(id) || (upToMs !== undefined && messageTimeMs(id, upToMs) === upToMs)
+    return this.#seenIds.has(id) || (upToMs !== undefined && messageTimeMs(id, upToMs) === upToMs)
+  }
+
+  /** Like `has`, but false for a message that was marked as invalid. */
+  hasValid(id: string): boolean {
+    return this.has(id) && !this.#invalidIds.has(id)
   }
 
   get(id: string): TopicMessage | undefined {
@@ -65,7 +78,7 @@ export class MessageStore {
 
   /** Marks a message as seen, and occasionally forgets the ids that have become stale. */
   see(id: string, edgeMs: number): void {
-    this.#seen.add(id)
+    this.#seenIds.add(id)
 
     // The difference is absolute, because our estimate of the edge's clock can also move backwards.
     if (Math.abs(edgeMs - this.#sweptAtMs) < AHEAD_MAX_MS) {
@@ -74,12 +87,16 @@ export class MessageStore {
 
     this.#sweptAtMs = edgeMs
 
-    for (const seen of this.#seen) {
-      const timeMs = messageTimeMs(seen, edgeMs)
+    for (const seenId of this.#seenIds) {
+      const timeMs = messageTimeMs(seenId, edgeMs)
       if (edgeMs - timeMs > AGE_MAX_MS) {
-        this.#forget(seen, timeMs)
+        this.#forget(seenId, timeMs)
       }
     }
+  }
+
+  markInvalid(id: string): void {
+    this.#invalidIds.set(id, true)
   }
 
   /** Adds the message to the cache. Returns false if it was already there. */
@@ -103,7 +120,7 @@ export class MessageStore {
   }
 
   #forget(id: string, timeMs: number): void {
-    this.#seen.delete(id)
+    this.#seenIds.delete(id)
     this.#deleteBody(id)
 
     const session = messageSession(id)

@@ -2,11 +2,11 @@
 // (durable-objects/topics/topic-relay.ts). It admits messages, forwards them to other objects of
 // the topic's tree (see tree.ts), and writes them to its subscribers' sockets.
 //
-// A *publisher key* is the short-lived record with which a peer's messages are verified. The *log*
-// (replay-log.ts) holds recent messages for subscribers that reconnect. An *attachment* is the data
-// that Cloudflare keeps with a socket while the object hibernates. Each object stores at most one
-// database *row*, which holds its place in the tree. A *flush* sends the queued messages on.
+// A *publisher key* is the short-lived record with which a peer's messages are verified. When the
+// object hibernates, it loses everything except one stored *row*, which holds its place in the
+// tree, and the *attachment* that Cloudflare keeps with each socket.
 //
+// Rules
 // 1. An object forwards a message once, and only after this object or another has verified its
 //    signature.
 // 2. A publisher receives its own message back as the acknowledgement.
@@ -22,35 +22,22 @@
 //    even if no subscriber returns. An object without subscribers instead delays its reply to a
 //    call until it has forwarded the messages, so that the caller notices a crash.
 
-import { BoundedMap } from '../../core/base/bounded-map.ts'
-import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { type Rate, take } from '../../core/base/token-bucket.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { ROOT } from '../address.ts'
-import { FairRate } from '../fair-rate.ts'
-import type { RefusalReason, TopicFrame } from '../frames.ts'
+import type { TopicFrame } from '../frames.ts'
 import { groupCount } from '../groups.ts'
-import {
-  isRelayable,
-  messageCost,
-  PUBLISH_RATE,
-  PUBLISHER_KEY_LIFETIME_MS,
-  PUBLISHER_KEYS_MAX,
-  SMALL_TOPIC_BELOW,
-} from '../limits.ts'
-import {
-  messageTimeMs,
-  PUBLISHER_KEY_BYTES,
-  type PublisherKey,
-  type TopicMessage,
-} from '../message.ts'
+import { SMALL_TOPIC_BELOW } from '../limits.ts'
+import { PUBLISHER_KEY_BYTES, type PublisherKey, type TopicMessage } from '../message.ts'
+import { Admission } from './admission.ts'
+import { Batcher } from './batcher.ts'
+import { KeyCache } from './key-cache.ts'
 import type { RelaySettings } from './limits.ts'
 import { OutgoingCalls } from './outgoing-calls.ts'
 import { ReplayLog } from './replay-log.ts'
 import { SavedLog } from './saved-log.ts'
 import { Subscribers } from './subscribers.ts'
-import { hasDrifted, type StoredTree, type Tally, Tree } from './tree.ts'
+import { type StoredTree, type Tally, Tree } from './tree.ts'
 import type {
   KnownPublisherKey,
   NewSubscriber,
@@ -62,30 +49,7 @@ import type {
   Subscriber,
 } from './types.ts'
 
-/** A busy object extends its batching pause by this much for each call to another object. */
-const CALL_PAUSE_MS = 1
-/**
- * A publisher key younger than this is pushed to all subscribers before its first message. Older
- * keys are sent on request.
- */
-const NEW_PUBLISHER_KEY_MS = 10_000
-/**
- * The rate limit of one socket. An honest client stays below it even when it resends a burst.
- * Sockets that exceed it are closed with `flooding`.
- */
-const SOCKET_RATE: Rate = { perSecond: 2 * PUBLISH_RATE.perSecond, burst: 5 * PUBLISH_RATE.burst }
-/**
- * The rate-limit cost of frames other than messages. A new publisher key is expensive because it
- * evicts another one from a full cache.
- */
-const FRAME_COST = {
-  newPublisherKey: 50,
-  publisherKey: 5,
-  wantPublisherKey: 2,
-  wantGroups: 100,
-  resume: 300,
-  other: 1,
-} as const
+type FrameInput<Socket> = Extract<RelayInput<Socket>, { kind: 'frame' }>
 
 export interface RelayOptions<Socket> {
   readonly node: string
@@ -104,8 +68,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   messages = 0
   readonly #settings: RelaySettings
   readonly #subscribers: Subscribers<Socket>
-  readonly #rate: FairRate
-  readonly #publisherKeys = new BoundedMap<string, KnownPublisherKey>(PUBLISHER_KEYS_MAX)
+  readonly #admission: Admission
+  readonly #batcher: Batcher
+  readonly #publisherKeys = new KeyCache()
+  /** Recent messages, for subscribers that reconnect. */
   readonly #log = new ReplayLog(NEVER)
   readonly #savedLog: SavedLog<Socket>
   readonly #calls: OutgoingCalls
@@ -113,11 +79,6 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #isActive: boolean
   /** True from a start that looks like a crash until the first input. */
   #hasCrashed: boolean
-  #queue: QueuedMessage[] = []
-  /** Until this time, new messages are queued, so that they share one write (rule 3). */
-  #pausedUntilMs = 0
-  /** The size of the topic that our subscribers were last told. */
-  #announcedSize: number | undefined
   /**
    * True if the last input triggered a message verification. The host already sets the alarm at
    * that point, so that the alarm is stored before the publisher receives its acknowledgement.
@@ -127,9 +88,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   constructor(options: RelayOptions<Socket>) {
     const { node, nowMs, settings, unreadBytes, subscribers = [], stored } = options
-    const perSecond = settings.TOPIC_MESSAGES_PER_SECOND
     this.#settings = settings
-    this.#rate = new FairRate({ perSecond, burst: 2 * perSecond })
+    this.#admission = new Admission(settings, this.#publisherKeys, this.#log)
+    this.#batcher = new Batcher(settings)
     this.#subscribers = new Subscribers(
       unreadBytes,
       (effect) => this.#effects.push(effect),
@@ -170,7 +131,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * that restarts the object, because there is no guarantee that a subscriber will reconnect to it.
    */
   get needsAlarm(): boolean {
-    const hasMessages = this.#isVerifying || this.#queue.length > 0
+    const hasMessages = this.#isVerifying || this.#batcher.hasMessages
     const isNeededByOthers = hasMessages && this.tree.nextHops(undefined, []).length > 0
     const hasUnfinishedCalls = this.#calls.hasOpenCalls || this.#calls.hasLossNotices
 
@@ -182,11 +143,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   get wakeAtMs(): number | undefined {
-    if (this.#queue.length > 0) {
-      return this.#pausedUntilMs
-    }
-
-    return this.#calls.wakeAtMs
+    return this.#batcher.hasMessages ? this.#batcher.pausedUntilMs : this.#calls.wakeAtMs
   }
 
   receive(input: RelayInput<Socket>, nowMs: number): readonly RelayEffect<Socket>[] {
@@ -200,13 +157,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#hasCrashed = false
     this.#handle(input, nowMs)
 
-    // A `sweep` frame only wakes us to remove silent sockets. If it has changed nothing, we skip
-    // the flush, because the first flush after hibernation calls the adjacent objects, and would so
-    // wake the whole tree.
-    const isIdleSweep =
-      input.kind === 'frame' && input.frame.kind === 'sweep' && this.#effects.length === 0
-    const isPaused = this.#queue.length > 0 && nowMs < this.#pausedUntilMs
-    if (!isIdleSweep && !isPaused) {
+    if (this.#shouldFlush(input, nowMs)) {
       this.#flush(input, nowMs)
     }
 
@@ -216,21 +167,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#updateCompleteness(input.kind === 'join' ? input.subscriber.joinedAtMs : nowMs)
     }
 
-    // While messages are queued, the object cannot hibernate, so the log need not be saved yet.
-    const save = this.#queue.length === 0 ? this.#savedLog.save(nowMs) : undefined
-    if (save !== undefined) {
-      this.#effects.push(save)
-    }
-
-    // An active object stays so until it has neither subscribers nor anything left to send.
-    const isForwarding = this.#isActive && (this.#queue.length > 0 || this.#calls.hasOpenCalls)
-    this.#isActive = this.subscribers.size > 0 || this.#calls.hasLossNotices || isForwarding
-
-    // The row comes first among the effects, so that it is stored before anything is sent.
-    const row = this.tree.changedRow(this.#isActive)
-    if (row !== undefined) {
-      this.#effects.unshift({ kind: 'store', ...row })
-    }
+    this.#persist(nowMs)
 
     const effects = this.#effects
     this.#isVerifying = effects.some(
@@ -255,13 +192,13 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         return this.#onLeave(input.socket, input.attachment, nowMs)
 
       case 'frame':
-        return this.#onFrame(input.socket, input.frame, input.maySend, nowMs)
+        return this.#onFrame(input, nowMs)
 
       case 'verified':
         if (input.message === undefined) {
           return this.#acceptKey(input.socket, input.publisherKey)
         }
-        return this.#enqueue(input.message, this.#cacheKey(input.publisherKey), undefined, nowMs)
+        return this.#enqueueVerified(input.message, input.publisherKey, nowMs)
 
       case 'call':
         return this.#onCall(input.call, nowMs)
@@ -271,11 +208,32 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
   }
 
+  /** Saves what the object needs after hibernation or a crash, if that has changed. */
+  #persist(nowMs: number): void {
+    const { hasMessages } = this.#batcher
+
+    // While messages are queued, the object cannot hibernate, so the log need not be saved yet.
+    const save = hasMessages ? undefined : this.#savedLog.save(nowMs)
+    if (save !== undefined) {
+      this.#effects.push(save)
+    }
+
+    // An active object stays so until it has neither subscribers nor anything left to send.
+    const isForwarding = this.#isActive && (hasMessages || this.#calls.hasOpenCalls)
+    this.#isActive = this.subscribers.size > 0 || this.#calls.hasLossNotices || isForwarding
+
+    // The row comes first among the effects, so that it is stored before anything is sent.
+    const change = this.tree.takeRowChange(this.#isActive)
+    if (change !== undefined) {
+      this.#effects.unshift({ kind: 'store', stored: change.stored })
+    }
+  }
+
   // ---- subscribers that join and leave ----------------------------------------------------------
 
   /**
-   * Returns the node to redirect a new subscriber to, or undefined if it may join here. Dispatch
-   * `wake` after a redirect.
+   * Places a new subscriber. Returns undefined if it may join here, and otherwise the node that now
+   * expects it. Dispatch `wake` after a redirect, so that this node is told.
    */
   redirectFor(
     { region, redirect }: Pick<NewSubscriber, 'region' | 'redirect'>,
@@ -321,8 +279,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#calls.addNewChild(node)
     }
 
-    tree.expect(node, nowMs)
-    return { node, outside: tree.tallyFor(node, nowMs).size }
+    tree.expectSubscriber(node, nowMs)
+    return { node, outside: tree.reportTally(node, nowMs).size }
   }
 
   /**
@@ -368,7 +326,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #restore({ publisherKey, absentPublisherKeys = [], log }: Subscriber): void {
     const keys = publisherKey ? [publisherKey, ...absentPublisherKeys] : absentPublisherKeys
     for (const key of keys) {
-      this.#cacheKey(key).isAnnounced = true
+      this.#publisherKeys.getOrAdd(key).isAnnounced = true
     }
 
     if (log !== undefined) {
@@ -383,23 +341,27 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   // ---- frames from subscribers ------------------------------------------------------------------
 
   /** Charges a subscriber's frame to the socket's rate limit, and handles it. */
-  #onFrame(socket: Socket, frame: TopicFrame, maySend: boolean, nowMs: number): void {
+  #onFrame({ socket, frame, maySend }: FrameInput<Socket>, nowMs: number): void {
     const subscriber = this.subscribers.get(socket)
     if (subscriber === undefined) {
       return
     }
 
-    // The token bucket is not saved, because it refills before the object can hibernate.
-    const paid = take(subscriber.paidUntilMs, SOCKET_RATE, this.#frameCost(frame), nowMs)
-    if (!paid.ok) {
+    if (!this.#admission.tryChargeFrame(subscriber, frame, nowMs)) {
       return this.#subscribers.remove(socket, 'flooding')
     }
 
-    subscriber.paidUntilMs = paid.paidUntilMs
-
     switch (frame.kind) {
-      case 'message':
-        return this.#publish(socket, subscriber, frame.message, maySend, nowMs)
+      case 'message': {
+        const { message } = frame
+        const decision = this.#admission.decide({ subscriber, message, maySend }, nowMs)
+        if (decision.kind === 'reply') {
+          return this.#subscribers.write(socket, [decision.frame])
+        }
+
+        this.#effects.push({ kind: 'verify', socket, publisherKey: decision.publisherKey, message })
+        return
+      }
 
       case 'publisherKey':
         // A read-only subscriber may submit a neighbour's key, but not its own.
@@ -407,7 +369,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
           return
         }
 
-        if (this.#isVerified(frame.publisherKey)) {
+        if (this.#publisherKeys.isVerified(frame.publisherKey)) {
           return this.#acceptKey(socket, frame.publisherKey)
         }
 
@@ -436,86 +398,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
   }
 
-  #isVerified({ session, bytes }: PublisherKey): boolean {
-    const known = this.#publisherKeys.get(session)
-    return known !== undefined && equalBytes(known.publisherKey.bytes, bytes)
-  }
-
-  #frameCost(frame: TopicFrame): number {
-    if (frame.kind === 'message') {
-      return messageCost(frame.message)
-    }
-
-    if (frame.kind === 'publisherKey' && !this.#isVerified(frame.publisherKey)) {
-      return FRAME_COST.newPublisherKey
-    }
-
-    return FRAME_COST[frame.kind as keyof typeof FRAME_COST] ?? FRAME_COST.other
-  }
-
-  /**
-   * Handles a published message. A subscriber, even one with read-only access, may also submit a
-   * neighbour's message that did not reach a relay.
-   */
-  #publish(
-    socket: Socket,
-    subscriber: Subscriber,
-    message: TopicMessage,
-    maySend: boolean,
-    nowMs: number,
-  ): void {
-    const { id, session } = message
-    const refuse = (reason: RefusalReason, retryAfterMs = 0) =>
-      this.#subscribers.write(socket, [{ kind: 'refused', id, reason, retryAfterMs }])
-
-    const known = this.#publisherKeys.get(session)
-    // A read-only subscriber may only submit the messages of others. Without the publisher key, we
-    // cannot tell whose message this is, so we refuse it too.
-    const mayBeOwn = known === undefined || known.publisherKey.peer === subscriber.peer
-    if (!maySend && mayBeOwn) {
-      return refuse('not-allowed')
-    }
-
-    // The message was sent again, for example after a reconnect, so we only acknowledge it.
-    if (this.#log.has(id)) {
-      return this.#subscribers.write(socket, [{ kind: 'have', ids: [id] }])
-    }
-
-    // Check the timestamp before requesting the key. An edge that requires tokens never accepts the
-    // key of a publisher whose clock is ahead, so that publisher must be told that its message is
-    // stale.
-    const timeMs = messageTimeMs(id, nowMs)
-    if (!isRelayable(timeMs, nowMs)) {
-      return refuse('stale')
-    }
-
-    if (known === undefined) {
-      return this.#subscribers.write(socket, [{ kind: 'wantPublisherKey', session }])
-    }
-
-    const { publisherKey, isAnnounced } = known
-    const keyLifeLeftMs = publisherKey.expiresAtMs - timeMs
-    if (keyLifeLeftMs < 0 || keyLifeLeftMs > PUBLISHER_KEY_LIFETIME_MS) {
-      return refuse('stale')
-    }
-
-    // Forwarded messages have a separate rate limit, so that they cannot use up the subscriber's
-    // own.
-    const isOwn = publisherKey.peer === subscriber.peer
-    const sender = isOwn ? subscriber.address : `${subscriber.address} for others`
-    const cost = messageCost(message) + (isAnnounced ? 0 : messageCost(publisherKey))
-    const waitMs = this.#rate.take(sender, message, cost, nowMs)
-    if (waitMs > 0) {
-      return refuse('rate-limited', waitMs)
-    }
-
-    this.#effects.push({ kind: 'verify', socket, publisherKey, message })
-  }
-
   /** Caches a verified key. If it is the subscriber's own, it is also saved on the socket. */
   #acceptKey(socket: Socket, publisherKey: PublisherKey): void {
-    const isAnnounced = this.#publisherKeys.get(publisherKey.session)?.isAnnounced ?? false
-    this.#publisherKeys.set(publisherKey.session, { publisherKey, isAnnounced })
+    this.#publisherKeys.replace(publisherKey)
 
     const subscriber = this.subscribers.get(socket)
     if (subscriber?.peer !== publisherKey.peer) {
@@ -536,14 +421,6 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     this.#effects.push({ kind: 'save', socket, subscriber })
-  }
-
-  #cacheKey(publisherKey: PublisherKey): KnownPublisherKey {
-    const { session } = publisherKey
-    const known = this.#publisherKeys.get(session) ?? { publisherKey, isAnnounced: false }
-    this.#publisherKeys.set(session, known)
-
-    return known
   }
 
   #sendGroups(socket: Socket, { peer }: Subscriber): void {
@@ -570,7 +447,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   /** Returns the reply to a call, after `receive` has handled it. */
   replyTo({ from }: RelayCall, nowMs: number): Tally {
-    return this.tree.tallyFor(from, nowMs)
+    return this.tree.reportTally(from, nowMs)
   }
 
   /** Handles the counts, messages, loss notice and log that another object has sent. */
@@ -585,7 +462,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
     const publisherKeys = new Map<string, KnownPublisherKey>()
     for (const publisherKey of call.publisherKeys) {
-      publisherKeys.set(publisherKey.session, this.#cacheKey(publisherKey))
+      publisherKeys.set(publisherKey.session, this.#publisherKeys.getOrAdd(publisherKey))
     }
 
     if (call.hasLost) {
@@ -596,8 +473,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       // A duplicate means that the caller timed out and retried. The caller will not retry again,
       // so this object marks itself as active in order to detect its own crash.
       this.#isActive ||= this.#log.has(message.id)
-      this.#rate.count(message, messageCost(message), nowMs)
-      this.#enqueue(message, publisherKeys.get(message.session) as KnownPublisherKey, call, nowMs)
+      this.#admission.countForwarded(message, nowMs)
+
+      // A call always carries the keys of its messages.
+      const known = publisherKeys.get(message.session) as KnownPublisherKey
+      this.#enqueue({ message, known, call }, nowMs)
     }
 
     // Restore the log last, because it contains this call's messages, which would otherwise count
@@ -632,62 +512,50 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   // ---- sending messages -------------------------------------------------------------------------
 
-  #enqueue(
-    message: TopicMessage,
-    known: KnownPublisherKey,
-    call: QueuedMessage['call'],
-    nowMs: number,
-  ): void {
+  /** Queues a message that one of our own subscribers has sent. */
+  #enqueueVerified(message: TopicMessage, publisherKey: PublisherKey, nowMs: number): void {
+    const known = this.#publisherKeys.getOrAdd(publisherKey)
+    this.#enqueue({ message, known, call: undefined }, nowMs)
+  }
+
+  /** Logs a message and queues it for the next flush, unless it is a duplicate. */
+  #enqueue(queued: QueuedMessage, nowMs: number): void {
+    const { message } = queued
     if (this.#log.has(message.id)) {
       return
     }
 
     this.#log.add(message, nowMs)
     this.#savedLog.isOutdated ||= message.isReliable
-    this.#queue.push({ message, known, call })
+    this.#batcher.add(queued)
     this.messages++
+  }
+
+  #shouldFlush(input: RelayInput<Socket>, nowMs: number): boolean {
+    // A `sweep` frame only wakes us to remove silent sockets. If it has changed nothing, we skip
+    // the flush, because the first flush after hibernation calls the adjacent objects, and would so
+    // wake the whole tree.
+    const isIdleSweep =
+      input.kind === 'frame' && input.frame.kind === 'sweep' && this.#effects.length === 0
+    const isPaused = this.#batcher.hasMessages && nowMs < this.#batcher.pausedUntilMs
+
+    return !isIdleSweep && !isPaused
   }
 
   /** Sends the queued messages to other objects and to our subscribers, and starts a pause. */
   #flush(cause: RelayInput<Socket>, nowMs: number): void {
-    const queue = this.#queue
-    this.#queue = []
+    const batch = this.#batcher.takeBatch()
     this.#countSockets()
 
-    const callCount = this.#calls.send(queue, cause, nowMs)
-    const frames: TopicFrame[] = []
-
-    // An exact size is sent along with messages, or if the topic is small. Otherwise only a
-    // substantial change is worth a write to every socket.
-    const { size } = this.tree
-    const hasSizeChanged = size !== this.#announcedSize
-    const needsExactSize = queue.length > 0 || size <= SMALL_TOPIC_BELOW
-    const isSizeDue = needsExactSize ? hasSizeChanged : hasDrifted(size, this.#announcedSize)
-    if (isSizeDue) {
-      frames.push({ kind: 'size', size })
-      this.#announcedSize = size
-    }
-
-    for (const { message, known } of queue) {
-      const createdAtMs = known.publisherKey.expiresAtMs - PUBLISHER_KEY_LIFETIME_MS
-      const isKeyNew = createdAtMs > nowMs - NEW_PUBLISHER_KEY_MS
-      if (isKeyNew && !known.isAnnounced) {
-        frames.push({ kind: 'publisherKey', publisherKey: known.publisherKey })
-      }
-
-      known.isAnnounced = true
-      frames.push({ kind: 'message', message })
-    }
-
+    const calls = this.#calls.send(batch, cause, nowMs)
+    const frames = this.#batcher.announce(batch, this.tree.size, nowMs)
     if (frames.length > 0) {
       this.#subscribers.writeAll(frames)
     }
 
-    // The more sockets and objects a flush has to reach, the longer we collect messages for the
-    // next one.
-    const pauseMs = (this.subscribers.size * this.#settings.TOPIC_PAUSE_MICROSECONDS) / 1_000
-    if (queue.length > 0 && this.subscribers.size > 0) {
-      this.#pausedUntilMs = nowMs + pauseMs + callCount * CALL_PAUSE_MS
+    const sockets = this.subscribers.size
+    if (batch.length > 0 && sockets > 0) {
+      this.#batcher.pause({ sockets, calls }, nowMs)
     }
   }
 }

@@ -5,10 +5,10 @@
 // If a call with reliable messages fails, the subscribers behind that object have missed them. We
 // then keep trying to send it a *loss notice*, which makes it tell them so.
 
-import type { BoundedMap } from '../../core/base/bounded-map.ts'
+import type { KeyCache } from './key-cache.ts'
 import type { ReplayLog } from './replay-log.ts'
 import type { Tree } from './tree.ts'
-import type { KnownPublisherKey, QueuedMessage, RelayCall, RelayInput } from './types.ts'
+import type { QueuedMessage, RelayCall, RelayInput } from './types.ts'
 
 /** Interval between attempts to notify another object that messages for it were lost. */
 const LOSS_NOTICE_EVERY_MS = 5_000
@@ -21,14 +21,14 @@ function mustArrive({ hasLost, messages }: RelayCall): boolean {
 interface OutgoingCallsOptions {
   readonly tree: Tree
   readonly log: ReplayLog
-  readonly publisherKeys: BoundedMap<string, KnownPublisherKey>
+  readonly publisherKeys: KeyCache
   readonly emit: (to: string, call: RelayCall) => void
 }
 
 export class OutgoingCalls {
   readonly #tree: Tree
   readonly #log: ReplayLog
-  readonly #publisherKeys: BoundedMap<string, KnownPublisherKey>
+  readonly #publisherKeys: KeyCache
   readonly #emit: (to: string, call: RelayCall) => void
   /** Children that still have to be sent our replay log. */
   readonly #newChildren = new Set<string>()
@@ -154,7 +154,7 @@ export class OutgoingCalls {
 
     const messages = batch.map(({ message }) => message)
     const call = {
-      ...this.#tree.tallyFor(to, nowMs),
+      ...this.#tree.reportTally(to, nowMs),
       from: this.#tree.node,
       messages,
       publisherKeys: [...publisherKeys],

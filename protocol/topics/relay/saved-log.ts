@@ -3,10 +3,10 @@
 // needed to verify it. They are saved in the *attachment* of one socket, which Cloudflare keeps
 // while the object sleeps. Unlike a write to storage, that costs nothing.
 
-import type { BoundedMap } from '../../core/base/bounded-map.ts'
 import type { PublisherKey } from '../message.ts'
+import type { KeyCache } from './key-cache.ts'
 import type { ReplayLog } from './replay-log.ts'
-import type { KnownPublisherKey, RelayEffect, Subscriber } from './types.ts'
+import type { RelayEffect, Subscriber } from './types.ts'
 
 /**
  * How much of the replay log survives hibernation. A socket's attachment holds 16 KiB, and the keys
@@ -28,12 +28,12 @@ export class SavedLog<Socket> {
   isOutdated = false
   readonly #log: ReplayLog
   readonly #subscribers: ReadonlyMap<Socket, Subscriber>
-  readonly #publisherKeys: BoundedMap<string, KnownPublisherKey>
+  readonly #publisherKeys: KeyCache
 
   constructor(
     log: ReplayLog,
     subscribers: ReadonlyMap<Socket, Subscriber>,
-    publisherKeys: BoundedMap<string, KnownPublisherKey>,
+    publisherKeys: KeyCache,
   ) {
     this.#log = log
     this.#subscribers = subscribers
@@ -74,7 +74,9 @@ export class SavedLog<Socket> {
     const newestFirst = this.#log.since(0, nowMs).reverse()
     const absent = new Set(newestFirst.map(({ session }) => session))
     for (const { publisherKey } of this.#subscribers.values()) {
-      absent.delete(publisherKey?.session ?? '')
+      if (publisherKey !== undefined) {
+        absent.delete(publisherKey.session)
+      }
     }
 
     const publisherKeys = [...absent].flatMap(

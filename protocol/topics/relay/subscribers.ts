@@ -82,10 +82,7 @@ export class Subscribers<Socket> {
     }
   }
 
-  /**
-   * Writes the frames to all subscribers. Slow readers are not sent low-priority or unreliable
-   * messages. They receive `missed` if a skipped message was reliable.
-   */
+  /** Writes the frames to all subscribers, except that slow readers get only the important ones. */
   writeAll(frames: readonly TopicFrame[]): void {
     // Slow readers are checked on every write, and all others only from time to time.
     const isFullCheckDue = this.#uncheckedBytes >= CHECK_EVERY_BYTES
@@ -103,6 +100,11 @@ export class Subscribers<Socket> {
     const fastSockets = sockets.filter((socket) => !this.#slow.has(socket))
     this.#emit({ kind: 'write', sockets: fastSockets, frames })
 
+    this.#writeToSlowReaders(frames)
+  }
+
+  /** Leaves out low-priority and unreliable messages, and adds `missed` if any was reliable. */
+  #writeToSlowReaders(frames: readonly TopicFrame[]): void {
     const isSkipped = ({ isReliable, priority }: TopicMessage) => !isReliable || priority === 'low'
     const slowFrames = frames.filter(
       (frame) => frame.kind !== 'message' || !isSkipped(frame.message),

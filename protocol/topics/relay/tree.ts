@@ -69,6 +69,11 @@ export interface StoredTree {
   readonly isActive: boolean
 }
 
+interface RowChange {
+  /** The new row, or undefined if the row is to be deleted. */
+  readonly stored: StoredTree | undefined
+}
+
 interface ChildState {
   size: number
   objects: number
@@ -80,8 +85,8 @@ interface ChildState {
  * Returns true if a count has changed enough to be reported again. `before` is undefined if the
  * object has hibernated and forgotten what it last reported.
  */
-export function hasDrifted(now: number, before: number | undefined): boolean {
-  return before === undefined || Math.abs(now - before) > before * COUNT_DRIFT
+export function hasDrifted(count: number, before: number | undefined): boolean {
+  return before === undefined || Math.abs(count - before) > before * COUNT_DRIFT
 }
 
 export class Tree {
@@ -185,7 +190,7 @@ export class Tree {
   }
 
   /** Returns the counts to send to a node, and remembers that they have been reported. */
-  tallyFor(node: string, nowMs: number): Tally {
+  reportTally(node: string, nowMs: number): Tally {
     const child = this.#children.get(node)
     const isBelow = parentNode(node) === this.node
     if (isBelow) {
@@ -311,7 +316,7 @@ export class Tree {
    * Counts a subscriber that we are redirecting to a child, so that messages are forwarded there
    * immediately.
    */
-  expect(node: string, nowMs: number): void {
+  expectSubscriber(node: string, nowMs: number): void {
     const { size = 0, objects = 1 } = this.#children.get(node) ?? {}
     this.#children.set(node, {
       size: size + 1,
@@ -323,10 +328,10 @@ export class Tree {
   // ---- storage ----------------------------------------------------------------------------------
 
   /**
-   * Returns undefined if the stored row is up to date. Otherwise `stored` is the new row, or
-   * undefined if the row can be deleted.
+   * Returns the change that brings the stored row up to date, which the caller must then apply, or
+   * undefined if none is needed.
    */
-  changedRow(isActive: boolean): { readonly stored: StoredTree | undefined } | undefined {
+  takeRowChange(isActive: boolean): RowChange | undefined {
     const before = this.#stored
     const isNeeded = this.#children.size > 0 || (this.#parent !== undefined && isActive)
     if (!isNeeded) {

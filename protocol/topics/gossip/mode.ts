@@ -1,0 +1,108 @@
+// Decides what a subscriber asks of its *neighbours*, the subscribers to which it has direct links.
+// While the *relay* (the Durable Object that distributes the topic) delivers every message, they
+// only announce ids. If the relay disconnects or loses a message, we ask them to push full
+// messages, until the relay has worked for `stableMs` again.
+
+import { NEVER } from '../../core/base/units.ts'
+import type { TopicFrame } from '../frames.ts'
+import type { GossipSettings } from './limits.ts'
+import type { Emit, Neighbour } from './types.ts'
+
+interface Ports {
+  readonly settings: GossipSettings
+  readonly neighbours: ReadonlyMap<string, Neighbour>
+  readonly emit: Emit
+  isRelayConnected(): boolean
+}
+
+export class Mode {
+  readonly #ports: Ports
+  #wantsBodies = false
+  #isRelayPeer = true
+  /** When the relay will have worked for long enough that we can stop asking for full messages. */
+  #stableAtMs = NEVER
+  /**
+   * Messages that a neighbour delivered first, each with the deadline for the relay to deliver it
+   * too. The entries are ordered by deadline.
+   */
+  readonly #relayDeadlines = new Map<string, number>()
+
+  constructor(ports: Ports) {
+    this.#ports = ports
+  }
+
+  /** True while we ask our neighbours to push full messages. */
+  get wantsBodies(): boolean {
+    return this.#wantsBodies
+  }
+
+  /** False on a device that does not forward messages for others, such as a phone. */
+  get isRelayPeer(): boolean {
+    return this.#isRelayPeer
+  }
+
+  get wakeAtMs(): number {
+    const [firstDeadlineMs = NEVER] = this.#relayDeadlines.values()
+    return Math.min(firstDeadlineMs, this.#stableAtMs)
+  }
+
+  /** Returns the frame that tells a neighbour our mode. */
+  toFrame(kind: 'hello' | 'bodies'): TopicFrame {
+    return { kind, wantsBodies: this.#wantsBodies, isRelayPeer: this.#isRelayPeer }
+  }
+
+  relayLost(): void {
+    this.#stableAtMs = NEVER
+    this.change({ wantsBodies: true })
+  }
+
+  relayReconnected(nowMs: number): void {
+    this.#stableAtMs = nowMs + this.#ports.settings.stableMs
+  }
+
+  /** Gives the relay `gapMs` to deliver a message that a neighbour has delivered first. */
+  expectFromRelay(id: string, nowMs: number): void {
+    this.#relayDeadlines.set(id, nowMs + this.#ports.settings.gapMs)
+  }
+
+  relayDelivered(id: string): void {
+    this.#relayDeadlines.delete(id)
+  }
+
+  wake(nowMs: number): void {
+    for (const [id, deadlineMs] of this.#relayDeadlines) {
+      if (deadlineMs > nowMs) {
+        break
+      }
+
+      // The relay has lost this message.
+      this.#relayDeadlines.delete(id)
+
+      if (this.#ports.isRelayConnected()) {
+        this.#stableAtMs = nowMs + this.#ports.settings.stableMs
+      }
+
+      this.change({ wantsBodies: true })
+    }
+
+    if (nowMs >= this.#stableAtMs) {
+      this.#stableAtMs = NEVER
+      this.change({ wantsBodies: false })
+    }
+  }
+
+  /** Changes the mode, and tells all neighbours if it differs from the current one. */
+  change(mode: { readonly wantsBodies?: boolean; readonly isRelayPeer?: boolean }): void {
+    const { wantsBodies = this.#wantsBodies, isRelayPeer = this.#isRelayPeer } = mode
+    if (wantsBodies === this.#wantsBodies && isRelayPeer === this.#isRelayPeer) {
+      return
+    }
+
+    this.#wantsBodies = wantsBodies
+    this.#isRelayPeer = isRelayPeer
+
+    for (const to of this.#ports.neighbours.keys()) {
+      this.#ports.emit({ kind: 'send', to, frames: [this.toFrame('bodies')] })
+    }
+  }
+}

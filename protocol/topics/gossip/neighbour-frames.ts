@@ -1,0 +1,237 @@
+// Handles the frames that a subscriber of a topic receives from its *neighbours*, the subscribers
+// to which it has direct links. Neighbours announce, request and push messages, and also the
+// *publisher keys* with which messages are verified.
+//
+// A neighbour is not trusted. The work that its frames cause is charged to its rate limit, and a
+// new message is only passed on for verification. The gossip machine (machine.ts) delivers it.
+
+import { equalBytes } from '../../core/base/bytes.ts'
+import { take } from '../../core/base/token-bucket.ts'
+import { idFrames, type TopicFrame } from '../frames.ts'
+import { messageCost, rateFor } from '../limits.ts'
+import type { PublisherKey } from '../message.ts'
+import type { Confirmations } from './confirmations.ts'
+import type { EdgeClock } from './edge-clock.ts'
+import { type GossipSettings, MESH_RATE } from './limits.ts'
+import type { Mode } from './mode.ts'
+import type { Outbox } from './outbox.ts'
+import type { PublisherKeys } from './publisher-keys.ts'
+import type { MessageStore } from './store.ts'
+import type { Emit, Neighbour } from './types.ts'
+import type { Wants } from './wants.ts'
+
+/** The cost of one announced id under `MESH_RATE`. */
+const ID_COST = 0.1
+/** The cost of sending our recent ids to a new neighbour. */
+const CATCH_UP_COST = MESH_RATE.burst / 10
+
+type MessageFrame = Extract<TopicFrame, { kind: 'message' | 'unrelayed' }>
+type ModeFrame = Extract<TopicFrame, { kind: 'hello' | 'bodies' }>
+
+interface Ports {
+  readonly settings: GossipSettings
+  readonly neighbours: ReadonlyMap<string, Neighbour>
+  readonly clock: EdgeClock
+  readonly mode: Mode
+  /** The messages that we have seen. */
+  readonly store: MessageStore
+  /** The messages and keys that neighbours have announced, and that we still lack. */
+  readonly wants: Wants
+  readonly publisherKeys: PublisherKeys
+  /** Our own messages, for which we track whether they have reached our neighbours. */
+  readonly outbox: Outbox
+  readonly confirmations: Confirmations
+  readonly emit: Emit
+}
+
+export class NeighbourFrames {
+  readonly #ports: Ports
+
+  constructor(ports: Ports) {
+    this.#ports = ports
+  }
+
+  receive(from: string, frame: TopicFrame, nowMs: number): void {
+    const neighbour = this.#ports.neighbours.get(from)
+    if (neighbour === undefined) {
+      return
+    }
+
+    switch (frame.kind) {
+      case 'message':
+      case 'unrelayed':
+        return this.#onPushedMessage(from, neighbour, frame, nowMs)
+
+      case 'have':
+        if (this.#tryCharge(neighbour, frame.ids.length * ID_COST, nowMs)) {
+          this.#onAnnouncedIds(from, frame.ids, nowMs)
+        }
+        return
+
+      case 'confirm':
+        return this.#onConfirmRequest(from, neighbour, frame.ids, nowMs)
+
+      case 'confirmed':
+        for (const id of frame.ids) {
+          this.#ports.confirmations.confirmed(id, neighbour.peer)
+        }
+        return
+
+      case 'want':
+        return this.#sendRequested(from, neighbour, frame.ids, nowMs)
+
+      case 'publisherKey':
+        return this.#onPublisherKey(from, neighbour, frame.publisherKey, nowMs)
+
+      case 'wantPublisherKey': {
+        const publisherKey = this.#ports.publisherKeys.get(frame.session)
+        if (publisherKey && this.#tryCharge(neighbour, messageCost(publisherKey), nowMs)) {
+          this.#send(from, { kind: 'publisherKey', publisherKey })
+        }
+
+        return
+      }
+
+      case 'hello':
+      case 'bodies':
+        return this.#onMode(from, neighbour, frame, nowMs)
+
+      default:
+        return this.#ports.emit({ kind: 'drop', reason: 'unexpected' })
+    }
+  }
+
+  /** Tells a publisher which of its messages we have. The request also announces them. */
+  #onConfirmRequest(
+    from: string,
+    neighbour: Neighbour,
+    ids: readonly string[],
+    nowMs: number,
+  ): void {
+    if (!this.#tryCharge(neighbour, ids.length * ID_COST, nowMs)) {
+      return
+    }
+
+    this.#onAnnouncedIds(from, ids, nowMs)
+
+    const accepted = ids.filter((id) => this.#ports.store.hasValid(id))
+    if (accepted.length > 0) {
+      this.#send(from, { kind: 'confirmed', ids: accepted })
+    }
+  }
+
+  #onPublisherKey(
+    from: string,
+    neighbour: Neighbour,
+    publisherKey: PublisherKey,
+    nowMs: number,
+  ): void {
+    const wasRequested = this.#ports.wants.answered(publisherKey.session, from)
+    if (!wasRequested) {
+      // A late key still counts if this neighbour's message is waiting for it, because during an
+      // outage there may be no other source.
+      const isAwaited = this.#ports.publisherKeys.isAwaited(publisherKey.session, from)
+      if (!isAwaited || !this.#tryCharge(neighbour, messageCost(publisherKey), nowMs)) {
+        return
+      }
+    }
+
+    this.#ports.publisherKeys.received(from, publisherKey, nowMs)
+  }
+
+  /** Records a neighbour's mode. A new neighbour is also sent the ids of our recent messages. */
+  #onMode(from: string, neighbour: Neighbour, frame: ModeFrame, nowMs: number): void {
+    const isNew = frame.kind === 'hello' || !neighbour.isReady
+    neighbour.isReady = true
+    neighbour.wantsBodies = frame.wantsBodies
+    neighbour.isRelayPeer = frame.isRelayPeer
+
+    if (!isNew || !this.#tryCharge(neighbour, CATCH_UP_COST, nowMs)) {
+      return
+    }
+
+    const reply = frame.kind === 'hello' ? [this.#ports.mode.toFrame('bodies')] : []
+    const recentIds = idFrames('have', this.#ports.store.recentIds())
+    this.#send(from, ...reply, ...recentIds)
+  }
+
+  /** Charges a neighbour's rate limit. Returns false, and counts a drop, if it is exceeded. */
+  #tryCharge(neighbour: Neighbour, cost: number, nowMs: number, rate = MESH_RATE): boolean {
+    const paid = take(neighbour.paidUntilMs, rate, cost, nowMs)
+    if (paid.ok) {
+      neighbour.paidUntilMs = paid.paidUntilMs
+    } else {
+      this.#ports.emit({ kind: 'drop', reason: 'rate-limited' })
+    }
+
+    return paid.ok
+  }
+
+  /** Handles a whole message from a neighbour, whether or not we requested it. */
+  #onPushedMessage(
+    from: string,
+    neighbour: Neighbour,
+    { kind, message }: MessageFrame,
+    nowMs: number,
+  ): void {
+    const { id } = message
+
+    // Answering our request improves the neighbour's score. We do not verify duplicates, so a
+    // neighbour could earn that with any bytes under a known id. We therefore ignore a duplicate
+    // unless it matches our copy exactly.
+    const known = this.#ports.store.get(id)
+    if (known !== undefined && known !== message && !equalBytes(known.bytes, message.bytes)) {
+      return
+    }
+
+    this.#ports.wants.answered(id, from)
+
+    if (!this.#tryCharge(neighbour, messageCost(message), nowMs, rateFor(MESH_RATE, message))) {
+      return
+    }
+
+    if (this.#ports.store.has(id)) {
+      this.#ports.outbox.seenByNeighbour(id)
+    } else if (!this.#ports.clock.isTimely(id, nowMs)) {
+      this.#ports.emit({ kind: 'drop', reason: 'stale' })
+    } else if (this.#ports.clock.isSinceSubscription(id, nowMs)) {
+      this.#ports.publisherKeys.check({ from, message, isUnrelayed: kind === 'unrelayed' }, nowMs)
+    }
+  }
+
+  /**
+   * Plans to request the messages that we lack. A working relay gets `wantMs` to deliver them
+   * first.
+   */
+  #onAnnouncedIds(from: string, ids: readonly string[], nowMs: number): void {
+    const requestAtMs = this.#ports.mode.wantsBodies ? nowMs : nowMs + this.#ports.settings.wantMs
+    for (const id of ids) {
+      if (this.#ports.store.has(id)) {
+        this.#ports.outbox.seenByNeighbour(id)
+      } else if (
+        this.#ports.clock.isTimely(id, nowMs) &&
+        this.#ports.clock.isSinceSubscription(id, nowMs)
+      ) {
+        this.#ports.wants.announced(id, from, requestAtMs)
+      }
+    }
+  }
+
+  #sendRequested(to: string, neighbour: Neighbour, ids: readonly string[], nowMs: number): void {
+    const frames: TopicFrame[] = []
+    for (const id of ids) {
+      const message = this.#ports.store.get(id)
+      if (message !== undefined && this.#tryCharge(neighbour, messageCost(message), nowMs)) {
+        frames.push({ kind: 'message', message })
+      }
+    }
+
+    this.#send(to, ...frames)
+  }
+
+  #send(to: string, ...frames: readonly TopicFrame[]): void {
+    if (frames.length > 0) {
+      this.#ports.emit({ kind: 'send', to, frames })
+    }
+  }
+}

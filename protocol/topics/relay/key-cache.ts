@@ -1,0 +1,37 @@
+// The publisher keys that a relay object has verified. A *publisher key* is the short-lived record
+// with which a peer's messages are verified, and its *session* is that key's id.
+
+import { BoundedMap } from '../../core/base/bounded-map.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
+import { PUBLISHER_KEYS_MAX } from '../limits.ts'
+import type { PublisherKey } from '../message.ts'
+import type { KnownPublisherKey } from './types.ts'
+
+export class KeyCache {
+  readonly #bySession = new BoundedMap<string, KnownPublisherKey>(PUBLISHER_KEYS_MAX)
+
+  get(session: string): KnownPublisherKey | undefined {
+    return this.#bySession.get(session)
+  }
+
+  /** Returns true if exactly these bytes have been verified, including any endorsement. */
+  isVerified({ session, bytes }: PublisherKey): boolean {
+    const known = this.#bySession.get(session)
+    return known !== undefined && equalBytes(known.publisherKey.bytes, bytes)
+  }
+
+  /** Returns the session's entry, after adding this key if there was none. */
+  getOrAdd(publisherKey: PublisherKey): KnownPublisherKey {
+    const { session } = publisherKey
+    const known = this.#bySession.get(session) ?? { publisherKey, isAnnounced: false }
+    this.#bySession.set(session, known)
+
+    return known
+  }
+
+  /** Stores the key in place of any other version of it. */
+  replace(publisherKey: PublisherKey): void {
+    const isAnnounced = this.#bySession.get(publisherKey.session)?.isAnnounced ?? false
+    this.#bySession.set(publisherKey.session, { publisherKey, isAnnounced })
+  }
+}
