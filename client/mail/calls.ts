@@ -1,13 +1,9 @@
-// Tracks this tab's calls of `send()`. Each call first finds its recipient. Its message then goes
-// to the leading tab, and the call ends when the leader reports the message as sent or failed.
+// Carries out this tab's calls of `send()`. It finds each message's recipient, keeps the messages
+// in order, and performs the effects of the machine in protocol/mail/routing.ts, which chooses
+// between the outbox and a link, and decides how each call ends.
 //
-// The channel router calls `send`, and mail.ts passes on the leader's reports.
-//
-// Three kinds of message are not mail, and take a link directly: those to a single tab, those to a
-// peer without a persistent identity, and those that are too large for a mailbox.
-//
-// The *leader* is the one tab of this device that runs the outbox. An *endpoint* is one tab of a
-// peer. To *greet* an endpoint is to ask it which device it runs on (tab-links.ts).
+// The channel router calls `send`. mail.ts passes on the reports of the *leader*, the one tab of
+// this device that runs the outbox. An *endpoint* is one tab of a peer.
 
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
@@ -15,18 +11,24 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { MAIL_MESSAGE_BYTES_MAX, MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
-import type { Failure } from '../../protocol/mail/outbox/types.ts'
-import { type Endpoint, setAlarm, type Via } from '../core/index.ts'
+import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
+import {
+  type ChannelReceipt,
+  type MessageSummary,
+  type RoutingEffect,
+  type RoutingInput,
+  RoutingMachine,
+} from '../../protocol/mail/routing.ts'
+import { type Endpoint, MachineRunner, type Via } from '../core/index.ts'
 import { getAccount, parseRecipient, type RoutedMessage } from '../core/internals.ts'
-import type { ChannelReceipt, Deliveries, TabContext } from './deliveries.ts'
+import type { Deliveries, TabContext } from './deliveries.ts'
 import { findUser } from './find-user.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
 import { createOwnCopy } from './own-copy.ts'
 import type { OutgoingMessage, UnaddressedMessage } from './tab-messages.ts'
 
-/** How many direct messages can wait for their `read` receipt. */
-const UNREAD_DIRECT_MAX = 4_096
+/** How many messages that took a link can wait for their `read` receipt. */
+const UNHANDLED_MAX = 4_096
 
 interface Call {
   message: OutgoingMessage | UnaddressedMessage
@@ -34,14 +36,10 @@ interface Call {
   readonly result: PromiseWithResolvers<Via>
   /** Aborted when the message has left or failed. */
   readonly ended: AbortController
-  /** Whether the message went to the leader's outbox, or straight onto a link. */
-  path: 'undecided' | 'mail' | 'direct'
-  /** False once `send()` has timed out. A failure is then reported as a receipt. */
-  isAwaited: boolean
 }
 
-/** A message that took a link directly, and whose `read` receipt has not arrived yet. */
-interface UnreadMessage {
+/** A message that took a link, and that no listener of the peer has handled yet. */
+interface UnhandledMessage {
   readonly receipt: ChannelReceipt
   readonly sending: Promise<unknown>
 }
@@ -50,13 +48,13 @@ export class Calls {
   readonly #context: TabContext
   readonly #deliveries: Deliveries
   readonly #lacksMailbox: (peer: PeerId) => boolean
+  readonly #machine: RoutingMachine<Endpoint>
+  readonly #runner: MachineRunner<RoutingInput<Endpoint>, RoutingEffect<Endpoint>>
   readonly #calls = new Map<string, Call>()
   /** `#toUsers` and `#toPeers` keep the messages to each recipient in the order of their calls. */
   readonly #toUsers = new OrderedTasks()
   readonly #toPeers = new OrderedTasks()
-  readonly #unreadDirect = new BoundedMap<string, UnreadMessage>(UNREAD_DIRECT_MAX)
-  /** Set while no tab can open the outbox. */
-  #storageFailure: Failure | undefined
+  readonly #unhandled = new BoundedMap<string, UnhandledMessage>(UNHANDLED_MAX)
 
   constructor(
     context: TabContext,
@@ -66,12 +64,13 @@ export class Calls {
     this.#context = context
     this.#deliveries = deliveries
     this.#lacksMailbox = lacksMailbox
-  }
 
-  /** Counts the unsent messages, here and in the outbox, for which no `send()` is waiting. */
-  countUnawaited(outboxIds: readonly string[]): number {
-    const ids = new Set([...outboxIds, ...this.#calls.keys()])
-    return [...ids].filter((id) => !this.#calls.get(id)?.isAwaited).length
+    this.#machine = new RoutingMachine<Endpoint>({
+      findEndpoint: (message) => this.#findEndpoint(message),
+      isEphemeral: (endpoint) => context.links.isEphemeral(endpoint),
+      lacksMailbox,
+    })
+    this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
   }
 
   async send(routed: RoutedMessage, deadlineMs: number): Promise<Via> {
@@ -82,7 +81,7 @@ export class Calls {
       })
     }
 
-    const opening = this.#createCall(routed, deadlineMs)
+    const beginning = this.#begin(routed, deadlineMs)
 
     // A recipient is named by either a user id or a peer id, and until the lookup ends we cannot
     // tell whether two such names mean the same peer. To preserve the order, a message waits for
@@ -93,19 +92,21 @@ export class Calls {
     const earlier = otherKind.settled()
     const routing = sameKind.run(id ?? (userId as string), async () => {
       await earlier
-      await this.#route(await opening, routed.to)
+      await this.#route(await beginning, routed.to)
     })
 
-    const result = opening.then((call) => call.result.promise)
+    const result = beginning.then((call) => call.result.promise)
     const [via] = await Promise.all([result, routing])
     return via
   }
 
-  // ---- reports from the leader and from links ---------------------------------------------------
+  dispatch(input: RoutingInput<Endpoint>): void {
+    this.#runner.dispatch(input)
+  }
 
-  /** The message has reached a device or its mailbox. */
-  sent(id: string, via: Via): void {
-    this.#endCall(id)?.result.resolve(via)
+  /** Counts the unsent messages, here and in the outbox, for which no `send()` is waiting. */
+  countUnawaited(outboxIds: readonly string[]): number {
+    return this.#machine.countUnawaited(outboxIds)
   }
 
   /** Called when the leader has found the peer id of a user whom this tab could not look up. */
@@ -121,116 +122,26 @@ export class Calls {
     if (copyToSelf) {
       this.#showInOtherTabs(createOwnCopy(this.#context.host, call.message))
     }
+
+    this.dispatch({ kind: 'addressed', id, to })
   }
 
-  /**
-   * Called when the outbox has given up on a message. This is ignored if we have meanwhile sent the
-   * message directly over a link.
-   */
-  rejected(id: string, failure: Failure): void {
-    const call = this.#calls.get(id)
-    if (call?.path === 'mail') {
-      this.#fail(call, toError(failure, call.message))
-    }
-  }
-
-  /** Passes a receipt on to the application, or turns a failure into the rejection of its call. */
-  receipt(receipt: ChannelReceipt, failure: Failure | undefined): void {
-    const call = this.#calls.get(receipt.id)
-    if (call === undefined || failure === undefined) {
-      // A suspended tab may have missed the leader's `sent` report. The receipt then ends the call,
-      // or we would hand the delivered message to the next leader again.
-      if (receipt.state === 'delivered') {
-        this.sent(receipt.id, 'mailbox')
-      }
-
-      this.#deliveries.report(receipt)
+  /** Called when a listener of the peer has handled a message that took a link. */
+  handledDirectly(peer: PeerId, id: string): void {
+    const unhandled = this.#unhandled.get(id)
+    if (unhandled?.receipt.to !== peer) {
       return
     }
 
-    // The outbox found no mailbox for the peer. It may still be connected to this tab, and only
-    // have been slow to answer our greeting, so we try sending over a link instead.
-    const { to } = receipt
-    if (failure.code === 'peer-unreachable' && to !== undefined && this.#lacksMailbox(to)) {
-      this.divert(to)
-    }
-
-    // No `receipt` event is due if the message now takes a link, or if `send()` can still reject.
-    // Otherwise `send()` has timed out, and the event is the only way to report the failure.
-    if (call.path === 'direct' || call.isAwaited) {
-      this.#deliveries.dismiss(receipt)
-      this.rejected(receipt.id, failure)
-    } else {
-      this.#endCall(receipt.id)?.result.reject(toError(failure, call.message))
-      this.#deliveries.report(receipt)
-    }
+    const { receipt, sending } = unhandled
+    this.#unhandled.delete(id)
+    void sending.then(() => this.#deliveries.report({ ...receipt, state: 'read' }))
   }
 
-  /** The peer's application has read a message that took a link directly. */
-  handledDirectly(peer: PeerId, id: string): void {
-    const unread = this.#unreadDirect.get(id)
-    if (unread?.receipt.to === peer) {
-      this.#unreadDirect.delete(id)
-      void unread.sending.then(() => this.#deliveries.report({ ...unread.receipt, state: 'read' }))
-    }
-  }
+  // ---- starting a call --------------------------------------------------------------------------
 
-  /** Takes the messages to a peer back from the outbox, because that peer does not use mail. */
-  divert(peer: PeerId): void {
-    for (const call of this.#calls.values()) {
-      if (call.path !== 'mail' || call.message.to !== peer) {
-        continue
-      }
-
-      const endpoint = this.#findEndpoint(call.message)
-      if (endpoint !== undefined) {
-        this.#context.toLeader({ kind: 'cancel', id: call.message.id })
-        this.#sendDirectly(call, endpoint)
-      }
-    }
-  }
-
-  /** Gives a new leader the pending messages, which its predecessor may not have stored. */
-  handOver(): void {
-    this.#storageFailure = undefined
-    for (const call of this.#calls.values()) {
-      if (call.path === 'mail') {
-        this.#mail(call)
-      }
-    }
-  }
-
-  storageFailed(problem: unknown): void {
-    this.#storageFailure = { code: 'storage-failed', message: `mail failed: ${String(problem)}` }
-
-    // Only the calls that are still awaited fail now. A message whose `send()` has timed out may
-    // have been stored by an earlier leader, so only the next leader can report its outcome.
-    for (const [id, call] of this.#calls) {
-      if (call.isAwaited) {
-        this.rejected(id, this.#storageFailure)
-      }
-    }
-  }
-
-  close(): void {
-    const problem =
-      'closed before the message was delivered; it may still be sent when this identity is used again'
-
-    for (const [id, call] of this.#calls) {
-      // This message has not been routed yet. We put it into the outbox, so that it is sent the
-      // next time that this identity is used.
-      if (call.path === 'undecided') {
-        this.#mail(call)
-      }
-
-      this.#endCall(id)?.result.reject(new WaypostError('closed', problem))
-    }
-  }
-
-  // ---- addressing -------------------------------------------------------------------------------
-
-  /** Finds the recipient, and registers the call with its timeout. */
-  async #createCall(routed: RoutedMessage, deadlineMs: number): Promise<Call> {
+  /** Finds the recipient, and starts the call's timeout. */
+  async #begin(routed: RoutedMessage, deadlineMs: number): Promise<Call> {
     const { host, port } = this.#context
     const { channel, data, options } = routed
     const { priority = 'normal', ttlMs = MAIL_TTL_MS, signal } = options
@@ -264,33 +175,41 @@ export class Calls {
     }
     const message = { ...address, id, channel, data, priority, ttlMs, keepForNextLogin }
     const call = this.#register(message, options)
-
-    const alarm = setAlarm(deadlineMs, () => this.#timeOut(call))
-    call.ended.signal.addEventListener('abort', alarm.cancel)
+    this.dispatch({ kind: 'begin', message: summarize(message), deadlineMs })
 
     return call
   }
 
-  /**
-   * Returns the recipient's connected endpoint, if there is one. For a message to a user, the
-   * endpoint must also be logged in as that user, because a removed device still has the key.
-   */
-  #findEndpoint({ to, userId }: Call['message']): Endpoint | undefined {
-    const endpoint = to && this.#context.port.endpointOf(to)
-    return userId === undefined || endpoint?.access?.userId === userId ? endpoint : undefined
+  #register(message: Call['message'], options: Call['options']): Call {
+    const { id } = message
+    const call: Call = {
+      message,
+      options,
+      result: Promise.withResolvers(),
+      ended: new AbortController(),
+    }
+    this.#calls.set(id, call)
+
+    const abort = () => {
+      const problem = 'send was aborted; the message may still arrive'
+      const error = new WaypostError('aborted', problem, { cause: options.signal?.reason })
+      this.dispatch({ kind: 'aborted', id, error })
+    }
+    options.signal?.addEventListener('abort', abort, { signal: call.ended.signal })
+
+    return call
   }
 
-  // ---- sending ----------------------------------------------------------------------------------
-
-  /** Decides between the outbox and a direct link, and sends the message on its way. */
+  /** Learns what the machine needs to know about the recipient, and lets it choose a route. */
   async #route(call: Call, to: RoutedMessage['to']): Promise<void> {
     const { port, links } = this.#context
-    const { message } = call
-    const tab = port.endpointOf(to)
-    const isForTab = tab !== undefined && tab.connectionId === parseRecipient(to).connectionId
+    const { message, options } = call
+    const endpoint = port.endpointOf(to)
+    const isNamed = endpoint?.connectionId === parseRecipient(to).connectionId
+    const namedTab = isNamed ? endpoint : undefined
 
-    // Greeting the peer tells us whether it has a device, and so uses mail.
-    if (!isForTab && message.to !== undefined) {
+    // The answer to a greeting tells us whether the peer has a device, and so uses mail.
+    if (namedTab === undefined && message.to !== undefined) {
       await links.greet(message.to)
     }
 
@@ -298,68 +217,36 @@ export class Calls {
       return
     }
 
-    // Move the call to the end of the map. Calls are registered as their lookups finish, in any
-    // order, but `handOver` must give them to a new leader in the order in which they were routed.
-    this.#calls.delete(message.id)
-    this.#calls.set(message.id, call)
+    this.dispatch({ kind: 'route', id: message.id, namedTab })
 
-    const endpoint = isForTab ? tab : this.#findEndpoint(message)
-    const fitsMailbox = message.data.length <= MAIL_MESSAGE_BYTES_MAX
-    const canBeMailed = fitsMailbox && this.#storageFailure === undefined
-    const needsLink = isForTab || !canBeMailed
-
-    // An ephemeral peer has no persistent identity, and so no mailbox.
-    if (endpoint !== undefined && (needsLink || links.isEphemeral(endpoint))) {
-      this.#sendDirectly(call, endpoint)
-    } else {
-      this.#mail(call)
-    }
-
-    if (call.options.copyToSelf && message.to !== undefined) {
-      this.#copyToSelf(message, call.options)
+    if (options.copyToSelf && message.to !== undefined) {
+      this.#copyToSelf(message, options)
     }
   }
 
-  #mail(call: Call): void {
-    const { message } = call
-    call.path = 'mail'
-
-    if (message.data.length > MAIL_MESSAGE_BYTES_MAX) {
-      const problem = `a mailed message can have at most ${MAIL_MESSAGE_BYTES_MAX} bytes; use a stream for larger data`
-      this.#fail(call, new WaypostError('too-large', problem))
-    } else if (this.#storageFailure !== undefined) {
-      this.rejected(message.id, this.#storageFailure)
-    } else {
-      this.#context.toLeader({ kind: 'send', message })
-    }
+  /**
+   * Returns the recipient's connected endpoint, if there is one. For a message to a user, the
+   * endpoint must also be logged in as that user, because a removed device still has the key.
+   */
+  #findEndpoint({ to, userId }: MessageSummary): Endpoint | undefined {
+    const endpoint = to && this.#context.port.endpointOf(to)
+    return userId === undefined || endpoint?.access?.userId === userId ? endpoint : undefined
   }
 
-  #sendDirectly(call: Call, endpoint: Endpoint): void {
-    const { id, to, channel, data, ttlMs } = call.message
-    const receipt = {
-      id,
-      to,
-      channel,
-      userId: endpoint.access?.userId,
-      state: 'delivered',
-    } as const
+  /** Shows a sent message in this device's other tabs, and mails a copy to our other devices. */
+  #copyToSelf(original: OutgoingMessage, options: Call['options']): void {
+    const { host } = this.#context
+    const copy = createOwnCopy(host, original)
+    this.#showInOtherTabs(copy)
 
-    call.path = 'direct'
+    this.#register(copy, options).result.promise.catch((error: WaypostError) => {
+      const hasOtherDevices = error.code !== 'peer-unreachable'
+      if (hasOtherDevices) {
+        host.report.failure('copying mail')(error)
+      }
+    })
 
-    const sending = this.#context.port
-      .sendByLink(endpoint, data, { ...call.options, timeoutMs: ttlMs })
-      .then(
-        (via) => {
-          this.sent(id, via)
-          this.#deliveries.report(receipt)
-        },
-        (error: WaypostError) => {
-          this.#unreadDirect.delete(id)
-          this.#fail(call, error)
-        },
-      )
-
-    this.#unreadDirect.set(id, { receipt, sending })
+    this.dispatch({ kind: 'mailCopy', message: summarize(copy) })
   }
 
   #showInOtherTabs({ to, id, data }: OutgoingMessage): void {
@@ -370,52 +257,55 @@ export class Calls {
     })
   }
 
-  /** Shows a sent message in this device's other tabs, and mails a copy to our other devices. */
-  #copyToSelf(original: OutgoingMessage, options: Call['options']): void {
-    const { host } = this.#context
-    const message = createOwnCopy(host, original)
-    this.#showInOtherTabs(message)
+  // ---- the machine's effects --------------------------------------------------------------------
 
-    const copy = this.#register(message, options)
-    copy.isAwaited = false
-    copy.result.promise.catch((error: WaypostError) => {
-      const hasOtherDevices = error.code !== 'peer-unreachable'
-      if (hasOtherDevices) {
-        host.report.failure('copying mail')(error)
-      }
-    })
+  #perform(effect: RoutingEffect<Endpoint>): void {
+    const { toLeader } = this.#context
 
-    this.#mail(copy)
+    switch (effect.kind) {
+      case 'mail':
+        return toLeader({ kind: 'send', message: this.#getCall(effect.id).message })
+      case 'cancelMail':
+        return toLeader({ kind: 'cancel', id: effect.id })
+      case 'sendByLink':
+        return this.#sendByLink(this.#getCall(effect.id), effect.endpoint)
+      case 'timeOut':
+        return this.#timeOut(this.#getCall(effect.id))
+      case 'succeed':
+        return this.#endCall(effect.id).result.resolve(effect.via)
+      case 'fail':
+        return this.#endCall(effect.id).result.reject(effect.error)
+      case 'reportReceipt':
+        return this.#deliveries.report(effect.receipt)
+      case 'dismissReceipt':
+        return this.#deliveries.dismiss(effect.receipt)
+    }
   }
 
-  // ---- outcomes ---------------------------------------------------------------------------------
+  #sendByLink({ message, options }: Call, endpoint: Endpoint): void {
+    const { id, to, channel, data, ttlMs } = message
+    const userId = endpoint.access?.userId
+    const receipt = { id, to, userId, channel, state: 'delivered' } as const
 
-  #register(message: Call['message'], options: Call['options']): Call {
-    const call: Call = {
-      message,
-      options,
-      result: Promise.withResolvers(),
-      ended: new AbortController(),
-      path: 'undecided',
-      isAwaited: true,
-    }
+    const sending = this.#context.port
+      .sendByLink(endpoint, data, { ...options, timeoutMs: ttlMs })
+      .then(
+        (via) => {
+          this.dispatch({ kind: 'sent', id, via })
+          this.#deliveries.report(receipt)
+        },
+        (error: WaypostError) => {
+          this.#unhandled.delete(id)
+          this.dispatch({ kind: 'linkFailed', id, error })
+        },
+      )
 
-    this.#calls.set(message.id, call)
-
-    const abort = () => {
-      this.#context.toLeader({ kind: 'cancel', id: message.id })
-      const problem = 'send was aborted; the message may still arrive'
-      this.#fail(call, new WaypostError('aborted', problem, { cause: options.signal?.reason }))
-    }
-
-    options.signal?.addEventListener('abort', abort, { signal: call.ended.signal })
-    return call
+    this.#unhandled.set(id, { receipt, sending })
   }
 
-  /** `timeoutMs` limits how long the caller waits, but does not cancel delivery. */
-  #timeOut(call: Call): void {
-    const { id, to, userId } = call.message
-    const { timeoutMs = DEFAULT_TIMEOUT_MS } = call.options
+  #timeOut({ message, options, result }: Call): void {
+    const { id, to, userId } = message
+    const { timeoutMs = DEFAULT_TIMEOUT_MS } = options
     const cause = this.#context.host.edge.problem
     const lacksMailbox = to !== undefined && this.#lacksMailbox(to)
     const reason = lacksMailbox ? 'the peer has no mailbox yet' : cause?.message
@@ -430,40 +320,23 @@ export class Calls {
       'The client keeps trying, so do not send it again. A `receipt` event reports the outcome.'
 
     const error = new WaypostError('timeout', problem, { hint, cause })
-
-    call.isAwaited = false
-    call.result.reject(Object.assign(error, { messageId: id }))
+    result.reject(Object.assign(error, { messageId: id }))
   }
 
-  #fail({ message }: Call, error: WaypostError): void {
-    const { id, to, userId, channel } = message
-    const call = this.#endCall(id)
-    call?.result.reject(error)
-
-    if (call?.isAwaited === false) {
-      this.#deliveries.report({ id, to, userId, channel, state: 'failed' })
-    }
+  /** The machine names only calls that it has not ended yet. */
+  #getCall(id: string): Call {
+    return this.#calls.get(id) as Call
   }
 
-  #endCall(id: string): Call | undefined {
-    const call = this.#calls.get(id)
+  #endCall(id: string): Call {
+    const call = this.#getCall(id)
     this.#calls.delete(id)
-    call?.ended.abort('ended')
+    call.ended.abort('ended')
 
     return call
   }
 }
 
-/**
- * Turns the outbox's failure into an error. Its text names the recipient by peer id, which we
- * replace with the user id if that is what the application passed.
- */
-function toError(
-  { code, reason, message, hint }: Failure,
-  { to, userId }: Call['message'],
-): WaypostError {
-  const wasSentToUser = userId !== undefined && to !== undefined
-  const problem = wasSentToUser ? message.replace(to, () => `'${userId}'`) : message
-
-  return new WaypostError(code, problem, hint === undefined ? { reason } : { reason, hint })
+function summarize({ id, to, userId, channel, data }: Call['message']): MessageSummary {
+  return { id, to, userId, channel, bytes: data.length }
 }

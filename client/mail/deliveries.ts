@@ -15,6 +15,7 @@ import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { readFlags } from '../../protocol/core/channels/messages.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { OWN_COPY } from '../../protocol/mail/envelope-content.ts'
+import type { ChannelReceipt } from '../../protocol/mail/routing.ts'
 import type { FeatureHost } from '../core/index.ts'
 import {
   type Handling,
@@ -23,7 +24,6 @@ import {
   UNACKNOWLEDGED,
 } from '../core/internals.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
-import type { StoredReceipt } from './storage.ts'
 import type { TabLinks } from './tab-links.ts'
 import type { ReceivedMessage, ToLeader } from './tab-messages.ts'
 import type { MailTabs } from './tabs.ts'
@@ -40,12 +40,6 @@ export interface TabContext {
   readonly links: TabLinks
   toLeader(message: ToLeader): void
 }
-
-/**
- * A receipt to emit. `order` identifies it in the leader's storage, and is absent if it was never
- * stored, for example because the message went directly over a link.
- */
-export type ChannelReceipt = Omit<StoredReceipt, 'order' | 'atMs'> & { readonly order?: number }
 
 type Fate = 'read' | 'refused'
 
