@@ -126,6 +126,8 @@ export interface MessageRouter {
    * includes it.
    */
   readonly unsent: number
+  /** True if the recipient is this client's own identity or user, which a list in `to` skips. */
+  isSelf(to: To): boolean
   /** Sends a reliable message. The application's `send()` settles with the result. */
   send(message: RoutedMessage): Promise<Via>
   /**

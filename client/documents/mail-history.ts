@@ -14,6 +14,7 @@ import {
   type Handle,
   Listeners,
   type On,
+  type To,
 } from '../core/index.ts'
 import { sendToEach } from '../core/internals.ts'
 import type { SharedDocument } from './api.ts'
@@ -202,10 +203,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       return sendTo(options.to as User)
     }
 
-    // The list may include this user, whose devices already get the message through the history. We
-    // skip this user, unless there is no other recipient.
-    const others = recipients.filter(({ userId }) => userId !== this.#ownUserId)
-    await sendToEach(others.length > 0 ? others : recipients, (user) => sendTo(user as User))
+    const isSelf = (user: To) => (user as User).userId === this.#ownUserId
+    await sendToEach(recipients, (user) => sendTo(user as User), isSelf)
   }
 
   async #sendTo({ userId }: User, content: Content, encodedContent: Uint8Array): Promise<void> {

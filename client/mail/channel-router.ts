@@ -7,7 +7,7 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
-import { checkDuration, type FeatureHost, nowMs, type Via, within } from '../core/index.ts'
+import { checkDuration, type FeatureHost, nowMs, type To, type Via, within } from '../core/index.ts'
 import {
   describeRecipient,
   extendCore,
@@ -15,6 +15,7 @@ import {
   type Handling,
   type LinkedMessage,
   type MessageRouter,
+  parseRecipient,
   type RoutedMessage,
   type RouterPort,
 } from '../core/internals.ts'
@@ -54,6 +55,11 @@ class ChannelRouter implements MessageRouter {
 
   get unsent(): number {
     return this.mail?.unsent ?? 0
+  }
+
+  isSelf(to: To): boolean {
+    const { id, userId } = parseRecipient(to)
+    return id === undefined ? userId === this.#host.waypost.userId : id === this.#host.self.id
   }
 
   async send(routed: RoutedMessage): Promise<Via> {

@@ -103,6 +103,20 @@ it('sends to each other user in a list, and names those who have failed', async 
   }
 })
 
+it('skips the sender in a list on the channel too, even if nobody else is left', async () => {
+  const [ada, bob] = [await open('ada'), await open('bob')]
+  const sendToList = (...to: (string | { userId: string })[]) =>
+    ada.tab.run((waypost) => waypost.channel('dm').send('Lunch?', { to }))
+
+  const receipts = await sendToList({ userId: 'ada' }, ada.tab.waypost.id, { userId: 'bob' })
+  expect(receipts.map(({ to }) => to)).toEqual([{ userId: 'bob' }])
+  expect(await sendToList({ userId: 'ada' })).toEqual([])
+  await ada.tab.run(() => ada.history.send('Alone?', { to: [{ userId: 'ada' }] }))
+  await team.advance(MINUTE)
+
+  expect(linesOf(bob.history)).toEqual(['from ada: Lunch? (unread)'])
+})
+
 it('is not counted as an edited document when signing out', async () => {
   const [ada] = [await open('ada'), await open('bob')]
   const notes = await ada.tab.run((waypost) => team.sdk.openDocument(waypost, 'notes'))

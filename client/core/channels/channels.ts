@@ -79,6 +79,8 @@ export class Channels<From extends Contact> {
   unsent = 0
   /** Called when the application adds a listener to any channel. */
   declare onListen?: (event: string) => void
+  /** True for a recipient that `send()` skips in a list, because it is the sender. */
+  declare isSelf?: (to: To) => boolean
 
   constructor(owner: ChannelOwner) {
     this.#owner = owner
@@ -267,10 +269,12 @@ export class Channels<From extends Contact> {
       return this.#sendOne(channel, message, options as AddressedOptions<To>)
     }
 
-    return sendToEach(options.to, async (to) => {
+    const sendTo = async (to: To) => {
       const receipt = await this.#sendOne(channel, message, { ...options, to })
       return { ...receipt, to }
-    })
+    }
+
+    return sendToEach(options.to, sendTo, this.isSelf)
   }
 
   /**

@@ -36,13 +36,14 @@ export function distinctRecipients(to: To | readonly To[]): To[] {
 
 /**
  * Starts `send` for all distinct recipients at once, and waits for every outcome. If any of them
- * has failed, it rejects with an error that lists them.
+ * has failed, it rejects with an error that lists them. It skips those for which `isSelf` is true.
  */
 export async function sendToEach<Result>(
   list: readonly To[],
   send: (to: To) => Promise<Result>,
+  isSelf?: (to: To) => boolean,
 ): Promise<Result[]> {
-  const recipients = distinctRecipients(list)
+  const recipients = distinctRecipients(list).filter((to) => !isSelf?.(to))
   const sendings = recipients.map(send)
   const outcomes = await Promise.allSettled(sendings)
 

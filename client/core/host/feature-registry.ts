@@ -266,6 +266,7 @@ class FeatureRegistry implements ClientFeatures {
     if (router !== undefined) {
       router.install(createRouterPort(this.#client))
       this.#client.channels.onListen = (event) => router.listenerAdded(event)
+      this.#client.channels.isSelf = (to) => router.isSelf(to)
     }
   }
 
