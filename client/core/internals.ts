@@ -11,7 +11,7 @@ export { type CircuitEnd, getConnectivity, getLinks } from './host/link-control.
 export { getLinkTuning } from './host/link-tuning.ts'
 
 // The extension points, through which the core calls features.
-export { extendCore, getExtensions, hasFeature } from './host/feature-registry.ts'
+export { extendCore, getExtensions, hasFeature, watchSends } from './host/feature-registry.ts'
 export type {
   LinkedMessage,
   MessageRouter,

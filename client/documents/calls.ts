@@ -261,7 +261,7 @@ export async function openMailHistory<Content = unknown>(
     .commit(new Map([[FOLDERS.history + document.id, MARK]]))
     .catch(host.report.failure('marking a mail history'))
 
-  return new DocumentHistory(document, channel, waypost.userId)
+  return new DocumentHistory(host, document, name, channel)
 }
 
 export const moveDocuments: DocumentMover = async (waypost, next) =>

@@ -7,16 +7,18 @@
 
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import {
   type CallOptions,
   type Channel,
   type ChannelOptions,
+  type FeatureHost,
   type Handle,
   Listeners,
   type On,
   type To,
 } from '../core/index.ts'
-import { sendToEach } from '../core/internals.ts'
+import { getExtensions, parseRecipient, sendToEach, watchSends } from '../core/internals.ts'
 import type { SharedDocument } from './api.ts'
 
 /** The options of `openMailHistory()`. */
@@ -28,7 +30,7 @@ export interface MailHistoryOptions<Content>
 export interface HistoryMessage<Content = unknown> {
   /** Unique within the history, and suitable as a React key. */
   readonly id: string
-  /** The other user in the conversation. It is undefined if a guest has sent the message. */
+  /** The other user in the conversation. It is undefined for a guest. */
   readonly userId: string | undefined
   /** True if this user has sent the message, from any device. */
   readonly isOwn: boolean
@@ -54,8 +56,8 @@ export interface MailHistory<Content = unknown> extends Pick<Handle, 'state' | '
   /** The messages of all conversations, oldest first. Each change produces a new array. */
   readonly messages: readonly HistoryMessage<Content>[]
   /**
-   * Lists a message at once, and sends it. Resolves when it is in the recipient's mailbox, or has
-   * waited in this device's outbox for 30 seconds. Its `state` tells what happens after that.
+   * Sends a message on the channel, which lists it at once. Unlike `channel.send()`, it does not
+   * reject with `timeout` while the message waits in the outbox. Its `state` tells what happens.
    *
    * With a list in `to`, each recipient's conversation gets its own message. The list may include
    * this user, who is skipped. If some recipients fail, the error's `failures` lists them, and the
@@ -119,11 +121,14 @@ interface StoredMessage {
 
 const ownKey = (messageId: string) => `sent ${messageId}`
 
+/** After a timeout the message stays in the outbox, and its receipt comes later. */
+const isStillQueued = (error: unknown) => (error as WaypostError).messageId !== undefined
+
 /** Stores the channel's messages and receipts in the document, until that closes. */
 export class DocumentHistory<Content> implements MailHistory<Content> {
+  readonly #host: FeatureHost
   readonly #document: SharedDocument
   readonly #channel: Channel<Content>
-  readonly #ownUserId: string | undefined
   readonly #listeners = new Listeners<MailHistoryEvents>('history', ['change'])
   readonly #storedMessages
   /** The state of each message that is no longer `pending` or `unread`. */
@@ -135,11 +140,16 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
   readonly on: On<MailHistoryEvents> = (event, listener) => this.#listeners.add(event, listener)
 
-  constructor(document: SharedDocument, channel: Channel<Content>, ownUserId: string | undefined) {
+  constructor(
+    host: FeatureHost,
+    document: SharedDocument,
+    name: string,
+    channel: Channel<Content>,
+  ) {
     const { doc, signal } = document
+    this.#host = host
     this.#document = document
     this.#channel = channel
-    this.#ownUserId = ownUserId
     this.#storedMessages = doc.getMap<StoredMessage>('messages')
     this.#states = doc.getMap<HistoryMessage['state']>('states')
     this.#deletedKeys = doc.getMap<true>('deleted')
@@ -158,7 +168,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     doc.on('update', changed)
     document.on('state', changed)
 
-    const stopListening = this.#listen()
+    const stopListening = this.#listen(name)
     signal.addEventListener('abort', () => {
       doc.off('update', changed)
       stopListening()
@@ -197,28 +207,20 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
     this.#document.signal.throwIfAborted()
 
-    const encodedContent = encodeCbor([content], 'message')
-    const sendTo = (user: User) => this.#sendTo(user, content, encodedContent)
-    if (!Array.isArray(options.to)) {
-      return sendTo(options.to as User)
+    const sendTo = (user: To) => this.#sendTo(user as User, content)
+    if (Array.isArray(options.to)) {
+      const isSelf = (user: To) => (user as User).userId === this.#host.waypost.userId
+      await sendToEach(recipients, sendTo, isSelf)
+    } else {
+      await sendTo(options.to as User)
     }
-
-    const isSelf = (user: To) => (user as User).userId === this.#ownUserId
-    await sendToEach(recipients, (user) => sendTo(user as User), isSelf)
   }
 
-  async #sendTo({ userId }: User, content: Content, encodedContent: Uint8Array): Promise<void> {
-    const sending = this.#channel.send(content, { to: { userId } })
-    const key = ownKey(sending.id)
-    this.#store(key, { userId, isOwn: true, encodedContent, sentAtMs: Date.now() })
-
+  async #sendTo({ userId }: User, content: Content): Promise<void> {
     try {
-      await sending
+      await this.#channel.send(content, { to: { userId } })
     } catch (error) {
-      // After a timeout the message stays in the outbox, and its receipt comes later.
-      const isStillQueued = (error as WaypostError).messageId !== undefined
-      if (!isStillQueued) {
-        this.#states.set(key, 'failed')
+      if (!isStillQueued(error)) {
         throw error
       }
     }
@@ -251,7 +253,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     return this.#document.close()
   }
 
-  #listen(): () => void {
+  #listen(name: string): () => void {
     const stopMessages = this.#channel.on('message', async (content, { id, from, to, sentAt }) => {
       // Only a copy of what the user has sent from another device names a recipient.
       const isOwn = to !== undefined
@@ -272,10 +274,40 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       }
     })
 
+    const stopSends = watchSends(this.#host, (channel, content, to, sending) => {
+      if (channel === name) {
+        this.#storeSent(content, to, sending)
+      }
+    })
+
     return () => {
+      stopSends()
       stopMessages()
       stopReceipts()
     }
+  }
+
+  #storeSent(
+    content: unknown,
+    to: To | undefined,
+    sending: Promise<unknown> & { id: string },
+  ): void {
+    // Invalid arguments leave nothing to list. `sending` reports them to the caller.
+    const recipient = to && unlessThrown(() => parseRecipient(to))
+    const encodedContent = unlessThrown(() => encodeCbor([content], 'message'))
+    if (!recipient || encodedContent === undefined) {
+      return
+    }
+
+    const key = ownKey(sending.id)
+    const userId = recipient.userId ?? getExtensions(this.#host).userOfKey?.(recipient.id as string)
+    this.#store(key, { userId, isOwn: true, encodedContent, sentAtMs: Date.now() })
+
+    sending.catch((error) => {
+      if (!isStillQueued(error)) {
+        this.#states.set(key, 'failed')
+      }
+    })
   }
 
   #decodeContent(message: StoredMessage): Content {

@@ -103,6 +103,31 @@ it('sends to each other user in a list, and names those who have failed', async 
   }
 })
 
+it('lists what is sent on its channel, for as long as it is open', async () => {
+  const [ada, phone, bob] = [await open('ada'), await open('ada', 'phone'), await open('bob')]
+  const send = (channel: string, message: unknown, options: object) =>
+    ada.tab.run((waypost) => waypost.channel(channel).send(message, options as { to: string }))
+  const to = { userId: 'bob' }
+
+  await send('dm', 'To a user', { to, copyToSelf: true })
+  await send('dm', 'To a peer', { to: bob.tab.waypost.id })
+  await send('other', 'Elsewhere', { to })
+  await expect(send('dm', 'Hello?', { to: [{ userId: 'nobody' }] })).rejects.toThrow('never')
+  await expect(send('dm', () => {}, { to })).rejects.toThrow()
+  await expect(send('dm', 'To a number', { to: 7 })).rejects.toThrow('must be a peer')
+  await team.advance(MINUTE)
+
+  await ada.tab.run(() => ada.history.close())
+  await send('dm', 'Too late', { to })
+  await team.advance(MINUTE)
+
+  expect(linesOf(phone.history).sort()).toEqual([
+    'to bob: To a peer (delivered)',
+    'to bob: To a user (delivered)',
+    'to nobody: Hello? (failed)',
+  ])
+})
+
 it('skips the sender in a list on the channel too, even if nobody else is left', async () => {
   const [ada, bob] = [await open('ada'), await open('bob')]
   const sendToList = (...to: (string | { userId: string })[]) =>

@@ -52,6 +52,13 @@ const WAITING_BYTES_MAX = 64 * MIB
  */
 const CHANNEL_BYTES = 8_192
 
+export type SendListener = (
+  channel: string,
+  message: unknown,
+  to: To | undefined,
+  sending: Promise<Receipt> & { readonly id: string },
+) => void
+
 export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
   readonly byName = new Map<string, NamedChannel<From>>()
@@ -79,6 +86,8 @@ export class Channels<From extends Contact> {
   unsent = 0
   /** Called when the application adds a listener to any channel. */
   declare onListen?: (event: string) => void
+  /** Called for each recipient of a reliable `send()`, before its arguments have been checked. */
+  declare onSend?: SendListener
   /** True for a recipient that `send()` skips in a list, because it is the sender. */
   declare isSelf?: (to: To) => boolean
 
@@ -319,7 +328,12 @@ export class Channels<From extends Contact> {
       return { id: encodedId, via }
     }
 
-    return Object.assign(send(), { id: encodedId })
+    const result = Object.assign(send(), { id: encodedId })
+    if (isReliable) {
+      this.onSend?.(channel, message, options?.to, result)
+    }
+
+    return result
   }
 
   async #request(

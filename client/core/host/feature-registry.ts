@@ -21,6 +21,7 @@ import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Via } from '../api.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { Endpoint, FeatureStatus, PeerId } from '../base/types.ts'
+import type { SendListener } from '../channels/channels.ts'
 import { getClient, type WaypostClient } from '../client.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
 import type { ClientFeatures, Extensions } from '../extensions.ts'
@@ -81,6 +82,24 @@ export function getExtensions(host: FeatureHost): Readonly<Extensions> {
   return getRegistry(getClient(host.waypost)).extensions
 }
 
+/**
+ * Calls the listener whenever the application sends on one of the client's own channels. Returns a
+ * function that removes it.
+ */
+export function watchSends(host: FeatureHost, listener: SendListener): () => void {
+  const client = getClient(host.waypost)
+  const { sendListeners } = getRegistry(client)
+
+  sendListeners.add(listener)
+  client.channels.onSend = (...call) => {
+    for (const each of sendListeners) {
+      each(...call)
+    }
+  }
+
+  return () => sendListeners.delete(listener)
+}
+
 /** Returns true if the application has passed the feature to `connect()`. */
 export function hasFeature(host: FeatureHost, feature: FeatureName): boolean {
   return getClient(host.waypost).hasFeature(feature)
@@ -102,6 +121,7 @@ class FeatureRegistry implements ClientFeatures {
   readonly extensions: Extensions = {}
   readonly linkHandlers: ((endpoint: Endpoint) => void)[] = []
   readonly memberHandlers: (() => void)[] = []
+  readonly sendListeners = new Set<SendListener>()
   /** For each extension, the name of the feature that supplies it. */
   readonly #suppliers = new Map<string, string>()
   readonly #client: WaypostClient
