@@ -1184,7 +1184,7 @@ export interface ChannelEvents<Message, Reply, From> {
   file(file: IncomingFile, info: { readonly from: From }): void
   /**
    * Reports the progress of a message on `waypost.channel()`, whichever path it took: `delivered`
-   * and then `read`, or else `failed` or `expired`. Each state is reported once, and only after
+   * and then `handled`, or else `failed` or `expired`. Each state is reported once, and only after
    * `send()` has settled. Receipts require a persistent identity, and are stored until the channel
    * has a listener.
    */
@@ -1203,9 +1203,9 @@ export interface MailReceipt {
    */
   readonly userId?: string | undefined
   /**
-   * `delivered` means that the peer's device has the message, and `read` means that a listener has
-   * handled it. `failed` means that it was refused, and `expired` that no device had confirmed it
-   * when its `ttlMs` ended.
+   * `delivered` means that the peer's device has the message, and `handled` that a listener has
+   * finished with it, whether or not a person has seen it. `failed` means that it was refused, and
+   * `expired` that no device had confirmed it when its `ttlMs` ended.
    */
-  readonly state: 'delivered' | 'read' | 'failed' | 'expired'
+  readonly state: 'delivered' | 'handled' | 'failed' | 'expired'
 }

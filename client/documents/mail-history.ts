@@ -267,10 +267,10 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     })
 
     const stopReceipts = this.#channel.on('receipt', ({ id, state }) => {
-      // `delivered` is final. A `read` receipt counts as that too, because it only means that the
+      // `delivered` is final. A `handled` receipt adds nothing, because it only means that the
       // recipient's history has stored the message.
       if (this.#states.get(ownKey(id)) !== 'delivered') {
-        this.#states.set(ownKey(id), state === 'read' ? 'delivered' : state)
+        this.#states.set(ownKey(id), state === 'handled' ? 'delivered' : state)
       }
     })
 

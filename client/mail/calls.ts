@@ -27,7 +27,7 @@ import { OrderedTasks } from './ordered-tasks.ts'
 import { createOwnCopy } from './own-copy.ts'
 import type { OutgoingMessage, UnaddressedMessage } from './tab-messages.ts'
 
-/** How many messages that took a link can wait for their `read` receipt. */
+/** How many messages that took a link can wait for their `handled` receipt. */
 const UNHANDLED_MAX = 4_096
 
 interface Call {
@@ -135,7 +135,7 @@ export class Calls {
 
     const { receipt, sending } = unhandled
     this.#unhandled.delete(id)
-    void sending.then(() => this.#deliveries.report({ ...receipt, state: 'read' }))
+    void sending.then(() => this.#deliveries.report({ ...receipt, state: 'handled' }))
   }
 
   // ---- starting a call --------------------------------------------------------------------------

@@ -5,7 +5,7 @@
 // contains the recipient and the original message.
 //
 // The *leader* is the one tab of this device that stores mail. It keeps each message until a tab
-// reports its *fate*, which is `read` or `refused`. A message is *unheard* while its channel has no
+// reports its *fate*, which is `handled` or `refused`. A message is *unheard* while its channel has no
 // listener.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
@@ -41,7 +41,7 @@ export interface TabContext {
   toLeader(message: ToLeader): void
 }
 
-type Fate = 'read' | 'refused'
+type Fate = 'handled' | 'refused'
 
 type MessageName = Pick<ReceivedMessage, 'from' | 'id'>
 
@@ -55,7 +55,7 @@ export class Deliveries {
   readonly #context: TabContext
   readonly #recentMessages = new BoundedMap<string, Promise<Fate>>(RECENT_MAX)
   /**
-   * The stored messages that the application has not read or refused yet. One can wait for a
+   * The stored messages that the application has not handled or refused yet. One can wait for a
    * listener long enough to be evicted from `#recentMessages`, so this map has no size limit.
    */
   readonly #unsettled = new Map<string, Promise<Fate>>()
@@ -85,7 +85,7 @@ export class Deliveries {
       void handled.then((fate) => {
         this.#unsettled.delete(key)
         this.#recentMessages.set(key, handled)
-        this.#context.toLeader({ kind: 'handled', from, id, fate })
+        this.#context.toLeader({ kind: 'finished', from, id, fate })
       })
     }
 
@@ -118,7 +118,7 @@ export class Deliveries {
   /**
    * Handles a message that came directly over a link, without passing through the inbox. It is
    * shared with our other tabs if the sender meant it for all of them. Resolves to the callbacks
-   * for delivering it here, which send a read receipt if the sender wants one.
+   * for delivering it here, which send a `handled` receipt if the sender wants one.
    */
   async receiveDirect(message: LinkedMessage): Promise<Handling> {
     const { from, endpoint, data, via, handling } = message
@@ -144,7 +144,7 @@ export class Deliveries {
     }
 
     return observe(handling, (fate) => {
-      if (fate === 'read' && flags.wantsReceipt) {
+      if (fate === 'handled' && flags.wantsReceipt) {
         links.send(endpoint, { kind: 'handled', id })
       }
     })
@@ -214,7 +214,7 @@ export class Deliveries {
     return { isStored: true, unheard, accept: forget, refuse: forget, finish: forget }
   }
 
-  /** Passes a message to its channel, and resolves when the application has read or refused it. */
+  /** Passes a message to its channel, and resolves when the application has handled or refused it. */
   async #emit(message: ReceivedMessage): Promise<Fate> {
     const { userId, data, via, isStored } = message
     const { host, port, users } = this.#context
@@ -246,7 +246,7 @@ export class Deliveries {
 
 /**
  * Wraps a message's callbacks, and reports its fate to `settled`. A message that is finished while
- * it still waits for a listener does not count as read.
+ * it still waits for a listener does not count as handled.
  */
 function observe(inner: Handling, settled: (fate: Fate) => void): Handling {
   let isWithListener = false
@@ -263,7 +263,7 @@ function observe(inner: Handling, settled: (fate: Fate) => void): Handling {
     },
     finish() {
       if (isWithListener) {
-        settled('read')
+        settled('handled')
       }
 
       inner.finish()

@@ -50,7 +50,7 @@ export class Inbox {
       hold: (message) => this.dispatch({ kind: 'unheard', message }),
       refuse: (message) => {
         context.host.report.dropped('stranger')
-        this.dispatch({ kind: 'handled', message, fate: 'refused' })
+        this.dispatch({ kind: 'finished', message, fate: 'refused' })
         context.state.journal.afterCommit(onSpace)
       },
     })
@@ -65,12 +65,12 @@ export class Inbox {
     this.#runner.dispatch(input)
   }
 
-  /** The first tab that reads or refuses a message decides its outcome. */
-  handled({ from, id, fate }: Extract<ToLeader, { kind: 'handled' }>): void {
+  /** The first tab that handles or refuses a message decides its outcome. */
+  finished({ from, id, fate }: Extract<ToLeader, { kind: 'finished' }>): void {
     for (const message of this.#offered.keys()) {
       if (message.from === from && message.id === id) {
         this.#offered.delete(message)
-        this.dispatch({ kind: 'handled', message, fate })
+        this.dispatch({ kind: 'finished', message, fate })
 
         this.#undeleted += 1
         this.#context.state.journal.afterCommit(() => {

@@ -155,8 +155,8 @@ export class Leader {
         this.unaddressed.delete(message.id)
         return this.outbox.dispatch(message)
 
-      case 'handled':
-        this.inbox.handled(message)
+      case 'finished':
+        this.inbox.finished(message)
         return this.#reader.resume()
 
       case 'unheard':

@@ -129,7 +129,7 @@ const RECEIPT = t.record({
   to: maybe(peerIdCodec),
   userId,
   channel: text,
-  state: t.oneOf('delivered', 'read', 'failed', 'expired'),
+  state: t.oneOf('delivered', 'handled', 'failed', 'expired'),
 })
 export type StoredReceipt = t.Infer<typeof RECEIPT>
 export const RECEIPTS = table('receipt/', RECEIPT)

@@ -48,12 +48,12 @@ export interface MailLink {
 export type ToLeader =
   | { readonly kind: 'send'; readonly message: OutgoingMessage | UnaddressedMessage }
   | { readonly kind: 'cancel'; readonly id: string }
-  /** The application has read or refused a received message. */
+  /** The application has handled or refused a received message. */
   | {
-      readonly kind: 'handled'
+      readonly kind: 'finished'
       readonly from: PeerId
       readonly id: string
-      readonly fate: 'read' | 'refused'
+      readonly fate: 'handled' | 'refused'
     }
   /** A tab listens for mail, but not on this message's channel. */
   | { readonly kind: 'unheard'; readonly from: PeerId; readonly id: string }

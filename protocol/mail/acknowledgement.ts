@@ -3,7 +3,7 @@
 // Each acknowledgement describes a whole stream (the numbered messages from one sender at one
 // priority), so a later one makes up for any that were lost. What became of a message is its
 // *fate*. Consecutive messages with the same fate form a *run*, which keeps an acknowledgement
-// small: ten thousand messages that have all been read take nine bytes. The inbox stores these runs
+// small: ten thousand messages that have all been handled take nine bytes. The inbox stores these runs
 // for each stream, and updates them with the functions here.
 
 import * as t from '../core/base/codec.ts'
@@ -21,7 +21,7 @@ const RUN = t.record({
   /** The run's last message. It begins after the previous run. */
   through: messageNumberCodec,
   /** `skipped` confirms nothing, but says that the device no longer waits for these messages. */
-  fate: t.oneOf('skipped', 'delivered', 'read', 'refused'),
+  fate: t.oneOf('skipped', 'delivered', 'handled', 'refused'),
 })
 export type Run = t.Infer<typeof RUN>
 export type Fate = Run['fate']

@@ -157,7 +157,7 @@ const mail: Step = {
     const text = 'Call me when you are back.'
     const outgoing = sender.waypost.channel('mail')
     const read = new Set<string>()
-    outgoing.on('receipt', ({ id, state }) => void (state === 'read' && read.add(id)))
+    outgoing.on('receipt', ({ id, state }) => void (state === 'handled' && read.add(id)))
 
     const { id, via } = await outgoing.send(text, { to: phone.waypost.id, ...PATIENT })
     narrator.check(
@@ -174,7 +174,7 @@ const mail: Step = {
       () => +inbox.includes(text),
     )
 
-    await narrator.until(`${sender.name} got the receipt "read"`, 1, () => +read.has(id))
+    await narrator.until(`${sender.name} got the receipt "handled"`, 1, () => +read.has(id))
   },
 }
 

@@ -86,12 +86,16 @@ it.each<[string, string, Step[]]>([
   [
     'lost-copy',
     'a copy that misses a device',
-    [started('phone', 'ada'), ...TO_USER, ...receipts('delivered', 'read')],
+    [started('phone', 'ada'), ...TO_USER, ...receipts('delivered', 'handled')],
   ],
-  ['lost-receipt', 'mail that is never reported as read', [...TO_USER, ...receipts('delivered')]],
+  [
+    'lost-receipt',
+    'mail that is never reported as handled',
+    [...TO_USER, ...receipts('delivered')],
+  ],
   ['receipt-order', 'a second outcome', receipts('delivered', 'expired')],
   ['receipt-order', 'a repeated receipt', receipts('delivered', 'delivered')],
-  ['receipt-order', '`read` without `delivered`', receipts('read')],
+  ['receipt-order', '`handled` without `delivered`', receipts('handled')],
   [
     'lost-mail',
     'mail that misses a device',

@@ -105,8 +105,10 @@ function* lostReceipt(timeline: Timeline) {
       continue
     }
 
-    if (!receipts.get(`${call.client} ${call.outcome.id}`)?.some(({ state }) => state === 'read')) {
-      yield `${timeline.describe(call)} got no 'read' receipt`
+    if (
+      !receipts.get(`${call.client} ${call.outcome.id}`)?.some(({ state }) => state === 'handled')
+    ) {
+      yield `${timeline.describe(call)} got no 'handled' receipt`
     }
   }
 }
@@ -114,7 +116,7 @@ function* lostReceipt(timeline: Timeline) {
 function* receiptOrder(timeline: Timeline) {
   for (const [message, receipts] of receiptsByMessage(timeline)) {
     const states = receipts.map(({ state }) => state).join()
-    if (!/^(delivered(,read)?|failed|expired)$/.test(states)) {
+    if (!/^(delivered(,handled)?|failed|expired)$/.test(states)) {
       yield `${message} got the receipts ${states}`
     }
   }

@@ -85,9 +85,9 @@ it.for(['the contact', 'the laptop', 'the thief'])(
     await removeDevice(laptop.waypost, thiefId)
     const id = await erin.send('after the removal', carolId)
     await expect.poll(() => laptop.inbox).toContain('after the removal')
-    await expect.poll(() => erin.receipts.get(id)).toBe('read')
+    await expect.poll(() => erin.receipts.get(id)).toBe('handled')
     const reply = await laptop.send('reply', erinId)
-    await expect.poll(() => laptop.receipts.get(reply)).toBe('read')
+    await expect.poll(() => laptop.receipts.get(reply)).toBe('handled')
   },
 )
 
@@ -194,7 +194,7 @@ it('encrypts mail again that a restored device cannot decrypt', async () => {
   cpSync(directory, backup, { recursive: true })
   const [ada, before] = [await open(adaId), await open(bobId, 7)]
   const read = await ada.send('read', bobId)
-  await expect.poll(() => ada.receipts.get(read)).toBe('read')
+  await expect.poll(() => ada.receipts.get(read)).toBe('handled')
   await before.waypost.close()
   rmSync(directory, { recursive: true })
   cpSync(backup, directory, { recursive: true })
@@ -205,7 +205,7 @@ it('encrypts mail again that a restored device cannot decrypt', async () => {
   // The report reaches the edge a moment after the drop is counted.
   await expect.poll(() => ada.send('next', bobId).then(() => bob.inbox)).toContain('next')
   expect(bob.inbox[0]).toBe('lost')
-  await expect.poll(() => ada.receipts.get(lost)).toBe('read')
+  await expect.poll(() => ada.receipts.get(lost)).toBe('handled')
 })
 
 it.for(['a removal', 'a replacement'])(

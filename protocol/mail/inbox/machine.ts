@@ -11,7 +11,7 @@
 // 4. An acknowledgement stays pending, across restarts, until the sender or its mailbox stores it.
 //
 // A *stream* is the numbered messages from one sender at one priority. Its `runs` record each
-// message's *fate* (skipped, delivered, read or refused) as ranges of numbers, and are what an
+// message's *fate* (skipped, delivered, handled or refused) as ranges of numbers, and are what an
 // acknowledgement reports. A message arrives in one or more parts, and a part is *held* while it
 // waits for the others, or for an earlier message. A message is *unheard* while the application has
 // no listener on its channel.
@@ -142,12 +142,12 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         }
         break
 
-      case 'handled':
-        if (input.fate === 'read' && this.#unheard.messages.has(input.message)) {
+      case 'finished':
+        if (input.fate === 'handled' && this.#unheard.messages.has(input.message)) {
           this.#unheard.restartGrace()
         }
 
-        this.#handled(input.message, input.fate)
+        this.#finished(input.message, input.fate)
         break
 
       case 'unheard':
@@ -315,7 +315,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  #handled(message: InboxMessage, fate: 'read' | 'refused'): void {
+  #finished(message: InboxMessage, fate: 'handled' | 'refused'): void {
     this.#handling.delete(message)
     this.#unheard.messages.delete(message)
     this.#effects.push({ kind: 'saveMessage', key: messageKey(message.from, message) })

@@ -71,7 +71,11 @@ export type AckOutcome =
 
 export type InboxInput =
   | { readonly kind: 'arrived'; readonly arrivals: readonly Arrival[] }
-  | { readonly kind: 'handled'; readonly message: InboxMessage; readonly fate: 'read' | 'refused' }
+  | {
+      readonly kind: 'finished'
+      readonly message: InboxMessage
+      readonly fate: 'handled' | 'refused'
+    }
   /** The application listens for mail, but not on this message's channel. */
   | { readonly kind: 'unheard'; readonly message: InboxMessage }
   | AckOutcome

@@ -14,7 +14,7 @@ const UNHEARD_SHARE_MAX = 0.9
 /**
  * The grace period before any unheard message is refused. It starts when such messages fill `share`
  * of the inbox, and lasts `waitMs`, so that an application can add its listeners late. It restarts
- * when one of the messages is read, but not when more arrive, so a flood cannot extend it.
+ * when one of the messages is handled, but not when more arrive, so a flood cannot extend it.
  */
 const UNHEARD_GRACE = { share: 0.5, waitMs: MINUTE_MS }
 
@@ -41,7 +41,7 @@ export class UnheardMessages {
     this.wakeAtMs = this.isInGrace(nowMs) ? this.#graceEndsAtMs : NEVER
   }
 
-  /** Call this when one of the messages has been read, because more listeners may follow. */
+  /** Call this when one of the messages has been handled, because more listeners may follow. */
   restartGrace(): void {
     this.#graceEndsAtMs = NEVER
   }

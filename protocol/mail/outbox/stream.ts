@@ -42,8 +42,8 @@ import {
   type StreamRecord,
 } from './types.ts'
 
-/** How long after its expiry a delivered message can still be reported as read. */
-const READ_WAIT_MS = MAIL_TTL_MS
+/** How long after its expiry a delivered message can still be reported as handled. */
+const HANDLED_WAIT_MS = MAIL_TTL_MS
 
 /**
  * Limits how often we *start over*, which means putting all unacknowledged messages into a mailbox
@@ -80,7 +80,7 @@ export class OutboxStream {
   readonly #context: StreamContext
   readonly #devices = new Map<PeerId, DeviceProgress>()
   readonly #lookups = new ListLookups()
-  /** The date on which the next message expires, or stops waiting for its `read` receipt. */
+  /** The date on which the next message expires, or stops waiting for its `handled` receipt. */
   #nextDeadlineMs = NEVER
   /** The last message that any device has acknowledged. */
   #confirmedThrough = 0
@@ -220,17 +220,17 @@ export class OutboxStream {
         this.#context.emit({ kind: 'saveMessage', message })
       }
 
-      // A delivered message stays for a while without its plaintext, to get its `read` receipt.
-      const awaitsRead = message.state === 'delivered' && !isNeeded
-      const deadlineMs = message.expiresAtMs + (awaitsRead ? READ_WAIT_MS : 0)
+      // A delivered message stays for a while without its plaintext, to get its `handled` receipt.
+      const awaitsHandling = message.state === 'delivered' && !isNeeded
+      const deadlineMs = message.expiresAtMs + (awaitsHandling ? HANDLED_WAIT_MS : 0)
       if (dateMs < deadlineMs) {
         this.#nextDeadlineMs = Math.min(this.#nextDeadlineMs, deadlineMs)
         this.#reviewQueued(message)
       } else if (caughtUpAtMs < deadlineMs && message.number <= transmittedThrough) {
         // The message was sent and its deadline has passed, but we have not read our mailbox since.
         this.needsCatchUp = true
-      } else if (awaitsRead) {
-        // It was delivered, so the lack of a `read` receipt is not a failure.
+      } else if (awaitsHandling) {
+        // It was delivered, so the lack of a `handled` receipt is not a failure.
         this.delete(message)
       } else {
         this.#giveUp(message, 'expired', EXPIRED)
@@ -564,7 +564,11 @@ export class OutboxStream {
     }
 
     if (fate !== 'delivered') {
-      this.#context.emit({ kind: 'receipt', message, state: fate === 'read' ? 'read' : 'failed' })
+      this.#context.emit({
+        kind: 'receipt',
+        message,
+        state: fate === 'handled' ? 'handled' : 'failed',
+      })
     }
 
     message.state = fate === 'delivered' ? 'delivered' : 'finished'

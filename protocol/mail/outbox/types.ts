@@ -13,7 +13,7 @@ import type { Heading, Path } from '../envelope-content.ts'
 /** Stands for an unknown list of devices. A put that names no version is not checked. */
 export const NO_LIST_VERSION = ''
 
-export type ReceiptState = 'delivered' | 'read' | 'failed' | 'expired'
+export type ReceiptState = 'delivered' | 'handled' | 'failed' | 'expired'
 
 export interface Failure {
   readonly code: ErrorCode

@@ -147,7 +147,7 @@ describe('two edges', () => {
     const receipts: string[] = []
     mail.on('receipt', ({ state }) => void receipts.push(state))
     await expect
-      .poll(() => receipts.filter((state) => state === 'read').length, { timeout: 60_000 })
+      .poll(() => receipts.filter((state) => state === 'handled').length, { timeout: 60_000 })
       .toBe(4)
     expect(received).toEqual([...sent, 'at the first again'])
   })

@@ -278,7 +278,7 @@ describe('a client that gets mail from a malicious peer', () => {
     }
 
     await alice.mail.send('one', { to: bob.id })
-    await expect.poll(() => alice.receipts.some(({ state }) => state === 'read')).toBe(true)
+    await expect.poll(() => alice.receipts.some(({ state }) => state === 'handled')).toBe(true)
     await alice.mail.send('two', { to: bob.id })
     await bob.mail.send('welcome', { to: alice.id })
     await expect.poll(alice.messages).toEqual(['welcome'])

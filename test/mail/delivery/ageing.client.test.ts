@@ -50,7 +50,7 @@ it('rotates the prekeys of a client that stays online', async () => {
 it('delivers mail from old and new contacts to a user who was offline for eleven months', async () => {
   const [ada, bob] = [await open('ada'), await open('bob')]
   await ada.mail.send('before', { to: bob.id })
-  await expect.poll(() => ada.receipts.at(-1)?.state).toBe('read')
+  await expect.poll(() => ada.receipts.at(-1)?.state).toBe('handled')
   await Promise.all([ada.waypost.close(), bob.waypost.close()])
 
   await advance(335)

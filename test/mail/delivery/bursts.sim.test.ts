@@ -100,7 +100,7 @@ it.for([
     expect([results[0]?.via, results.at(-1)?.via]).toEqual(['mailbox', 'relay'])
     expect(bob.messages).toEqual(messages)
 
-    const readIds = ada.receipts.filter(({ state }) => state === 'read').map(({ id }) => id)
+    const readIds = ada.receipts.filter(({ state }) => state === 'handled').map(({ id }) => id)
     expect(readIds.sort()).toEqual(results.map(({ id }) => id).sort())
   },
 )

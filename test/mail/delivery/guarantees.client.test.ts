@@ -101,7 +101,7 @@ describe('mail and links', () => {
     await hasMailbox(crashed)
     await meet(alice, crashed)
     await alice.mail.send('greeting', { to: crashed.id })
-    await expect.poll(() => alice.receipts.at(-1)?.state).toBe('read')
+    await expect.poll(() => alice.receipts.at(-1)?.state).toBe('handled')
 
     // The link to a crashed tab stays open for the grace period, but delivers nothing.
     const dead = Promise.withResolvers<void>()

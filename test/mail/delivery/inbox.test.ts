@@ -73,13 +73,13 @@ it('remembers a limited number of streams for each peer', () => {
 it('stops confirming the oldest messages when an acknowledgement grows too long', () => {
   let runs: readonly Run[] = []
   for (let number = 1; number <= RUNS_MAX + 10; number++) {
-    runs = withFate(runs, number, number % 2 === 0 ? 'read' : 'refused')
+    runs = withFate(runs, number, number % 2 === 0 ? 'handled' : 'refused')
   }
 
   expect(runs).toHaveLength(RUNS_MAX)
   expect([11, 12, 13].map((number) => findFate(runs, number))).toEqual([
     'skipped',
-    'read',
+    'handled',
     'refused',
   ])
 })
@@ -105,7 +105,7 @@ it("does not let many peers' streams push out the record of what another has del
     usedAtMs: 0,
     revision: 1,
     isAckOwed: false,
-    runs: [{ through: 1, fate: 'read' }],
+    runs: [{ through: 1, fate: 'handled' }],
   })
 
   const flood = Array.from({ length: 4 * MAIL_PEERS_MAX }, (_, index) =>

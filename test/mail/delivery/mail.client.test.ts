@@ -38,7 +38,8 @@ async function awayPeer(name: string): Promise<string> {
   return peer.id
 }
 
-const wasRead = ({ receipts }: MailPeer) => expect.poll(() => receipts.at(-1)?.state).toBe('read')
+const wasRead = ({ receipts }: MailPeer) =>
+  expect.poll(() => receipts.at(-1)?.state).toBe('handled')
 
 describe('mail', () => {
   it('does not store messages with reliable: false', async () => {
@@ -58,7 +59,7 @@ describe('mail', () => {
     expect(via).toBe('mailbox')
     const bob = await open('bob')
     await expect.poll(() => bob.received).toEqual([{ message, from: alice.id, id, via }])
-    await expect.poll(() => alice.receipts.at(-1)).toEqual({ id, to, state: 'read' })
+    await expect.poll(() => alice.receipts.at(-1)).toEqual({ id, to, state: 'handled' })
   })
 
   it('lets peers hold a conversation although they are never online at the same time', async () => {
@@ -149,7 +150,7 @@ describe('mail', () => {
     const bob = await open('bob')
     await expect
       .poll(() => alice.receipts.at(-1))
-      .toEqual({ id: error.messageId, to, state: 'read' })
+      .toEqual({ id: error.messageId, to, state: 'handled' })
     expect(bob.messages()).toEqual(['late'])
   })
 

@@ -19,7 +19,7 @@ import {
 } from '../../sim/clients/team.ts'
 import type { EdgeCode } from '../../sim/clients/workerd.ts'
 
-const READ = ['delivered', 'read']
+const HANDLED = ['delivered', 'handled']
 
 /** A device that records its messages and outcomes across page loads. */
 class Correspondent {
@@ -83,7 +83,7 @@ async function start(vars = {}) {
   await ada.send(['hello'])
   await team.advance(5 * SECOND)
 
-  expect([bob.received.pop(), ada.outcomes.get('hello')]).toEqual(['hello', READ])
+  expect([bob.received.pop(), ada.outcomes.get('hello')]).toEqual(['hello', HANDLED])
   ada.outcomes.clear()
   return { team, ada, bob }
 }
@@ -108,7 +108,7 @@ it('encrypts unconfirmed mail again for a browser that has lost its storage', as
   await team.advance(2 * MINUTE)
 
   expect(bob.received).toEqual([1, 2, 3])
-  expect([...ada.outcomes.values()]).toEqual([READ, READ, READ])
+  expect([...ada.outcomes.values()]).toEqual([HANDLED, HANDLED, HANDLED])
 })
 
 it('reports expired mail, which holds up nothing even while its sender is offline', async () => {
@@ -124,7 +124,7 @@ it('reports expired mail, which holds up nothing even while its sender is offlin
   expect(bob.received).toEqual(['before', 'after'])
 
   await ada.open()
-  expect([...ada.outcomes.values()]).toEqual([READ, ['expired'], READ])
+  expect([...ada.outcomes.values()]).toEqual([HANDLED, ['expired'], HANDLED])
 })
 
 it.for(['closed', 'asleep'])(
@@ -141,7 +141,7 @@ it.for(['closed', 'asleep'])(
     await (how === 'closed' ? ada.open() : ada.device.resume())
     await team.advance(MINUTE)
 
-    expect(ada.outcomes.get('news')).toEqual(READ)
+    expect(ada.outcomes.get('news')).toEqual(HANDLED)
   },
 )
 
@@ -157,7 +157,7 @@ it('keeps receipts across page loads until there is a listener, and reports them
   ada.tab.crash()
   await ada.open()
 
-  expect(ada.outcomes.get('news')).toEqual(READ)
+  expect(ada.outcomes.get('news')).toEqual(HANDLED)
 })
 
 it('sends a copy to a device that has been idle for forty days', async () => {
@@ -209,7 +209,7 @@ it('lets only unsent mail follow a user to a new identity, in order', async () =
   await team.advance(5 * MINUTE)
 
   expect(successor.received).toEqual([1, 2, 3])
-  expect([...ada.outcomes.values()]).toEqual([['expired'], READ, READ, READ])
+  expect([...ada.outcomes.values()]).toEqual([['expired'], HANDLED, HANDLED, HANDLED])
 })
 
 it('delivers over a direct link while the edge is down, and to the other device afterwards', async () => {
@@ -228,7 +228,7 @@ it('delivers over a direct link while the edge is down, and to the other device 
   bob.device.goOffline()
   expect(await ada.send([1, 2])).toEqual(['direct', 'direct'])
   await team.advance(5 * SECOND)
-  expect([bob.received, ...ada.outcomes.values()]).toEqual([[1, 2], READ, READ])
+  expect([bob.received, ...ada.outcomes.values()]).toEqual([[1, 2], HANDLED, HANDLED])
 
   ada.device.goOnline()
   await team.advance(MINUTE)
@@ -259,7 +259,7 @@ it("goes by the edge's clock when the sender's is wrong", async () => {
   await ada.send(['news'])
   await team.advance(MINUTE)
 
-  expect([phone.received, ada.outcomes.get('news')]).toEqual([['news'], READ])
+  expect([phone.received, ada.outcomes.get('news')]).toEqual([['news'], HANDLED])
 })
 
 it('rejects mail while the disk is full, and goes on afterwards', async () => {
@@ -270,7 +270,7 @@ it('rejects mail while the disk is full, and goes on afterwards', async () => {
   await ada.send([2])
   await team.advance(10 * SECOND)
 
-  expect([bob.received, ...ada.outcomes.values()]).toEqual([[2], ['storage-failed'], READ])
+  expect([bob.received, ...ada.outcomes.values()]).toEqual([[2], ['storage-failed'], HANDLED])
 })
 
 it('delivers a large backlog that an urgent message overtakes, while its sender is offline', async () => {
@@ -313,7 +313,7 @@ it('asks again for the acknowledgements that were deleted when its device was re
   await ada.open()
   await bob.open()
 
-  expect([bob.received, ada.outcomes.get('news')]).toEqual([['news'], READ])
+  expect([bob.received, ada.outcomes.get('news')]).toEqual([['news'], HANDLED])
 })
 
 it("clears a replaced device's mailbox at the next attempt if the first has failed", async () => {
@@ -359,7 +359,7 @@ it('acknowledges to a replaced device that has come back in another slot', async
   await ada.send(['news'])
   await team.advance(MINUTE)
 
-  expect(ada.outcomes.get('news')).toEqual(READ)
+  expect(ada.outcomes.get('news')).toEqual(HANDLED)
 })
 
 it('does not deliver a message that has expired, although the mailbox still has it', async () => {
@@ -377,7 +377,7 @@ it('does not deliver a message that has expired, although the mailbox still has 
   await ada.open()
   await bob.open()
 
-  expect([bob.received, ...ada.outcomes.values()]).toEqual([['fresh'], ['expired'], READ])
+  expect([bob.received, ...ada.outcomes.values()]).toEqual([['fresh'], ['expired'], HANDLED])
 })
 
 it('counts the lifetime of mail from the present when it is sent just after a sleep', async () => {
@@ -390,7 +390,7 @@ it('counts the lifetime of mail from the present when it is sent just after a sl
   await team.advance(MINUTE)
   await bob.open()
 
-  expect(ada.outcomes.get('news')).toEqual(READ)
+  expect(ada.outcomes.get('news')).toEqual(HANDLED)
 })
 
 it('does not fail a message that has filled the mailbox itself, in a put whose response was lost', async () => {
@@ -407,7 +407,7 @@ it('does not fail a message that has filled the mailbox itself, in a put whose r
   await ada.open()
   await bob.open()
 
-  expect([bob.received, ada.outcomes.get(3)]).toEqual([[1, 2, 3], READ])
+  expect([bob.received, ada.outcomes.get(3)]).toEqual([[1, 2, 3], HANDLED])
 })
 
 it('does not fail stored mail when a full disk keeps another tab from taking over', async () => {
@@ -424,7 +424,7 @@ it('does not fail stored mail when a full disk keeps another tab from taking ove
   ada.device.goOnline()
   await team.advance(MINUTE)
 
-  expect([bob.received, ada.outcomes.get('news')]).toEqual([['news'], READ])
+  expect([bob.received, ada.outcomes.get('news')]).toEqual([['news'], HANDLED])
 })
 
 it('does not send a message again for a tab that was frozen while the leader sent it', async () => {
@@ -460,7 +460,7 @@ it("repeats a stranger's large message, which a mailbox keeps for only a week", 
   await cyd.open()
   await bob.open()
 
-  expect(cyd.outcomes.get(report)).toEqual(READ)
+  expect(cyd.outcomes.get(report)).toEqual(HANDLED)
 })
 
 it('makes one request for a message, and one for the acknowledgement of several', async () => {
@@ -504,7 +504,7 @@ it('gives an outcome to each message of a backlog that overflows the mailbox', {
 
   expect(bob.received).toEqual(numbers(capacity))
   expect([...ada.outcomes.values()]).toEqual(
-    numbers(count).map((index) => (index < capacity ? READ : ['mailbox-full'])),
+    numbers(count).map((index) => (index < capacity ? HANDLED : ['mailbox-full'])),
   )
   expect(ada.device.disk.bytes).toBeLessThan(bytesBefore + 4_096)
 })

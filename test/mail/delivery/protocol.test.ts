@@ -205,7 +205,7 @@ class Conversation {
         receiver.disk[effect.kind].set(effect.key, structuredClone(effect.value) as never)
       } else if (effect.kind === 'deliver') {
         receiver.received.push(effect.message.id)
-        answers.push({ kind: 'handled', message: effect.message, fate: 'read' })
+        answers.push({ kind: 'finished', message: effect.message, fate: 'handled' })
       } else if (effect.kind === 'mailAck') {
         const { acknowledgement, stream } = effect
         this.#unreliably(() =>
@@ -290,7 +290,7 @@ it.for(Array.from({ length: cases(100) }, (_, index) => index + 1))(
 
     for (const [id, states] of conversation.receipts) {
       const hasArrived = all.some(({ received }) => received.includes(id))
-      const allowed = [hasArrived && 'delivered,read', !longLived.includes(id) && 'expired']
+      const allowed = [hasArrived && 'delivered,handled', !longLived.includes(id) && 'expired']
       expect(allowed).toContain(states.join())
     }
 
@@ -348,7 +348,7 @@ it('refuses a message rather than drop an unconfirmed one when the outbox is ful
   conversation.send('refused')
   conversation.advance(HOUR_MS)
 
-  expect([...conversation.receipts.values()]).toEqual([['delivered', 'read'], ['failed']])
+  expect([...conversation.receipts.values()]).toEqual([['delivered', 'handled'], ['failed']])
 })
 
 /** Returns a conversation in which nothing arrives, after a hundred messages have been put. */
@@ -407,10 +407,10 @@ it('does not let a removed device confirm a message that its mailbox has refused
   conversation.receivers.set(PHONE, new Receiver())
   conversation.send('after')
   conversation.advance(MINUTE_MS)
-  const runs = [{ through: Number.MAX_SAFE_INTEGER, fate: 'read' }] as const
+  const runs = [{ through: Number.MAX_SAFE_INTEGER, fate: 'handled' }] as const
   conversation.toSender(acknowledge(stolen, { runs }))
 
-  expect(conversation.receipts.get('99')).toEqual(['delivered', 'read'])
+  expect(conversation.receipts.get('99')).toEqual(['delivered', 'handled'])
   expect(conversation.receipts.get('after')).toEqual([])
 })
 
@@ -426,5 +426,5 @@ it("confirms a message whose put was in flight when another device's removal was
   conversation.toSender({ kind: 'listed', stream, listing })
   conversation.advance(HOUR_MS)
 
-  expect(conversation.receipts.get('second')).toEqual(['delivered', 'read'])
+  expect(conversation.receipts.get('second')).toEqual(['delivered', 'handled'])
 })

@@ -51,7 +51,7 @@ it.for(['in the same run', 'after a reload'])(
     await expect.poll(() => room.peers.length).toBe(1)
     expect((await ada.mail.send('second', { to: bob.id })).via).toBe('relay')
     expect(ada.receipts.slice(0, 2)).toEqual(
-      ['delivered', 'read'].map((state) => ({ id, to: bob.id, state })),
+      ['delivered', 'handled'].map((state) => ({ id, to: bob.id, state })),
     )
     expect(bob.status()?.outbox).toBe(0)
   },

@@ -61,7 +61,7 @@ async function link(one: MailPeer, other: MailPeer) {
 /** A new device also gets earlier mail, unless its sender already has a receipt for it. */
 async function sendUntilRead(sender: MailPeer, message: string, to: string): Promise<void> {
   const { id } = await sender.mail.send(message, { to })
-  await expect.poll(() => sender.receipts).toContainEqual({ id, to, state: 'read' })
+  await expect.poll(() => sender.receipts).toContainEqual({ id, to, state: 'handled' })
 }
 
 it('a device that joins a conversation gets later mail, and both devices can answer', async () => {
@@ -81,7 +81,7 @@ it('a device that joins a conversation gets later mail, and both devices can ans
   await alice.mail.send('after', { to })
   await expect.poll(phone.messages).toEqual(['before', inParts, 'after'])
   await expect.poll(desk.messages).toEqual([inParts, 'after'])
-  await expect.poll(() => desk.receipts).toContainEqual({ id, to: alice.id, state: 'read' })
+  await expect.poll(() => desk.receipts).toContainEqual({ id, to: alice.id, state: 'handled' })
 
   for (const { waypost } of [alice, phone, desk]) {
     expect(reportOf(waypost).drops).toEqual({})

@@ -110,7 +110,7 @@ it.for(['relay', 'mailbox'])(
     const receipt = { id, to: bob.waypost.id, ...bob.user }
     await expect
       .poll(() => ada.receipts)
-      .toEqual(['delivered', 'read'].map((state) => ({ ...receipt, state })))
+      .toEqual(['delivered', 'handled'].map((state) => ({ ...receipt, state })))
   },
 )
 
@@ -130,7 +130,7 @@ it('an offline reply is queued for a user whose message came through a room', as
   await offline.close()
   const again = await open(bob.user.userId)
   await expect.poll(() => ada.received).toMatchObject([{ text: 'Hello', id }])
-  await expect.poll(() => again.states(id)).toContain('read')
+  await expect.poll(() => again.states(id)).toContain('handled')
 })
 
 it.for([
@@ -158,7 +158,7 @@ it.for([
     Reflect.deleteProperty(navigator, 'onLine')
     const again = await open(ada.user.userId)
     await expect.poll(bob.texts).toEqual([...'abcd'])
-    await expect.poll(() => again.states(sent[0]!.id)).toContain('read')
+    await expect.poll(() => again.states(sent[0]!.id)).toContain('handled')
     await expect
       .poll(() => again.receipts)
       .toContainEqual({ id: lost.id, to: undefined, ...nobody, state: 'failed' })
@@ -190,7 +190,7 @@ it('a message to one tab gets receipts, and so does one whose send() has timed o
   const { id } = await ada.dm.send('to a tab', { to: room!.peers[0]! })
   await expect
     .poll(() => [ada.states(error.messageId), ada.states(id)].join())
-    .toBe('delivered,read,delivered,read')
+    .toBe('delivered,handled,delivered,handled')
 })
 
 it('all devices of both users see a conversation, and receipts reach the device that sent the message', async () => {
@@ -218,7 +218,7 @@ it('all devices of both users see a conversation, and receipts reach the device 
     .toMatchObject([{ text: 'four', from: laptop.contact, to: bob.contact }])
 
   for (const { id } of sent) {
-    await expect.poll(() => laptop.states(id)).toEqual(['delivered', 'read'])
+    await expect.poll(() => laptop.states(id)).toEqual(['delivered', 'handled'])
   }
 
   expect(laptop.receipts.every(({ to }) => to === bob.waypost.id)).toBe(true)
@@ -249,7 +249,7 @@ it('mail to a known user is queued while the sender is offline, and survives a r
   await expect.poll(bob.texts).toEqual(['online', 'offline'])
   await expect
     .poll(() => again.receipts)
-    .toContainEqual({ id: messageId, to: bob.waypost.id, ...bob.user, state: 'read' })
+    .toContainEqual({ id: messageId, to: bob.waypost.id, ...bob.user, state: 'handled' })
 })
 
 it.for(['still listed', 'signed out'])(
@@ -257,7 +257,7 @@ it.for(['still listed', 'signed out'])(
   async (device) => {
     const [ada, old] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
     const { id: first } = await ada.dm.send('before', { to: old.user })
-    await expect.poll(() => ada.states(first)).toContain('read')
+    await expect.poll(() => ada.states(first)).toContain('handled')
 
     if (device === 'signed out') {
       await old.waypost.signOut()
@@ -270,7 +270,7 @@ it.for(['still listed', 'signed out'])(
     const received: unknown[] = []
     bob.channel('dm').on('message', (text) => received.push(text))
     const late = await ada.dm.send('after', { to: old.user, timeoutMs: 5 }).catch((error) => error)
-    await expect.poll(() => ada.states(late.messageId)).toEqual(['delivered', 'read'])
+    await expect.poll(() => ada.states(late.messageId)).toEqual(['delivered', 'handled'])
     expect([received, ada.receipts.at(-1)?.to]).toEqual([['after'], bob.id])
     expect(await codeOf(ada.dm.send('Hi', { to: old.waypost.id }))).toBe('peer-unreachable')
   },
@@ -355,7 +355,7 @@ describe('when a user signs out', () => {
     const received = new Promise((resolve) => tab.dm.on('message', (text) => void resolve(text)))
     const signedOut = received.then(() => tab.waypost.signOut({ timeoutMs: 60_000 }))
     const [{ id }] = await Promise.all([ada.dm.send('Hi', { to: bob.user }), signedOut])
-    await expect.poll(() => ada.states(id)).toEqual(['delivered', 'read'])
+    await expect.poll(() => ada.states(id)).toEqual(['delivered', 'handled'])
   })
 
   it('mail is either refused or kept for the next login, and the sender can sign out too', async () => {
@@ -396,7 +396,7 @@ describe('when a user signs out', () => {
     const again = await open(ada.user.userId)
     await expect.poll(() => again.waypost.status().unsent).toBe(0)
     await expect.poll((await open(bob.user.userId)).texts).toEqual(['Hi'])
-    await expect.poll(() => again.states(sending.id)).toEqual(['delivered', 'read'])
+    await expect.poll(() => again.states(sending.id)).toEqual(['delivered', 'handled'])
   })
 
   it('according to a lying edge, only the message that allows it is encrypted with the long-term key', async () => {

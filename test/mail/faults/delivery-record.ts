@@ -4,7 +4,7 @@
 //
 // A message may arrive again after a restart if the peer was killed while the handler ran, or
 // before the handler's completion was stored. The message must not arrive again if the peer has
-// since received a later message from the same sender, or if the sender got a `read` receipt.
+// since received a later message from the same sender, or if the sender got a `handled` receipt.
 
 import type { PersonEvent } from '../support/person.ts'
 

@@ -74,7 +74,7 @@ mail.on('message', async ({ n }, { from, id }) => {
   print({ kind: 'handled', ...message, atMs: Date.now() })
 })
 mail.on('receipt', ({ to: peer = '', id, state }) => {
-  if (state === 'read') {
+  if (state === 'handled') {
     print({ kind: 'read', peer, id })
   }
 

@@ -138,8 +138,8 @@ export class MailLedger {
       this.#broken('expired early', mail, 'was reported as expired')
     }
 
-    if (state === 'read' && mail.arrivals.size === 0) {
-      this.#broken('false receipt', mail, 'was reported as read before it arrived')
+    if (state === 'handled' && mail.arrivals.size === 0) {
+      this.#broken('false receipt', mail, 'was reported as handled before it arrived')
     }
   }
 
@@ -185,7 +185,7 @@ export class MailLedger {
     const isTruthful: Record<string, boolean> = {
       '': from.isLost,
       delivered: arrivals.size > 0 && (from.isLost || mayBeUnconfirmed),
-      'delivered, read': arrivals.size > 0,
+      'delivered, handled': arrivals.size > 0,
       expired: mayBeUnconfirmed || wasSenderAway,
     }
 
