@@ -33,6 +33,7 @@ import {
   useHandle,
   useLastClient,
   useList,
+  useLoginOfOtherTabs,
   useReconnection,
   useSelected,
   useStatus,
@@ -106,9 +107,9 @@ export interface ClientStatus extends HandleStatus, Pick<Waypost, 'signOut'> {
  * root of your app, and pass the client down. `useStatus` tells whether the client is online.
  *
  * With `auth`, `error.code` is `signed-out` while nobody is logged in. Show your login page then,
- * and call `retry()` afterwards, in each tab. Only a client that is still open connects again by
- * itself, if the user's identity is replaced or another user logs in. The hook's `signOut` also
- * works after the client has closed.
+ * and call `retry()` afterwards. The other tabs follow by themselves, as they do when the user's
+ * identity is replaced or another user logs in. The hook's `signOut` also works after the client
+ * has closed.
  *
  * @example
  * const [waypost, { error, retry }] = useWaypost('/edge', { auth: '/api/waypost' })
@@ -128,6 +129,8 @@ export function useWaypost(
 ): [Waypost | undefined, ClientStatus] {
   const [waypost, { opening, ...handleStatus }] = useHandle(CLIENTS, NO_PARENT, edge, options)
   const status = useReconnection(handleStatus)
+  useLoginOfOtherTabs(options?.auth !== undefined, waypost, status)
+
   const lastClient = useLastClient(waypost)
   const connecting = handleStatus.state === 'closed' ? undefined : (opening as Connecting)
 

@@ -33,7 +33,7 @@ export type { HandleStatus, HookError, ListStatus, Pending } from './types.ts'
 export { type AttachmentStatus, useAttachment } from './use-attachment.ts'
 export { type HandleKind, useHandle } from './use-handle.ts'
 export { type FollowList, useList } from './use-list.ts'
-export { useLastClient, useReconnection } from './use-login.ts'
+export { useLastClient, useLoginOfOtherTabs, useReconnection } from './use-login.ts'
 export { type FileTransfer, useTransfers } from './use-transfers.ts'
 export { useSelected } from './values.ts'
 

@@ -33,6 +33,34 @@ export function useReconnection(status: HandleStatus): HandleStatus {
   return isReconnecting ? { state: 'connecting', error: undefined, retry } : status
 }
 
+/** A tab posts here when its client has opened with a login. All tabs of a site share that login. */
+const LOGIN_CHANNEL = 'waypost logged in'
+
+/** Makes a tab that is signed out try again when someone has logged in in another tab. */
+export function useLoginOfOtherTabs(
+  hasAuth: boolean,
+  waypost: Waypost | undefined,
+  { error, retry }: HandleStatus,
+): void {
+  const isLoggedIn = hasAuth && waypost !== undefined
+  const isSignedOut = hasAuth && error?.code === 'signed-out' && !isLoggedIn
+
+  useEffect(() => {
+    if (typeof BroadcastChannel === 'undefined' || !(isLoggedIn || isSignedOut)) {
+      return
+    }
+
+    const channel = new BroadcastChannel(LOGIN_CHANNEL)
+    if (isLoggedIn) {
+      channel.postMessage(null)
+    } else {
+      channel.onmessage = retry
+    }
+
+    return () => channel.close()
+  }, [isLoggedIn, isSignedOut, retry])
+}
+
 /** Returns the open client, or else the one that was open last. */
 export function useLastClient(waypost: Waypost | undefined): Waypost | undefined {
   const last = useRef(waypost)

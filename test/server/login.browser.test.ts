@@ -84,6 +84,26 @@ it('follows a login, a second user in another tab, an offline start and a sign-o
   await shows(await openTabBeside(first), 'edge-unreachable')
 })
 
+it('leaves the login page in all tabs when someone logs in in one of them', async () => {
+  const [adaId, bobId] = [newUser('ada'), newUser('bob')]
+  const browser = new Browser(edge.url)
+  const first = await openFirstTab(browser)
+  const second = await openTabBeside(first)
+
+  // The second round starts from a sign-out, and not from a failed `connect()`.
+  for (const userId of [adaId, bobId]) {
+    await shows(first, 'signed-out')
+    await shows(second, 'signed-out')
+
+    await browser.logIn(userId)
+    await first.evaluate('retry()')
+    await shows(first, userId)
+    await shows(second, userId)
+
+    await first.evaluate('signOut()')
+  }
+})
+
 it('goes on in all tabs after a replacement, without showing the login page', async () => {
   const adaId = newUser('ada')
   const first = await openFirstTab(await new Browser(edge.url).logIn(adaId))
