@@ -112,7 +112,7 @@ export class Enroller {
 
     const isFirstConnect = stored === undefined && account.hasToken
     if (isFirstConnect || account.replace !== undefined) {
-      await this.#waitForFirstVerdict()
+      await this.#waitForFirstAnswer()
     }
   }
 
@@ -125,31 +125,17 @@ export class Enroller {
     }
   }
 
-  async #waitForFirstVerdict(): Promise<void> {
-    const account = getAccount(this.#host)
+  async #waitForFirstAnswer(): Promise<void> {
     const edges = getEdges(this.#host)
     const attempts = edges.configured.map((edge) =>
       this.#getOrStartAttempt(edge, { withNewToken: false }),
     )
 
-    // One edge's verdict is enough, so that an application can start while another edge is down.
-    // This rejects only if every attempt has failed for a reason that may pass.
-    const firstVerdict = Promise.any(attempts.map(toVerdict))
-    const failLikeFirstEdge = () => attempts[0]
-    const continueOffline = () => undefined
-
-    // A replacement must not seem to have succeeded when it has not, so it needs a verdict. An
-    // ordinary enrolment can do without one, because it is retried once the client is online.
-    const refusal = account.replace
-      ? await firstVerdict.catch(failLikeFirstEdge)
-      : await withDeadline(firstVerdict.catch(continueOffline), ENROL_WAIT_MS, continueOffline)
-    if (refusal) {
-      throw refusal
-    }
-
-    if (account.replace && this.#user === undefined) {
-      const message = '`replace` needs a closed edge, and a token with a `userId`'
-      throw new WaypostError('not-allowed', message)
+    if (getAccount(this.#host).replace) {
+      await this.#requireReplacement(attempts)
+    } else {
+      // We can do without an answer, because the enrolment is retried once the client is online.
+      await withDeadline(firstAnswer(attempts), ENROL_WAIT_MS, () => 'unanswered')
     }
 
     // Some attempts may still be under way, and must be retried if they fail.
@@ -157,6 +143,18 @@ export class Enroller {
       if (this.#attempts.has(edge)) {
         this.#enrolInBackground(edge)
       }
+    }
+  }
+
+  /** A replacement must not seem to have succeeded when it has not, so an edge has to accept it. */
+  async #requireReplacement(attempts: readonly Promise<void>[]): Promise<void> {
+    if ((await firstAnswer(attempts)) === 'unanswered') {
+      await attempts[0] // This rejects with the failure at the preferred edge.
+    }
+
+    if (this.#user === undefined) {
+      const message = '`replace` needs a closed edge, and a token with a `userId`'
+      throw new WaypostError('not-allowed', message)
     }
   }
 
@@ -325,19 +323,21 @@ export function isFatal(error: unknown): error is WaypostError {
 }
 
 /**
- * Resolves to an edge's *verdict*: undefined if it has accepted us, or its refusal if retrying
- * cannot change that. Rejects if the attempt has failed for a reason that may pass.
- *
- * A refusal becomes a value because `Promise.any` skips rejections, and a refusal must end the wait
- * just as an acceptance does.
+ * Waits until one edge has accepted us, so that an application can start while another is down.
+ * Rejects if an edge first refuses us for good. The result is `unanswered` if every attempt has
+ * failed for a reason that may pass.
  */
-function toVerdict(attempt: Promise<void>): Promise<unknown> {
-  return attempt.catch((error: WaypostError) => {
-    const isFinal = isRefusedAs(error, 'token-stale') || isFatal(error)
-    if (!isFinal) {
-      throw error
+function firstAnswer(attempts: readonly Promise<void>[]): Promise<'accepted' | 'unanswered'> {
+  return new Promise((resolve, reject) => {
+    const rejectIfFinal = (error: WaypostError) => {
+      if (isRefusedAs(error, 'token-stale') || isFatal(error)) {
+        reject(error)
+      }
     }
 
-    return error
+    const outcomes = attempts.map((attempt) =>
+      attempt.then(() => resolve('accepted'), rejectIfFinal),
+    )
+    void Promise.all(outcomes).then(() => resolve('unanswered'))
   })
 }

@@ -80,14 +80,13 @@ export class Lookups {
   }
 
   async byKey(peer: string): Promise<KeyHolder> {
-    const isOwn = peer === this.#host.self.id
-
     // Our own key needs no lookup. It has a pin if we have a user, and otherwise we are a guest.
-    const { isGuest } = isOwn ? { isGuest: true } : await this.#lookUp({ peer })
+    const isOwn = peer === this.#host.self.id
+    const mayBeGuest = isOwn || (await this.#lookUp({ peer })).isGuest
 
     const pin = this.#pins.table.withKey(peer)
     if (pin === undefined) {
-      return { kind: isGuest ? 'guest' : 'unknown' }
+      return { kind: mayBeGuest ? 'guest' : 'unknown' }
     }
 
     return pin.id === peer ? { kind: 'user', userId: pin.userId } : { kind: 'unapproved' }

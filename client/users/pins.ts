@@ -79,7 +79,7 @@ export class Pins {
   }
 
   /** Returns the error with which sending to this user or key must fail, if it must. */
-  refusalOf(to: To): WaypostError | undefined {
+  findRefusal(to: To): WaypostError | undefined {
     const { id, userId = '' } = parseRecipient(to)
     const pin = id === undefined ? this.table.get(userId) : this.table.withKey(id)
     return pin?.change === undefined ? undefined : keyChangedError(pin.userId)

@@ -43,23 +43,7 @@ export async function request<Body>(
       return (await response.json()) as Body
     }
 
-    const edgeError = await readEdgeError(response)
-    const edgeCode = edgeError.code ?? ''
-    const { message = `status ${response.status}` } = edgeError
-    if (edgeCode === 'identity-replaced' || edgeCode === 'device-removed') {
-      throw identityError(edgeCode, message, { cause: edgeCode })
-    }
-
-    const { code, hint } = REFUSALS[edgeCode] ?? {}
-    const isGeneralRefusal = code === undefined && [403, 429].includes(response.status)
-    if (isGeneralRefusal) {
-      throw responseError(edge.url, response.status, await response.text())
-    }
-
-    throw new WaypostError(code ?? 'edge-unreachable', message, {
-      cause: edgeCode,
-      ...(hint && { hint }),
-    })
+    throw await refusalToError(edge, response)
   } catch (cause) {
     if (cause instanceof WaypostError) {
       throw cause
@@ -67,4 +51,24 @@ export async function request<Body>(
 
     throw new WaypostError('edge-unreachable', `no answer from ${edge.url.origin}`, { cause })
   }
+}
+
+async function refusalToError(edge: EdgeAccess, response: Response): Promise<WaypostError> {
+  const edgeError = await readEdgeError(response)
+  const edgeCode = edgeError.code ?? ''
+  const { message = `status ${response.status}` } = edgeError
+  if (edgeCode === 'identity-replaced' || edgeCode === 'device-removed') {
+    return identityError(edgeCode, message, { cause: edgeCode })
+  }
+
+  const { code, hint } = REFUSALS[edgeCode] ?? {}
+  const isGeneralRefusal = code === undefined && [403, 429].includes(response.status)
+  if (isGeneralRefusal) {
+    return responseError(edge.url, response.status, await response.text())
+  }
+
+  return new WaypostError(code ?? 'edge-unreachable', message, {
+    cause: edgeCode,
+    ...(hint && { hint }),
+  })
 }

@@ -223,7 +223,7 @@ export class Users {
 
   /** Throws `key-changed` if this is a user, or a key of a user, whose new key awaits approval. */
   checkKey(to: To): void {
-    const refusal = this.pins.refusalOf(to)
+    const refusal = this.pins.findRefusal(to)
     if (refusal !== undefined) {
       throw refusal
     }
