@@ -5,8 +5,8 @@
 // contains the recipient and the original message.
 //
 // The *leader* is the one tab of this device that stores mail. It keeps each message until a tab
-// reports its *fate*, which is `handled` or `refused`. A message is *unheard* while its channel has no
-// listener.
+// reports its *fate*, which is `handled` or `refused`. A message is *unheard* while its channel has
+// no listener.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -214,7 +214,7 @@ export class Deliveries {
     return { isStored: true, unheard, accept: forget, refuse: forget, finish: forget }
   }
 
-  /** Passes a message to its channel, and resolves when the application has handled or refused it. */
+  /** Passes a message to its channel, and resolves when it has been handled or refused. */
   async #emit(message: ReceivedMessage): Promise<Fate> {
     const { userId, data, via, isStored } = message
     const { host, port, users } = this.#context

@@ -27,20 +27,22 @@ import { ackKeyCodec, encodeContent, type Part } from '../../protocol/mail/envel
 import type { InboxStream } from '../../protocol/mail/inbox/types.ts'
 import { MAIL_TTL_MAX_MS, MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, deviceAddress } from '../../protocol/mail/mailbox/devices.ts'
-import { noMailbox } from '../../protocol/mail/outbox/failures.ts'
-import { type Batch, NO_LIST_VERSION, type PutOutcome } from '../../protocol/mail/outbox/types.ts'
+import {
+  type Batch,
+  NO_LIST_VERSION,
+  nextLoginDevice,
+  type PutOutcome,
+} from '../../protocol/mail/outbox/types.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { BundleResult, MailboxAccess, SealedEnvelope } from './mailbox-access.ts'
-import type { PutRefusal } from './mailbox-api.ts'
 import { sealingBundle } from './next-login.ts'
+import { explainMissingPrekeys, explainRefusal } from './put-outcomes.ts'
 import type { MailState } from './state.ts'
 
 /** How many envelopes are kept for their next attempt. Others are encrypted again. */
 const RETRY_ENVELOPES_MAX = 256
 /** After these refusals there is no point in repeating an acknowledgement. */
 const FINAL_REFUSALS: readonly string[] = ['no-such-mailbox', 'blocked', 'malformed']
-
-export const TRY_LATER: PutOutcome = { kind: 'later', retryAfterMs: 0 }
 
 export class EnvelopeWriter {
   readonly #host: FeatureHost
@@ -68,12 +70,12 @@ export class EnvelopeWriter {
   }
 
   /** Stores the parts of at least one message, and of as many more as fit into the same request. */
-  async putMessages({ to, device, listVersion }: Batch, all: readonly Part[]): Promise<PutOutcome> {
+  async putMessages(batch: Batch, all: readonly Part[]): Promise<PutOutcome> {
+    const { to, device } = batch
     const address = deviceAddress(to, device)
 
-    // When a user has no device, the outbox uses the user's peer id as the device id. Such mail
-    // waits for the next login, and is encrypted to the user's long-term key (next-login.ts).
-    const isForNextLogin = device === to
+    // Mail for a user's next login is encrypted to the user's long-term key (next-login.ts).
+    const isForNextLogin = device === nextLoginDevice(to)
     const prekeys = isForNextLogin
       ? await this.#longTermBundle(to)
       : await this.#access.fetchBundle(address)
@@ -89,10 +91,20 @@ export class EnvelopeWriter {
       keepsSession: !isForNextLogin,
     })
 
+    return this.#putParts(batch, parts, envelopes, accessKey)
+  }
+
+  /** Puts the parts' envelopes in order, until the last part of some message has been stored. */
+  async #putParts(
+    { to, device, listVersion }: Batch,
+    parts: readonly Part[],
+    envelopes: readonly SealedEnvelope[],
+    accessKey: Uint8Array | undefined,
+  ): Promise<PutOutcome> {
+    const address = deviceAddress(to, device)
     let stored = 0
     let repeatAtMs: number | undefined
 
-    // Keep going until the last part of a message has been stored.
     while (true) {
       const answer = await this.#access.put(address, envelopes.slice(stored), {
         accessKey,
@@ -266,51 +278,4 @@ export class EnvelopeWriter {
 function envelopeKey(address: DeviceAddress, { heading, index }: Part): string {
   const predecessors = heading.after.map(({ number }) => number)
   return [address, heading.id, index, heading.ackKey, ...predecessors].join(' ')
-}
-
-function explainMissingPrekeys(
-  result: Exclude<BundleResult, { kind: 'ready' }>,
-  to: PeerId,
-): PutOutcome {
-  switch (result.kind) {
-    case 'unavailable':
-      return TRY_LATER
-    case 'no-prekeys':
-      // The device may have been removed. Only a put makes the edge check that our device list is
-      // current, so we have the outbox fetch the list again.
-      return { kind: 'devicesChanged' }
-    case 'no-mailbox':
-      return { kind: 'refused', failure: noMailbox(to) }
-    case 'failed': {
-      const { code, message, hint } = result.error
-      return { kind: 'refused', failure: { code, message, hint } }
-    }
-  }
-}
-
-function explainRefusal({ reason, retryAfterMs }: PutRefusal, to: PeerId): PutOutcome {
-  switch (reason) {
-    case 'unreachable':
-    case 'internal':
-      return { kind: 'later', retryAfterMs }
-    case 'rate-limited':
-      return { kind: 'later', retryAfterMs, isAnswered: true }
-    case 'devices-changed':
-      return { kind: 'devicesChanged' }
-    case 'no-such-mailbox':
-      return { kind: 'refused', failure: noMailbox(to) }
-    case 'over-quota': {
-      const message = `the peer's mailbox is full for messages of this priority (${to})`
-      const hint = 'Try again after the peer has come online and read its mail.'
-      return { kind: 'refused', failure: { code: 'mailbox-full', message, hint } }
-    }
-    case 'quota': {
-      const message = `the edge cannot store the message, because a quota is used up (${to})`
-      return { kind: 'refused', failure: { code: 'quota', message } }
-    }
-    default: {
-      const message = `the peer's mailbox refuses messages from this client (${to}: ${reason})`
-      return { kind: 'refused', failure: { code: 'not-allowed', message } }
-    }
-  }
 }

@@ -1,40 +1,21 @@
 // Makes the requests with which envelope-writer.ts writes to a peer's mailbox, trying each edge
 // until one has that mailbox. `fetchBundle` gets a device's *prekeys*, the public keys with which a
 // sender starts an encrypted session. `put` stores *envelopes*, which are encrypted messages.
-//
-// To limit spam, a mailbox wants a *proof* with each envelope. That is a MAC if the peer has given
-// us its *access key*, and otherwise a proof of work on a challenge from the mailbox.
+// prover.ts makes the proof with which a sender shows that it may write.
 
-import type { Challenge } from '../../protocol/core/admission/challenge.ts'
-import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
-import { hashAudience } from '../../protocol/core/admission/pass-request.ts'
-import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
-import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
 import { type Bundle, readBundle } from '../../protocol/mail/crypto/prekey-publication.ts'
-import {
-  accessMac,
-  envelopeHash,
-  mailResource,
-  PREKEY_PROOF_CONTENT,
-  utcDayNumber,
-} from '../../protocol/mail/crypto/put-proof.ts'
+import { envelopeHash, PREKEY_PROOF_CONTENT } from '../../protocol/mail/crypto/put-proof.ts'
 import { needsBundle } from '../../protocol/mail/crypto/session-record.ts'
-import type { Proof } from '../../protocol/mail/frames.ts'
-import {
-  MAIL_BATCH_ENVELOPES_MAX,
-  MAIL_ENVELOPE_BYTES_MAX,
-  MAIL_PEERS_MAX,
-} from '../../protocol/mail/limits.ts'
+import { MAIL_BATCH_ENVELOPES_MAX, MAIL_ENVELOPE_BYTES_MAX } from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
 import { NO_LIST_VERSION } from '../../protocol/mail/outbox/types.ts'
-import { nowMs } from '../core/index.ts'
-import { solveChallenge } from '../core/internals.ts'
 import type { HashedPut, MailboxApi, PrekeysAnswer, PutAnswer, PutRefusal } from './mailbox-api.ts'
 import type { MailServers } from './mailboxes.ts'
+import { Prover } from './prover.ts'
 import type { MailState } from './state.ts'
 
 /** This allows one retry for an outdated access key, and another for an expired challenge. */
@@ -69,36 +50,19 @@ interface ProvedPuts {
   readonly puts: readonly HashedPut[]
 }
 
-interface KnownChallenge {
-  readonly challenge: Challenge
-  readonly receivedAtMs: number
-}
-
-interface ChallengeAnswer {
-  readonly kind: 'challenge'
-  readonly challenge: Challenge
-}
-
-const NO_MAILBOX: PutRefusal = { kind: 'refused', reason: 'no-such-mailbox', retryAfterMs: 0 }
-
-const challengeKey = ({ origin }: MailboxApi, mailbox: DeviceAddress) => `${origin} ${mailbox}`
-
 export class MailboxAccess {
   readonly #state: MailState
-  readonly #network: string
   readonly #servers: () => MailServers
-  /** The latest proof-of-work challenge from each mailbox, keyed by `challengeKey`. */
-  readonly #challenges = new BoundedMap<string, KnownChallenge>(MAIL_PEERS_MAX)
-  readonly #closing = new AbortController()
+  readonly #prover: Prover
 
   constructor(state: MailState, network: string, servers: () => MailServers) {
     this.#state = state
-    this.#network = network
+    this.#prover = new Prover(state, network)
     this.#servers = servers
   }
 
   close(): void {
-    this.#closing.abort()
+    this.#prover.close()
   }
 
   /** Stores as many of the envelopes as one request can carry. */
@@ -152,7 +116,7 @@ export class MailboxAccess {
         accessKey = undefined
         await this.#state.update((changes) => this.#state.setPeer(mailbox, { accessKey }, changes))
       } else if (answer.reason.endsWith('proof-of-work')) {
-        this.#challenges.delete(challengeKey(api, mailbox))
+        this.#prover.forgetChallenge(api, mailbox)
       } else {
         return answer
       }
@@ -178,7 +142,7 @@ export class MailboxAccess {
         break
       }
 
-      const proof = await this.#prove(api, mailbox, accessKey, sealed.digest)
+      const proof = await this.#prover.prove(api, mailbox, accessKey, sealed.digest)
       if (proof.kind === 'refused') {
         return proof
       }
@@ -211,29 +175,26 @@ export class MailboxAccess {
           : { kind: 'unavailable' }
       }
 
-      this.#rememberChallenge(api, to, answer.challenge)
-
-      if (answer.bundle === undefined) {
-        return { kind: 'no-prekeys' }
-      }
-
-      const bundle = await readBundle(
-        this.#state.suite,
-        answer.bundle,
-        sessionRecord.peer,
-        this.#state.dateMs(),
-      )
-
-      if (bundle.kind === 'bundle') {
-        return { kind: 'ready', bundle }
-      }
-
-      const error = invalidPrekeys(splitAddress(to).peer, bundle.reason, this.#state.dateMs())
-      return { kind: 'failed', error }
+      this.#prover.rememberChallenge(api, to, answer.challenge)
+      return this.#verifyBundle(to, answer.bundle)
     }
 
     // The mailbox may be at an edge that we cannot reach.
     return { kind: areAllReachable ? 'no-mailbox' : 'unavailable' }
+  }
+
+  async #verifyBundle(to: DeviceAddress, bytes: Uint8Array | undefined): Promise<BundleResult> {
+    if (bytes === undefined) {
+      return { kind: 'no-prekeys' }
+    }
+
+    const { suite, dateMs } = this.#state
+    const { peer } = splitAddress(to)
+    const bundle = await readBundle(suite, bytes, parsePeerId(peer), dateMs())
+
+    return bundle.kind === 'bundle'
+      ? { kind: 'ready', bundle }
+      : { kind: 'failed', error: invalidPrekeys(peer, bundle.reason, dateMs()) }
   }
 
   /** Requests a bundle, and repeats the request with a proof of work if the mailbox wants one. */
@@ -247,7 +208,7 @@ export class MailboxAccess {
 
     // Computing the proof of work fails if the client closes or the difficulty is too high. The
     // outbox then retries later.
-    const solving = this.#solveChallenge(api, to, answer.challenge, digest)
+    const solving = this.#prover.solve(api, to, answer.challenge, digest)
     const proofOfWork = await solving.catch(() => undefined)
     if (proofOfWork === undefined) {
       return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
@@ -255,69 +216,6 @@ export class MailboxAccess {
 
     const solution = `${toBase64url(answer.challenge.bytes)}.${toBase64url(proofOfWork)}`
     return api.getPrekeys(to, 'bundle', solution)
-  }
-
-  async #solveChallenge(
-    api: MailboxApi,
-    mailbox: DeviceAddress,
-    challenge: Challenge,
-    digest: Uint8Array,
-  ) {
-    const { hash } = this.#state.suite
-    const owner = parsePeerId(splitAddress(mailbox).peer)
-    const audience = await hashAudience(hash, api.origin, this.#network)
-    const resource = await mailResource(hash, audience, owner)
-    const binding = await proofOfWorkBinding(hash, resource, digest)
-
-    return solveChallenge(challenge, binding, { signal: this.#closing.signal })
-  }
-
-  /** Returns a proof that this client may write to the mailbox, or the reason why there is none. */
-  async #prove(
-    api: MailboxApi,
-    mailbox: DeviceAddress,
-    accessKey: Uint8Array | undefined,
-    digest: Uint8Array,
-  ): Promise<Proof | PutRefusal> {
-    const { hash } = this.#state.suite
-    const owner = parsePeerId(splitAddress(mailbox).peer)
-
-    if (accessKey !== undefined) {
-      const day = utcDayNumber(this.#state.dateMs())
-      return { kind: 'access', day, mac: await accessMac(hash, accessKey, owner, day, digest) }
-    }
-
-    const answer = await this.#fetchChallenge(api, mailbox)
-    if (answer.kind === 'refused') {
-      return answer
-    }
-
-    const { challenge } = answer
-    const proofOfWork = await this.#solveChallenge(api, mailbox, challenge, digest)
-    return { kind: 'proofOfWork', challenge: challenge.bytes, proofOfWork }
-  }
-
-  /** Reuses the mailbox's last challenge during the first half of its lifetime. */
-  async #fetchChallenge(
-    api: MailboxApi,
-    mailbox: DeviceAddress,
-  ): Promise<ChallengeAnswer | PutRefusal> {
-    const known = this.#challenges.get(challengeKey(api, mailbox))
-    if (known !== undefined && nowMs() - known.receivedAtMs < CHALLENGE_LIFETIME_MS / 2) {
-      return { kind: 'challenge', challenge: known.challenge }
-    }
-
-    const answer = await api.getPrekeys(mailbox, 'challenge only')
-    if (answer.kind === 'refused') {
-      return answer.reason === 'no-such-mailbox' ? NO_MAILBOX : { ...answer, reason: 'unreachable' }
-    }
-
-    this.#rememberChallenge(api, mailbox, answer.challenge)
-    return { kind: 'challenge', challenge: answer.challenge }
-  }
-
-  #rememberChallenge(api: MailboxApi, mailbox: DeviceAddress, challenge: Challenge): void {
-    this.#challenges.set(challengeKey(api, mailbox), { challenge, receivedAtMs: nowMs() })
   }
 }
 

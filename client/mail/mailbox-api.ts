@@ -199,7 +199,8 @@ export class MailboxApi {
   /** Returns undefined if the edge does not answer. */
   async getDevices(peer: PeerId): Promise<DeviceList | undefined> {
     const answer = await this.#request(peer, 'devices')
-    const { devices, first, unreadable, version, mailboxTags, ...flags } = answer?.body ?? {}
+    const { devices, first, unreadable, version, mailboxTags, isMailOnly, hasRemovals } =
+      answer?.body ?? {}
     if (!Array.isArray(devices)) {
       return undefined
     }
@@ -212,7 +213,8 @@ export class MailboxApi {
 
     const unreadableIds = Array.isArray(unreadable) ? unreadable.slice(-MAIL_UNREADABLE_MAX) : []
     return {
-      ...flags, // `isMailOnly` and `hasRemovals` are taken as the edge sent them.
+      ...(Boolean(isMailOnly) && { isMailOnly: true }),
+      ...(Boolean(hasRemovals) && { hasRemovals: true }),
       devices: valid.slice(0, MAIL_DEVICES_MAX),
       unreadable: unreadableIds,
       version: readTag(version),

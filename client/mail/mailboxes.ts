@@ -1,54 +1,32 @@
 // Manages this client's mailboxes. The client has a mailbox at each edge that the application
-// configured, and keeps all of them open. An envelope is usually stored at only one edge. If two
-// edges store it, the client reads it once and deletes both copies.
+// configured, and keeps all of them open. An *envelope* (an encrypted message) is usually stored at
+// only one edge. If two edges store it, the client reads it once and deletes both copies.
 //
-// The leader (the one tab of this device that handles mail) creates this class. For each mailbox,
-// it keeps a socket on which *envelopes* (encrypted messages) arrive, and publishes *prekeys* (the
-// public keys that a new sender needs) each time that the socket connects. The *current* edge is
-// the first one that works.
+// The leader (the one tab of this device that handles mail) creates this class. own-mailbox.ts runs
+// each mailbox. The *current* edge is the first one that works.
 //
 // protocol/mail/reopening.ts decides when a mailbox that its edge has refused is opened again.
 
-import {
-  type DeviceCredentials,
-  deviceHeaders,
-  deviceSubprotocol,
-} from '../../protocol/core/access/device-key.ts'
-import { backoffMs } from '../../protocol/core/base/backoff.ts'
+import type { DeviceCredentials } from '../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
-import { type DeviceReplacedFrame, mailSubprotocols } from '../../protocol/mail/frames.ts'
-import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
-import { MailboxClient, type ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
+import type { SocketEnd } from '../../protocol/core/reconnecting-socket/types.ts'
+import type { DeviceReplacedFrame } from '../../protocol/mail/frames.ts'
+import type { ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
 import {
   type ReopeningEffect,
   type ReopeningInput,
   ReopeningMachine,
 } from '../../protocol/mail/reopening.ts'
-import {
-  type Alarm,
-  type EdgeAccess,
-  type FeatureHost,
-  type FeatureSocket,
-  MachineRunner,
-  nowMs,
-  setAlarm,
-} from '../core/index.ts'
-import {
-  type EdgeDirectory,
-  getEdges,
-  leaseClockMs,
-  setLeaseAlarm,
-  watchNetwork,
-} from '../core/internals.ts'
+import { type Alarm, type EdgeAccess, type FeatureHost, MachineRunner } from '../core/index.ts'
+import { getEdges, leaseClockMs, setLeaseAlarm, watchNetwork } from '../core/internals.ts'
 import type { DeviceReplacement } from '../users/index.ts'
-import { MailboxApi } from './mailbox-api.ts'
-import { PrekeyPublisher } from './prekeys.ts'
-import { restoreSubscription } from './push-subscription.ts'
+import type { MailboxApi } from './mailbox-api.ts'
+import { OwnMailbox } from './own-mailbox.ts'
 import type { MailState } from './state.ts'
 
 /**
@@ -84,38 +62,16 @@ export interface MailServers {
   readonly areAllReachable: boolean
 }
 
-export function listServers(
-  { working, configured }: EdgeDirectory,
-  getApi: (edge: EdgeAccess) => MailboxApi,
-): MailServers {
-  const areAllReachable = configured.every((edge) => working.includes(edge))
-  return { apis: working.map(getApi), areAllReachable }
-}
-
-interface Mailbox {
-  readonly edge: EdgeAccess
-  readonly api: MailboxApi
-  /** Set once the mailboxes have been started. */
-  connection?: { readonly socket: FeatureSocket; readonly client: MailboxClient }
-  readonly prekeys: PrekeyPublisher
-  /** Why the mailbox is disconnected, or why its prekeys are not published. */
-  problem?: unknown
-  nextPublication?: Alarm
-  isConnected: boolean
-  /** True when it is connected and its prekeys are published, so that peers can write to it. */
-  isOpen: boolean
-}
-
 export class Mailboxes {
   readonly #host: FeatureHost
   readonly #listener: MailboxesListener
-  readonly #mailboxes = new Map<EdgeAccess, Mailbox>()
+  readonly #mailboxes = new Map<EdgeAccess, OwnMailbox>()
   readonly #mailState: MailState
   readonly #device: DeviceCredentials
   readonly #stopWatching: (() => void)[] = []
   /** The machine that paces new attempts after a refusal, and the runner that drives it. */
-  readonly #refusals = new ReopeningMachine<Mailbox>()
-  readonly #reopening = new MachineRunner<ReopeningInput<Mailbox>, ReopeningEffect<Mailbox>>(
+  readonly #refusals = new ReopeningMachine<OwnMailbox>()
+  readonly #reopening = new MachineRunner<ReopeningInput<OwnMailbox>, ReopeningEffect<OwnMailbox>>(
     this.#refusals,
     (effect) => this.#perform(effect),
   )
@@ -150,7 +106,9 @@ export class Mailboxes {
   }
 
   get servers(): MailServers {
-    return listServers(getEdges(this.#host), (edge) => this.#findOrOpen(edge).api)
+    const { working, configured } = getEdges(this.#host)
+    const areAllReachable = configured.every((edge) => working.includes(edge))
+    return { apis: working.map((edge) => this.#findOrOpen(edge).api), areAllReachable }
   }
 
   start(): void {
@@ -159,7 +117,7 @@ export class Mailboxes {
     this.#refresh()
 
     for (const mailbox of this.#mailboxes.values()) {
-      this.#connect(mailbox)
+      mailbox.connect()
     }
 
     this.#stopWatching.push(
@@ -201,8 +159,8 @@ export class Mailboxes {
 
     this.#openMissing()
 
-    for (const { connection } of this.#mailboxes.values()) {
-      connection?.socket.networkChanged()
+    for (const mailbox of this.#mailboxes.values()) {
+      mailbox.networkChanged()
     }
   }
 
@@ -211,16 +169,8 @@ export class Mailboxes {
    * and reports the unreadable ones.
    */
   delete(ids: readonly Uint8Array[], unreadable: readonly Uint8Array[]): void {
-    for (const { connection, api } of this.#mailboxes.values()) {
-      if (unreadable.length > 0) {
-        api.reportUnreadable(this.#mailState.address, unreadable)
-      }
-
-      if (connection !== undefined) {
-        const { client } = connection
-        client.ack(ids.filter((id) => client.held.has(toBase64url(id))))
-        client.flush()
-      }
+    for (const mailbox of this.#mailboxes.values()) {
+      mailbox.delete(ids, unreadable)
     }
   }
 
@@ -233,31 +183,22 @@ export class Mailboxes {
       stop()
     }
 
-    for (const { connection, api, nextPublication } of this.#mailboxes.values()) {
-      nextPublication?.cancel()
-      connection?.socket.close()
-      api.close()
+    for (const mailbox of this.#mailboxes.values()) {
+      mailbox.close()
     }
   }
 
-  /**
-   * Runs at the start and then daily, counting the time that the device sleeps. It erases expired
-   * keys and rotates the prekeys. Setting the access key again tells the edge that this device is
-   * still in use.
-   */
+  /** Runs at the start and then daily, counting the time that the device sleeps. */
   #refresh(): void {
     this.#nextRefresh = setLeaseAlarm(leaseClockMs() + DAY_MS, () => this.#refresh())
     this.#mailState.eraseExpiredKeys().catch(this.#host.report.failure('erasing expired keys'))
 
     for (const mailbox of this.#mailboxes.values()) {
-      mailbox.prekeys.isAccessKeyDue = true
-      if (mailbox.isConnected) {
-        void this.#publish(mailbox)
-      }
+      mailbox.refreshKeys()
     }
   }
 
-  get #current(): Mailbox {
+  get #current(): OwnMailbox {
     const { working, configured } = getEdges(this.#host)
     return this.#findOrOpen((working[0] ?? configured[0]) as EdgeAccess)
   }
@@ -273,108 +214,65 @@ export class Mailboxes {
     }
   }
 
-  #findOrOpen(edge: EdgeAccess): Mailbox {
+  #findOrOpen(edge: EdgeAccess): OwnMailbox {
     const known = this.#mailboxes.get(edge)
     if (known !== undefined) {
       return known
     }
 
-    const denied = (error: WaypostError) => {
-      const isCurrent = edge === getEdges(this.#host).working[0]
-      if (isCurrent) {
-        this.#listener.denied(error)
-      }
-    }
-
-    const api = new MailboxApi(edge, denied, this.#device)
-    const restorePush = () =>
-      restoreSubscription(this.#host, edge, this.#device).catch(
-        this.#host.report.failure('restoring the push subscription'),
-      )
-    const mailbox: Mailbox = {
-      edge,
-      api,
-      prekeys: new PrekeyPublisher(this.#mailState, api, {
-        restoreSettings: restorePush,
-        emptied: () => this.#listener.emptied(),
-      }),
-      isConnected: false,
-      isOpen: false,
-    }
-
+    const mailbox: OwnMailbox = new OwnMailbox(this.#host, edge, this.#mailState, this.#device, {
+      denied: (error) => this.#denied(edge, error),
+      accepted: () => this.#accepted(mailbox),
+      refused: (error, reason) => this.#refused(mailbox, error, reason),
+      emptied: () => this.#listener.emptied(),
+      received: (envelopes) => this.#listener.received(envelopes),
+      deviceReplaced: (frame) => {
+        this.#mailState
+          .exclusively(() => this.#announceOnce(edge, frame))
+          .catch(this.#host.report.failure('announcing a replaced device'))
+      },
+    })
     this.#mailboxes.set(edge, mailbox)
 
     if (this.#isClosed) {
-      api.close()
+      mailbox.close()
     } else if (this.#isStarted) {
-      this.#connect(mailbox)
+      mailbox.connect()
     }
 
     return mailbox
   }
 
-  /** Opens a new socket to the mailbox, and publishes prekeys each time that it connects. */
-  #connect(mailbox: Mailbox): void {
-    const socket: FeatureSocket = mailbox.edge.createSocket({
-      path: `v1/mailboxes/${this.#host.self.id}?device=${this.#device.id}`,
-      subprotocols: (pass) => [
-        ...mailSubprotocols(client.connecting(), pass),
-        deviceSubprotocol(this.#device),
-      ],
-      leaseHeaders: deviceHeaders(this.#device),
-      received: (bytes) => client.receive(bytes),
-      passWanted: () => client.requestPass(),
-      lost: () => markLost(mailbox, socket.cause),
-      ended: (error, reason) => {
-        const isRemoved = reason === 'device-removed'
-        const cause = isRemoved ? identityError(reason, 'this device has been removed') : error
-        this.#listener.ended(cause)
+  #denied(edge: EdgeAccess, error: WaypostError): void {
+    const isCurrent = edge === getEdges(this.#host).working[0]
+    if (isCurrent) {
+      this.#listener.denied(error)
+    }
+  }
 
-        markLost(mailbox, socket.cause ?? `the connection to the mailbox ended: ${reason}`)
-        this.#reopening.dispatch({ kind: 'refused', mailbox, reason })
-      },
-    })
+  #accepted(mailbox: OwnMailbox): void {
+    if (mailbox === this.#current) {
+      this.#listener.opened()
+    }
 
-    const client = new MailboxClient(socket, {
-      ready: (_stored, prekeysLeft) => {
-        if (mailbox === this.#current) {
-          this.#listener.opened()
-        }
+    this.#reopening.dispatch({ kind: 'accepted', mailbox })
+  }
 
-        this.#reopening.dispatch({ kind: 'accepted', mailbox })
-        mailbox.isConnected = true
-        mailbox.prekeys.stock = { signedPrekey: undefined, oneTimeLeft: prekeysLeft }
-        void this.#publish(mailbox)
-      },
-      received: (envelopes) => this.#listener.received(envelopes),
-      prekeysLeft: (left) => {
-        mailbox.prekeys.stock.oneTimeLeft = left
-        void this.#publish(mailbox)
-      },
-      signedPrekey: (publicKey) => {
-        mailbox.prekeys.stock.signedPrekey = publicKey
-      },
-      deviceReplaced: (frame) => {
-        this.#mailState
-          .exclusively(() => this.#announceOnce(mailbox.edge, frame))
-          .catch(this.#host.report.failure('announcing a replaced device'))
-      },
-      dropped: (reason) => this.#host.report.dropped(reason),
-    })
-
-    mailbox.connection = { socket, client }
-    socket.start()
+  #refused(mailbox: OwnMailbox, error: WaypostError, reason: SocketEnd): void {
+    const isRemoved = reason === 'device-removed'
+    this.#listener.ended(isRemoved ? identityError(reason, 'this device has been removed') : error)
+    this.#reopening.dispatch({ kind: 'refused', mailbox, reason })
   }
 
   #reopenRefused(): void {
     this.#reopening.dispatch({ kind: 'retryNow' })
   }
 
-  #perform(effect: ReopeningEffect<Mailbox>): void {
+  #perform(effect: ReopeningEffect<OwnMailbox>): void {
     if (effect.kind === 'forgetRefusal') {
       getEdges(this.#host).forgetRefusal()
     } else if (!this.#isClosed) {
-      this.#connect(effect.mailbox)
+      effect.mailbox.connect()
     }
   }
 
@@ -395,36 +293,4 @@ export class Mailboxes {
     this.#listener.deviceReplaced({ device, by, at: new Date(atMs) })
     await storage.commit(new Map([[key, t.encode(t.u48, atMs)]]))
   }
-
-  /**
-   * Publishes prekeys, retrying with backoff. A mailbox does not count as open until its prekeys
-   * are published, because new senders need them to write to it.
-   */
-  async #publish(mailbox: Mailbox, retries = 0): Promise<void> {
-    mailbox.nextPublication?.cancel()
-
-    const problem = await mailbox.prekeys.publish().catch((problem: unknown) => problem)
-    if (!mailbox.isConnected || this.#isClosed) {
-      return // The next connection publishes again.
-    }
-
-    mailbox.problem = problem
-    mailbox.isOpen = problem === undefined
-    mailbox.nextPublication?.cancel()
-
-    if (mailbox.isOpen) {
-      return
-    }
-
-    const delayMs = backoffMs(retries, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
-    const retry = () => void this.#publish(mailbox, retries + 1)
-    mailbox.nextPublication = setAlarm(nowMs() + delayMs, retry)
-  }
-}
-
-function markLost(mailbox: Mailbox, problem: unknown): void {
-  mailbox.problem = problem
-  mailbox.nextPublication?.cancel()
-  mailbox.isConnected = false
-  mailbox.isOpen = false
 }

@@ -21,13 +21,14 @@ import {
   hasPlaintext,
   type Listing,
   NO_LIST_VERSION,
+  nextLoginDevice,
   type OutboxEffect,
   type OutboxInput,
   type PutOutcome,
 } from '../../protocol/mail/outbox/types.ts'
 import { MachineRunner } from '../core/index.ts'
-import { TRY_LATER } from './envelope-writer.ts'
 import type { LeaderContext } from './leader-context.ts'
+import { TRY_LATER } from './put-outcomes.ts'
 import type { Receipts } from './receipts.ts'
 import { OUT_MESSAGES, OUT_STREAMS, PLAINTEXT } from './storage.ts'
 import type { OutgoingMessage } from './tab-messages.ts'
@@ -118,7 +119,7 @@ export class Outbox {
   }
 
   #failIfKeyChanged(to: PeerId): void {
-    const refusal = this.#context.users.pins.refusalOf(to)
+    const refusal = this.#context.users.pins.findRefusal(to)
     if (refusal !== undefined) {
       const { code, message, hint } = refusal
       this.dispatch({ kind: 'denied', to, failure: { code, message, hint } })
@@ -163,12 +164,13 @@ export class Outbox {
       }
     })
 
-    // This device is left out, so that mail to our own identity goes only to our other devices. A
-    // device with the identity's own id is left out too, because the machine reserves that id for
-    // mail that waits for a user's next login.
+    // This device is left out, so that mail to our own identity goes only to our other devices. The
+    // edge must not list the id that is reserved for the next login either.
     const ownDevice = peerIdText(state.device)
     return {
-      devices: list.devices.filter((id) => id !== ownDevice && id !== to) as PeerId[],
+      devices: list.devices.filter(
+        (id) => id !== ownDevice && id !== nextLoginDevice(to),
+      ) as PeerId[],
       version: list.version ?? NO_LIST_VERSION,
       hadDevices: list.hasRemovals === true || list.devices.includes(ownDevice),
     }

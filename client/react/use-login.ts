@@ -33,7 +33,7 @@ export function useReconnection(status: HandleStatus): HandleStatus {
   return isReconnecting ? { state: 'connecting', error: undefined, retry } : status
 }
 
-/** A tab posts here when its client has opened with a login. All tabs of a site share that login. */
+/** A tab posts here when its client has opened with a login. All tabs of a site share it. */
 const LOGIN_CHANNEL = 'waypost logged in'
 
 /** Makes a tab that is signed out try again when someone has logged in in another tab. */

@@ -1,0 +1,119 @@
+// To limit spam, a mailbox wants a *proof* with each encrypted message. That is a MAC if its owner
+// has given us its *access key*, and otherwise a proof of work on a challenge from the mailbox.
+// This file makes both for mailbox-access.ts.
+
+import type { Challenge } from '../../protocol/core/admission/challenge.ts'
+import { CHALLENGE_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
+import { hashAudience } from '../../protocol/core/admission/pass-request.ts'
+import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { accessMac, mailResource, utcDayNumber } from '../../protocol/mail/crypto/put-proof.ts'
+import type { Proof } from '../../protocol/mail/frames.ts'
+import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
+import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
+import { nowMs } from '../core/index.ts'
+import { solveChallenge } from '../core/internals.ts'
+import type { MailboxApi, PutRefusal } from './mailbox-api.ts'
+import type { MailState } from './state.ts'
+
+interface KnownChallenge {
+  readonly challenge: Challenge
+  readonly receivedAtMs: number
+}
+
+interface ChallengeAnswer {
+  readonly kind: 'challenge'
+  readonly challenge: Challenge
+}
+
+const NO_MAILBOX: PutRefusal = { kind: 'refused', reason: 'no-such-mailbox', retryAfterMs: 0 }
+
+const challengeKey = ({ origin }: MailboxApi, mailbox: DeviceAddress) => `${origin} ${mailbox}`
+
+export class Prover {
+  readonly #state: MailState
+  readonly #network: string
+  /** The latest challenge from each mailbox, keyed by `challengeKey`. */
+  readonly #challenges = new BoundedMap<string, KnownChallenge>(MAIL_PEERS_MAX)
+  readonly #closing = new AbortController()
+
+  constructor(state: MailState, network: string) {
+    this.#state = state
+    this.#network = network
+  }
+
+  /** Returns a proof that this client may write to the mailbox, or the reason why there is none. */
+  async prove(
+    api: MailboxApi,
+    mailbox: DeviceAddress,
+    accessKey: Uint8Array | undefined,
+    digest: Uint8Array,
+  ): Promise<Proof | PutRefusal> {
+    const { hash } = this.#state.suite
+    const owner = parsePeerId(splitAddress(mailbox).peer)
+
+    if (accessKey !== undefined) {
+      const day = utcDayNumber(this.#state.dateMs())
+      return { kind: 'access', day, mac: await accessMac(hash, accessKey, owner, day, digest) }
+    }
+
+    const answer = await this.#fetchChallenge(api, mailbox)
+    if (answer.kind === 'refused') {
+      return answer
+    }
+
+    const { challenge } = answer
+    const proofOfWork = await this.solve(api, mailbox, challenge, digest)
+    return { kind: 'proofOfWork', challenge: challenge.bytes, proofOfWork }
+  }
+
+  /** Reuses the mailbox's last challenge during the first half of its lifetime. */
+  async #fetchChallenge(
+    api: MailboxApi,
+    mailbox: DeviceAddress,
+  ): Promise<ChallengeAnswer | PutRefusal> {
+    const known = this.#challenges.get(challengeKey(api, mailbox))
+    if (known !== undefined && nowMs() - known.receivedAtMs < CHALLENGE_LIFETIME_MS / 2) {
+      return { kind: 'challenge', challenge: known.challenge }
+    }
+
+    const answer = await api.getPrekeys(mailbox, 'challenge only')
+    if (answer.kind === 'refused') {
+      return answer.reason === 'no-such-mailbox' ? NO_MAILBOX : { ...answer, reason: 'unreachable' }
+    }
+
+    this.rememberChallenge(api, mailbox, answer.challenge)
+    return { kind: 'challenge', challenge: answer.challenge }
+  }
+
+  /** Keeps a challenge that came with a mailbox's prekeys, which saves asking for one. */
+  rememberChallenge(api: MailboxApi, mailbox: DeviceAddress, challenge: Challenge): void {
+    this.#challenges.set(challengeKey(api, mailbox), { challenge, receivedAtMs: nowMs() })
+  }
+
+  forgetChallenge(api: MailboxApi, mailbox: DeviceAddress): void {
+    this.#challenges.delete(challengeKey(api, mailbox))
+  }
+
+  /** Does the proof of work for the content with this hash. */
+  async solve(
+    api: MailboxApi,
+    mailbox: DeviceAddress,
+    challenge: Challenge,
+    digest: Uint8Array,
+  ): Promise<Uint8Array> {
+    const { hash } = this.#state.suite
+    const owner = parsePeerId(splitAddress(mailbox).peer)
+    const audience = await hashAudience(hash, api.origin, this.#network)
+    const resource = await mailResource(hash, audience, owner)
+    const binding = await proofOfWorkBinding(hash, resource, digest)
+
+    return solveChallenge(challenge, binding, { signal: this.#closing.signal })
+  }
+
+  /** Stops the proofs of work that are under way. */
+  close(): void {
+    this.#closing.abort()
+  }
+}
