@@ -20,7 +20,8 @@ import { getPayer } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { type DeviceStore, issuedAtMs, userRefusal } from '../users/index.ts'
-import type { Bindings, MailboxStub } from './admission.ts'
+import type { Bindings } from './admission.ts'
+import type { MailboxStub } from './mailbox-stub.ts'
 
 function mailbox(c: EdgeContext, owner: PeerId, slot = 0) {
   const name = mailboxObjectName(c.get('network'), owner, slot)

@@ -19,7 +19,6 @@ import {
   addressedMailbox,
   deviceMailbox,
   isFromBackend,
-  type MailboxStub,
   mailboxInList,
   mailboxQuery,
   OWNER,
@@ -27,6 +26,7 @@ import {
   SENDER,
 } from './admission.ts'
 import { tagListing } from './list-version.ts'
+import type { MailboxStub } from './mailbox-stub.ts'
 
 const StoredEnvelope = s.object(
   {
@@ -156,19 +156,19 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
 }
 
 /**
- * Finds the mailbox for a put. Returns a refusal if the sender's list of devices is out of date,
- * and undefined if the owner has no such device. A sender encrypts one envelope for each device, so
- * with an outdated list it would miss a new device or write to a removed one.
+ * Finds the mailbox for a put. Returns a refusal if the owner has no such device, or if the
+ * sender's list of devices is out of date. A sender encrypts one envelope for each device, so with
+ * an outdated list it would miss a new device or write to a removed one.
  */
-async function recipientMailbox(c: EdgeContext): Promise<MailboxStub | Response | undefined> {
+async function recipientMailbox(c: EdgeContext): Promise<MailboxStub | Response> {
   const { listVersion, device } = c.req.query()
   if (listVersion === undefined) {
-    return deviceMailbox(c)
+    return (await deviceMailbox(c)) ?? refuseUnknownDevice(c)
   }
 
   const listing = await addressedMailbox(c).stub.listing()
   if (listing.all.every(({ isRemoved }) => isRemoved)) {
-    return undefined
+    return refuseUnknownDevice(c)
   }
 
   const { version } = await tagListing(listing)
@@ -177,7 +177,11 @@ async function recipientMailbox(c: EdgeContext): Promise<MailboxStub | Response 
     return refuse(c, 409, 'devices-changed', problem)
   }
 
-  return device === undefined ? addressedMailbox(c).stub : mailboxInList(c, listing.all, device)
+  if (device === undefined) {
+    return addressedMailbox(c).stub
+  }
+
+  return mailboxInList(c, listing.all, device) ?? refuseUnknownDevice(c)
 }
 
 /**
@@ -188,10 +192,6 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
   const stub = await recipientMailbox(c)
   if (stub instanceof Response) {
     return stub
-  }
-
-  if (stub === undefined) {
-    return refuseUnknownDevice(c)
   }
 
   const result = await stub.put(

@@ -5,7 +5,7 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { activeDevices } from '../../protocol/mail/mailbox/devices.ts'
 import { hash } from '../core/admission-context.ts'
-import type { RosterListing } from './admission.ts'
+import type { RosterListing } from './mailbox-stub.ts'
 
 const TAG_BYTES = 9
 

@@ -12,11 +12,13 @@ import { presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
+  type Applicant,
   type EnrolRequest,
   enrol,
   entryCost,
   isEnrolRefusal,
   isRevoked,
+  type UserEntry,
 } from '../../protocol/users/directory.ts'
 import { hash } from '../core/admission-context.ts'
 import { pay } from '../core/budget.ts'
@@ -28,6 +30,7 @@ import {
   getUserShard,
   invalidateCachedUser,
   issuedAtMs,
+  type UserRefusal,
   userRefusal,
 } from './admission.ts'
 import { findDeviceStore } from './devices.ts'
@@ -70,23 +73,8 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
   // has used up the storage budget. A user who is already enrolled may therefore use the reserve.
   c.set('mayUseReserve', before !== undefined)
 
-  // The user's shard makes the real decision. We first apply the same rules to our copy of the
-  // entry, so that a refused enrolment writes nothing and leaves no claim on the identity. `enrol`
-  // returns the same object if nothing changes.
-  let entry = enrol(before, applicant, request, Date.now())
-  if (!isEnrolRefusal(entry) && entry !== before) {
-    await pay(c, entryCost(c.get('bytes').length))
-
-    // The identity's shard records its user first, so that two users cannot enrol the same one.
-    const claimant = await getUserShard(c, id).claim(id, userId, request.keys)
-    if (claimant !== userId) {
-      return refuse(c, ...userRefusal('identity-foreign'))
-    }
-
-    entry = await getUserShard(c, userId).enrol(applicant, request)
-  }
-
-  if (isEnrolRefusal(entry)) {
+  const entry = await writeEntry(c, before, applicant, request)
+  if (typeof entry === 'string') {
     return refuse(c, ...userRefusal(entry))
   }
 
@@ -95,27 +83,67 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
     invalidateCachedUser(c, userId, [id, ...entry.previousIds])
   }
 
-  // A replacement ends by revoking the old identity's access and removing its devices. If that was
-  // interrupted, a repeated request finds those devices still listed, and finishes the work.
-  const devices = findDeviceStore(c)
-  const previousId = entry.previousIds.at(-1)
-  const mayBeUnfinished = isNewIdentity || request.replaces === 'any'
-  if (previousId !== undefined && mayBeUnfinished) {
-    const oldDevices = isNewIdentity ? undefined : await devices?.list(c, previousId)
-    const isFinished = oldDevices?.length === 0
-    if (!isFinished) {
-      await revokeAccess(c, { userId, reason: 'identity-replaced', beforeMs: entry.tokensFromMs })
-    }
-
-    await devices?.retire(c, previousId)
+  if (isNewIdentity || request.replaces === 'any') {
+    await retirePreviousIdentity(c, entry, { isRepeated: !isNewIdentity })
   }
 
-  const refusal = await devices?.add(c, id, request.device)
+  const refusal = await findDeviceStore(c)?.add(c, id, request.device)
   if (refusal !== undefined) {
     return refuse(c, ...userRefusal(refusal))
   }
 
   return c.json({ user: { userId, id, previousIds: entry.previousIds, note: entry.note } })
+}
+
+/** Resolves to the user's entry after the enrolment, or to the reason why that is refused. */
+async function writeEntry(
+  c: EdgeContext,
+  before: UserEntry | undefined,
+  applicant: Applicant,
+  request: EnrolRequest,
+): Promise<UserEntry | UserRefusal> {
+  const { userId, id } = applicant
+
+  // The user's shard makes the real decision. We first apply the same rules to our copy of the
+  // entry, so that a refused enrolment writes nothing and leaves no claim on the identity.
+  const expected = enrol(before, applicant, request, Date.now())
+  const isUnchanged = expected === before
+  if (isEnrolRefusal(expected) || isUnchanged) {
+    return expected
+  }
+
+  await pay(c, entryCost(c.get('bytes').length))
+
+  // The identity's shard records its user first, so that two users cannot enrol the same one.
+  const claimant = await getUserShard(c, id).claim(id, userId, request.keys)
+  if (claimant !== userId) {
+    return 'identity-foreign'
+  }
+
+  return getUserShard(c, userId).enrol(applicant, request)
+}
+
+/**
+ * Ends a replacement by revoking the old identity's access and removing its devices. If that was
+ * interrupted, a repeated request finds those devices still listed, and finishes the work.
+ */
+async function retirePreviousIdentity(
+  c: EdgeContext,
+  { userId, previousIds, tokensFromMs }: UserEntry,
+  { isRepeated }: { readonly isRepeated: boolean },
+): Promise<void> {
+  const previousId = previousIds.at(-1)
+  if (previousId === undefined) {
+    return
+  }
+
+  const devices = findDeviceStore(c)
+  const isFinished = isRepeated && (await devices?.list(c, previousId))?.length === 0
+  if (!isFinished) {
+    await revokeAccess(c, { userId, reason: 'identity-replaced', beforeMs: tokensFromMs })
+  }
+
+  await devices?.retire(c, previousId)
 }
 
 /**

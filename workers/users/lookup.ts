@@ -5,14 +5,14 @@
 // user's *identity*, which all of the user's devices share.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { allowedLookups } from '../../protocol/users/directory.ts'
+import { allowedLookups, type UserEntry, type UserRecord } from '../../protocol/users/directory.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { findOwnerEntry, getUserShard } from './admission.ts'
 import { findDeviceStore } from './devices.ts'
 
 export async function findUser(c: EdgeContext): Promise<Response> {
-  const { userId = '', peer, withDevice, keysOf } = c.req.query()
+  const { userId = '', peer, keysOf } = c.req.query()
 
   // An edge without access control has no users, so every peer is a guest.
   const access = c.get('access')
@@ -37,31 +37,51 @@ export async function findUser(c: EdgeContext): Promise<Response> {
     return c.json({ keys: await getUserShard(c, keysOf).keysOf(keysOf as PeerId) })
   }
 
-  const entry =
-    peer === undefined
-      ? await getUserShard(c, userId).entry(userId)
-      : await findOwnerEntry(c, peer as PeerId)
-  const deviceId = entry && withDevice ? await findLastSeenDevice(c, entry.id) : undefined
+  return peer === undefined
+    ? findByUserId(c, userId)
+    : findByPeer(c, peer as PeerId, { mayNameUser: allowed.byPeer })
+}
 
-  // This token may not learn who the peer's user is, so it gets only the device.
-  if (peer !== undefined && !allowed.byPeer) {
+async function findByUserId(c: EdgeContext, userId: string): Promise<Response> {
+  const entry = await getUserShard(c, userId).entry(userId)
+  const deviceId = await findDeviceIfAsked(c, entry)
+
+  return c.json({ user: entry && toPublicRecord(entry), deviceId })
+}
+
+async function findByPeer(
+  c: EdgeContext,
+  peer: PeerId,
+  { mayNameUser }: { readonly mayNameUser: boolean },
+): Promise<Response> {
+  const entry = await findOwnerEntry(c, peer)
+  const deviceId = await findDeviceIfAsked(c, entry)
+  if (!mayNameUser) {
     return c.json({ deviceId })
   }
 
   // A peer without a user is either a guest, whose token names none, or has not enrolled yet.
-  if (peer !== undefined && entry === undefined) {
-    return c.json({ isGuest: await getUserShard(c, peer).isGuest(peer as PeerId) })
+  if (entry === undefined) {
+    return c.json({ isGuest: await getUserShard(c, peer).isGuest(peer) })
   }
 
-  return c.json({
-    user: entry && { userId: entry.userId, id: entry.id, previousIds: entry.previousIds },
-    replacedAtMs: peer === undefined ? undefined : entry?.retiredAtMs?.[peer],
-    deviceId,
-  })
+  return c.json({ user: toPublicRecord(entry), replacedAtMs: entry.retiredAtMs?.[peer], deviceId })
 }
 
-async function findLastSeenDevice(c: EdgeContext, identity: PeerId): Promise<string | undefined> {
-  const devices = (await findDeviceStore(c)?.list(c, identity)) ?? []
+function toPublicRecord({ userId, id, previousIds }: UserEntry): UserRecord {
+  return { userId, id, previousIds }
+}
+
+/** Resolves to the user's most recently seen device, if the request has `withDevice`. */
+async function findDeviceIfAsked(
+  c: EdgeContext,
+  entry: UserEntry | undefined,
+): Promise<string | undefined> {
+  if (entry === undefined || !c.req.query('withDevice')) {
+    return undefined
+  }
+
+  const devices = (await findDeviceStore(c)?.list(c, entry.id)) ?? []
   const active = devices.filter(({ replacedAtMs }) => replacedAtMs === undefined)
   const [lastSeen] = active.sort((one, other) => other.seenAtMs - one.seenAtMs)
 

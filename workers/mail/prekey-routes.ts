@@ -1,0 +1,215 @@
+// The routes for *prekeys*, the public keys that a mailbox's owner publishes in advance, so that a
+// sender can encrypt a first message while the owner is offline. A *one-time* prekey is handed out,
+// or *drawn*, only once.
+
+import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
+import { SCOPE } from '../../protocol/core/admission/limits.ts'
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { PREKEY_DRAW_COST } from '../../protocol/mail/cost.ts'
+import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
+import {
+  joinBundle,
+  PUBLICATION_BYTES_MAX,
+  verifyPublication,
+} from '../../protocol/mail/crypto/prekey-publication.ts'
+import {
+  mailResource,
+  PREKEY_PROOF_CONTENT,
+  type ProofContext,
+  senderSource,
+  verifyProofOfWork,
+} from '../../protocol/mail/crypto/put-proof.ts'
+import type { PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
+import { proofOfWorkAudience } from '../core/admission.ts'
+import { admissionContext } from '../core/admission-context.ts'
+import { getPayer, paidWrite } from '../core/budget.ts'
+import type { EdgeContext, Routes } from '../core/feature.ts'
+import { addressTag, limitedAddress } from '../core/middleware/client-address.ts'
+import { extraBits } from '../core/middleware/rate-limit.ts'
+import { type HttpRefusal, refuse } from '../core/refusal.ts'
+import * as s from '../core/schema.ts'
+import {
+  addressedMailbox,
+  deviceMailbox,
+  isFromBackend,
+  mailboxQuery,
+  OWNER,
+  refuseUnknownDevice,
+  SENDER,
+} from './admission.ts'
+import type { MailboxStub } from './mailbox-stub.ts'
+
+const DrawnPrekeys = s.object(
+  {
+    bundle: s.nullable(s.base64url),
+    challenge: s.base64url,
+    difficulty: s.count,
+    proofOfWorkNeeded: s.described(
+      'Whether repeating the request with a proof of work may yield a one-time prekey',
+      s.flag,
+    ),
+  },
+  'DrawnPrekeys',
+)
+
+const path = { id: s.peerId }
+const query = mailboxQuery
+
+export const prekeyRoutes: Routes = {
+  'PUT /v1/mailboxes/:id/prekeys': {
+    summary: 'Publish prekeys',
+    access: OWNER,
+    path,
+    query,
+    body: s.bytes('A publication (protocol/mail/crypto/README.md)'),
+    bytesMax: PUBLICATION_BYTES_MAX,
+    responses: {
+      200: s.json(
+        'The prekeys have been published',
+        s.object(
+          { oneTime: s.described('Total number of one-time prekeys left', s.count) },
+          'PublishedPrekeys',
+        ),
+      ),
+    },
+    errors: {
+      400: ['malformed'],
+      403: ['wrong-key', 'wrong-signature'],
+      404: ['no-such-mailbox'],
+      410: ['expired'],
+      415: ['unsupported-media-type'],
+    },
+    handler: publishPrekeys,
+  },
+  'GET /v1/mailboxes/:id/prekeys': {
+    summary: 'Get prekeys for a first message, and a challenge for its proof of work',
+    access: SENDER,
+    // Sending a message starts with this request, so it has a higher priority than other reads.
+    priority: 'normal',
+    path,
+    query: {
+      ...query,
+      challenge: s.described(
+        'Return only a new challenge, without using up a prekey',
+        s.only('only'),
+      ),
+      proofOfWork: s.described(
+        '`<challenge>.<proofOfWork>` in base64url, for an empty envelope',
+        s.text({ pattern: '^[A-Za-z0-9_-]{43}[.][A-Za-z0-9_-]{86}$' }),
+      ),
+    },
+    responses: {
+      200: s.json(
+        'A prekey bundle and a challenge. Each one-time prekey is returned only once',
+        DrawnPrekeys,
+      ),
+    },
+    errors: { 404: ['no-such-mailbox'] },
+    handler: drawPrekeys,
+  },
+}
+
+const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {
+  malformed: [400, 'malformed', 'the body is not a valid publication of prekeys'],
+  'wrong-owner': [403, 'wrong-key', 'the publication belongs to another mailbox'],
+  'too-early': [410, 'expired', 'the publication is dated in the future; check the clock'],
+  expired: [410, 'expired', 'the publication has expired, or is valid for too long'],
+  signature: [403, 'wrong-signature', 'the publication is not signed by the owner of the mailbox'],
+  root: [403, 'wrong-signature', 'the one-time prekeys do not match the signed root'],
+  path: [
+    403,
+    'wrong-signature',
+    'the Merkle path of a one-time prekey does not lead to the signed root',
+  ],
+  'not-a-key': [400, 'malformed', 'a prekey is not a valid key'],
+}
+
+async function publishPrekeys(c: EdgeContext): Promise<Response> {
+  const body = c.get('bytes')
+  const context = await admissionContext(c.env)
+
+  const problem = await verifyPublication(context, body, addressedMailbox(c).id, Date.now())
+  if (problem !== undefined) {
+    return refuse(c, ...PUBLICATION_ERRORS[problem])
+  }
+
+  const stub = await deviceMailbox(c)
+  if (stub === undefined) {
+    return refuseUnknownDevice(c)
+  }
+
+  return c.json({ oneTime: await stub.publish(body, await getPayer(c)) })
+}
+
+/** Answers with a prekey bundle, and with the challenge for a new sender's proof of work. */
+async function drawPrekeys(c: EdgeContext): Promise<Response> {
+  const { network, id } = addressedMailbox(c)
+  const stub = await deviceMailbox(c)
+  if (stub === undefined) {
+    return refuseUnknownDevice(c)
+  }
+
+  const { hash, ring, random, bits } = await admissionContext(c.env)
+  const audience = await proofOfWorkAudience(c)
+
+  const isChallengeOnly = c.req.query('challenge') === 'only'
+  const drawn = isChallengeOnly
+    ? await drawNothing(stub)
+    : await drawAndCharge(c, stub, { hash, ring, mailbox: id, audience })
+
+  if (drawn === undefined) {
+    const problem = 'this mailbox does not exist; its owner must open it first'
+    return refuse(c, 404, 'no-such-mailbox', problem)
+  }
+
+  // The challenge gets harder under load. The application's server does no work.
+  const nowMs = Date.now()
+  const extra = extraBits(c.env, limitedAddress(c.req.raw, c.env), network, nowMs)
+  const difficulty = isFromBackend(c) ? 0 : bits(nowMs, extra)
+  const terms = { scope: SCOPE.mail, resource: await mailResource(hash, audience, id) }
+  const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
+
+  const { head, oneTime, proofOfWorkNeeded = false } = drawn
+  const bundle = head === undefined ? null : toBase64url(joinBundle(head, oneTime))
+  const body: s.TypeOf<typeof DrawnPrekeys> = {
+    bundle,
+    challenge: toBase64url(challenge),
+    difficulty,
+    proofOfWorkNeeded,
+  }
+
+  return c.json(body)
+}
+
+/** Both ways of drawing resolve to undefined if the mailbox does not exist. */
+async function drawNothing(stub: MailboxStub): Promise<PrekeyDrawResult | undefined> {
+  return (await stub.opened()) ? {} : undefined
+}
+
+/** The sender's storage budget is charged only if it gets a one-time prekey. */
+function drawAndCharge(c: EdgeContext, stub: MailboxStub, keys: ProofContext) {
+  const draw = async () => stub.draw(await readPrekeyDraw(c, keys))
+  const usedOneTimePrekey = (result: PrekeyDrawResult | undefined) => result?.oneTime !== undefined
+
+  return paidWrite(c, PREKEY_DRAW_COST, draw, usedOneTimePrekey)
+}
+
+/**
+ * Reads a sender's request for a one-time prekey. An invalid proof of work is treated as if there
+ * were none.
+ */
+async function readPrekeyDraw(c: EdgeContext, keys: ProofContext): Promise<PrekeyDraw> {
+  const source = await senderSource(keys.hash, keys.mailbox, await addressTag(c.req.raw, c.env))
+
+  const parts = (c.req.query('proofOfWork') ?? '').split('.')
+  const [challenge, proofOfWork] = parts.map((part) => fromBase64url(part))
+  if (challenge === undefined || proofOfWork === undefined) {
+    return { source, challenge: undefined }
+  }
+
+  const proof = { kind: 'proofOfWork', challenge, proofOfWork } as const
+  const result = await verifyProofOfWork(keys, proof, PREKEY_PROOF_CONTENT, Date.now())
+  const isValid = typeof result !== 'string'
+
+  return { source, challenge: isValid ? toBase64url(challenge) : undefined }
+}
