@@ -108,6 +108,7 @@ export class Pusher {
 
   /** Sends a push. If that fails, it deletes a dead subscription or shortens the quiet period. */
   async #push(subscription: Subscription): Promise<void> {
+    // An unreachable push service is treated like one that refuses: the next message tries again.
     const status = await this.#send(subscription).catch(() => undefined)
 
     const isReplaced = this.#stored?.endpoint !== subscription.endpoint

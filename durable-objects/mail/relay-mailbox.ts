@@ -2,10 +2,9 @@
 // recipient acknowledges them, and a request to store one is called a *put*. It also hands out the
 // recipient's *prekeys*, the public keys with which a sender starts an encrypted session.
 //
-// The mailbox machine (protocol/mail/mailbox/machine.ts) decides what to store, deliver and delete.
-// This class provides the machine's storage, the owner's socket and the alarm. Before it calls the
-// machine, it does the asynchronous work of verifying proofs and charging storage budgets. Senders
-// reach the mailbox through RPC calls from the Worker.
+// This class accepts the owner's socket, and the RPC calls with which the Worker acts for senders
+// and for the owner. It verifies that a sender may write, and leaves the envelopes themselves to
+// envelope-queue.ts.
 //
 // Cloudflare's output gate holds back responses until earlier writes are durable, so a confirmed
 // put is on disk.
@@ -19,9 +18,7 @@ import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
-import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import {
   KEEP_ALIVE_MS,
   TOKEN_COST,
@@ -32,12 +29,10 @@ import { packMessages } from '../../protocol/core/wire/batch.ts'
 import { FRAME, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import {
-  envelopeCost,
   NEW_DEVICE_COST,
   NEW_MAILBOX_COST,
   ownerCost,
   publicationCost,
-  RELEASED_BYTES_MIN,
 } from '../../protocol/mail/cost.ts'
 import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
@@ -50,8 +45,6 @@ import {
   trySplitPutBatch,
 } from '../../protocol/mail/frames.ts'
 import { MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
-import { MAILBOX_LIMITS, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
-import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import type {
   Admission,
   DeviceRemoval,
@@ -59,19 +52,14 @@ import type {
 } from '../../protocol/mail/mailbox/device-roster.ts'
 import { type MailboxAddress, parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_FRAME_BYTES_MAX, MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
-import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
 import { PrekeyDispenser } from '../../protocol/mail/mailbox/prekey-dispenser.ts'
 import { refused } from '../../protocol/mail/mailbox/put-limits.ts'
 import type {
   AccessRules,
-  Confirmation,
-  MailboxInput,
   Page,
   PrekeyDraw,
   Put,
-  PutOutcome,
   PutResult,
-  Refused,
 } from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
 import { Alarm } from '../core/alarm.ts'
@@ -84,19 +72,14 @@ import type { SocketSettings } from '../core/sockets.ts'
 import { BAD_REQUEST, BUSY, type Upgrade } from '../core/upgrade.ts'
 import { sendTo } from '../core/websocket.ts'
 import { DeviceRegistry } from './device-registry.ts'
+import { EnvelopeQueue, type OwnerState } from './envelope-queue.ts'
 import { MailboxExpiry, type MailboxNamespace } from './lifecycle.ts'
 import { ProofVerifier } from './proof-verifier.ts'
 import { Pusher, type PushSettings } from './push.ts'
-import { mailboxTables, SqliteEnvelopeStore, SqliteOwnerStore } from './sqlite-store.ts'
+import { mailboxTables, SqliteOwnerStore } from './sqlite-store.ts'
 
 interface MailboxEnv extends PushSettings, MetricsEnv, PassSecrets, SocketSettings, ServiceEnv {
   readonly MAILBOXES: MailboxNamespace
-}
-
-/** The attachment of the owner's socket. */
-interface OwnerState {
-  /** The machine's state for this socket. It is passed back to the machine after hibernation. */
-  state: Uint8Array
 }
 
 /**
@@ -141,15 +124,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   readonly #reporter: MetricsReporter
   readonly #budget = new Budget(this.env, Date.now)
   readonly #pusher = new Pusher(this.ctx, this.env)
-  #loadedMachine: MailboxMachine | undefined
+  readonly #envelopes: EnvelopeQueue
   #payingToOpen: Promise<void> | undefined
   /** The number of batches that are being verified or stored. */
   #batchesInFlight = 0
-  #storeFailures = 0
-  /** The latest storage error. `put` rethrows this error if its cause was a Cloudflare quota. */
-  #storeError: unknown
-  /** The machine's `changes` at the last report to the metrics service. */
-  #reportedChanges = 0
 
   constructor(ctx: DurableObjectState, env: MailboxEnv) {
     super(ctx, env)
@@ -168,10 +146,22 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     } as const
 
     this.#reporter = new MetricsReporter(env, source, () => ({
-      gauges: this.#ownerStore.opened ? this.#machine.gauges(Date.now()) : undefined,
+      gauges: this.#ownerStore.opened ? this.#envelopes.gauges() : undefined,
     }))
     this.#expiry = new MailboxExpiry(ctx, this.#alarm, env.MAILBOXES, this.#reporter)
     this.#proofs = new ProofVerifier(env, this.#mailbox?.id ?? new Uint8Array(SIZES.hash))
+    this.#envelopes = new EnvelopeQueue({
+      ctx,
+      env,
+      tables: this.#tables,
+      sockets: this.sockets,
+      alarm: this.#alarm,
+      budget: this.#budget,
+      pusher: this.#pusher,
+      reporter: this.#reporter,
+      isOwnerOffline: () => this.isOwnerOffline(),
+      sendToOwner: (frames) => this.#sendToOwner(frames),
+    })
   }
 
   // ---- the owner's socket -----------------------------------------------------------------------
@@ -194,14 +184,14 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       this.sockets.close(previous, 'superseded')
     }
 
-    // Reading `#machine` loads it, which must happen before the new socket is added. On loading, it
+    // This loads the queue, which must happen before the new socket is added. On loading, it
     // resumes every open socket as if that socket had survived hibernation.
-    const stored = this.#machine.stats(Date.now()).envelopes
+    const stored = this.#envelopes.stats().envelopes
     this.sockets.add(upgrade, { state: new Uint8Array() }, { leaseId: 'owner' })
     this.#sendToOwner(this.#openingFrames(upgrade, stored))
 
     this.#pusher.ownerConnected()
-    this.#dispatch({ kind: 'hello', window: hello, cursor: hello.cursor })
+    this.#envelopes.ownerConnected(hello, hello.cursor)
     return undefined
   }
 
@@ -266,16 +256,16 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   override async alarm(): Promise<void> {
     this.#alarm.fired()
     this.sockets.closeExpired()
-    this.#dispatch({ kind: 'wake' })
+    this.#envelopes.wake()
 
     // A mailbox that still has envelopes is not abandoned, and has an alarm set for their expiry.
-    if (!this.#ownerStore.opened || this.#machine.wakeAtMs !== undefined) {
+    if (!this.#ownerStore.opened || this.#envelopes.needsAlarm()) {
       return
     }
 
     const isInUse = this.sockets.all.size > 0 || this.#batchesInFlight > 0
     await this.#expiry.check(isInUse, () => {
-      this.#loadedMachine = undefined
+      this.#envelopes.unload()
       return this.#registry.preserveRemovals(() => this.#tables.deleteAll())
     })
   }
@@ -318,8 +308,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       const { puts, refusal } = await this.#proofs.verify(requests, audience, address, rules)
 
       if (refusal !== undefined) {
-        this.#machine.countRefusal(refusal)
-        this.#reporter.changed(payer)
+        this.#envelopes.countRefusal(refusal, payer)
 
         if (puts.length === 0) {
           return refused(refusal)
@@ -328,7 +317,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
       // The application's server has no access key, but gets the limits of a contact.
       const asContact = (put: Put): Put => ({ ...put, sender: 'contact' })
-      return await this.#payAndStore(isFromBackend ? puts.map(asContact) : puts, payer)
+      return await this.#envelopes.payAndStore(isFromBackend ? puts.map(asContact) : puts, payer)
     } finally {
       this.#batchesInFlight--
     }
@@ -340,25 +329,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       this.#expiry.noteOwnerSeen(this.#budget, payer)
     }
 
-    const page = this.#machine.page(cursor, limit, Date.now())
-    this.#reportChanges()
-    return page
+    return this.#envelopes.page(cursor, limit)
   }
 
   /** Returns how many envelopes were deleted, or undefined if storage failed. */
   deleteEnvelopes(ids: readonly Uint8Array[]): number | undefined {
-    const storedBytes = () => this.#machine.stats(Date.now()).bytes
-    const bytesBefore = storedBytes()
-    const { deleted } = this.#dispatch({ kind: 'ack', ids })
-
-    const freed = bytesBefore - storedBytes()
-
-    // Only a large amount is worth the request that credits it to the budget.
-    if (freed >= RELEASED_BYTES_MIN) {
-      this.ctx.waitUntil(this.#budget.release(freed))
-    }
-
-    return deleted
+    return this.#envelopes.delete(ids)
   }
 
   // ---- prekeys and access -----------------------------------------------------------------------
@@ -527,14 +503,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     this.deletePrekeys()
-
-    // Each deletion moves the next envelopes to the first page.
-    const firstPage = () => this.#machine.page(undefined, Infinity, Date.now())?.envelopes ?? []
-    for (let page = firstPage(); page.length > 0; page = firstPage()) {
-      if (!this.deleteEnvelopes(page.map(({ id }) => id))) {
-        throw this.#storeError
-      }
-    }
+    this.#envelopes.deleteAll()
   }
 
   /**
@@ -574,85 +543,11 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     return {
       opened: this.#ownerStore.opened,
       sockets: this.sockets.all.size,
-      storeFailures: this.#storeFailures,
+      storeFailures: this.#envelopes.storeFailures,
     }
   }
 
   // ---- internal ---------------------------------------------------------------------------------
-
-  /** Created lazily, because many calls do not need the machine, and its index is slow to load. */
-  get #machine(): MailboxMachine {
-    if (this.#loadedMachine !== undefined) {
-      return this.#loadedMachine
-    }
-
-    const store = new SqliteEnvelopeStore(this.#tables)
-    const config = mailboxConfig(fixedLimits(MAILBOX_LIMITS, this.env))
-    this.#loadedMachine = new MailboxMachine(store, config, randomIncarnation())
-
-    for (const { state } of this.sockets.all.values()) {
-      this.#dispatch({ kind: 'resumed', state })
-    }
-
-    return this.#loadedMachine
-  }
-
-  /**
-   * Charges the budget for as many puts as it covers, stores them, and refunds those that stored
-   * nothing new. Nothing is awaited between the writes, so the platform commits them together.
-   */
-  async #payAndStore(puts: readonly Put[], payer: Payer): Promise<PutResult> {
-    const pushRows = this.isOwnerOffline() ? this.#pusher.rowsPerPush : 0
-    const putCost = (put: Put) =>
-      envelopeCost(put.envelope.length, put.ttlMs, wakesOwner(put) ? pushRows : 0)
-    const paidCount = await this.#budget.payInOrder(payer, puts.map(putCost))
-    const paid = puts.slice(0, paidCount)
-
-    this.sockets.closeExpired()
-    this.#storeError = undefined
-
-    const stored: Confirmation[] = []
-    let refusal: Refused | undefined
-    let needsPush = false
-
-    for (const put of paid) {
-      // After a refusal the remaining puts are not attempted, but they are still refunded.
-      const outcome: PutOutcome =
-        refusal ?? (this.#dispatch({ kind: 'put', put }).outcome as PutOutcome)
-      if (outcome.ok) {
-        stored.push({ id: put.id, known: outcome.known, expiresAtMs: outcome.expiresAtMs })
-      } else {
-        refusal = outcome
-      }
-
-      if (outcome.ok && !outcome.known) {
-        needsPush ||= wakesOwner(put)
-      } else {
-        this.#budget.refund(payer, putCost(put))
-      }
-    }
-
-    // `#dispatch` reports to the metrics service only if the machine's `changes` counter has moved.
-    // Refusals and duplicates change the metrics without moving it, so we report them here.
-    if (refusal !== undefined || stored.some(({ known }) => known)) {
-      this.#reporter.changed(payer)
-    }
-
-    if (needsPush && this.isOwnerOffline()) {
-      this.#pusher.notify()
-    }
-
-    // After a partial success, the sender repeats the rest and learns of the refusal then.
-    if (refusal === undefined || stored.length > 0) {
-      return { ok: true, stored }
-    }
-
-    if (findQuotaProblem(this.#storeError) !== undefined) {
-      throw this.#storeError
-    }
-
-    return refusal
-  }
 
   /**
    * Called when the owner's socket closes. After hibernation, an old socket's close event can
@@ -664,10 +559,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     this.#expiry.noteOwnerSeen(this.#budget, payer)
-
-    if (this.#loadedMachine !== undefined) {
-      this.#dispatch({ kind: 'ownerLeft' })
-    }
+    this.#envelopes.ownerLeft()
   }
 
   async #renewPass(socket: WebSocket): Promise<void> {
@@ -684,64 +576,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
         sendTo(socket, message)
       }
     }
-  }
-
-  /** Runs the machine and performs its effects. Returns the result of a `put` or an `ack`. */
-  #dispatch(input: MailboxInput) {
-    const result: { outcome?: PutOutcome; deleted?: number } = {}
-    const frames: Uint8Array[] = []
-
-    for (const effect of this.#machine.receive(input, Date.now())) {
-      switch (effect.kind) {
-        case 'deleted':
-          result.deleted = effect.envelopes
-          break
-
-        case 'outcome':
-          result.outcome = effect.outcome
-          break
-
-        case 'storeFailed':
-          this.#storeFailures++
-          this.#storeError = effect.error
-          break
-
-        case 'push':
-          frames.push(encodeMail({ ...effect.stored, kind: 'envelope', cursor: effect.cursor }))
-          break
-
-        case 'save':
-          for (const [socket, owner] of this.sockets.all) {
-            owner.state = effect.state
-            this.sockets.save(socket)
-          }
-      }
-    }
-
-    this.#sendToOwner(frames)
-    this.#alarm.noLaterThan(this.#machine.wakeAtMs)
-
-    // A connected owner will acknowledge the envelope shortly, so we wait and then report both
-    // changes to the metrics service at once.
-    const awaitsAck = (input.kind === 'put' || input.kind === 'hello') && this.sockets.all.size > 0
-    if (!awaitsAck) {
-      this.#reportChanges()
-    }
-
-    return result
-  }
-
-  /**
-   * Reports stored and deleted envelopes to the metrics service. The cost of these reports is
-   * included in the cost of each envelope.
-   */
-  #reportChanges(): void {
-    const { changes } = this.#machine
-    if (changes !== this.#reportedChanges) {
-      this.#reporter.changed(undefined)
-    }
-
-    this.#reportedChanges = changes
   }
 
   /** Creates the mailbox if it does not exist. Only the creation is charged to the payer. */
@@ -764,13 +598,4 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#ownerStore.open()
     this.#reporter.changed(undefined)
   }
-}
-
-/** Messages of low priority, such as receipts, cause no push notification. */
-const wakesOwner = ({ priority }: Put) => priority !== 'low'
-
-/** Returns a random number that distinguishes this run of the machine from earlier ones. */
-function randomIncarnation(): number {
-  const [high = 0, low = 0] = crypto.getRandomValues(new Uint32Array(2))
-  return (high * 2 ** 32 + low) % SEQ_LIMIT
 }

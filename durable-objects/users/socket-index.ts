@@ -107,7 +107,8 @@ export class SocketIndex {
     const survey: Survey = { userId, added: [] }
     this.#surveys.add(survey)
 
-    // An answer is undefined if the call failed or timed out.
+    // An answer is undefined if the call failed or timed out. Such an object stays on the list, and
+    // counts as a failure, which makes a revocation fail too.
     const answers = await Promise.all(
       objects.map((object) =>
         withDeadline(callObject(object), CALL_TIMEOUT_MS, () => undefined).catch(() => undefined),
