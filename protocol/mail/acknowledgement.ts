@@ -3,8 +3,8 @@
 // Each acknowledgement describes a whole stream (the numbered messages from one sender at one
 // priority), so a later one makes up for any that were lost. What became of a message is its
 // *fate*. Consecutive messages with the same fate form a *run*, which keeps an acknowledgement
-// small: ten thousand messages that have all been handled take nine bytes. The inbox stores these runs
-// for each stream, and updates them with the functions here.
+// small: ten thousand messages that have all been handled take nine bytes. The inbox stores these
+// runs for each stream, and updates them with the functions here.
 
 import * as t from '../core/base/codec.ts'
 

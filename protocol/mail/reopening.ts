@@ -2,6 +2,9 @@
 //
 // A socket reconnects by itself until the edge refuses it. The application has no handle with which
 // to open a mailbox again, so the client then keeps trying with new sockets, at a slower pace.
+//
+// If it was the user whom the edge refused, the client remembers that, and fails further attempts
+// without a request. So now and then we also tell it to forget that answer.
 
 import { backoffMs } from '../core/base/backoff.ts'
 import type { Machine } from '../core/base/machine-interface.ts'
@@ -12,11 +15,7 @@ import type { SocketEnd } from '../core/reconnecting-socket/types.ts'
 export const REOPEN_BASE_MS = 2_000
 export const REOPEN_MAX_MS = 15 * MINUTE_MS
 
-/**
- * When the edge refuses a user, the client caches the refusal, and further attempts fail without a
- * request. This is the minimum time before we clear that cache, so that the application's `token()`
- * and the edge are asked again.
- */
+/** The minimum time between two `forgetRefusal` effects, each of which lets `token()` be called. */
 export const REFUSAL_STANDS_MS = MINUTE_MS
 
 /** After these refusals the client closes, so there is nothing to retry. */
@@ -32,10 +31,9 @@ export type ReopeningInput<Mailbox> =
 
 export type ReopeningEffect<Mailbox> =
   | { readonly kind: 'reopen'; readonly mailbox: Mailbox }
-  /** While the client remembers that its user was refused, attempts fail without any request. */
   | { readonly kind: 'forgetRefusal' }
 
-interface Refusals {
+interface MailboxBackoff {
   /** Why the last socket was refused. It is cleared once a socket is accepted. */
   reason: SocketEnd | undefined
   /** The number of recent refusals, which determines the backoff. */
@@ -48,9 +46,8 @@ interface Refusals {
 export class ReopeningMachine<Mailbox>
   implements Machine<ReopeningInput<Mailbox>, ReopeningEffect<Mailbox>>
 {
-  readonly #mailboxes = new Map<Mailbox, Refusals>()
-  /** Until this time, reopening does not make the client forget that its user was refused. */
-  #refusalStandsUntilMs = 0
+  readonly #mailboxes = new Map<Mailbox, MailboxBackoff>()
+  #nextForgetAtMs = 0
 
   get wakeAtMs(): number | undefined {
     const times = [...this.#mailboxes.values()].flatMap(({ reopenAtMs }) => reopenAtMs ?? [])
@@ -81,53 +78,52 @@ export class ReopeningMachine<Mailbox>
     }
   }
 
-  #refused(refusals: Refusals, reason: SocketEnd, nowMs: number): void {
+  #refused(backoff: MailboxBackoff, reason: SocketEnd, nowMs: number): void {
     // Only the first of a series of refusals starts this wait, so retries cannot prolong it.
-    if (refusals.reason === undefined) {
-      this.#refusalStandsUntilMs = nowMs + REFUSAL_STANDS_MS
+    if (backoff.reason === undefined) {
+      this.#nextForgetAtMs = nowMs + REFUSAL_STANDS_MS
     }
 
-    refusals.reason = reason
+    backoff.reason = reason
     if (FINAL_ENDS.includes(reason)) {
       return
     }
 
     // Being accepted does not reset the backoff, because two copies of one device would then take
     // the mailbox from each other in a tight loop.
-    const isRepeated = nowMs - refusals.lastAtMs < 2 * REOPEN_MAX_MS
-    refusals.count = isRepeated ? refusals.count + 1 : 0
-    refusals.lastAtMs = nowMs
-    refusals.reopenAtMs = nowMs + backoffMs(refusals.count, REOPEN_BASE_MS, REOPEN_MAX_MS)
+    const isRepeated = nowMs - backoff.lastAtMs < 2 * REOPEN_MAX_MS
+    backoff.count = isRepeated ? backoff.count + 1 : 0
+    backoff.lastAtMs = nowMs
+    backoff.reopenAtMs = nowMs + backoffMs(backoff.count, REOPEN_BASE_MS, REOPEN_MAX_MS)
   }
 
-  #reopen(isDue: (refusals: Refusals) => boolean, nowMs: number): ReopeningEffect<Mailbox>[] {
+  #reopen(isDue: (backoff: MailboxBackoff) => boolean, nowMs: number): ReopeningEffect<Mailbox>[] {
     const effects: ReopeningEffect<Mailbox>[] = []
 
-    for (const [mailbox, refusals] of this.#mailboxes) {
-      if (refusals.reopenAtMs === undefined || !isDue(refusals)) {
+    for (const [mailbox, backoff] of this.#mailboxes) {
+      if (backoff.reopenAtMs === undefined || !isDue(backoff)) {
         continue
       }
 
-      // The client caches a refusal of its user. We clear it now and then, to ask the edge again.
-      if (nowMs >= this.#refusalStandsUntilMs) {
-        this.#refusalStandsUntilMs = nowMs + REFUSAL_STANDS_MS
+      if (nowMs >= this.#nextForgetAtMs) {
+        this.#nextForgetAtMs = nowMs + REFUSAL_STANDS_MS
         effects.push({ kind: 'forgetRefusal' })
       }
 
-      refusals.reopenAtMs = undefined
+      backoff.reopenAtMs = undefined
       effects.push({ kind: 'reopen', mailbox })
     }
 
     return effects
   }
 
-  #findOrAdd(mailbox: Mailbox): Refusals {
-    let refusals = this.#mailboxes.get(mailbox)
-    if (refusals === undefined) {
-      refusals = { reason: undefined, count: 0, lastAtMs: -Infinity, reopenAtMs: undefined }
-      this.#mailboxes.set(mailbox, refusals)
+  #findOrAdd(mailbox: Mailbox): MailboxBackoff {
+    let backoff = this.#mailboxes.get(mailbox)
+    if (backoff === undefined) {
+      backoff = { reason: undefined, count: 0, lastAtMs: -Infinity, reopenAtMs: undefined }
+      this.#mailboxes.set(mailbox, backoff)
     }
 
-    return refusals
+    return backoff
   }
 }

@@ -91,9 +91,9 @@ export type InboxEffect =
   | { readonly kind: 'saveStream'; readonly key: string; readonly value?: InboxStream }
   | { readonly kind: 'savePart'; readonly key: string; readonly value?: HeldPart }
   | { readonly kind: 'saveMessage'; readonly key: string; readonly value?: InboxMessage }
-  /** Pass the message to the application, and answer with `handled` or `unheard`. */
+  /** Pass the message to the application, and answer with `finished` or `unheard`. */
   | { readonly kind: 'deliver'; readonly message: InboxMessage }
-  /** Unless a listener has taken the message by now, answer that it was handled and `refused`. */
+  /** Unless a listener has taken the message by now, answer that it has `finished` as `refused`. */
   | { readonly kind: 'withdraw'; readonly message: InboxMessage }
   /** Send the acknowledgement over a link, if there is one, or to the sender's mailbox. */
   | {

@@ -70,7 +70,7 @@ export class ReadPosition {
    * Advances past the envelope that `next` returned. A priority does not build up credit while it
    * has no envelopes.
    */
-  read({ priority, seq }: { readonly priority: Priority; readonly seq: number }): void {
+  markRead({ priority, seq }: { readonly priority: Priority; readonly seq: number }): void {
     // Leads are relative, so we measure them from the priority that is being served.
     const level = this.queues[priority].lead
     for (const queue of Object.values(this.queues)) {

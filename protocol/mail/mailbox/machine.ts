@@ -1,7 +1,6 @@
 // Decides which envelopes (encrypted messages) a mailbox stores, when it pushes them to the owner,
-// and when it deletes them. The host is the Durable Object in
-// durable-objects/mail/relay-mailbox.ts. It verifies that a sender may write before the machine
-// sees the request.
+// and when it deletes them. The host is durable-objects/mail/envelope-queue.ts. The Durable Object
+// verifies that a sender may write before the machine sees the request.
 //
 // A *put* is a sender's request to store an envelope. An envelope's *head* is its metadata, which
 // stays in memory. A *cursor* is a read position that the owner can pass back. It names the
@@ -245,7 +244,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
         read.push(head)
         envelopes.push({ ...head, envelope })
         bytes += head.bytes
-        position.read(head)
+        position.markRead(head)
       }
 
       head = this.#nextToDeliver(position)

@@ -70,7 +70,7 @@ export class OwnerConnection {
   }
 
   pushed(head: EnvelopeHead): void {
-    this.position.read(head)
+    this.position.markRead(head)
     this.#envelopes++
     this.#bytes += head.bytes
   }

@@ -12,6 +12,7 @@ import {
   type DeviceCursor,
   hasPlaintext,
   isConfirmed,
+  nextLoginDevice,
   type OutboxMessage,
   type StreamRecord,
 } from './types.ts'
@@ -46,9 +47,7 @@ export function selectMessages(
   { to, listedThrough }: Pick<StreamRecord, 'to' | 'listedThrough'>,
   { cursor, start, window, dateMs }: SelectionRequest,
 ): SelectedMessage[] {
-  // A user who has signed out everywhere has no devices. The stream then has a placeholder with the
-  // recipient's own id, which stands for the device on which the user logs in next.
-  const isForNextLogin = cursor.id === to
+  const isForNextLogin = cursor.id === nextLoginDevice(to)
   const selected: SelectedMessage[] = []
   const predecessors: Predecessor[] = []
   let bytes = 0

@@ -35,6 +35,7 @@ import {
   type Listing,
   type NewMessage,
   NO_LIST_VERSION,
+  nextLoginDevice,
   type OutboxEffect,
   type OutboxMessage,
   type OutboxOptions,
@@ -321,9 +322,8 @@ export class OutboxStream {
     const isEmpty = listing.devices.length === 0
     const isSignedOut = isEmpty && listing.hadDevices
 
-    // A user who has signed out everywhere has no devices. We add a placeholder with the
-    // recipient's own id, which stands for the device on which the user logs in next.
-    this.#setDevices(isSignedOut ? [this.record.to] : listing.devices, listing.hadDevices)
+    const devices = isSignedOut ? [nextLoginDevice(this.record.to)] : listing.devices
+    this.#setDevices(devices, listing.hadDevices)
     this.#confirmList(through, nowMs)
 
     this.record.listVersion = isEmpty ? NO_LIST_VERSION : listing.version
@@ -383,28 +383,12 @@ export class OutboxStream {
     const { kind } = input
     const device = this.#devices.get(input.device)
 
-    // A peer announces its link with a greeting, and each one makes us send the unacknowledged
-    // messages again. So further greetings are rate limited. If we ignore one, what the device has
-    // missed is mailed instead.
-    const isFirstGreeting = device?.link === 'none'
-    const causesResend = kind === 'linked' && !isFirstGreeting && this.bytes > 0
-    if (causesResend) {
-      const taken = take(this.#paidUntilMs.greetings, GREETING_RATE, 1, nowMs)
-      if (!taken.ok) {
-        return
-      }
-
-      this.#paidUntilMs.greetings = taken.paidUntilMs
+    if (kind === 'linked' && !this.#tryToAcceptGreeting(device, nowMs)) {
+      return
     }
 
     if (device === undefined) {
-      // A device that we do not know has contacted us, so our list may be out of date.
-      this.#lookups.isStale ||= kind === 'linked' || kind === 'seen'
-
-      // The link must work even if the edge cannot confirm the device right now.
-      if (kind === 'linked' && this.#devices.size < 2 * MAIL_DEVICES_MAX) {
-        this.#addDevice(input.device).resetLink('working')
-      }
+      this.#unknownDeviceChanged(input)
     } else if (kind === 'linked') {
       device.resetLink('working')
     } else if (kind === 'unlinked') {
@@ -414,6 +398,32 @@ export class OutboxStream {
     } else if (kind === 'lost') {
       device.rewind()
     }
+  }
+
+  #unknownDeviceChanged({ kind, device }: DeviceInput): void {
+    // A device that we do not know has contacted us, so our list may be out of date.
+    this.#lookups.isStale ||= kind === 'linked' || kind === 'seen'
+
+    // The link must work even if the edge cannot confirm the device right now.
+    if (kind === 'linked' && this.#devices.size < 2 * MAIL_DEVICES_MAX) {
+      this.#addDevice(device).resetLink('working')
+    }
+  }
+
+  /** Applies `GREETING_RATE`. If a greeting is ignored, what the device has missed is mailed. */
+  #tryToAcceptGreeting(device: DeviceProgress | undefined, nowMs: number): boolean {
+    const isFirstGreeting = device?.link === 'none'
+    const hasNothingToResend = this.bytes === 0
+    if (isFirstGreeting || hasNothingToResend) {
+      return true
+    }
+
+    const taken = take(this.#paidUntilMs.greetings, GREETING_RATE, 1, nowMs)
+    if (taken.ok) {
+      this.#paidUntilMs.greetings = taken.paidUntilMs
+    }
+
+    return taken.ok
   }
 
   // ---- transmitting -----------------------------------------------------------------------------

@@ -51,12 +51,17 @@ export function hasPlaintext({ bytes }: OutboxMessage): boolean {
   return bytes > 0
 }
 
+/**
+ * A user who has signed out everywhere has no devices. The user's own peer id then stands for the
+ * device on which the user logs in next. No real device has that id.
+ */
+export function nextLoginDevice(to: PeerId): PeerId {
+  return to
+}
+
 /** How far a stream has got at one device. Both numbers are cumulative. */
 export interface DeviceCursor {
-  /**
-   * The device's id. For a user who has signed out everywhere, it is the recipient's own id, which
-   * stands for the device on which the user logs in next.
-   */
+  /** The device's id, or `nextLoginDevice(to)`. */
   readonly id: PeerId
   /** The last message that the device's mailbox has accepted. */
   stored: number

@@ -38,7 +38,7 @@ async function awayPeer(name: string): Promise<string> {
   return peer.id
 }
 
-const wasRead = ({ receipts }: MailPeer) =>
+const wasHandled = ({ receipts }: MailPeer) =>
   expect.poll(() => receipts.at(-1)?.state).toBe('handled')
 
 describe('mail', () => {
@@ -51,7 +51,7 @@ describe('mail', () => {
     await expect.poll(() => bob.messages()).toEqual(['a message'])
   })
 
-  it('is stored for an offline peer, and its sender is notified when it is read', async () => {
+  it('is stored for an offline peer, and its sender is notified when it is handled', async () => {
     const to = await awayPeer('bob')
     const alice = await open('alice')
     const message = { text: 'See you tomorrow', at: new Date(0) }
@@ -192,7 +192,7 @@ describe('mail', () => {
     expect(await sending).toBe('closed')
 
     const [again, bob] = [await open('alice'), await open('bob')]
-    await wasRead(again)
+    await wasHandled(again)
     expect(bob.messages()).toEqual(['soon'])
   })
 

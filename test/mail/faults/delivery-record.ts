@@ -60,7 +60,7 @@ export class MailRecord {
         this.faults.push(`sending ${event.n} failed: ${event.code}`)
         return
 
-      case 'read':
+      case 'receipt':
         this.#conversation(person, event.peer).read.add(event.id)
         return
 
@@ -174,7 +174,7 @@ export class MailRecord {
     }
 
     if (read.has(id)) {
-      this.faults.push(`${what} had already been reported as read`)
+      this.faults.push(`${what} had already been reported as handled`)
     }
   }
 

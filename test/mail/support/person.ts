@@ -29,7 +29,7 @@ export type PersonEvent =
       readonly id: string
       readonly atMs: number
     }
-  | { readonly kind: 'read'; readonly peer: string; readonly id: string }
+  | { readonly kind: 'receipt'; readonly peer: string; readonly id: string }
   | { readonly kind: 'status'; readonly outbox: number; readonly inbox: number }
 
 const PAUSE_MS = 30
@@ -75,7 +75,7 @@ mail.on('message', async ({ n }, { from, id }) => {
 })
 mail.on('receipt', ({ to: peer = '', id, state }) => {
   if (state === 'handled') {
-    print({ kind: 'read', peer, id })
+    print({ kind: 'receipt', peer, id })
   }
 
   if (state === 'failed') {
