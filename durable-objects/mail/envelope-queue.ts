@@ -1,10 +1,16 @@
+// The *envelopes* (encrypted messages) of one mailbox. This file runs the mailbox machine
+// (protocol/mail/mailbox/machine.ts) for relay-mailbox.ts: it charges storage budgets, sends
+// envelopes to the owner's socket, sets the alarm, and reports the metrics.
+//
+// A *put* is a request to store one envelope. A *payer* is the address or user whose budget a write
+// is charged to.
+
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { envelopeCost, RELEASED_BYTES_MIN } from '../../protocol/mail/cost.ts'
-import type { MailRefusal } from '../../protocol/mail/frames.ts'
-import { encodeMail } from '../../protocol/mail/frames.ts'
+import { encodeMail, type MailRefusal } from '../../protocol/mail/frames.ts'
 import { MAILBOX_LIMITS, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import { MailboxMachine } from '../../protocol/mail/mailbox/machine.ts'
@@ -23,8 +29,7 @@ import type { Alarm } from '../core/alarm.ts'
 import type { LeasedSockets } from '../core/leased-sockets.ts'
 import type { MetricsReporter } from '../core/metrics-reporter.ts'
 import type { Pusher } from './push.ts'
-import type { MailboxTables } from './sqlite-store.ts'
-import { SqliteEnvelopeStore } from './sqlite-store.ts'
+import { type MailboxTables, SqliteEnvelopeStore } from './sqlite-store.ts'
 
 /** The attachment of the owner's socket. */
 export interface OwnerState {

@@ -20,33 +20,24 @@ import type { Suite } from '../../core/crypto/suite.ts'
 import { MAIL_CLOCK_SKEW_MS } from '../limits.ts'
 import { type Dropped, dropped, type MailDrop } from './drops.ts'
 import {
-  ADDRESS,
-  ADDRESS_OFFSET,
   bodyOffset,
   deriveSaltedKey,
   HEADER,
   hasSlot,
   headerOffset,
-  INITIAL_MESSAGE,
-  INTRODUCTION_OFFSET,
   type Outside,
   openBody,
   readOutside,
-  SLOT_OFFSET,
 } from './envelope.ts'
-import { acceptSession, addressBox, introductionBox, introductionPsk } from './initial-message.ts'
+import { findPrekey, openIntroduction, type PrekeyMatch } from './introduction.ts'
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { isZero } from './layout.ts'
 import {
-  canRemember,
   canRememberSender,
   consumePrekey,
-  deriveKeyPair,
-  findOneTime,
   forgetOldPrekeys,
   isRemembered,
   type Prekeys,
-  type SignedPrekey,
 } from './prekeys.ts'
 import { closeChain, computeTag, receivingKey, turnSecrets } from './ratchet.ts'
 import type { HeaderKeys, ReceivingChain, Session, SessionRecord } from './session.ts'
@@ -367,99 +358,4 @@ async function openFirst(
     prekeys: consumePrekey(prekeys, found.signed, oneTimeId, sessionId, from),
     introduced: true,
   }
-}
-
-type Address = t.Infer<typeof ADDRESS>
-
-interface PrekeyMatch {
-  readonly signed: SignedPrekey
-  readonly signedKey: Uint8Array
-  /** The secret that the envelope encapsulates to the signed prekey. */
-  readonly shared: Uint8Array
-  readonly address: Address
-}
-
-/**
- * Finds the signed prekey by trial decryption, newest first. The envelope does not name the prekey,
- * because observers could then recognise the envelope as a first message.
- */
-async function findPrekey(
-  suite: Suite,
-  id: Uint8Array,
-  prekeys: Prekeys,
-  envelope: Uint8Array,
-): Promise<PrekeyMatch | undefined> {
-  for (const signed of prekeys.signed) {
-    const pair = await deriveKeyPair(suite, signed)
-    const shared = await pair.decapsulate(envelope.slice(SLOT_OFFSET, ADDRESS_OFFSET))
-    if (shared === undefined) {
-      continue
-    }
-
-    const { key, nonce } = await addressBox(suite, shared, id)
-    const sealed = envelope.slice(ADDRESS_OFFSET, INTRODUCTION_OFFSET)
-    const bytes = await key.open(nonce, envelope.slice(0, ADDRESS_OFFSET), sealed)
-    const address = bytes && t.tryDecode(ADDRESS, bytes)
-    if (address !== undefined) {
-      return { signed, signedKey: pair.publicKey, shared, address }
-    }
-  }
-
-  return undefined
-}
-
-/** Decrypts and verifies the introduction. Resolves to the new session, or to a reason to drop. */
-async function openIntroduction(
-  suite: Suite,
-  id: Uint8Array,
-  prekeys: Prekeys,
-  { signed, signedKey, shared, address }: PrekeyMatch,
-  envelope: Uint8Array,
-  nowMs: number,
-) {
-  const { oneTimeId, ciphertext, session } = address
-  const pair = await oneTimePair(suite, prekeys, address)
-  if (typeof pair === 'string') {
-    return pair
-  }
-
-  const recipientPair = pair ?? (await deriveKeyPair(suite, signed))
-  const secret = await recipientPair.decapsulate(ciphertext)
-  if (secret === undefined) {
-    return 'not-a-key'
-  }
-
-  const psk = { id: oneTimeId, key: await introductionPsk(suite, secret) }
-  const { key, nonce } = await introductionBox(suite, shared, id, psk)
-  const end = bodyOffset('first', envelope.length)
-  const sealed = envelope.slice(INTRODUCTION_OFFSET, end)
-  const bytes = await key.open(nonce, envelope.slice(0, INTRODUCTION_OFFSET), sealed)
-  const initialMessage = bytes && t.tryDecode(INITIAL_MESSAGE, bytes)
-
-  const to = {
-    recipient: id,
-    signedPrekey: signedKey,
-    oneTimeKey: pair?.publicKey,
-    oneTimeId,
-    ciphertext,
-  }
-
-  const accepted =
-    initialMessage &&
-    (await acceptSession(suite, to, session.slice(), secret, initialMessage, nowMs))
-
-  secret.fill(0)
-  psk.key.fill(0)
-
-  return accepted ?? 'unopened'
-}
-
-/** Resolves to undefined if the message uses no one-time prekey, or to the reason for a drop. */
-async function oneTimePair(suite: Suite, prekeys: Prekeys, { oneTimeId }: Address) {
-  if (isZero(oneTimeId)) {
-    return canRemember(prekeys) ? undefined : 'too-much-held'
-  }
-
-  const oneTime = findOneTime(prekeys, oneTimeId)
-  return oneTime === undefined ? 'prekey-used' : suite.kem.keyPair(oneTime.seed)
 }

@@ -7,38 +7,19 @@
 // A *strict* record sends only in verified sessions. We start a session from the peer's *bundle* of
 // published keys, and add our *introduction* to each message until the peer replies.
 
-import { concat, equalBytes } from '../../core/base/bytes.ts'
-import * as t from '../../core/base/codec.ts'
+import { equalBytes } from '../../core/base/bytes.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
 import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
 import { MAIL_CHAINS_MAX, MAIL_SESSIONS_MAX, MAIL_SKIPPED_MAX } from '../limits.ts'
-import {
-  ADDRESS,
-  deriveSaltedKey,
-  type EnvelopeSize,
-  HEADER,
-  HEADER_BYTES,
-  hasSlot,
-  type MessageKind,
-  SALT_BYTES,
-  sealBody,
-  sizeFor,
-  TAG_BYTES,
-  writeOutside,
-} from './envelope.ts'
-import {
-  addressBox,
-  encapsulateTo,
-  initiateSession,
-  introductionBox,
-  type Sender,
-} from './initial-message.ts'
-import { DEVICE_PROOF, SEAL_BODY, SEAL_HEADER } from './labels.ts'
+import { sealFirst, sealLater } from './encryption.ts'
+import { type MessageKind, sizeFor } from './envelope.ts'
+import { initiateSession, type Sender } from './initial-message.ts'
+import { DEVICE_PROOF } from './labels.ts'
 import { MAILBOX_BYTES } from './layout.ts'
 import type { Bundle } from './prekey-publication.ts'
-import { computeTag, nextSendingKey, type SendingStep } from './ratchet.ts'
-import type { Introduction, Session, SessionRecord } from './session.ts'
+import { nextSendingKey } from './ratchet.ts'
+import type { Session, SessionRecord } from './session.ts'
 
 export type { Sender } from './initial-message.ts'
 export type { SessionRecord } from './session.ts'
@@ -291,67 +272,6 @@ function beginSession(
   }
 
   return initiateSession(suite, me, bundle, createdAtMs, nowMs)
-}
-
-/** Encrypts a message together with our introduction, for a peer that has not replied yet. */
-async function sealFirst(
-  suite: Suite,
-  recipient: Uint8Array,
-  introduction: Introduction,
-  { session, messageKey, number }: SendingStep,
-  content: Uint8Array,
-  size: EnvelopeSize,
-): Promise<Uint8Array> {
-  const { oneTimeId, ciphertext, psk, initialMessage, signedPrekey } = introduction
-
-  // Each step appends one encrypted part, and authenticates everything before it.
-  const salt = suite.random(SALT_BYTES)
-  const outside = writeOutside({ salt, tag: suite.random(TAG_BYTES) })
-  const { ciphertext: slot, sharedSecret } = await encapsulateTo(suite, signedPrekey)
-  const prefix = concat([outside, slot])
-
-  const addressKey = await addressBox(suite, sharedSecret, recipient)
-  const address = t.encode(ADDRESS, { oneTimeId, ciphertext, session: session.id, number })
-  const sealedAddress = await addressKey.key.seal(addressKey.nonce, prefix, address)
-  const withAddress = concat([prefix, sealedAddress])
-
-  const box = await introductionBox(suite, sharedSecret, recipient, { id: oneTimeId, key: psk })
-  sharedSecret.fill(0)
-  const sealedIntroduction = await box.key.seal(box.nonce, withAddress, initialMessage)
-  const withIntroduction = concat([withAddress, sealedIntroduction])
-
-  const bodyKey = await deriveSaltedKey(suite, messageKey, SEAL_BODY, salt)
-  return sealBody(bodyKey, withIntroduction, content, size)
-}
-
-/** Encrypts a message together with the header that advances the peer's ratchet. */
-async function sealLater(
-  suite: Suite,
-  createdAtMs: number,
-  { sending, messageKey, number }: SendingStep,
-  content: Uint8Array,
-  size: EnvelopeSize,
-): Promise<Uint8Array> {
-  const { headerKeys, ciphertext, ratchetKey, before } = sending
-  if (headerKeys === undefined) {
-    throw new TypeError('the session has neither header keys nor an introduction')
-  }
-
-  const salt = suite.random(SALT_BYTES)
-  const outside = writeOutside({ salt, tag: await computeTag(suite.hash, headerKeys.tags, salt) })
-
-  // All KEM ciphertexts look alike, so the decoy can be encapsulated to any key. The resulting
-  // secret is discarded.
-  const decoy = hasSlot(size) ? await encapsulateTo(suite, ratchetKey) : undefined
-  const prefix = decoy === undefined ? outside : concat([outside, decoy.ciphertext])
-
-  const fields = { ciphertext, ratchetKey, createdAtMs, number, before }
-  const header = t.encode(HEADER, fields, HEADER_BYTES)
-  const { key, nonce } = await deriveSaltedKey(suite, headerKeys.headers, SEAL_HEADER, salt)
-  const withHeader = concat([prefix, await key.seal(nonce, prefix, header)])
-
-  const bodyKey = await deriveSaltedKey(suite, messageKey, SEAL_BODY, salt)
-  return sealBody(bodyKey, withHeader, content, size)
 }
 
 /**

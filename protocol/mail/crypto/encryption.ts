@@ -1,0 +1,84 @@
+// Writes the envelope of a message, once session-record.ts has chosen the session and advanced its
+// ratchet. A *first* message carries the *introduction* that starts the session, and every other
+// message is a *later* one. envelope.ts has both layouts, and decryption.ts reads them.
+
+import { concat } from '../../core/base/bytes.ts'
+import * as t from '../../core/base/codec.ts'
+import type { Suite } from '../../core/crypto/suite.ts'
+import {
+  ADDRESS,
+  deriveSaltedKey,
+  type EnvelopeSize,
+  HEADER,
+  HEADER_BYTES,
+  hasSlot,
+  SALT_BYTES,
+  sealBody,
+  TAG_BYTES,
+  writeOutside,
+} from './envelope.ts'
+import { addressBox, encapsulateTo, introductionBox } from './initial-message.ts'
+import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
+import { computeTag, type SendingStep } from './ratchet.ts'
+import type { Introduction } from './session.ts'
+
+/** Encrypts a message together with our introduction, for a peer that has not replied yet. */
+export async function sealFirst(
+  suite: Suite,
+  recipient: Uint8Array,
+  introduction: Introduction,
+  { session, messageKey, number }: SendingStep,
+  content: Uint8Array,
+  size: EnvelopeSize,
+): Promise<Uint8Array> {
+  const { oneTimeId, ciphertext, psk, initialMessage, signedPrekey } = introduction
+
+  // Each step appends one encrypted part, and authenticates everything before it.
+  const salt = suite.random(SALT_BYTES)
+  const outside = writeOutside({ salt, tag: suite.random(TAG_BYTES) })
+  const { ciphertext: slot, sharedSecret } = await encapsulateTo(suite, signedPrekey)
+  const prefix = concat([outside, slot])
+
+  const addressKey = await addressBox(suite, sharedSecret, recipient)
+  const address = t.encode(ADDRESS, { oneTimeId, ciphertext, session: session.id, number })
+  const sealedAddress = await addressKey.key.seal(addressKey.nonce, prefix, address)
+  const withAddress = concat([prefix, sealedAddress])
+
+  const box = await introductionBox(suite, sharedSecret, recipient, { id: oneTimeId, key: psk })
+  sharedSecret.fill(0)
+  const sealedIntroduction = await box.key.seal(box.nonce, withAddress, initialMessage)
+  const withIntroduction = concat([withAddress, sealedIntroduction])
+
+  const bodyKey = await deriveSaltedKey(suite, messageKey, SEAL_BODY, salt)
+  return sealBody(bodyKey, withIntroduction, content, size)
+}
+
+/** Encrypts a message together with the header that advances the peer's ratchet. */
+export async function sealLater(
+  suite: Suite,
+  createdAtMs: number,
+  { sending, messageKey, number }: SendingStep,
+  content: Uint8Array,
+  size: EnvelopeSize,
+): Promise<Uint8Array> {
+  const { headerKeys, ciphertext, ratchetKey, before } = sending
+  if (headerKeys === undefined) {
+    throw new TypeError('the session has neither header keys nor an introduction')
+  }
+
+  const salt = suite.random(SALT_BYTES)
+  const outside = writeOutside({ salt, tag: await computeTag(suite.hash, headerKeys.tags, salt) })
+
+  // All KEM ciphertexts look alike, so the decoy can be encapsulated to any key. The resulting
+  // secret is discarded.
+  const decoy = hasSlot(size) ? await encapsulateTo(suite, ratchetKey) : undefined
+  const prefix = decoy === undefined ? outside : concat([outside, decoy.ciphertext])
+
+  const fields = { ciphertext, ratchetKey, createdAtMs, number, before }
+  const header = t.encode(HEADER, fields, HEADER_BYTES)
+  const { key, nonce } = await deriveSaltedKey(suite, headerKeys.headers, SEAL_HEADER, salt)
+  const withHeader = concat([prefix, await key.seal(nonce, prefix, header)])
+
+  const bodyKey = await deriveSaltedKey(suite, messageKey, SEAL_BODY, salt)
+  return sealBody(bodyKey, withHeader, content, size)
+}
