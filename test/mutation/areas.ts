@@ -100,7 +100,13 @@ export const AREAS: Readonly<Record<string, Area>> = {
     tests: ['test/core/room-key/{golden,frames,machine,attacks}.test.ts'],
   },
   mail: {
-    mutate: within('protocol/mail/crypto', 'ratchet.ts', 'decryption.ts', 'initial-message.ts'),
+    mutate: within(
+      'protocol/mail/crypto',
+      'ratchet.ts',
+      'decryption.ts',
+      'introduction.ts',
+      'initial-message.ts',
+    ),
     tests: [
       'test/mail/crypto/{golden,erasure,ratchet,decryption,messages,attacks,forgeries}.test.ts',
     ],

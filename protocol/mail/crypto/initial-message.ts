@@ -179,7 +179,7 @@ export async function encapsulateTo(suite: Suite, publicKey: Uint8Array) {
   return encapsulation
 }
 
-interface AcceptedSession {
+export interface AcceptedSession {
   readonly from: Uint8Array
   readonly mailbox: Uint8Array
   readonly session: Session
