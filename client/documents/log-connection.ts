@@ -20,16 +20,16 @@ import {
   type VersionPage,
 } from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
-import type { DocumentProblem } from './problems.ts'
+import type { SyncProblem } from '../../protocol/documents/sync-state.ts'
 
 /**
  * Thrown to end the current connection. If `problem` is undefined, the client reconnects after a
  * short delay.
  */
 export class SyncFailure extends Error {
-  readonly problem: DocumentProblem | undefined
+  readonly problem: SyncProblem | undefined
 
-  constructor(problem?: DocumentProblem) {
+  constructor(problem?: SyncProblem) {
     super(problem)
     this.problem = problem
   }
@@ -60,8 +60,8 @@ export class LogConnection {
   isOpen = true
   downloadedParts = 0
   /**
-   * A response is handled as soon as it arrives, but pages wait in a queue until log-sync.ts reads
-   * them. These counts tell whether it has read all pages that arrived before a response. The
+   * A response is handled as soon as it arrives, but pages wait in a queue until log-reader.ts
+   * reads them. These counts tell whether it has read all pages that arrived before a response. The
    * response `stale` means that a request was based on an outdated state of the document.
    */
   readonly pages = {

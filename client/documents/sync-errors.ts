@@ -6,21 +6,11 @@
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
+import type { Refusal, SyncProblem } from '../../protocol/documents/sync-state.ts'
 import { SyncFailure } from './log-connection.ts'
-import type { DocumentProblem } from './problems.ts'
-import type { Refusal } from './sync-types.ts'
-
-/** What the application is told when the edge refuses an entry. */
-export const PROBLEM_BY_RESULT: Partial<
-  Record<RequestResult, Exclude<DocumentProblem, 'refused'>>
-> = {
-  'over-quota': 'too-large',
-  quota: 'quota',
-  'not-allowed': 'read-only',
-}
 
 /** Returns the problem behind a failed sync task, or undefined if reconnecting is enough. */
-export function toProblem(error: unknown): DocumentProblem | undefined {
+export function toProblem(error: unknown): SyncProblem | undefined {
   if (error instanceof SyncFailure) {
     return error.problem
   }

@@ -1,25 +1,14 @@
 // The interfaces between `LogSync` (log-sync.ts), which syncs a document with the edge, and its
 // surroundings: the socket below it, and the *replica* that owns it and holds the Y.Doc.
 
-import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'
 import type { DocumentFrame } from '../../protocol/documents/frames.ts'
+import type { Refusal } from '../../protocol/documents/sync-state.ts'
 import type { Time } from '../core/internals.ts'
 import type { DeviceLog } from './device-log.ts'
 import type { Membership } from './membership.ts'
-
-export interface Refusal {
-  readonly error: WaypostError
-  /**
-   * False if a later socket may be accepted, for instance because the document has too many sockets
-   * now.
-   */
-  readonly isPermanent: boolean
-  /** True if the edge has banned this peer, which says nothing about the document. */
-  readonly isBan?: boolean
-}
 
 export interface SocketListener {
   /** Called on every connection attempt. Returns the first frame to send. */

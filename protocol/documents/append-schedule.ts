@@ -1,6 +1,6 @@
 // Decides when a writer appends an entry to a document's *log*, which stores its edits at the edge,
 // and whose edits that entry contains. Every entry costs a 3.3 kB signature and a row of storage,
-// however little it contains. client/documents/log-sync.ts asks this class, and does the appending.
+// however little it contains. client/documents/edit-writer.ts does the appending.
 //
 // Each edit is first sent *live*, which means that it is relayed to the other clients but not
 // stored. A writer batches its own edits for the log. It also keeps the live edits of other writers
@@ -21,6 +21,8 @@ import { DAY_MS, MIB, NEVER } from '../core/base/units.ts'
 import { ADOPT_BATCH_MS, ADOPT_DELAY_MS, ADOPTED_PER_DAY, DOCUMENT_RETRY_MS } from './limits.ts'
 import { IN_NEXT_ENTRY, type WaitingEdit } from './waiting-edit.ts'
 
+/** The delay before the first edit after a pause is appended. */
+const APPEND_DELAY_MS = 300
 /** A writer's edits within this period are batched into one entry. */
 const APPEND_PERIOD_MS = 5_000
 /** With fewer clients, sharing entries saves too little to justify the wait for a leader. */
@@ -223,6 +225,11 @@ export class AppendSchedule {
   get #mayCarry(): boolean {
     return this.#today.carriedBytes < CARRIED_BYTES_PER_DAY
   }
+}
+
+/** Even edits that are due wait until this time, so that the next few can share their entry. */
+export function earliestAppendAtMs(nowMs: number): number {
+  return nowMs + APPEND_DELAY_MS
 }
 
 function newDay(sinceMs: number) {

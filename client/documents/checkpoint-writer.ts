@@ -1,0 +1,99 @@
+// Builds and uploads a *checkpoint*, the snapshot that replaces the beginning of a document's log,
+// when the edge asks for one. The edge names the checkpoint to replace by its position in the log,
+// called its *base*. Only one checkpoint is written at a time.
+
+import type { SerialQueue } from '../../protocol/core/base/promises.ts'
+import { CheckpointSchedule } from '../../protocol/documents/checkpoint-schedule.ts'
+import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
+import type { InTurn, LogConnection } from './log-connection.ts'
+import type { LogContent, MergedLog } from './log-content.ts'
+import type { LogSyncOptions } from './sync-types.ts'
+
+interface Options extends Pick<LogSyncOptions, 'device' | 'time'> {
+  readonly content: LogContent
+  /** The queue of all work on the connection. */
+  readonly tasks: SerialQueue
+  /** True while this client has read the whole log, and may send its content to others. */
+  mayWrite(): boolean
+  failed(error: unknown, connection: LogConnection): void
+  /** Called after each attempt, whatever its outcome. */
+  finished(): void
+}
+
+/** Ends the upload of a checkpoint that the edge no longer wants. */
+class UnwantedCheckpoint extends Error {}
+
+export class CheckpointWriter {
+  /** Set while a checkpoint is being written. It resolves when that ends, and never rejects. */
+  written: Promise<void> | undefined
+  readonly #options: Options
+  readonly #schedule = new CheckpointSchedule()
+
+  constructor(options: Options) {
+    this.#options = options
+  }
+
+  /**
+   * Handles the edge's request. The application's server has an *opaque* log, whose content it
+   * never applies. It cannot build a checkpoint here, so the request waits for `takeRequest`.
+   */
+  requested(connection: LogConnection, base: number): void {
+    if (this.#options.device.isOpaque) {
+      this.#schedule.defer(base)
+    } else {
+      this.start(connection, base)
+    }
+  }
+
+  /** Returns true, once per request, if the caller should build a checkpoint of an opaque log. */
+  takeRequest(): boolean {
+    const { device, time } = this.#options
+    return this.#schedule.takeDeferred(device.base, time.nowMs()) && this.written === undefined
+  }
+
+  /** Starts writing a checkpoint. Without `merged`, it is built from this device's copy. */
+  start(connection: LogConnection, base: number, merged?: MergedLog): void {
+    this.written ??= this.#write(connection, base, merged).finally(() => {
+      this.written = undefined
+      this.#options.finished()
+    })
+  }
+
+  /**
+   * The edge keeps only one unfinished upload for each client. An edit that may be too large for a
+   * single frame would need an upload, and so would discard the checkpoint that we are uploading.
+   */
+  wouldBeDisplacedBy(edit: Uint8Array): boolean {
+    return this.written !== undefined && edit.length > CHUNK_BYTES / 2
+  }
+
+  /**
+   * Each step is a separate task in the queue, so that edits never wait for more than one part of
+   * the upload. It stops once the checkpoint is no longer needed.
+   */
+  async #write(connection: LogConnection, base: number, merged?: MergedLog): Promise<void> {
+    const { device, time, content, tasks, mayWrite } = this.#options
+    if (!this.#schedule.mayBuild(time.nowMs())) {
+      return
+    }
+
+    const inTurn: InTurn = (step) =>
+      tasks.run(() => {
+        const isWanted = device.base === base && device.position.seq > base
+        if (!isWanted || !mayWrite()) {
+          throw new UnwantedCheckpoint()
+        }
+
+        return step()
+      })
+
+    try {
+      const result = await content.appendCheckpoint(connection, inTurn, merged)
+      this.#schedule.answered(result, time.nowMs())
+    } catch (error) {
+      if (!(error instanceof UnwantedCheckpoint)) {
+        this.#options.failed(error, connection)
+      }
+    }
+  }
+}

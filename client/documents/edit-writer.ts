@@ -1,0 +1,87 @@
+// Appends this client's *pending* edits, those that it has not yet seen in the document's log at
+// the edge. protocol/documents/append-schedule.ts decides when they are due, and which edits of
+// other writers go with them. log-sync.ts calls this class from its queue, one task at a time.
+
+import type { SyncState } from '../../protocol/documents/sync-state.ts'
+import { IN_NEXT_ENTRY } from '../../protocol/documents/waiting-edit.ts'
+import type { CheckpointWriter } from './checkpoint-writer.ts'
+import type { LogConnection } from './log-connection.ts'
+import type { LogContent } from './log-content.ts'
+import type { RosterWriter } from './roster-writer.ts'
+import type { SyncCalls } from './sync-calls.ts'
+import type { LogSyncOptions } from './sync-types.ts'
+
+interface Options
+  extends Pick<
+    LogSyncOptions,
+    'membership' | 'device' | 'appends' | 'time' | 'schema' | 'difference'
+  > {
+  readonly state: SyncState
+  readonly content: LogContent
+  readonly syncCalls: SyncCalls
+  readonly checkpoints: Pick<CheckpointWriter, 'wouldBeDisplacedBy'>
+  readonly rosterWriter: Pick<RosterWriter, 'rotationResult'>
+}
+
+export class EditWriter {
+  readonly #options: Options
+
+  constructor(options: Options) {
+    this.#options = options
+  }
+
+  /** When the next entry is due, unless something makes it urgent. */
+  get dueAtMs(): number {
+    const { appends, time, schema, content } = this.#options
+
+    // Members learn of a newer data model only from the `schema` of a log entry. If ours is newer
+    // than any in the log, we must append an entry ourselves, instead of leaving our edits to
+    // another writer, so that outdated members stop writing.
+    const needsOwnEntry = schema > 0 && schema > content.schema
+    return appends.nextAppendAtMs(time.nowMs(), { needsOwnEntry })
+  }
+
+  /**
+   * A waiting `sync()` makes its edits urgent, unless the edge has refused them. But until we have
+   * read our last entry back, its edits still look unsent, and must not be appended twice.
+   */
+  isSyncWaiting(connection: LogConnection): boolean {
+    const { state, syncCalls } = this.#options
+    return (
+      connection.hasReadToResult && state.writeProblem === undefined && syncCalls.isWaitingForEdits
+    )
+  }
+
+  /** Appends one entry. An urgent one includes all edits of other writers that are pending. */
+  async append(connection: LogConnection, { isUrgent }: { isUrgent: boolean }): Promise<void> {
+    const { device, time, appends, membership, schema, state, content } = this.#options
+    if (appends.isRepairPaused(time.nowMs())) {
+      return
+    }
+
+    appends.fillEntry(time.nowMs(), { isUrgent })
+
+    const edit = device.nextEdit(IN_NEXT_ENTRY, this.#options.difference())
+    if (edit === undefined) {
+      return
+    }
+
+    if (this.#options.checkpoints.wouldBeDisplacedBy(edit)) {
+      appends.postpone(time.nowMs())
+      return
+    }
+
+    const earlierCalls = this.#options.syncCalls.list()
+
+    // An admin who has yet to rotate the keys sends nothing, and reports why the rotation failed.
+    const result = membership.mustRotate
+      ? this.#options.rosterWriter.rotationResult
+      : await content.append(connection, edit, schema)
+    state.editsAnswered(result)
+    appends.appended(time.nowMs(), { isRefused: state.writeProblem !== undefined })
+
+    for (const call of earlierCalls) {
+      call.isAnswered ||= result === 'ok'
+    }
+  }
+}

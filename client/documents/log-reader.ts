@@ -1,0 +1,176 @@
+// Reads a document's *log*, its sequence of encrypted edits, which the edge sends in batches called
+// *pages*. log-sync.ts passes each page here from its queue, one at a time.
+//
+// A page is read in three steps: the *roster* (the signed list of members, whose *version* is its
+// number of entries), then our keys, which an *envelope* in the roster holds, and then the edits.
+
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import type { LogEntry } from '../../protocol/documents/entry.ts'
+import type { LogPage } from '../../protocol/documents/frames.ts'
+import type { Interruption, SyncState } from '../../protocol/documents/sync-state.ts'
+import { IN_NEXT_ENTRY } from '../../protocol/documents/waiting-edit.ts'
+import type { LogAdmission } from './log-admission.ts'
+import { type LogConnection, SyncFailure } from './log-connection.ts'
+import type { LogContent } from './log-content.ts'
+import type { RosterWriter } from './roster-writer.ts'
+import type { SchemaGuard } from './schema-guard.ts'
+import type { SyncCalls } from './sync-calls.ts'
+import { missingKeysRefusal } from './sync-errors.ts'
+import type { LogSyncOptions } from './sync-types.ts'
+
+interface Options extends Pick<LogSyncOptions, 'membership' | 'device' | 'appends' | 'apply'> {
+  readonly state: SyncState
+  readonly content: LogContent
+  readonly admission: LogAdmission
+  readonly rosterWriter: RosterWriter
+  readonly schemaGuard: SchemaGuard
+  readonly syncCalls: SyncCalls
+  /** Ends the connection. */
+  interrupt(interruption: Interruption): void
+  /** Called whenever the log has been read to its end, so that the client can write. */
+  caughtUp(connection: LogConnection): Promise<void>
+}
+
+export class LogReader {
+  /** True if the edge has said that the document's deletion can no longer be undone. */
+  isDeletedForGood = false
+  readonly #options: Options
+
+  constructor(options: Options) {
+    this.#options = options
+  }
+
+  async read(connection: LogConnection, page: LogPage): Promise<void> {
+    const { membership, appends, state, admission, rosterWriter } = this.#options
+    const { roster } = membership
+    connection.pages.read++
+
+    if (!page.isLast) {
+      state.fellBehind()
+    }
+
+    // First catch up with the edge's roster, asking for more pages if necessary. Then check that
+    // both have the same hash at that version, which proves that they have the same entries.
+    if (!(await membership.add(page.roster))) {
+      rosterWriter.failOnConflict('unverified')
+    }
+
+    if (page.version > roster.version) {
+      return connection.requestPage(admission.readFrame())
+    }
+
+    if (!equalBytes(roster.hashAt(page.version), page.rosterHash)) {
+      rosterWriter.failOnConflict('unverified')
+    }
+
+    membership.confirm(page.version)
+    appends.setEpoch(roster.epoch)
+
+    if (roster.isDeleted) {
+      this.isDeletedForGood = page.isFinal === true
+      return admission.deleted(connection, page.version)
+    }
+
+    await this.#readWithKeys(connection, page)
+  }
+
+  /** Goes on to the edits if we have the current keys, and otherwise tries to get them. */
+  async #readWithKeys(connection: LogConnection, page: LogPage): Promise<void> {
+    const { membership, admission, interrupt } = this.#options
+    const { roster } = membership
+
+    // An entry can arrive without its envelopes. If the edge has some that we lack, we read those
+    // entries again.
+    const hasEdgeMoreEnvelopes =
+      page.version === roster.version && page.completeVersion > roster.completeVersion
+    if (hasEdgeMoreEnvelopes) {
+      return connection.send(admission.readFrame(roster.completeVersion))
+    }
+
+    if (membership.lacksEnvelope) {
+      return interrupt({ problem: 'refused', refusal: missingKeysRefusal() })
+    }
+
+    if (admission.usesInvitation) {
+      return admission.join(connection, page.version)
+    }
+
+    // If a former identity of this user is still a member, we take its place first.
+    const takeOver = await membership.takeOver()
+    if (takeOver !== undefined) {
+      return admission.takeOver(connection, page.version, takeOver)
+    }
+
+    // Without the current keys, a room's user asks the application's server for them, and anybody
+    // else has been removed.
+    if (membership.keys === undefined && membership.group !== undefined) {
+      return admission.renewGroup(connection, membership.group, { edgeVersion: page.version })
+    }
+
+    if (membership.keys === undefined) {
+      throw new SyncFailure('removed')
+    }
+
+    admission.admitted()
+    await this.#readEdits(connection, page)
+  }
+
+  /** Applies a page's edits. After the last page, the client is synced and starts to write. */
+  async #readEdits(connection: LogConnection, page: LogPage): Promise<void> {
+    const { membership, device, state, content, admission, rosterWriter } = this.#options
+    const { roster } = membership
+
+    // A removal has invalidated edits that we had accepted, so we read the log from its beginning.
+    if (content.hasVoidRows) {
+      device.dropHarmful()
+      device.restart()
+      this.#options.syncCalls.includePendingEdits()
+      throw new SyncFailure()
+    }
+
+    const updates = await content.read(connection, page)
+    state.pageRead()
+    this.#reviewPendingEdits(page)
+    this.#options.apply(updates)
+
+    if (!page.isLast) {
+      return connection.requestPage(admission.readFrame())
+    }
+
+    if (membership.group !== undefined) {
+      this.#options.schemaGuard.checkRoomLog()
+    }
+
+    // The edge may lack roster entries or envelopes that we have.
+    if (page.version < roster.version) {
+      return rosterWriter.upload(connection, page.version)
+    }
+
+    if (page.completeVersion < roster.completeVersion) {
+      await connection.append(roster.entries[page.completeVersion] as LogEntry)
+    }
+
+    connection.check()
+    state.caughtUp()
+    rosterWriter.setConflict(false)
+    await this.#options.caughtUp(connection)
+  }
+
+  /** An edit is *pending* until we see it in the log, so each page can change which ones are. */
+  #reviewPendingEdits(page: LogPage): void {
+    const { device, appends, state, syncCalls } = this.#options
+    const hasCheckpoint = page.checkpoint.length > 0
+    if (hasCheckpoint) {
+      appends.compacted()
+    }
+
+    // The log has been replaced, and whatever the new one lacks has become pending again.
+    if (page.isRestart || hasCheckpoint) {
+      syncCalls.includePendingEdits()
+    }
+
+    if ([...device.pending.values()].every(({ dueAtMs }) => dueAtMs !== IN_NEXT_ENTRY)) {
+      state.nothingLeftToAppend()
+    }
+  }
+}

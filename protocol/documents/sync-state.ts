@@ -1,0 +1,138 @@
+// Tracks how far a client has read a document's *log* (the encrypted edits that the edge stores),
+// and what keeps it from reading or writing. It decides whether and when the client reconnects
+// after a failure. client/documents/log-sync.ts owns the socket and the timer.
+
+import type { WaypostError } from '../core/base/errors.ts'
+import type { RequestResult } from './frames.ts'
+import { DOCUMENT_RETRY_MS } from './limits.ts'
+
+/** The pause before reconnecting, after a connection has been ended without a problem. */
+const RESTART_MS = 1_000
+
+/** Why the edge has refused an entry. */
+export type WriteProblem = 'too-large' | 'quota' | 'read-only'
+
+/** Why a document cannot sync with the edge. */
+export type SyncProblem =
+  | WriteProblem
+  | 'refused'
+  | 'removed'
+  | 'deleted'
+  | 'unverified'
+  | 'version-mismatch'
+  | 'internal'
+
+/** The other results mean that the entry is stored, or that a later attempt may succeed. */
+export const PROBLEM_BY_RESULT: Partial<Record<RequestResult, WriteProblem>> = {
+  'over-quota': 'too-large',
+  quota: 'quota',
+  'not-allowed': 'read-only',
+}
+
+/** An error that has ended the connection, and that the application is told about. */
+export interface Refusal {
+  readonly error: WaypostError
+  /** False if a later socket may be accepted, for instance because the document is crowded now. */
+  readonly isPermanent: boolean
+  /** True if the edge has banned this peer, which says nothing about the document. */
+  readonly isBan?: boolean
+}
+
+/** Why the client ends a connection. Without a `problem`, it merely has to start over. */
+export interface Interruption {
+  readonly problem?: SyncProblem | undefined
+  readonly refusal?: Refusal
+  /** Replaces the usual pause before the next connection. */
+  readonly waitMs?: number
+}
+
+export type AfterInterruption = { kind: 'reconnect'; waitMs: number } | { kind: 'give-up' }
+
+type Phase =
+  /** There is no connection, or it has yet to read the whole log with a valid key. */
+  | 'unsynced'
+  /** The client has read everything, and may write. */
+  | 'current'
+  /** The client was current, and is now reading something long, such as a new snapshot. */
+  | 'catching-up'
+
+export class SyncState {
+  #phase: Phase = 'unsynced'
+  #readProblem: SyncProblem | undefined
+  #refusal: Refusal | undefined
+  #writeProblem: WriteProblem | undefined
+
+  /** True once the current connection has read the whole log. */
+  get isSynced(): boolean {
+    return this.#phase !== 'unsynced'
+  }
+
+  /** True while the client has read everything. It writes only then. */
+  get isCurrent(): boolean {
+    return this.#phase === 'current'
+  }
+
+  /** Why the last connection was ended, until a later one has read some of the log. */
+  get readProblem(): SyncProblem | undefined {
+    return this.#readProblem
+  }
+
+  /** The error behind `readProblem`, if it has one. */
+  get refusal(): Refusal | undefined {
+    return this.#refusal
+  }
+
+  /** Why the edge refused our last edits, for as long as they wait. */
+  get writeProblem(): WriteProblem | undefined {
+    return this.#writeProblem
+  }
+
+  // ---- reading ----------------------------------------------------------------------------------
+
+  /** A part of the log has been verified and decrypted, so the connection works. */
+  pageRead(): void {
+    this.#readProblem = undefined
+    this.#refusal = undefined
+  }
+
+  caughtUp(): void {
+    this.#phase = 'current'
+  }
+
+  /** The edge has more for us than it has sent so far. */
+  fellBehind(): void {
+    if (this.#phase === 'current') {
+      this.#phase = 'catching-up'
+    }
+  }
+
+  /** The connection is lost, or the key with which it was reading is no longer valid. */
+  lost(): void {
+    this.#phase = 'unsynced'
+  }
+
+  /** Records why the client is about to end its connection, and returns what follows. */
+  interrupted({ problem, refusal, waitMs }: Interruption): AfterInterruption {
+    this.#readProblem = refusal?.error.code === 'quota' ? 'quota' : problem
+    this.#refusal = refusal
+
+    if (refusal?.isPermanent || problem === 'removed') {
+      return { kind: 'give-up' }
+    }
+
+    const usualWaitMs = problem === undefined ? RESTART_MS : DOCUMENT_RETRY_MS
+    return { kind: 'reconnect', waitMs: waitMs ?? usualWaitMs }
+  }
+
+  // ---- writing ----------------------------------------------------------------------------------
+
+  /** The edge has answered our edits. `result` is undefined if we do not know its answer. */
+  editsAnswered(result: RequestResult | undefined): void {
+    this.#writeProblem = result && PROBLEM_BY_RESULT[result]
+  }
+
+  /** No edit waits for our next entry. Another writer may have appended the refused ones. */
+  nothingLeftToAppend(): void {
+    this.#writeProblem = undefined
+  }
+}

@@ -1,0 +1,205 @@
+// The decisions of a document's client: which key it presents, and when it retries or gives up.
+
+import { describe, expect, it } from 'vitest'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { Admission, type HeldKeys } from '../../protocol/documents/admission.ts'
+import { CheckpointSchedule } from '../../protocol/documents/checkpoint-schedule.ts'
+import type { Denial } from '../../protocol/documents/frames.ts'
+import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
+import { SyncState } from '../../protocol/documents/sync-state.ts'
+
+const SAME_ROSTER = { edge: 3, own: 3 }
+const EDGE_BEHIND = { edge: 2, own: 3 }
+const OWN_KEY: HeldKeys<string> = { self: 'own', invitation: undefined, former: [] }
+const INVITED = { ...OWN_KEY, invitation: 'invitation' }
+const WRITER = { isWriter: true, denial: undefined }
+
+/** Denies one key for each reason, and returns each key with what followed its denial. */
+function deny(admission: Admission, keys: HeldKeys<string>, reasons: Denial[]): string[] {
+  return reasons.map((reason) => {
+    const key = admission.chooseKey(keys)
+    return `${key}: ${admission.denied(reason, SAME_ROSTER, keys)}`
+  })
+}
+
+describe('admission to a document with a member list', () => {
+  it('tries its own key, each former identity, and its own key again', () => {
+    const keys = { ...OWN_KEY, former: ['first', 'second'] }
+
+    expect(deny(new Admission(), keys, ['unknown', 'unknown', 'unknown', 'unknown'])).toEqual([
+      'own: try-next-key',
+      'first: try-next-key',
+      'second: try-next-key',
+      'own: refused',
+    ])
+  })
+
+  it('counts as removed if any key was known, and as replaced only by its last answer', () => {
+    const keys = { ...OWN_KEY, former: ['first'] }
+    const lastOf = (reasons: Denial[]) => deny(new Admission(), keys, reasons).at(-1)
+
+    expect(lastOf(['unknown', 'replaced', 'unknown'])).toBe('own: removed')
+    expect(lastOf(['unknown', 'unknown', 'replaced'])).toBe('own: replaced')
+  })
+
+  it('starts with its own key on each connection', () => {
+    const admission = new Admission()
+    const keys = { ...OWN_KEY, former: ['first'] }
+
+    deny(admission, keys, ['unknown'])
+    admission.connecting()
+
+    expect(admission.chooseKey(keys)).toBe('own')
+  })
+
+  it('does not count a denial by an edge whose roster is older', () => {
+    const admission = new Admission()
+
+    expect(admission.denied('unknown', EDGE_BEHIND, OWN_KEY)).toBe('upload-roster')
+    expect(deny(admission, OWN_KEY, ['unknown'])).toEqual(['own: refused'])
+  })
+
+  it('tries its own key before and after an invitation', () => {
+    const admission = new Admission()
+
+    expect(deny(admission, INVITED, ['unknown', 'unknown'])).toEqual([
+      'own: try-next-key',
+      'invitation: discard-invitation',
+    ])
+    expect(deny(admission, OWN_KEY, ['unknown'])).toEqual(['own: refused'])
+  })
+
+  it.each([
+    { result: 'ok', next: 'read-again', key: 'own' },
+    { result: 'stale', next: 'read-again', key: 'invitation' },
+    { result: 'quota', next: 'quota', key: 'invitation' },
+    { result: 'not-allowed', next: 'discard-invitation', key: 'own' },
+    { result: undefined, next: 'discard-invitation', key: 'own' },
+  ] as const)('presents the $key key after its join got $result', ({ result, next, key }) => {
+    const admission = new Admission()
+    deny(admission, INVITED, ['unknown'])
+
+    expect(admission.joinAnswered(result)).toBe(next)
+    expect(admission.chooseKey(INVITED)).toBe(key)
+  })
+})
+
+describe("admission to a room's document", () => {
+  it("lets only a writer with the right role repair the edge's roster", () => {
+    const next = (isWriter: boolean, denial: Denial) =>
+      new Admission().roomKeyOutdated(EDGE_BEHIND, { isWriter, denial })
+
+    expect(next(true, 'unknown')).toBe('upload-roster')
+    expect(next(false, 'unknown')).toBe('request-key')
+    expect(next(true, 'wrong-role')).toBe('request-key')
+  })
+
+  it('pauses when it gets the denied key four times in a row', () => {
+    const admission = new Admission()
+    const steps = [false, false, false, true, false, false, false, false].map((isNew) => {
+      admission.roomKeyOutdated(SAME_ROSTER, WRITER)
+      return admission.roomKeyReceived({ isNew })
+    })
+
+    expect(steps).toEqual([...Array(7).fill('try-key'), 'pause'])
+  })
+
+  it('backs off while requests for the key fail, until it is admitted', () => {
+    const admission = new Admission()
+    const fail = () => {
+      admission.roomKeyOutdated(SAME_ROSTER, WRITER)
+      return admission.roomKeyFailed(new WaypostError('edge-unreachable', 'offline')).waitMs
+    }
+
+    const waitsMs = Array.from({ length: 12 }, fail)
+    expect(waitsMs.slice(0, 3)).toEqual([1_000, 2_000, 4_000])
+    expect(waitsMs.at(-1)).toBe(DOCUMENT_RETRY_MS)
+
+    admission.admitted()
+    expect(fail()).toBe(1_000)
+  })
+
+  it('gives up after a refusal, unless the token was only too old', () => {
+    const isPermanent = (cause?: string) =>
+      new Admission().roomKeyFailed(new WaypostError('not-allowed', 'no', { cause })).isPermanent
+
+    expect(isPermanent()).toBe(true)
+    expect(isPermanent('token-expired')).toBe(false)
+  })
+})
+
+describe('the state of syncing', () => {
+  it('stays synced while it catches up, but not after a loss', () => {
+    const state = new SyncState()
+    state.fellBehind()
+    expect(state).toMatchObject({ isSynced: false, isCurrent: false })
+
+    state.caughtUp()
+    expect(state).toMatchObject({ isSynced: true, isCurrent: true })
+
+    state.fellBehind()
+    expect(state).toMatchObject({ isSynced: true, isCurrent: false })
+
+    state.lost()
+    expect(state).toMatchObject({ isSynced: false, isCurrent: false })
+  })
+
+  it('reconnects soon without a problem, later with one, and never after a removal', () => {
+    const state = new SyncState()
+    const reconnect = (waitMs: number) => ({ kind: 'reconnect', waitMs })
+    const refusal = { error: new WaypostError('not-allowed', 'no'), isPermanent: true }
+
+    expect(state.interrupted({})).toEqual(reconnect(1_000))
+    expect(state.interrupted({ problem: 'unverified' })).toEqual(reconnect(DOCUMENT_RETRY_MS))
+    expect(state.interrupted({ problem: 'refused', waitMs: 7 })).toEqual(reconnect(7))
+    expect(state.interrupted({ problem: 'removed' })).toEqual({ kind: 'give-up' })
+    expect(state.interrupted({ problem: 'refused', refusal })).toEqual({ kind: 'give-up' })
+  })
+
+  it('reports a refusal for a used-up quota as such, until it reads again', () => {
+    const state = new SyncState()
+    const refusal = { error: new WaypostError('quota', 'used up'), isPermanent: false }
+
+    state.interrupted({ problem: 'refused', refusal })
+    state.lost()
+    expect(state).toMatchObject({ readProblem: 'quota', refusal })
+
+    state.pageRead()
+    expect(state).toMatchObject({ readProblem: undefined, refusal: undefined })
+  })
+
+  it('reports refused edits until none is left to append', () => {
+    const state = new SyncState()
+
+    state.editsAnswered('over-quota')
+    state.pageRead()
+    expect(state.writeProblem).toBe('too-large')
+
+    state.nothingLeftToAppend()
+    expect(state.writeProblem).toBeUndefined()
+  })
+})
+
+describe('the schedule of checkpoints', () => {
+  it('waits five minutes after a refusal, but not after a lost race', () => {
+    const schedule = new CheckpointSchedule()
+
+    schedule.answered('stale', 0)
+    expect(schedule.mayBuild(0)).toBe(true)
+
+    schedule.answered('over-quota', 0)
+    expect(schedule.mayBuild(299_999)).toBe(false)
+    expect(schedule.mayBuild(300_000)).toBe(true)
+  })
+
+  it('hands out a deferred request once, and only for the current checkpoint', () => {
+    const schedule = new CheckpointSchedule()
+
+    schedule.defer(5)
+    expect(schedule.takeDeferred(5, 0)).toBe(true)
+    expect(schedule.takeDeferred(5, 0)).toBe(false)
+
+    schedule.defer(5)
+    expect(schedule.takeDeferred(9, 0)).toBe(false)
+  })
+})
