@@ -14,8 +14,6 @@ import { loadCode, oncePer } from '../core/index.ts'
 import { extendCore, getEdges, leaseClockMs } from '../core/internals.ts'
 import type { OpenDocuments } from './open-documents.ts'
 
-export const loadCatalogue = () => loadCode(() => import('./catalogue.ts'))
-
 /** Timers stand still while the device sleeps, so we look at the clock at least this often. */
 const TIMER_MAX_MS = 300_000
 

@@ -36,7 +36,7 @@ import type {
   SharedDocument,
 } from './api.ts'
 import { checkSettings, type DocumentTarget, parseTarget } from './arguments.ts'
-import { loadCatalogue, syncInBackground } from './background-sync.ts'
+import { syncInBackground } from './background-sync.ts'
 import { derivePasswordSeed, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
 import { parseUrl } from './document-url.ts'
 import type { MailHistory, MailHistoryOptions } from './mail-history.ts'
@@ -48,6 +48,7 @@ import { FOLDERS, MARK, SUCCESSOR } from './storage-keys.ts'
 /** How long `listDocuments` waits for catalogue updates from the identity's other devices. */
 const LIST_WAIT_MS = 3_000
 
+const loadList = () => loadCode(() => import('./document-list.ts'))
 const loadReplacement = () => loadCode(() => import('./replacement.ts'))
 
 export async function openDocument(
@@ -180,7 +181,7 @@ export async function listDocuments(
 
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
   return within('listDocuments', { ...options, closed: host.signal }, async () => {
-    const { listCatalogue } = await loadCatalogue()
+    const { listCatalogue } = await loadList()
     return listCatalogue(documents, edgeWaitMs, options)
   })
 }
@@ -195,7 +196,7 @@ export async function watchDocuments(
   getEdges(host).forgetRefusal()
   syncInBackground(documents)
 
-  const { watchCatalogue } = await loadCatalogue()
+  const { watchCatalogue } = await loadList()
   await watchCatalogue(documents, AbortSignal.any([host.signal, stopped]), listener)
 }
 
@@ -213,7 +214,7 @@ export async function dismissDocument(
 
   const host = getFeatureHost(waypost, 'documents')
   await within('dismissDocument', { ...options, closed: host.signal }, async () => {
-    const { dismissShare } = await loadCatalogue()
+    const { dismissShare } = await loadList()
     await dismissShare(OpenDocuments.of(host), toBase64url(id))
   })
 }

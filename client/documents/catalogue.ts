@@ -1,4 +1,4 @@
-// Lists an identity's documents.
+// Keeps the list of an identity's documents. document-list.ts shows it to the application.
 //
 // The list (the *catalogue*) is itself a private document, so it syncs to the identity's other
 // devices. It has an *item* for each document that the identity has opened. When another user adds
@@ -11,19 +11,14 @@
 
 import * as Y from 'yjs'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { HISTORY_DAYS } from '../../protocol/documents/background-sync.ts'
 import { UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
-import type { ListedDocument, ListListener } from './api.ts'
 import type { CatalogueNote } from './catalogue-notes.ts'
 import { privateAccess } from './document-access.ts'
-import { formatUrl, parseId } from './document-url.ts'
 import { inherit, isOwn } from './inheritance.ts'
 import type { OpenDocuments } from './open-documents.ts'
-import { reportUncaught } from './problems.ts'
 import type { Replica } from './replica.ts'
 import { runSync } from './run-sync.ts'
 import { deleteShare, type ReceivedShare, ShareInbox } from './shares.ts'
@@ -56,149 +51,6 @@ export interface CatalogueContents {
   readonly sync: Pick<SyncedDocument, 'synced' | 'saved' | 'problem' | 'error'> | undefined
 }
 
-/**
- * Syncs the catalogue and lists it. If the edge is unreachable, the list comes from this device's
- * copy of the catalogue.
- */
-export async function listCatalogue(
-  documents: OpenDocuments,
-  edgeWaitMs: number,
-  { deleted = false } = {},
-): Promise<ListedDocument[]> {
-  const contents = await readCatalogue(documents, edgeWaitMs)
-  if (!deleted) {
-    return toList(contents)
-  }
-
-  const items = contents.recentlyDeleted
-  return toList({ items, unopened: [] }).map((listed) => ({
-    ...listed,
-    deletedAt: new Date(items.get(listed.id)?.deletedAtMs ?? 0),
-  }))
-}
-
-/** Resolves to the name under which a document is listed, or to an empty string. */
-export async function listedName(
-  documents: OpenDocuments,
-  id: string,
-  edgeWaitMs: number,
-): Promise<string> {
-  const { items } = await readCatalogue(documents, edgeWaitMs)
-  const item = items.get(id)
-  return item?.name ?? item?.invitedTo ?? ''
-}
-
-/**
- * Removes an unopened document from the list by deleting its shares. A document that has an item in
- * the catalogue would stay listed regardless, so this throws if this device's copy has one.
- */
-export async function dismissShare(documents: OpenDocuments, id: string): Promise<void> {
-  const { items } = await readCatalogue(documents, LOCAL_COPY_ONLY)
-  const item = items.get(id)
-  if (item !== undefined && !item.isUnlisted) {
-    throw new WaypostError('not-found', 'this document is not a pending share', {
-      hint: 'To take it off the list, open it with `listed: false`.',
-    })
-  }
-
-  await deleteShare(documents, id)
-}
-
-/**
- * Keeps the catalogue connected until the signal aborts, and calls the listener whenever the list
- * or its error has changed.
- */
-export async function watchCatalogue(
-  documents: OpenDocuments,
-  signal: AbortSignal,
-  listener: ListListener,
-) {
-  const catalogue = await Catalogue.load(documents)
-  const document = await documents.connect(catalogue.access, catalogue.replica, { signal })
-
-  const updates = new SerialQueue()
-  let isQueued = false
-  let lastReported = ''
-  let list: ListedDocument[] = []
-
-  const update = async () => {
-    isQueued = false
-
-    if (signal.aborted) {
-      return
-    }
-
-    let { error } = document
-    try {
-      await catalogue.mergeNotes()
-      list = toList(await catalogue.read(document))
-    } catch (cause) {
-      error = new WaypostError('storage-failed', 'the list of documents could not be read', {
-        cause,
-      })
-    }
-
-    const before = lastReported
-    lastReported = JSON.stringify([list, error?.code])
-
-    if (lastReported !== before && !signal.aborted) {
-      listener(list, error)
-    }
-  }
-
-  // Changes that arrive while an update is waiting share that update.
-  const changed = () => {
-    if (!isQueued) {
-      updates.run(update).catch(reportUncaught)
-    }
-
-    isQueued = true
-  }
-
-  catalogue.inbox.onChange = changed
-  document.doc.on('update', changed)
-  document.on('status', changed)
-  documents.notes.listeners.add(changed)
-  changed()
-
-  if (!signal.aborted) {
-    await new Promise((resolve) => signal.addEventListener('abort', resolve))
-  }
-
-  documents.notes.listeners.delete(changed)
-  await document.close()
-}
-
-/**
- * The shares come first, newest first, and then the other documents, most recently opened first.
- */
-function toList({
-  items,
-  unopened,
-}: Pick<CatalogueContents, 'items' | 'unopened'>): ListedDocument[] {
-  const shared = unopened.toReversed().map((share) => toListed(share.document, share))
-  const opened = [...items]
-    .filter(([, item]) => !item.isUnlisted)
-    .sort(([, a], [, b]) => b.openedAtMs - a.openedAtMs)
-    .map(([id, item]) => toListed(id, item))
-
-  return [...shared, ...opened]
-}
-
-function toListed(id: string, item: Partial<CatalogueItem>): ListedDocument {
-  const { name, invitedTo, room, sharedBy, bytes = 0, openedAtMs, isUnopened } = item
-  const listed = {
-    id,
-    url: formatUrl({ id: parseId(id), room }),
-    name: name ?? invitedTo ?? room,
-    sharedBy,
-    bytes,
-    openedAt: openedAtMs === undefined || isUnopened ? undefined : new Date(openedAtMs),
-  }
-
-  return room === undefined ? listed : { ...listed, room }
-}
-
 /** Syncs the catalogue, for at most `timeoutMs`, and resolves to its contents. */
 export async function readCatalogue(
   documents: OpenDocuments,
@@ -215,7 +67,18 @@ export async function readCatalogue(
   return runSync(documents, access, replica, { timeoutMs }, (document) => catalogue.read(document))
 }
 
-class Catalogue {
+/** Resolves to the name under which a document is listed, or to an empty string. */
+export async function listedName(
+  documents: OpenDocuments,
+  id: string,
+  edgeWaitMs: number,
+): Promise<string> {
+  const { items } = await readCatalogue(documents, edgeWaitMs)
+  const item = items.get(id)
+  return item?.name ?? item?.invitedTo ?? ''
+}
+
+export class Catalogue {
   readonly access: DocumentAccess
   readonly replica: Replica
   readonly inbox: ShareInbox

@@ -10,6 +10,7 @@ import {
   planRound,
   type RoundOutcome,
 } from '../../protocol/documents/background-sync.ts'
+import { judgeFailedSync } from '../../protocol/documents/outcomes.ts'
 import { type Storage, wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import { type CatalogueContents, type CatalogueItem, readCatalogue } from './catalogue.ts'
@@ -193,13 +194,12 @@ async function syncDocument(
     return 'done'
   }
 
-  const hasNoAnswer = problem === undefined
-  const isTemporary = problem === 'quota' || replica.log.refusal?.isPermanent === false
-  if (hasNoAnswer || isTemporary) {
+  const verdict = judgeFailedSync({ problem, refusal: replica.log.refusal })
+  if (verdict === 'retry') {
     return 'failed'
   }
 
-  if (problem === 'deleted') {
+  if (verdict === 'deleted') {
     await documents.erased
     return 'done'
   }

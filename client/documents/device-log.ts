@@ -20,20 +20,16 @@ import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { LOG_START, type LogEntry, type LogPosition } from '../../protocol/documents/entry.ts'
-import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
-import {
-  IN_NEXT_ENTRY,
-  NOT_SHARED,
-  type WaitingEdit,
-} from '../../protocol/documents/waiting-edit.ts'
+import { LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
+import { IN_NEXT_ENTRY, NOT_SHARED } from '../../protocol/documents/waiting-edit.ts'
 import { oncePerMicrotask, type Storage } from '../core/index.ts'
 import type { StorageEntry } from '../core/internals.ts'
 import type { Role } from './api.ts'
 import { Coverage } from './coverage.ts'
+import { mergeBatch, mergeDue, type PendingUpdate } from './pending-updates.ts'
 import { FOLDERS } from './storage-keys.ts'
-import { harmfulUpdates, mergeInHalves } from './updates.ts'
+import { harmfulUpdates } from './updates.ts'
 
 export interface LogRow extends LogPosition {
   /** The log's digest before this entry. Undefined for a checkpoint. */
@@ -42,12 +38,6 @@ export interface LogRow extends LogPosition {
   readonly source: Pick<LogEntry, 'hash' | 'signer' | 'schema'>
   /** The Yjs update. Empty if a removal has invalidated the entry, or it would damage a Y.Doc. */
   readonly update: Uint8Array
-}
-
-export interface PendingUpdate extends WaitingEdit {
-  readonly coverage: Coverage
-  /** False for an edit that another client has sent us, and is responsible for. */
-  readonly isOwn: boolean
 }
 
 export interface DeviceLogOptions {
@@ -252,40 +242,9 @@ export class DeviceLog {
     }
   }
 
-  /**
-   * Returns the next update to append, by merging the oldest pending updates that are due by
-   * `dueByMs`. `difference` is Yjs's own encoding of what the Y.Doc has beyond the log. It is
-   * returned instead if it contains those updates and is smaller.
-   */
+  /** Returns the next update to append, as `mergeDue` describes. */
   nextEdit(dueByMs: number, difference?: Uint8Array): Uint8Array | undefined {
-    const batch = this.#nextBatch(dueByMs)
-    const merged = mergeBatch(batch)
-    const isDifferenceEnough = difference !== undefined && containsAll(difference, batch)
-
-    if (isDifferenceEnough && (merged === undefined || difference.length < merged.length)) {
-      return difference
-    }
-
-    return merged ?? batch[0]?.update
-  }
-
-  /** Returns the due updates that fit into one entry. The first is included whatever its size. */
-  #nextBatch(dueByMs: number): PendingUpdate[] {
-    const batch: PendingUpdate[] = []
-    let bytes = 0
-
-    for (const pending of this.pending.values()) {
-      if (pending.dueAtMs > dueByMs) {
-        continue
-      }
-
-      bytes += pending.update.length
-      if (batch.length === 0 || bytes < BLOB_BYTES_MAX / 2) {
-        batch.push(pending)
-      }
-    }
-
-    return batch
+    return mergeDue(this.pending.values(), dueByMs, difference)
   }
 
   // ---- changing the log -------------------------------------------------------------------------
@@ -527,18 +486,4 @@ function followChain(rows: readonly LogRow[]): LogRow[] {
  */
 function mayBeFull({ cause }: Error): boolean {
   return !(cause instanceof DOMException) || cause.name === 'QuotaExceededError'
-}
-
-function containsAll(update: Uint8Array, batch: readonly PendingUpdate[]): boolean {
-  const coverage = Coverage.of(update)
-  return batch.every((pending) => coverage?.contains(pending.coverage))
-}
-
-/**
- * Merges pending updates. Returns undefined if the merge loses content, which a malicious writer's
- * update can cause.
- */
-function mergeBatch(batch: readonly PendingUpdate[]): Uint8Array | undefined {
-  const update = unlessThrown(() => mergeInHalves(batch.map((pending) => pending.update)))
-  return update && containsAll(update, batch) ? update : undefined
 }

@@ -101,7 +101,7 @@ export class LogAdmission {
     const { membership, rosterWriter } = this.#options
     await rosterWriter.upload(connection, edgeVersion)
 
-    const entry = await membership.join()
+    const entry = await membership.changes.join()
     const result = entry && (await connection.append(entry))
 
     const next = this.#machine.joinAnswered(result)
@@ -139,12 +139,12 @@ export class LogAdmission {
   async deleted(connection: LogConnection, edgeVersion: number): Promise<void> {
     const { membership, interrupt } = this.#options
 
-    const takeOver = membership.lacksEnvelope ? undefined : await membership.takeOver()
+    const takeOver = membership.lacksEnvelope ? undefined : await membership.changes.takeOver()
     if (takeOver !== undefined) {
       return this.takeOver(connection, edgeVersion, takeOver)
     }
 
-    const undeletion = await membership.undelete()
+    const undeletion = await membership.changes.undelete()
     const result = undeletion && (await connection.append(undeletion))
     if (result === 'ok' || result === 'stale') {
       return connection.send(this.readFrame())

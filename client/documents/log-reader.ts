@@ -96,7 +96,7 @@ export class LogReader {
     }
 
     // If a former identity of this user is still a member, we take its place first.
-    const takeOver = await membership.takeOver()
+    const takeOver = await membership.changes.takeOver()
     if (takeOver !== undefined) {
       return admission.takeOver(connection, page.version, takeOver)
     }

@@ -21,6 +21,7 @@ import {
   type Interruption,
   PROBLEM_BY_RESULT,
   type Refusal,
+  type SyncProblem,
   SyncState,
 } from '../../protocol/documents/sync-state.ts'
 import type { Alarm } from '../core/index.ts'
@@ -30,7 +31,7 @@ import { LogAdmission } from './log-admission.ts'
 import { LogConnection } from './log-connection.ts'
 import { LogContent, type MergedLog, type StoredVersion } from './log-content.ts'
 import { LogReader } from './log-reader.ts'
-import { type DocumentProblem, problemError } from './problems.ts'
+import { problemError } from './problems.ts'
 import { RosterWriter } from './roster-writer.ts'
 import { SchemaGuard } from './schema-guard.ts'
 import { SyncCalls } from './sync-calls.ts'
@@ -318,7 +319,7 @@ export class LogSync {
     return this.#state.isSynced
   }
 
-  get problem(): DocumentProblem | undefined {
+  get problem(): SyncProblem | undefined {
     if (this.#state.readProblem !== undefined) {
       return this.#state.readProblem
     }
@@ -338,7 +339,7 @@ export class LogSync {
    * Like `problem`, but while we are not synced it leaves out problems that we infer from stored
    * data. A stored role, for example, may have changed since the last connection.
    */
-  get confirmedProblem(): DocumentProblem | undefined {
+  get confirmedProblem(): SyncProblem | undefined {
     return this.isSynced ? this.problem : this.#state.readProblem
   }
 

@@ -1,6 +1,6 @@
 // Implements `document.members`. It looks up the user behind each member, and turns the
 // application's calls into changes of the roster. Each change is a `build` function that returns
-// the next roster entry, and log-sync.ts calls it again until nothing is left to change.
+// the next roster entry, and roster-writer.ts calls it again until nothing is left to change.
 //
 // The *roster* is the document's signed list of members and invitations, with a *slot* for each. A
 // *share* puts the document into the list of a user who has been added.
@@ -17,8 +17,8 @@ import { type CallOptions, checkChoice, type FeatureHost, wallClockMs } from '..
 import { getExtensions } from '../core/internals.ts'
 import type { DocumentMember, DocumentMembers, Role } from './api.ts'
 import { formatUrl, parseId, parseUrl } from './document-url.ts'
-import type { PublishedIdentity } from './membership.ts'
 import type { Replica } from './replica.ts'
+import type { PublishedIdentity } from './roster-changes.ts'
 import type { RosterTask } from './sync-types.ts'
 
 /** What the list needs from the document that owns it. */
@@ -171,7 +171,7 @@ export class MemberList implements DocumentMembers {
     const { membership } = this.#replica
     const add = async (identity: PublishedIdentity, previousIds: readonly string[]) => {
       const build = () =>
-        membership.addMember(identity, role, wallClockMs(), previousIds.map(parsePeerId))
+        membership.changes.addMember(identity, role, wallClockMs(), previousIds.map(parsePeerId))
       await this.#changeRoster('add', build, limits)
 
       // The result says whether to send a share. If the member has since moved to another key, this
@@ -210,7 +210,7 @@ export class MemberList implements DocumentMembers {
     const guest = await memberKeys(suite, seed)
     const name = await this.findName()
 
-    const build = () => this.#replica.membership.invite(guest, role, wallClockMs())
+    const build = () => this.#replica.membership.changes.invite(guest, role, wallClockMs())
     await this.#changeRoster('invite', build, options)
 
     return formatUrl({ id: parseId(this.#document.id), seed, name })
@@ -239,7 +239,7 @@ export class MemberList implements DocumentMembers {
 
     // Removing oneself is leaving, which needs no admin.
     if (peers.includes(self.id)) {
-      return this.#changeRoster('remove', () => membership.leave(), limits)
+      return this.#changeRoster('remove', () => membership.changes.leave(), limits)
     }
 
     const ids = seed ? [(await memberKeys(suite, seed)).id] : peers.map(parsePeerId)
@@ -255,7 +255,7 @@ export class MemberList implements DocumentMembers {
       const isUsedInvitation =
         removed?.invitation && membership.roster.entries[removed.until - 1]?.kind === 'join'
       if (removed && !isUsedInvitation) {
-        return slot && membership.remove(slot.id, wallClockMs())
+        return slot && membership.changes.remove(slot.id, wallClockMs())
       }
 
       throw new WaypostError('not-found', 'remove: there is no such member or unused invitation', {

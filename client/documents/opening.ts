@@ -13,7 +13,7 @@ import { type FeatureHost, loadCode, openHandle } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
 import type { DocumentSettings } from './arguments.ts'
-import { loadCatalogue, syncInBackground } from './background-sync.ts'
+import { syncInBackground } from './background-sync.ts'
 import type { CatalogueNote } from './catalogue-notes.ts'
 import { DOCUMENT_EVENTS, type DocumentApi } from './document-api.ts'
 import { connectHandles, createHandleApi, reportLossOnClose } from './document-handle.ts'
@@ -128,7 +128,7 @@ function enableSharing(documents: OpenDocuments, document: SyncedDocument, name?
       return name
     }
 
-    const { LOCAL_COPY_ONLY, listedName } = await loadCatalogue()
+    const { LOCAL_COPY_ONLY, listedName } = await loadCode(() => import('./catalogue.ts'))
     return listedName(documents, document.id, LOCAL_COPY_ONLY)
   }
 }

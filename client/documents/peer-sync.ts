@@ -46,6 +46,9 @@ export interface SyncPeer {
   send(message: Uint8Array): void
 }
 
+/** Where an update came from: this device's storage or the edge's log, a live frame, or a peer. */
+export type UpdateSource = 'log' | 'live' | SyncPeer
+
 export interface PeerSyncOptions {
   readonly doc: Y.Doc
   readonly membership: Membership
@@ -165,9 +168,11 @@ export class PeerSync {
   }
 
   /** Updates from the edge are not forwarded to other tabs, which have their own sockets. */
-  async forwardUpdate(update: Uint8Array, origin?: SyncPeer | 'edge'): Promise<void> {
+  async forwardUpdate(update: Uint8Array, origin?: UpdateSource): Promise<void> {
+    const isFromEdge = origin === 'log' || origin === 'live'
+
     for (const peer of this.#receivers) {
-      const hasOwnCopy = peer === origin || (peer.name === OTHER_TABS && origin === 'edge')
+      const hasOwnCopy = peer === origin || (peer.name === OTHER_TABS && isFromEdge)
       if (!hasOwnCopy) {
         await this.#sendUpdate(peer, update)
       }

@@ -2,9 +2,9 @@
 // replacement, and `inheritedAccess` whenever the new identity opens a document by name.
 //
 // To move a document, we open it with the new keys and with the old ones as `former`, which makes
-// log-sync.ts append an entry that transfers the membership. The document keeps its id, which was
-// derived from the old identity and the name. The new identity cannot derive that id, so it looks
-// the name up in the catalogue.
+// log-admission.ts append an entry that transfers the membership. The document keeps its id, which
+// was derived from the old identity and the name. The new identity cannot derive that id, so it
+// looks the name up in the catalogue.
 //
 // The *catalogue* is the private document that lists all of the user's other documents. A *share*
 // announces a document that another user has added this one to, and that is still unopened.
@@ -12,6 +12,7 @@
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { judgeMove } from '../../protocol/documents/outcomes.ts'
 import { getFeatureHost, type Waypost, wallClockMs, within } from '../core/index.ts'
 import type { OpenIdentity } from '../core/internals.ts'
 import { getUsers } from '../users/index.ts'
@@ -20,7 +21,6 @@ import { type CatalogueContents, LOCAL_COPY_ONLY, readCatalogue } from './catalo
 import { deriveMemberKeys, urlAccess } from './document-access.ts'
 import { formatUrl, parseId } from './document-url.ts'
 import { OpenDocuments } from './open-documents.ts'
-import type { DocumentProblem } from './problems.ts'
 import { MARK } from './storage-keys.ts'
 
 /** The timeout for each document, and for each sync of a catalogue. */
@@ -28,16 +28,6 @@ const STEP_TIMEOUT_MS = 30_000
 /** How long a device's first `openDocument` waits for the inherited names. */
 const NAMES_WAIT_MS = 10_000
 const PARALLEL_DOCUMENTS = 8
-
-/** If a document's sync ends with one of these, it will not accept the move later either. */
-const FINAL_PROBLEMS: readonly (DocumentProblem | undefined)[] = [
-  'removed',
-  'deleted',
-  'refused',
-  'unverified',
-  'too-large',
-  'internal',
-]
 
 interface DocumentToMove {
   readonly id: string
@@ -194,19 +184,17 @@ async function move(
     const willRotate =
       membership.slot?.role === 'admin' && !isUnopened && log.rotationResult !== 'not-allowed'
 
-    // A deleted document gets new keys when it is undeleted.
-    if (hasMoved() && (!roster.needsNewKeys || roster.isDeleted)) {
-      resolve('moved')
-    } else if (hasMoved() && !willRotate) {
-      resolve('unrotated')
-    } else if (log.refusal?.isBan) {
-      // A thief can get the old identity banned. That says nothing about the document, so we fail
-      // the replacement instead of giving the document up as lost.
-      reject(log.refusal.error)
-    } else if (log.problem === 'quota') {
+    const { needsNewKeys, isDeleted } = roster
+    const { problem, refusal } = log
+    const progress = { hasMoved: hasMoved(), needsNewKeys, isDeleted, willRotate, problem, refusal }
+
+    const verdict = judgeMove(progress)
+    if (verdict === 'banned') {
+      reject(refusal?.error)
+    } else if (verdict === 'quota') {
       reject(new WaypostError('quota', 'a quota of the edge is used up'))
-    } else if (FINAL_PROBLEMS.includes(log.problem)) {
-      resolve('lost')
+    } else if (verdict !== 'waiting') {
+      resolve(verdict)
     }
   }
 

@@ -3,9 +3,9 @@
 // edge stores. open-documents.ts creates replicas, and supplies all platform APIs as `ports`, so
 // this class also runs in the simulator.
 //
-// A local edit takes two paths. It goes to the other connected clients at once as a live frame,
-// which is not stored. It also becomes a pending update, which log-sync.ts appends to the log a
-// little later.
+// A local edit takes two paths. It goes to the other connected clients at once as a live frame
+// (live-frames.ts), which is not stored. It also becomes a pending update, which log-sync.ts
+// appends to the log a little later.
 //
 // A writer also records other clients' live edits as pending, because its own edits may depend on
 // them and their author might fail to append them (protocol/documents/append-schedule.ts).
@@ -15,25 +15,13 @@
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
-import { decode } from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
-import { type EpochKeys, presenceUse } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
-import {
-  type DocumentFrame,
-  documentFrame,
-  parseSender,
-  RELAYED_PRESENCE,
-} from '../../protocol/documents/frames.ts'
-import {
-  DOCUMENT_RETRY_MS,
-  LIVE_BYTES_MAX,
-  LIVE_PERIOD_MS,
-} from '../../protocol/documents/limits.ts'
+import { DOCUMENT_RETRY_MS, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import { IN_NEXT_ENTRY, NOT_SHARED } from '../../protocol/documents/waiting-edit.ts'
 import { type Alarm, oncePerMicrotask, type Storage } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
@@ -41,21 +29,15 @@ import { Coverage } from './coverage.ts'
 import { DeviceLog, TAB_ID_BYTES } from './device-log.ts'
 import { diverged } from './divergence.ts'
 import type { EarlyDocument } from './early-document.ts'
+import { LiveFrames } from './live-frames.ts'
 import { LogSync } from './log-sync.ts'
 import { Membership } from './membership.ts'
-import { OTHER_TABS, PeerSync, type SyncPeer } from './peer-sync.ts'
+import { OTHER_TABS, PeerSync, type SyncPeer, type UpdateSource } from './peer-sync.ts'
 import { DocumentPresence } from './presence.ts'
 import { type OwnState, type PresencePorts, PresenceSync } from './presence-sync.ts'
 import { problemError } from './problems.ts'
 import type { SyncPorts } from './sync-types.ts'
-import { throttle } from './throttle.ts'
-import { applyUpdates, isFormatCleanup, mergeInHalves } from './updates.ts'
-
-/**
- * The average interval at which some client of a document asks the edge to *sweep*, which means
- * closing dead sockets (see `#sweepLater`).
- */
-const DOCUMENT_SWEEP_MS = 15_000
+import { applyUpdates, isFormatCleanup } from './updates.ts'
 
 export interface ReplicaPorts extends SyncPorts, Pick<PresencePorts, 'isHidden'> {
   readonly suite: Suite
@@ -99,13 +81,11 @@ export class Replica {
   onChange = () => {}
   readonly #ports: ReplicaPorts
   readonly #appends: AppendSchedule
-  readonly #editsToSendLive: Uint8Array[] = []
-  readonly #sendLiveEditsSoon: () => void
+  readonly #live: LiveFrames
   /** Live frames have their own queues, so that they never wait behind a request to the log. */
   readonly #queues = { in: new SerialQueue(), out: new SerialQueue(), peers: new SerialQueue() }
   /** Where the updates being applied came from. Undefined outside of `#apply`. */
-  #applyingFrom: SyncPeer | 'edge' | undefined
-  #sweepAlarm: Alarm | undefined
+  #applyingFrom: UpdateSource | undefined
   #commitAlarm: Alarm | undefined
   #isClosing = false
   #isClosed = false
@@ -164,9 +144,6 @@ export class Replica {
     this.membership = membership
     this.#ports = ports
     this.#appends = new AppendSchedule(device.pending, ports.random())
-    this.#sendLiveEditsSoon = throttle(time, LIVE_PERIOD_MS.edit, () =>
-      this.#sendLiveEdit(this.#editsToSendLive.splice(0)),
-    )
 
     this.presence = early?.presence ?? new DocumentPresence()
     this.presenceSync = new PresenceSync(this.presence, ports, (own) => this.#sendPresence(own))
@@ -178,8 +155,8 @@ export class Replica {
       appends: this.#appends,
       difference: () => this.#findUnloggedContent(),
       apply: (logged) => this.#applyLogged(logged),
-      live: (frame) => this.#enqueue('in', () => this.#receiveLive(frame)),
-      lost: () => this.#enqueue('in', async () => this.#edgeLost()),
+      live: (frame) => this.#enqueue('in', () => this.#live.receive(frame)),
+      lost: () => this.#enqueue('in', async () => this.#live.edgeLost()),
       conflictChanged: (hasConflict) => this.peers.setSuspended(hasConflict),
       changed: () => this.onChange(),
     })
@@ -193,6 +170,8 @@ export class Replica {
       addRoster: (entries, isAllowed) => this.log.addRoster(entries, isAllowed),
       apply: (update, from) => this.#applyUnlogged(update, from),
     })
+
+    this.#live = this.#createLiveFrames()
 
     device.onCommit = () => this.#committed()
     device.onOmission = (bytes) => this.#appends.contentOmitted(bytes, time.nowMs())
@@ -212,6 +191,23 @@ export class Replica {
     doc.on('afterTransaction', this.#detectReaderEdit)
     doc.on('beforeTransaction', this.#detectDamageSoon)
     this.#applyStored(updates)
+  }
+
+  #createLiveFrames(): LiveFrames {
+    const { membership, device, log, presenceSync, peers } = this
+    return new LiveFrames({
+      ...this.#ports,
+      membership,
+      device,
+      log,
+      presenceSync,
+      peers,
+      appends: this.#appends,
+      enqueueOutgoing: (task) => this.#enqueue('out', task),
+      applyEdit: (update) => this.#applyUnlogged(update, 'live'),
+      isClosing: () => this.#isClosing,
+      changed: () => this.onChange(),
+    })
   }
 
   // ---- state ------------------------------------------------------------------------------------
@@ -295,7 +291,7 @@ export class Replica {
 
     this.#isClosed = true
     this.log.close()
-    this.#sweepAlarm?.cancel()
+    this.#live.close()
     this.#commitAlarm?.cancel()
     await this.device.commit()
   }
@@ -332,7 +328,7 @@ export class Replica {
     }
 
     doc.on('beforeObserverCalls', listenIfLocal)
-    this.#apply(updates, 'edge')
+    this.#apply(updates, 'log')
     doc.off('beforeObserverCalls', listenIfLocal)
     doc.on('update', this.#onDocUpdate) // Yjs ignores a listener that it already has.
   }
@@ -344,7 +340,7 @@ export class Replica {
    */
   #applyLogged(updates: readonly Uint8Array[]): void {
     if (this.doc.store.clients.size > 0 || this.peers.isActive || this.#isClosing) {
-      this.#apply(updates, 'edge')
+      this.#apply(updates, 'log')
       return
     }
 
@@ -409,8 +405,7 @@ export class Replica {
 
     const from = isLocal ? undefined : this.#applyingFrom
     if (isLocal && this.others > 0) {
-      this.#editsToSendLive.push(update)
-      this.#sendLiveEditsSoon()
+      this.#live.sendEdit(update)
     }
 
     if (this.peers.isActive && (!isLocal || this.log.maySend)) {
@@ -444,7 +439,7 @@ export class Replica {
     this.onChange()
   }
 
-  #apply(updates: readonly Uint8Array[], origin: SyncPeer | 'edge'): void {
+  #apply(updates: readonly Uint8Array[], origin: UpdateSource): void {
     if (this.#isClosed || this.device.isOpaque || updates.length === 0) {
       return
     }
@@ -470,7 +465,7 @@ export class Replica {
    * records it as pending, but only if it changes the document or depends on updates that have not
    * arrived yet. Yjs repeats all earlier deletions in a peer's reply, so many bring nothing new.
    */
-  #applyUnlogged(update: Uint8Array, origin: SyncPeer | 'edge'): void {
+  #applyUnlogged(update: Uint8Array, origin: 'live' | SyncPeer): void {
     const { doc } = this
     if (this.isDamaged) {
       return
@@ -486,8 +481,8 @@ export class Replica {
     // much others can make us append, and edits beyond it are dropped. Edits from our own tabs are
     // exempt. So are those from peers while we are cut off from the edge, because they have no
     // other way to reach us.
-    const isFromOtherMember = origin !== 'edge' && origin.name !== OTHER_TABS
-    const isLimited = origin === 'edge' || (isFromOtherMember && this.log.isSynced)
+    const isFromOtherMember = origin !== 'live' && origin.name !== OTHER_TABS
+    const isLimited = origin === 'live' || (isFromOtherMember && this.log.isSynced)
     if (!isLimited && !this.log.isSynced) {
       this.#appends.adopt(nowMs)
     }
@@ -511,158 +506,14 @@ export class Replica {
     }
   }
 
-  // ---- live frames ------------------------------------------------------------------------------
+  // ---- sending and receiving --------------------------------------------------------------------
 
   #sendPresence(own: OwnState): void {
-    this.#sendLive('presence', async (keys) => keys.seal(presenceUse(own.senderId), own.state))
+    this.#live.sendPresence(own)
 
     if (this.peers.isActive) {
       this.#enqueue('out', () => this.peers.forwardPresence(own))
     }
-  }
-
-  #sendLiveEdit(updates: Uint8Array[]): void {
-    this.#sendLive('edit', async (keys) => {
-      const update = mergeInHalves(updates)
-      const maySend = update.length <= LIVE_BYTES_MAX && this.log.maySend
-      return maySend ? keys.sealLive(update, this.membership.hasReaders) : undefined
-    })
-  }
-
-  #sendLive(
-    kind: 'edit' | 'presence',
-    seal: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
-  ): void {
-    if (this.others === 0) {
-      return
-    }
-
-    this.#enqueue('out', async () => {
-      const { keys } = this.membership
-      const sealed = keys && (await seal(keys))
-      if (sealed !== undefined) {
-        this.log.send(documentFrame(kind, 0, sealed))
-      }
-    })
-  }
-
-  async #receiveLive({ kind, number, payload }: DocumentFrame): Promise<void> {
-    if (this.device.isOpaque) {
-      return
-    }
-
-    switch (kind) {
-      case 'joined':
-        return this.#clientJoined(number, payload)
-      case 'left':
-        return this.#clientLeft(number)
-      case 'edit':
-        return this.#receiveEdit(payload)
-      case 'presence':
-        return this.#receivePresence(number, payload)
-      default:
-        return this.#ports.dropped('malformed')
-    }
-  }
-
-  async #receiveEdit(sealed: Uint8Array): Promise<void> {
-    const update = await this.#decrypt((keys) => keys.openLive(sealed))
-    if (update === undefined) {
-      this.#ports.dropped('malformed')
-    } else {
-      this.#applyUnlogged(update, 'edge')
-    }
-  }
-
-  async #receivePresence(address: number, payload: Uint8Array): Promise<void> {
-    const relayed = decode(RELAYED_PRESENCE, payload)
-    const introduced = parseSender(relayed.sender)
-    if (introduced !== undefined) {
-      this.presenceSync.introduced(address, introduced)
-    }
-
-    const sender = this.presenceSync.senderAt(address)
-    if (sender === undefined) {
-      return this.#ports.dropped('malformed')
-    }
-
-    const state = await this.#decrypt((keys) => keys.open(presenceUse(sender.id), relayed.sealed))
-    if (state === undefined) {
-      this.#ports.dropped('malformed')
-    } else if (!this.#isClosing) {
-      this.presenceSync.receive(address, sender, state)
-    }
-  }
-
-  /**
-   * Decrypts a live frame with the current keys. The sender may already use newer keys, from a page
-   * of the log that is still in our queue, so after a failure we wait for that queue and try again.
-   */
-  async #decrypt(
-    open: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
-  ): Promise<Uint8Array | undefined> {
-    const attempt = () => this.membership.keys && open(this.membership.keys)
-    return (await attempt()) ?? this.log.idle.then(attempt)
-  }
-
-  #clientLeft(address: number): void {
-    this.#appends.others = Math.max(0, this.others - 1)
-    this.presenceSync.routeClosed(address)
-  }
-
-  async #clientJoined(others: number, payload: Uint8Array): Promise<void> {
-    if (this.membership.keys === undefined) {
-      await this.log.idle
-    }
-
-    this.#appends.others = others
-    this.peers.setOffline(false)
-
-    // All clients get a `joined` frame when one connects. Only the newcomer's has a payload, which
-    // says how the edge identifies it. The others announce their presence for the newcomer.
-    const self = parseSender(payload)
-    if (self === undefined) {
-      this.presenceSync.announce()
-    } else {
-      this.presenceSync.welcomed(self)
-    }
-
-    // Send the joining client the edits that are not in the log yet, because later live edits
-    // depend on them.
-    const pending =
-      this.device.pending.size > 0 ? this.device.nextEdit(Number.POSITIVE_INFINITY) : undefined
-    if (pending !== undefined) {
-      this.#sendLiveEdit([pending])
-    }
-
-    this.#sweepLater()
-    this.onChange()
-  }
-
-  #edgeLost(): void {
-    this.#appends.others = 0
-    this.presenceSync.edgeLost()
-    this.peers.setOffline(true)
-  }
-
-  /**
-   * Schedules a request for the edge to close dead sockets. A socket can die without closing, and a
-   * hibernating object looks for dead sockets only when a client requests it.
-   */
-  #sweepLater(): void {
-    const { time, random } = this.#ports
-    this.#sweepAlarm?.cancel()
-
-    if (this.others === 0 || this.#isClosed) {
-      return
-    }
-
-    // Every client does this, so the delay grows with their number to keep the total rate constant.
-    const delayMs = DOCUMENT_SWEEP_MS * this.others * (0.5 + random())
-    this.#sweepAlarm = time.setAlarm(time.nowMs() + delayMs, () => {
-      this.log.send(documentFrame('sweep'))
-      this.#sweepLater()
-    })
   }
 
   #enqueue(queue: 'in' | 'out' | 'peers', task: () => Promise<void>): void {

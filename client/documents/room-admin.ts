@@ -85,10 +85,12 @@ export async function withRoomRoster<Result>(
     addGroup: (role) =>
       document.changeRoster("creating a room's key", async () => {
         const seed = await groupSeed(waypost, roster.epoch, role)
-        return membership.addGroup(await memberKeys(host.suite, seed), role)
+        return membership.changes.addGroup(await memberKeys(host.suite, seed), role)
       }),
     rotate: () =>
-      document.changeRoster("rotating a room's keys", () => membership.removeGroups(Date.now())),
+      document.changeRoster("rotating a room's keys", () =>
+        membership.changes.removeGroups(Date.now()),
+      ),
   }
 
   try {

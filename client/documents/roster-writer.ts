@@ -35,7 +35,8 @@ export class RosterWriter {
       connection.append(entry, { unreadSeq: device.position.seq + 1 })
 
     // Joining and rotating the keys happen without a call from the application.
-    const automatic = (await membership.join()) ?? (await membership.remove(undefined, dateMs()))
+    const automatic =
+      (await membership.changes.join()) ?? (await membership.changes.rotateIfDue(dateMs()))
     const automaticResult = automatic && (await append(automatic))
     this.rotationResult = automatic?.kind === 'remove' ? automaticResult : undefined
 

@@ -381,7 +381,7 @@ export class SyncedDocument {
     // The edge does not confirm a deletion separately. It tells all members that the document is
     // deleted, including us, which rejects every pending change with `deleted`. So that error means
     // success here.
-    await this.changeRoster('delete', () => membership.delete(), options).catch((error) => {
+    await this.changeRoster('delete', () => membership.changes.delete(), options).catch((error) => {
       this.isDeleting = false
       if (error.code !== 'deleted') {
         throw error

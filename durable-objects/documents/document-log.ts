@@ -7,20 +7,19 @@
 //
 // Each user has a *catalogue*, a private document that lists the user's other documents. If this
 // document is a catalogue, the object also stores the *shares* that are waiting for its user, each
-// of which announces a document that the user has not opened yet (protocol/documents/shares.ts).
+// of which announces a document that the user has not opened yet (share-list.ts).
 //
 // The *roster* is the document's signed list of members, with a *slot* for each. A *lease* holds
 // the rights of a socket's token. An *open* edge has no tokens, and so no leases.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
-import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { HOUR_MS, NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
-import { NOTHING, withReserve } from '../../protocol/core/edge/budget/machine.ts'
+import { withReserve } from '../../protocol/core/edge/budget/machine.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
@@ -28,7 +27,6 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   DOCUMENT_HEADERS,
   type DocumentFrame,
-  documentFrame,
   parseDocumentFrame,
   type Sender,
 } from '../../protocol/documents/frames.ts'
@@ -37,7 +35,7 @@ import {
   DOCUMENT_CHECKPOINT_ENTRIES,
   DOCUMENT_IDLE_MS,
 } from '../../protocol/documents/limits.ts'
-import { mayAddShare, SHARE, type Share, shareKey } from '../../protocol/documents/shares.ts'
+import type { Share } from '../../protocol/documents/shares.ts'
 import { findOwner } from '../../protocol/users/shards.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
@@ -48,9 +46,10 @@ import type { SocketSettings } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { BUSY, type Upgrade } from '../core/upgrade.ts'
 import { AttachmentList } from './attachment-list.ts'
+import { IdleExpiry } from './idle-expiry.ts'
 import type { KeyStanding, LogClient, SocketRecord } from './log-client.ts'
-import { NEW_DOCUMENT_COST } from './log-costs.ts'
 import { LogServer } from './log-server.ts'
+import { ShareList } from './share-list.ts'
 import {
   baseCost,
   DOCUMENT_COST,
@@ -67,14 +66,6 @@ const ATTACHMENTS_RETRY_MS = HOUR_MS
 const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS }
 
 interface LogSettings extends SocketSettings, ServiceEnv, RawValuesOf<typeof SETTINGS> {}
-
-const EXPIRY_KEY = 'expiresAtMs'
-/** The value of DOCUMENT_IDLE_MS that disables the deletion of idle documents. */
-const NO_EXPIRY = 0
-
-function shareFrame(share: Share): Uint8Array {
-  return documentFrame('share', 0, encode(SHARE, share))
-}
 
 /** What a socket keeps while the object hibernates. */
 interface StoredRecord extends SocketRecord {
@@ -95,17 +86,14 @@ export class DocumentLog extends SocketObject<LogSettings> {
   })
   readonly #budget = new Budget(this.env, Date.now)
   readonly #attachments = new AttachmentList(this.ctx, this.env)
+  readonly #shares = new ShareList(this.ctx, this.#budget, (frame) => this.#sendToPresent(frame))
+  readonly #expiry = new IdleExpiry(this.ctx, this.env, this.#alarm, this.#budget)
   #server = this.#createServer()
-  /**
-   * True if the last caller had no lease, which means the edge is open. Only an open edge deletes
-   * idle documents.
-   */
-  #isOpenEdge: boolean | undefined
 
   constructor(ctx: DurableObjectState, env: LogSettings) {
     super(ctx, env)
     for (const socket of this.sockets.all.keys()) {
-      this.#isOpenEdge = this.sockets.leaseOf(socket) === undefined
+      this.#expiry.isOpenEdge = this.sockets.leaseOf(socket) === undefined
     }
   }
 
@@ -119,13 +107,13 @@ export class DocumentLog extends SocketObject<LogSettings> {
       checkpointEntries: limits.DOCUMENT_CHECKPOINT_ENTRIES,
       nowMs: () => Date.now(),
       welcome: (client) => {
-        for (const share of this.#shares()) {
-          client.send(shareFrame(share))
+        for (const frame of this.#shares.frames()) {
+          client.send(frame)
         }
       },
       used: ({ payer }) => {
         markStored(this.ctx.storage)
-        this.#recordUse(payer?.())
+        this.#expiry.recordUse(payer?.())
         this.#scheduleErasure()
       },
     })
@@ -160,7 +148,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       address: randomU32(Math.random),
       connectionId: upgrade.headers.get(DOCUMENT_HEADERS.connectionId) ?? '',
     }
-    this.#isOpenEdge = upgrade.lease === undefined
+    this.#expiry.isOpenEdge = upgrade.lease === undefined
     sockets.add(upgrade, this.#createClient(upgrade.socket, record), {}, record)
 
     // The first frame travels with the upgrade, which saves a round trip.
@@ -346,68 +334,19 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return roster.find(admin)?.role === 'admin' && roster.find(member) !== undefined
   }
 
-  /**
-   * Stores a share in this catalogue, and sends it to the user's connected devices. Resolves to
-   * false if too many shares are waiting already. Rejects if the sender's budget is used up.
-   */
-  async putShare(share: Share, payer: Payer): Promise<boolean> {
-    const { storage } = this.ctx
-    const hasRoom = () => {
-      const all = this.#shares()
-      const fromSender = all.filter(({ sender }) => sender === share.sender)
-      return mayAddShare(fromSender.length, all.length)
-    }
-
-    if (storage.kv.get(shareKey(share)) !== undefined) {
-      return true
-    }
-
-    if (!hasRoom()) {
-      return false
-    }
-
-    const isNewObject = this.#server.log.bytes === 0
-    const creation = isNewObject ? NEW_DOCUMENT_COST : NOTHING
-    await this.#budget.pay(payer, {
-      rows: creation.rows + 2,
-      bytes: creation.bytes + shareFrame(share).length,
-      retentionDays: RETENTION_DAYS_MAX,
-    })
-
-    // Other shares may have arrived while the payment was pending.
-    if (!hasRoom()) {
-      return false
-    }
-
-    storage.kv.put(shareKey(share), share)
-    markStored(storage)
-    this.#announceShare(share)
-
-    return true
+  putShare(share: Share, payer: Payer): Promise<boolean> {
+    return this.#shares.put(share, payer, { isNewObject: this.#server.log.bytes === 0 })
   }
 
-  /** Deletes one sender's share of a document, or without `sender`, those of all senders. */
   deleteShares(document: string, sender?: string): void {
-    for (const share of this.#shares(`share/${document}/`)) {
-      if (sender !== undefined && sender !== share.sender) {
-        continue
-      }
-
-      this.ctx.storage.kv.delete(shareKey(share))
-      this.ctx.waitUntil(this.#budget.release(shareFrame(share).length))
-      this.#announceShare({ ...share, sealed: NO_BYTES }) // An empty share means a deletion.
-    }
+    this.#shares.delete(document, sender)
   }
 
-  #shares(prefix = 'share/'): Share[] {
-    return Array.from(this.ctx.storage.kv.list<Share>({ prefix }), ([, share]) => share)
-  }
-
-  #announceShare(share: Share): void {
+  #sendToPresent(frame: Uint8Array): void {
     this.sockets.closeExpired()
     for (const client of this.sockets.all.values()) {
       if (client.record.isPresent) {
-        client.send(shareFrame(share))
+        client.send(frame)
       }
     }
   }
@@ -442,11 +381,11 @@ export class DocumentLog extends SocketObject<LogSettings> {
   /** Deletes the whole object if it has expired, or sets the alarm for its expiry. */
   async #deleteIfIdle(): Promise<void> {
     const isInUse = [...this.sockets.all.values()].some(({ record }) => record.isPresent)
-    if (this.#idleMs === NO_EXPIRY || isInUse) {
-      this.#postponeExpiry()
+    if (this.#expiry.isDisabled || isInUse) {
+      this.#expiry.postpone()
     }
 
-    const expiresAtMs = this.ctx.storage.kv.get<number>(EXPIRY_KEY)
+    const { expiresAtMs } = this.#expiry
     if (expiresAtMs === undefined || Date.now() < expiresAtMs) {
       return this.#alarm.noLaterThan(expiresAtMs)
     }
@@ -479,58 +418,5 @@ export class DocumentLog extends SocketObject<LogSettings> {
     if (!isAlreadyErased) {
       this.#alarm.noLaterThan(erasesAtMs)
     }
-  }
-
-  get #idleMs(): number {
-    return DOCUMENT_IDLE_MS.read('DOCUMENT_IDLE_MS', this.env.DOCUMENT_IDLE_MS)
-  }
-
-  /**
-   * Postpones the deletion of this document. The write is charged to the storage budget, so that
-   * one address cannot keep any number of documents alive for free. Storing the first expiry time
-   * is included in the cost of creating the document.
-   */
-  #recordUse(payer: Payer): void {
-    const storedExpiryMs = this.ctx.storage.kv.get<number>(EXPIRY_KEY) ?? Number.POSITIVE_INFINITY
-    if (payer === undefined || storedExpiryMs >= Date.now() + this.#idleMs) {
-      return this.#postponeExpiry()
-    }
-
-    const cost = { rows: 1, bytes: 0, retentionDays: RETENTION_DAYS_MAX }
-    const postponing = this.#budget.tryToPay(payer, cost).then((isPaid) => {
-      if (isPaid) {
-        this.#postponeExpiry()
-      }
-    })
-
-    this.ctx.waitUntil(postponing)
-  }
-
-  /**
-   * Moves the expiry to one idle period from now, or removes it if the document must not expire.
-   * The time includes a margin of 1%, so that with the default settings it is rewritten about every
-   * two days rather than for every log entry.
-   */
-  #postponeExpiry(): void {
-    const { kv } = this.ctx.storage
-    const idleMs = this.#idleMs
-    const storedExpiryMs = kv.get<number>(EXPIRY_KEY) ?? 0
-
-    const neverExpires = idleMs === NO_EXPIRY || this.#isOpenEdge === false
-    if (neverExpires) {
-      if (storedExpiryMs > 0) {
-        kv.delete(EXPIRY_KEY)
-      }
-
-      return
-    }
-
-    if (storedExpiryMs >= Date.now() + idleMs) {
-      return
-    }
-
-    const expiresAtMs = Date.now() + Math.ceil(idleMs * 1.01)
-    kv.put(EXPIRY_KEY, expiresAtMs)
-    this.#alarm.noLaterThan(expiresAtMs)
   }
 }

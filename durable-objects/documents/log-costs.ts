@@ -1,4 +1,4 @@
-// Calculates what log-server.ts charges to a writer's storage budget for each write to a document.
+// Calculates what the edge charges to a writer's storage budget for each write to a document.
 //
 // An admin must be able to remove a member even if the budget is used up. So each entry that adds a
 // slot to the roster pays in advance for the removal of that slot.

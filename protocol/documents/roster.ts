@@ -102,10 +102,9 @@ export interface RosterChange {
   readonly added?: Omit<RosterSlot, 'number' | 'since' | 'until'>
   /** The slots that the entry ends. */
   readonly ended?: readonly RosterSlot[]
-  /**
-   * For `create`, the salt of the document's id. For `add`, `join` and `replace`, the new member's
-   * signature, which `add` may omit.
-   */
+  /** For `create`, the salt from which the document's id is derived. */
+  readonly salt?: Uint8Array
+  /** For `add`, `join` and `replace`, the new member's signature, which `add` may omit. */
   readonly proof?: Uint8Array
   /** Set if the entry starts a new epoch. */
   readonly rotation?: {
@@ -474,7 +473,7 @@ export class DocumentRoster {
 
   #create(from: Reader): RosterChange {
     const added = { role: readRole(from), ...readMemberRecord(from) }
-    return { added, proof: from.bytes(SIZES.hash) }
+    return { added, salt: from.bytes(SIZES.hash) }
   }
 
   #invite(signer: RosterSlot, from: Reader): RosterChange | undefined {

@@ -72,7 +72,7 @@ async function setUp(settings: Partial<SimulatedDocument['edge']['settings']> = 
 
   async function remove({ access }: Pick<SimulatedDevice, 'access'>) {
     const admin = replica(ada)
-    document.changeRoster(admin, () => admin.membership.remove(access.self.id, 0))
+    document.changeRoster(admin, () => admin.membership.changes.remove(access.self.id, 0))
     await document.pass(5_000)
   }
 
@@ -122,7 +122,7 @@ describe('compaction', () => {
     await forge(new Uint8Array(1_000 * KIB), { isSealed: false })
 
     const { replica: admin } = await ada.openTab()
-    document.changeRoster(admin, () => admin.membership.remove(mallory.access.self.id, 0))
+    document.changeRoster(admin, () => admin.membership.changes.remove(mallory.access.self.id, 0))
     const { seq } = edge.server.log.checkpoint
     mallory.appendEdit(replica(mallory), EMPTY_STATE)
     await document.pass(500)

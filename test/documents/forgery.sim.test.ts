@@ -38,7 +38,11 @@ async function create(role: DocumentRole) {
 
   const changeRole = ({ access }: SimulatedDevice, to: DocumentRole) =>
     document.changeRoster(admin, () =>
-      admin.membership.addMember(admin.membership.roster.find(access.self.id) as RosterSlot, to, 0),
+      admin.membership.changes.addMember(
+        admin.membership.roster.find(access.self.id) as RosterSlot,
+        to,
+        0,
+      ),
     )
 
   return { document, edge, admin, ada, bob, eve, relay, changeRole }
@@ -78,7 +82,7 @@ it.each(['demoted', 'removed'])(
     if (how === 'demoted') {
       changeRole(eve, 'read')
     } else {
-      document.changeRoster(admin, () => admin.membership.remove(eve.access.self.id, 0))
+      document.changeRoster(admin, () => admin.membership.changes.remove(eve.access.self.id, 0))
     }
 
     await document.pass(5_000)
@@ -148,7 +152,7 @@ it("known limit: a writer from whom the edge hides a removal appends the removed
   const { send } = socket
   socket.send = () => {}
   const old = keysOf(eve)
-  document.changeRoster(admin, () => admin.membership.remove(eve.access.self.id, 0))
+  document.changeRoster(admin, () => admin.membership.changes.remove(eve.access.self.id, 0))
   await document.pass(5_000)
   expect(admin.membership.roster.epoch).toBe(1)
   send(documentFrame('edit', 0, await old.sealLive(forbiddenUpdate(), true)))

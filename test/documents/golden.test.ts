@@ -14,10 +14,10 @@ import { Members } from './members.ts'
 const members = new Members('golden document')
 const ada = await members.create()
 const bob = await members.admit(ada, 'write')
-await members.publish(await ada.addMember(bob.slot as RosterSlot, 'read', 0))
+await members.publish(await ada.changes.addMember(bob.slot as RosterSlot, 'read', 0))
 const successor = await members.open({ former: [bob.self] })
-await members.publish(await successor.takeOver())
-await members.publish(await ada.remove(undefined, 0))
+await members.publish(await successor.changes.takeOver())
+await members.publish(await ada.changes.rotateIfDue(0))
 
 const keys = ada.keys as EpochKeys
 const update = utf8('an update')
@@ -30,11 +30,11 @@ const contents = {
   liveForWriters: await keys.sealLive(update, false),
   liveForReaders: await keys.sealLive(update, true),
 }
-await members.publish(await successor.leave())
+await members.publish(await successor.changes.leave())
 const { self: newcomer } = await members.open()
 const record = await memberRecord(members.suite, newcomer)
 const signature = await newcomer.key.sign(SEALING_KEY_CONTEXT, record.sealingKey)
-await members.publish(await ada.addMember({ ...record, signature }, 'read', 0))
+await members.publish(await ada.changes.addMember({ ...record, signature }, 'read', 0))
 
 it('matches the golden bytes of the roster', () => {
   expect(

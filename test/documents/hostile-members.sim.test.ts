@@ -141,7 +141,12 @@ it('a peer without the `send` right cannot invite others', async () => {
   const { document, edge, ada, eve } = await create('admin')
   const { version } = edge.server.log.roster
   const guest = await memberKeys(document.suite, document.random.bytes(32))
-  sendByLink(eve, ada, await replicaOf(eve).membership.invite(guest, 'write', 0), DENIED.send)
+  sendByLink(
+    eve,
+    ada,
+    await replicaOf(eve).membership.changes.invite(guest, 'write', 0),
+    DENIED.send,
+  )
   await document.pass(5_000)
   expect([replicaOf(ada).membership.roster.version, edge.server.log.roster.version]).toEqual([
     version,
@@ -168,7 +173,7 @@ it('a peer cannot join with an expired invitation', async () => {
   await document.settle([ada, eve])
   const { membership } = replicaOf(eve)
   membership.invitation = invitation
-  sendByLink(eve, ada, await membership.join())
+  sendByLink(eve, ada, await membership.changes.join())
   await document.pass(5_000)
   expect(replicaOf(ada).membership.roster.find(eve.access.self.id)?.role).toBe('read')
 })
@@ -233,7 +238,12 @@ it('a peer without the `send` right cannot remove others', async () => {
   const { document, edge, ada, eve } = await create('admin')
   const bob = await document.admit('bob', 'write')
   await document.settle([ada, eve])
-  sendByLink(eve, bob, await replicaOf(eve).membership.remove(ada.access.self.id, 0), DENIED.send)
+  sendByLink(
+    eve,
+    bob,
+    await replicaOf(eve).membership.changes.remove(ada.access.self.id, 0),
+    DENIED.send,
+  )
   await document.pass(5_000)
   expect([replicaOf(bob).membership.roster.epoch, edge.server.log.roster.members.length]).toEqual([
     0, 3,
@@ -265,7 +275,7 @@ it('a member cannot fake the success of its removal with a `leave` that the edge
   await document.pass(1_000)
   sendByLink(eve, ada, leave)
   await document.pass(1_000)
-  document.changeRoster(admin, () => admin.membership.remove(eve.access.self.id, 0))
+  document.changeRoster(admin, () => admin.membership.changes.remove(eve.access.self.id, 0))
   await document.pass(30_000)
   expect([admin.log.rosterTasks.size, edge.server.log.roster.members.length]).toEqual([0, 1])
 })

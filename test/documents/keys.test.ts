@@ -34,7 +34,7 @@ it('opens an envelope only for the member, the role and the place in the roster 
 it('refuses a replacement in which another member has exchanged the envelope, or has put it in place of its own slot', async () => {
   const eve = await members.admit(ada, 'read')
   const next = await members.open({ former: [bob.self] })
-  const entry = (await next.takeOver()) as LogEntry
+  const entry = (await next.changes.takeOver()) as LogEntry
   const falseKeys = await EpochKeys.from(suite, suite.random(64), false)
   const envelope = await falseKeys.envelopeFor(
     { ...(await memberRecord(suite, next.self)), role: 'read' },

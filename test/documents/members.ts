@@ -49,9 +49,9 @@ export class Members {
 
   async admit(admin: Membership, role: DocumentRole): Promise<Membership> {
     const invitation = await this.#newKeys()
-    await this.publish(await admin.invite(invitation, role, 0))
+    await this.publish(await admin.changes.invite(invitation, role, 0))
     const guest = await this.open({ invitation })
-    await this.publish(await guest.join())
+    await this.publish(await guest.changes.join())
 
     return guest
   }

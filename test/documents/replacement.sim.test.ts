@@ -219,7 +219,7 @@ it('a reader can neither fill the roster nor evade its removal by replacing its 
   expect(replicaOf(await replace(document, current)).membership.slot).toBeUndefined()
   const admin = replicaOf(ada)
   document.changeRoster(admin, () =>
-    admin.membership.remove(bob.access.self.id, document.world.nowMs),
+    admin.membership.changes.remove(bob.access.self.id, document.world.nowMs),
   )
   await document.pass(10_000)
   expect(roster.members).toHaveLength(1)

@@ -236,12 +236,15 @@ it('never mixes groups with a member list', async () => {
   const listed = await SimulatedDocument.create(1)
   const guest = await listed.invite('write')
   const admin = replicaOf(listed.owner).membership
-  const group = await admin.addGroup(await memberKeys(listed.suite, new Uint8Array(32)), 'read')
+  const group = await admin.changes.addGroup(
+    await memberKeys(listed.suite, new Uint8Array(32)),
+    'read',
+  )
   expect(group && admin.roster.check(group)).toBeUndefined()
 
   const room = await SimulatedRoom.create(2)
   await room.enter('bob', 'write')
-  const invitation = await room.server.membership.invite(guest, 'write', 0)
+  const invitation = await room.server.membership.changes.invite(guest, 'write', 0)
   expect(invitation && room.server.membership.roster.check(invitation)).toBeUndefined()
 })
 

@@ -78,7 +78,7 @@ it('an invitation expires after seven days, even for a peer that is already a me
   await document.settle([reader])
   const { membership } = replicaOf(reader)
   membership.invitation = late
-  expect(await isAccepted(document, reader, await membership.join())).toBe(false)
+  expect(await isAccepted(document, reader, await membership.changes.join())).toBe(false)
   expect(replicaOf(dave).log.problem).toBe('refused')
 })
 
@@ -102,7 +102,7 @@ it("the roster refuses a join with another peer's key, a copied access hash, and
     return membership.sign('join', body, { signer: invitation })
   }
 
-  const removal = await replicaOf(owner).membership.remove(invitation.id, 0)
+  const removal = await replicaOf(owner).membership.changes.remove(invitation.id, 0)
   expect(
     await isAccepted(document, bob, await membership.sign('remove', (removal as LogEntry).body)),
   ).toBe(false)
@@ -124,7 +124,7 @@ it('stores an honest removal without a budget, but not a padded one', async () =
   }
 
   const { membership } = replicaOf(owner)
-  const removal = (await membership.remove(bob.access.self.id, 0)) as LogEntry
+  const removal = (await membership.changes.remove(bob.access.self.id, 0)) as LogEntry
   const repeatedSlots = Array.from({ length: 200 }, () => removal.body.subarray(2, 4))
   const paddedBody = concat([new Writer().u16(201).done(), ...repeatedSlots, removal.body.slice(2)])
   const padded = await membership.sign('remove', paddedBody)
@@ -145,7 +145,10 @@ it('removals with and without envelopes release no storage that nobody has paid 
   const { roster } = edge.server.log
   const { signatures, self } = replicaOf(owner).membership
   const invitation = roster.entries.at(-1) as LogEntry
-  const honest = (await replicaOf(owner).membership.remove(roster.active.at(-1)!.id, 0)) as LogEntry
+  const honest = (await replicaOf(owner).membership.changes.remove(
+    roster.active.at(-1)!.id,
+    0,
+  )) as LogEntry
 
   // From here on, we take the place of the owner's client.
   const [client] = [...edge.server.clients] as [LogClient]
@@ -181,7 +184,7 @@ it('after a member leaves, the next admin to connect rotates the keys, and that 
   const bob = await document.admit('bob', 'write')
   close(document.owner)
   const { membership } = replicaOf(bob)
-  document.changeRoster(replicaOf(bob), () => membership.leave())
+  document.changeRoster(replicaOf(bob), () => membership.changes.leave())
   await document.pass(2_000)
   await document.owner.openTab()
   await document.pass(5_000)
@@ -199,7 +202,7 @@ async function crossRemoval(document: SimulatedDocument, bob: SimulatedDevice, l
   const typed = Promise.withResolvers<void>()
   const attempts = { count: 0 }
   document.changeRoster(admin, async () => {
-    const entry = await admin.membership.remove(bob.access.self.id, 0)
+    const entry = await admin.membership.changes.remove(bob.access.self.id, 0)
     if (entry !== undefined) {
       attempts.count++
     }
@@ -243,7 +246,7 @@ it('a writer that appends constantly cannot delay its removal', async () => {
     )
 
     if (step === 50) {
-      document.changeRoster(admin, () => admin.membership.remove(mallory.access.self.id, 0))
+      document.changeRoster(admin, () => admin.membership.changes.remove(mallory.access.self.id, 0))
     }
 
     await document.pass(10)
@@ -301,7 +304,7 @@ it("a document reopens after an edit that breaks Yjs, and removing the edit's au
 
   // The damaged tab stays open, and must not sync its damaged content to the new tab.
   const second = (await owner.openTab()).replica
-  document.changeRoster(second, () => second.membership.remove(mallory.access.self.id, 0))
+  document.changeRoster(second, () => second.membership.changes.remove(mallory.access.self.id, 0))
   second.doc.getText('body').insert(2, 'c')
   await document.pass(10_000)
   const carol = await document.admit('carol', 'read')
@@ -428,7 +431,7 @@ it('a member that is cut off from the edge learns of a removal from a peer, and 
   link(document, [tabOf(bob), tabOf(eve)])
   link(document, [tabOf(bob), tabOf(owner)])
   document.changeRoster(replicaOf(owner), () =>
-    replicaOf(owner).membership.remove(eve.access.self.id, 0),
+    replicaOf(owner).membership.changes.remove(eve.access.self.id, 0),
   )
   await document.pass(20_000)
   await type(document, owner, 'a')
@@ -449,7 +452,7 @@ it('a deleted document accepts no edits, and the edge erases its content after a
   edge.unreachable.add('bob')
   edge.cut('bob')
   bodyOf(bob).insert(0, 'offline')
-  document.changeRoster(replicaOf(owner), () => admin.delete())
+  document.changeRoster(replicaOf(owner), () => admin.changes.delete())
   await document.pass(5_000)
   edge.unreachable.clear()
   edge.restart()
@@ -490,7 +493,7 @@ it('a deletion that comes from a peer instead of the edge is ignored', async () 
   document.edge.unreachable.add('ada')
   document.edge.cut('ada')
   const { membership } = replicaOf(document.owner)
-  await membership.add([encodeLogEntry(await membership.delete())])
+  await membership.add([encodeLogEntry(await membership.changes.delete())])
   bodyOf(document.owner).insert(0, 'a')
   link(document, [...document.owner.tabs, ...bob.tabs] as [SimulatedTab, SimulatedTab])
   await document.pass(10_000)

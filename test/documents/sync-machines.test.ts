@@ -6,6 +6,7 @@ import { Admission, type HeldKeys } from '../../protocol/documents/admission.ts'
 import { CheckpointSchedule } from '../../protocol/documents/checkpoint-schedule.ts'
 import type { Denial } from '../../protocol/documents/frames.ts'
 import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
+import { judgeFailedSync, judgeMove } from '../../protocol/documents/outcomes.ts'
 import { SyncState } from '../../protocol/documents/sync-state.ts'
 
 const SAME_ROSTER = { edge: 3, own: 3 }
@@ -201,5 +202,32 @@ describe('the schedule of checkpoints', () => {
 
     schedule.defer(5)
     expect(schedule.takeDeferred(9, 0)).toBe(false)
+  })
+})
+
+describe('work on a closed document', () => {
+  const refusal = { error: new WaypostError('not-allowed', 'no'), isPermanent: true }
+
+  it.each([
+    { problem: undefined, refusal: undefined, verdict: 'retry' },
+    { problem: 'quota', refusal, verdict: 'retry' },
+    { problem: 'refused', refusal: { ...refusal, isPermanent: false }, verdict: 'retry' },
+    { problem: 'refused', refusal, verdict: 'refused' },
+    { problem: 'deleted', refusal, verdict: 'deleted' },
+  ] as const)('judges a sync with the problem $problem as $verdict', ({ verdict, ...obstacle }) => {
+    expect(judgeFailedSync(obstacle)).toBe(verdict)
+  })
+
+  it.each([
+    { verdict: 'waiting', facts: { hasMoved: true } },
+    { verdict: 'moved', facts: { hasMoved: true, needsNewKeys: false } },
+    { verdict: 'moved', facts: { hasMoved: true, isDeleted: true, problem: 'deleted' } },
+    { verdict: 'unrotated', facts: { hasMoved: true, willRotate: false } },
+    { verdict: 'banned', facts: { problem: 'refused', refusal: { ...refusal, isBan: true } } },
+    { verdict: 'quota', facts: { problem: 'quota' } },
+    { verdict: 'lost', facts: { problem: 'removed' } },
+  ] as const)('judges a move as $verdict', ({ verdict, facts }) => {
+    const start = { hasMoved: false, needsNewKeys: true, isDeleted: false, willRotate: true }
+    expect(judgeMove({ ...start, problem: undefined, refusal: undefined, ...facts })).toBe(verdict)
   })
 })

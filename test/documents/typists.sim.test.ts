@@ -72,7 +72,7 @@ it.each(['writer', 'reader', 'removed writer'])(
 
     if (who === 'removed writer') {
       const admin = replica(document.owner)
-      document.changeRoster(admin, () => admin.membership.remove(eve.access.self.id, 0))
+      document.changeRoster(admin, () => admin.membership.changes.remove(eve.access.self.id, 0))
     }
 
     await document.pass(5_000)

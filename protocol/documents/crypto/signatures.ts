@@ -193,13 +193,13 @@ export class EntrySignatures {
 
     // An entry's signature covers only the hash of its envelopes, so they may be left out. If they
     // are present, they must match that hash.
-    const { added, rotation, proof = NO_BYTES } = change
+    const { added, rotation } = change
     const locations = added?.envelope ? [added.envelope] : [...(rotation?.envelopes.values() ?? [])]
     if (entry.envelopes.length > 0 && !(await this.#hasEnvelopes(entry, locations))) {
       return undefined
     }
 
-    if (added !== undefined && !(await this.#isGenuineMember(entry, added, proof))) {
+    if (added !== undefined && !(await this.#isGenuineMember(entry, added, change))) {
       return undefined
     }
 
@@ -210,7 +210,7 @@ export class EntrySignatures {
   async #isGenuineMember(
     entry: LogEntry,
     added: MemberRecord,
-    proof: Uint8Array,
+    { salt = NO_BYTES, proof = NO_BYTES }: RosterChange,
   ): Promise<boolean> {
     const { hash, signatures } = this.#suite
     if (!(await isKeyOf(hash, added.id, added.signingKey))) {
@@ -219,7 +219,7 @@ export class EntrySignatures {
 
     switch (entry.kind) {
       case 'create':
-        return equalBytes(await documentId(hash, added.id, proof), this.#id)
+        return equalBytes(await documentId(hash, added.id, salt), this.#id)
 
       // The admin has made these keys itself, so there is nobody else who could sign them.
       case 'invite':

@@ -84,7 +84,7 @@ export class SimulatedDocument implements Environment {
     const admin = this.owner.replica as Replica
     const guest = await memberKeys(this.suite, this.random.bytes(32))
     const task = this.changeRoster(admin, () =>
-      admin.membership.invite(guest, role, this.world.nowMs),
+      admin.membership.changes.invite(guest, role, this.world.nowMs),
     )
     await this.#until(() => (admin.log.rosterTasks.has(task) ? ['the invitation'] : []))
 

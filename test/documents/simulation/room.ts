@@ -49,7 +49,7 @@ export class SimulatedRoom {
     // Unlike the real server, this one adds groups concurrently, so it must stop after one removal.
     document.changeRoster(server, async () => {
       const isDone = server.membership.roster.epoch > epoch
-      return isDone ? undefined : server.membership.removeGroups(document.world.nowMs)
+      return isDone ? undefined : server.membership.changes.removeGroups(document.world.nowMs)
     })
     await document.pass(15_000)
   }
@@ -66,7 +66,7 @@ export class SimulatedRoom {
       memberKeys(suite, await suite.hash.sha256(utf8(`${role} ${membership.roster.epoch}`)))
 
     const { promise, resolve, reject } = Promise.withResolvers<void>()
-    const build = async () => membership.addGroup(await currentKeys(), role)
+    const build = async () => membership.changes.addGroup(await currentKeys(), role)
     log.rosterTasks.add({ build, resolve, reject })
     void log.sendDue()
     await promise

@@ -259,10 +259,10 @@ class Schedule {
     this.#leaving.add(device)
 
     if (this.#edgeKind === 'honest' && device === chosen && random.chance(0.3)) {
-      this.#document.changeRoster(replica, () => replica.membership.leave())
+      this.#document.changeRoster(replica, () => replica.membership.changes.leave())
     } else {
       this.#document.changeRoster(admin, () =>
-        admin.membership.remove(device.access.self.id, world.nowMs),
+        admin.membership.changes.remove(device.access.self.id, world.nowMs),
       )
     }
   }

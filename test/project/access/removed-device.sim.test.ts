@@ -185,7 +185,8 @@ async function signRemoval(url: string) {
       schema: 0,
     })
     await replica.log.idle
-    const entry = await replica.membership.remove(replica.membership.roster.slots[1]?.id, 0)
+    const { roster, changes } = replica.membership
+    const entry = await changes.remove(roster.slots[1]?.id as Uint8Array, 0)
 
     return { access, entry: encodeLogEntry(entry as LogEntry) }
   })

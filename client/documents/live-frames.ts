@@ -1,0 +1,233 @@
+// Sends and receives a document's *live* frames, which the edge relays between the connected
+// clients without storing them: edits, presence, and the news that a client has joined or left.
+// Each replica (replica.ts) has one `LiveFrames`. The edge numbers each socket with an *address*.
+//
+// Losing a live frame loses no edit, because every edit is also appended to the document's *log*.
+
+import { decode } from '../../protocol/core/base/codec.ts'
+import type { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
+import { type EpochKeys, presenceUse } from '../../protocol/documents/crypto/keys.ts'
+import {
+  type DocumentFrame,
+  documentFrame,
+  parseSender,
+  RELAYED_PRESENCE,
+} from '../../protocol/documents/frames.ts'
+import { LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
+import type { Alarm } from '../core/index.ts'
+import type { Time } from '../core/internals.ts'
+import type { DeviceLog } from './device-log.ts'
+import type { LogSync } from './log-sync.ts'
+import type { Membership } from './membership.ts'
+import type { PeerSync } from './peer-sync.ts'
+import type { OwnState, PresenceSync } from './presence-sync.ts'
+import { throttle } from './throttle.ts'
+import { mergeInHalves } from './updates.ts'
+
+/**
+ * The average interval at which some client of a document asks the edge to *sweep*, which means
+ * closing dead sockets (see `#sweepLater`).
+ */
+const DOCUMENT_SWEEP_MS = 15_000
+
+interface Options {
+  readonly time: Time
+  readonly membership: Membership
+  readonly device: DeviceLog
+  /** It keeps the number of other clients that are connected. */
+  readonly appends: AppendSchedule
+  readonly log: Pick<LogSync, 'send' | 'maySend' | 'idle'>
+  readonly presenceSync: PresenceSync
+  readonly peers: Pick<PeerSync, 'setOffline'>
+  random(): number
+  dropped(reason: string): void
+  /** Runs the tasks that encrypt and send, one at a time. */
+  enqueueOutgoing(task: () => Promise<void>): void
+  applyEdit(update: Uint8Array): void
+  isClosing(): boolean
+  changed(): void
+}
+
+export class LiveFrames {
+  readonly #options: Options
+  readonly #appends: AppendSchedule
+  readonly #unsentEdits: Uint8Array[] = []
+  readonly #sendEditsSoon: () => void
+  #sweepAlarm: Alarm | undefined
+  #isClosed = false
+
+  constructor(options: Options) {
+    this.#options = options
+    this.#appends = options.appends
+    this.#sendEditsSoon = throttle(options.time, LIVE_PERIOD_MS.edit, () =>
+      this.#sendEdits(this.#unsentEdits.splice(0)),
+    )
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#sweepAlarm?.cancel()
+  }
+
+  // ---- sending ----------------------------------------------------------------------------------
+
+  /** Sends a local edit soon, merged with those that follow it within a short time. */
+  sendEdit(update: Uint8Array): void {
+    this.#unsentEdits.push(update)
+    this.#sendEditsSoon()
+  }
+
+  sendPresence(own: OwnState): void {
+    this.#send('presence', async (keys) => keys.seal(presenceUse(own.senderId), own.state))
+  }
+
+  #sendEdits(updates: Uint8Array[]): void {
+    this.#send('edit', async (keys) => {
+      const update = mergeInHalves(updates)
+      const maySend = update.length <= LIVE_BYTES_MAX && this.#options.log.maySend
+      return maySend ? keys.sealLive(update, this.#options.membership.hasReaders) : undefined
+    })
+  }
+
+  #send(
+    kind: 'edit' | 'presence',
+    seal: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
+  ): void {
+    if (this.#appends.others === 0) {
+      return
+    }
+
+    this.#options.enqueueOutgoing(async () => {
+      const { keys } = this.#options.membership
+      const sealed = keys && (await seal(keys))
+      if (sealed !== undefined) {
+        this.#options.log.send(documentFrame(kind, 0, sealed))
+      }
+    })
+  }
+
+  // ---- receiving --------------------------------------------------------------------------------
+
+  async receive({ kind, number, payload }: DocumentFrame): Promise<void> {
+    if (this.#options.device.isOpaque) {
+      return
+    }
+
+    switch (kind) {
+      case 'joined':
+        return this.#clientJoined(number, payload)
+      case 'left':
+        return this.#clientLeft(number)
+      case 'edit':
+        return this.#receiveEdit(payload)
+      case 'presence':
+        return this.#receivePresence(number, payload)
+      default:
+        return this.#options.dropped('malformed')
+    }
+  }
+
+  async #receiveEdit(sealed: Uint8Array): Promise<void> {
+    const update = await this.#decrypt((keys) => keys.openLive(sealed))
+    if (update === undefined) {
+      this.#options.dropped('malformed')
+    } else {
+      this.#options.applyEdit(update)
+    }
+  }
+
+  async #receivePresence(address: number, payload: Uint8Array): Promise<void> {
+    const relayed = decode(RELAYED_PRESENCE, payload)
+    const introduced = parseSender(relayed.sender)
+    if (introduced !== undefined) {
+      this.#options.presenceSync.introduced(address, introduced)
+    }
+
+    const sender = this.#options.presenceSync.senderAt(address)
+    if (sender === undefined) {
+      return this.#options.dropped('malformed')
+    }
+
+    const state = await this.#decrypt((keys) => keys.open(presenceUse(sender.id), relayed.sealed))
+    if (state === undefined) {
+      this.#options.dropped('malformed')
+    } else if (!this.#options.isClosing()) {
+      this.#options.presenceSync.receive(address, sender, state)
+    }
+  }
+
+  /**
+   * Decrypts a live frame with the current keys. The sender may already use newer keys, from a page
+   * of the log that is still in our queue, so after a failure we wait for that queue and try again.
+   */
+  async #decrypt(
+    open: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
+  ): Promise<Uint8Array | undefined> {
+    const attempt = () => this.#options.membership.keys && open(this.#options.membership.keys)
+    return (await attempt()) ?? this.#options.log.idle.then(attempt)
+  }
+
+  // ---- who is connected -------------------------------------------------------------------------
+
+  #clientLeft(address: number): void {
+    this.#appends.others = Math.max(0, this.#appends.others - 1)
+    this.#options.presenceSync.routeClosed(address)
+  }
+
+  async #clientJoined(others: number, payload: Uint8Array): Promise<void> {
+    if (this.#options.membership.keys === undefined) {
+      await this.#options.log.idle
+    }
+
+    this.#appends.others = others
+    this.#options.peers.setOffline(false)
+
+    // All clients get a `joined` frame when one connects. Only the newcomer's has a payload, which
+    // says how the edge identifies it. The others announce their presence for the newcomer.
+    const self = parseSender(payload)
+    if (self === undefined) {
+      this.#options.presenceSync.announce()
+    } else {
+      this.#options.presenceSync.welcomed(self)
+    }
+
+    // Send the joining client the edits that are not in the log yet, because later live edits
+    // depend on them.
+    const pending =
+      this.#options.device.pending.size > 0
+        ? this.#options.device.nextEdit(Number.POSITIVE_INFINITY)
+        : undefined
+    if (pending !== undefined) {
+      this.#sendEdits([pending])
+    }
+
+    this.#sweepLater()
+    this.#options.changed()
+  }
+
+  edgeLost(): void {
+    this.#appends.others = 0
+    this.#options.presenceSync.edgeLost()
+    this.#options.peers.setOffline(true)
+  }
+
+  /**
+   * Schedules a request for the edge to close dead sockets. A socket can die without closing, and a
+   * hibernating object looks for dead sockets only when a client requests it.
+   */
+  #sweepLater(): void {
+    const { time, random } = this.#options
+    this.#sweepAlarm?.cancel()
+
+    if (this.#appends.others === 0 || this.#isClosed) {
+      return
+    }
+
+    // Every client does this, so the delay grows with their number to keep the total rate constant.
+    const delayMs = DOCUMENT_SWEEP_MS * this.#appends.others * (0.5 + random())
+    this.#sweepAlarm = time.setAlarm(time.nowMs() + delayMs, () => {
+      this.#options.log.send(documentFrame('sweep'))
+      this.#sweepLater()
+    })
+  }
+}

@@ -1,0 +1,69 @@
+// Merges a document's *pending* updates, which are the Yjs updates that this device has not seen in
+// the edge's log yet. device-log.ts stores them. A merge is used only if it provably contains all
+// of its parts.
+
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import { BLOB_BYTES_MAX } from '../../protocol/documents/limits.ts'
+import type { WaitingEdit } from '../../protocol/documents/waiting-edit.ts'
+import { Coverage } from './coverage.ts'
+import { mergeInHalves } from './updates.ts'
+
+export interface PendingUpdate extends WaitingEdit {
+  readonly coverage: Coverage
+  /** False for an edit that another client has sent us, and is responsible for. */
+  readonly isOwn: boolean
+}
+
+/**
+ * Returns the next update to append, by merging the oldest pending updates that are due by
+ * `dueByMs`. `difference` is Yjs's own encoding of what the Y.Doc has beyond the log. It is
+ * returned instead if it contains those updates and is smaller.
+ */
+export function mergeDue(
+  pending: Iterable<PendingUpdate>,
+  dueByMs: number,
+  difference?: Uint8Array,
+): Uint8Array | undefined {
+  const batch = selectBatch(pending, dueByMs)
+  const merged = mergeBatch(batch)
+  const isDifferenceEnough = difference !== undefined && containsAll(difference, batch)
+
+  if (isDifferenceEnough && (merged === undefined || difference.length < merged.length)) {
+    return difference
+  }
+
+  return merged ?? batch[0]?.update
+}
+
+/** Returns the due updates that fit into one entry. The first is included whatever its size. */
+function selectBatch(all: Iterable<PendingUpdate>, dueByMs: number): PendingUpdate[] {
+  const batch: PendingUpdate[] = []
+  let bytes = 0
+
+  for (const pending of all) {
+    if (pending.dueAtMs > dueByMs) {
+      continue
+    }
+
+    bytes += pending.update.length
+    if (batch.length === 0 || bytes < BLOB_BYTES_MAX / 2) {
+      batch.push(pending)
+    }
+  }
+
+  return batch
+}
+
+function containsAll(update: Uint8Array, batch: readonly PendingUpdate[]): boolean {
+  const coverage = Coverage.of(update)
+  return batch.every((pending) => coverage?.contains(pending.coverage))
+}
+
+/**
+ * Merges pending updates. Returns undefined if the merge loses content, which a malicious writer's
+ * update can cause.
+ */
+export function mergeBatch(batch: readonly PendingUpdate[]): Uint8Array | undefined {
+  const update = unlessThrown(() => mergeInHalves(batch.map((pending) => pending.update)))
+  return update && containsAll(update, batch) ? update : undefined
+}

@@ -1,0 +1,93 @@
+// Keeps the time at which an unused document is deleted, and sets the object's alarm for it.
+// document-log.ts does the deleting. Documents expire only on an *open* edge, which has no logins.
+
+import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import type { RawValuesOf } from '../../protocol/core/edge/settings/setting-types.ts'
+import { DOCUMENT_IDLE_MS } from '../../protocol/documents/limits.ts'
+import type { Alarm } from '../core/alarm.ts'
+
+const EXPIRY_KEY = 'expiresAtMs'
+/** The value of DOCUMENT_IDLE_MS that disables the deletion of idle documents. */
+const NO_EXPIRY = 0
+
+type ExpiryEnv = RawValuesOf<{ DOCUMENT_IDLE_MS: typeof DOCUMENT_IDLE_MS }>
+
+export class IdleExpiry {
+  /** Whether the last caller came without a token. It is undefined until there has been one. */
+  isOpenEdge: boolean | undefined
+  readonly #ctx: DurableObjectState
+  readonly #env: ExpiryEnv
+  readonly #alarm: Alarm
+  readonly #budget: Budget
+
+  constructor(ctx: DurableObjectState, env: ExpiryEnv, alarm: Alarm, budget: Budget) {
+    this.#ctx = ctx
+    this.#env = env
+    this.#alarm = alarm
+    this.#budget = budget
+  }
+
+  /** Undefined if the document does not expire. */
+  get expiresAtMs(): number | undefined {
+    return this.#ctx.storage.kv.get<number>(EXPIRY_KEY)
+  }
+
+  /** True if the settings turn the deletion of idle documents off. */
+  get isDisabled(): boolean {
+    return this.#idleMs === NO_EXPIRY
+  }
+
+  /**
+   * Postpones the deletion of this document. The write is charged to the storage budget, so that
+   * one address cannot keep any number of documents alive for free. Storing the first expiry time
+   * is included in the cost of creating the document.
+   */
+  recordUse(payer: Payer): void {
+    const storedExpiryMs = this.expiresAtMs ?? Number.POSITIVE_INFINITY
+    if (payer === undefined || storedExpiryMs >= Date.now() + this.#idleMs) {
+      return this.postpone()
+    }
+
+    const cost = { rows: 1, bytes: 0, retentionDays: RETENTION_DAYS_MAX }
+    const postponing = this.#budget.tryToPay(payer, cost).then((isPaid) => {
+      if (isPaid) {
+        this.postpone()
+      }
+    })
+
+    this.#ctx.waitUntil(postponing)
+  }
+
+  /**
+   * Moves the expiry to one idle period from now, or removes it if the document must not expire.
+   * The time includes a margin of 1%, so that with the default settings it is rewritten about every
+   * two days rather than for every log entry.
+   */
+  postpone(): void {
+    const { kv } = this.#ctx.storage
+    const idleMs = this.#idleMs
+    const storedExpiryMs = kv.get<number>(EXPIRY_KEY) ?? 0
+
+    const neverExpires = idleMs === NO_EXPIRY || this.isOpenEdge === false
+    if (neverExpires) {
+      if (storedExpiryMs > 0) {
+        kv.delete(EXPIRY_KEY)
+      }
+
+      return
+    }
+
+    if (storedExpiryMs >= Date.now() + idleMs) {
+      return
+    }
+
+    const expiresAtMs = Date.now() + Math.ceil(idleMs * 1.01)
+    kv.put(EXPIRY_KEY, expiresAtMs)
+    this.#alarm.noLaterThan(expiresAtMs)
+  }
+
+  get #idleMs(): number {
+    return DOCUMENT_IDLE_MS.read('DOCUMENT_IDLE_MS', this.#env.DOCUMENT_IDLE_MS)
+  }
+}

@@ -1,0 +1,161 @@
+// Checks and stores the edits and checkpoints that writers append to a document's log, for
+// log-server.ts. The edge cannot decrypt them, so it checks only the author and the size.
+//
+// A *checkpoint* is a snapshot that replaces the log's beginning. A *blob* is content too large for
+// an entry, which the client uploads in parts beforehand. The *roster* lists the members.
+
+import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
+import { isCheckpointDue } from '../../protocol/documents/compaction.ts'
+import type { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
+import { type LogEntry, readBlobName, readLogPosition } from '../../protocol/documents/entry.ts'
+import { documentFrame, type RequestResult } from '../../protocol/documents/frames.ts'
+import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
+import type { WritePauses } from '../../protocol/documents/write-pauses.ts'
+import type { LogAccess } from './log-access.ts'
+import type { LogClient } from './log-client.ts'
+import { storageCost } from './log-costs.ts'
+import type { LogFeed } from './log-feed.ts'
+import { type LogStore, storedBytes } from './log-store.ts'
+import { isBlobOf } from './uploads.ts'
+
+export interface ReceivedEntry {
+  readonly entry: LogEntry
+  /** The entry as it arrived. */
+  readonly bytes: Uint8Array
+  /** The parts of a blob that the client had uploaded by then. */
+  readonly parts: readonly Uint8Array[]
+}
+
+interface Options {
+  readonly log: LogStore
+  readonly access: LogAccess
+  readonly feed: LogFeed
+  readonly pauses: WritePauses
+  readonly suite: PlatformSuite
+  readonly bytesMax: number
+  /** The number of entries at which a checkpoint is due. */
+  readonly checkpointEntries: number
+  nowMs(): number
+  /** Called after each change that a client has made. */
+  used(client: LogClient): void
+}
+
+export class LogAppender {
+  readonly #options: Options
+  readonly #log: LogStore
+  readonly #access: LogAccess
+
+  constructor(options: Options) {
+    this.#options = options
+    this.#log = options.log
+    this.#access = options.access
+  }
+
+  async append(
+    client: LogClient,
+    { entry, bytes, parts }: ReceivedEntry,
+    signatures: EntrySignatures,
+  ): Promise<RequestResult> {
+    const log = this.#log
+    const { feed, pauses, bytesMax, nowMs } = this.#options
+
+    if (entry.version !== log.roster.version) {
+      return 'stale'
+    }
+
+    const isOwn = entry.signer === client.record.slot && (await signatures.verify([entry]))
+    if (!isOwn || !this.#access.mayWrite(client) || entry.body.length > CHUNK_BYTES) {
+      return 'not-allowed'
+    }
+
+    if (pauses.isAppendingPaused(nowMs())) {
+      return 'stale'
+    }
+
+    if (entry.kind === 'checkpoint') {
+      return this.#compact(client, entry, parts)
+    }
+
+    // A checkpoint can be replaced only after another entry has followed it. We therefore leave the
+    // checkpoint's size out when we check that first entry against the limit. Otherwise a writer
+    // could block the document for good with one checkpoint that fills it.
+    const usedBytes = log.size.tailEntries === 0 ? log.rosterBytes : log.bytes
+    if (usedBytes + storedBytes([entry]) > bytesMax) {
+      this.#requestCheckpoint(client)
+      return 'over-quota'
+    }
+
+    const isLarge = entry.kind === 'largeEdit'
+    if (isLarge && !(await isBlobOf(this.#options.suite, entry, parts))) {
+      return 'needs-blob'
+    }
+
+    const blobParts = isLarge ? parts : []
+    await client.pay?.(storageCost([entry], blobParts))
+
+    const frame = feed.newEntryFrame(bytes)
+    const position = await signatures.advance(log.head, entry)
+    log.append(entry, position, blobParts, nowMs())
+    feed.push(frame)
+
+    this.requestCheckpointIfDue(client)
+    this.#options.used(client)
+    return 'ok'
+  }
+
+  /**
+   * Replaces the log's beginning with a checkpoint, which must end at a later position of this log
+   * than the last one did.
+   */
+  async #compact(
+    client: LogClient,
+    entry: LogEntry,
+    parts: readonly Uint8Array[],
+  ): Promise<RequestResult> {
+    const log = this.#log
+    const position = readLogPosition(entry)
+    if (!this.#mayCompact(client) || position.seq <= log.checkpoint.seq || !log.has(position)) {
+      return 'stale'
+    }
+
+    if (readBlobName(entry).length > Math.min(BLOB_BYTES_MAX, this.#options.bytesMax)) {
+      return 'over-quota'
+    }
+
+    if (!(await isBlobOf(this.#options.suite, entry, parts))) {
+      return 'needs-blob'
+    }
+
+    await client.pay?.(storageCost([entry], parts))
+
+    const freedBytes = log.compact(entry, parts, this.#options.nowMs())
+    if (freedBytes > 0) {
+      client.release?.(freedBytes)
+    }
+
+    this.#options.feed.announceChange()
+    this.#options.used(client)
+    return 'ok'
+  }
+
+  /**
+   * Asks this client for a checkpoint if the log has grown long. Until one arrives, we ask every
+   * writer that connects or appends, so a writer that ignores the request delays nothing.
+   */
+  requestCheckpointIfDue(client: LogClient): void {
+    if (isCheckpointDue(this.#log.size, this.#options.checkpointEntries)) {
+      this.#requestCheckpoint(client)
+    }
+  }
+
+  #requestCheckpoint(client: LogClient): void {
+    if (this.#log.size.tailEntries > 0 && this.#mayCompact(client)) {
+      client.send(documentFrame('checkpointWanted', this.#log.checkpoint.seq))
+    }
+  }
+
+  #mayCompact(client: LogClient): boolean {
+    const isAdminReading = this.#options.pauses.isAdminReading(this.#options.nowMs())
+    return this.#access.mayWrite(client) && (this.#access.isAdmin(client) || !isAdminReading)
+  }
+}

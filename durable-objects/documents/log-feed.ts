@@ -1,0 +1,142 @@
+// What the edge sends to the readers of a document's log: the batches called *pages* that they ask
+// for, the news that the log has changed, and the end of their access. log-server.ts owns this.
+//
+// The *roster* is the signed list of members, with a *slot* for each. A *checkpoint* is a snapshot
+// that replaces the log's beginning, and a *seq* numbers the log's entries.
+
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import {
+  DENIALS,
+  type Denial,
+  documentFrame,
+  type LogPage,
+  pageFrame,
+  type ReadRequest,
+} from '../../protocol/documents/frames.ts'
+import type { RosterSlot } from '../../protocol/documents/roster.ts'
+import type { LiveRelay } from './live-relay.ts'
+import type { LogAccess } from './log-access.ts'
+import type { LogClient } from './log-client.ts'
+import type { LogStore } from './log-store.ts'
+
+interface Options {
+  readonly log: LogStore
+  readonly clients: ReadonlySet<LogClient>
+  readonly access: LogAccess
+  readonly live: LiveRelay
+  isPastUndeleting(): boolean
+}
+
+export class LogFeed {
+  readonly #options: Options
+
+  constructor(options: Options) {
+    this.#options = options
+  }
+
+  // ---- pages ------------------------------------------------------------------------------------
+
+  /**
+   * Builds the next page, starting with the roster. The holder of an invitation can read only the
+   * roster, and must join to see the content.
+   */
+  nextPage(request: ReadRequest, slot: RosterSlot): LogPage {
+    const { log } = this.#options
+    const roster = log.rosterAfter(request.version)
+    const hasMoreRoster = request.version + roster.length < log.roster.version
+    if (hasMoreRoster || !this.#options.access.hasContentFor(slot)) {
+      return this.#pageWith({ roster, after: request.seq })
+    }
+
+    // A client whose position is not in this log has to start again from the checkpoint.
+    const base = log.checkpoint.seq
+    const isRestart = request.base > base || !log.has(request)
+    const after = isRestart ? base : request.seq
+    const checkpoint = isRestart || request.base < base ? log.checkpoint.entry : NO_BYTES
+    const entries = log.entriesAfter(after)
+    const isLast = after + entries.length === log.head.seq
+
+    return this.#pageWith({ roster, checkpoint, entries, after, isRestart, isLast })
+  }
+
+  /** Builds the page that announces a new entry. Call this before the entry is stored. */
+  newEntryFrame(entry: Uint8Array): Uint8Array {
+    return pageFrame(this.#pageWith({ isLast: true, entries: [entry] }))
+  }
+
+  #pageWith(fields: Partial<LogPage>): LogPage {
+    const { roster, head } = this.#options.log
+    const empty = {
+      isLast: false,
+      isRestart: false,
+      ...(this.#options.isPastUndeleting() && { isFinal: true }),
+      roster: [],
+      checkpoint: NO_BYTES,
+      entries: [],
+      after: head.seq,
+    }
+
+    return {
+      ...empty,
+      version: roster.version,
+      rosterHash: roster.hashAt(roster.version),
+      completeVersion: roster.completeVersion,
+      ...fields,
+    }
+  }
+
+  // ---- telling sockets about changes ------------------------------------------------------------
+
+  /** Sends a frame to the sockets that have read the whole log. */
+  push(frame: Uint8Array): void {
+    for (const client of this.#options.clients) {
+      if (client.record.isCurrent) {
+        client.send(frame)
+      }
+    }
+  }
+
+  /** Makes clients read again, by sending them an empty page that is not marked as the last one. */
+  announceChange(): void {
+    const frame = pageFrame(this.#pageWith({}))
+    for (const client of this.#options.clients) {
+      if (!client.record.isCurrent) {
+        continue
+      }
+
+      client.record.isCurrent = false
+      client.save()
+      client.send(frame)
+    }
+  }
+
+  /** Takes a socket's access away and tells it why. It stays open, so it can try another key. */
+  deny(client: LogClient, denial: Denial): void {
+    this.#options.live.endPresence(client)
+
+    client.record.slot = undefined
+    client.record.isCurrent = false
+    client.save()
+
+    const reason = Uint8Array.of(DENIALS.indexOf(denial))
+    client.send(documentFrame('denied', this.#options.log.roster.version, reason))
+  }
+
+  /** Denies the sockets of removed members. A member whose role has changed keeps its sockets. */
+  reassignSockets(endedSlots: readonly RosterSlot[]): void {
+    for (const client of this.#options.clients) {
+      const ended = endedSlots.find(({ number }) => number === client.record.slot)
+      if (ended === undefined || ended.invitation !== undefined) {
+        continue
+      }
+
+      client.record.slot = this.#options.log.roster.find(ended.id)?.number
+
+      if (client.record.slot === undefined) {
+        this.deny(client, this.#options.access.explainDenial(ended))
+      } else {
+        client.save()
+      }
+    }
+  }
+}

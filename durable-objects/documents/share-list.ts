@@ -1,0 +1,97 @@
+// Stores the *shares* that are waiting for a user. Each announces a document that another user has
+// added this one to (protocol/documents/shares.ts). They are kept in the object of the user's
+// *catalogue*, the private document that lists all the others, and reach the user over its socket.
+
+import { encode } from '../../protocol/core/base/basic-codecs.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
+import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import { NOTHING } from '../../protocol/core/edge/budget/machine.ts'
+import { documentFrame } from '../../protocol/documents/frames.ts'
+import { mayAddShare, SHARE, type Share, shareKey } from '../../protocol/documents/shares.ts'
+import { markStored } from '../core/storage-events.ts'
+import { NEW_DOCUMENT_COST } from './log-costs.ts'
+
+export class ShareList {
+  readonly #ctx: DurableObjectState
+  readonly #budget: Budget
+  readonly #announce: (frame: Uint8Array) => void
+
+  /** `announce` sends a frame to the user's connected devices. */
+  constructor(ctx: DurableObjectState, budget: Budget, announce: (frame: Uint8Array) => void) {
+    this.#ctx = ctx
+    this.#budget = budget
+    this.#announce = announce
+  }
+
+  /** Returns a frame for each share, for a device that has just connected. */
+  frames(): Uint8Array[] {
+    return this.#list().map(shareFrame)
+  }
+
+  /**
+   * Stores a share, and sends it to the user's connected devices. Resolves to
+   * false if too many shares are waiting already. Rejects if the sender's budget is used up.
+   */
+  async put(
+    share: Share,
+    payer: Payer,
+    { isNewObject }: { isNewObject: boolean },
+  ): Promise<boolean> {
+    const { storage } = this.#ctx
+    const hasRoom = () => {
+      const all = this.#list()
+      const fromSender = all.filter(({ sender }) => sender === share.sender)
+      return mayAddShare(fromSender.length, all.length)
+    }
+
+    if (storage.kv.get(shareKey(share)) !== undefined) {
+      return true
+    }
+
+    if (!hasRoom()) {
+      return false
+    }
+
+    const creation = isNewObject ? NEW_DOCUMENT_COST : NOTHING
+    await this.#budget.pay(payer, {
+      rows: creation.rows + 2,
+      bytes: creation.bytes + shareFrame(share).length,
+      retentionDays: RETENTION_DAYS_MAX,
+    })
+
+    // Other shares may have arrived while the payment was pending.
+    if (!hasRoom()) {
+      return false
+    }
+
+    storage.kv.put(shareKey(share), share)
+    markStored(storage)
+    this.#announce(shareFrame(share))
+
+    return true
+  }
+
+  /** Deletes one sender's share of a document, or without `sender`, those of all senders. */
+  delete(document: string, sender?: string): void {
+    for (const share of this.#list(`share/${document}/`)) {
+      if (sender !== undefined && sender !== share.sender) {
+        continue
+      }
+
+      this.#ctx.storage.kv.delete(shareKey(share))
+      this.#ctx.waitUntil(this.#budget.release(shareFrame(share).length))
+
+      // An empty share means a deletion.
+      this.#announce(shareFrame({ ...share, sealed: NO_BYTES }))
+    }
+  }
+
+  #list(prefix = 'share/'): Share[] {
+    return Array.from(this.#ctx.storage.kv.list<Share>({ prefix }), ([, share]) => share)
+  }
+}
+
+function shareFrame(share: Share): Uint8Array {
+  return documentFrame('share', 0, encode(SHARE, share))
+}
