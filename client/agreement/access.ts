@@ -2,9 +2,54 @@
 // `waypost/` are reserved for features. The application never sees their proposals or decisions,
 // and a member abstains on such a key unless a feature has claimed it.
 
-import type { OpenAgreement } from './open-agreement.ts'
+import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
+import type { Decision, Proposal } from './api.ts'
+import { toDecision, toProposal } from './decisions.ts'
+import type { RunningMember } from './member.ts'
+import type { Proposals } from './proposals.ts'
+import { endpointsWithSendRight, type Scope } from './scope.ts'
 
-export type AgreementAccess = ReturnType<OpenAgreement['access']>
+export interface AgreementAccess {
+  readonly waypost: Waypost
+  /** The id of the agreement. */
+  readonly id: string
+  /** The members that are not banned. */
+  members(): readonly string[]
+  /** The members that vote and are not banned. */
+  validators(): readonly string[]
+  /** The other endpoints of those members that are in the room and may send. */
+  peers(): readonly Endpoint[]
+  /** Throws if this user has read-only access. */
+  requireSend(): void
+  /** True in the one tab that signs this member's votes. */
+  isVoting(): boolean
+  /** True if the proposal can still be decided. */
+  isOpen(proposalId: string): boolean
+  approve(proposalId: string): void
+  /** Resolves once the proposal is decided. There is no timeout. */
+  propose(key: string, value: unknown, signal: AbortSignal): Promise<Decision>
+  /**
+   * Reports the key's past decisions and open proposals, and then new ones until the signal aborts.
+   */
+  claim(key: string, signal: AbortSignal, claimant: Claimant): void
+}
+
+/**
+ * Another feature, such as the DAG, that makes its own decisions under a reserved key. It takes the
+ * application's place for that key, and is asked to approve every proposal, including its own.
+ */
+export interface Claimant {
+  /** The agreement needs the feature's approval of this proposal. */
+  asked(proposal: Proposal): void
+  decided(decision: Decision): void
+}
+
+interface AgreementParts {
+  readonly member: RunningMember
+  readonly proposals: Proposals
+  /** The claimant of each key, to which open-agreement.ts passes new proposals and decisions. */
+  readonly claimants: Map<string, Claimant>
+}
 
 /** Maps each handle that `openAgreement` has returned to its interface for features. */
 export const accessByHandle = new WeakMap<object, AgreementAccess>()
@@ -19,4 +64,44 @@ export function getAgreementAccess(agreement: object, caller: string): Agreement
   }
 
   return access
+}
+
+export function createAccess(
+  { waypost }: FeatureHost,
+  scope: Scope,
+  { member, proposals, claimants }: AgreementParts,
+): AgreementAccess {
+  const { ledger, decisions } = member.machine
+  const isMember = (peer: string) => ledger.epoch.isMember(peer) && !ledger.isBanned(peer)
+
+  return {
+    waypost,
+    id: ledger.founding.id,
+    members: () => ledger.epoch.members.filter(isMember),
+    validators: () => ledger.epoch.validators.filter(isMember),
+    peers: () => endpointsWithSendRight(scope).filter(({ id }) => isMember(id)),
+    requireSend: () => scope.requireSend?.(),
+    isVoting: () => member.isVoting,
+    isOpen: (id) => ledger.open.has(id),
+    approve: (id) => member.dispatch({ kind: 'approved', vertex: id }),
+    propose: (key, value, signal) =>
+      proposals.propose({ key, value }, { signal, timeoutMs: Infinity }),
+    claim: (key, signal, claimant) => {
+      signal.throwIfAborted()
+      claimants.set(key, claimant)
+      signal.addEventListener('abort', () => claimants.delete(key))
+
+      for (const certificate of decisions) {
+        if (certificate.vertex.key === key) {
+          claimant.decided(toDecision(ledger.founding, decisions, certificate))
+        }
+      }
+
+      for (const vertex of ledger.open.values()) {
+        if (vertex.key === key && member.isVoting) {
+          claimant.asked(toProposal(vertex))
+        }
+      }
+    },
+  }
 }

@@ -24,9 +24,9 @@ import {
 import { getLinks, openSuite, subtleFor } from '../core/internals.ts'
 import { accessByHandle } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
+import { toProposal } from './decisions.ts'
 import { checkMembership, checkVoterCount } from './members.ts'
 import { OpenAgreement } from './open-agreement.ts'
-import { toProposal } from './proposals.ts'
 import { networkScope, roomScope } from './scope.ts'
 
 export { type AgreementAccess, getAgreementAccess } from './access.ts'
@@ -59,10 +59,8 @@ export async function openAgreement<Value = unknown>(
   const untypedOptions = options as AgreementOptions
   checkAgreementOptions(untypedOptions)
 
-  // Only the client has a `join` method. Anything else must be a room.
-  const isClient = typeof (target as Waypost | undefined)?.join === 'function'
-  const room = isClient ? undefined : (target as AnyRoom)
-  const access = isClient ? undefined : getApplicationRoom(target as AnyRoom, 'openAgreement')
+  const room = isClient(target) ? undefined : target
+  const access = isClient(target) ? undefined : getApplicationRoom(target, 'openAgreement')
   const host = getFeatureHost(access?.waypost ?? target, 'agreement')
   const name = room?.name ?? NETWORK_ROOM
 
@@ -78,7 +76,12 @@ export async function openAgreement<Value = unknown>(
       resource.closed.throwIfAborted()
 
       const scope = access === undefined ? networkScope(host) : roomScope(access)
-      const agreement = new OpenAgreement(host, { ...scope, tag }, untypedOptions, resource)
+      const agreement = new OpenAgreement(
+        host,
+        { ...scope, passwordTag: tag },
+        untypedOptions,
+        resource,
+      )
 
       getOpenAgreements(host).add(agreement)
       resource.closed.addEventListener('abort', () => getOpenAgreements(host).delete(agreement))
@@ -134,6 +137,11 @@ export async function verifyDecision<Value = unknown>(
     ...toProposal(certificate.vertex),
     number: certificate.number,
   } as VerifiedDecision<Value>
+}
+
+/** Only the client has a `join` method. Anything else must be a room. */
+function isClient(target: AnyRoom | Waypost): target is Waypost {
+  return typeof (target as Waypost | undefined)?.join === 'function'
 }
 
 function checkAgreementOptions(options: AgreementOptions): void {

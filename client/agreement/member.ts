@@ -1,7 +1,7 @@
 // Runs the member machine (protocol/agreement/member), which follows an agreement's decisions and
 // votes on proposals. `OpenAgreement` owns this class. It verifies incoming messages for the
-// machine, signs its votes, and stores its state. Those steps are asynchronous, so they run as
-// tasks in one queue, which keeps them in order.
+// machine, signs its votes, and stores its state through member-store.ts. Those steps are
+// asynchronous, so they run as tasks in one queue, which keeps them in order.
 //
 // A *vertex* is a signed proposal, and a *certificate* holds the votes that decided one. The
 // *ledger* tracks the decisions so far, and the *validators*, which are the members who vote.
@@ -11,15 +11,11 @@
 // follow the decisions.
 
 import { checkMessage, signBallot } from '../../protocol/agreement/crypto/signatures.ts'
-import { decodeMessage, encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
+import { encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
 import { Ledger } from '../../protocol/agreement/ledger.ts'
 import { AGREEMENT_FRAME_BYTES_MAX } from '../../protocol/agreement/limits.ts'
 import { MemberMachine } from '../../protocol/agreement/member/machine.ts'
-import type {
-  MemberEffect,
-  MemberInput,
-  VotingRecord,
-} from '../../protocol/agreement/member/types.ts'
+import type { MemberEffect, MemberInput } from '../../protocol/agreement/member/types.ts'
 import {
   type Ballot,
   type Certificate,
@@ -29,19 +25,10 @@ import {
   VALIDATORS,
   type Vertex,
 } from '../../protocol/agreement/types.ts'
-import * as t from '../../protocol/core/base/codec.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import {
-  type Alarm,
-  type Endpoint,
-  type FeatureHost,
-  nowMs,
-  type Storage,
-  setAlarm,
-  storageBelow,
-} from '../core/index.ts'
+import { type Alarm, type Endpoint, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
 import { getConsensusCounts } from './consensus-counts.ts'
+import { MemberStore } from './member-store.ts'
 
 /**
  * Maximum number of frames from one peer that may wait for verification in a client. Further frames
@@ -70,13 +57,6 @@ export interface MemberOwner {
   lostLock(): void
 }
 
-/**
- * The stored form of a `VotingRecord`, which keeps us from contradicting our own votes after a
- * reload. Its `lock` is the certificate that we are locked on in the two-phase vote, and has
- * nothing to do with the storage lock. `voted` and `lock` are empty if the record has none.
- */
-const RECORD = t.record({ number: t.u32, round: t.u32, voted: t.sized(t.text, t.u8), lock: t.rest })
-
 export class RunningMember {
   readonly machine: MemberMachine
   /** True if this device holds the member's vote. Only one of its tabs does the voting. */
@@ -85,7 +65,7 @@ export class RunningMember {
   missing: readonly string[] = []
   readonly #host: FeatureHost
   readonly #owner: MemberOwner
-  readonly #storage: Storage
+  readonly #store: MemberStore
   /** The name of the device that holds this member's vote on the current decision. */
   #device: string | undefined
   /** The number of the last decision that was loaded from storage. */
@@ -95,12 +75,6 @@ export class RunningMember {
   readonly #queue = new SerialQueue()
   #alarm: Alarm | undefined
   #unlock: (() => void) | undefined
-  /**
-   * Writes the voting record to storage. Once this tab holds the voting lock, the function is
-   * replaced by a fenced one, which fails if another tab has since taken over. Every vote is stored
-   * before it is sent, so a tab that has lost the lock cannot send a conflicting vote.
-   */
-  #commitRecord: Storage['commit']
   #isClosed = false
   /**
    * True once we have all the decisions that the edge has. The decisions before that are history,
@@ -113,26 +87,11 @@ export class RunningMember {
   constructor(host: FeatureHost, founding: Vertex, owner: MemberOwner) {
     this.#host = host
     this.#owner = owner
-    this.#storage = storageBelow(host.storage, `${founding.id}/`)
-    this.#commitRecord = this.#storage.commit
+    this.#store = new MemberStore(host, founding.id)
     this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
 
     this.#enqueue(() => this.#updateVotingDevice().then(() => this.#loadDecisions()))
-
-    // Tabs with the same identity share a key, so only the tab that holds this lock may vote. We
-    // may wait a long time for it, so we reload the decisions that its last holder has stored.
-    this.#storage.lock('voting', { onLost: owner.lostLock }).then((unlock) => {
-      if (this.#isClosed) {
-        return unlock()
-      }
-
-      this.#unlock = unlock
-      this.#enqueue(async () => {
-        this.#commitRecord = await this.#storage.fence('voting', owner.lostLock)
-        await this.#loadDecisions()
-        await this.#startVoting()
-      })
-    }, owner.failed)
+    this.#store.lockVoting(owner.lostLock).then((unlock) => this.#takeOver(unlock), owner.failed)
   }
 
   /** True in the one tab that signs this member's votes. */
@@ -164,24 +123,7 @@ export class RunningMember {
         this.#uncheckedCounts.set(from, left)
       }
 
-      const message = await checkMessage(this.#host.suite, this.machine.ledger, bytes)
-      // Votes on an earlier or later decision are normal, so they do not count as drops.
-      if (message === 'other-number') {
-        return
-      }
-
-      if (message === 'malformed' || message === 'forged') {
-        return this.#host.report.dropped(message)
-      }
-
-      await this.#dispatch({ kind: 'message', from, message })
-
-      if (message.kind === 'head' && from === EDGE) {
-        // We ask the edge for the decisions that we lack with `sync`. Its response ends with
-        // `head`, which holds the number of the decision that is currently being voted on.
-        this.#isCaughtUp ||= message.number <= this.machine.ledger.number
-        this.#owner.report(message)
-      }
+      await this.#verifyAndDispatch(from, bytes)
     })
   }
 
@@ -209,6 +151,23 @@ export class RunningMember {
     })
   }
 
+  /**
+   * Called once this tab has the voting lock. We may have waited a long time for it, so we load the
+   * decisions that its last holder has stored.
+   */
+  #takeOver(unlock: () => void): void {
+    if (this.#isClosed) {
+      return unlock()
+    }
+
+    this.#unlock = unlock
+    this.#enqueue(async () => {
+      await this.#store.fenceRecord(this.#owner.lostLock)
+      await this.#loadDecisions()
+      await this.#startVoting()
+    })
+  }
+
   /** Starts voting if this device holds the member's vote, and this tab holds the lock. */
   async #startVoting(): Promise<void> {
     const device = this.#device
@@ -216,7 +175,28 @@ export class RunningMember {
       return
     }
 
-    await this.#dispatch({ kind: 'restore', record: await this.#loadRecord(), device })
+    await this.#dispatch({ kind: 'restore', record: await this.#store.loadRecord(), device })
+  }
+
+  async #verifyAndDispatch(from: string, bytes: Uint8Array): Promise<void> {
+    const message = await checkMessage(this.#host.suite, this.machine.ledger, bytes)
+    // Votes on an earlier or later decision are normal, so they do not count as drops.
+    if (message === 'other-number') {
+      return
+    }
+
+    if (message === 'malformed' || message === 'forged') {
+      return this.#host.report.dropped(message)
+    }
+
+    await this.#dispatch({ kind: 'message', from, message })
+
+    if (message.kind === 'head' && from === EDGE) {
+      // We ask the edge for the decisions that we lack with `sync`. Its response ends with
+      // `head`, which holds the number of the decision that is currently being voted on.
+      this.#isCaughtUp ||= message.number <= this.machine.ledger.number
+      this.#owner.report(message)
+    }
   }
 
   async #dispatch(input: MemberInput): Promise<void> {
@@ -261,35 +241,39 @@ export class RunningMember {
         return this.#vote(effect.to, effect.ballot)
 
       case 'save':
-        return this.#saveRecord(effect.record)
+        return this.#store.saveRecord(effect.record)
 
       case 'saveRefusal':
-        return this.#storage.commit(new Map([[`refused/${effect.vertex.id}`, NO_BYTES]]))
+        return this.#store.saveRefusal(effect.vertex.id)
 
       case 'requestApproval':
-        // The application is not asked again about a proposal that it refused before a reload.
-        return this.#storage.get(`refused/${effect.vertex.id}`).then((refusal) => {
-          if (refusal) {
-            this.dispatch({ kind: 'refused', vertex: effect.vertex.id })
-          } else {
-            this.#owner.report(effect)
-          }
-        })
+        return this.#requestApproval(effect.vertex)
 
-      case 'decided': {
-        const { certificate } = effect
-        // For the metrics, we count whether we voted on this decision.
-        if (this.#isCaughtUp && this.isVoting) {
-          getConsensusCounts(this.#host).countBallot(this.#lastVotedNumber === certificate.number)
-        }
-
-        const ready = Promise.all([this.#saveDecision(certificate), this.#updateVotingDevice()])
-        return ready.then(() => this.#owner.report(effect))
-      }
+      case 'decided':
+        return this.#applyDecision(effect.certificate)
 
       default:
         return this.#owner.report(effect)
     }
+  }
+
+  async #requestApproval(vertex: Vertex): Promise<void> {
+    // The application is not asked again about a proposal that it refused before a reload.
+    if (await this.#store.hasRefused(vertex.id)) {
+      this.dispatch({ kind: 'refused', vertex: vertex.id })
+    } else {
+      this.#owner.report({ kind: 'requestApproval', vertex })
+    }
+  }
+
+  async #applyDecision(certificate: Certificate): Promise<void> {
+    if (this.#isCaughtUp && this.isVoting) {
+      const hasVoted = this.#lastVotedNumber === certificate.number
+      getConsensusCounts(this.#host).countBallot(hasVoted)
+    }
+
+    await Promise.all([this.#saveDecision(certificate), this.#updateVotingDevice()])
+    this.#owner.report({ kind: 'decided', certificate })
   }
 
   #send(to: string, message: Message): void {
@@ -333,17 +317,13 @@ export class RunningMember {
 
   async #saveDecision(certificate: Certificate): Promise<void> {
     if (this.#host.self.isPersistent && certificate.number > this.#lastLoadedNumber) {
-      const key = `decisions/${certificate.number}`
-      await this.#storage.commit(new Map([[key, encodeMessage(certificate)]]))
+      await this.#store.saveDecision(certificate)
     }
   }
 
   /** Loads stored decisions, including any that another tab has stored in the meantime. */
   async #loadDecisions(): Promise<void> {
-    const after = `decisions/${this.machine.ledger.number - 1}`
-    for (const [, bytes] of await this.#storage.list('decisions/', { after })) {
-      const message = (await decodeMessage(this.#host.suite.hash, bytes)) as Certificate
-
+    for await (const message of this.#store.decisionsAfter(this.machine.ledger.number - 1)) {
       // Another tab may have skipped ahead, and stored certificates from a later list of validators
       // than the one we know. We stop at a certificate whose number of votes does not match our
       // quorum.
@@ -353,34 +333,6 @@ export class RunningMember {
 
       this.#lastLoadedNumber = message.number
       await this.#dispatch({ kind: 'message', from: EDGE, message })
-    }
-  }
-
-  #saveRecord({ number, round, voted = '', lock }: VotingRecord): Promise<void> {
-    const record = {
-      number,
-      round,
-      voted,
-      lock: lock === undefined ? NO_BYTES : encodeMessage(lock),
-    }
-
-    return this.#commitRecord(new Map([['record', t.encode(RECORD, record)]]))
-  }
-
-  async #loadRecord(): Promise<VotingRecord> {
-    const bytes = await this.#storage.get('record')
-    if (bytes === undefined) {
-      return { number: 0, round: 0 }
-    }
-
-    const { number, round, voted, lock } = t.decode(RECORD, bytes)
-    const certificate =
-      lock.length > 0 ? await decodeMessage(this.#host.suite.hash, lock) : undefined
-    return {
-      number,
-      round,
-      voted: voted || undefined,
-      lock: certificate as Certificate | undefined,
     }
   }
 }

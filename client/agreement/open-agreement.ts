@@ -1,7 +1,7 @@
 // An agreement that this client has open. index.ts creates one for each room. It opens a socket to
 // the edge, and loads the agreement from there, or founds it if there is none. It then passes the
 // messages from the edge and from peers to `RunningMember` (member.ts), which votes, and turns its
-// reports into events. `Proposals` (proposals.ts) tracks the calls that await a decision.
+// reports into events. proposals.ts submits our own proposals, and approvals.ts answers the others'.
 //
 // The *founding record* is the signed list of first members, whose hash is the agreement's id. The
 // edge sends it in the *welcome*, the first frame on the socket. *Validators* are the members who
@@ -13,6 +13,7 @@ import {
   EDGE_FRAME,
   encodeMessage,
   idBytes,
+  ignoreMalformed,
   type Welcome,
 } from '../../protocol/agreement/crypto/wire.ts'
 import { AGREEMENT_PING_MS } from '../../protocol/agreement/limits.ts'
@@ -24,53 +25,39 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
-import { lacks } from '../../protocol/core/room/client/roster.ts'
-import { DENIED, FRAME, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
-import {
-  type CallOptions,
-  checkOptions,
-  type Endpoint,
-  type FeatureHost,
-  type FeatureSocket,
-  type Handle,
-  type OpenHandle,
-  type Resource,
+import { FRAME, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
+import type {
+  Endpoint,
+  FeatureHost,
+  FeatureSocket,
+  Handle,
+  OpenHandle,
+  Resource,
 } from '../core/index.ts'
 import { getLinks, lockLostError } from '../core/internals.ts'
-import type { Agreement, AgreementEvents, AgreementOptions, Decision, Proposal } from './api.ts'
+import { type AgreementAccess, type Claimant, createAccess } from './access.ts'
+import type { Agreement, AgreementEvents, AgreementOptions, Decision } from './api.ts'
+import { ApprovalRequests } from './approvals.ts'
+import { toDecision, toProposal } from './decisions.ts'
+import { conflictingOffersError, fullError, haltedError } from './errors.ts'
 import {
   hasFirstMembers,
   isFoundedByEdge,
   signFounding,
   unexpectedAgreementError,
 } from './founding.ts'
+import { isFeatureKey } from './keys.ts'
 import { type MemberReport, RunningMember } from './member.ts'
-import { checkMembership, isThisDevice, resolveMembership } from './members.ts'
-import {
-  checkProposal,
-  formatPeers,
-  isFeatureKey,
-  type ProposalContent,
-  Proposals,
-  toDecision,
-  toProposal,
-} from './proposals.ts'
-import type { Scope } from './scope.ts'
-
-/**
- * Another feature, such as the DAG, that makes its own decisions under a reserved key. It takes the
- * application's place for that key, and is asked to approve every proposal, including its own.
- */
-export interface Claimant {
-  /** The agreement needs the feature's approval of this proposal. */
-  asked(proposal: Proposal): void
-  decided(decision: Decision): void
-}
+import { isThisDevice, resolveMembership } from './members.ts'
+import { createMethods } from './methods.ts'
+import { Proposals } from './proposals.ts'
+import { endpointsWithSendRight, type Scope } from './scope.ts'
 
 /** The parts that can be created only once the founding record is known. */
 interface Parts {
   readonly member: RunningMember
   readonly proposals: Proposals
+  readonly approvals: ApprovalRequests
 }
 
 export class OpenAgreement {
@@ -101,7 +88,7 @@ export class OpenAgreement {
     this.#scope = scope
     this.#options = options
 
-    const query = scope.tag === '' ? '' : `?tag=${scope.tag}`
+    const query = scope.passwordTag === '' ? '' : `?tag=${scope.passwordTag}`
     this.edge = host.edge.createSocket({
       path: `v1/agreements/${encodeURIComponent(scope.name)}${query}`,
       room: scope.name,
@@ -128,7 +115,7 @@ export class OpenAgreement {
 
     const { epoch, edge } = member.machine.ledger
     // Through the edge, every member in the room is reachable. Without it, we need a link.
-    const reachable = this.#endpointsWithSendRight.filter(
+    const reachable = endpointsWithSendRight(this.#scope).filter(
       (endpoint) => this.#isConnected || getLinks(this.#host).find(endpoint)?.isReachable,
     )
     const present = new Set<string>(reachable.map(({ id }) => id))
@@ -153,6 +140,7 @@ export class OpenAgreement {
     this.#scope.release?.()
     this.edge.close()
     this.#parts?.proposals.close(this.#resource.closed.reason)
+    this.#parts?.approvals.close()
 
     return closing
   }
@@ -191,32 +179,19 @@ export class OpenAgreement {
   /** Founds the agreement if the edge has none. Otherwise checks that it is the one we expect. */
   async #receiveWelcome(welcome: Welcome): Promise<void> {
     const { suite, self } = this.#host
-    const { name, tag } = this.#scope
-    const room = await roomHash(suite.hash, agreementObjectName(self.network, name, tag))
+    const { name, passwordTag } = this.#scope
+    const room = await roomHash(suite.hash, agreementObjectName(self.network, name, passwordTag))
     const expectedId = this.#parts?.member.machine.ledger.founding.id ?? this.#options.id
 
     const isFounded = welcome.founding.length > 0
     if (!isFounded && expectedId === undefined) {
-      const { members = [self.id], validators } = this.#options
-      const endpoints = this.#scope.endpoints()
-      const list = await resolveMembership(this.#host, { members, validators }, endpoints)
-      const vertex = await signFounding(this.#host, { room, edge: welcome.edge }, list)
-
-      // Several peers may try to found the agreement at once. The edge keeps the first record that
-      // it receives, and answers with a second welcome that holds it.
-      return this.edge.send(encodeMessage({ kind: 'proposal', vertex }))
+      return this.#found(room, welcome.edge)
     }
 
-    const founding = await decodeVertex(suite.hash, welcome.founding).catch(() => undefined)
-    const isExpected =
-      founding?.key === 'founding' &&
-      (expectedId === undefined || founding.id === expectedId) &&
-      (await hasFirstMembers(this.#host, founding, this.#options)) &&
-      // The edge founds the network's agreement, and must not found any other.
-      isFoundedByEdge(founding) === (name === NETWORK_ROOM) &&
-      (await isSignedFor(suite, room, founding))
+    const founding = await decodeVertex(suite.hash, welcome.founding).catch(ignoreMalformed)
+    const hasExpectedId = expectedId === undefined || founding?.id === expectedId
 
-    if (isExpected) {
+    if (founding && hasExpectedId && (await this.#isValidFounding(founding, room))) {
       if (!this.#isClosed) {
         this.#parts ??= this.#createParts(founding)
       }
@@ -234,6 +209,30 @@ export class OpenAgreement {
 
     this.#setConnected(false)
     this.#resource.emit('problem', error, [])
+  }
+
+  /**
+   * Several peers may try to found the agreement at once. The edge keeps the first record that it
+   * receives, and answers with a second welcome that holds it.
+   */
+  async #found(room: string, edge: string): Promise<void> {
+    const { members = [this.#host.self.id], validators } = this.#options
+    const endpoints = this.#scope.endpoints()
+    const list = await resolveMembership(this.#host, { members, validators }, endpoints)
+    const vertex = await signFounding(this.#host, { room, edge }, list)
+
+    this.edge.send(encodeMessage({ kind: 'proposal', vertex }))
+  }
+
+  /** `room` is the hash of the room's name, for which the record must be signed. */
+  async #isValidFounding(founding: Vertex, room: string): Promise<boolean> {
+    return (
+      founding.key === 'founding' &&
+      (await hasFirstMembers(this.#host, founding, this.#options)) &&
+      // The edge founds the network's agreement, and must not found any other.
+      isFoundedByEdge(founding) === (this.#scope.name === NETWORK_ROOM) &&
+      isSignedFor(this.#host.suite, room, founding)
+    )
   }
 
   #receiveBatch(messages: readonly Uint8Array[]): void {
@@ -277,7 +276,7 @@ export class OpenAgreement {
       return
     }
 
-    if (this.#endpointsWithSendRight.some(({ id }) => id === from.id)) {
+    if (endpointsWithSendRight(this.#scope).some(({ id }) => id === from.id)) {
       member.receive(from.id, bytes.subarray(SIZES.hash))
     }
   }
@@ -287,11 +286,6 @@ export class OpenAgreement {
     this.#host.peers
       .send(to, bytes, { priority: 'high', share: 'consensus', mayHandshake: true })
       .catch(() => {})
-  }
-
-  /** Users without the `send` right receive the decisions, but do not vote. */
-  get #endpointsWithSendRight(): readonly Endpoint[] {
-    return this.#scope.endpoints().filter((endpoint) => !lacks(endpoint, DENIED.send))
   }
 
   // ---- the member machine -----------------------------------------------------------------------
@@ -309,7 +303,7 @@ export class OpenAgreement {
       },
       report: (report) => {
         if (!this.#isClosed) {
-          this.#handleReport(member, proposals, report)
+          this.#handleReport(report)
         }
       },
       isThisDevice: (device) => isThisDevice(this.#host, device),
@@ -321,11 +315,12 @@ export class OpenAgreement {
     })
 
     const proposals = new Proposals(this.#host, member)
-    return { member, proposals }
+    return { member, proposals, approvals: new ApprovalRequests(member) }
   }
 
   /** Turns what the member machine reports into events, and into the results of pending calls. */
-  #handleReport(member: RunningMember, proposals: Proposals, report: MemberReport): void {
+  #handleReport(report: MemberReport): void {
+    const { member, proposals, approvals } = this.#requireParts()
     const { ledger, decisions } = member.machine
     switch (report.kind) {
       case 'requestApproval':
@@ -333,7 +328,7 @@ export class OpenAgreement {
           return this.#claimants.get(report.vertex.key)?.asked(toProposal(report.vertex))
         }
 
-        proposals.requestApproval(report.vertex)
+        void approvals.request(report.vertex)
         return
 
       case 'withdraw':
@@ -358,30 +353,33 @@ export class OpenAgreement {
         return
 
       case 'accuse': {
-        const problem = `the edge signed two offers for decision ${report.offers[0].number}`
-        const error = new WaypostError('unverified', problem, {
-          hint: 'Decisions are still safe. Report this to the operator of the edge.',
-        })
+        const error = conflictingOffersError(report.offers[0].number)
         this.#resource.emit('problem', error, report.offers.map(encodeMessage))
         return
       }
 
-      case 'decided': {
-        const decision = toDecision(ledger.founding, decisions, report.certificate)
-        this.#claimants.get(decision.key)?.decided(decision)
-
-        // The application does not see withdrawals, or the decisions of other features.
-        if (decision.key.startsWith('withdrawn/') || isFeatureKey(decision.key)) {
-          return proposals.decided(decision)
-        }
-
-        this.#newestDecisions.set(decision.key, decision)
-        this.#scope.enforce(decision, ledger)
-        this.updateState()
-        proposals.decided(decision)
-        this.#resource.emit('decision', decision)
-      }
+      case 'decided':
+        return this.#applyDecision(toDecision(ledger.founding, decisions, report.certificate))
     }
+  }
+
+  #applyDecision(decision: Decision): void {
+    const { member, proposals, approvals } = this.#requireParts()
+    this.#claimants.get(decision.key)?.decided(decision)
+
+    // The application does not see withdrawals, or the decisions of other features.
+    if (decision.key.startsWith('withdrawn/') || isFeatureKey(decision.key)) {
+      proposals.decided(decision)
+      return approvals.abortObsolete()
+    }
+
+    this.#newestDecisions.set(decision.key, decision)
+    this.#scope.enforce(decision, member.machine.ledger)
+    this.updateState()
+
+    proposals.decided(decision)
+    approvals.abortObsolete()
+    this.#resource.emit('decision', decision)
   }
 
   // ---- what the application and other features call ---------------------------------------------
@@ -393,128 +391,31 @@ export class OpenAgreement {
     options: AgreementOptions,
     handle: OpenHandle<AgreementEvents>,
   ): Promise<Omit<Agreement, keyof Handle>> {
-    const { member, proposals } = this.#parts as Parts
-    const { ledger } = member.machine
+    const { member, proposals, approvals } = this.#requireParts()
+    const { founding } = member.machine.ledger
 
-    const hasExpectedId = options.id === undefined || options.id === ledger.founding.id
-    if (!hasExpectedId || !(await hasFirstMembers(this.#host, ledger.founding, options))) {
+    const hasExpectedId = options.id === undefined || options.id === founding.id
+    if (!hasExpectedId || !(await hasFirstMembers(this.#host, founding, options))) {
       throw unexpectedAgreementError('a different', this.#scope.name)
     }
 
-    proposals.addHandle(handle, options.approve)
+    approvals.addHandle(handle, options.approve)
 
-    const propose = (what: string, content: ProposalContent, callOptions: CallOptions = {}) => {
-      checkOptions(what, callOptions, ['timeoutMs', 'signal'])
-      this.#scope.requireSend?.()
-      return proposals.propose(content, callOptions)
-    }
-
-    // The edge is only a placeholder for the members of a new network, so we hide it.
-    const withoutEdge = (peers: readonly string[]) =>
-      peers.filter((peer) => !ledger.isNetworkWide || peer !== ledger.edge)
-
-    return {
-      id: ledger.founding.id,
-      get members() {
-        return withoutEdge(ledger.epoch.members)
-      },
-      get validators() {
-        return withoutEdge(ledger.epoch.validators)
-      },
-      get missing() {
-        return member.missing
-      },
-      get canVote() {
-        return member.canVote
-      },
-      propose: async (key, value, callOptions) => {
-        checkProposal(key, value)
-        return propose('propose', { key, value }, callOptions)
-      },
-      updateMembers: async (members, updateOptions = {}) => {
-        checkOptions('updateMembers', updateOptions, ['validators', 'timeoutMs', 'signal'])
-        const { validators, ...callOptions } = updateOptions
-        checkMembership('updateMembers', { members, validators })
-
-        // A proposal records the newest decision that its proposer had seen. We read that number
-        // before the asynchronous lookups, so that if another member list is decided meanwhile,
-        // ours is refused as a conflict instead of overwriting it.
-        const seen = ledger.number - 1
-        const endpoints = this.#scope.endpoints()
-        const list = await resolveMembership(this.#host, { members, validators }, endpoints, ledger)
-
-        const decision = propose('updateMembers', { key: 'members', seen, ...list }, callOptions)
-        return decision as Promise<Decision<string[]>>
-      },
-      moveVoteHere: async (callOptions) => {
-        const { id, connectionId } = this.#host.self
-        if (!member.canVote) {
-          await propose('moveVoteHere', { key: `device/${id}`, value: connectionId }, callOptions)
-        }
-      },
-      get: (key) => this.#newestDecisions.get(key),
-    }
+    const newestDecisions = this.#newestDecisions
+    return createMethods(this.#host, this.#scope, { member, proposals, newestDecisions })
   }
 
-  /** Returns what another feature needs in order to make decisions. See access.ts. */
-  access() {
-    const { member, proposals } = this.#parts as Parts
-    const { ledger, decisions } = member.machine
-    const isMember = (peer: string) => ledger.epoch.isMember(peer) && !ledger.isBanned(peer)
-
-    return {
-      ...this.#scope,
-      waypost: this.#host.waypost,
-      id: ledger.founding.id,
-      members: () => ledger.epoch.members.filter(isMember),
-      validators: () => ledger.epoch.validators.filter(isMember),
-      /** The other endpoints of those members that are in the room and may send. */
-      peers: () => this.#endpointsWithSendRight.filter(({ id }) => isMember(id)),
-      isVoting: () => member.isVoting,
-      isOpen: (id: string) => ledger.open.has(id),
-      approve: (id: string) => member.dispatch({ kind: 'approved', vertex: id }),
-      propose: (key: string, value: unknown, signal: AbortSignal) =>
-        proposals.propose({ key, value }, { signal, timeoutMs: Infinity }),
-      /**
-       * Reports the key's past decisions and open proposals, and then new ones until the signal
-       * aborts.
-       */
-      claim: (key: string, signal: AbortSignal, claimant: Claimant) => {
-        signal.throwIfAborted()
-        this.#claimants.set(key, claimant)
-        signal.addEventListener('abort', () => this.#claimants.delete(key))
-
-        for (const certificate of decisions) {
-          if (certificate.vertex.key === key) {
-            claimant.decided(toDecision(ledger.founding, decisions, certificate))
-          }
-        }
-
-        for (const vertex of ledger.open.values()) {
-          if (vertex.key === key && member.isVoting) {
-            claimant.asked(toProposal(vertex))
-          }
-        }
-      },
-    }
+  /** Returns what another feature needs in order to make decisions. */
+  access(): AgreementAccess {
+    const { member, proposals } = this.#requireParts()
+    return createAccess(this.#host, this.#scope, { member, proposals, claimants: this.#claimants })
   }
-}
 
-function haltedError({ missing, machine }: RunningMember): WaypostError {
-  const reason =
-    missing.length > 0
-      ? `these members are missing: ${formatPeers(missing)}`
-      : 'it has no members yet'
-  const hint = missing.includes(machine.self)
-    ? "This member's vote is on another device. Open the agreement there, or call `moveVoteHere()` while enough others are online."
-    : 'Voting resumes when more than two thirds of the validators are back.'
+  #requireParts(): Parts {
+    if (this.#parts === undefined) {
+      throw new TypeError('the agreement has not been founded yet')
+    }
 
-  return new WaypostError('too-few-peers', `the agreement has halted, because ${reason}`, { hint })
-}
-
-function fullError(): WaypostError {
-  const problem = 'the edge has reached its storage limit for this agreement'
-  return new WaypostError('too-large', problem, {
-    hint: 'Continue in the agreement of a new room. Until then, the validators decide over their own links.',
-  })
+    return this.#parts
+  }
 }

@@ -4,17 +4,19 @@
 
 import type { Ledger } from '../../protocol/agreement/ledger.ts'
 import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
+import { lacks } from '../../protocol/core/room/client/roster.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { configure } from '../connections/index.ts'
 import { type ApplicationRoom, type Endpoint, type FeatureHost, meet } from '../core/index.ts'
 import { getEdges } from '../core/internals.ts'
 import type { Decision } from './api.ts'
-import { isPeerList } from './proposals.ts'
+import { isPeerList } from './keys.ts'
 
 /** The room in which the members meet. */
 export interface Scope {
   readonly name: string
-  /** A tag derived from the room's password. Empty if the room has no password. */
-  readonly tag: string
+  /** Derived from the room's password, and safe to show to the edge. Empty without a password. */
+  readonly passwordTag: string
   endpoints(): readonly Endpoint[]
   /**
    * Throws if this user has read-only access. A network's agreement needs no such check, because
@@ -30,7 +32,7 @@ export interface Scope {
   release?(): void
 }
 
-export function roomScope(access: ApplicationRoom): Omit<Scope, 'tag'> {
+export function roomScope(access: ApplicationRoom): Omit<Scope, 'passwordTag'> {
   return {
     name: access.name,
     endpoints: () => access.members,
@@ -46,7 +48,7 @@ export function roomScope(access: ApplicationRoom): Omit<Scope, 'tag'> {
   }
 }
 
-export function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
+export function networkScope(host: FeatureHost): Omit<Scope, 'passwordTag'> {
   getEdges(host).forgetRefusal()
 
   // Joining needs no timeout of its own, because `openAgreement` has one.
@@ -65,4 +67,9 @@ export function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
     },
     release: () => room.leave(),
   }
+}
+
+/** Users without the `send` right receive the decisions, but do not vote. */
+export function endpointsWithSendRight(scope: Scope): readonly Endpoint[] {
+  return scope.endpoints().filter((endpoint) => !lacks(endpoint, DENIED.send))
 }

@@ -3,12 +3,12 @@
 //
 // The DHT stores small content at the edge, but larger content only on this device. To keep a large
 // checkpoint available after we leave, `save` sends `replicate` frames to other peers in the room.
-// Each of them downloads and stores a copy, and answers with `replicated`.
+// Each of them downloads a copy, stores it (checkpoint-store.ts), and answers with `replicated`.
 
 import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
 import type { Vector } from '../../protocol/compute/averaging/types.ts'
+import type { Frame } from '../../protocol/compute/frames.ts'
 import { equalBytes, utf8, Writer } from '../../protocol/core/base/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
@@ -19,10 +19,10 @@ import {
   type FeatureHost,
   type Transfer,
   within,
-  withLock,
 } from '../core/index.ts'
 import { type DhtCalls, getLazyDht } from '../dht/index.ts'
 import { readVector } from './calls.ts'
+import { CheckpointStore } from './checkpoint-store.ts'
 import type { Peers } from './peers.ts'
 
 /** How many other peers hold a checkpoint when `save` resolves. */
@@ -32,11 +32,6 @@ const CHECKPOINT_COPIES = 3
  * device. A larger one fails with `too-large`.
  */
 const CHECKPOINT_BYTES_MAX = 16 * MIB
-/**
- * Maximum total size of the checkpoints on one device. It is below the DHT's storage limit of 64
- * MiB. Old checkpoints are evicted to stay within this limit.
- */
-const CHECKPOINTS_BYTES_MAX = 50 * MIB
 /** How long a peer has to fetch a checkpoint before we request a replica from the next peer. */
 const REPLICATION_TIMEOUT_MS = 60_000
 /** Maximum number of checkpoints that we queue for download from one peer. */
@@ -48,17 +43,6 @@ const QUEUED_DOWNLOADS_MAX = 8
  */
 const MAGIC = utf8('waypost/float32\n')
 
-/** A checkpoint stored on this device. */
-interface StoredCheckpoint {
-  readonly cid: string
-  /** The peer that saved it. */
-  readonly owner: string
-  readonly size: number
-}
-
-/** The form in which a `StoredCheckpoint` is encoded in storage. */
-type CheckpointRow = readonly [cid: string, owner: string, size: number]
-
 interface ReplicationRequest {
   readonly peer: string
   readonly cid: string
@@ -69,6 +53,7 @@ export class Checkpoints {
   readonly #host: FeatureHost
   readonly #peers: Peers
   readonly #dht: DhtCalls
+  readonly #store: CheckpointStore
   /** Replication requests whose answers `save` is waiting for. */
   readonly #requests = new Set<ReplicationRequest>()
   /** Each peer's queue of replica downloads. The downloads in a queue run one at a time. */
@@ -78,20 +63,13 @@ export class Checkpoints {
     this.#host = host
     this.#peers = peers
     this.#dht = getLazyDht(host.waypost)
+    this.#store = new CheckpointStore(host.storage, this.#dht)
 
     peers.onFrame((from, frame) => {
       if (frame.kind === 'replicate') {
         this.#replicateFor(from, frame.cid)
-      }
-
-      if (frame.kind !== 'replicated') {
-        return
-      }
-
-      for (const { peer, cid, answer } of this.#requests) {
-        if (peer === from && cid === frame.cid) {
-          answer(frame.isStored)
-        }
+      } else if (frame.kind === 'replicated') {
+        this.#receiveAnswer(from, frame)
       }
     })
 
@@ -104,11 +82,7 @@ export class Checkpoints {
       }
     })
 
-    // The DHT is loaded on its first use, and serves no stored content until then. If an earlier
-    // session has stored checkpoints, we make an arbitrary query, so that peers can download them.
-    this.#listStored()
-      .then(([first]) => first && this.#dht.providers(first.cid))
-      .catch(host.report.failure('serving stored checkpoints'))
+    this.#store.resumeServing().catch(host.report.failure('serving stored checkpoints'))
   }
 
   async save(values: unknown, options: CallOptions = {}): Promise<string> {
@@ -122,34 +96,8 @@ export class Checkpoints {
         return this.#dht.put(bytes, limits)
       }
 
-      const cid = await this.#store(bytes, this.#host.self.id, limits)
-      const others = this.#peers.list.map(({ connectionId }) => connectionId)
-      const failed: string[] = []
-
-      // The copies are made in parallel. Each takes the next peer from the shared list, until one
-      // of them has stored the checkpoint or the list is empty.
-      const copy = async () => {
-        for (let peer = others.shift(); peer !== undefined; peer = others.shift()) {
-          if (await this.#requestReplica(peer, cid, limits.signal)) {
-            return true
-          }
-
-          failed.push(peer)
-        }
-
-        return false
-      }
-
-      const copies = await Promise.all(Array.from({ length: CHECKPOINT_COPIES }, copy))
-      const isPresent = (peer: string) => this.#peers.findPeer(peer) !== undefined
-      // If the room simply has too few peers, `save` succeeds with fewer copies. It fails only if a
-      // copy is missing and a peer that failed to make one is still here.
-      const lacksCopies = copies.includes(false)
-      if (lacksCopies && failed.some(isPresent)) {
-        throw new WaypostError('declined', `save: too few peers stored the checkpoint ${cid}`, {
-          hint: 'The checkpoint is stored on this device. Save it again to make more copies.',
-        })
-      }
+      const cid = await this.#store.add(bytes, this.#host.self.id, limits)
+      await this.#makeCopies(cid, limits.signal)
 
       return cid
     })
@@ -232,6 +180,38 @@ export class Checkpoints {
     }
   }
 
+  /**
+   * Has other peers store the checkpoint. If the room simply has too few peers, fewer copies are
+   * enough. This fails only if a copy is missing and a peer that failed to make one is still here.
+   */
+  async #makeCopies(cid: string, signal: AbortSignal): Promise<void> {
+    const candidates = this.#peers.list.map(({ connectionId }) => connectionId)
+    const failed: string[] = []
+
+    // The copies are made in parallel. Each takes the next peer from the shared list, until one of
+    // them has stored the checkpoint or the list is empty.
+    const makeCopy = async () => {
+      for (let peer = candidates.shift(); peer !== undefined; peer = candidates.shift()) {
+        if (await this.#requestReplica(peer, cid, signal)) {
+          return 'stored'
+        }
+
+        failed.push(peer)
+      }
+
+      return 'no-peer-left'
+    }
+
+    const outcomes = await Promise.all(Array.from({ length: CHECKPOINT_COPIES }, makeCopy))
+    const isPresent = (peer: string) => this.#peers.findPeer(peer) !== undefined
+
+    if (outcomes.includes('no-peer-left') && failed.some(isPresent)) {
+      throw new WaypostError('declined', `save: too few peers stored the checkpoint ${cid}`, {
+        hint: 'The checkpoint is stored on this device. Save it again to make more copies.',
+      })
+    }
+  }
+
   /** Resolves to false if the peer refuses, leaves, or takes too long. */
   async #requestReplica(peer: string, cid: string, signal: AbortSignal): Promise<boolean> {
     signal.throwIfAborted()
@@ -251,6 +231,14 @@ export class Checkpoints {
     return isStored
   }
 
+  #receiveAnswer(from: string, { cid, isStored }: Frame<'replicated'>): void {
+    for (const request of this.#requests) {
+      if (request.peer === from && request.cid === cid) {
+        request.answer(isStored)
+      }
+    }
+  }
+
   /** Downloads and stores a peer's checkpoint, and tells the peer whether that succeeded. */
   #replicateFor(peer: string, cid: string): void {
     const answer = (isStored: boolean) =>
@@ -264,7 +252,7 @@ export class Checkpoints {
 
     const store = async (limits: CallOptions) => {
       const bytes = await this.#fetch(cid, limits)
-      return this.#store(bytes, owner, limits)
+      return this.#store.add(bytes, owner, limits)
     }
 
     this.#downloads.set(peer, downloads)
@@ -283,53 +271,4 @@ export class Checkpoints {
         }
       })
   }
-
-  /**
-   * Stores a checkpoint. To make room, it evicts the oldest checkpoints of whichever owner uses the
-   * most space.
-   */
-  async #store(bytes: Uint8Array, owner: string, limits: CallOptions): Promise<string> {
-    const { storage } = this.#host
-    if (bytes.length <= DHT_VALUE_BYTES_MAX) {
-      throw new RangeError(
-        'this checkpoint is small enough for the edge to store, so peers do not replicate it',
-      )
-    }
-
-    return withLock(storage, 'checkpoints', async () => {
-      const stored = await this.#listStored()
-      // The new checkpoint already counts towards its owner's share.
-      const usedBy = (peer: string) => {
-        const owned = stored.filter((checkpoint) => checkpoint.owner === peer)
-        return totalSize(owned) + (peer === owner ? bytes.length : 0)
-      }
-
-      while (totalSize(stored) + bytes.length > CHECKPOINTS_BYTES_MAX) {
-        const evicted = stored.reduce((a, b) => (usedBy(b.owner) > usedBy(a.owner) ? b : a))
-        stored.splice(stored.indexOf(evicted), 1)
-        await this.#dht.forget(evicted.cid)
-      }
-
-      const cid = await this.#dht.put(bytes, limits)
-      if (!stored.some((checkpoint) => checkpoint.cid === cid)) {
-        stored.push({ cid, owner, size: bytes.length })
-      }
-
-      const rows = stored.map(({ cid, owner, size }): CheckpointRow => [cid, owner, size])
-      await storage.commit(new Map([['checkpoints', encodeCbor(rows, 'checkpoints')]]))
-      return cid
-    })
-  }
-
-  /** Returns the stored checkpoints, oldest first. */
-  async #listStored(): Promise<StoredCheckpoint[]> {
-    const bytes = await this.#host.storage.get('checkpoints')
-    const rows = bytes === undefined ? [] : (decodeCbor(bytes) as readonly CheckpointRow[])
-
-    return rows.map(([cid, owner, size]) => ({ cid, owner, size }))
-  }
-}
-
-function totalSize(checkpoints: readonly StoredCheckpoint[]): number {
-  return checkpoints.reduce((sum, { size }) => sum + size, 0)
 }

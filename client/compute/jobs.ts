@@ -1,46 +1,27 @@
-// Implements `compute.map`. Each call is a *job*, with one *task* for each input. A job machine
-// (protocol/compute/tasks) assigns the tasks to peers, and compares the results of the `copies`
-// peers that run each task. This file sends the tasks, collects the results, and calls the
-// application's callbacks. If the application names the job, the results are also saved, so that
-// the job can resume after a reload.
+// Implements `compute.map`. Each call is a *job*, with one *task* for each input. This file checks
+// the arguments, starts a `RunningJob` (running-job.ts) for the call, and passes it the peers'
+// results. If the application names the job, its results are also saved, so that the job can resume
+// after a reload.
 
-import { type Frame, TRACE_ID_BYTES } from '../../protocol/compute/frames.ts'
-import { DATA_BYTES_MAX, PEERS_MAX, STUCK_MS } from '../../protocol/compute/limits.ts'
-import { Job } from '../../protocol/compute/tasks/machine.ts'
-import type { JobEffect, JobInput } from '../../protocol/compute/tasks/types.ts'
+import type { Frame } from '../../protocol/compute/frames.ts'
+import { DATA_BYTES_MAX, PEERS_MAX } from '../../protocol/compute/limits.ts'
 import { unlessMalformed } from '../../protocol/core/base/basic-codecs.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
-import {
-  checkOptions,
-  type FeatureHost,
-  MachineRunner,
-  nowMs,
-  type Resource,
-  within,
-} from '../core/index.ts'
-import type { ComputeEvents, ComputePeer, MapOptions } from './api.ts'
+import { checkOptions, type FeatureHost, nowMs, type Resource, within } from '../core/index.ts'
+import type { ComputeEvents, MapOptions } from './api.ts'
 import { checkCount } from './calls.ts'
 import type { Peers } from './peers.ts'
+import { type JobCall, RunningJob } from './running-job.ts'
 import { SavedResults } from './saved-results.ts'
 
 const NAME_LENGTH_MAX = 200
-/** A longer error message from a peer is cut off. */
-const REASON_LENGTH_MAX = 1_000
-
-interface Call<Result> extends MapOptions<Result> {
-  readonly task: string
-  readonly copies: number
-  readonly inputs: readonly Uint8Array[]
-  readonly signal: AbortSignal
-}
 
 export class Jobs {
   readonly #host: FeatureHost
   readonly #peers: Peers
   readonly #resource: Resource<ComputeEvents>
-  readonly #running = new Map<number, MachineRunner<JobInput, JobEffect>>()
+  readonly #running = new Map<number, Pick<RunningJob<unknown>, 'updateWorkers' | 'receive'>>()
 
   constructor(host: FeatureHost, peers: Peers, resource: Resource<ComputeEvents>) {
     this.#host = host
@@ -48,20 +29,19 @@ export class Jobs {
     this.#resource = resource
 
     peers.onChange(() => {
-      for (const runner of this.#running.values()) {
-        runner.dispatch(this.#describeWorkers())
+      for (const job of this.#running.values()) {
+        job.updateWorkers()
       }
     })
 
     peers.onFrame((from, frame) => {
       if (frame.kind === 'result') {
-        const runner = this.#running.get(frame.job)
-        runner?.dispatch({ kind: 'frame', from, frame: checkResult(frame) })
+        this.#running.get(frame.job)?.receive(from, checkResult(frame))
       }
 
       if (frame.kind === 'heartbeat') {
-        for (const runner of this.#running.values()) {
-          runner.dispatch({ kind: 'frame', from, frame })
+        for (const job of this.#running.values()) {
+          job.receive(from, frame)
         }
       }
     })
@@ -110,7 +90,7 @@ export class Jobs {
     return within('map', limits, async (signal) => {
       let saved: SavedResults | undefined
       if (job !== undefined) {
-        saved = await SavedResults.open(this.#host, [job, task, copies], inputs)
+        saved = await SavedResults.open(this.#host, { job, task, copies }, inputs)
       }
 
       const call = { ...options, task, copies, inputs, signal, onResult }
@@ -122,103 +102,16 @@ export class Jobs {
   }
 
   /** Runs the tasks that have no saved result, and resolves to all results in order. */
-  async #run<Result>(call: Call<Result>, saved: SavedResults | undefined): Promise<Result[]> {
-    const { task, inputs, copies, signal, onResult, onProgress } = call
-    const peers = this.#peers
-    const results = new Map<number, Result>()
-    const addResult = (index: number, data: Uint8Array, from: ComputePeer | undefined) => {
-      const result = decodeCbor(data)[0] as Result
-      results.set(index, result)
-      onResult?.(result, { index, from })
-    }
-
-    for (const [index, data] of (await saved?.list()) ?? []) {
-      addResult(index, data, undefined)
-    }
-
-    signal.throwIfAborted()
-    onProgress?.(inputs.length === 0 ? 1 : results.size / inputs.length)
-
-    const job = randomU32(Math.random)
-    const { promise, resolve, reject } = Promise.withResolvers<void>()
-
-    /**
-     * The peers that were assigned tasks. We remember them because they may have left by the time
-     * their results are verified.
-     */
-    const assignees = new Map<string, ComputePeer | undefined>()
-
-    // Report progress only after saving, so that it never counts results that a reload would lose.
-    const saveAndReport = (index: number, data?: Uint8Array) => {
-      const fraction = results.size / inputs.length
-      const written = saved?.set(index, data) ?? Promise.resolve()
-      written.then(() => (signal.aborted ? undefined : onProgress?.(fraction))).catch(reject)
-    }
-
-    const perform = (effect: JobEffect) => {
-      if (effect.kind === 'resolve') {
-        return resolve()
-      }
-
-      const { index } = effect
-      switch (effect.kind) {
-        case 'assign':
-          assignees.set(effect.peer, peers.findPeer(effect.peer))
-          return peers.send(effect.peer, taskFrame(call, job, index))
-
-        case 'accept':
-          addResult(index, effect.data, assignees.get(effect.peer))
-          return saveAndReport(index, effect.data)
-
-        // The machine no longer trusts a result that it had accepted.
-        case 'revoke':
-          results.delete(index)
-          return saveAndReport(index)
-
-        // The peer has returned a wrong result, so we cancel its other tasks for this job.
-        case 'distrust': {
-          const from = assignees.get(effect.peer) as ComputePeer
-          peers.send(effect.peer, { kind: 'drop', job })
-          this.#resource.emit('mismatch', { from, task, index })
-          return
-        }
-
-        case 'reject':
-          return reject(jobError(effect, task, copies))
-      }
-    }
-
-    const tasks = [...inputs.keys()].filter((index) => !results.has(index))
-    const runner = new MachineRunner(new Job({ self: peers.self, tasks, copies }), (effect) => {
-      try {
-        perform(effect)
-      } catch (error) {
-        reject(error) // One of the application's callbacks threw.
-      }
-    })
-
-    signal.addEventListener('abort', () => reject(signal.reason))
-    this.#running.set(job, runner)
-    runner.dispatch(this.#describeWorkers())
+  async #run<Result>(call: JobCall<Result>, saved: SavedResults | undefined): Promise<Result[]> {
+    const savedResults = (await saved?.list()) ?? new Map<number, Uint8Array>()
+    const job = new RunningJob(this.#peers, this.#resource, call, saved)
+    this.#running.set(job.id, job)
 
     try {
-      await promise
-      return inputs.map((_, index) => results.get(index) as Result)
+      return await job.run(savedResults)
     } finally {
-      runner.stop()
-      this.#running.delete(job)
-
-      // Peers may still be running duplicates of our tasks.
-      for (const peer of assignees.keys()) {
-        peers.send(peer, { kind: 'drop', job })
-      }
+      this.#running.delete(job.id)
     }
-  }
-
-  #describeWorkers(): JobInput {
-    const { self, workers, list } = this.#peers
-    const others = list.map((peer) => [peer.connectionId, peer.workers] as const)
-    return { kind: 'peers', workers: new Map([[self, workers], ...others]) }
   }
 }
 
@@ -234,15 +127,6 @@ function encodeInputs(values: readonly unknown[]): Uint8Array[] {
   return inputs
 }
 
-function taskFrame(
-  { task, inputs }: Pick<Call<unknown>, 'task' | 'inputs'>,
-  job: number,
-  index: number,
-): Frame<'task'> {
-  const traceId = crypto.getRandomValues(new Uint8Array(TRACE_ID_BYTES))
-  return { kind: 'task', job, index, traceId, name: task, data: inputs[index] as Uint8Array }
-}
-
 /** Treats a result that is not valid CBOR as an error thrown by the task. */
 function checkResult(frame: Frame<'result'>): Frame<'result'> {
   if (unlessMalformed(() => decodeCbor(frame.data)) !== undefined) {
@@ -253,40 +137,5 @@ function checkResult(frame: Frame<'result'>): Frame<'result'> {
     ...frame,
     status: 'threw',
     data: encodeCbor(['a peer returned an invalid result'], 'message'),
-  }
-}
-
-function jobError(
-  { why, index, message }: JobEffect & { kind: 'reject' },
-  task: string,
-  copies: number,
-): Error {
-  const [text] = message === undefined ? [] : decodeCbor(message)
-  const reason = typeof text === 'string' ? text.slice(0, REASON_LENGTH_MAX) : 'no reason'
-
-  switch (why) {
-    case 'threw':
-      return new Error(`map: the task '${task}' failed for inputs[${index}]: ${reason}`)
-
-    case 'declined':
-      return new WaypostError('declined', `map: cannot run the task '${task}': ${reason}`, {
-        hint: "Check the name, and that the worker has { type: 'module' } and calls serve({ … }).",
-      })
-
-    case 'disputed':
-      return new WaypostError(
-        'unverified',
-        `map: peers return different results for inputs[${index}]`,
-        {
-          hint: 'Pass a `worker`, so that this page can decide. A task with random results needs `copies: 1`.',
-        },
-      )
-
-    case 'too-few-peers':
-      return new WaypostError(
-        'peer-unreachable',
-        `map: each task needs ${copies} peer${copies === 1 ? '' : 's'} with workers, but too few responded within ${STUCK_MS / 1_000} s`,
-        { hint: 'Pass a `worker` to openCompute, open more pages, or lower `copies`.' },
-      )
   }
 }

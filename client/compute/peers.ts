@@ -1,6 +1,6 @@
 // Tracks which room members have opened compute, and carries the frames between them on behalf of
 // averages.ts, jobs.ts, checkpoints.ts and worker-pool.ts. Members first exchange `hello` frames as
-// ordinary messages. All other frames are sent on streams, which are opened on first use.
+// ordinary messages. All other frames are sent on streams (see peer-streams.ts).
 //
 // A *member* is anyone in the room who may send, and a *peer* is a member whose hello we have
 // received. Peers are named by their connection ids.
@@ -8,24 +8,22 @@
 import type { Link } from '../../protocol/compute/averaging/types.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
 import { HEARTBEAT_MS, PEERS_MAX, WORKERS_MAX } from '../../protocol/compute/limits.ts'
-import { WireError } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import { type HeldLink, hold } from '../connections/index.ts'
 import {
   type ApplicationRoom,
   type Endpoint,
   type FeatureHost,
   nowMs,
   oncePer,
-  openStream,
   type WaypostStream,
 } from '../core/index.ts'
 import { getLinks, toContact } from '../core/internals.ts'
 import type { ComputePeer } from './api.ts'
-import { FRAME_BYTES_MAX, readFrames, writeFrame } from './stream-frames.ts'
+import { PeerStreams } from './peer-streams.ts'
+import { readFrames } from './stream-frames.ts'
 import { TaskTracer } from './task-spans.ts'
 
 /**
@@ -34,58 +32,22 @@ import { TaskTracer } from './task-spans.ts'
  */
 const HELLO_MS = 1_500
 
-/** The streams that we open to each peer, and the bandwidth class of each. */
-const SHARES = {
-  averages: 'bulk',
-  data: 'bulk',
-  heartbeats: 'telemetry',
-  control: 'control',
-} as const
-type StreamName = keyof typeof SHARES
-/** Each side opens at most one stream of each name. */
-const PEER_STREAMS_MAX = 2 * Object.keys(SHARES).length
-/**
- * The stream that each kind of frame uses. `drop` shares a stream with the tasks, so that it cannot
- * overtake them. Kinds that are not listed use the `control` stream.
- */
-const STREAM_BY_KIND: Partial<Record<Frame['kind'], StreamName>> = {
-  values: 'averages',
-  base: 'data',
-  task: 'data',
-  result: 'data',
-  drop: 'data',
-  heartbeat: 'heartbeats',
-}
-/**
- * Maximum number of bytes queued for one peer. If the queue grows beyond this, the peer has stopped
- * reading, so we remove the peer until it greets us again.
- */
-const UNSENT_BYTES_MAX = 4 * FRAME_BYTES_MAX
-/** The size that each queued frame counts for in addition to its data. */
-const FRAME_OVERHEAD_BYTES = 256
 /** How long `close` waits for queued frames to be delivered. */
 const FLUSH_MS = 5_000
 
 interface Peer {
   readonly endpoint: Endpoint
   readonly info: ComputePeer
-  /** The incoming and outgoing streams. */
-  readonly streams: Set<WaypostStream>
-  readonly writers: Map<StreamName, WritableStreamDefaultWriter<Uint8Array>>
-  unsentBytes: number
-  /**
-   * The result of `hold()`, which keeps a direct link to this peer open once we average with it.
-   * `link` is set when the promise resolves.
-   */
-  held?: Promise<HeldLink | undefined>
-  link?: HeldLink
+  readonly streams: PeerStreams
 }
 
 export class Peers {
   /** Our connection id. */
   readonly self: string
   readonly room: string
+  /** The number of workers that we offer. */
   readonly workers: number
+  /** The current peers. Each change makes a new list. */
   list: readonly ComputePeer[] = []
   /** When a chunk of a large frame last arrived. */
   progressAtMs = 0
@@ -136,29 +98,41 @@ export class Peers {
       }
     })
 
-    host.peers.onStream(async (stream, from) => {
-      let peers: Peers | undefined
-      const frames = readFrames(stream.readable, () => {
-        if (peers !== undefined) {
-          peers.progressAtMs = nowMs()
-        }
-      })
-
-      // Each stream begins with a hello, which names the room.
-      const first = await frames.next().catch(() => undefined)
-      const hello = first?.value?.kind === 'hello' ? first.value : undefined
-      peers = hello && rooms.get(hello.room)
-
-      if (hello === undefined || peers === undefined) {
-        return stream.reset()
-      }
-
-      peers.#receiveHello(from, hello)
-      await peers.#receiveStream(from, stream, frames)
-    })
-
+    host.peers.onStream((stream, from) => Peers.#acceptStream(rooms, from, stream))
     return rooms
   })
+
+  /** Passes a new stream to the room that its first frame, a hello, names. */
+  static async #acceptStream(
+    rooms: ReadonlyMap<string, Peers>,
+    from: Endpoint,
+    stream: WaypostStream,
+  ): Promise<void> {
+    let room: Peers | undefined
+    const frames = readFrames(stream.readable, () => {
+      if (room !== undefined) {
+        room.progressAtMs = nowMs()
+      }
+    })
+
+    // A stream that breaks or is malformed this early is reset below, which tells its sender.
+    const first = await frames.next().catch(() => undefined)
+    const hello = first?.value?.kind === 'hello' ? first.value : undefined
+    room = hello && rooms.get(hello.room)
+
+    if (hello === undefined || room === undefined) {
+      return stream.reset()
+    }
+
+    room.#receiveHello(from, hello)
+
+    const peer = room.#peers.get(from.connectionId)
+    if (peer === undefined) {
+      return stream.reset()
+    }
+
+    await peer.streams.accept(stream, frames)
+  }
 
   /** Fires when compute or its room closes. */
   get closed(): AbortSignal {
@@ -183,7 +157,7 @@ export class Peers {
   linkTo(name: string): Link {
     const peer = this.#peers.get(name)
     const link = peer && getLinks(this.#host).find(peer.endpoint)
-    const kbps = Math.round(peer?.link?.rateKbps ?? 0)
+    const kbps = Math.round(peer?.streams.rateKbps ?? 0)
 
     return {
       // `receivedAtMs` is undefined unless a direct connection is open.
@@ -205,8 +179,8 @@ export class Peers {
     const hint = 'Open it again.'
     this.#closing.abort(new WaypostError('closed', `compute in '${this.room}' is closed`, { hint }))
 
-    const writers = [...this.#peers.values()].flatMap((peer) => [...peer.writers.values()])
-    const flushed = Promise.allSettled(writers.map((writer) => writer.close()))
+    const closing = [...this.#peers.values()].flatMap(({ streams }) => streams.closeOutgoing())
+    const flushed = Promise.allSettled(closing)
     await withDeadline(flushed, FLUSH_MS, () => {})
 
     this.#sayGoodbye()
@@ -267,6 +241,7 @@ export class Peers {
   }
 
   #sendHello(endpoint: Endpoint, type: Frame<'hello'>['type']): void {
+    // After a failure, the next call of `update` greets the member again.
     this.#host.peers
       .send(endpoint, encodeFrame(this.#createHello(type)))
       .catch(() => this.#greeted.delete(endpoint.connectionId))
@@ -301,19 +276,22 @@ export class Peers {
       this.#sendHello(endpoint, 'response')
     }
 
-    if (known !== undefined) {
-      return
+    if (known === undefined) {
+      this.#add(endpoint, workers)
     }
+  }
 
+  #add(endpoint: Endpoint, workers: number): void {
+    const { connectionId } = endpoint
     const info = { ...toContact(endpoint), connectionId, workers: Math.min(workers, WORKERS_MAX) }
-    this.#peers.set(connectionId, {
-      endpoint,
-      info,
-      streams: new Set(),
-      writers: new Map(),
-      unsentBytes: 0,
+    const streams = new PeerStreams(this.#host, endpoint, {
+      hello: this.#createHello('response'),
+      received: (frame) => this.#deliver(connectionId, frame),
+      broken: () => this.#remove(peer),
     })
 
+    const peer: Peer = { endpoint, info, streams }
+    this.#peers.set(connectionId, peer)
     this.#notifyChange(connectionId, true)
   }
 
@@ -337,12 +315,7 @@ export class Peers {
     this.#peers.delete(name)
     this.#greeted.delete(name)
 
-    for (const stream of peer.streams) {
-      stream.reset()
-    }
-
-    peer.streams.clear()
-    void peer.held?.then((link) => link?.release())
+    peer.streams.reset()
     this.#tracer.peerLeft(name)
     this.#notifyChange(name, false)
   }
@@ -356,7 +329,7 @@ export class Peers {
     }
   }
 
-  // ---- frames and streams -----------------------------------------------------------------------
+  // ---- frames -----------------------------------------------------------------------------------
 
   /**
    * Delivers the frame, and removes the peer if that fails. Frames on the same stream stay in
@@ -369,78 +342,7 @@ export class Peers {
       return queueMicrotask(() => this.#deliver(to, frame))
     }
 
-    const peer = this.#peers.get(to)
-    if (peer !== undefined) {
-      this.#write(peer, frame).catch(() => this.#remove(peer))
-    }
-  }
-
-  async #write(peer: Peer, frame: Frame): Promise<void> {
-    const name = STREAM_BY_KIND[frame.kind] ?? 'control'
-    const bytes = FRAME_OVERHEAD_BYTES + ('data' in frame ? frame.data.length : 0)
-    peer.unsentBytes += bytes
-
-    if (peer.unsentBytes > UNSENT_BYTES_MAX) {
-      return this.#remove(peer)
-    }
-
-    const writer = peer.writers.get(name) ?? this.#openStream(peer, name)
-    await writeFrame(writer, frame)
-    peer.unsentBytes -= bytes
-  }
-
-  #openStream(peer: Peer, name: StreamName): WritableStreamDefaultWriter<Uint8Array> {
-    const stream = openStream(this.#host, peer.endpoint, SHARES[name])
-    const writer = stream.writable.getWriter()
-    peer.streams.add(stream)
-    peer.writers.set(name, writer)
-
-    // Every stream begins with a hello, which tells the peer what room it is for. The hello also
-    // introduces us, in case the stream arrives before our answer to the peer's greeting.
-    const greeting = writeFrame(writer, this.#createHello('response'))
-    Promise.all([greeting, writer.closed]).catch(() => this.#remove(peer))
-
-    // Holding the link keeps a direct connection to the peer open, and lets us read its measured
-    // rate.
-    if (name === 'averages') {
-      const remember = (link: HeldLink) => {
-        peer.link = link
-        return link
-      }
-
-      const failed = this.#host.report.failure('holding a link')
-      peer.held = hold(this.#access.waypost, peer.endpoint).then(remember, failed)
-    }
-
-    return writer
-  }
-
-  async #receiveStream(
-    from: Endpoint,
-    stream: WaypostStream,
-    frames: AsyncIterable<Frame>,
-  ): Promise<void> {
-    const peer = this.#peers.get(from.connectionId)
-    if (peer === undefined || peer.streams.size >= PEER_STREAMS_MAX) {
-      return stream.reset()
-    }
-
-    peer.streams.add(stream)
-
-    try {
-      for await (const frame of frames) {
-        if (peer.streams.has(stream)) {
-          this.#deliver(from.connectionId, frame)
-        }
-      }
-    } catch (error) {
-      this.#remove(peer)
-      if (error instanceof WireError) {
-        this.#host.report.dropped('malformed')
-      } else if (!(error instanceof WaypostError)) {
-        throw error
-      }
-    }
+    this.#peers.get(to)?.streams.send(frame)
   }
 
   #deliver(from: string, frame: Frame): void {

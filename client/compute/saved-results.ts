@@ -26,17 +26,17 @@ export class SavedResults {
   }
 
   /**
-   * Opens a job's results and deletes expired jobs. `call` holds the job's name, the task's name
-   * and the number of copies. The job's id is a hash of those and of the inputs, so a call that
-   * differs in any of them starts afresh.
+   * Opens a job's results and deletes expired jobs. The job's id is a hash of the call's
+   * arguments, so a call that differs in any of them starts afresh.
    */
   static async open(
     host: FeatureHost,
-    call: readonly unknown[],
+    { job, task, copies }: { readonly job: string; readonly task: string; readonly copies: number },
     inputs: readonly Uint8Array[],
   ): Promise<SavedResults> {
     const { storage } = host
-    const hash = await hashParts(host, utf8(JSON.stringify(call)), encodeCbor(inputs, 'inputs'))
+    const description = utf8(JSON.stringify([job, task, copies]))
+    const hash = await hashParts(host, description, encodeCbor(inputs, 'inputs'))
     const id = `job-${hash}`
 
     for (const [key, value] of await storage.list('jobs/')) {

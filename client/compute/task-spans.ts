@@ -1,6 +1,7 @@
 // Records tracing spans for the tasks of `compute.map`, by watching the frames that peers.ts sends
 // and receives. The *owner*, which is the peer that called `map`, has a span from each assignment
-// to its result. The peer that runs the task has one from the task's arrival to its answer.
+// to its result. The peer that runs the task has one from the task's arrival to its answer. A
+// `drop` frame cancels a job.
 
 import type { Frame } from '../../protocol/compute/frames.ts'
 import type { FeatureHost } from '../core/index.ts'
@@ -23,31 +24,28 @@ export class TaskTracer {
   }
 
   sent(to: string, frame: Frame): void {
-    observe(to, frame, this.#owned, this.#running)
+    if (frame.kind === 'task') {
+      this.#owned.start(to, frame)
+    } else if (frame.kind === 'drop') {
+      this.#owned.abandon(to, frame.job)
+    } else if (frame.kind === 'result') {
+      this.#running.end(to, frame)
+    }
   }
 
   received(from: string, frame: Frame): void {
-    observe(from, frame, this.#running, this.#owned)
+    if (frame.kind === 'task') {
+      this.#running.start(from, frame)
+    } else if (frame.kind === 'drop') {
+      this.#running.abandon(from, frame.job)
+    } else if (frame.kind === 'result') {
+      this.#owned.end(from, frame)
+    }
   }
 
   peerLeft(peer: string): void {
     this.#owned.abandon(peer)
     this.#running.abandon(peer)
-  }
-}
-
-/**
- * Starts or ends the spans that a frame affects. `forward` holds the spans of tasks that travelled
- * in the same direction as this frame, and `backward` those that travelled the other way, which are
- * the ones that a result answers. A `drop` frame cancels a job.
- */
-function observe(peer: string, frame: Frame, forward: TaskSpans, backward: TaskSpans): void {
-  if (frame.kind === 'task') {
-    forward.start(peer, frame)
-  } else if (frame.kind === 'drop') {
-    forward.abandon(peer, frame.job)
-  } else if (frame.kind === 'result') {
-    backward.end(peer, frame)
   }
 }
 
@@ -58,9 +56,9 @@ class TaskSpans {
   /** The function that ends each span, keyed by `<peer>/<job>/<index>`. */
   readonly #open = new Map<string, (outcome: SpanOutcome) => void>()
 
-  constructor(host: FeatureHost, end: 'owner' | 'worker') {
+  constructor(host: FeatureHost, role: 'owner' | 'worker') {
     this.#host = host
-    this.#isSender = end === 'owner'
+    this.#isSender = role === 'owner'
   }
 
   start(peer: string, { job, index, traceId, data }: Frame<'task'>): void {

@@ -4,19 +4,13 @@
 // them final in batches, so that everyone applies them in the same order.
 //
 // `openDag` returns a handle on an `OpenDag` (open-dag.ts), and `verifyVertex` checks a proof
-// offline. `openNetworkState` uses a DAG to record the network's topology.
+// offline. `openNetworkState` uses a DAG to record the network's topology (topology-reporter.ts).
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import * as wire from '../../protocol/dag/crypto/wire.ts'
-import {
-  applyChange,
-  changesFor,
-  isValidChange,
-  type TopologyChange,
-} from '../../protocol/dag/network-state.ts'
+import { applyChange, isValidChange } from '../../protocol/dag/network-state.ts'
 import { type Agreement, getAgreementAccess, verifyDecision } from '../agreement/index.ts'
 import {
   type CallOptions,
@@ -28,7 +22,7 @@ import {
   oncePer,
   openHandle,
 } from '../core/index.ts'
-import { getLinks, openSuite } from '../core/internals.ts'
+import { openSuite } from '../core/internals.ts'
 import type {
   Dag,
   DagEvents,
@@ -38,6 +32,7 @@ import type {
   VerifiedVertex,
 } from './api.ts'
 import { agreementKey, OpenDag, toPublicVertex } from './open-dag.ts'
+import { TopologyReporter } from './topology-reporter.ts'
 
 export type { NetworkNode, TopologyChange } from '../../protocol/dag/network-state.ts'
 export type {
@@ -52,9 +47,6 @@ export type {
 } from './api.ts'
 
 type AnyAgreement = Pick<Agreement, 'id' | 'members' | keyof Handle>
-
-/** How often a node compares the network state with what it observes. */
-const REPORT_INTERVAL_MS = 1_000
 
 /**
  * Opens one of an agreement's DAGs, and resolves once it has caught up with the newest decision.
@@ -205,8 +197,7 @@ export async function openNetworkState(
 
   const { capabilities = [], ...limits } = options
   const host = getFeatureHost(access.waypost, 'dag')
-  const { self, peers } = host
-  const links = getLinks(host)
+  const { self } = host
 
   const joined = { type: 'node-joined', peer: self.id, capabilities } as const
   if (!isValidChange({ author: self.id, value: joined })) {
@@ -218,62 +209,10 @@ export async function openNetworkState(
   const rules = { validate: isValidChange, apply: applyChange }
   const dag = await openDag(agreement, 'waypost/network', { ...limits, ...rules })
 
-  /** Returns the round-trip time to a peer, or else why there is none. */
-  const observe = (peer: string) => {
-    const endpoints = access.peers().filter(({ id }) => id === peer)
-
-    // We call a peer absent only if we can be sure that it has left. If we have blocked it, or have
-    // lost the edge, it may well still be there for the others.
-    if (endpoints.length === 0) {
-      const isAbsent = dag.state === 'connected' && !peers.isBlocked(peer as PeerId)
-      return isAbsent ? 'absent' : 'unreachable'
-    }
-
-    const link = endpoints.map((endpoint) => links.find(endpoint)).find((link) => link?.isReachable)
-    return link === undefined ? 'unreachable' : link.roundTripMs
-  }
-
-  let isAnnounced = false
-  let isReporting = false
-
-  // A validator reports changes only from the device that holds its vote, because two of its
-  // devices would contradict each other. A member that is not a validator reports only departures.
-  const isOursToReport = ({ type }: TopologyChange) => {
-    const isValidator = access.validators().includes(self.id)
-    return isValidator ? access.isVoting() : type === 'node-left'
-  }
-
-  const onAppendFailed = (error: WaypostError) => {
-    // A declined report is normal. It is out of date, or awaits confirmation by other nodes.
-    if (error.code !== 'declined' && !dag.signal.aborted) {
-      host.report.failure('reporting the topology')(error)
-    }
-  }
-
-  const report = async () => {
-    const isHalted = dag.error?.code === 'too-few-peers'
-    if (isReporting || isHalted || !access.members().includes(self.id)) {
-      return
-    }
-
-    // We first announce ourselves, and do so again if the others have removed us since.
-    const isListed = isAnnounced && dag.data.has(self.id)
-    const changes = isListed
-      ? changesFor(self.id, dag.data, observe).filter(isOursToReport)
-      : [joined]
-    isAnnounced = true
-
-    isReporting = true
-    await Promise.all(changes.map((change) => dag.append(change).catch(onAppendFailed)))
-    isReporting = false
-  }
-
-  const timer = setInterval(report, REPORT_INTERVAL_MS)
-  dag.signal.addEventListener('abort', () => clearInterval(timer))
-  void report()
+  const reporter = new TopologyReporter(host, access, dag, joined)
 
   const leave = (callOptions?: CallOptions) => {
-    clearInterval(timer)
+    reporter.stop()
     const left = dag.append({ type: 'node-left', peer: self.id, isGraceful: true }, callOptions)
     return left.then(() => {}).finally(() => dag.close())
   }
@@ -287,7 +226,7 @@ const getOpenDags = oncePer((host: FeatureHost) => {
 
   host.peers.onMessage((from, bytes) => {
     for (const dag of open) {
-      dag.receive(from, bytes)
+      dag.messenger.receive(from, bytes)
     }
   })
 

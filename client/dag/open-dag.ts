@@ -1,21 +1,17 @@
-// A DAG that this client has open. It runs the DAG machine (protocol/dag), signs and verifies
-// vertices for it, and connects it to the agreement, in which each DAG has one reserved key. It
-// stores the newest checkpoint under `<number>/0`, and the batches that it has approved since then
-// under `<number>/1/…`.
+// A DAG that this client has open. It runs the DAG machine (protocol/dag), signs vertices for it,
+// and connects it to the agreement, in which each DAG has one reserved key. messenger.ts carries
+// the machine's messages, and store.ts keeps its state across reloads.
 //
 // A *vertex* is one signed change. A *batch* is the set of vertices that one decision makes final,
 // and a *checkpoint* is the state that results from it.
 
 import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
-import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import * as t from '../../protocol/core/base/codec.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
-import { KIB } from '../../protocol/core/base/units.ts'
 import { type Batch, copyData } from '../../protocol/dag/batch.ts'
 import * as wire from '../../protocol/dag/crypto/wire.ts'
-import { uncheckedBytesMax, VALUE_BYTES_MAX } from '../../protocol/dag/limits.ts'
+import { VALUE_BYTES_MAX } from '../../protocol/dag/limits.ts'
 import { DagMachine } from '../../protocol/dag/machine.ts'
 import type { Effect, Input } from '../../protocol/dag/types.ts'
 import type { AgreementAccess, Decision } from '../agreement/index.ts'
@@ -26,20 +22,14 @@ import {
   type Handle,
   MachineRunner,
   type Resource,
-  storageBelow,
   within,
 } from '../core/index.ts'
 import type { DagEvents, DagOptions, FinalVertex, Vertex } from './api.ts'
 import { dagError } from './errors.ts'
+import { Messenger } from './messenger.ts'
+import { DagStore } from './store.ts'
 
 const DEFAULT_BATCH_MS = 250
-/**
- * Members ask each other for missing vertices and checkpoints. To limit our upload, we send each
- * member only one message above this size at a time.
- */
-const LARGE_ANSWER_BYTES = 64 * KIB
-/** Each waiting message is charged this many extra bytes, so that tiny ones are limited too. */
-const MESSAGE_OVERHEAD_BYTES = KIB
 
 /** Returns the key under which the agreement decides the batches of a DAG. */
 export const agreementKey = (name: string): string => `waypost/dag/${name}`
@@ -51,6 +41,7 @@ export function toPublicVertex({ id, author, parents, value, timeMs }: wire.Vert
 export class OpenDag {
   readonly machine: DagMachine
   readonly runner: MachineRunner<Input, Effect>
+  readonly messenger: Messenger
   data = new Map<string, unknown>()
   readonly #host: FeatureHost
   readonly #agreement: AgreementAccess
@@ -62,25 +53,11 @@ export class OpenDag {
   readonly #validate: (vertex: wire.Vertex) => boolean
   readonly #caughtUp = Promise.withResolvers<OpenDag>()
   /** The agreement's decision for each checkpoint number, from which proofs are made. */
-  readonly #decisions = new Map<number | undefined, Decision>()
+  readonly #decisions = new Map<number, Decision>()
   /** Pending `append` calls, keyed by vertex id. */
   readonly #appends = new Map<string, PromiseWithResolvers<FinalVertex>>()
-  /** The members whose messages are waiting for verification. */
-  readonly #inboxes = new Map<string, { bytes: number; queue: SerialQueue }>()
-  /** The members to whom a large answer is on its way. They get no other until it has arrived. */
-  readonly #downloading = new Set<string>()
-  /**
-   * The batches that we have stored. A hostile member could otherwise make us write one again with
-   * each small proposal.
-   */
-  readonly #storedBatches = new WeakSet<Batch>()
-  /**
-   * Verifies the messages of all members that do not vote, one at a time. However many they are,
-   * they together get as much verification time as one validator (a member who votes).
-   */
-  readonly #nonValidatorChecks = new SerialQueue()
+  readonly #store: DagStore
   readonly #signing = new SerialQueue()
-  readonly #saving = new SerialQueue()
   /** The id of the last vertex that we have appended. */
   #lastAppendedId: string | undefined
 
@@ -116,23 +93,31 @@ export class OpenDag {
       random: Math.random,
       validate: this.#validate,
       apply: (vertex, data) => attempt(() => apply?.(toPublicVertex(vertex), data) !== false),
-      hasBacklog: () => agreement.validators().some((id) => this.#inboxes.has(id)),
+      hasBacklog: () => this.messenger.hasBacklog(),
       isOpening: () => resource.state === 'connecting',
       mayPropose: () => agreement.isVoting() && resource.error?.code !== 'too-few-peers',
     })
 
     this.runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
+    this.messenger = new Messenger(host, agreement, {
+      scope: this.#scope,
+      verifiedVertices: this.machine.pool.pending,
+      closed: resource.closed,
+      received: (from, message) => this.runner.dispatch({ ...message, from }),
+      failed: (error) => resource.end(error),
+    })
+    this.#store = new DagStore(host.storage, this.#scope, (error) => void resource.end(error))
+
     resource.onEnd = () => {
       this.runner.stop()
-      return this.#saving.settled()
+      return this.#store.settled()
     }
   }
 
   /** Resolves once we have the newest checkpoint that the agreement knows. */
   async start(): Promise<OpenDag> {
-    const storage = storageBelow(this.#host.storage, `${this.#scope}/`)
-    for (const [, bytes] of await storage.list('')) {
-      const stored = await this.#verifyMessage(bytes)
+    for (const bytes of await this.#store.load()) {
+      const stored = await this.messenger.verify(bytes)
       if (stored !== undefined) {
         this.runner.dispatch({ kind: 'restore', stored })
       }
@@ -144,7 +129,10 @@ export class OpenDag {
       asked: (proposal) => this.runner.dispatch({ kind: 'asked', proposal }),
       decided: (decision) => {
         const summary = wire.decodeValue(wire.SUMMARY, decision.value)
-        this.#decisions.set(summary?.number, decision)
+        if (summary !== undefined) {
+          this.#decisions.set(summary.number, decision)
+        }
+
         this.runner.dispatch({ kind: 'decided', proposal: decision })
       },
     })
@@ -198,7 +186,7 @@ export class OpenDag {
 
     const members = this.#agreement.members()
     ended.throwIfAborted()
-    this.#agreement.requireSend?.()
+    this.#agreement.requireSend()
 
     if (!members.includes(self.id)) {
       throw dagError('not-allowed')
@@ -217,100 +205,12 @@ export class OpenDag {
     this.runner.dispatch({ kind: 'append', vertex })
   }
 
-  // ---- messages ---------------------------------------------------------------------------------
-
-  /**
-   * A message begins with the scope. Each member's messages are verified in a queue of their own,
-   * so that a flood delays only its sender.
-   */
-  receive(from: Endpoint, bytes: Uint8Array): void {
-    if (!equalBytes(bytes.subarray(0, this.#scope.length), utf8(this.#scope))) {
-      return
-    }
-
-    if (!this.#agreement.peers().some(({ id }) => id === from.id)) {
-      return this.#host.report.dropped('not-a-member')
-    }
-
-    const inbox = this.#inboxes.get(from.id) ?? { bytes: 0, queue: new SerialQueue() }
-    const cost = bytes.length + MESSAGE_OVERHEAD_BYTES
-    if (inbox.bytes + cost > uncheckedBytesMax(from.id, this.#agreement)) {
-      return this.#host.report.dropped('rate-limited')
-    }
-
-    this.#inboxes.set(from.id, inbox)
-    inbox.bytes += cost
-
-    const handle = async () => {
-      const check = () => this.#verifyMessage(bytes.subarray(this.#scope.length))
-      const isValidator = this.#agreement.validators().includes(from.id)
-      const message = await (isValidator ? check() : this.#nonValidatorChecks.run(check))
-
-      inbox.bytes -= cost
-
-      if (inbox.bytes === 0) {
-        this.#inboxes.delete(from.id)
-      }
-
-      if (message === undefined) {
-        this.#host.report.dropped('malformed')
-      } else {
-        this.runner.dispatch({ ...message, from })
-      }
-    }
-
-    inbox.queue.run(handle).catch((error) => this.#resource.end(error))
-  }
-
-  /** Decodes a message, and verifies its vertices. Resolves to undefined if it is invalid. */
-  async #verifyMessage(bytes: Uint8Array): Promise<wire.Message | undefined> {
-    const message = t.tryDecode(wire.MESSAGE, bytes)
-    if (message?.kind !== 'vertices') {
-      return message
-    }
-
-    const { pending } = this.machine.pool
-    const vertices: wire.Vertex[] = []
-
-    for (const encoded of message.vertices) {
-      const vertex = await wire.checkVertex(this.#host.suite, this.#scope, encoded, pending)
-      if (vertex === undefined || this.#resource.closed.aborted) {
-        return undefined
-      }
-
-      vertices.push(vertex)
-    }
-
-    return { kind: 'vertices', vertices }
-  }
-
-  #send(to: Endpoint, message: wire.Message): void {
-    const bytes = concat([utf8(this.#scope), wire.encodeMessage(message)])
-    const isLarge = message.kind !== 'sync' && bytes.length > LARGE_ANSWER_BYTES
-    if (isLarge && this.#downloading.has(to.id)) {
-      return
-    }
-
-    if (isLarge) {
-      this.#downloading.add(to.id)
-    }
-
-    const done = () => {
-      if (isLarge) {
-        this.#downloading.delete(to.id)
-      }
-    }
-
-    // A failed send is harmless, because members request whatever they lack.
-    this.#host.peers.send(to, bytes, { share: 'consensus', mayHandshake: true }).then(done, done)
-  }
-
   // ---- the machine's effects --------------------------------------------------------------------
 
   #perform(effect: Effect): void {
     switch (effect.kind) {
       case 'send':
-        return this.#send(effect.to as Endpoint, effect.message)
+        return this.messenger.send(effect.to as Endpoint, effect.message)
 
       case 'ready':
         this.#resource.emit('vertex', toPublicVertex(effect.vertex))
@@ -351,13 +251,10 @@ export class OpenDag {
    * ask us for it, and we must be able to supply it even after a reload.
    */
   #storeAndApprove(proposalId: string, batch: Batch): void {
-    if (!this.#storedBatches.has(batch)) {
-      const { number, digest, vertices } = batch
-      void this.#save(`${number - 1}/1/${digest}`, { kind: 'vertices', vertices })
-      this.#storedBatches.add(batch)
-    }
+    this.#store.saveBatch(batch)
 
-    void this.#saving.settled().then(() => {
+    // If the write fails, the DAG has closed by the time the store settles.
+    void this.#store.settled().then(() => {
       if (!this.#resource.closed.aborted) {
         this.#agreement.approve(proposalId)
       }
@@ -370,7 +267,7 @@ export class OpenDag {
    */
   #applyCheckpoint(checkpoint: wire.Checkpoint, batch: Batch | undefined): void {
     const { number } = checkpoint
-    void this.#save(`${number}/0`, { kind: 'checkpoint', checkpoint })
+    this.#store.saveCheckpoint(checkpoint)
     this.data = copyData(checkpoint)
 
     const finalVertices = batch === undefined ? [] : this.toFinalVertices(batch)
@@ -428,27 +325,5 @@ export class OpenDag {
         },
       }
     })
-  }
-
-  /**
-   * Stores a checkpoint or a batch. Storing a checkpoint also deletes all entries with earlier
-   * keys. Entries with later keys are kept, because another tab may be further ahead than we are.
-   */
-  #save(key: string, message: wire.Message): Promise<unknown> {
-    const storage = storageBelow(this.#host.storage, `${this.#scope}/`)
-    const save = async () => {
-      const old = message.kind === 'checkpoint' ? await storage.list('', { before: key }) : []
-      const deletions = old.map(([oldKey]) => [oldKey, undefined] as const)
-      await storage.commit(new Map([...deletions, [key, wire.encodeMessage(message)]]))
-    }
-
-    const failed = (cause: unknown) =>
-      void this.#resource.end(
-        new WaypostError('storage-failed', 'the DAG could not be stored', { cause }),
-      )
-
-    // The failure is handled inside the queued task. That closes the DAG before `#storeAndApprove`,
-    // which waits for this queue, could approve a batch that was not stored.
-    return this.#saving.run(() => save().catch(failed))
   }
 }

@@ -22,16 +22,29 @@ import { MAILBOX_SALT_BYTES } from '../../protocol/private/frames.ts'
 import { ADDRESS_DAYS } from '../../protocol/private/limits.ts'
 import type { FeatureHost } from '../core/index.ts'
 
+interface StoredPrekey {
+  readonly seed: Uint8Array
+  readonly madeAtMs: number
+}
+
 interface OwnState {
   /** Together with our peer id, this determines the id of our mailbox. */
   readonly salt: Uint8Array
   readonly accessKey: Uint8Array
   /** Our prekeys, newest first. */
-  readonly prekeys: readonly { readonly seed: Uint8Array; readonly madeAtMs: number }[]
+  readonly prekeys: readonly StoredPrekey[]
   /** Our order of preference among hops, which keeps our route the same across reloads. */
   readonly ranking: readonly PeerId[]
   /** When our newest address expires, in seconds since 1970. */
   readonly endSeconds: number
+}
+
+interface AddressChanges {
+  /** The delivery hop that we use now. */
+  readonly delivery?: PeerId | undefined
+  readonly ranking?: readonly PeerId[]
+  /** Replaces the access key, so that our mailbox stops accepting earlier addresses. */
+  readonly renew?: boolean
 }
 
 const OWN_KEY = 'own'
@@ -47,6 +60,7 @@ const CONTACTS_MAX = 1_000
 export class AddressBook {
   /** Our own address. It is undefined until this user has a delivery hop. */
   address: PrivateAddress | undefined
+  /** The key pairs of `own.prekeys`, with which we open messages. */
   prekeys: readonly KemKeyPair[] = []
   own: OwnState
   readonly contacts = new BoundedMap<PeerId, PrivateAddress>(CONTACTS_MAX, (_, id) =>
@@ -89,69 +103,69 @@ export class AddressBook {
    * Issues a new address if the delivery hop has changed, if `renew` is set, or if the current
    * address is a day old. The secrets are stored before the address is used.
    */
-  update(
-    nowMs: number,
-    changes: { delivery?: PeerId | undefined; ranking?: readonly PeerId[]; renew?: boolean } = {},
-  ): Promise<void> {
-    return this.#updating.run(async () => {
-      const { storage, suite, self } = this.#host
-      const {
-        delivery = this.address?.delivery,
-        ranking = this.own.ranking,
-        renew = false,
-      } = changes
+  update(nowMs: number, changes: AddressChanges = {}): Promise<void> {
+    return this.#updating.run(() => this.#update(nowMs, changes))
+  }
 
-      const endSeconds = Math.floor((nowMs + ADDRESS_DAYS * DAY_MS) / 1_000)
-      const isFirstUpdate = this.prekeys.length === 0
-      const isADayOld = endSeconds - this.own.endSeconds > DAY_MS / 1_000
-      const isDue = isFirstUpdate || isADayOld
-      const needsAddress = isDue || renew || delivery !== this.address?.delivery
-      if (!needsAddress && ranking === this.own.ranking) {
-        return
+  async #update(nowMs: number, changes: AddressChanges): Promise<void> {
+    const { suite } = this.#host
+    const { delivery = this.address?.delivery, ranking = this.own.ranking, renew } = changes
+
+    const endSeconds = Math.floor((nowMs + ADDRESS_DAYS * DAY_MS) / 1_000)
+    const isFirstUpdate = this.prekeys.length === 0
+    const isADayOld = endSeconds - this.own.endSeconds > DAY_MS / 1_000
+    const isDue = isFirstUpdate || isADayOld
+
+    const needsAddress = isDue || renew || delivery !== this.address?.delivery
+    if (!needsAddress) {
+      if (ranking !== this.own.ranking) {
+        await this.#saveOwn({ ...this.own, prekeys: this.#retainedPrekeys(nowMs), ranking })
       }
+      return
+    }
 
-      // Drop the prekeys that nobody can use any more, and add a new one if the newest is old.
-      const prekeys = this.own.prekeys.filter(
-        ({ madeAtMs }) => nowMs - madeAtMs < PREKEY_RETENTION_MS,
-      )
-      const prekeyAgeMs = nowMs - (prekeys[0]?.madeAtMs ?? 0)
-      if (isDue && prekeyAgeMs > MAIL_PREKEY_ROTATION_MS) {
-        prekeys.unshift({ seed: suite.random(SIZES.kemSeed), madeAtMs: nowMs })
-      }
+    const prekeys = this.#retainedPrekeys(nowMs)
+    const prekeyAgeMs = nowMs - (prekeys[0]?.madeAtMs ?? 0)
+    if (isDue && prekeyAgeMs > MAIL_PREKEY_ROTATION_MS) {
+      prekeys.unshift({ seed: suite.random(SIZES.kemSeed), madeAtMs: nowMs })
+    }
 
+    await this.#saveOwn({
+      salt: this.own.salt,
+      accessKey: renew ? suite.random(SIZES.hash) : this.own.accessKey,
+      prekeys,
+      ranking,
       // Contacts recognize the newer of two addresses by its later expiry, so the expiry must
       // increase even if we issue two addresses within a second.
-      const nextEndSeconds = Math.max(endSeconds, this.own.endSeconds + 1)
-      const own = {
-        salt: this.own.salt,
-        accessKey: renew ? suite.random(SIZES.hash) : this.own.accessKey,
-        prekeys,
-        ranking,
-        endSeconds: needsAddress ? nextEndSeconds : this.own.endSeconds,
-      }
-
-      await storage.commit(new Map([[OWN_KEY, encodeCbor([own], 'state')]]))
-      this.own = own
-
-      if (isDue) {
-        this.prekeys = await Promise.all(prekeys.map(({ seed }) => suite.kem.keyPair(seed)))
-      }
-
-      if (!needsAddress || delivery === undefined) {
-        return
-      }
-
-      const mailbox = await privateMailboxId(suite.hash, self.bytes, own.salt)
-      const prekey = (this.prekeys[0] as KemKeyPair).publicKey
-      this.address = {
-        id: self.id,
-        mailbox,
-        accessKey: own.accessKey,
-        delivery,
-        prekey,
-        endSeconds: own.endSeconds,
-      }
+      endSeconds: Math.max(endSeconds, this.own.endSeconds + 1),
     })
+
+    if (isDue) {
+      this.prekeys = await Promise.all(prekeys.map(({ seed }) => suite.kem.keyPair(seed)))
+    }
+
+    if (delivery !== undefined) {
+      this.address = await this.#createAddress(delivery)
+    }
+  }
+
+  /** Leaves out the prekeys that nobody can use any more. */
+  #retainedPrekeys(nowMs: number): StoredPrekey[] {
+    return this.own.prekeys.filter(({ madeAtMs }) => nowMs - madeAtMs < PREKEY_RETENTION_MS)
+  }
+
+  async #saveOwn(own: OwnState): Promise<void> {
+    await this.#host.storage.commit(new Map([[OWN_KEY, encodeCbor([own], 'state')]]))
+    this.own = own
+  }
+
+  async #createAddress(delivery: PeerId): Promise<PrivateAddress> {
+    const { suite, self } = this.#host
+    const { salt, accessKey, endSeconds } = this.own
+    const mailbox = await privateMailboxId(suite.hash, self.bytes, salt)
+    const prekey = (this.prekeys[0] as KemKeyPair).publicKey
+
+    return { id: self.id, mailbox, accessKey, delivery, prekey, endSeconds }
   }
 
   /**
@@ -168,13 +182,13 @@ export class AddressBook {
     this.contacts.set(address.id, tryDecodeAddress(bytes) as PrivateAddress)
 
     if (newest !== known) {
-      this.#store(address.id, bytes)
+      this.#storeContact(address.id, bytes)
     }
   }
 
   forget(id: PeerId): void {
     this.contacts.delete(id)
-    this.#store(id, undefined)
+    this.#storeContact(id, undefined)
   }
 
   /** Returns the newest known address of the same mailbox, which may be the given one. */
@@ -186,7 +200,7 @@ export class AddressBook {
     return isKnownNewer ? known : address
   }
 
-  #store(id: PeerId, bytes: Uint8Array | undefined): void {
+  #storeContact(id: PeerId, bytes: Uint8Array | undefined): void {
     this.#host.storage
       .commit(new Map([[CONTACT_PREFIX + id, bytes]]))
       .catch(this.#host.report.failure('storing a contact'))

@@ -6,7 +6,7 @@
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { decodeMessage } from '../../protocol/core/channels/messages.ts'
-import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
+import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
 import { BODY_ID_BYTES, type EnvelopeBody } from '../../protocol/private/crypto/envelope.ts'
 import { PRIVATE_MESSAGE_BYTES_MAX, SEND_TICKS } from '../../protocol/private/limits.ts'
@@ -119,7 +119,7 @@ export class PrivateChannels {
       throw new TypeError(`${what}: \`to\` is missing; pass the address of the recipient`)
     }
 
-    const timeoutMs = options.timeoutMs ?? SEND_TICKS * this.#context.directory.tickMs
+    const timeoutMs = options.timeoutMs ?? SEND_TICKS * this.#context.clock.tickMs
     return { ...options, timeoutMs }
   }
 
@@ -138,12 +138,16 @@ export class PrivateChannels {
       throw new WaypostError('too-large', problem, { hint: 'Send large data over a normal link.' })
     }
 
-    // Requests and replies come without an id, and their recipient has already been looked up.
-    const { address, kind } =
-      id === undefined ? (to as Recipient) : toRecipient(this.#resolveAddress(to as To), 'message')
+    // Only a plain message comes with an id, and with `to` as the application has given it.
+    if (id !== undefined) {
+      const address = this.#resolveAddress(to as To)
+      return this.#user.send({ kind: 'message', id, to: address, data }, limits)
+    }
 
-    const bodyId = id ?? this.#context.host.suite.random(BODY_ID_BYTES)
-    return this.#user.send({ kind, id: bodyId, to: address, data }, limits)
+    // For a request or a reply, `Channels` passes back the `Recipient` that it got from us.
+    const { address, kind } = to as Recipient
+    const newId = this.#context.host.suite.random(BODY_ID_BYTES)
+    return this.#user.send({ kind, id: newId, to: address, data }, limits)
   }
 
   /** Returns the newest address of a recipient, which is given by an address or by its peer id. */
@@ -153,23 +157,9 @@ export class PrivateChannels {
       throw new TypeError('`to` must be an address, a peer or its id')
     }
 
-    const parsed = isPeerId(text)
-      ? this.#context.book.contacts.get(text)
-      : tryDecodeAddress(fromBase64url(text) ?? new Uint8Array())
-    if (parsed === undefined && isPeerId(text)) {
-      throw new WaypostError('not-found', `no private address of ${text} is known`, {
-        hint: 'Ask the peer for its address.',
-      })
-    }
-
-    if (parsed === undefined) {
-      throw new RangeError(
-        '`to` is not an address from `routes.address()`; check that it is complete',
-      )
-    }
-
-    const address = this.#context.book.newest(parsed)
-    if (address.endSeconds * 1_000 < this.#context.directory.time.nowMs()) {
+    const given = isPeerId(text) ? this.#findContact(text) : toAddress(text)
+    const address = this.#context.book.newest(given)
+    if (address.endSeconds * 1_000 < this.#context.clock.time.nowMs()) {
       throw new WaypostError('not-found', `the address of ${address.id} has expired`, {
         hint: 'Ask for a new address.',
       })
@@ -177,4 +167,26 @@ export class PrivateChannels {
 
     return address
   }
+
+  #findContact(id: PeerId): PrivateAddress {
+    const address = this.#context.book.contacts.get(id)
+    if (address === undefined) {
+      throw new WaypostError('not-found', `no private address of ${id} is known`, {
+        hint: 'Ask the peer for its address.',
+      })
+    }
+
+    return address
+  }
+}
+
+function toAddress(text: string): PrivateAddress {
+  const address = tryDecodeAddress(fromBase64url(text) ?? new Uint8Array())
+  if (address === undefined) {
+    throw new RangeError(
+      '`to` is not an address from `routes.address()`; check that it is complete',
+    )
+  }
+
+  return address
 }

@@ -4,12 +4,14 @@ import type { Random } from '../../protocol/core/base/machine-interface.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { AddressBook } from './address-book.ts'
 import type { Directory } from './directory.ts'
+import type { EdgeClock } from './edge-clock.ts'
 import type { HopLinks } from './hop-links.ts'
 
 export interface RoutesContext {
   readonly host: FeatureHost
   /** Aborted when the routes or the client close. */
   readonly closed: AbortSignal
+  readonly clock: EdgeClock
   readonly directory: Directory
   readonly links: HopLinks
   readonly book: AddressBook

@@ -1,12 +1,10 @@
-// This client's copy of the hop directory, and its estimate of the edge's clock. The client polls
-// the whole list at a fixed rate, so its requests reveal nothing about what it sends or receives.
-//
-// *Hops* are the peers that forward private messages, and their *records* are their signed
-// encryption keys. A *tick* is the unit of time, which all peers count on the edge's clock.
+// This client's copy of the hop directory. *Hops* are the peers that forward private messages, and
+// their *records* are their signed encryption keys. The client polls the whole list at a fixed
+// rate, so its requests reveal nothing about what it sends or receives.
 //
 // The edge serves a *snapshot* of the list, which it renews periodically, so that all peers see the
-// same hops. Each response also has the edge's time, and the ids of newly stored envelopes. That is
-// why this class also counts the ticks, schedules work by them, and passes those ids on.
+// same hops. Each response also has the edge's time, with which we set the clock (edge-clock.ts)
+// that counts *ticks*, the unit of time of private routes.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -16,8 +14,9 @@ import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type HopKey, readHopRecord } from '../../protocol/private/crypto/hop-record.ts'
 import { type HopList, hopsIn, LAYERS, type ListedHop } from '../../protocol/private/directory.ts'
 import { LAYER_HOPS_MAX, POLL_TICKS, WARM_UP_TICKS } from '../../protocol/private/limits.ts'
-import { type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
-import { type Time, watchClock } from '../core/internals.ts'
+import { type FeatureHost, nowMs } from '../core/index.ts'
+import { watchClock } from '../core/internals.ts'
+import { EdgeClock } from './edge-clock.ts'
 import { requestEdge } from './requests.ts'
 
 export interface KeyedHop extends ListedHop {
@@ -25,7 +24,7 @@ export interface KeyedHop extends ListedHop {
 }
 
 /** One version of the hop list, with the tick at which all users switch to it. */
-interface View {
+interface ListVersion {
   readonly fromTick: number
   readonly hops: readonly KeyedHop[]
   readonly digest: Uint8Array
@@ -39,21 +38,19 @@ const RECORDS_MISSING = -1
 /** The shortest tick that an edge may be configured with. */
 const TICK_MS_MIN = 100
 /** How many versions of the list we remember besides the newest. */
-const OLD_VIEWS_MAX = 3
+const OLD_VERSIONS_MAX = 3
 
 export class Directory {
-  /** The length of a tick, and how many ticks a hop's key is valid. Set by the first response. */
-  tickMs = 0
+  readonly clock: EdgeClock
+  /** How many ticks a hop's key is valid. Set by the first response. */
   keyTicks = 0
   /** The newest list. Hops use it to set up their links before users start routing by it. */
   hops: readonly KeyedHop[] = []
-  /** Called with the ids of envelopes that mailboxes have stored. */
+  /** Called after each response, with the ids of the envelopes that mailboxes have just stored. */
   onStored: (ids: readonly string[]) => void = () => {}
   readonly #host: FeatureHost
   readonly #closed: AbortSignal
-  /** How far the edge's clock is ahead of ours. */
-  #aheadMs = 0
-  #views: readonly View[] = []
+  #versions: readonly ListVersion[] = []
   /**
    * The time of the last snapshot that we read, which lets the edge omit the records that we
    * already have. 0 requests all records.
@@ -61,15 +58,10 @@ export class Directory {
   #sinceMs = 0
   #answeredAtMs = 0
 
-  /** A clock for the machines that runs on the edge's time. */
-  readonly time: Time = {
-    nowMs: () => nowMs() + this.#aheadMs,
-    setAlarm: (atMs, ring) => ({ atMs, cancel: setAlarm(atMs - this.#aheadMs, ring).cancel }),
-  }
-
   private constructor(host: FeatureHost, closed: AbortSignal) {
     this.#host = host
     this.#closed = closed
+    this.clock = new EdgeClock(host, closed)
   }
 
   /**
@@ -89,7 +81,7 @@ export class Directory {
       })
     }
 
-    directory.every(POLL_TICKS, () => directory.#read(), { afterTicks: POLL_TICKS })
+    directory.clock.every(POLL_TICKS, () => directory.#read(), { afterTicks: POLL_TICKS })
 
     // Read the edge's time again, because the monotonic clock may have stopped while the device
     // slept. If this read fails, the next poll corrects the clock.
@@ -107,85 +99,46 @@ export class Directory {
   }
 
   get #isLoaded(): boolean {
-    return this.tickMs !== 0
-  }
-
-  get tick(): number {
-    return Math.floor(this.time.nowMs() / this.tickMs)
+    return this.clock.tickMs !== 0
   }
 
   /** False if the edge has not answered for more than one polling interval. */
   get isFresh(): boolean {
-    return nowMs() - this.#answeredAtMs < (POLL_TICKS + 2) * this.tickMs
-  }
-
-  /**
-   * Runs `work` after `afterTicks`, and then every `ticks` until the routes close. A failure is
-   * reported, and does not stop later runs.
-   */
-  every(ticks: number, work: () => Promise<unknown> | undefined, { afterTicks = 0 } = {}): void {
-    let isBusy = false
-    const run = async () => {
-      // Schedule from the planned time, because accumulated drift would make the client skip a
-      // version of the list.
-      const nextMs = alarm.atMs + ticks * this.tickMs
-      alarm = setAlarm(nextMs > nowMs() ? nextMs : nowMs() + ticks * this.tickMs, run)
-
-      if (isBusy) {
-        return
-      }
-
-      isBusy = true
-      await work()?.catch(this.#host.report.failure('periodic work'))
-      isBusy = false
-    }
-
-    if (this.#closed.aborted) {
-      return
-    }
-
-    let alarm = setAlarm(nowMs() + afterTicks * this.tickMs, run)
-    this.#closed.addEventListener('abort', () => alarm.cancel())
+    return nowMs() - this.#answeredAtMs < (POLL_TICKS + 2) * this.clock.tickMs
   }
 
   /** Returns the key with which a cell of this tick is encrypted to the hop. */
   findKey(id: PeerId, tick: number): Uint8Array | undefined {
-    const keys = this.#viewAt(tick).hops.find((hop) => hop.id === id)?.keys
+    const keys = this.#versionAt(tick).hops.find((hop) => hop.id === id)?.keys
     return keys?.find(({ period }) => period === Math.floor(tick / this.keyTicks))?.key
   }
 
   /** Returns the hops that every user's copy of the directory lists in this tick. */
-  usable(tick = this.tick): readonly KeyedHop[] {
-    return this.#viewAt(tick).hops.filter(({ id }) => this.findKey(id, tick) !== undefined)
+  usable(tick = this.clock.tick): readonly KeyedHop[] {
+    return this.#versionAt(tick).hops.filter(({ id }) => this.findKey(id, tick) !== undefined)
   }
 
   /** Returns a hash of the hops and keys in use at this tick. */
   digestAt(tick: number): Uint8Array {
-    return this.#viewAt(tick).digest
+    return this.#versionAt(tick).digest
   }
 
-  #viewAt(tick: number): View {
-    return this.#views.findLast(({ fromTick }) => fromTick <= tick) ?? (this.#views[0] as View)
+  #versionAt(tick: number): ListVersion {
+    return (
+      this.#versions.findLast(({ fromTick }) => fromTick <= tick) ??
+      (this.#versions[0] as ListVersion)
+    )
   }
 
   async #read(): Promise<void> {
     const requestedAtMs = nowMs()
     const list = await requestEdge<HopList>(this.#host, `hops?since=${this.#sinceMs}`, this.#closed)
 
-    // Neither the tick length nor the key lifetime may change after the first response.
-    const isUnchanged =
-      !this.#isLoaded || (list.tickMs === this.tickMs && list.keyTicks === this.keyTicks)
-    const isInRange =
-      list.tickMs >= TICK_MS_MIN && list.keyTicks >= 1 && Number.isSafeInteger(list.atMs)
-    if (!isUnchanged || !isInRange) {
+    if (!this.#hasValidTimes(list)) {
       throw new RangeError('the edge returned an invalid list of hops')
     }
 
-    // The edge read its clock at some point between our request and its response, so those two
-    // times give bounds for the clock offset.
-    const aheadMinMs = list.atMs - nowMs()
-    const aheadMaxMs = list.atMs - requestedAtMs
-    this.#aheadMs = Math.min(Math.max(this.#aheadMs, aheadMinMs), aheadMaxMs)
+    this.clock.synchronize(list.atMs, requestedAtMs)
     this.#answeredAtMs = nowMs()
 
     // If the edge has omitted records that we do not have, probably because we have switched edges,
@@ -200,12 +153,19 @@ export class Directory {
     const digest = await this.#host.suite.hash.sha256(...digestInput(hops, list.keyTicks))
     // Everyone derives the same tick from the list, so all users switch to it at the same moment.
     const snapshotTick = Math.floor(list.frozenAtMs / list.tickMs / POLL_TICKS) * POLL_TICKS
-    const view = { fromTick: snapshotTick + WARM_UP_TICKS, hops, digest }
-    this.#views = [...this.#views.slice(-OLD_VIEWS_MAX), view]
+    const version = { fromTick: snapshotTick + WARM_UP_TICKS, hops, digest }
+    this.#versions = [...this.#versions.slice(-OLD_VERSIONS_MAX), version]
 
-    this.tickMs = list.tickMs
+    this.clock.tickMs = list.tickMs
     this.keyTicks = list.keyTicks
     this.onStored(list.stored)
+  }
+
+  #hasValidTimes({ tickMs, keyTicks, atMs }: HopList): boolean {
+    // Neither the tick length nor the key lifetime may change after the first response.
+    const isUnchanged =
+      !this.#isLoaded || (tickMs === this.clock.tickMs && keyTicks === this.keyTicks)
+    return isUnchanged && tickMs >= TICK_MS_MIN && keyTicks >= 1 && Number.isSafeInteger(atMs)
   }
 
   /** Returns our copy of a hop, unless its records have changed since. */

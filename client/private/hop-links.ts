@@ -24,7 +24,7 @@ interface HopRoom {
 
 export class HopLinks {
   /** Called when a hop has left its room. */
-  onGone: (hop: PeerId) => void = () => {}
+  onHopLeft: (hop: PeerId) => void = () => {}
   readonly #host: FeatureHost
   readonly #closed: AbortSignal
   readonly #rooms = new Map<PeerId, HopRoom>()
@@ -127,7 +127,7 @@ export class HopLinks {
       },
       memberLeft: ({ connectionId }) => {
         if (connectionId === hopRoom.endpoint?.connectionId && !hopRoom.isInterrupted) {
-          this.onGone(hop)
+          this.onHopLeft(hop)
         }
       },
       closed: () => void this.#rooms.delete(hop),

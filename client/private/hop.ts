@@ -36,10 +36,10 @@ export class RunningHop {
     this.#context = context
     this.#wantedLayer = wanted
 
-    const { directory, links, host, closed } = context
-    directory.every(POLL_TICKS, () => this.#renew())
+    const { clock, links, host, closed } = context
+    clock.every(POLL_TICKS, () => this.#renew())
     // In each tick, make sure that we are in our own room and have links to the next layer.
-    directory.every(1, () => {
+    clock.every(1, () => {
       const hops = this.layer === undefined ? [] : [host.self.id, ...this.#nextHops()]
       links.want('hop', hops)
       return undefined
@@ -84,8 +84,9 @@ export class RunningHop {
    * default ten minutes before that period begins.
    */
   async #rotateKeys(): Promise<string[]> {
-    const { host, directory } = this.#context
-    const { tick, keyTicks } = directory
+    const { host, clock, directory } = this.#context
+    const { tick } = clock
+    const { keyTicks } = directory
     const periodAt = (someTick: number) => Math.floor(someTick / keyTicks)
 
     for (const period of this.#keys.keys()) {
@@ -121,7 +122,7 @@ export class RunningHop {
 
   /** Replaces the machine with one for this layer. Without a layer, the hop stops. */
   #switchLayer(layer: Layer | undefined): void {
-    const { directory, links } = this.#context
+    const { clock, directory, links } = this.#context
     this.#runner?.stop()
     this.layer = layer
 
@@ -133,7 +134,7 @@ export class RunningHop {
 
     this.#machine = new HopMachine({
       layer,
-      tickMs: directory.tickMs,
+      tickMs: clock.tickMs,
       usersMax: isServer() ? HOP_USERS_MAX.server : HOP_USERS_MAX.browser,
       random: secureRandom,
       layerOf: (peer) => directory.hops.find(({ id }) => id === peer)?.layer,
@@ -142,7 +143,7 @@ export class RunningHop {
     })
 
     const perform = (effect: HopEffect) => void this.#perform(effect)
-    this.#runner = new MachineRunner(this.#machine, perform, directory.time)
+    this.#runner = new MachineRunner(this.#machine, perform, clock.time)
     this.#runner.dispatch({ kind: 'wake' })
   }
 

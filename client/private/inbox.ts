@@ -24,19 +24,19 @@ export interface InboxListener {
 }
 
 /** When the latest copy of each message was sent, keyed by sender and message id. */
-export type SeenMessages = Map<string, number>
+export type ReceivedMessages = Map<string, number>
 
 interface MailboxPage {
   readonly envelopes: readonly { readonly id: string; readonly envelope: string }[]
   readonly cursor: string
 }
 
-const SEEN = 'seen/'
+const RECEIVED_PREFIX = 'seen/'
 /**
  * Maximum number of message ids that are remembered. Once an id is evicted, a hop that saved the
  * envelope could replay it.
  */
-const SEEN_MAX = 4_096
+const RECEIVED_MAX = 4_096
 /** No mailbox stores an envelope for this long, so an older envelope must be a replay. */
 const AGE_MAX_MS = MAIL_TTL_MS + DAY_MS
 
@@ -44,22 +44,22 @@ export class Inbox {
   /** The access key that this client last set on its mailbox. */
   accessKey: Uint8Array | undefined
   readonly #context: RoutesContext
-  readonly #seen: SeenMessages
+  readonly #received: ReceivedMessages
   readonly #listener: InboxListener
-  /** Messages that the application has not handled yet. */
-  readonly #handling = new Map<string, Promise<unknown>>()
-  /** Ids of envelopes that the mailbox can delete. */
-  readonly #handled: string[] = []
+  /** The deliveries that the application has not finished yet, with the keys of `#received`. */
+  readonly #deliveries = new Map<string, Promise<unknown>>()
+  /** The envelopes that we are done with, and that the next request deletes from the mailbox. */
+  readonly #deletableIds: string[] = []
   #cursor: string | undefined
 
-  constructor(context: RoutesContext, seen: SeenMessages, listener: InboxListener) {
+  constructor(context: RoutesContext, received: ReceivedMessages, listener: InboxListener) {
     this.#context = context
-    this.#seen = seen
+    this.#received = received
     this.#listener = listener
   }
 
-  static async restore({ storage }: FeatureHost): Promise<SeenMessages> {
-    const stored = await storage.list(SEEN)
+  static async restore({ storage }: FeatureHost): Promise<ReceivedMessages> {
+    const stored = await storage.list(RECEIVED_PREFIX)
     const entries = stored.map(([key, bytes]) => ({ key, sentAtMs: new Reader(bytes).u64() }))
 
     // The oldest ids come first, because they are evicted first.
@@ -67,6 +67,7 @@ export class Inbox {
     return new Map(entries.map(({ key, sentAtMs }) => [key, sentAtMs]))
   }
 
+  /** Decrypts and verifies an envelope. If that fails, it counts a drop and returns undefined. */
   async open(envelope: Uint8Array): Promise<EnvelopeBody | undefined> {
     const { suite, self } = this.#context.host
     const { dropped } = this.#context.host.report
@@ -83,7 +84,7 @@ export class Inbox {
    * second delivery.
    */
   async receive(body: EnvelopeBody, via: Via): Promise<unknown> {
-    const { host, directory, closed } = this.#context
+    const { host, clock, closed } = this.#context
     closed.throwIfAborted()
 
     // A *loop* is an envelope that a user sends to itself to test its route. routes.ts has already
@@ -96,7 +97,7 @@ export class Inbox {
       return host.report.dropped('stranger')
     }
 
-    if (Math.abs(directory.time.nowMs() - body.sentAtMs) > AGE_MAX_MS) {
+    if (Math.abs(clock.time.nowMs() - body.sentAtMs) > AGE_MAX_MS) {
       return host.report.dropped('stale')
     }
 
@@ -106,26 +107,26 @@ export class Inbox {
       return this.#listener.receipt(body)
     }
 
-    const key = `${SEEN}${body.from.id}.${toBase64url(body.id)}`
-    const seenAtMs = this.#seen.get(key)
+    const key = `${RECEIVED_PREFIX}${body.from.id}.${toBase64url(body.id)}`
+    const lastSentAtMs = this.#received.get(key)
 
     // Do not send a receipt for a replayed envelope, because the hop that replayed it could watch
     // where the receipts go.
-    const isReplay = seenAtMs !== undefined && seenAtMs >= body.sentAtMs
+    const isReplay = lastSentAtMs !== undefined && lastSentAtMs >= body.sentAtMs
     if (isReplay) {
       host.report.dropped('replayed')
     } else {
       // A later copy means that the sender has missed our receipt. It gets another one, but only
       // the first copy reaches the application.
-      this.#seen.set(key, body.sentAtMs)
+      this.#received.set(key, body.sentAtMs)
       this.#listener.needsReceipt(body)
 
-      if (seenAtMs === undefined) {
-        this.#handling.set(key, this.#deliver(key, body, via))
+      if (lastSentAtMs === undefined) {
+        this.#deliveries.set(key, this.#deliver(key, body, via))
       }
     }
 
-    return this.#handling.get(key)
+    return this.#deliveries.get(key)
   }
 
   async #deliver(key: string, body: EnvelopeBody, via: Via): Promise<void> {
@@ -134,14 +135,14 @@ export class Inbox {
     const changes = new Map<string, Uint8Array | undefined>()
     changes.set(key, new Writer().u64(body.sentAtMs).done())
 
-    const [oldest] = this.#seen.keys()
-    if (this.#seen.size > SEEN_MAX && oldest !== undefined) {
-      this.#seen.delete(oldest)
+    const [oldest] = this.#received.keys()
+    if (this.#received.size > RECEIVED_MAX && oldest !== undefined) {
+      this.#received.delete(oldest)
       changes.set(oldest, undefined)
     }
 
     await this.#context.host.storage.commit(changes)
-    this.#handling.delete(key)
+    this.#deliveries.delete(key)
   }
 
   /**
@@ -151,19 +152,19 @@ export class Inbox {
   async syncMailbox(): Promise<void> {
     const { host, closed } = this.#context
     const { salt, accessKey } = this.#context.book.own
-    const handled = this.#handled.slice(0, MAILBOX_DELETES_MAX)
-    const key = accessKey === this.accessKey ? undefined : toBase64url(accessKey)
-    const request = { salt: toBase64url(salt), accessKey: key, cursor: this.#cursor, handled }
+    const handled = this.#deletableIds.slice(0, MAILBOX_DELETES_MAX)
+    const newKey = accessKey === this.accessKey ? undefined : toBase64url(accessKey)
+    const request = { salt: toBase64url(salt), accessKey: newKey, cursor: this.#cursor, handled }
 
     const page = await requestEdge<MailboxPage>(host, 'mailbox', closed, request)
     this.accessKey = accessKey
     this.#cursor = page.cursor
-    this.#handled.splice(0, handled.length)
+    this.#deletableIds.splice(0, handled.length)
 
     for (const { id, envelope } of page.envelopes) {
       const body = await this.open(fromBase64url(envelope) ?? new Uint8Array())
       Promise.resolve(body && this.receive(body, 'mailbox')).then(
-        () => this.#handled.push(id),
+        () => this.#deletableIds.push(id),
         // The envelope stays in the mailbox, so the next session reads it again.
         host.report.failure('receiving an envelope'),
       )

@@ -77,7 +77,7 @@ export async function openPrivateRoutes(
     const noList = 'openPrivateRoutes: the edge did not return a list of hops'
     resource.timeoutError = () => new WaypostError('edge-unreachable', noList)
 
-    const [directory, book, seen] = await Promise.all([
+    const [directory, book, received] = await Promise.all([
       Directory.open(host, closed),
       AddressBook.open(host),
       Inbox.restore(host),
@@ -86,12 +86,13 @@ export async function openPrivateRoutes(
     const hopCode = hop === false ? undefined : await loadCode(() => import('./hop.ts'))
     closed.throwIfAborted()
 
-    const context = { host, closed, directory, book, links: new HopLinks(host, closed) }
+    const links = new HopLinks(host, closed)
+    const context = { host, closed, clock: directory.clock, directory, book, links }
     const wantedLayer = typeof hop === 'string' ? hop : undefined
     const runningHop = hopCode && new hopCode.RunningHop(context, wantedLayer)
     resource.setState('connected')
 
-    return new Routes(context, seen, runningHop, options)
+    return new Routes(context, received, runningHop, options)
   }
 
   return openHandle(host, {
@@ -109,6 +110,8 @@ export async function openPrivateRoutes(
     api: ({ channels, address, status }, handle) => {
       const channel = ((name, options) =>
         channels.open(name, options, handle)) as PrivateRoutes['channel']
+
+      // The number is the position of the method's options among its arguments.
       return handle.guard({ channel, address, status }, { address: 0 })
     },
   })

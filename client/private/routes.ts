@@ -29,7 +29,7 @@ import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
 import { PrivateChannels } from './channels.ts'
 import type { RoutesContext } from './context.ts'
 import type { RunningHop } from './hop.ts'
-import { Inbox, type SeenMessages } from './inbox.ts'
+import { Inbox, type ReceivedMessages } from './inbox.ts'
 import { RunningUser } from './user.ts'
 
 /**
@@ -52,21 +52,21 @@ export class Routes {
   /** The address that our correspondents were last notified of. */
   #announced: PrivateAddress | undefined
   /** Resolves after the next periodic update of our address. */
-  #nextTick = Promise.withResolvers<void>()
+  #nextAddressUpdate = Promise.withResolvers<void>()
 
   constructor(
     context: RoutesContext,
-    seen: SeenMessages,
+    received: ReceivedMessages,
     hop: RunningHop | undefined,
     { trustedHops = [], shareAddress }: PrivateRoutesOptions,
   ) {
-    const { host, closed, directory } = context
+    const { host, closed, clock } = context
     this.#context = context
     this.#sharesAddress = shareAddress === true
     this.#hop = hop
     this.#user = new RunningUser(context, [...trustedHops] as PeerId[])
     this.channels = new PrivateChannels(context, this.#user)
-    this.#inbox = new Inbox(context, seen, {
+    this.#inbox = new Inbox(context, received, {
       message: (body, via) => this.channels.receive(body, via),
       needsReceipt: ({ from, id }) => {
         this.#noteCorrespondent(from.id)
@@ -85,8 +85,8 @@ export class Routes {
     })
 
     getEdges(host).on('moved', () => this.#inbox.edgeMoved())
-    directory.every(POLL_TICKS, () => this.#inbox.syncMailbox())
-    directory.every(1, () => this.#updateAddress())
+    clock.every(POLL_TICKS, () => this.#inbox.syncMailbox())
+    clock.every(1, () => this.#updateAddress())
   }
 
   status: PrivateRoutes['status'] = () => {
@@ -99,17 +99,17 @@ export class Routes {
 
   address: PrivateRoutes['address'] = async (options = {}) => {
     checkOptions('address', options, ['renew', 'timeoutMs', 'signal'])
-    const { directory, closed, book } = this.#context
-    const { renew = false, timeoutMs = SEND_TICKS * directory.tickMs, signal } = options
+    const { clock, closed, book } = this.#context
+    const { renew = false, timeoutMs = SEND_TICKS * clock.tickMs, signal } = options
 
     const waitForAddress = async () => {
       if (renew) {
-        await book.update(directory.time.nowMs(), { renew })
+        await book.update(clock.time.nowMs(), { renew })
       }
 
       // An address is usable once we have a delivery hop, and our mailbox accepts its access key.
       while (book.address === undefined || book.address.accessKey !== this.#inbox.accessKey) {
-        await this.#nextTick.promise
+        await this.#nextAddressUpdate.promise
       }
 
       return toBase64url(encodeAddress(book.address))
@@ -158,7 +158,7 @@ export class Routes {
     const body = await this.#inbox.open(envelope)
     // A loop is a cell that we sent to ourselves to test the route.
     if (body?.kind === 'loop' && equalBytes(body.id, loopId)) {
-      const sentTick = body.sentAtMs / this.#context.directory.tickMs
+      const sentTick = body.sentAtMs / this.#context.clock.tickMs
       return runner.dispatch({ kind: 'loop', from, sentTick })
     }
 
@@ -211,7 +211,7 @@ export class Routes {
   }
 
   async #updateAddress(): Promise<void> {
-    const { host, directory, book } = this.#context
+    const { host, clock, book } = this.#context
     const { machine } = this.#user
 
     // Our address includes the access key to our mailbox. If a contact has been blocked, we replace
@@ -223,14 +223,14 @@ export class Routes {
       renew: blocked.length > 0,
     }
 
-    await book.update(directory.time.nowMs(), changes)
+    await book.update(clock.time.nowMs(), changes)
 
     for (const peer of blocked) {
       book.forget(peer)
     }
 
-    this.#nextTick.resolve()
-    this.#nextTick = Promise.withResolvers()
+    this.#nextAddressUpdate.resolve()
+    this.#nextAddressUpdate = Promise.withResolvers()
 
     if (book.address !== undefined) {
       this.#announce(book.address)

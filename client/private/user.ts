@@ -38,17 +38,25 @@ import {
 } from '../../protocol/private/limits.ts'
 import { ENDS, SenderMachine } from '../../protocol/private/sender/machine.ts'
 import type { Outgoing } from '../../protocol/private/sender/outbox.ts'
-import type { CellOrder, SenderEffect, SenderInput } from '../../protocol/private/sender/types.ts'
+import type {
+  CellOrder,
+  ItemCargo,
+  SenderEffect,
+  SenderInput,
+} from '../../protocol/private/sender/types.ts'
 import { type CallOptions, MachineRunner, type Via, within } from '../core/index.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
+
+const COVER: Payload = { kind: 'cover' }
 
 /** A message or receipt in the outbox. */
 interface OutboxItem extends Outgoing {
   readonly id: Uint8Array
   readonly to: PrivateAddress
   readonly data: Uint8Array
-  /** The ids of the envelopes in which this message was sent to the recipient's mailbox. */
-  readonly mailed: string[]
+  /** The ids under which the directory will confirm the copies that we sent to the mailbox. */
+  readonly storedIds: string[]
+  /** Completes the call of `send`. A receipt has no such call. */
   readonly resolve?: (via: Via) => void
 }
 
@@ -66,13 +74,13 @@ export class RunningUser {
   readonly #receipts = new Set<OutboxItem>()
 
   constructor(context: RoutesContext, trusted: readonly PeerId[]) {
-    const { host, directory, links, closed, book } = context
+    const { host, clock, directory, links, closed, book } = context
     this.#context = context
     this.#trusted = trusted
     this.loopId = host.suite.random(BODY_ID_BYTES)
     this.machine = new SenderMachine({
       self: host.self.id,
-      tickMs: directory.tickMs,
+      tickMs: clock.tickMs,
       random: secureRandom,
       trusted,
       ranking: book.own.ranking,
@@ -81,13 +89,13 @@ export class RunningUser {
       isOnline: (hop) => directory.isFresh && !links.isInterrupted(hop),
     })
 
-    this.runner = new MachineRunner(this.machine, (effect) => this.#perform(effect), directory.time)
-    links.onGone = (hop) => this.runner.dispatch({ kind: 'gone', hop })
+    this.runner = new MachineRunner(this.machine, (effect) => this.#perform(effect), clock.time)
+    links.onHopLeft = (hop) => this.runner.dispatch({ kind: 'hopLeft', hop })
     // A mailbox cannot send us a receipt, because it does not know who we are. Instead, the list of
     // hops that every client polls includes the ids of the envelopes that have been stored.
     directory.onStored = (ids) => {
-      for (const { mailed, resolve } of this.#messages) {
-        if (mailed.some((id) => ids.includes(id))) {
+      for (const { storedIds, resolve } of this.#messages) {
+        if (storedIds.some((id) => ids.includes(id))) {
           resolve?.('mailbox')
         }
       }
@@ -101,8 +109,8 @@ export class RunningUser {
     message: Pick<OutboxItem, 'kind' | 'id' | 'to' | 'data'>,
     limits: CallOptions,
   ): Promise<Via> {
-    const { directory, closed } = this.#context
-    const { timeoutMs = SEND_TICKS * directory.tickMs, signal } = limits
+    const { clock, closed } = this.#context
+    const { timeoutMs = SEND_TICKS * clock.tickMs, signal } = limits
 
     if (this.#messages.size >= PRIVATE_OUTBOX_MAX) {
       throw new WaypostError(
@@ -128,12 +136,12 @@ export class RunningUser {
    * receipt without an id serves to announce a new address.
    */
   sendReceipt(to: PrivateAddress, id: Uint8Array = new Uint8Array(BODY_ID_BYTES)): void {
-    const { host, directory } = this.#context
+    const { host, clock } = this.#context
     if (this.#receipts.size >= PRIVATE_OUTBOX_MAX) {
       return host.report.dropped('too-much-held')
     }
 
-    const deadlineMs = directory.time.nowMs() + 2 * RETRY_TICKS * directory.tickMs
+    const deadlineMs = clock.time.nowMs() + 2 * RETRY_TICKS * clock.tickMs
     this.#add({ kind: 'receipt', id, to, data: NO_BYTES, deadlineMs }, this.#receipts)
   }
 
@@ -172,10 +180,10 @@ export class RunningUser {
     return new WaypostError('timeout', problem, { hint })
   }
 
-  #add(parts: Omit<OutboxItem, 'mailed' | 'delivery'>, list: Set<OutboxItem>): OutboxItem {
+  #add(parts: Omit<OutboxItem, 'storedIds' | 'delivery'>, list: Set<OutboxItem>): OutboxItem {
     const item = {
       ...parts,
-      mailed: [],
+      storedIds: [],
       delivery: () => this.#context.book.newest(parts.to).delivery,
     }
 
@@ -207,7 +215,7 @@ export class RunningUser {
   }
 
   async #sendCell(order: CellOrder<OutboxItem>): Promise<void> {
-    const { host, directory, links } = this.#context
+    const { host, clock, directory, links } = this.#context
     const { tick, delivery, middle } = order
     const middleKey = directory.findKey(middle, tick)
     const deliveryKey = directory.findKey(delivery, tick)
@@ -218,48 +226,62 @@ export class RunningUser {
     // Sealing fails if the recipient's address has an invalid public key. We then send a cover cell
     // instead, because an observer would notice a tick without a cell.
     const sealed = await this.#sealPayload(order).catch(host.report.failure('sealing a message'))
-    const payload = sealed ?? { kind: 'cover' }
+    const payload = sealed ?? COVER
 
     const box = await sealBoxes(host.suite, { tick, middleKey, delivery, deliveryKey }, payload)
     if (box !== undefined) {
-      directory.time.setAlarm(order.sendAtMs, () =>
+      clock.time.setAlarm(order.sendAtMs, () =>
         links.send(order.entry, { kind: 'cell', tick, next: middle, box }),
       )
     }
   }
 
-  /** Seals the envelope that a cell carries. Resolves to undefined if the cell is only cover. */
-  async #sealPayload({ tick, load }: CellOrder<OutboxItem>): Promise<Payload | undefined> {
+  #sealPayload({ tick, cargo }: CellOrder<OutboxItem>): Promise<Payload> {
+    const sentAtMs = tick * this.#context.clock.tickMs
+    if (cargo === 'cover') {
+      return Promise.resolve(COVER)
+    }
+
+    return cargo === 'loop' ? this.#sealLoop(sentAtMs) : this.#sealItem(cargo, sentAtMs)
+  }
+
+  async #sealLoop(sentAtMs: number): Promise<Payload> {
+    const { suite, self } = this.#context.host
+    const own = this.#context.book.address
+    if (own === undefined) {
+      return COVER
+    }
+
+    const body = { kind: 'loop', id: this.loopId, sentAtMs, from: own, data: NO_BYTES } as const
+    const envelope = await sealPrivateEnvelope(suite, self.key, own, body)
+
+    return envelope === undefined ? COVER : { kind: 'user', mailbox: own.mailbox, envelope }
+  }
+
+  async #sealItem(
+    { item, destination }: ItemCargo<OutboxItem>,
+    sentAtMs: number,
+  ): Promise<Payload> {
     const { suite, self } = this.#context.host
     const from = this.#context.book.address
-    const item = load === 'cover' || load === 'loop' ? undefined : load.item
 
     // A receipt is sent only once, so we can forget it now.
-    if (item !== undefined) {
-      this.#receipts.delete(item)
+    this.#receipts.delete(item)
+
+    if (from === undefined) {
+      return COVER
     }
 
-    if (load === 'cover' || from === undefined) {
-      return undefined
-    }
-
-    // A loop has no item, and is addressed to ourselves.
-    const to = item === undefined ? from : this.#context.book.newest(item.to)
-    const sentAtMs = tick * this.#context.directory.tickMs
-    const body = {
-      kind: envelopeKind(item),
-      id: item?.id ?? this.loopId,
-      sentAtMs,
-      from,
-      data: item?.data ?? NO_BYTES,
-    } as const
+    const to = this.#context.book.newest(item.to)
+    const kind = item.kind === 'receipt' ? 'receipt' : 'message'
+    const body = { kind, id: item.id, sentAtMs, from, data: item.data } as const
 
     const envelope = await sealPrivateEnvelope(suite, self.key, to, body)
     if (envelope === undefined) {
-      return undefined
+      return COVER
     }
 
-    if (load === 'loop' || load.way === 'user') {
+    if (destination === 'user') {
       return { kind: 'user', mailbox: to.mailbox, envelope }
     }
 
@@ -267,7 +289,7 @@ export class RunningUser {
     const digest = await envelopeHash(suite.hash, envelope)
     const day = utcDayNumber(sentAtMs)
     const mac = await accessMac(suite.hash, to.accessKey, parsePeerId(to.mailbox), day, digest)
-    load.item.mailed.push(await storedId(suite.hash, to.mailbox, toEnvelopeId(digest)))
+    item.storedIds.push(await storedId(suite.hash, to.mailbox, toEnvelopeId(digest)))
 
     const put = encodePutRequest({
       priority: 'normal',
@@ -278,12 +300,4 @@ export class RunningUser {
 
     return { kind: 'mailbox', mailbox: to.mailbox, put }
   }
-}
-
-function envelopeKind(item: OutboxItem | undefined): EnvelopeBody['kind'] {
-  if (item === undefined) {
-    return 'loop'
-  }
-
-  return item.kind === 'receipt' ? 'receipt' : 'message'
 }

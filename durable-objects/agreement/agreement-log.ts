@@ -3,13 +3,12 @@
 // agreement. stored-log.ts verifies and stores the log. This class passes the peers' frames to it
 // one at a time, and sends its output through outbox.ts.
 //
-// Each room with an agreement has one such object. When the members decide to ban someone, the
-// object forwards the ban to that room, where room-bans.ts enforces it. The network as a whole has
-// an agreement too, whose members this object chooses from the peers that are connected.
+// Each room with an agreement has one such object. When the members decide to ban someone,
+// ban-forwarder.ts passes the ban on to that room. The network as a whole has an agreement too,
+// whose members this object chooses from the peers that are connected.
 
 import { NEW_AGREEMENT_COST } from '../../protocol/agreement/cost.ts'
 import { EDGE_FRAME, isSync } from '../../protocol/agreement/crypto/wire.ts'
-import type { LedgerEntry } from '../../protocol/agreement/ledger.ts'
 import {
   AGREEMENT_FRAME_BYTES_MAX,
   AGREEMENT_PING_MS,
@@ -42,8 +41,9 @@ import { SocketObject } from '../core/socket-object.ts'
 import type { SocketSettings } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { BUSY, type Upgrade } from '../core/upgrade.ts'
+import { BanForwarder, type Rooms } from './ban-forwarder.ts'
 import { Outbox } from './outbox.ts'
-import { type BanChanges, readUserId } from './room-bans.ts'
+import { readUserId } from './room-bans.ts'
 import { StoredLog } from './stored-log.ts'
 
 /**
@@ -57,21 +57,13 @@ const AGREEMENT_FRAME_COST = 16 * KIB
 const AGREEMENT_SOCKETS_MAX = 1_000
 
 interface LogSettings extends RawValuesOf<typeof AGREEMENT_SETTINGS>, SocketSettings, ServiceEnv {
-  readonly ROOMS: {
-    getByName(name: string): { callFeature(feature: string, changes: BanChanges): Promise<void> }
-  }
+  readonly ROOMS: Rooms
 }
 
 interface Attachment extends Omit<Caller, 'pass'> {
   readonly userId: string | undefined
 }
 
-/** The storage prefix of all decided keys. */
-const DECIDED = 'entry/'
-/** The storage prefix of the bans that have not been forwarded to the room yet. */
-const UNSENT = 'unsent/'
-/** How long we wait before we try again to forward bans to the room. */
-const RETRY_MS = 2_000
 /** How often a network's members are reviewed within `AGREEMENT_MEMBER_AGE_MS`. */
 const REVIEWS_PER_MEMBER_AGE = 12
 
@@ -101,6 +93,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
    * the members learn of that ban.
    */
   readonly #broadcasts: Uint8Array[] = []
+  readonly #bans = new BanForwarder(this.ctx, this.env.ROOMS, this.#alarm)
   readonly #budget = new Budget(this.env, Date.now)
   #log: StoredLog | undefined
   readonly #queue = new SerialQueue()
@@ -182,8 +175,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
     this.#alarm.fired()
     this.sockets.closeExpired()
 
-    if (this.#listBans(UNSENT).length > 0) {
-      await this.#enqueue(() => this.#forwardUnsentBans())
+    if (this.#bans.hasUnsent()) {
+      await this.#enqueue(() => this.#bans.forwardUnsent())
     }
 
     if (this.#isNetworkWide && this.sockets.all.size > 0) {
@@ -195,8 +188,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   erase(): Promise<void> {
     return this.#enqueue(async () => {
       // The room has its own copy of the bans, so we lift them there first.
-      const lifted: BanChanges = this.#listBans(DECIDED).map(([key]) => [key, false])
-      await this.#notifyRoom(lifted)
+      await this.#bans.liftAll()
 
       for (const socket of this.sockets.all.keys()) {
         this.sockets.close(socket, 'edge-busy')
@@ -248,9 +240,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       await this.#log.foundNetwork()
     }
 
-    // Rooms are not backed up, so we resend all bans to the room in case the edge has been restored
-    // from a backup.
-    await this.#notifyRoom(this.#listBans(DECIDED)).catch(() => {})
+    await this.#bans.resendAll()
     return this.#log
   }
 
@@ -260,24 +250,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
       return
     }
 
-    const { payer } = this.sockets.tagsOf(socket)
-
-    // Until the agreement is founded, the only valid frame is a founding vertex.
     if (log.ledger === undefined) {
-      if (!this.#maySend(socket)) {
-        return this.sockets.close(socket, 'not-allowed')
-      }
-
-      const isFounded = await log.found(peer, bytes, payer)
-      if (!isFounded) {
-        return this.sockets.close(socket, 'malformed')
-      }
-
-      for (const waiting of this.sockets.all.keys()) {
-        this.#welcome(waiting, log, '')
-      }
-
-      return
+      return this.#receiveFounding(log, socket, peer, bytes)
     }
 
     // Anything but a sync request needs the right to send. A read-only user can still be listed as
@@ -295,18 +269,39 @@ export class AgreementLog extends SocketObject<LogSettings> {
     }
 
     const numberBefore = log.ledger.number
-    const reply = await log.receive(peer, bytes, payer)
-    if (reply === undefined) {
+    const outcome = await log.receive(peer, bytes, this.sockets.tagsOf(socket).payer)
+    if (outcome.kind === 'invalid') {
       return this.sockets.close(socket, 'malformed')
     }
 
-    if (reply.length > 0 && this.sockets.spendOrClose(socket, AGREEMENT_RATE, reply.length)) {
-      this.#outbox.add(reply, [socket])
+    if (outcome.kind === 'reply') {
+      this.#reply(socket, outcome.frame)
     }
 
     const hasDecided = log.ledger.number > numberBefore
     if (hasDecided) {
-      await this.#forwardUnsentBans()
+      await this.#bans.forwardUnsent()
+    }
+  }
+
+  /** Until the agreement is founded, the only valid frame is a founding vertex. */
+  async #receiveFounding(
+    log: StoredLog,
+    socket: WebSocket,
+    peer: string,
+    bytes: Uint8Array,
+  ): Promise<void> {
+    if (!this.#maySend(socket)) {
+      return this.sockets.close(socket, 'not-allowed')
+    }
+
+    const isFounded = await log.found(peer, bytes, this.sockets.tagsOf(socket).payer)
+    if (!isFounded) {
+      return this.sockets.close(socket, 'malformed')
+    }
+
+    for (const waiting of this.sockets.all.keys()) {
+      this.#welcome(waiting, log, '')
     }
   }
 
@@ -319,6 +314,13 @@ export class AgreementLog extends SocketObject<LogSettings> {
   #welcome(socket: WebSocket, { edge, ledger }: StoredLog, pass: string): void {
     const founding = ledger?.founding.bytes ?? NO_BYTES
     this.sockets.send(socket, encode(EDGE_FRAME, { kind: 'welcome', edge, pass, founding }))
+  }
+
+  /** A reply counts against the rate limit of the socket that asked for it. */
+  #reply(socket: WebSocket, frame: Uint8Array): void {
+    if (this.sockets.spendOrClose(socket, AGREEMENT_RATE, frame.length)) {
+      this.#outbox.add(frame, [socket])
+    }
   }
 
   #maySend(socket: WebSocket): boolean {
@@ -347,42 +349,13 @@ export class AgreementLog extends SocketObject<LogSettings> {
       return
     }
 
-    this.ctx.storage.kv.put(UNSENT + key, { value })
-    this.#alarm.noLaterThan(Date.now() + RETRY_MS)
+    this.#bans.queue(key, value)
 
     for (const [socket, attachment] of this.sockets.all) {
       if (this.#isBanned(attachment)) {
         this.sockets.close(socket, 'not-allowed')
       }
     }
-  }
-
-  async #forwardUnsentBans(): Promise<void> {
-    const changes = this.#listBans(UNSENT)
-    try {
-      await this.#notifyRoom(changes)
-      for (const [key] of changes) {
-        this.ctx.storage.kv.delete(UNSENT + key)
-      }
-    } catch {
-      this.#alarm.noLaterThan(Date.now() + RETRY_MS)
-    }
-  }
-
-  async #notifyRoom(changes: BanChanges): Promise<void> {
-    // The name of a password-protected agreement includes the password's tag. Rooms do not enforce
-    // the bans of such agreements.
-    const hasPassword = this.#name.includes('\n')
-    if (changes.length > 0 && !hasPassword) {
-      await this.env.ROOMS.getByName(this.#name).callFeature('agreement', changes)
-    }
-  }
-
-  #listBans(prefix: string): BanChanges {
-    const entries = [
-      ...this.ctx.storage.kv.list<Pick<LedgerEntry, 'value'>>({ prefix: `${prefix}ban/` }),
-    ]
-    return entries.map(([key, { value }]) => [key.slice(prefix.length), value === true])
   }
 
   #isBanned({ peer, userId }: Attachment): boolean {

@@ -1,7 +1,7 @@
 // The members of a room can ban someone by voting in the room's *agreement*, a shared log of
-// decisions. This file runs in the signaling room and enforces those bans. agreement-log.ts sends
-// each ban here after it has verified the votes, and the room stores it, so that a join needs no
-// call to another object.
+// decisions. This file runs in the signaling room and enforces those bans. ban-forwarder.ts sends
+// each ban here after its votes have been verified, and the room stores it, so that a join needs
+// no call to another object.
 //
 // The edge cannot tell who knows a room's password, so it enforces bans only in rooms without
 // passwords.

@@ -5,9 +5,7 @@
 // so any decision that a client receives has been stored.
 //
 // A *vertex* is a signed proposal to set a key to a value, and is *open* while it awaits a
-// decision. A *ballot* is what a vote signs, and a *certificate* holds the votes that decided a
-// vertex. An *epoch* is the member list in force. A *checkpoint* is a shortened history for new
-// peers of a network: only the newest decision for each key, certified by the edge.
+// decision. A *certificate* holds the votes that decided a vertex.
 
 import { costOfFounding, costOfMessage } from '../../protocol/agreement/cost.ts'
 import {
@@ -21,6 +19,7 @@ import {
   decodeMessage,
   encodeBatch,
   encodeMessage,
+  ignoreMalformed,
   sortPeers,
 } from '../../protocol/agreement/crypto/wire.ts'
 import {
@@ -29,7 +28,6 @@ import {
   type LedgerEntries,
   type LedgerEntry,
 } from '../../protocol/agreement/ledger.ts'
-import { CHECKPOINT_PAGE } from '../../protocol/agreement/limits.ts'
 import {
   type LogEffect,
   LogMachine,
@@ -37,12 +35,13 @@ import {
 } from '../../protocol/agreement/log/machine.ts'
 import type { Caller } from '../../protocol/agreement/settings.ts'
 import type { Ballot, Certificate, Message, Vertex, Vote } from '../../protocol/agreement/types.ts'
-import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
 import { SIZES, type SigningKey } from '../../protocol/core/crypto/suite.ts'
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { suite } from '../core/native-suite.ts'
+import { CheckpointIndex } from './checkpoint-index.ts'
 
 /** The edge adds decisions to a `sync` response until the response reaches this size. */
 const SYNC_BYTES = 512 * KIB
@@ -64,23 +63,20 @@ interface Head {
   readonly bytes: number
 }
 
-/**
- * Points to the newest decision for a key in a network's agreement. `signed` caches the edge's
- * checkpoint certificate for that decision.
- */
-interface NewestDecision {
-  readonly number: number
-  readonly signed?: Uint8Array
-}
-
-/** The number is padded, so that the rows are listed in the order of their decisions. */
-const newestRow = (number: number) => `newest/${String(number).padStart(10, '0')}`
+/** What became of a peer's frame. */
+export type FrameOutcome =
+  | { readonly kind: 'handled' }
+  /** The frame was a `sync` request, and `frame` is the response. */
+  | { readonly kind: 'reply'; readonly frame: Uint8Array }
+  /** The frame was malformed or forged. */
+  | { readonly kind: 'invalid' }
 
 export class StoredLog {
   /** The id of the edge's key for this agreement. */
   readonly edge: PeerId
   readonly #owner: LogOwner
   readonly #key: SigningKey
+  readonly #checkpoint: CheckpointIndex
   #machine: LogMachine | undefined
 
   static exists(kv: SyncKvStorage): boolean {
@@ -106,11 +102,20 @@ export class StoredLog {
     this.#owner = owner
     this.edge = edge
     this.#key = key
+    this.#checkpoint = new CheckpointIndex(owner.kv)
   }
 
   /** Undefined until the agreement is founded. */
   get ledger(): Ledger | undefined {
     return this.#machine?.ledger
+  }
+
+  get #foundedMachine(): LogMachine {
+    if (this.#machine === undefined) {
+      throw new TypeError('the agreement has not been founded yet')
+    }
+
+    return this.#machine
   }
 
   // ---- founding, and the members of a network ---------------------------------------------------
@@ -120,7 +125,7 @@ export class StoredLog {
    * unless the bytes are a valid founding vertex signed by that peer.
    */
   async found(peer: string, bytes: Uint8Array, payer?: Payer): Promise<boolean> {
-    const message = await decodeMessage(suite.hash, bytes).catch(() => undefined)
+    const message = await decodeMessage(suite.hash, bytes).catch(ignoreMalformed)
     if (message?.kind !== 'proposal') {
       return false
     }
@@ -168,7 +173,7 @@ export class StoredLog {
     members: readonly string[],
     connected: readonly Omit<Caller, 'pass'>[],
   ): Promise<void> {
-    const { founding, number, open } = this.ledger as Ledger
+    const { founding, number, open } = this.#foundedMachine.ledger
     const value = sortPeers(members)
 
     const isSameList = (vertex: Vertex) =>
@@ -204,25 +209,22 @@ export class StoredLog {
    */
   async #certify(number: number, vertex: Vertex): Promise<Certificate> {
     const ballot = { phase: 'commit', number, round: 0, vertex: vertex.id } as const
-    const vote = await this.#signVote(ballot, new Epoch((this.ledger as Ledger).founding))
+    const vote = await this.#signVote(ballot, new Epoch(this.#foundedMachine.ledger.founding))
     return { ...vote, kind: 'certificate', vertex, votes: [vote] }
   }
 
   // ---- messages from peers ----------------------------------------------------------------------
 
-  /**
-   * Handles a peer's frame, and resolves to the reply, which may be empty. Resolves to undefined if
-   * the frame is malformed or forged. Calls must not overlap.
-   */
-  async receive(from: string, bytes: Uint8Array, payer?: Payer): Promise<Uint8Array | undefined> {
-    const message = await checkMessage(suite, this.ledger as Ledger, bytes)
+  /** Handles a peer's frame, once the agreement is founded. Calls must not overlap. */
+  async receive(from: string, bytes: Uint8Array, payer?: Payer): Promise<FrameOutcome> {
+    const message = await checkMessage(suite, this.#foundedMachine.ledger, bytes)
     if (message === 'malformed' || message === 'forged') {
-      return undefined
+      return { kind: 'invalid' }
     }
 
     // An honest member's vote may arrive after its decision is over.
     if (message === 'other-number') {
-      return NO_BYTES
+      return { kind: 'handled' }
     }
 
     if (message.kind === 'sync') {
@@ -231,16 +233,16 @@ export class StoredLog {
         ? await this.#checkpointFrom(message.number)
         : this.#messagesSince(message.number)
 
-      return encodeBatch(messages)
+      return { kind: 'reply', frame: encodeBatch(messages) }
     }
 
     // Only its proposer may submit a proposal.
     if (message.kind === 'proposal' && message.vertex.proposer !== from) {
-      return NO_BYTES
+      return { kind: 'handled' }
     }
 
     const { budget } = this.#owner
-    const cost = costOfMessage(message, bytes.length, (this.ledger as Ledger).epoch)
+    const cost = costOfMessage(message, bytes.length, this.#foundedMachine.ledger.epoch)
     if (cost !== undefined) {
       await budget.pay(payer, cost)
     }
@@ -252,7 +254,7 @@ export class StoredLog {
       budget.refund(payer, cost)
     }
 
-    return NO_BYTES
+    return { kind: 'handled' }
   }
 
   /**
@@ -260,7 +262,7 @@ export class StoredLog {
    * messages of the decision in progress.
    */
   #messagesSince(first: number): readonly Uint8Array[] {
-    const { ledger, current } = this.#machine as LogMachine
+    const { ledger, current } = this.#foundedMachine
     const messages: Uint8Array[] = []
     let number = Math.max(1, first)
     let bytes = 0
@@ -277,8 +279,8 @@ export class StoredLog {
   }
 
   /**
-   * Resolves to one page of the checkpoint. If there are more pages, the trailing `head` message
-   * prompts the peer to request the next one.
+   * Resolves to one page of the checkpoint (see checkpoint-index.ts). If there are more pages, the
+   * trailing `head` message prompts the peer to request the next one.
    */
   async #checkpointFrom(first: number): Promise<readonly Uint8Array[]> {
     const { kv } = this.#owner
@@ -289,26 +291,12 @@ export class StoredLog {
       return this.#messagesSince(first)
     }
 
-    const range = { start: newestRow(first), end: newestRow(last + 1), limit: CHECKPOINT_PAGE }
-    const rows = [...kv.list<NewestDecision>(range)]
-    const messages: Uint8Array[] = []
+    const { messages, isComplete } = await this.#checkpoint.page(first, last, async (number) => {
+      const stored = kv.get(`decision/${number}`) as Uint8Array
+      const { vertex } = (await decodeMessage(suite.hash, stored)) as Certificate
+      return encodeMessage(await this.#certify(number, vertex)).slice()
+    })
 
-    for (const [row, { number, signed }] of rows) {
-      // Each decision is certified when a peer first asks for it, and the result is cached.
-      let bytes = signed
-      if (bytes === undefined) {
-        const stored = kv.get(`decision/${number}`) as Uint8Array
-        const { vertex } = (await decodeMessage(suite.hash, stored)) as Certificate
-        const certificate = await this.#certify(number, vertex)
-
-        bytes = encodeMessage(certificate).slice()
-        kv.put(row, { number, signed: bytes })
-      }
-
-      messages.push(bytes)
-    }
-
-    const isComplete = rows.at(-1)?.[1].number === last
     const ending = isComplete ? this.#messagesSince(last + 1) : [this.#headMessage()]
     return [...messages, ...ending]
   }
@@ -332,10 +320,8 @@ export class StoredLog {
     const entries: LedgerEntries = {
       get: (key) => kv.get<LedgerEntry>(`entry/${key}`),
       set: (key, entry) => {
-        // Keep the index for checkpoints, in which this decision replaces the key's previous one.
         if (this.ledger?.isNetworkWide) {
-          kv.delete(newestRow(entries.get(key)?.number ?? 0))
-          kv.put(newestRow(entry.number), { number: entry.number })
+          this.#checkpoint.replace(entries.get(key)?.number ?? 0, entry.number)
         }
 
         kv.put(`entry/${key}`, entry)
@@ -371,7 +357,7 @@ export class StoredLog {
       return []
     }
 
-    const effects = (this.#machine as LogMachine).receive({ kind: 'message', from, message })
+    const effects = this.#foundedMachine.receive({ kind: 'message', from, message })
     for (const effect of effects) {
       // A vote is always the last effect, so this `await` never splits one input's writes across
       // transactions.
@@ -420,8 +406,9 @@ export class StoredLog {
     this.#owner.decided(vertex)
   }
 
-  async #signVote(ballot: Ballot, epoch = (this.ledger as Ledger).epoch): Promise<Vote> {
-    const { founding } = this.ledger as Ledger
+  /** A *ballot* is what a vote signs, and `epoch` is the member list under which it counts. */
+  async #signVote(ballot: Ballot, epoch = this.#foundedMachine.ledger.epoch): Promise<Vote> {
+    const { founding } = this.#foundedMachine.ledger
     return {
       kind: 'vote',
       ...ballot,

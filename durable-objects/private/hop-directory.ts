@@ -29,17 +29,17 @@ import { hops, rounds } from './schema.ts'
 
 type Row = typeof hops.$inferSelect
 
+/** The table `rounds` has a single row, and this is its key. */
+const SNAPSHOT_KEY = 1
+
 export class HopDirectory implements HopDirectoryService {
   readonly #settings
   /** A hop is removed unless it renews its entry within this time. */
   readonly #entryLifetimeMs: number
   readonly #tables: Tables
   readonly #rows: Map<string, Row>
-  /**
-   * The snapshot of the list that everyone gets during the current polling period, or *round*.
-   * `one` is the constant key of the single row that stores it.
-   */
-  #frozen: typeof rounds.$inferSelect
+  /** The version of the list that everyone gets during the current polling period, or *round*. */
+  #snapshot: typeof rounds.$inferSelect
 
   constructor(ctx: DurableObjectState, env: PrivateSettings) {
     this.#settings = {
@@ -52,27 +52,28 @@ export class HopDirectory implements HopDirectoryService {
     const db = this.#tables.read()
     const rows = db?.select().from(hops).all() ?? []
     this.#rows = new Map(rows.map((row) => [row.id, row]))
-    this.#frozen = db?.select().from(rounds).get() ?? { one: 1, atMs: 0, hops: [] }
+    this.#snapshot = db?.select().from(rounds).get() ?? { one: SNAPSHOT_KEY, atMs: 0, hops: [] }
   }
 
   /** Returns the list of hops, without the records and envelope ids from before `sinceMs`. */
   list(sinceMs: number): HopList {
-    const rows = this.#removeExpired()
+    this.#removeExpired()
+    const rows = [...this.#rows.values()]
 
     // Everyone gets the same list during one polling period (a round). If the list could change
     // during a round, a hop could identify users by serving each of them a different key.
     const roundMs = POLL_TICKS * this.#settings.PRIVATE_TICK_MS
     const roundAt = (atMs: number) => Math.floor(atMs / roundMs)
-    if (roundAt(Date.now()) !== roundAt(this.#frozen.atMs)) {
-      this.#freeze(rows)
+    if (roundAt(Date.now()) !== roundAt(this.#snapshot.atMs)) {
+      this.#takeSnapshot(rows)
     }
 
     return {
       atMs: Date.now(),
-      frozenAtMs: this.#frozen.atMs,
+      frozenAtMs: this.#snapshot.atMs,
       tickMs: this.#settings.PRIVATE_TICK_MS,
       keyTicks: this.#settings.PRIVATE_KEY_TICKS,
-      hops: this.#frozen.hops.map((hop) =>
+      hops: this.#snapshot.hops.map((hop) =>
         hop.recordsAtMs >= sinceMs ? hop : { ...hop, records: [] },
       ),
       stored: rows.flatMap(({ stored }) =>
@@ -94,9 +95,9 @@ export class HopDirectory implements HopDirectoryService {
       return undefined
     }
 
-    const others = this.#removeExpired()
-      .map(({ hop }) => hop)
-      .filter(({ id }) => id !== peer.id)
+    this.#removeExpired()
+
+    const others = [...this.#rows.values()].map(({ hop }) => hop).filter(({ id }) => id !== peer.id)
     const row = this.#rows.get(peer.id)
     const known = row?.hop
     const stored = row?.stored ?? []
@@ -140,22 +141,22 @@ export class HopDirectory implements HopDirectoryService {
   }
 
   /**
-   * Freezes the list for this round. The list is stored because the object may be evicted between
+   * Fixes the list for this round. The list is stored because the object may be evicted between
    * requests. An empty list is not stored, so reading the directory of a network without hops
    * causes no writes.
    */
-  #freeze(rows: readonly Row[]): void {
-    const set = { one: 1, atMs: Date.now(), hops: rows.map(({ hop }) => hop) }
+  #takeSnapshot(rows: readonly Row[]): void {
+    const snapshot = { one: SNAPSHOT_KEY, atMs: Date.now(), hops: rows.map(({ hop }) => hop) }
     if (rows.length > 0) {
       this.#tables
         .write()
         .insert(rounds)
-        .values(set)
-        .onConflictDoUpdate({ target: rounds.one, set })
+        .values(snapshot)
+        .onConflictDoUpdate({ target: rounds.one, set: snapshot })
         .run()
     }
 
-    this.#frozen = set
+    this.#snapshot = snapshot
   }
 
   #save(row: Row): void {
@@ -169,15 +170,13 @@ export class HopDirectory implements HopDirectoryService {
     this.#rows.set(row.id, row)
   }
 
-  /** Deletes the hops that have not renewed their entries in time, and returns the others. */
-  #removeExpired(): Row[] {
+  /** Deletes the hops that have not renewed their entries in time. */
+  #removeExpired(): void {
     for (const [id, { renewedAtMs }] of this.#rows) {
       if (Date.now() - renewedAtMs >= this.#entryLifetimeMs) {
         this.#rows.delete(id)
         this.#tables.write().delete(hops).where(eq(hops.id, id)).run()
       }
     }
-
-    return [...this.#rows.values()]
   }
 }

@@ -3,49 +3,36 @@
 // protocol/agreement), and those who vote are the *validators*. The host, which runs this machine,
 // verifies signatures and connects the machine to the agreement.
 //
-// A *vertex* is one signed change. The *pool* holds the pending vertices, and a vertex is *ready*
-// once all its ancestors have arrived. A *batch* is the set of vertices that one decision makes
-// final. It is proposed as a *summary*, which names its *tips*, the vertices without children. A
-// *checkpoint* is the state after a batch.
+// A *vertex* is one signed change. A *batch* is the set of vertices that one decision makes final,
+// and a *checkpoint* is the state after it. The pool (pool.ts) holds the vertices until then.
 //
-// An author sends each vertex to all validators at once. They take turns to propose the pending
-// vertices as the next batch. A validator approves a proposal only once it holds every ancestor of
-// the tips, has validated them, and has computed the same order and checkpoint as the proposer. It
-// stores the batch before it approves, so honest validators can supply every batch that is ever
-// decided. The other members fetch each decided batch from one validator, and check it against the
-// decision.
+// An author sends each vertex to all validators at once. They take turns (turns.ts) to propose a
+// *summary* of the next batch, which names the batch's newest vertices, its *tips*. A validator
+// approves a proposal only once it holds every ancestor of the tips, has validated them, and has
+// computed the same order and checkpoint as the proposer. It stores the batch before it approves,
+// so honest validators can supply every batch that is ever decided. The other members fetch each
+// decided batch from one validator, and check it against the decision.
 //
 // Whatever is missing is requested with `sync`. The answer is a single message, and a proposal is
 // checked against that message as well as the pool. A hostile author can therefore fill its share
 // of two members' pools with different vertices, and still not stop them from approving each
 // other's proposals. A member that is behind replays the decided batches, or jumps to a checkpoint
-// if they have been pruned.
+// if they have been pruned (skip-plan.ts).
 
 import * as t from '../core/base/codec.ts'
 import type { Machine } from '../core/base/machine-interface.ts'
-import { FULL, take } from '../core/base/token-bucket.ts'
-import { NEVER } from '../core/base/units.ts'
 import { type Batch, computeOutcome, FIRST_CHECKPOINT, type Outcome, totalBytes } from './batch.ts'
 import * as wire from './crypto/wire.ts'
-import { answerRateFor, HISTORY_BYTES_MAX, hostileMax, LIFETIME_CHECKPOINTS } from './limits.ts'
+import { HISTORY_BYTES_MAX, LIFETIME_CHECKPOINTS } from './limits.ts'
 import { type FindVertex, Pool } from './pool.ts'
 import { type Peer, RequestSchedule, WAIT_MIN_MS } from './requests.ts'
+import { SkipPlan } from './skip-plan.ts'
+import { type Sync, SyncServer } from './sync-server.ts'
+import { TURN_MS, Turns } from './turns.ts'
 import type { Context, Effect, Input, Proposal } from './types.ts'
 
-/** How often the machine checks its deadlines while it has ready vertices. */
+/** How often the machine checks its deadlines while it has vertices to propose. */
 const TICK_MS = 100
-/** How long a validator has to get its proposal decided, before the next one makes its own. */
-const TURN_MS = 3_000
-/**
- * Turns last this many times longer while messages await verification, or once we have approved a
- * proposal, because the vote is then probably just slow. Turns still end, because a hostile
- * proposer may have shown its batch to too few validators.
- */
-const TURN_STRETCH = 4
-/** How many requests of one member we answer. The burst lets it replay our whole history. */
-const SYNC_RATE = { perSecond: 2, burst: LIFETIME_CHECKPOINTS }
-/** How long we wait for a batch after enough validators have offered a checkpoint instead. */
-const SKIP_WAIT_MS = 12_000
 /**
  * If a vertex has been ready for this many checkpoints, the others may lack it or a hostile
  * proposer may be omitting it.
@@ -57,7 +44,12 @@ type ProposedBatch = t.Infer<typeof wire.SUMMARY> & {
   readonly digest: string
   readonly proposer: string
 }
-type Sync = Extract<wire.Message, { kind: 'sync' }>
+
+type Verdict =
+  | { readonly kind: 'approve'; readonly batch: Batch }
+  /** We cannot approve the proposal now, but look at it again after the next input. */
+  | { readonly kind: 'wait' }
+  | { readonly kind: 'discard' }
 
 export class DagMachine implements Machine<Input, Effect> {
   checkpoint = FIRST_CHECKPOINT
@@ -80,29 +72,15 @@ export class DagMachine implements Machine<Input, Effect> {
    * for each, which bounds the work and memory that a hostile proposer can cost us.
    */
   readonly #computedProposers = new Set<string>()
-  /** The token bucket that limits each member's requests. */
-  readonly #syncBuckets = new Map<string, number>()
-  /** The validators who have sent us a later checkpoint in place of the next batch. */
-  readonly #skippers = new Set<string>()
-  /** From this time on, we accept a checkpoint in place of the batch. */
-  #skipAtMs = NEVER
-  /** Whether we have proposed, and approved, a batch for the next decision. */
-  #hasProposed = false
-  #hasApproved = false
-  /**
-   * When we began to vote on the next decision. We approve a proposal only once its proposer's turn
-   * has come, counted from this time.
-   */
-  #votingBeganAtMs = NEVER
-  /**
-   * When the first turn to propose begins, from which we count the wait for our own. It is set once
-   * a vertex is ready.
-   */
-  #turnsBeginAtMs = NEVER
+  readonly #syncServer: SyncServer
+  readonly #skipPlan = new SkipPlan()
+  #turns: Turns
   readonly #requests = new RequestSchedule()
 
   constructor(context: Context) {
     this.#context = context
+    this.#turns = this.#createTurns()
+    this.#syncServer = new SyncServer(context, this.pool, (digest) => this.#findBatch(digest))
   }
 
   get isBehind(): boolean {
@@ -124,7 +102,7 @@ export class DagMachine implements Machine<Input, Effect> {
     while (this.#replayNext(find)) {}
 
     for (const vertex of received.values()) {
-      if (!this.#admit(vertex)) {
+      if (this.#admit(vertex) !== 'valid') {
         received.delete(vertex.id)
       }
     }
@@ -190,8 +168,7 @@ export class DagMachine implements Machine<Input, Effect> {
         return this.#beginTurns()
 
       case 'proposalFailed':
-        this.#hasProposed = false
-        this.#turnsBeginAtMs = nowMs + TURN_MS
+        return this.#turns.proposalFailed(nowMs)
     }
   }
 
@@ -204,31 +181,31 @@ export class DagMachine implements Machine<Input, Effect> {
       requests.plan(nowMs + requests.waitMs)
       this.wakeAtMs = pool.ready.size > 0 ? nowMs + TICK_MS : requests.atMs
     } else {
-      requests.atMs = NEVER
+      requests.cancel()
       this.wakeAtMs = undefined
     }
   }
 
   // ---- vertices and batches ---------------------------------------------------------------------
 
-  /**
-   * Adds a vertex to the pool if there is room for it. Returns false if it is invalid, or if we
-   * already know it.
-   */
-  #admit(vertex: wire.Vertex): boolean {
-    if (this.pool.isSettled(vertex.id) || this.pool.pending.has(vertex.id)) {
-      return false
+  /** Adds a new, valid vertex to the pool. It counts as valid even if there is no room for it. */
+  #admit(vertex: wire.Vertex): 'valid' | 'invalid' | 'known' {
+    if (this.pool.isKnown(vertex.id)) {
+      return 'known'
     }
 
-    const members = this.#context.members()
-    const isValid = members.includes(vertex.author) && this.#context.validate(vertex)
-    if (isValid && this.pool.hasRoomFor(vertex, this.#context)) {
+    if (!this.#context.members().includes(vertex.author) || !this.#context.validate(vertex)) {
+      this.#effects.push({ kind: 'dropped', reason: 'invalid' })
+      return 'invalid'
+    }
+
+    if (this.pool.hasRoomFor(vertex, this.#context)) {
       this.pool.pending.set(vertex.id, vertex)
     } else {
-      this.#effects.push({ kind: 'dropped', reason: isValid ? 'over-window' : 'invalid' })
+      this.#effects.push({ kind: 'dropped', reason: 'over-window' })
     }
 
-    return isValid
+    return 'valid'
   }
 
   #receiveProposal(
@@ -282,84 +259,71 @@ export class DagMachine implements Machine<Input, Effect> {
 
   /** Proposes the ready vertices once it is our turn. */
   #propose(nowMs: number): void {
-    if (this.pool.ready.size === 0 || this.#hasProposed) {
+    if (this.pool.ready.size === 0 || this.#turns.hasProposed) {
       return
     }
 
-    const { self, batchMs, mayPropose } = this.#context
+    const { batchMs, mayPropose } = this.#context
     // The first ready vertex starts the clock. We collect more for `batchMs`, unless it is overdue.
-    const hasStartedClock = this.#turnsBeginAtMs !== NEVER
-    if (!hasStartedClock) {
+    if (!this.#turns.isScheduled) {
       // The vertices are listed in the order in which they became ready.
       const [readySince = 0] = this.pool.ready.values()
       const isOverdue = readySince + OVERDUE_CHECKPOINTS <= this.checkpoint.number
-      this.#turnsBeginAtMs = nowMs + (isOverdue ? 0 : batchMs)
+      this.#turns.schedule(nowMs + (isOverdue ? 0 : batchMs))
 
       if (isOverdue) {
         this.#requestFromOne(this.#validatorPeers(), 'gossip')
       }
     }
 
-    if (!mayPropose()) {
-      return
-    }
-
-    const isSlow = this.#hasApproved || this.#context.hasBacklog()
-    const waitMs = this.#turnWaitMs(self) * (isSlow ? TURN_STRETCH : 1)
-    if (nowMs < this.#turnsBeginAtMs + waitMs) {
+    if (!mayPropose() || !this.#turns.isOurTurn(nowMs, this.#context.hasBacklog())) {
       return
     }
 
     const { batch } = this.#addCandidate(this.pool.nextBatch())
-    this.#hasProposed = true
+    this.#turns.hasProposed = true
     this.#effects.push({ kind: 'propose', summary: batch.summary })
   }
 
   /** Approves each proposal whose summary we can reproduce, once it is its proposer's turn. */
   #vote(find: FindVertex, nowMs: number): void {
-    this.#votingBeganAtMs = Math.min(this.#votingBeganAtMs, nowMs)
+    this.#turns.beginVoting(nowMs)
 
     for (const [id, proposed] of this.#unapproved) {
-      const isCurrent = proposed.number === this.checkpoint.number + 1
-      const needsComputing = !this.#candidates.has(proposed.digest)
-      const isOverLimit = needsComputing && this.#computedProposers.has(proposed.proposer)
-      if (!isCurrent || isOverLimit) {
+      const verdict = this.#examine(proposed, find, nowMs)
+      if (verdict.kind !== 'wait') {
         this.#unapproved.delete(id)
-        continue
       }
 
-      const batch = this.#computeProposed(proposed, find)?.batch
-      if (batch === undefined) {
-        continue
+      if (verdict.kind === 'approve') {
+        this.#turns.hasApproved = true
+        this.#effects.push({ kind: 'approve', id, batch: verdict.batch })
       }
-
-      this.#computedProposers.add(proposed.proposer)
-      // The summary does not match what we computed from its tips, so we do not approve it.
-      if (batch.digest !== proposed.digest) {
-        continue
-      }
-
-      // If we approved proposals out of turn, a quick hostile proposer could win every decision,
-      // and omit a vertex until it expires.
-      if (nowMs < this.#votingBeganAtMs + this.#turnWaitMs(proposed.proposer)) {
-        continue
-      }
-
-      this.#unapproved.delete(id)
-      this.#hasApproved = true
-      this.#effects.push({ kind: 'approve', id, batch })
     }
   }
 
-  /** Returns how long a validator must wait for its turn. One that is not here comes last. */
-  #turnWaitMs(member: string): number {
-    const others = this.#validatorPeers().map(({ id }) => id)
-    const present = [...new Set([this.#context.self, ...others])].sort()
-    const index = present.indexOf(member)
+  /** Computes a proposed batch if we can, which uses up the one computation of its proposer. */
+  #examine(proposed: ProposedBatch, find: FindVertex, nowMs: number): Verdict {
+    const isCurrent = proposed.number === this.checkpoint.number + 1
+    const needsComputing = !this.#candidates.has(proposed.digest)
+    const isOverLimit = needsComputing && this.#computedProposers.has(proposed.proposer)
+    if (!isCurrent || isOverLimit) {
+      return { kind: 'discard' }
+    }
 
-    // The order of the turns rotates with each checkpoint.
-    const turn = index < 0 ? present.length : (index + this.checkpoint.number) % present.length
-    return turn * TURN_MS
+    const batch = this.#computeProposed(proposed, find)?.batch
+    if (batch === undefined) {
+      return { kind: 'wait' }
+    }
+
+    this.#computedProposers.add(proposed.proposer)
+
+    const isReproduced = batch.digest === proposed.digest
+    if (!isReproduced || !this.#turns.mayApprove(proposed.proposer, nowMs)) {
+      return { kind: 'wait' }
+    }
+
+    return { kind: 'approve', batch }
   }
 
   /**
@@ -370,11 +334,13 @@ export class DagMachine implements Machine<Input, Effect> {
   #beginTurns(): void {
     this.pool.prune(this.checkpoint, this.#context.members())
     this.#computedProposers.clear()
-    this.#hasProposed = false
-    this.#hasApproved = false
-    this.#turnsBeginAtMs = NEVER
-    this.#votingBeganAtMs = NEVER
+    this.#turns = this.#createTurns()
     this.#requests.reset()
+  }
+
+  #createTurns(): Turns {
+    const listOthers = () => this.#validatorPeers().map(({ id }) => id)
+    return new Turns(this.#context.self, this.checkpoint.number, listOthers)
   }
 
   // ---- following decisions ----------------------------------------------------------------------
@@ -421,7 +387,7 @@ export class DagMachine implements Machine<Input, Effect> {
     if (!this.#context.isOpening()) {
       this.#planSkip(from, nowMs)
 
-      if (nowMs < this.#skipAtMs) {
+      if (!this.#skipPlan.isDue(nowMs)) {
         return
       }
     }
@@ -431,30 +397,15 @@ export class DagMachine implements Machine<Input, Effect> {
     this.#effects.push({ kind: 'checkpoint', checkpoint })
   }
 
-  /**
-   * Decides when we give up on the missing batch and skip to the checkpoint that `sender` offers.
-   *
-   * If we skip, the application misses `final` events and the outcomes of our own vertices. We
-   * therefore wait until so many validators have sent a checkpoint that one of them must be honest.
-   * That one may lack the batch only because it has restarted, so the others then get time to
-   * supply it, unless they have all sent a checkpoint too.
-   */
+  /** Notes that `sender` lacks the batch, and asks other validators for it if that may help. */
   #planSkip(sender: Peer, nowMs: number): void {
-    const isNew = !this.#skippers.has(sender.id)
-    this.#skippers.add(sender.id)
+    const validatorCount = this.#context.validators().length
+    const next = this.#skipPlan.addOffer(sender, this.#validatorPeers(), validatorCount, nowMs)
 
-    const others = this.#validatorPeers().filter(({ id }) => !this.#skippers.has(id))
-    const mayAllBeHostile = this.#skippers.size <= hostileMax(this.#context.validators().length)
-
-    if (mayAllBeHostile) {
-      if (isNew) {
-        this.#requestFromOne(others, 'behind')
-      }
-    } else if (others.length === 0) {
-      this.#skipAtMs = nowMs
-    } else if (this.#skipAtMs === NEVER) {
-      this.#skipAtMs = nowMs + SKIP_WAIT_MS
-      for (const peer of others) {
+    if (next.kind === 'ask-one') {
+      this.#requestFromOne(next.peers, 'behind')
+    } else if (next.kind === 'ask-all') {
+      for (const peer of next.peers) {
         this.#request(peer, 'behind')
       }
     }
@@ -470,8 +421,7 @@ export class DagMachine implements Machine<Input, Effect> {
     }
 
     this.#candidates.clear()
-    this.#skippers.clear()
-    this.#skipAtMs = NEVER
+    this.#skipPlan.reset()
     this.#beginTurns()
   }
 
@@ -484,12 +434,7 @@ export class DagMachine implements Machine<Input, Effect> {
   #requestMissing(): void {
     const peers = this.#validatorPeers()
     if (this.isBehind) {
-      // We skip only when a checkpoint arrives (see `#skipTo`). Once a skip is planned, we
-      // therefore ask the validators who have sent one before, so that one arrives after the wait.
-      const isSkipping = this.#skipAtMs !== NEVER
-      const asked = isSkipping ? peers.filter(({ id }) => this.#skippers.has(id)) : peers
-      this.#requestFromOne(asked.length > 0 ? asked : peers, 'behind')
-      return
+      return this.#requestFromOne(this.#skipPlan.choosePeers(peers), 'behind')
     }
 
     const lacking = [...this.#unapproved.values()].filter(
@@ -532,55 +477,28 @@ export class DagMachine implements Machine<Input, Effect> {
   // ---- answering requests -----------------------------------------------------------------------
 
   #answerSync(peer: Peer, request: Sync, nowMs: number): void {
-    const taken = take(this.#syncBuckets.get(peer.id) ?? FULL, SYNC_RATE, 1, nowMs)
-    if (!taken.ok) {
+    const answer = this.#syncServer.answer(peer, request, this.checkpoint, nowMs)
+    if (answer.kind === 'rate-limited') {
       this.#effects.push({ kind: 'dropped', reason: 'rate-limited' })
       return
     }
 
-    // Answers also count by their size, because a tiny request can have a large one.
-    const answer = this.#buildAnswer(peer, request)
-    const bytes =
-      answer?.kind === 'checkpoint'
-        ? answer.checkpoint.data.length
-        : totalBytes(answer?.vertices ?? [])
-    const costMs = (1_000 * bytes) / answerRateFor(peer.id, this.#context)
-    this.#syncBuckets.set(peer.id, taken.paidUntilMs + costMs)
-
-    if (answer !== undefined) {
+    if (answer.kind !== 'nothing') {
       this.#send(peer, answer)
     }
 
     // The peer has pending vertices that we have never seen, so we fetch them. A device that does
     // not vote cannot propose, so this is the only way for its lost vertices to reach the
     // validators.
-    const isUnknown = (id: string) => !this.pool.pending.has(id) && !this.pool.isSettled(id)
-    if (request.reason === 'gossip' && request.have.some(isUnknown)) {
+    if (request.reason === 'gossip' && request.have.some((id) => !this.pool.isKnown(id))) {
       this.#request(peer, 'fetch')
     }
   }
 
-  /**
-   * Returns the vertices that the peer lacks, either of the requested batch or else of the pool. A
-   * peer that is behind gets our checkpoint if we no longer have the batch.
-   */
-  #buildAnswer(peer: Peer, request: Sync): Exclude<wire.Message, Sync> | undefined {
-    const { reason, number, digest, have } = request
-    const { checkpoint } = this
-    const batch =
+  #findBatch(digest: string): Batch | undefined {
+    return (
       this.#candidates.get(digest)?.batch ?? this.history.find((past) => past.digest === digest)
-    if (batch === undefined && reason === 'behind') {
-      return checkpoint.number > number ? { kind: 'checkpoint', checkpoint } : undefined
-    }
-
-    // Without a batch to send, we offer our pending vertices. Only a validator needs them, and only
-    // if it is not ahead of us, in which case they may be final already.
-    const wantsPending = this.#isValidator(peer.id) && number <= checkpoint.number
-    const offered = batch?.vertices ?? (wantsPending ? this.pool.nextBatch() : [])
-    const held = new Set(have)
-    const vertices = offered.filter(({ id }) => !held.has(id))
-
-    return vertices.length > 0 ? { kind: 'vertices', vertices } : undefined
+    )
   }
 
   // ---- peers ------------------------------------------------------------------------------------

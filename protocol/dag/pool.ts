@@ -34,13 +34,17 @@ export class Pool {
     return this.#recentFinalIds.has(id) || isExpired(id, this.#checkpointNumber)
   }
 
-  /** Returns false if the vertex would take its author over the limit on pending vertices. */
-  hasRoomFor(vertex: Vertex, roles: Roles): boolean {
-    const held = [...this.pending.values()].filter(({ author }) => author === vertex.author)
-    return totalBytes([...held, vertex]) <= pendingBytesMax(vertex.author, roles)
+  isKnown(id: string): boolean {
+    return this.isSettled(id) || this.pending.has(id)
   }
 
-  /** Returns the vertices that have become ready. */
+  /** Returns false if the vertex would take its author over the limit on pending vertices. */
+  hasRoomFor(vertex: Vertex, roles: Roles): boolean {
+    const ofAuthor = [...this.pending.values()].filter(({ author }) => author === vertex.author)
+    return totalBytes([...ofAuthor, vertex]) <= pendingBytesMax(vertex.author, roles)
+  }
+
+  /** Marks the vertices that have become ready, and returns them. */
   promote(): Vertex[] {
     const promoted: Vertex[] = []
     let countBefore: number

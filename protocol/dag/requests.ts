@@ -34,6 +34,10 @@ export class RequestSchedule {
     this.atMs = Math.min(this.atMs, atMs)
   }
 
+  cancel(): void {
+    this.atMs = NEVER
+  }
+
   /** Returns true if it is time for a request, and then lengthens the next wait. */
   tryBeginRequest(nowMs: number, hasBacklog: () => boolean): boolean {
     if (nowMs < this.atMs) {

@@ -3,7 +3,7 @@
 
 import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
-import { Proposals } from '../../client/agreement/proposals.ts'
+import { ApprovalRequests } from '../../client/agreement/approvals.ts'
 import { openSuite } from '../../client/core/identity/identity.ts'
 import { checkMessage } from '../../protocol/agreement/crypto/signatures.ts'
 import {
@@ -184,9 +184,9 @@ it("still requires approval of a proposal in a room, even if the edge claims the
   const ledger = new Ledger({ ...founding, value: [bob, ...epoch.members] })
   const given: unknown[] = []
   const member = { machine: { self: cy, ledger }, dispatch: (input: unknown) => given.push(input) }
-  const proposals = new Proposals(undefined as never, member as never)
-  proposals.addHandle({ own: (cleanup) => cleanup }, () => false)
+  const approvals = new ApprovalRequests(member as never)
+  approvals.addHandle({ own: (cleanup) => cleanup }, () => false)
   await Promise.resolve()
-  await proposals.requestApproval({ ...vertex, proposer: bob })
+  await approvals.request({ ...vertex, proposer: bob })
   expect(given).toEqual([{ kind: 'refused', vertex: vertex.id }])
 })

@@ -1,8 +1,8 @@
 // Re-signs simulated decisions with real ML-DSA keys, and compares the two verifiers on the
 // resulting proofs.
 
+import { toDecision } from '../../client/agreement/decisions.ts'
 import { verifyDecision } from '../../client/agreement/index.ts'
-import { toDecision } from '../../client/agreement/proposals.ts'
 import { openSuite } from '../../client/core/identity/identity.ts'
 import { signBallot, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'

@@ -638,7 +638,7 @@ it.each([1, 2, 3, 4, 5, 6, 7, 8])(
     )
 
     for (const { machine } of devices) {
-      expectReleased(machine, ['#decided', '#skippers', { pool: ['ready'] }])
+      expectReleased(machine, ['#decided', { '#skipPlan': ['#offeredBy'], pool: ['ready'] }])
 
       // Forged vertices whose parents never arrive keep the sync timer running until they expire.
       const pending = [...machine.pool.pending.values()]

@@ -4,6 +4,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   'The fuzzed decoders are built from it, or it only calls formats that are fuzzed.': [
     'client/core/room/key-session.ts',
     'client/dag/index.ts',
+    'client/dag/messenger.ts',
     'client/dag/open-dag.ts',
     'client/dht/mesh/mesh.ts',
     'client/dht/mesh/peer-discovery.ts',
@@ -36,7 +37,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'durable-objects/documents/log-server.ts',
   ],
   'It reads only what the same device or edge has stored or written.': [
-    'client/agreement/member.ts',
+    'client/agreement/member-store.ts',
     'client/core/identity/device-session.ts',
     'client/core/identity/sqlite.ts',
     'client/dht/block-store.ts',

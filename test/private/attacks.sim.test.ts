@@ -16,7 +16,7 @@ const SENDER = 'private/sender/machine.ts'
 const LOOPS = 'private/sender/loops.ts'
 
 const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
-  replay: [HOP, 'batch.seen.has(beginning)', 'false'],
+  replay: [HOP, 'batch.boxPrefixes.has(prefix)', 'false'],
   wrongTick: ['private/crypto/boxes.ts', '.u32(tick)', ''],
   // The simulator's cipher does not hide the plaintext, so this replacement can read it without
   // checking the authentication tag.

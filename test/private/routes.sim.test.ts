@@ -107,8 +107,8 @@ it('tries twice to reach an offline peer, and sends the message to its mailbox a
   const message = network.send(ada, bob)
   const attempts: { tick: number; way: string; middle: string }[] = []
   network.onCell = (from, _, tick, cell) => {
-    if (from === ada.id && typeof cell?.load === 'object') {
-      attempts.push({ tick, way: cell.load.way, middle: cell.middle })
+    if (from === ada.id && typeof cell?.cargo === 'object') {
+      attempts.push({ tick, way: cell.cargo.destination, middle: cell.middle })
     }
   }
 

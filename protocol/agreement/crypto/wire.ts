@@ -8,6 +8,7 @@
 // A *vertex* is a signed proposal of a value for a key. The keys `members` and `founding` hold
 // lists of peer ids, and all other keys hold CBOR.
 
+import { WireError } from '../../core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../core/base/cbor.ts'
 import * as t from '../../core/base/codec.ts'
 import { fromBase64url, toBase64url } from '../../core/base/encoding.ts'
@@ -215,6 +216,15 @@ export async function decodeVertex(hash: Hash, bytes: Uint8Array): Promise<Verte
 /** Rejects with a WireError if the bytes are not a valid message. */
 export async function decodeMessage(hash: Hash, bytes: Uint8Array): Promise<Message> {
   return identifyMessage(hash, t.decode(MESSAGE, bytes))
+}
+
+/** A `catch` handler for the two functions above, for bytes that may come from an attacker. */
+export function ignoreMalformed(error: unknown): undefined {
+  if (error instanceof WireError) {
+    return undefined
+  }
+
+  throw error
 }
 
 export async function identifyMessage(

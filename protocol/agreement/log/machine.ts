@@ -2,7 +2,6 @@
 // aggregates votes into certificates. The edge has no vote, and safety does not depend on it.
 //
 // A decision takes three steps. The edge *offers* a proposal (a *vertex*) that a quorum of
-// A decision takes three steps. The edge *offers* a proposal (a *vertex*) that a quorum of
 // validators, the members who vote, approves. Their `prepare` votes then form a *lock*, and their
 // `commit` votes make the decision final. Each attempt at a decision is a *round*. The edge leads
 // only round 0. If that fails, validators lead further rounds without it.

@@ -1,60 +1,142 @@
-// Helps a member that has fallen behind in an agreement to get the missing decisions from other
-// peers, when the edge has not delivered them. The member machine (machine.ts) uses this class to
-// choose whom to ask, and to limit how often it answers such requests itself.
+// Exchanges missed decisions of an agreement, on behalf of the member machine (machine.ts).
+// Decisions are numbered, and a `sync` message requests those from one number on. We normally ask
+// the edge. We ask peers if the edge has not delivered, and upload what the edge itself has missed.
 //
 // A member that is behind is usually just slow, and already has those decisions in its queue. If
 // every peer that noticed sent them again, the copies would slow it down further. Peers therefore
-// only announce their decision number, and the member asks one of them at a time.
+// only announce their decision number with `head`, and the member asks one of them at a time.
 
 import { NEVER } from '../../core/base/units.ts'
+import type { Ledger } from '../ledger.ts'
+import { type Certificate, EDGE, type Message } from '../types.ts'
+import type { Send } from './types.ts'
 
 /** How long a peer has to answer before we ask the next one. */
 const ANSWER_WAIT_MS = 2_000
 /** A peer that has fallen behind gets at most one answer in this time. */
 const ANSWER_INTERVAL_MS = 1_000
+/** Number of decisions that we send at a time. */
+const BATCH_DECISIONS = 4
+
+type NumberedMessage = Extract<Message, { number: number }>
 
 export class CatchUp {
+  readonly #ledger: Ledger
+  readonly #decisions: readonly Certificate[]
+  readonly #send: Send
   /** The peers that claim to be ahead, with their decision numbers, in the order of asking. */
   readonly #ahead = new Map<string, number>()
   #nextRequestAtMs = 0
   /** When we last answered each requester. */
   readonly #answeredAtMs = new Map<string, number>()
+  /** The first decision of the last batch that we uploaded to an edge that was behind. */
+  #uploadedFrom = 0
+  /** The number of the last decision that we got as part of a checkpoint. */
+  #checkpointEnd = 0
+
+  /** `decisions` is the machine's own list, which grows with each decision. */
+  constructor(ledger: Ledger, decisions: readonly Certificate[], send: Send) {
+    this.#ledger = ledger
+    this.#decisions = decisions
+    this.#send = send
+  }
 
   get wakeAtMs(): number {
     return this.#ahead.size > 0 ? this.#nextRequestAtMs : NEVER
   }
 
-  noteAhead(peer: string, number: number): void {
-    this.#ahead.set(peer, number)
+  // ---- with the edge ----------------------------------------------------------------------------
+
+  syncWithEdge(): void {
+    const { number, takesCheckpoint } = this.#ledger
+    this.#send(EDGE, { kind: 'sync', number, takesCheckpoint })
   }
 
-  /** Forgets the peers that are no longer ahead, now that we work on the decision `number`. */
-  advanceTo(number: number): void {
+  /**
+   * Called for each decision from the edge. A new peer of a network's agreement starts from a
+   * *checkpoint*, which holds only the newest decision for each key. Its numbers have gaps, so we
+   * move the ledger ahead to each one that arrives.
+   */
+  followCheckpoint(number: number): void {
+    if (this.#ledger.takesCheckpoint && number >= this.#ledger.number) {
+      this.#ledger.number = number
+      this.#checkpointEnd = number
+    }
+  }
+
+  /** Uploads decisions that were made without the edge, from the number `first` on. */
+  uploadToEdge(first: number): void {
+    // If the edge did not accept our last batch, we do not send that batch again.
+    if (first <= this.#uploadedFrom) {
+      return
+    }
+
+    this.#uploadedFrom = first
+    this.#sendDecisions(EDGE, first)
+    this.syncWithEdge()
+  }
+
+  /** Called when the socket to the edge opens or closes, because an upload may have been lost. */
+  forgetUploads(): void {
+    this.#uploadedFrom = 0
+  }
+
+  // ---- with peers -------------------------------------------------------------------------------
+
+  /**
+   * Handles a message about an earlier or later decision than our current one, which shows that
+   * either we or the sender have fallen behind.
+   */
+  receiveForOtherDecision(peer: string, { kind, number }: NumberedMessage, nowMs: number): void {
+    if (peer === EDGE || kind === 'vote' || kind === 'certificate') {
+      return
+    }
+
+    if (number > this.#ledger.number) {
+      // Only voting members get a place in the queue, so that others cannot fill it with false
+      // claims. A newer one is asked once we have the decision that appointed it.
+      if (this.#ledger.epoch.isValidator(peer)) {
+        this.#ahead.set(peer, number)
+      }
+    } else if (kind === 'status') {
+      this.#send(peer, { kind: 'head', number: this.#ledger.number, isFull: false })
+    } else if (kind === 'sync') {
+      this.#answerSync(peer, number, nowMs)
+    }
+  }
+
+  /** Asks the next peer that is ahead, if it is time. If it announces again, it queues again. */
+  askNextPeer(nowMs: number): void {
+    if (nowMs < this.wakeAtMs) {
+      return
+    }
+
+    const [peer] = this.#ahead.keys()
+    if (peer !== undefined) {
+      this.#ahead.delete(peer)
+      this.#nextRequestAtMs = nowMs + ANSWER_WAIT_MS
+      this.requestFrom(peer)
+    }
+  }
+
+  requestFrom(peer: string): void {
+    this.#send(peer, { kind: 'sync', number: this.#ledger.number, takesCheckpoint: false })
+  }
+
+  forgetPeersNotAhead(): void {
     for (const [peer, claimed] of this.#ahead) {
-      if (claimed <= number) {
+      if (claimed <= this.#ledger.number) {
         this.#ahead.delete(peer)
       }
     }
   }
 
-  /** Returns the peer to ask now, if any. If it announces again, it joins the end of the queue. */
-  takeNext(nowMs: number): string | undefined {
-    if (nowMs < this.wakeAtMs) {
-      return undefined
-    }
-
-    const [peer] = this.#ahead.keys()
-    this.#ahead.delete(peer as string)
-    this.#nextRequestAtMs = nowMs + ANSWER_WAIT_MS
-
-    return peer
-  }
-
-  /** Returns false if the requester has had an answer too recently. Otherwise counts this one. */
-  allowAnswer(requester: string, nowMs: number): boolean {
+  #answerSync(peer: string, first: number, nowMs: number): void {
+    // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
+    const requester = this.#ledger.epoch.isMember(peer) ? peer : 'non-members'
     const answeredAtMs = this.#answeredAtMs.get(requester)
     if (answeredAtMs !== undefined && nowMs - answeredAtMs < ANSWER_INTERVAL_MS) {
-      return false
+      return
     }
 
     for (const [other, atMs] of this.#answeredAtMs) {
@@ -64,6 +146,21 @@ export class CatchUp {
     }
 
     this.#answeredAtMs.set(requester, nowMs)
-    return true
+    this.#sendDecisions(peer, first)
+  }
+
+  /** Sends a batch of decisions from the number `first` on. */
+  #sendDecisions(to: string, first: number): void {
+    // Only new peers accept the certificates of a checkpoint, so we never forward them.
+    if (first <= this.#checkpointEnd) {
+      return
+    }
+
+    const missedCount = this.#ledger.number - first
+    const missed = this.#decisions.slice(-missedCount)
+
+    for (const message of missed.slice(0, BATCH_DECISIONS)) {
+      this.#send(to, message)
+    }
   }
 }

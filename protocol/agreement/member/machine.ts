@@ -1,7 +1,7 @@
 // The state machine of a peer in an agreement, which is a numbered log of decisions. Every peer
 // follows the decisions, and the *validators* among them also vote. A peer communicates through the
 // edge, and falls back on direct links to the validators when decisions stall. The voting rules
-// themselves are in two-phase.ts.
+// are in two-phase.ts, catch-up.ts fetches missed decisions, and edge-watch.ts checks the edge.
 //
 // A *vertex* is a signed proposal. An *answer* says whether a member's application approves it, and
 // goes to the proposer. A *status* lists all approvals of a member, and goes to whoever may lead
@@ -17,26 +17,17 @@ import { type Ledger, withdrawalKey } from '../ledger.ts'
 import { LEADER_TIMEOUT_MAX_MS, LEADER_TIMEOUT_MS } from '../limits.ts'
 import { type Certificate, EDGE, type Message, VALIDATORS, type Vertex } from '../types.ts'
 import { CatchUp } from './catch-up.ts'
-import { EdgeOffers } from './edge-offers.ts'
+import { EdgeWatch } from './edge-watch.ts'
 import { TwoPhase } from './two-phase.ts'
-import type { MemberEffect, MemberInput, Voter, VotingRecord } from './types.ts'
+import type { MemberEffect, MemberInput, Send, Voter, VotingRecord } from './types.ts'
 
 /**
  * Extra time that the edge gets to make its offer when the approvals that complete a quorum arrive
  * late.
  */
 const EDGE_GRACE_MS = 1_000
-/** Number of decisions in each batch sent to a peer that has fallen behind. */
-const CATCH_UP_DECISIONS = 4
 /** Each timeout without progress makes the next one this many times longer. */
 const TIMEOUT_GROWTH = 1.25
-/**
- * Number of members that we gossip with. Gossip reveals whether the edge has hidden a decision or
- * made conflicting offers.
- */
-const GOSSIP_PEERS = 3
-
-type Numbered = Extract<Message, { number: number }>
 
 const NO_EFFECTS: readonly MemberEffect[] = []
 
@@ -63,18 +54,9 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   /** The members' answers to each of our proposals, and our own answer to each open proposal. */
   readonly #answers = new WeakMap<Vertex, Map<string, boolean>>()
   readonly #ownAnswers = new WeakMap<Vertex, boolean>()
-  readonly #edgeOffers = new EdgeOffers()
-  #isEdgeAccused = false
+  readonly #edgeWatch: EdgeWatch
+  readonly #catchUp: CatchUp
   #isEdgeConnected = false
-  /** The first decision of the last batch that we uploaded to an edge that was behind. */
-  #uploadedFrom = 0
-  /**
-   * A new peer of a network's agreement starts from a *checkpoint*, which holds only the newest
-   * decision for each key. This is the number of the last decision in ours. Only new peers accept
-   * the certificates of a checkpoint, so we never forward them.
-   */
-  #checkpointEnd = 0
-  readonly #catchUp = new CatchUp()
   /**
    * True after the first timeout for the current decision. From then on, members exchange their
    * status directly.
@@ -83,18 +65,21 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   /** How many timeouts the current decision has had. */
   #timeouts = 0
   #timeoutAtMs = NEVER
-  #gossipAtMs = NEVER
 
   constructor(self: string, ledger: Ledger, random: Random) {
     this.self = self
     this.ledger = ledger
     this.random = random
+
+    const send: Send = (to, message) => this.#send(to, message)
+    this.#edgeWatch = new EdgeWatch(this, send)
+    this.#catchUp = new CatchUp(ledger, this.decisions, send)
   }
 
   get wakeAtMs(): number | undefined {
     const atMs = Math.min(
       this.#timeoutAtMs,
-      this.#gossipAtMs,
+      this.#edgeWatch.gossipAtMs,
       this.#catchUp.wakeAtMs,
       this.#voting?.wakeAtMs ?? NEVER,
     )
@@ -121,11 +106,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   receive(input: MemberInput, nowMs: number): readonly MemberEffect[] {
     this.#handle(input, nowMs)
     this.#voting?.advance(nowMs)
-
-    const peerAhead = this.#catchUp.takeNext(nowMs)
-    if (peerAhead !== undefined) {
-      this.#requestDecisions(peerAhead)
-    }
+    this.#catchUp.askNextPeer(nowMs)
 
     if (this.#effects.length === 0) {
       return NO_EFFECTS
@@ -152,19 +133,19 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
         this.#record = input.record
         this.#device = input.device
         this.#beginDecision(nowMs)
-        return this.#syncWithEdge()
+        return this.#catchUp.syncWithEdge()
 
       case 'edge':
         this.#isEdgeConnected = input.isConnected
-        this.#uploadedFrom = 0
+        this.#catchUp.forgetUploads()
 
         if (input.isConnected) {
-          this.#syncWithEdge()
+          this.#catchUp.syncWithEdge()
         }
         return
 
       case 'wake':
-        if (nowMs >= this.#gossipAtMs) {
+        if (nowMs >= this.#edgeWatch.gossipAtMs) {
           this.#gossip()
         }
 
@@ -301,20 +282,16 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
     const isOffer = message.kind === 'certificate' && message.phase === 'offer'
     if (isOffer && message.votes[0]?.signer === ledger.edge) {
-      this.#compareOffer(from, message)
+      this.#edgeWatch.compareOffer(from, message)
     }
 
-    // The edge may be sending us a checkpoint. Its numbers have gaps, because it leaves out
-    // decisions that later ones replaced, so we jump to the number of each one that arrives.
     const isDecision = message.kind === 'certificate' && message.phase === 'commit'
-    const isFromCheckpoint = isDecision && from === EDGE && ledger.takesCheckpoint
-    if (isFromCheckpoint && message.number >= ledger.number) {
-      ledger.number = message.number
-      this.#checkpointEnd = message.number
+    if (isDecision && from === EDGE) {
+      this.#catchUp.followCheckpoint(message.number)
     }
 
     if (message.number !== ledger.number) {
-      return this.#receiveForOtherDecision(from, message, nowMs)
+      return this.#catchUp.receiveForOtherDecision(from, message, nowMs)
     }
 
     if (isDecision) {
@@ -375,18 +352,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   /** Applies the certificate that makes the current decision final, and moves on to the next. */
   #decide(from: string, certificate: Certificate, nowMs: number): void {
     const { ledger } = this
-    const offer = this.#edgeOffers.current
-
-    // The edge may have offered the winning vertex to other members. Sharing the offer that we
-    // received lets them prove that the edge made conflicting offers.
-    if (offer !== undefined && offer.vertex.id !== certificate.vertex.id) {
-      this.#send(VALIDATORS, offer)
-    }
+    this.#edgeWatch.decided(certificate)
 
     const closed = ledger.append(certificate.vertex)
     this.decisions.push(certificate)
-    this.#catchUp.advanceTo(ledger.number)
-    this.#edgeOffers.advance()
+    this.#catchUp.forgetPeersNotAhead()
 
     this.emit({ kind: 'decided', certificate })
     this.approved.delete(certificate.vertex.id)
@@ -401,13 +371,12 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     // If a peer sent the decision, the edge may not have it yet. Otherwise the edge has just reset
     // its count of approvals, and needs ours again.
     if (from !== EDGE) {
-      this.#syncWithEdge()
+      this.#catchUp.syncWithEdge()
     } else if (this.approved.size > 0) {
       this.#sendStatus(EDGE)
     }
 
-    this.#gossipAtMs = NEVER
-    this.#planGossip(nowMs)
+    this.#edgeWatch.planGossip(nowMs)
   }
 
   /**
@@ -454,7 +423,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const { number } = this.ledger
     if (this.#voting === undefined) {
       if (to !== EDGE) {
-        this.#requestDecisions(to)
+        this.#catchUp.requestFrom(to)
       }
       return
     }
@@ -504,7 +473,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#sendAnswer(vertex)
     }
 
-    this.#shareOffer()
+    this.#edgeWatch.shareOffer()
     this.#isStalled = true
 
     // Proposals are large and rarely lost, so we resend them only on timeouts 1, 2, 4, 8 and so on.
@@ -530,31 +499,16 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#isStalled = true
   }
 
-  // ---- catching up ------------------------------------------------------------------------------
+  // ---- the edge ---------------------------------------------------------------------------------
 
-  #syncWithEdge(): void {
-    const { number, takesCheckpoint } = this.ledger
-    this.#send(EDGE, { kind: 'sync', number, takesCheckpoint })
-  }
-
-  /**
-   * Handles the edge's report of its current decision number. Whichever side is behind catches up.
-   */
+  /** Handles the edge's report of the decision that it is working on. */
   #receiveHead(number: number, nowMs: number): void {
     if (number > this.ledger.number) {
-      return this.#syncWithEdge()
+      return this.#catchUp.syncWithEdge()
     }
 
     if (number < this.ledger.number) {
-      // The edge has missed decisions that were made without it, so we upload them. If it did not
-      // accept our last batch, we do not send that batch again.
-      if (number <= this.#uploadedFrom) {
-        return
-      }
-
-      this.#uploadedFrom = number
-      this.#sendDecisions(EDGE, number)
-      return this.#syncWithEdge()
+      return this.#catchUp.uploadToEdge(number)
     }
 
     // The edge is on the same decision as we are. It may have restarted or missed messages, so we
@@ -568,61 +522,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
 
     this.#voting?.repeat()
-    this.#planGossip(nowMs)
-  }
-
-  /**
-   * Handles a message about an earlier or later decision than our current one, which shows that
-   * either we or the sender have fallen behind. See catch-up.ts.
-   */
-  #receiveForOtherDecision(peer: string, { kind, number }: Numbered, nowMs: number): void {
-    if (peer === EDGE || kind === 'vote' || kind === 'certificate') {
-      return
-    }
-
-    if (number > this.ledger.number) {
-      // Only validators get a place in the queue, so that others cannot fill it with false claims.
-      // A newer validator is asked once we have the decision that appointed it.
-      if (this.ledger.epoch.isValidator(peer)) {
-        this.#catchUp.noteAhead(peer, number)
-      }
-    } else if (kind === 'status') {
-      this.#send(peer, { kind: 'head', number: this.ledger.number, isFull: false })
-    } else if (kind === 'sync') {
-      this.#answerSync(peer, number, nowMs)
-    }
-  }
-
-  #requestDecisions(peer: string): void {
-    this.#send(peer, { kind: 'sync', number: this.ledger.number, takesCheckpoint: false })
-  }
-
-  #answerSync(peer: string, number: number, nowMs: number): void {
-    // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
-    const requester = this.ledger.epoch.isMember(peer) ? peer : 'non-members'
-    if (this.#catchUp.allowAnswer(requester, nowMs)) {
-      this.#sendDecisions(peer, number)
-    }
-  }
-
-  /** Sends a batch of decisions from the number `first` on, unless they are from our checkpoint. */
-  #sendDecisions(to: string, first: number): void {
-    if (first <= this.#checkpointEnd) {
-      return
-    }
-
-    const missedCount = this.ledger.number - first
-    const missed = this.decisions.slice(-missedCount)
-
-    for (const message of missed.slice(0, CATCH_UP_DECISIONS)) {
-      this.#send(to, message)
-    }
-  }
-
-  // ---- watching the edge ------------------------------------------------------------------------
-
-  #planGossip(nowMs: number): void {
-    this.#gossipAtMs = Math.min(this.#gossipAtMs, nowMs + LEADER_TIMEOUT_MS)
+    this.#edgeWatch.planGossip(nowMs)
   }
 
   /**
@@ -630,52 +530,13 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * from them.
    */
   #gossip(): void {
-    this.#gossipAtMs = NEVER
-
-    for (const peer of this.#pickGossipPeers()) {
+    for (const peer of this.#edgeWatch.beginGossip()) {
       this.#sendStatus(peer)
     }
 
     if (this.#timeouts > 0) {
-      this.#shareOffer()
+      this.#edgeWatch.shareOffer()
     }
-  }
-
-  /** Sends the edge's offer to a few members, in case they received a different one. */
-  #shareOffer(): void {
-    const offer = this.#edgeOffers.takeUnshared()
-    if (offer === undefined) {
-      return
-    }
-
-    for (const peer of this.#pickGossipPeers()) {
-      this.#send(peer, offer)
-    }
-  }
-
-  /** Remembers the edge's offer, and accuses the edge if it has signed a conflicting one. */
-  #compareOffer(from: string, offer: Certificate): void {
-    const known = this.#edgeOffers.compare(offer, this.ledger.number)
-    if (known === undefined || this.#isEdgeAccused) {
-      return
-    }
-
-    this.#isEdgeAccused = true
-    this.emit({ kind: 'accuse', offers: [known, offer] })
-
-    for (const peer of [from, ...this.#pickGossipPeers()]) {
-      if (peer !== EDGE) {
-        this.#send(peer, known)
-        this.#send(peer, offer)
-      }
-    }
-  }
-
-  /** Draws a few of the other validators at random. */
-  #pickGossipPeers(): readonly string[] {
-    const others = this.ledger.epoch.validators.filter((peer) => peer !== this.self)
-    const draw = () => others.splice(Math.floor(this.random() * others.length), 1)
-    return Array.from({ length: GOSSIP_PEERS }, draw).flat()
   }
 
   #send(to: string, message: Message): void {

@@ -61,7 +61,10 @@ export type MemberEffect =
   /** The edge signed two different offers for the same number and round. */
   | { readonly kind: 'accuse'; readonly offers: readonly [Certificate, Certificate] }
 
-/** What the voting protocol in two-phase.ts needs from the member machine. */
+/** Sends a message. One for the edge is dropped while the edge is disconnected. */
+export type Send = (to: string, message: Message) => void
+
+/** What two-phase.ts and edge-watch.ts need from the member machine. */
 export interface Voter {
   readonly self: string
   readonly ledger: Ledger

@@ -26,11 +26,16 @@ const COLUMN = 1
 /** The step in which the owners send the averaged segments back to their row. */
 const SEGMENTS = 2
 
+interface Received {
+  readonly values: Vector
+  /** A bit mask of the members whose values are included. 0 means nobody's. */
+  readonly counted: number
+}
+
 interface Step {
   /** The peers that send in this step, including this peer. */
   readonly senders: readonly string[]
-  /** `counted` is a bit mask of the members whose values are included. 0 means nobody's. */
-  readonly received: Map<string, { readonly values: Vector; readonly counted: number }>
+  readonly received: Map<string, Received>
   /** The time at which half of the other senders had delivered their values. */
   halfAtMs?: number
 }
@@ -92,11 +97,7 @@ export class Butterfly implements Exchange {
   get wakeAtMs(): number {
     const { halfAtMs } = this.#steps[this.#step]!
     const { group, compress } = this.#setup
-
-    // Each step waits longer than the previous one, because its senders may themselves have waited
-    // until the previous step's deadline.
-    const skipsColumn = this.#steps[COLUMN]!.senders.length === 0
-    const waitFactor = this.#step === SEGMENTS && skipsColumn ? 2 : this.#step + 1
+    const waitFactor = this.#stepsBegun
 
     if (halfAtMs === undefined || compress === false) {
       return stallsAtMs(this.#context, this.#beganMs, group.timeMs, waitFactor)
@@ -104,6 +105,23 @@ export class Butterfly implements Exchange {
 
     const waitMs = waitFactor * Math.max(PARTS_WAIT_MS_MIN, 2 * group.timeMs)
     return this.#beganMs + Math.max(waitMs, 2 * (halfAtMs - this.#beganMs))
+  }
+
+  /**
+   * Each step waits longer than the previous one, because its senders may themselves have waited
+   * until the previous step's deadline. This count, which includes the current step, is the factor.
+   */
+  get #stepsBegun(): number {
+    if (this.#step === SEGMENTS) {
+      return this.#hasColumn ? 3 : 2
+    }
+
+    return this.#step === COLUMN ? 2 : 1
+  }
+
+  /** True if we own a segment in a grid. */
+  get #hasColumn(): boolean {
+    return this.#steps[COLUMN]!.senders.length > 0
   }
 
   receive(from: string, frame: StepValues): boolean {
@@ -153,7 +171,11 @@ export class Butterfly implements Exchange {
         return this.#joinSegments()
       }
 
-      this.#average()
+      if (this.#step === PARTS) {
+        this.#averageParts()
+      } else {
+        this.#averageColumn()
+      }
     }
   }
 
@@ -168,25 +190,50 @@ export class Butterfly implements Exchange {
     return this.#context.peers.has(peer) && !isSilent
   }
 
-  /**
-   * Averages the values received in this step, and sends the result to the next step's recipients.
-   */
-  #average(): void {
-    const { compress, values } = this.#setup
-    const { senders, received } = this.#steps[this.#step]!
-    const counted = senders.filter((peer) => received.get(peer)?.counted)
-    const parts = counted.map((peer) => received.get(peer)!)
+  /** Averages our segment over our row, and passes the result to the next step. */
+  #averageParts(): void {
+    const { senders, received } = this.#steps[PARTS]!
+    const parts: Vector[] = []
 
-    if (this.#step === PARTS) {
-      for (const peer of counted) {
-        this.#countedMask |= 1 << senders.indexOf(peer)
+    for (const [position, peer] of senders.entries()) {
+      const part = received.get(peer)
+      if (part?.counted) {
+        parts.push(part.values)
+        this.#countedMask |= 1 << position
       }
     }
 
+    const equalWeights = parts.map(() => 1)
+    const mean = this.#encodeMean(parts, equalWeights)
+
+    if (this.#hasColumn) {
+      this.#beginStep(COLUMN, this.#steps[COLUMN]!.senders, mean)
+    } else {
+      this.#beginStep(SEGMENTS, this.#row, mean)
+    }
+  }
+
+  /** Averages the means of all rows. Each weighs as much as the number of members it includes. */
+  #averageColumn(): void {
+    const { senders, received } = this.#steps[COLUMN]!
+    const rowMeans = senders
+      .filter((peer) => received.get(peer)?.counted)
+      .map((peer) => received.get(peer)!)
+
+    const vectors = rowMeans.map(({ values }) => values)
+    const weights = rowMeans.map(({ counted }) => bitCount(counted))
+    this.#beginStep(SEGMENTS, this.#row, this.#encodeMean(vectors, weights))
+  }
+
+  #beginStep(step: number, recipients: readonly string[], data: Uint8Array): void {
+    this.#step = step
+    this.#send(recipients, { step, counted: this.#countedMask, data })
+  }
+
+  /** Averages versions of our segment. With `int8`, it trims outliers and ignores the weights. */
+  #encodeMean(vectors: readonly Vector[], weights: readonly number[]): Uint8Array {
+    const { compress, values } = this.#setup
     const unsent = this.#segment(values, this.#position)
-    const vectors = parts.map((part) => part.values)
-    // In a column, each row's mean weighs as much as the number of members that it includes.
-    const weights = parts.map((part) => (this.#step === PARTS ? 1 : bitCount(part.counted)))
     const mean =
       compress === 'int8'
         ? robustMean(vectors, unsent.length)
@@ -200,11 +247,7 @@ export class Butterfly implements Exchange {
       add(unsent, mean, bitCount(this.#countedMask))
     }
 
-    const column = this.#steps[COLUMN]!.senders
-    this.#step = this.#step === PARTS && column.length > 0 ? COLUMN : SEGMENTS
-
-    const recipients = this.#step === COLUMN ? column : this.#row
-    this.#send(recipients, { step: this.#step, counted: this.#countedMask, data })
+    return data
   }
 
   /**

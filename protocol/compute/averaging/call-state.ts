@@ -1,7 +1,9 @@
-// The state of one call of `average`, which series.ts drives. The *coordinator* is the peer that
-// forms the group, and the *base* is the previous average that the group shares.
+// The state of one call of `average`, which series.ts drives. A call waits for a group of
+// peers, and then averages with it. The *base* is the previous average that the group shares.
 
 import type { Frame } from '../frames.ts'
+import type { BaseDownload } from './base-download.ts'
+import type { GroupRequest } from './group-request.ts'
 import type { Exchange, Vector } from './types.ts'
 
 export interface Call {
@@ -13,27 +15,7 @@ export interface Call {
   readonly beganMs: number
   attempts: number
   sentBytes: number
-  state: Waiting | Round
-}
-
-/** We have asked a coordinator for a group. */
-export interface Waiting {
-  readonly kind: 'waiting'
-  /** A random number that the `group` frame must repeat, so that we recognize a stale one. */
-  readonly ticket: number
-  /**
-   * The coordinators that we sent `ready` to, ending with the current one. An earlier coordinator
-   * may still include us in a group before our `cancel` arrives.
-   */
-  readonly contacted: string[]
-  /** The coordinators that timed out. This call does not use them again, even if they recover. */
-  readonly failed: string[]
-  /** Values that arrived before the `group` frame. */
-  readonly early: { readonly from: string; readonly frame: Frame<'values'> }[]
-  /** When the coordinator counts as silent, unless it sends another heartbeat. */
-  silentAtMs: number
-  /** When we give up on the coordinator even if it keeps sending heartbeats. */
-  untilMs: number
+  state: GroupRequest | Round
 }
 
 /** We are averaging with a group. */
@@ -47,10 +29,8 @@ export interface Round {
    * contribution that was not delivered.
    */
   readonly unsent: Vector
-  /** Members from which we can still request the group's base, sorted by round-trip time. */
-  readonly holders: string[]
-  /** The download of the base that is in progress. `vector` is set while we check its hash. */
-  loading?: { readonly from: string; readonly beganMs: number; vector?: Vector } | undefined
+  /** Fetches the group's base, if we lack it. */
+  readonly download: BaseDownload
   /** Undefined until we have the group's base. */
   base: Vector | undefined
   /** Undefined until the exchange has finished. */

@@ -9,7 +9,7 @@ import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import { GATHER_MS_MAX } from '../limits.ts'
-import { type Candidate, inLatencyRows, loadMs, planRound, rotated } from './plan.ts'
+import { baseDownloadMs, type Candidate, inLatencyRows, planRound, rotated } from './plan.ts'
 import type { Context } from './types.ts'
 import { median } from './vectors.ts'
 
@@ -67,7 +67,7 @@ export class Coordinator {
 
     const gathering = this.#gatherings.get(tag) ?? {
       ready: new Map(),
-      closesAtMs: this.#context.nowMs + GATHER_MS_MAX + loadMs(frame.length),
+      closesAtMs: this.#context.nowMs + GATHER_MS_MAX + baseDownloadMs(frame.length),
       heartbeatAtMs: this.#context.nowMs + HEARTBEAT_EVERY_MS,
     }
 
@@ -102,7 +102,20 @@ export class Coordinator {
 
       if (ready.size === 0) {
         this.#gatherings.delete(tag)
-      } else if (this.#isComplete(tag, gathering)) {
+        continue
+      }
+
+      const expected = this.#expectedPeers(tag)
+      const readyCount = expected.filter((peer) => ready.has(peer)).length
+
+      // The grace period begins once half are ready. In the first round it begins at once, because
+      // most peers may not be averaging this vector at all.
+      const isFirstRound = this.#groups.get(tag) === undefined
+      if (isFirstRound || 2 * readyCount >= expected.length) {
+        gathering.closesAtMs = Math.min(gathering.closesAtMs, this.#graceEndsAtMs(tag, gathering))
+      }
+
+      if (readyCount === expected.length || nowMs >= gathering.closesAtMs) {
         this.#formGroup(tag, [...ready.values()])
       } else if (nowMs >= gathering.heartbeatAtMs) {
         gathering.heartbeatAtMs = nowMs + HEARTBEAT_EVERY_MS
@@ -113,30 +126,22 @@ export class Coordinator {
     }
   }
 
-  /**
-   * Returns true once the expected peers are ready or the grace period is over. The expected peers
-   * are the members of the previous group, or all peers if this is the first round.
-   */
-  #isComplete(tag: string, gathering: Gathering): boolean {
-    const { self, peers, skipped, nowMs } = this.#context
+  /** Returns the remaining members of the previous group, or in the first round all peers. */
+  #expectedPeers(tag: string): string[] {
+    const { self, peers, skipped } = this.#context
+    const known = this.#groups.get(tag)?.members.map(({ peer }) => peer) ?? [self, ...peers]
+
+    return known.filter((peer) => this.#isPresent(peer) && !skipped.has(peer))
+  }
+
+  /** New members of the last group may still be downloading its base, and get extra time. */
+  #graceEndsAtMs(tag: string, { ready }: Gathering): number {
     const last = this.#groups.get(tag)
-    const known = last?.members.map(({ peer }) => peer) ?? [self, ...peers]
-    const expected = known.filter((peer) => this.#isPresent(peer) && !skipped.has(peer))
-    const readyCount = expected.filter((peer) => gathering.ready.has(peer)).length
+    const isDownloading = last?.base && last.members.some(({ hasBase }) => !hasBase)
+    const lengths = [...ready.values()].map(({ length }) => length)
+    const extraMs = isDownloading ? baseDownloadMs(median(lengths)) : 0
 
-    // The grace period begins once half are ready. In the first round it begins at once, because
-    // most peers may not be averaging this vector at all.
-    const isFirstRound = last === undefined
-    if (isFirstRound || 2 * readyCount >= expected.length) {
-      // New members of the last group may still be downloading its base, and get extra time.
-      const isLoading = last?.base && last.members.some(({ hasBase }) => !hasBase)
-      const lengths = [...gathering.ready.values()].map(({ length }) => length)
-      const loadingMs = isLoading ? loadMs(median(lengths)) : 0
-
-      gathering.closesAtMs = Math.min(gathering.closesAtMs, nowMs + GRACE_MS + loadingMs)
-    }
-
-    return readyCount === expected.length || nowMs >= gathering.closesAtMs
+    return this.#context.nowMs + GRACE_MS + extraMs
   }
 
   #formGroup(tag: string, ready: Candidate[]): void {

@@ -149,7 +149,7 @@ export function stallsAtMs(
 }
 
 /** Returns twice the expected time for a new peer to download the previous average. */
-export function loadMs(length: number): number {
+export function baseDownloadMs(length: number): number {
   const bits = 32 * length
   return (2 * bits) / UPLINK_KBPS_ASSUMED
 }

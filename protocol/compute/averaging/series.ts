@@ -3,33 +3,19 @@
 // exchanges values with it, and adds the mean change to the *base*, which is the previous average
 // that the group shares.
 //
-// A call first *waits*: it asks one peer, the coordinator, for a group. It then runs a *round* with
-// that group. If the round fails, the call waits again. call-state.ts describes both states.
+// A call first asks one peer, the coordinator, for a group (group-request.ts). It then runs a
+// *round* with that group. If the round fails, the call asks again.
 
-import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
-import { ATTEMPTS_MAX, GATHER_MS_MAX, RING_PEERS_MAX, ROUND_TRIP_MS_MAX } from '../limits.ts'
+import { ATTEMPTS_MAX, RING_PEERS_MAX } from '../limits.ts'
+import { BaseDownload } from './base-download.ts'
 import { Butterfly } from './butterfly.ts'
-import type { Call, Round, Waiting } from './call-state.ts'
-import { decodeValues, encodeValues } from './compression.ts'
-import { loadMs, stallsAtMs } from './plan.ts'
+import type { Call, Round } from './call-state.ts'
+import { encodeValues } from './compression.ts'
+import { GroupRequest } from './group-request.ts'
 import { Ring } from './ring.ts'
 import type { AveragingFrame, Compress, Context, Exchange, StepValues, Vector } from './types.ts'
 import { add, interleave } from './vectors.ts'
-
-/** A coordinator is replaced if it sends nothing for this long. */
-const COORDINATOR_SILENCE_MS = 2_000
-/**
- * A replaced coordinator is skipped for this long. If it was replaced only for being silent, it is
- * used again as soon as it responds.
- */
-export const SKIP_COORDINATOR_MS = 60_000
-/**
- * Values that arrive before the `group` frame are buffered, up to a limit (see `#holdEarlyValues`).
- * Each frame counts as this much larger than its data, and the slack below leaves room for that.
- */
-const EARLY_FRAME_OVERHEAD_BYTES = 256
-const EARLY_SLACK_BYTES = 4_096
 
 /** Stands for the base of a round that starts from zero. */
 const NO_BASE = new Float32Array()
@@ -66,11 +52,11 @@ export class Series {
     }
 
     if (state.kind === 'waiting') {
-      return Math.min(state.silentAtMs, state.untilMs)
+      return state.wakeAtMs
     }
 
     const exchangeAtMs = state.mean ? Infinity : state.exchange!.wakeAtMs
-    return Math.min(exchangeAtMs, this.#loadDeadlineMs(state))
+    return Math.min(exchangeAtMs, state.download.wakeAtMs)
   }
 
   // ---- inputs -----------------------------------------------------------------------------------
@@ -82,14 +68,14 @@ export class Series {
       beganMs: this.#context.nowMs,
       attempts: 1,
       sentBytes: 0,
-      state: this.#beginWaiting(),
+      state: this.#requestGroup(vector),
     }
   }
 
   abort(): void {
     const state = this.#call?.state
     if (state?.kind === 'waiting') {
-      this.#cancel(state)
+      state.cancel()
     }
 
     this.#call = undefined
@@ -99,7 +85,8 @@ export class Series {
   receive(from: string, frame: Frame<'wait' | 'group' | 'values' | 'load' | 'base'>): boolean {
     const call = this.#call
     if (frame.kind === 'load') {
-      return this.#serveBase(from, frame.base)
+      this.#serveBase(from, frame.base)
+      return true
     }
 
     // Between calls, the only frame that we expect is the `wait` with which a coordinator answers
@@ -111,8 +98,8 @@ export class Series {
     const { state, vector } = call
     switch (frame.kind) {
       case 'wait':
-        if (state.kind === 'waiting' && state.contacted.at(-1) === from) {
-          state.silentAtMs = this.#context.nowMs + COORDINATOR_SILENCE_MS
+        if (state.kind === 'waiting') {
+          state.noteHeartbeat(from)
         }
         return true
 
@@ -121,12 +108,12 @@ export class Series {
 
       case 'values':
         if (state.kind === 'waiting') {
-          return this.#holdEarlyValues(state, { from, frame }, vector.length)
+          return state.bufferEarlyValues({ from, frame })
         }
         return frame.id === state.group.id && state.exchange?.receive(from, frame) === true
 
       case 'base':
-        return state.kind === 'round' && this.#receiveBase(state, from, frame.data, vector.length)
+        return state.kind === 'round' && state.download.receive(from, frame.data, vector.length)
     }
   }
 
@@ -137,9 +124,9 @@ export class Series {
       return
     }
 
-    if (round.loading?.vector === vector) {
-      // If the holder sent a wrong base, `advance` asks the next holder.
-      round.loading = undefined
+    if (round.download.isChecking(vector)) {
+      // If the peer sent a wrong base, `advance` asks the next one.
+      round.download.endAttempt()
       if (hash === round.group.base) {
         round.base = vector
       }
@@ -156,7 +143,7 @@ export class Series {
     if (call?.state.kind === 'round' && this.#advanceRound(call.state) === 'failed') {
       if (call.attempts < ATTEMPTS_MAX) {
         call.attempts++
-        call.state = this.#beginWaiting()
+        call.state = this.#requestGroup(call.vector)
       } else {
         this.#call = undefined
         this.#context.emit({ kind: 'reject', tag: this.#tag })
@@ -164,117 +151,29 @@ export class Series {
     }
 
     if (call?.state.kind === 'waiting') {
-      this.#contactCoordinator(call.state, call.vector.length)
+      call.state.advance()
     }
   }
 
-  // ---- waiting for a group ----------------------------------------------------------------------
-
-  #beginWaiting(): Waiting {
-    const ticket = randomU32(this.#context.random)
-    return {
-      kind: 'waiting',
-      ticket,
-      contacted: [],
-      failed: [],
-      early: [],
-      silentAtMs: Infinity,
-      untilMs: Infinity,
-    }
-  }
-
-  /**
-   * Sends `ready` whenever the coordinator changes. The coordinator is the peer whose id is closest
-   * to the tag, excluding peers that timed out as coordinators.
-   */
-  #contactCoordinator(state: Waiting, length: number): void {
-    const { self, peers, skipped, nowMs } = this.#context
-    const current = state.contacted.at(-1)
-    const isOverdue = nowMs >= this.wakeAtMs
-
-    // The coordinator has gone silent, or has kept us waiting for too long.
-    if (isOverdue && current !== undefined && current !== self) {
-      state.failed.push(current)
-      skipped.set(current, {
-        untilMs: nowMs + SKIP_COORDINATOR_MS,
-        wasSilent: nowMs < state.untilMs,
-      })
-    }
-
-    const coordinator = [...peers]
-      .filter((peer) => !skipped.has(peer) && !state.failed.includes(peer))
-      .reduce((a, b) => (isNearer(this.#tag, a, b) ? a : b), self)
-    if (coordinator === current && !isOverdue) {
-      return
-    }
-
-    if (coordinator !== current) {
-      this.#cancel(state)
-    }
-
-    state.contacted.push(coordinator)
-    state.silentAtMs = nowMs + COORDINATOR_SILENCE_MS
-    state.untilMs = state.silentAtMs + GATHER_MS_MAX + loadMs(length)
-    this.#send(coordinator, this.#readyFrame(state.ticket, length))
-  }
-
-  /** Describes our vector and our links, from which the coordinator plans the round. */
-  #readyFrame(ticket: number, length: number): Frame<'ready'> {
-    const { peers, linkTo, clusters } = this.#context
-    const links = [...peers].map((peer) => ({ peer, ...linkTo(peer) }))
-
-    const slowestMs = Math.max(0, ...links.map(({ roundTripMs }) => roundTripMs))
-    const measured = clusters ? links.filter(({ roundTripMs }) => roundTripMs > 0) : []
-    const roundTrips = measured.map(({ peer, roundTripMs }) => ({
-      peer,
-      ms: Math.min(ROUND_TRIP_MS_MAX, Math.ceil(roundTripMs)),
-    }))
-
-    return {
-      kind: 'ready',
+  #requestGroup({ length }: Vector): GroupRequest {
+    return new GroupRequest(this.#context, {
       tag: this.#tag,
-      ticket,
       round: this.#lastRoundNumber,
       length,
       isExact: this.#compress === false,
       base: this.#bases[0]?.hash ?? '',
-      uplinkKbps: Math.round(links.reduce((sum, { kbps }) => sum + kbps, 0)),
-      roundTripMs: Math.min(ROUND_TRIP_MS_MAX, Math.round(slowestMs)),
-      relayed: links.filter(({ isRelayed }) => isRelayed).slice(0, RING_PEERS_MAX),
-      roundTrips,
-    }
-  }
-
-  #cancel({ contacted }: Waiting): void {
-    if (contacted.length > 0) {
-      this.#send(contacted.at(-1)!, { kind: 'cancel', tag: this.#tag })
-    }
-  }
-
-  /** Holds values until the `group` frame arrives, but at most two whole vectors per sender. */
-  #holdEarlyValues(state: Waiting, early: Waiting['early'][number], length: number): boolean {
-    const held = [...state.early.filter(({ from }) => from === early.from), early]
-    const sizes = held.map(({ frame }) => frame.data.length + EARLY_FRAME_OVERHEAD_BYTES)
-    const bytes = sizes.reduce((sum, size) => sum + size, 0)
-
-    const bytesMax = 2 * length * Float32Array.BYTES_PER_ELEMENT + EARLY_SLACK_BYTES
-    if (bytes > bytesMax) {
-      return false
-    }
-
-    state.early.push(early)
-    return true
+    })
   }
 
   // ---- running a round --------------------------------------------------------------------------
 
   /** Starts a round with the group. Returns false if the group is stale or invalid. */
-  #joinGroup(call: Call, state: Waiting, from: string, group: Frame<'group'>): boolean {
-    const { self, linkTo } = this.#context
+  #joinGroup(call: Call, request: GroupRequest, from: string, group: Frame<'group'>): boolean {
+    const { self } = this.#context
     const names = new Set(group.members.map(({ peer }) => peer))
     const [ownBase] = this.#bases
 
-    if (group.ticket !== state.ticket || !state.contacted.includes(from)) {
+    if (!request.isAnsweredBy(from, group)) {
       return false
     }
 
@@ -284,10 +183,7 @@ export class Series {
       return false
     }
 
-    // An earlier coordinator has answered after all, so we withdraw from the current one.
-    if (from !== state.contacted.at(-1)) {
-      this.#cancel(state)
-    }
+    request.acceptAnswerOf(from)
 
     // We contribute the change in our vector since the base. A peer that joins late has no base to
     // compare with, so it contributes nothing in this round.
@@ -305,16 +201,11 @@ export class Series {
 
     // A peer that is alone has nothing to exchange, and its own vector is the mean.
     const exchange = names.size > 1 ? this.#createExchange(group, unsent, contributes) : undefined
-    for (const early of state.early) {
+    for (const early of request.earlyValues) {
       if (early.frame.id === group.id) {
         exchange?.receive(early.from, early.frame)
       }
     }
-
-    const holders = group.members
-      .filter(({ peer, hasBase }) => hasBase && peer !== self)
-      .map(({ peer }) => peer)
-      .sort((a, b) => linkTo(a).roundTripMs - linkTo(b).roundTripMs)
 
     // If we are alone, the group has no base yet, or the mean is exact, then the mean is the result
     // itself. Otherwise it is a change to the group's base, which we download unless we hold it.
@@ -325,7 +216,7 @@ export class Series {
       group,
       exchange,
       unsent,
-      holders,
+      download: new BaseDownload(this.#context, group),
       base,
       mean: exchange ? undefined : vector,
     }
@@ -350,30 +241,30 @@ export class Series {
    * Moves the round on. It needs both the mean and the base, which arrive in either order. Their
    * sum is then hashed, and `hashed` ends the call.
    */
-  #advanceRound(round: Round): 'failed' | undefined {
+  #advanceRound(round: Round): 'failed' | 'ok' {
     const mean = round.mean ?? round.exchange!.advance()
     if (mean === 'failed') {
-      return mean
+      return 'failed'
     }
 
     round.mean = mean
 
     if (round.base === undefined) {
-      return this.#loadBase(round)
+      return round.download.advance()
     }
 
     if (mean === undefined || round.result !== undefined) {
-      return undefined
+      return 'ok'
     }
 
     if (this.#compress === false) {
       this.#resolve(round, mean)
-      return
+    } else {
+      round.result = round.base === NO_BASE ? mean : add(mean, round.base)
+      this.#context.emit({ kind: 'hash', tag: this.#tag, vector: round.result })
     }
 
-    round.result = round.base === NO_BASE ? mean : add(mean, round.base)
-    this.#context.emit({ kind: 'hash', tag: this.#tag, vector: round.result })
-    return undefined
+    return 'ok'
   }
 
   #resolve({ group, exchange }: Round, vector: Vector): void {
@@ -392,53 +283,8 @@ export class Series {
     this.#context.emit({ kind: 'resolve', tag: this.#tag, vector, report })
   }
 
-  // ---- transferring the base to a new peer ------------------------------------------------------
-
-  /** Requests the group's base from one holder at a time. */
-  #loadBase(round: Round): 'failed' | undefined {
-    const { peers, nowMs } = this.#context
-    const { loading, holders, group } = round
-    if (loading !== undefined && nowMs < this.#loadDeadlineMs(round) && peers.has(loading.from)) {
-      return undefined
-    }
-
-    while (holders.length > 0 && !peers.has(holders[0]!)) {
-      holders.shift()
-    }
-
-    const from = holders.shift()
-    if (from === undefined) {
-      return 'failed'
-    }
-
-    round.loading = { from, beganMs: nowMs }
-    this.#send(from, { kind: 'load', tag: this.#tag, base: group.base })
-    return undefined
-  }
-
-  #loadDeadlineMs({ loading, group }: Round): number {
-    return loading ? stallsAtMs(this.#context, loading.beganMs, group.timeMs) : Infinity
-  }
-
-  #receiveBase(round: Round, from: string, data: Uint8Array, length: number): boolean {
-    const { loading } = round
-    if (loading?.from !== from || loading.vector !== undefined) {
-      return false
-    }
-
-    const vector = decodeValues(data, length, false)
-    if (vector === undefined) {
-      round.loading = undefined
-    } else {
-      round.loading = { ...loading, vector }
-      this.#context.emit({ kind: 'hash', tag: this.#tag, vector })
-    }
-
-    return true
-  }
-
   /** Sends a base to a peer that has requested it, or no data if we cannot or will not. */
-  #serveBase(peer: string, hash: string): boolean {
+  #serveBase(peer: string, hash: string): void {
     const isRepeat = this.#servedPeers.has(peer)
     const base = isRepeat ? undefined : this.#bases.find((known) => known.hash === hash)
 
@@ -448,8 +294,6 @@ export class Series {
       tag: this.#tag,
       data: encodeValues(base?.vector ?? NO_BASE, false),
     })
-
-    return true
   }
 
   #send(to: string, frame: AveragingFrame): void {
@@ -459,14 +303,4 @@ export class Series {
 
     this.#context.emit({ kind: 'send', to, frame })
   }
-}
-
-/** Returns true if `a` is closer to the tag than `b` is, by XOR distance. */
-function isNearer(tag: string, a: string, b: string): boolean {
-  let i = 0
-  while (i < a.length && a[i] === b[i]) {
-    i++
-  }
-
-  return (a.charCodeAt(i) ^ tag.charCodeAt(i)) < (b.charCodeAt(i) ^ tag.charCodeAt(i))
 }

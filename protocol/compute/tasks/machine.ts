@@ -37,15 +37,22 @@ interface Task {
   readonly results: Map<string, Uint8Array>
   readonly errors: Map<string, Uint8Array>
   /** The peers that are currently working on the task, each with the time of its assignment. */
-  readonly holders: Map<string, number>
+  readonly assignees: Map<string, number>
+  /** The result that we have passed to the application. */
   accepted?: Uint8Array | undefined
   /** The size of the largest group of equal results. */
   agreeing: number
 }
 
+interface PeerResult {
+  readonly peer: string
+  readonly data: Uint8Array
+}
+
 interface Peer {
   readonly name: string
   readonly workers: number
+  /** The tasks that the peer is working on, or has queued. */
   readonly tasks: Set<Task>
   lastSeenAtMs: number
 }
@@ -119,7 +126,7 @@ export class Job implements Machine<JobInput, JobEffect> {
 
   #removePeer(name: string): void {
     for (const task of this.#peers.get(name)?.tasks ?? []) {
-      task.holders.delete(name)
+      task.assignees.delete(name)
     }
 
     this.#peers.delete(name)
@@ -157,8 +164,8 @@ export class Job implements Machine<JobInput, JobEffect> {
       return
     }
 
-    const tookMs = this.#nowMs - (task.holders.get(from) as number)
-    task.holders.delete(from)
+    const tookMs = this.#nowMs - (task.assignees.get(from) as number)
+    task.assignees.delete(from)
 
     if (frame.status === 'declined') {
       if (from === this.#config.self || this.#declineMessage === undefined) {
@@ -202,18 +209,10 @@ export class Job implements Machine<JobInput, JobEffect> {
   #evaluate(task: Task): void {
     const { index, results } = task
     const all = [...results].map(([peer, data]) => ({ peer, data }))
-    const groups = all.map(({ data }) => all.filter((other) => equalBytes(data, other.data)))
-    const largest = groups.reduce((a, b) => (b.length > a.length ? b : a), [])
+    const largest = largestEqualGroup(all)
     task.agreeing = largest.length
 
-    // When results differ and we have a worker, we accept none of them until that worker has
-    // computed its own. Without a worker, we go with the majority.
-    const isDecided = this.#hasOwnWorker
-      ? largest.length === all.length
-      : 2 * largest.length > all.length
-    const confirmed = isDecided && largest.length >= this.#config.copies ? largest[0] : undefined
-    const own = all.find(({ peer }) => peer === this.#config.self)
-    const winner = own ?? confirmed
+    const winner = this.#chooseWinner(all, largest)
 
     // A new result, or the loss of a distrusted peer's result, can overturn an accepted one.
     const { accepted } = task
@@ -247,6 +246,25 @@ export class Job implements Machine<JobInput, JobEffect> {
         this.#distrust(peer, index)
       }
     }
+  }
+
+  /** Returns the result to accept, if any. `largest` is the largest group of equal results. */
+  #chooseWinner(
+    all: readonly PeerResult[],
+    largest: readonly PeerResult[],
+  ): PeerResult | undefined {
+    const own = all.find(({ peer }) => peer === this.#config.self)
+    if (own !== undefined) {
+      return own
+    }
+
+    // When results differ and we have a worker, we accept none of them until that worker has
+    // computed its own. Without a worker, we go with the majority.
+    const isDecided = this.#hasOwnWorker
+      ? largest.length === all.length
+      : 2 * largest.length > all.length
+
+    return isDecided && largest.length >= this.#config.copies ? largest[0] : undefined
   }
 
   /** Excludes a peer that returned a wrong result, and discards all its other results too. */
@@ -296,7 +314,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     }
 
     peer.tasks.add(task)
-    task.holders.set(peer.name, this.#nowMs)
+    task.assignees.set(peer.name, this.#nowMs)
     this.#effects.push({ kind: 'assign', peer: peer.name, index: task.index })
 
     return true
@@ -307,8 +325,8 @@ export class Job implements Machine<JobInput, JobEffect> {
    * of one that is taking too long.
    */
   #chooseTask({ name, tasks, workers }: Peer): Task | undefined {
-    const isNew = ({ results, errors, holders }: Task) =>
-      !results.has(name) && !errors.has(name) && !holders.has(name)
+    const isNew = ({ results, errors, assignees }: Task) =>
+      !results.has(name) && !errors.has(name) && !assignees.has(name)
     const open = [...this.#open].filter(isNew)
     const isSelf = name === this.#config.self
 
@@ -333,7 +351,7 @@ export class Job implements Machine<JobInput, JobEffect> {
       return undefined
     }
 
-    const task = { index, results: new Map(), errors: new Map(), holders: new Map(), agreeing: 0 }
+    const task = { index, results: new Map(), errors: new Map(), assignees: new Map(), agreeing: 0 }
     this.#begun.set(index, task)
     this.#open.add(task)
 
@@ -347,7 +365,7 @@ export class Job implements Machine<JobInput, JobEffect> {
   #needsAnotherPeer(task: Task, isSelf: boolean): boolean {
     const { self, copies } = this.#config
     // Our own result will settle the task.
-    if (task.holders.has(self)) {
+    if (task.assignees.has(self)) {
       return false
     }
 
@@ -356,8 +374,10 @@ export class Job implements Machine<JobInput, JobEffect> {
       return isSelf
     }
 
-    const holders = [...task.holders.keys()].filter((name) => this.#silenceMs(name) < SUSPECTED_MS)
-    return holders.length < Math.max(1, copies - task.agreeing)
+    const assignees = [...task.assignees.keys()].filter(
+      (name) => this.#silenceMs(name) < SUSPECTED_MS,
+    )
+    return assignees.length < Math.max(1, copies - task.agreeing)
   }
 
   /**
@@ -367,7 +387,8 @@ export class Job implements Machine<JobInput, JobEffect> {
   #findStraggler(open: readonly Task[]): Task | undefined {
     const slowMs = this.#meanTaskMs === undefined ? SUSPECTED_MS : 2 * this.#meanTaskMs
     return open.find(
-      ({ holders }) => holders.size > 0 && this.#nowMs - Math.max(...holders.values()) > slowMs,
+      ({ assignees }) =>
+        assignees.size > 0 && this.#nowMs - Math.max(...assignees.values()) > slowMs,
     )
   }
 
@@ -384,8 +405,8 @@ export class Job implements Machine<JobInput, JobEffect> {
       return this.#end({ kind: 'resolve' })
     }
 
-    const isBusy = ({ holders }: Task) =>
-      [...holders.keys()].some(
+    const isBusy = ({ assignees }: Task) =>
+      [...assignees.keys()].some(
         (name) => name === this.#config.self || this.#silenceMs(name) < FAILED_MS,
       )
     this.#busyAtMs ??= this.#nowMs
@@ -397,27 +418,45 @@ export class Job implements Machine<JobInput, JobEffect> {
       return
     }
 
-    // Nobody is working on the job. If a peer has told us why, we fail at once with its message.
-    // Otherwise we wait a while for more peers.
-    const thrown = open.find(({ errors }) => errors.size > 0)
-    const message =
-      thrown && (thrown.errors.get(this.#config.self) ?? [...thrown.errors.values()][0])
-    if (thrown && message) {
-      this.#end({ kind: 'reject', index: thrown.index, why: 'threw', message })
-    } else if (this.#declineMessage) {
-      this.#end({ kind: 'reject', index, why: 'declined', message: this.#declineMessage })
-    } else if (this.#nowMs - this.#busyAtMs >= STUCK_MS) {
-      const disputed = open.find((task) => this.#isDisputed(task))
-      this.#end({
-        kind: 'reject',
-        index: disputed?.index ?? index,
-        why: disputed ? 'disputed' : 'too-few-peers',
-      })
+    this.#failIfHopeless(open, index, this.#nowMs - this.#busyAtMs)
+  }
+
+  /**
+   * Nobody is working on the job, whose first unfinished task is `index`. If a peer has told us
+   * why, we fail at once with its message. Otherwise we wait a while for more peers.
+   */
+  #failIfHopeless(open: readonly Task[], index: number, idleMs: number): void {
+    for (const task of open) {
+      const [firstError] = task.errors.values()
+      if (firstError !== undefined) {
+        const message = task.errors.get(this.#config.self) ?? firstError
+        return this.#end({ kind: 'reject', index: task.index, why: 'threw', message })
+      }
     }
+
+    if (this.#declineMessage !== undefined) {
+      return this.#end({ kind: 'reject', index, why: 'declined', message: this.#declineMessage })
+    }
+
+    if (idleMs < STUCK_MS) {
+      return
+    }
+
+    const disputed = open.find((task) => this.#isDisputed(task))
+    if (disputed !== undefined) {
+      return this.#end({ kind: 'reject', index: disputed.index, why: 'disputed' })
+    }
+
+    this.#end({ kind: 'reject', index, why: 'too-few-peers' })
   }
 
   #end(effect: JobEffect): void {
     this.#isOver = true
     this.#effects.push(effect)
   }
+}
+
+function largestEqualGroup(results: readonly PeerResult[]): readonly PeerResult[] {
+  const groups = results.map(({ data }) => results.filter((other) => equalBytes(data, other.data)))
+  return groups.reduce((a, b) => (b.length > a.length ? b : a), [])
 }

@@ -9,7 +9,7 @@
 
 import { sha256 } from '@noble/hashes/sha2.js'
 import { type Crypto, isSignedFor } from '../../agreement/crypto/signatures.ts'
-import { copyOfValue, decodeVertex } from '../../agreement/crypto/wire.ts'
+import { copyOfValue, decodeVertex, ignoreMalformed } from '../../agreement/crypto/wire.ts'
 import type { Vertex as Signed } from '../../agreement/types.ts'
 import { utf8 } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -117,7 +117,7 @@ export async function checkVertex(
   bytes: Uint8Array,
   known?: ReadonlyMap<string, Vertex>,
 ): Promise<Vertex | undefined> {
-  const signed = await decodeVertex(crypto.hash, bytes).catch(() => undefined)
+  const signed = await decodeVertex(crypto.hash, bytes).catch(ignoreMalformed)
   const vertex = signed && fromSigned(signed)
   if (signed === undefined || vertex === undefined) {
     return undefined

@@ -59,14 +59,14 @@ export type HopEffect =
 /** What a hop has received for one tick. */
 interface Batch {
   /** How many cells each peer has sent. */
-  readonly senders: Map<PeerId, number>
+  readonly cellCounts: Map<PeerId, number>
   /**
    * The first bytes of each box, used to detect replays. They are unique, because they are part of
    * a KEM ciphertext.
    */
-  readonly seen: Set<string>
+  readonly boxPrefixes: Set<string>
   /** Entry hops that have finished sending their cells for this tick. */
-  readonly ended: Set<PeerId>
+  readonly finishedEntries: Set<PeerId>
   readonly contents: BoxContent[]
 }
 
@@ -77,7 +77,7 @@ interface User {
   readonly queue: Uint8Array[]
 }
 
-const SEEN_BYTES = 32
+const BOX_PREFIX_BYTES = 32
 /** An empty box is padded to zeros on the wire, which is how a user recognizes cover traffic. */
 const COVER = new Uint8Array()
 const drop = (reason: Extract<HopEffect, { kind: 'drop' }>['reason']): HopEffect[] => [
@@ -130,7 +130,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
           return drop('unexpected')
         }
 
-        this.#findBatch(input.tick)?.ended.add(input.from)
+        this.#openBatch(input.tick)?.finishedEntries.add(input.from)
         return []
 
       case 'opened':
@@ -180,19 +180,19 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
   }
 
   /**
-   * Returns the batch that collects the cells of this tick, or undefined if the tick is over or too
-   * far ahead. A sender's clock may be up to one tick ahead of ours.
+   * Returns the batch that collects the cells of this tick, and creates it if necessary. Returns
+   * undefined if the tick is over or too far ahead. A sender's clock may be one tick ahead of ours.
    */
-  #findBatch(tick: number): Batch | undefined {
+  #openBatch(tick: number): Batch | undefined {
     const due = this.#tick + 1 - this.#delayTicks
     if (tick !== due && tick !== due + 1) {
       return undefined
     }
 
     const batch = this.#batches.get(tick) ?? {
-      senders: new Map(),
-      seen: new Set(),
-      ended: new Set(),
+      cellCounts: new Map(),
+      boxPrefixes: new Set(),
+      finishedEntries: new Set(),
       contents: [],
     }
 
@@ -205,18 +205,18 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
       return drop('unexpected')
     }
 
-    const batch = this.#findBatch(cell.tick)
+    const batch = this.#openBatch(cell.tick)
     if (batch === undefined) {
       return drop('stale')
     }
 
     const isEntry = this.#ports.layer === 'entry'
-    const count = batch.senders.get(from) ?? 0
+    const count = batch.cellCounts.get(from) ?? 0
     if (count >= (isEntry ? 1 : HOP_CELLS_MAX)) {
       return drop('rate-limited')
     }
 
-    batch.senders.set(from, count + 1)
+    batch.cellCounts.set(from, count + 1)
 
     if (isEntry) {
       // An entry hop has no box of its own to open. The cell names the middle hop.
@@ -228,12 +228,12 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     }
 
     // A replayed box would stand out as two cells with the same destination.
-    const beginning = toBase64url(cell.box.subarray(0, SEEN_BYTES))
-    if (batch.seen.has(beginning)) {
+    const prefix = toBase64url(cell.box.subarray(0, BOX_PREFIX_BYTES))
+    if (batch.boxPrefixes.has(prefix)) {
       return drop('replayed')
     }
 
-    batch.seen.add(beginning)
+    batch.boxPrefixes.add(prefix)
     return [{ kind: 'open', cell }]
   }
 
@@ -264,7 +264,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
         // If all cells came from a single entry hop, nothing else would be mixed in, and that hop
         // could follow its users' cells through us. So we drop the batch unless several have
         // contributed.
-        const hasEnoughSenders = (batch?.ended.size ?? 0) >= TICK_ENTRIES_MIN
+        const hasEnoughSenders = (batch?.finishedEntries.size ?? 0) >= TICK_ENTRIES_MIN
         return hasEnoughSenders
           ? this.#forward(due, contents)
           : contents.flatMap(() => drop('too-few-peers'))

@@ -31,6 +31,12 @@ interface Loop {
   others: number
 }
 
+/** Where lost loops were probably dropped. */
+export type Suspect =
+  | { readonly kind: 'middle'; readonly hop: PeerId }
+  /** Loops are lost through several middle hops, which points to the entry or delivery hop. */
+  | { readonly kind: 'ends' }
+
 export class Loops {
   readonly #inTransit = new Map<number, Loop>()
   #finished: Loop[] = []
@@ -54,12 +60,8 @@ export class Loops {
     }
   }
 
-  /**
-   * Evaluates the loops that are due. Returns the id of a middle hop if that hop drops cells.
-   * Returns `ends` if cells are lost on routes through several middle hops, because the entry or
-   * delivery hop is then the likely cause.
-   */
-  evaluate(tick: number): PeerId | 'ends' | undefined {
+  /** Evaluates the loops that are due, and returns a suspect if too many have been lost. */
+  evaluate(tick: number): Suspect | undefined {
     for (const [sentTick, loop] of this.#inTransit) {
       // The delivery hop also drops loops when the user's queue is full. We ignore those losses, so
       // that an attacker cannot force the user to switch hops by flooding that queue.
@@ -97,13 +99,13 @@ export class Loops {
    * Assigns blame for a lost loop. A single middle hop must not be able to force the user to switch
    * to another entry hop.
    */
-  #blame(suspect: PeerId): PeerId | 'ends' | undefined {
+  #blame(suspect: PeerId): Suspect | undefined {
     const finished = this.#finished
 
     // Consecutive losses through several middle hops point to one of the ends.
     const lostInARow = finished.slice(finished.findLastIndex(({ hasReturned }) => hasReturned) + 1)
     if (new Set(lostInARow.map(({ middle }) => middle)).size >= LAYER_HOPS_MIN) {
-      return 'ends'
+      return { kind: 'ends' }
     }
 
     // The ends are also to blame if too many losses remain after we leave out those of the worst
@@ -111,7 +113,7 @@ export class Loops {
     const lost = recentlyLost(finished)
     const lostViaWorst = Math.max(...lost.map(({ middle }) => loopsVia(middle, lost).length))
     if (lost.length - lostViaWorst > LOOPS_LOST_MAX) {
-      return 'ends'
+      return { kind: 'ends' }
     }
 
     if (recentlyLost(loopsVia(suspect, finished)).length <= LOOPS_LOST_MAX) {
@@ -121,7 +123,7 @@ export class Loops {
     // The suspect has lost too many. We avoid it now, so its losses must not count against the
     // ends.
     this.#finished = finished.filter(({ middle }) => middle !== suspect)
-    return suspect
+    return { kind: 'middle', hop: suspect }
   }
 }
 

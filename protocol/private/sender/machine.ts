@@ -38,6 +38,7 @@ interface ChosenHop {
   readonly isProvisional: boolean
   /** Ticks since the hop's last frame, or undefined if it has not sent one yet. */
   silentTicks?: number
+  /** Ticks since we chose the hop, not counting those in which we were offline. */
   ageTicks: number
 }
 
@@ -109,7 +110,7 @@ export class SenderMachine<Item extends Outgoing>
         }
         return []
 
-      case 'gone':
+      case 'hopLeft':
         for (const end of ENDS) {
           if (this.hopAt(end) === input.hop) {
             this.#leave(end, 'absent')
@@ -147,13 +148,8 @@ export class SenderMachine<Item extends Outgoing>
     this.choice.update(hops, tick)
     this.#evaluateLoops()
 
-    // The network is large enough, but our entry hop cannot serve us. We leave it at a random
-    // moment, so that its users do not all move at once.
-    const isEntryUseless =
-      this.#status !== undefined &&
-      takeCensus(hops).isEnough &&
-      !(this.#canMix(hops) && this.#hasCommonList())
-    if (isEntryUseless && this.#ports.random() < LEAVE_CHANCE) {
+    // We leave a useless entry hop at a random moment, so that its users do not all move at once.
+    if (this.#isEntryUseless(hops) && this.#ports.random() < LEAVE_CHANCE) {
       this.#leave('entry', 'absent')
     }
 
@@ -165,26 +161,40 @@ export class SenderMachine<Item extends Outgoing>
       }
     }
 
-    const isResponsive = (end: End) =>
-      (this.#chosen[end]?.silentTicks ?? Number.POSITIVE_INFINITY) <= SILENT_TICKS
-    this.isReady =
-      ENDS.every(isResponsive) &&
-      takeCensus(hops).isEnough &&
-      this.#canMix(hops) &&
-      this.#hasCommonList()
+    this.isReady = this.#hasWorkingRoute(hops)
 
     const cell = this.#planCell(tick, hops, nowMs)
     return cell === undefined ? effects : [...effects, cell]
   }
 
+  /** Returns true if the network is large enough, but our entry hop reports it cannot serve us. */
+  #isEntryUseless(hops: readonly Hop[]): boolean {
+    if (this.#status === undefined || !takeCensus(hops).isEnough) {
+      return false
+    }
+
+    return !this.#canMix(hops) || !this.#hasCommonList()
+  }
+
+  #hasWorkingRoute(hops: readonly Hop[]): boolean {
+    const isResponsive = (end: End) => (this.#chosen[end]?.silentTicks ?? Infinity) <= SILENT_TICKS
+
+    return (
+      ENDS.every(isResponsive) &&
+      takeCensus(hops).isEnough &&
+      this.#canMix(hops) &&
+      this.#hasCommonList()
+    )
+  }
+
   #evaluateLoops(): void {
-    const lossy = this.#loops.evaluate(this.#tick)
-    if (lossy === undefined) {
+    const suspect = this.#loops.evaluate(this.#tick)
+    if (suspect === undefined) {
       return
     }
 
-    if (lossy !== 'ends') {
-      return this.choice.avoid(lossy, this.#tick + AVOID_TICKS.lossy)
+    if (suspect.kind === 'middle') {
+      return this.choice.avoid(suspect.hop, this.#tick + AVOID_TICKS.lossy)
     }
 
     // Loops do not reveal which end drops cells. We replace the entry hop first and both hops the
@@ -318,14 +328,14 @@ export class SenderMachine<Item extends Outgoing>
       return undefined
     }
 
-    const slots = this.#schedule.slots(tick, deliveries)
+    const slots = this.#schedule.advanceTo(tick, deliveries)
     const pickMiddle = (excluded?: PeerId) => {
       const choices = middles.filter((id) => id !== excluded)
       return pickOne(choices, random) as PeerId
     }
 
     const attempt = this.isReady
-      ? this.#outbox.next(tick, slots, deliveries, pickMiddle)
+      ? this.#outbox.beginAttempt(tick, slots, deliveries, pickMiddle)
       : undefined
     const { delivery, middle } = attempt ?? { delivery: slots[0] as PeerId, middle: pickMiddle() }
     this.#schedule.take(delivery)
@@ -339,7 +349,7 @@ export class SenderMachine<Item extends Outgoing>
     const sendAtMs = (tick + SEND_FROM + random() * (SEND_UNTIL - SEND_FROM)) * tickMs
     const filler = isLoop ? 'loop' : 'cover'
 
-    return { kind: 'cell', tick, sendAtMs, entry, middle, delivery, load: attempt ?? filler }
+    return { kind: 'cell', tick, sendAtMs, entry, middle, delivery, cargo: attempt ?? filler }
   }
 }
 

@@ -10,6 +10,7 @@ import type { Random } from '../../core/base/machine-interface.ts'
 import { shuffled } from '../../core/base/random.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { LAYER_HOPS_MAX, RETRY_TICKS, SLOTS_PER_HOP } from '../limits.ts'
+import type { ItemCargo } from './types.ts'
 
 /**
  * Schedules which delivery hop each cell goes to. Each cycle has the same number of slots for every
@@ -26,10 +27,11 @@ export class DeliverySchedule {
   }
 
   /**
-   * Returns the slots that are still unused. The first cycle starts at a random position and each
-   * missed tick consumes a slot, so that an observer cannot tell when a user's cycles begin.
+   * Moves on to this tick, and returns the unused slots. The first cycle starts at a random
+   * position and each missed tick consumes a slot, so that an observer cannot tell when a user's
+   * cycles begin.
    */
-  slots(tick: number, hops: readonly PeerId[]): readonly PeerId[] {
+  advanceTo(tick: number, hops: readonly PeerId[]): readonly PeerId[] {
     const cycle = hops.flatMap((hop) => Array<PeerId>(SLOTS_PER_HOP).fill(hop))
     const missedTicks =
       this.#tick === undefined ? Math.floor(this.#random() * cycle.length) : tick - this.#tick - 1
@@ -70,16 +72,15 @@ export interface Outgoing {
   delivery(): PeerId
 }
 
-/** One transmission of an item. `way` says whether it goes to the recipient or to its mailbox. */
-export interface Attempt<Item> {
-  readonly item: Item
-  readonly way: 'user' | 'mailbox'
+/** One transmission of an item. */
+export interface Attempt<Item> extends ItemCargo<Item> {
   readonly tick: number
   readonly delivery: PeerId
   readonly middle: PeerId
 }
 
 interface Progress<Item> {
+  /** The latest attempt, unless we know that it was lost. */
   last?: Attempt<Item> | undefined
   /** From this tick on, the message goes to the mailbox. */
   mailTick?: number
@@ -124,10 +125,10 @@ export class PrivateOutbox<Item extends Outgoing> {
   }
 
   /**
-   * Returns the oldest item that is due and whose delivery hop has a free slot. `pickMiddle` must
-   * return a middle hop other than its argument.
+   * Starts an attempt for the oldest item that is due and whose delivery hop has a free slot.
+   * `deliveries` lists all delivery hops. `pickMiddle` must return another hop than its argument.
    */
-  next(
+  beginAttempt(
     tick: number,
     slots: readonly PeerId[],
     deliveries: readonly PeerId[],
@@ -144,12 +145,12 @@ export class PrivateOutbox<Item extends Outgoing> {
 
       const isMailDue = progress.mailTick !== undefined && tick >= progress.mailTick
       const isMail = item.kind === 'message' && isMailDue
-      const way = isMail ? 'mailbox' : 'user'
+      const destination = isMail ? 'mailbox' : 'user'
 
       // An attempt that would go the same way as the last one has to wait for the retry interval.
       // If the recipient has a new delivery hop, or we have switched to its mailbox, we send at
       // once.
-      const isRepeat = last?.way === way && (isMail || last.delivery === hop)
+      const isRepeat = last?.destination === destination && (isMail || last.delivery === hop)
       if (isRepeat && tick < last.tick + RETRY_TICKS) {
         continue
       }
@@ -161,7 +162,7 @@ export class PrivateOutbox<Item extends Outgoing> {
       }
 
       progress.mailTick ??= tick + 2 * RETRY_TICKS
-      progress.last = { item, way, tick, delivery, middle: pickMiddle(last?.middle) }
+      progress.last = { item, destination, tick, delivery, middle: pickMiddle(last?.middle) }
 
       if (item.kind === 'receipt') {
         this.remove(item)

@@ -30,8 +30,14 @@ export type SenderInput<Item> =
   /** A cell that we sent to ourselves, to test the route, has come back. */
   | { readonly kind: 'loop'; readonly from: PeerId; readonly sentTick: number }
   /** A hop has disconnected. */
-  | { readonly kind: 'gone'; readonly hop: PeerId }
+  | { readonly kind: 'hopLeft'; readonly hop: PeerId }
   | { readonly kind: 'wake' }
+
+export interface ItemCargo<Item> {
+  readonly item: Item
+  /** Whether the delivery hop hands the item to the recipient, or puts it into its mailbox. */
+  readonly destination: 'user' | 'mailbox'
+}
 
 /** Tells the host to encrypt a cell for this route, and to send it at `sendAtMs`. */
 export interface CellOrder<Item> {
@@ -41,8 +47,8 @@ export interface CellOrder<Item> {
   readonly entry: PeerId
   readonly middle: PeerId
   readonly delivery: PeerId
-  /** Nothing, a test of the route, or an item for the recipient or for its mailbox. */
-  readonly load: 'cover' | 'loop' | { readonly item: Item; readonly way: 'user' | 'mailbox' }
+  /** What the cell carries: nothing, a test of the route, or an item from the outbox. */
+  readonly cargo: 'cover' | 'loop' | ItemCargo<Item>
 }
 
 export type SenderEffect<Item> =

@@ -259,7 +259,7 @@ export const ATTACKS = {
 
     let steered = 0
     network.onCell = (from, to, _, cell) => {
-      if (from === liar.id && to === accomplice.id && typeof cell?.load === 'object') {
+      if (from === liar.id && to === accomplice.id && typeof cell?.cargo === 'object') {
         steered++
       }
     }

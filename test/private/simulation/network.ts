@@ -164,7 +164,7 @@ export class SimNetwork {
     hop.endTick = this.tick
     if (!crashes) {
       for (const user of this.users.values()) {
-        this.#dispatch(user, { kind: 'gone', hop: hop.id })
+        this.#dispatch(user, { kind: 'hopLeft', hop: hop.id })
       }
     }
   }
@@ -307,20 +307,20 @@ export class SimNetwork {
   }
 
   #sendCell(cell: SentCell): void {
-    const { user, load, tick } = cell
+    const { user, cargo, tick } = cell
     const envelope = this.#label({ cell, delivery: user.machine.hopAt('delivery') })
     let content: Payload =
-      load === 'loop' ? { kind: 'user', mailbox: user.id, envelope } : { kind: 'cover' }
+      cargo === 'loop' ? { kind: 'user', mailbox: user.id, envelope } : { kind: 'cover' }
 
-    if (typeof load !== 'string') {
-      const mailbox = load.item.to.id
+    if (typeof cargo !== 'string') {
+      const mailbox = cargo.item.to.id
       content =
-        load.way === 'user'
+        cargo.destination === 'user'
           ? { kind: 'user', mailbox, envelope }
           : { kind: 'mailbox', mailbox, put: envelope }
 
-      if (load.item.kind === 'message') {
-        ;(load.item.message as Message).attempts++
+      if (cargo.item.kind === 'message') {
+        ;(cargo.item.message as Message).attempts++
       }
     }
 
@@ -353,7 +353,7 @@ export class SimNetwork {
 
   #put(cell: SentCell): void {
     this.onPut(cell)
-    const message = (cell.load as { item: Item }).item.message as Message
+    const message = (cell.cargo as { item: Item }).item.message as Message
     this.#stored.push(message)
 
     if (!message.to.isOffline) {
@@ -382,7 +382,7 @@ export class SimNetwork {
       return this.#dispatchToHop(hop, { kind: 'cell', from, cell: frame })
     }
 
-    if (cell?.load === 'loop') {
+    if (cell?.cargo === 'loop') {
       this.#dispatch(user, { kind: 'loop', from, sentTick: cell.tick })
     } else {
       this.#dispatch(user, { kind: 'cell', from, content: cell ? 'envelope' : 'cover' })
@@ -393,8 +393,8 @@ export class SimNetwork {
     }
   }
 
-  #receive(user: SimUser, { load, user: from }: SentCell, delivery: PeerId | undefined): void {
-    if (typeof load === 'string') {
+  #receive(user: SimUser, { cargo, user: from }: SentCell, delivery: PeerId | undefined): void {
+    if (typeof cargo === 'string') {
       return
     }
 
@@ -402,7 +402,7 @@ export class SimNetwork {
       user.known.set(from, delivery)
     }
 
-    const { kind, message } = load.item
+    const { kind, message } = cargo.item
     if (message === undefined) {
       return
     }

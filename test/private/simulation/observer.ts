@@ -31,7 +31,7 @@ export class Observer {
     this.#network = network
     const next = network.onCell
     network.onCell = (from, to, tick, cell) => {
-      if (!seesCover || typeof cell?.load === 'object') {
+      if (!seesCover || typeof cell?.cargo === 'object') {
         this.#note(from, to, tick, cell)
       }
 

@@ -14,8 +14,8 @@ import { type Accomplices, Correlation, Observer, Suspects } from './observer.ts
 const mean = (values: readonly number[]) =>
   values.reduce((sum, value) => sum + value, 0) / values.length
 const rounded = (value: number, digits = 1) => Number(value.toFixed(digits))
-const messageOf = ({ load }: SentCell) =>
-  typeof load === 'object' && load.item.kind === 'message' ? load.item.message : undefined
+const messageOf = ({ cargo }: SentCell) =>
+  typeof cargo === 'object' && cargo.item.kind === 'message' ? cargo.item.message : undefined
 
 /**
  * Pairs each of the first `count` users, as a sender, with a recipient from the other end of the

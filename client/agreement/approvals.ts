@@ -1,0 +1,138 @@
+// Answers the question whether this client votes for a proposal in an agreement. Most proposals are
+// put to the `approve` functions of the application's open handles, and the answer is passed to the
+// member (member.ts), which does the voting. A *vertex* is the signed form of a proposal.
+
+import { isHousekeeping } from '../../protocol/agreement/ledger.ts'
+import type { Vertex } from '../../protocol/agreement/types.ts'
+import { Listeners, type OpenHandle, oncePerMicrotask } from '../core/index.ts'
+import type { AgreementOptions } from './api.ts'
+import { toProposal } from './decisions.ts'
+import { isSupernodesKey } from './keys.ts'
+import type { RunningMember } from './member.ts'
+
+export class ApprovalRequests {
+  readonly #member: RunningMember
+  /**
+   * The `approve` functions of the open handles. If one throws, the error is reported just as if an
+   * event listener had thrown it.
+   */
+  readonly #approvers = new Listeners<{ approve: Required<AgreementOptions>['approve'] }>(
+    'agreement',
+    ['approve'],
+  )
+  /** Controls the `signal` that `approve` got for each proposal, keyed by vertex id. */
+  readonly #requests = new Map<string, AbortController>()
+  /** The proposals that the application has neither approved nor refused yet. */
+  readonly #unanswered = new Set<Vertex>()
+  /**
+   * Who answers the proposals of other members. Nobody does until the first handle has opened. Once
+   * any handle has had an `approve` function, the default never applies again.
+   */
+  #answeredBy: 'nobody' | 'default' | 'application' = 'nobody'
+  #isClosed = false
+
+  constructor(member: RunningMember) {
+    this.#member = member
+  }
+
+  /** Finds out whether we approve a proposal, and passes the answer to the member. */
+  async request(vertex: Vertex): Promise<void> {
+    this.abortObsolete()
+
+    if (this.#isApprovedAutomatically(vertex)) {
+      return this.#member.dispatch({ kind: 'approved', vertex: vertex.id })
+    }
+
+    if (this.#requests.has(vertex.id)) {
+      return
+    }
+
+    const request = new AbortController()
+    this.#requests.set(vertex.id, request)
+    this.#unanswered.add(vertex)
+    request.signal.addEventListener('abort', () => this.#unanswered.delete(vertex))
+
+    const answers = await Promise.all(this.#collectAnswers(vertex, request.signal))
+    const isAbstaining = answers.length === 0
+    if (request.signal.aborted || isAbstaining) {
+      return
+    }
+
+    this.#unanswered.delete(vertex)
+
+    const isApproved = answers.every((answer) => answer === true)
+    this.#member.dispatch({ kind: isApproved ? 'approved' : 'refused', vertex: vertex.id })
+  }
+
+  /**
+   * Registers a handle's `approve` function until that handle closes. If no handle has ever had
+   * one, proposals are approved by default. Once a handle has had one, we abstain whenever none is
+   * registered. Otherwise, closing the handle of a confirmation dialog would approve everything.
+   */
+  addHandle(handle: Pick<OpenHandle, 'own'>, approve: AgreementOptions['approve']): void {
+    if (approve === undefined) {
+      if (this.#answeredBy === 'nobody') {
+        this.#repeatRequests()
+        this.#answeredBy = 'default'
+      }
+      return
+    }
+
+    this.#repeatRequests()
+    this.#answeredBy = 'application'
+
+    handle.own(this.#approvers.add('approve', (proposal) => approve(proposal)))
+    handle.own(this.#repeatRequests)
+  }
+
+  /** Starts the unanswered requests over, because the set of `approve` functions has changed. */
+  readonly #repeatRequests = oncePerMicrotask(() => {
+    for (const vertex of [...this.#unanswered]) {
+      this.#requests.get(vertex.id)?.abort()
+      this.#requests.delete(vertex.id)
+      void this.request(vertex)
+    }
+  })
+
+  /** Aborts the requests whose answers are no longer needed. */
+  abortObsolete(): void {
+    for (const [id, request] of this.#requests) {
+      const { canVote, machine } = this.#member
+      const isNeeded = !this.#isClosed && canVote && machine.ledger.open.has(id)
+
+      if (!isNeeded) {
+        this.#requests.delete(id)
+        request.abort()
+      }
+    }
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.abortObsolete()
+  }
+
+  /**
+   * Three kinds of proposal are approved without asking the application: our own, housekeeping
+   * (moving a vote to another device, or withdrawing a proposal), and the member list of a network,
+   * which only the edge proposes. In a room, the edge's proposals get no such trust, because the
+   * edge could be posing as a member.
+   */
+  #isApprovedAutomatically({ proposer, key }: Vertex): boolean {
+    const { self, ledger } = this.#member.machine
+    const isNetworkList = ledger.isNetworkWide && key === 'members'
+
+    return proposer === self || isNetworkList || isHousekeeping(key)
+  }
+
+  /** Returns each answer, or a promise of it. The list is empty if nobody is there to answer. */
+  #collectAnswers(vertex: Vertex, signal: AbortSignal): readonly unknown[] {
+    // By default, we approve everything except a list of supernodes. Otherwise a single member
+    // could change the whole network's topology.
+    if (this.#answeredBy === 'default') {
+      return [!isSupernodesKey(vertex.key, this.#member.machine.ledger)]
+    }
+
+    return this.#approvers.emit('approve', { ...toProposal(vertex), signal } as never)
+  }
+}

@@ -1,0 +1,50 @@
+// Converts an agreement's internal records into the objects that the application sees. A *vertex*
+// is the signed form of a proposal, and a *certificate* holds the votes that decided one.
+
+import { copyOfValue, encodeProof } from '../../protocol/agreement/crypto/wire.ts'
+import type { Certificate, Vertex } from '../../protocol/agreement/types.ts'
+import type { Decision, Proposal } from './api.ts'
+
+export function toProposal(vertex: Vertex): Proposal {
+  const { id, key, proposer, timeMs } = vertex
+  return { id, key, value: copyOfValue(vertex), proposer, time: new Date(timeMs) }
+}
+
+/**
+ * Converts a certificate into the application's view of a decision. `history` holds every
+ * certificate, ordered by number.
+ */
+export function toDecision(
+  founding: Vertex,
+  history: readonly Certificate[],
+  certificate: Certificate,
+): Decision {
+  const { number, vertex } = certificate
+
+  const proofSince = (id: string) => {
+    const memberChanges = history.filter(
+      (earlier) => earlier.number < number && earlier.vertex.key === 'members',
+    )
+    const index = memberChanges.findIndex((change) => change.vertex.id === id)
+    if (index < 0 && id !== founding.id) {
+      throw new RangeError(
+        'proofSince: expected the id of the agreement, or of an earlier `members` decision',
+      )
+    }
+
+    // A verifier trusts only the *anchor*, which is the member list with the given id. The proof
+    // has one certificate for each later change of members, so that the verifier can follow who was
+    // entitled to vote.
+    const anchor = memberChanges[index]?.vertex ?? founding
+    return encodeProof(anchor, [...memberChanges.slice(index + 1), certificate])
+  }
+
+  return {
+    ...toProposal(vertex),
+    number,
+    proofSince,
+    get proof() {
+      return proofSince(founding.id)
+    },
+  }
+}

@@ -1,0 +1,53 @@
+// Says which keys of an agreement have a special meaning, and checks the keys and values that the
+// application proposes.
+
+import { encodeValue } from '../../protocol/agreement/crypto/wire.ts'
+import { isHousekeeping, isRuleKey, type Ledger } from '../../protocol/agreement/ledger.ts'
+import { RULE_VALUE_BYTES_MAX, VALUE_BYTES_MAX } from '../../protocol/agreement/limits.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
+import { objectionError } from './errors.ts'
+
+const KEY_BYTES_MAX = 255
+
+/** In a network's agreement, the key `supernodes` lists the peers that are preferred as hubs. */
+export const isSupernodesKey = (key: string, ledger: Ledger): boolean =>
+  key === 'supernodes' && ledger.isNetworkWide
+
+export const isPeerList = (value: unknown): value is string[] =>
+  Array.isArray(value) && value.every(isPeerId)
+
+/** Returns true if the key is reserved for another feature. See access.ts. */
+export const isFeatureKey = (key: string): boolean => key.startsWith('waypost/')
+
+export function checkProposal(key: string, value: unknown): void {
+  if (typeof key !== 'string') {
+    throw new TypeError('propose: the key must be a string')
+  }
+
+  if (key === '' || !key.isWellFormed() || utf8(key).length > KEY_BYTES_MAX) {
+    throw new RangeError(`propose: the key must be text of 1 to ${KEY_BYTES_MAX} bytes`)
+  }
+
+  if (key === 'members' || key === 'founding') {
+    throw new RangeError(`propose: the key '${key}' is reserved; use updateMembers()`)
+  }
+
+  if (isHousekeeping(key) || isFeatureKey(key)) {
+    throw new RangeError(
+      "propose: keys that begin with 'device/', 'withdrawn/' or 'waypost/' are reserved",
+    )
+  }
+
+  const { length } = encodeValue(key, value)
+  if (isRuleKey(key) && length > RULE_VALUE_BYTES_MAX) {
+    throw objectionError('invalid', key)
+  }
+
+  if (length > VALUE_BYTES_MAX) {
+    throw new WaypostError('too-large', `the value is larger than ${VALUE_BYTES_MAX} bytes`, {
+      hint: 'Store it with `dht.put`, and propose its CID.',
+    })
+  }
+}

@@ -1,0 +1,76 @@
+// Builds the properties and methods of the handle that `openAgreement` returns. api.ts documents
+// them. The methods check their arguments, and leave the proposing to proposals.ts.
+
+import { type CallOptions, checkOptions, type FeatureHost, type Handle } from '../core/index.ts'
+import type { Agreement, Decision } from './api.ts'
+import { checkProposal } from './keys.ts'
+import type { RunningMember } from './member.ts'
+import { checkMembership, resolveMembership } from './members.ts'
+import type { ProposalContent, Proposals } from './proposals.ts'
+import type { Scope } from './scope.ts'
+
+/** What all handles of one agreement share. */
+interface Shared {
+  readonly member: RunningMember
+  readonly proposals: Proposals
+  readonly newestDecisions: ReadonlyMap<string, Decision>
+}
+
+export function createMethods(
+  host: FeatureHost,
+  scope: Scope,
+  { member, proposals, newestDecisions }: Shared,
+): Omit<Agreement, keyof Handle> {
+  const { ledger } = member.machine
+
+  const propose = (what: string, content: ProposalContent, callOptions: CallOptions = {}) => {
+    checkOptions(what, callOptions, ['timeoutMs', 'signal'])
+    scope.requireSend?.()
+    return proposals.propose(content, callOptions)
+  }
+
+  // The edge is only a placeholder for the members of a new network, so we hide it.
+  const withoutEdge = (peers: readonly string[]) =>
+    peers.filter((peer) => !ledger.isNetworkWide || peer !== ledger.edge)
+
+  return {
+    id: ledger.founding.id,
+    get members() {
+      return withoutEdge(ledger.epoch.members)
+    },
+    get validators() {
+      return withoutEdge(ledger.epoch.validators)
+    },
+    get missing() {
+      return member.missing
+    },
+    get canVote() {
+      return member.canVote
+    },
+    propose: async (key, value, callOptions) => {
+      checkProposal(key, value)
+      return propose('propose', { key, value }, callOptions)
+    },
+    updateMembers: async (members, updateOptions = {}) => {
+      checkOptions('updateMembers', updateOptions, ['validators', 'timeoutMs', 'signal'])
+      const { validators, ...callOptions } = updateOptions
+      checkMembership('updateMembers', { members, validators })
+
+      // A proposal records the newest decision that its proposer had seen. We read that number
+      // before the asynchronous lookups, so that if another member list is decided meanwhile, ours
+      // is refused as a conflict instead of overwriting it.
+      const seen = ledger.number - 1
+      const list = await resolveMembership(host, { members, validators }, scope.endpoints(), ledger)
+
+      const decision = propose('updateMembers', { key: 'members', seen, ...list }, callOptions)
+      return decision as Promise<Decision<string[]>>
+    },
+    moveVoteHere: async (callOptions) => {
+      const { id, connectionId } = host.self
+      if (!member.canVote) {
+        await propose('moveVoteHere', { key: `device/${id}`, value: connectionId }, callOptions)
+      }
+    },
+    get: (key) => newestDecisions.get(key),
+  }
+}

@@ -1,0 +1,146 @@
+// Carries the messages of one DAG between this client and the other members, for open-dag.ts. It
+// verifies the signed changes (*vertices*) in incoming messages, and limits how much verification
+// time and upload bandwidth one member can use. *Validators* are the members who vote.
+
+import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
+import * as t from '../../protocol/core/base/codec.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
+import * as wire from '../../protocol/dag/crypto/wire.ts'
+import { uncheckedBytesMax } from '../../protocol/dag/limits.ts'
+import type { AgreementAccess } from '../agreement/index.ts'
+import type { Endpoint, FeatureHost } from '../core/index.ts'
+
+/**
+ * Members ask each other for missing vertices and checkpoints. To limit our upload, we send each
+ * member only one message above this size at a time.
+ */
+const LARGE_ANSWER_BYTES = 64 * KIB
+/** Each waiting message is charged this many extra bytes, so that tiny ones are limited too. */
+const MESSAGE_OVERHEAD_BYTES = KIB
+
+export interface MessengerOwner {
+  /** The hash that identifies the DAG. Every message begins with it. */
+  readonly scope: string
+  /** Vertices whose signatures need no second check, by id. */
+  readonly verifiedVertices: ReadonlyMap<string, wire.Vertex>
+  readonly closed: AbortSignal
+  received(from: Endpoint, message: wire.Message): void
+  /** Verifying or handling a message has thrown. */
+  failed(error: WaypostError): unknown
+}
+
+/** One member's messages that wait for verification. */
+interface Inbox {
+  readonly queue: SerialQueue
+  bytes: number
+}
+
+export class Messenger {
+  readonly #host: FeatureHost
+  readonly #agreement: AgreementAccess
+  readonly #owner: MessengerOwner
+  readonly #prefix: Uint8Array
+  /** Each member has its own inbox, so that a flood delays only its sender. */
+  readonly #inboxes = new Map<string, Inbox>()
+  /**
+   * Verifies the messages of all members that do not vote, one at a time. However many they are,
+   * they together get as much verification time as one validator.
+   */
+  readonly #nonValidatorChecks = new SerialQueue()
+  /** The members to whom a large answer is on its way. They get no other until it has arrived. */
+  readonly #downloading = new Set<string>()
+
+  constructor(host: FeatureHost, agreement: AgreementAccess, owner: MessengerOwner) {
+    this.#host = host
+    this.#agreement = agreement
+    this.#owner = owner
+    this.#prefix = utf8(owner.scope)
+  }
+
+  /** True while messages from validators are waiting for verification. */
+  hasBacklog(): boolean {
+    return this.#agreement.validators().some((id) => this.#inboxes.has(id))
+  }
+
+  /** Queues a message for verification. Messages for other DAGs are ignored. */
+  receive(from: Endpoint, bytes: Uint8Array): void {
+    if (!equalBytes(bytes.subarray(0, this.#prefix.length), this.#prefix)) {
+      return
+    }
+
+    if (!this.#agreement.peers().some(({ id }) => id === from.id)) {
+      return this.#host.report.dropped('not-a-member')
+    }
+
+    const inbox = this.#inboxes.get(from.id) ?? { bytes: 0, queue: new SerialQueue() }
+    const cost = bytes.length + MESSAGE_OVERHEAD_BYTES
+    if (inbox.bytes + cost > uncheckedBytesMax(from.id, this.#agreement)) {
+      return this.#host.report.dropped('rate-limited')
+    }
+
+    this.#inboxes.set(from.id, inbox)
+    inbox.bytes += cost
+
+    const verifyAndDeliver = async () => {
+      const check = () => this.verify(bytes.subarray(this.#prefix.length))
+      const isValidator = this.#agreement.validators().includes(from.id)
+      const message = await (isValidator ? check() : this.#nonValidatorChecks.run(check))
+
+      inbox.bytes -= cost
+      if (inbox.bytes === 0) {
+        this.#inboxes.delete(from.id)
+      }
+
+      if (message === undefined) {
+        this.#host.report.dropped('malformed')
+      } else {
+        this.#owner.received(from, message)
+      }
+    }
+
+    inbox.queue.run(verifyAndDeliver).catch(this.#owner.failed)
+  }
+
+  /** Decodes a message, and verifies its vertices. Resolves to undefined if it is invalid. */
+  async verify(bytes: Uint8Array): Promise<wire.Message | undefined> {
+    const message = t.tryDecode(wire.MESSAGE, bytes)
+    if (message?.kind !== 'vertices') {
+      return message
+    }
+
+    const { scope, verifiedVertices, closed } = this.#owner
+    const vertices: wire.Vertex[] = []
+
+    for (const encoded of message.vertices) {
+      const vertex = await wire.checkVertex(this.#host.suite, scope, encoded, verifiedVertices)
+      if (vertex === undefined || closed.aborted) {
+        return undefined
+      }
+
+      vertices.push(vertex)
+    }
+
+    return { kind: 'vertices', vertices }
+  }
+
+  send(to: Endpoint, message: wire.Message): void {
+    const bytes = concat([this.#prefix, wire.encodeMessage(message)])
+
+    const isLargeAnswer = message.kind !== 'sync' && bytes.length > LARGE_ANSWER_BYTES
+    if (!isLargeAnswer) {
+      return this.#transmit(to, bytes)
+    }
+
+    if (!this.#downloading.has(to.id)) {
+      this.#downloading.add(to.id)
+      this.#transmit(to, bytes, () => this.#downloading.delete(to.id))
+    }
+  }
+
+  #transmit(to: Endpoint, bytes: Uint8Array, onEnd = () => {}): void {
+    // A failed send is harmless, because members request whatever they lack.
+    this.#host.peers.send(to, bytes, { share: 'consensus', mayHandshake: true }).then(onEnd, onEnd)
+  }
+}

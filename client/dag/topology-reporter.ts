@@ -1,0 +1,111 @@
+// Reports this node's links to the *network state*, the shared log (a DAG) in which the members of
+// an agreement record their topology. Every second, it compares the agreed state with what this
+// node observes, and appends the differences. protocol/dag/network-state.ts has the rules.
+
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import {
+  changesFor,
+  type NetworkNode,
+  type TopologyChange,
+} from '../../protocol/dag/network-state.ts'
+import type { AgreementAccess } from '../agreement/index.ts'
+import type { FeatureHost } from '../core/index.ts'
+import { getLinks } from '../core/internals.ts'
+import type { Dag } from './api.ts'
+
+const REPORT_INTERVAL_MS = 1_000
+
+export class TopologyReporter {
+  readonly #host: FeatureHost
+  readonly #agreement: AgreementAccess
+  readonly #dag: Dag<TopologyChange, NetworkNode>
+  /** The change with which this node announces itself. */
+  readonly #joined: TopologyChange
+  readonly #timer: ReturnType<typeof setInterval>
+  #hasAnnounced = false
+  #isReporting = false
+
+  /** Starts reporting, until `stop` is called or the DAG closes. */
+  constructor(
+    host: FeatureHost,
+    agreement: AgreementAccess,
+    dag: Dag<TopologyChange, NetworkNode>,
+    joined: TopologyChange,
+  ) {
+    this.#host = host
+    this.#agreement = agreement
+    this.#dag = dag
+    this.#joined = joined
+
+    this.#timer = setInterval(() => this.#report(), REPORT_INTERVAL_MS)
+    dag.signal.addEventListener('abort', () => this.stop())
+    void this.#report()
+  }
+
+  stop(): void {
+    clearInterval(this.#timer)
+  }
+
+  async #report(): Promise<void> {
+    const isHalted = this.#dag.error?.code === 'too-few-peers'
+    if (this.#isReporting || isHalted || !this.#agreement.members().includes(this.#host.self.id)) {
+      return
+    }
+
+    const changes = this.#findChanges()
+    this.#hasAnnounced = true
+
+    this.#isReporting = true
+    await Promise.all(changes.map((change) => this.#append(change)))
+    this.#isReporting = false
+  }
+
+  #findChanges(): TopologyChange[] {
+    const self = this.#host.self.id
+    const nodes = this.#dag.data
+
+    // We first announce ourselves, and do so again if the others have removed us since.
+    if (!this.#hasAnnounced || !nodes.has(self)) {
+      return [this.#joined]
+    }
+
+    const changes = changesFor(self, nodes, (peer) => this.#observe(peer))
+    return changes.filter((change) => this.#isOursToReport(change))
+  }
+
+  /** Returns the round-trip time to a peer, if it has been measured, or why we have no link. */
+  #observe(peer: string): number | 'unreachable' | 'absent' | undefined {
+    const endpoints = this.#agreement.peers().filter(({ id }) => id === peer)
+
+    // We call a peer absent only if we can be sure that it has left. If we have blocked it, or have
+    // lost the edge, it may well still be there for the others.
+    if (endpoints.length === 0) {
+      const isAbsent =
+        this.#dag.state === 'connected' && !this.#host.peers.isBlocked(peer as PeerId)
+      return isAbsent ? 'absent' : 'unreachable'
+    }
+
+    const links = endpoints.map((endpoint) => getLinks(this.#host).find(endpoint))
+    const working = links.find((link) => link?.isReachable)
+    return working === undefined ? 'unreachable' : working.roundTripMs
+  }
+
+  /**
+   * A member who votes reports changes only from the device that holds its vote, because two of its
+   * devices would contradict each other. Any other member reports only departures.
+   */
+  #isOursToReport({ type }: TopologyChange): boolean {
+    const isValidator = this.#agreement.validators().includes(this.#host.self.id)
+    return isValidator ? this.#agreement.isVoting() : type === 'node-left'
+  }
+
+  #append(change: TopologyChange): Promise<unknown> {
+    return this.#dag.append(change).catch((error: WaypostError) => {
+      // A declined report is normal. It is out of date, or awaits confirmation by other nodes.
+      if (error.code !== 'declined' && !this.#dag.signal.aborted) {
+        this.#host.report.failure('reporting the topology')(error)
+      }
+    })
+  }
+}

@@ -1,0 +1,89 @@
+// The members of a room can ban someone by voting in the room's *agreement*, a shared log of
+// decisions. The agreement's Durable Object (agreement-log.ts) uses this class to send those bans
+// to the room's object, where room-bans.ts enforces them. A ban is stored as unsent until the room
+// has confirmed it, so it survives a failed call or a restart.
+
+import type { LedgerEntry } from '../../protocol/agreement/ledger.ts'
+import type { Alarm } from '../core/alarm.ts'
+import type { BanChanges } from './room-bans.ts'
+
+/** The storage prefix of all decided keys, which stored-log.ts writes. */
+const DECIDED = 'entry/'
+/** The storage prefix of the bans that have not been forwarded to the room yet. */
+const UNSENT = 'unsent/'
+/** How long we wait before we try again to forward bans to the room. */
+const RETRY_MS = 2_000
+
+export interface Rooms {
+  getByName(name: string): { callFeature(feature: string, changes: BanChanges): Promise<void> }
+}
+
+export class BanForwarder {
+  readonly #ctx: DurableObjectState
+  readonly #rooms: Rooms
+  readonly #alarm: Alarm
+
+  /** When the alarm fires, its owner must call `forwardUnsent`. */
+  constructor(ctx: DurableObjectState, rooms: Rooms, alarm: Alarm) {
+    this.#ctx = ctx
+    this.#rooms = rooms
+    this.#alarm = alarm
+  }
+
+  /** Queues a decision that imposes or lifts a ban, such as `ban/carol` with the value true. */
+  queue(key: string, value: unknown): void {
+    this.#ctx.storage.kv.put(UNSENT + key, { value })
+    this.#alarm.noLaterThan(Date.now() + RETRY_MS)
+  }
+
+  hasUnsent(): boolean {
+    return this.#list(UNSENT).length > 0
+  }
+
+  async forwardUnsent(): Promise<void> {
+    const changes = this.#list(UNSENT)
+    try {
+      await this.#notifyRoom(changes)
+      for (const [key] of changes) {
+        this.#ctx.storage.kv.delete(UNSENT + key)
+      }
+    } catch (error) {
+      // biome-ignore lint/suspicious/noConsole: the operator finds this in the logs of the edge
+      console.warn(`an agreement's bans could not be forwarded, and will be retried: ${error}`)
+      this.#alarm.noLaterThan(Date.now() + RETRY_MS)
+    }
+  }
+
+  /**
+   * Sends all bans again, because rooms are not backed up, and the edge may have been restored from
+   * a backup. After a failure, the next start of the object repeats this.
+   */
+  async resendAll(): Promise<void> {
+    await this.#notifyRoom(this.#list(DECIDED)).catch((error) => {
+      // biome-ignore lint/suspicious/noConsole: the operator finds this in the logs of the edge
+      console.warn(`an agreement's bans could not be sent to its room again: ${error}`)
+    })
+  }
+
+  liftAll(): Promise<void> {
+    return this.#notifyRoom(this.#list(DECIDED).map(([key]) => [key, false]))
+  }
+
+  async #notifyRoom(changes: BanChanges): Promise<void> {
+    // An agreement's object is named like its room. If the room has a password, the name has a
+    // second line, and the room does not enforce bans.
+    const name = this.#ctx.id.name ?? ''
+    const hasPassword = name.includes('\n')
+
+    if (changes.length > 0 && !hasPassword) {
+      await this.#rooms.getByName(name).callFeature('agreement', changes)
+    }
+  }
+
+  #list(prefix: string): BanChanges {
+    const { kv } = this.#ctx.storage
+    const entries = [...kv.list<Pick<LedgerEntry, 'value'>>({ prefix: `${prefix}ban/` })]
+
+    return entries.map(([key, { value }]) => [key.slice(prefix.length), value === true])
+  }
+}

@@ -1,0 +1,112 @@
+// Detects an edge that lies to the members of an agreement, on behalf of the member machine
+// (machine.ts). The edge could hide a decision from some members, so each member regularly tells a
+// few others how far it has got. We call that *gossip*.
+//
+// For each decision, the edge also signs an *offer*, which names the proposal to vote on. An honest
+// edge offers the same proposal to all members, so two different offers with its signature prove
+// that it misbehaves. Members therefore compare their offers when a vote does not go smoothly.
+
+import { NEVER } from '../../core/base/units.ts'
+import { LEADER_TIMEOUT_MS } from '../limits.ts'
+import { type Certificate, EDGE, VALIDATORS } from '../types.ts'
+import type { Send, Voter } from './types.ts'
+
+/** Number of members with which we gossip or compare offers at a time. */
+const GOSSIP_PEERS = 3
+
+export class EdgeWatch {
+  gossipAtMs = NEVER
+  readonly #member: Voter
+  readonly #send: Send
+  /** The offers for the decision in progress, and for the one before. */
+  #currentOffer: Certificate | undefined
+  #previousOffer: Certificate | undefined
+  #lastSharedOffer: Certificate | undefined
+  #hasAccused = false
+
+  constructor(member: Voter, send: Send) {
+    this.#member = member
+    this.#send = send
+  }
+
+  planGossip(nowMs: number): void {
+    this.gossipAtMs = Math.min(this.gossipAtMs, nowMs + LEADER_TIMEOUT_MS)
+  }
+
+  /** Marks the planned gossip as done, and returns the peers to send it to. */
+  beginGossip(): readonly string[] {
+    this.gossipAtMs = NEVER
+    return this.#pickPeers()
+  }
+
+  /** Remembers the edge's offer, and accuses the edge if it has signed a conflicting one. */
+  compareOffer(from: string, offer: Certificate): void {
+    const known = [this.#currentOffer, this.#previousOffer].find(
+      (earlier) => earlier?.number === offer.number && earlier.round === offer.round,
+    )
+
+    if (known === undefined) {
+      this.#remember(offer)
+    } else if (known.vertex.id !== offer.vertex.id && !this.#hasAccused) {
+      this.#accuse(from, known, offer)
+    }
+  }
+
+  /** Sends the current offer to a few members, in case they got a different one, but only once. */
+  shareOffer(): void {
+    const offer = this.#currentOffer
+    if (offer === undefined || offer === this.#lastSharedOffer) {
+      return
+    }
+
+    this.#lastSharedOffer = offer
+
+    for (const peer of this.#pickPeers()) {
+      this.#send(peer, offer)
+    }
+  }
+
+  /** Moves on to the next decision, and cancels the gossip that was planned for this one. */
+  decided(decision: Certificate): void {
+    // The edge may have offered the winning proposal to other members. Sharing the offer that we
+    // received lets them prove that the edge made conflicting offers.
+    const offer = this.#currentOffer
+    if (offer !== undefined && offer.vertex.id !== decision.vertex.id) {
+      this.#send(VALIDATORS, offer)
+    }
+
+    this.#previousOffer = offer
+    this.#currentOffer = undefined
+    this.gossipAtMs = NEVER
+  }
+
+  #remember(offer: Certificate): void {
+    // The edge leads only round 0. An offer for another round must not overwrite the offer that we
+    // hold as evidence against the edge.
+    if (offer.round === 0 && offer.number === this.#member.ledger.number) {
+      this.#currentOffer = offer
+    }
+  }
+
+  /** Reports both offers to the application, to the sender of the second, and to a few others. */
+  #accuse(sender: string, first: Certificate, second: Certificate): void {
+    this.#hasAccused = true
+    this.#member.emit({ kind: 'accuse', offers: [first, second] })
+
+    for (const peer of [sender, ...this.#pickPeers()]) {
+      if (peer !== EDGE) {
+        this.#send(peer, first)
+        this.#send(peer, second)
+      }
+    }
+  }
+
+  /** Draws a few of the other voting members at random. */
+  #pickPeers(): readonly string[] {
+    const { self, ledger, random } = this.#member
+    const others = ledger.epoch.validators.filter((peer) => peer !== self)
+    const draw = () => others.splice(Math.floor(random() * others.length), 1)
+
+    return Array.from({ length: GOSSIP_PEERS }, draw).flat()
+  }
+}

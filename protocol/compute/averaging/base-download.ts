@@ -1,0 +1,89 @@
+// A round of averaging yields only the mean change since the group's previous average, the *base*.
+// A member that lacks the base downloads it during the round, from one member at a time. series.ts
+// drives the download, and checks the hash of what arrives.
+
+import type { Frame } from '../frames.ts'
+import { decodeValues } from './compression.ts'
+import { stallsAtMs } from './plan.ts'
+import type { Context, Vector } from './types.ts'
+
+/** A request to one member. */
+interface Attempt {
+  readonly from: string
+  readonly beganMs: number
+  /** Set once the base has arrived, while its hash is being checked. */
+  vector?: Vector
+}
+
+export class BaseDownload {
+  readonly #context: Context
+  readonly #group: Frame<'group'>
+  /** The members that have the base and that we have not asked yet, nearest first. */
+  readonly #sources: string[]
+  #attempt: Attempt | undefined
+
+  /** Nothing is requested until `advance` is called. */
+  constructor(context: Context, group: Frame<'group'>) {
+    const { self, linkTo } = context
+    this.#context = context
+    this.#group = group
+    this.#sources = group.members
+      .filter(({ peer, hasBase }) => hasBase && peer !== self)
+      .map(({ peer }) => peer)
+      .sort((a, b) => linkTo(a).roundTripMs - linkTo(b).roundTripMs)
+  }
+
+  get wakeAtMs(): number {
+    const attempt = this.#attempt
+    return attempt ? stallsAtMs(this.#context, attempt.beganMs, this.#group.timeMs) : Infinity
+  }
+
+  /** Asks the next member, unless the current one may still deliver. Fails if none is left. */
+  advance(): 'failed' | 'ok' {
+    const { peers, nowMs, emit } = this.#context
+    if (this.#attempt !== undefined && nowMs < this.wakeAtMs && peers.has(this.#attempt.from)) {
+      return 'ok'
+    }
+
+    let from = this.#sources.shift()
+    while (from !== undefined && !peers.has(from)) {
+      from = this.#sources.shift()
+    }
+
+    if (from === undefined) {
+      return 'failed'
+    }
+
+    const { tag, base } = this.#group
+    this.#attempt = { from, beganMs: nowMs }
+    emit({ kind: 'send', to: from, frame: { kind: 'load', tag, base } })
+
+    return 'ok'
+  }
+
+  /** Has the received base hashed. Returns false if we were not waiting for this peer's answer. */
+  receive(from: string, data: Uint8Array, length: number): boolean {
+    const attempt = this.#attempt
+    if (attempt?.from !== from || attempt.vector !== undefined) {
+      return false
+    }
+
+    const vector = decodeValues(data, length, false)
+    if (vector === undefined) {
+      this.endAttempt()
+    } else {
+      attempt.vector = vector
+      this.#context.emit({ kind: 'hash', tag: this.#group.tag, vector })
+    }
+
+    return true
+  }
+
+  isChecking(vector: Vector): boolean {
+    return this.#attempt?.vector === vector
+  }
+
+  endAttempt(): void {
+    this.#attempt = undefined
+  }
+}

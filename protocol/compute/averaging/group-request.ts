@@ -1,0 +1,174 @@
+// Before each round of averaging, a peer asks one peer of the room, the *coordinator*, to put it in
+// a group. This class is one such request, which series.ts makes. It sends `ready`, and turns to
+// another coordinator if the first stays silent or takes too long. The answer is a `group` frame.
+//
+// A *tag* identifies the vector, and all peers derive the same coordinator from it.
+
+import { randomU32 } from '../../core/base/machine-interface.ts'
+import type { Frame } from '../frames.ts'
+import { GATHER_MS_MAX, RING_PEERS_MAX, ROUND_TRIP_MS_MAX } from '../limits.ts'
+import { baseDownloadMs } from './plan.ts'
+import type { Context } from './types.ts'
+
+/** A coordinator is replaced if it sends nothing for this long. */
+const COORDINATOR_SILENCE_MS = 2_000
+/**
+ * A replaced coordinator is skipped for this long. If it was replaced only for being silent, it is
+ * used again as soon as it responds.
+ */
+export const SKIP_COORDINATOR_MS = 60_000
+/**
+ * Values that arrive before the `group` frame are buffered, up to a limit (see `bufferEarlyValues`).
+ * Each frame counts as this much larger than its data, and the slack below leaves room for that.
+ */
+const EARLY_FRAME_OVERHEAD_BYTES = 256
+const EARLY_SLACK_BYTES = 4_096
+
+/** What a `ready` frame says about our vector. */
+type VectorDescription = Pick<Frame<'ready'>, 'tag' | 'round' | 'length' | 'isExact' | 'base'>
+
+interface EarlyValues {
+  readonly from: string
+  readonly frame: Frame<'values'>
+}
+
+export class GroupRequest {
+  readonly kind = 'waiting'
+  /** Values from members whose `group` frame arrived before ours. */
+  readonly earlyValues: EarlyValues[] = []
+  readonly #context: Context
+  readonly #vector: VectorDescription
+  /** A random number that the `group` frame must repeat, so that we recognize a stale one. */
+  readonly #ticket: number
+  /**
+   * The coordinators that we sent `ready` to, ending with the current one. An earlier coordinator
+   * may still include us in a group before our `cancel` arrives.
+   */
+  readonly #contacted: string[] = []
+  /** The coordinators that timed out. We do not use them again, even if they recover. */
+  readonly #timedOut: string[] = []
+  /** When the coordinator counts as silent, unless it sends another heartbeat. */
+  #silentAtMs = Infinity
+  /** When we give up on the coordinator even if it keeps sending heartbeats. */
+  #giveUpAtMs = Infinity
+
+  constructor(context: Context, vector: VectorDescription) {
+    this.#context = context
+    this.#vector = vector
+    this.#ticket = randomU32(context.random)
+  }
+
+  get wakeAtMs(): number {
+    return Math.min(this.#silentAtMs, this.#giveUpAtMs)
+  }
+
+  get #coordinator(): string | undefined {
+    return this.#contacted.at(-1)
+  }
+
+  /**
+   * Sends `ready` whenever the coordinator changes. The coordinator is the peer whose id is closest
+   * to the tag, excluding peers that timed out as coordinators.
+   */
+  advance(): void {
+    const { self, peers, skipped, nowMs, emit } = this.#context
+    const current = this.#coordinator
+    const isOverdue = nowMs >= this.wakeAtMs
+
+    if (isOverdue && current !== undefined && current !== self) {
+      this.#timedOut.push(current)
+      skipped.set(current, {
+        untilMs: nowMs + SKIP_COORDINATOR_MS,
+        wasSilent: nowMs < this.#giveUpAtMs,
+      })
+    }
+
+    const next = [...peers]
+      .filter((peer) => !skipped.has(peer) && !this.#timedOut.includes(peer))
+      .reduce((a, b) => (isNearer(this.#vector.tag, a, b) ? a : b), self)
+    if (next === current && !isOverdue) {
+      return
+    }
+
+    if (next !== current) {
+      this.cancel()
+    }
+
+    this.#contacted.push(next)
+    this.#silentAtMs = nowMs + COORDINATOR_SILENCE_MS
+    this.#giveUpAtMs = this.#silentAtMs + GATHER_MS_MAX + baseDownloadMs(this.#vector.length)
+    emit({ kind: 'send', to: next, frame: this.#readyFrame() })
+  }
+
+  noteHeartbeat(from: string): void {
+    if (from === this.#coordinator) {
+      this.#silentAtMs = this.#context.nowMs + COORDINATOR_SILENCE_MS
+    }
+  }
+
+  isAnsweredBy(from: string, group: Frame<'group'>): boolean {
+    return group.ticket === this.#ticket && this.#contacted.includes(from)
+  }
+
+  /** If an earlier coordinator has answered after all, we withdraw from the current one. */
+  acceptAnswerOf(coordinator: string): void {
+    if (coordinator !== this.#coordinator) {
+      this.cancel()
+    }
+  }
+
+  cancel(): void {
+    const to = this.#coordinator
+    if (to !== undefined) {
+      this.#context.emit({ kind: 'send', to, frame: { kind: 'cancel', tag: this.#vector.tag } })
+    }
+  }
+
+  /** Returns false if this would buffer more than two whole vectors of one sender. */
+  bufferEarlyValues(early: EarlyValues): boolean {
+    const ofSender = [...this.earlyValues.filter(({ from }) => from === early.from), early]
+    const sizes = ofSender.map(({ frame }) => frame.data.length + EARLY_FRAME_OVERHEAD_BYTES)
+    const bytes = sizes.reduce((sum, size) => sum + size, 0)
+
+    const bytesMax = 2 * this.#vector.length * Float32Array.BYTES_PER_ELEMENT + EARLY_SLACK_BYTES
+    if (bytes > bytesMax) {
+      return false
+    }
+
+    this.earlyValues.push(early)
+    return true
+  }
+
+  /** Describes our vector and our links, from which the coordinator plans the round. */
+  #readyFrame(): Frame<'ready'> {
+    const { peers, linkTo, clusters } = this.#context
+    const links = [...peers].map((peer) => ({ peer, ...linkTo(peer) }))
+
+    const slowestMs = Math.max(0, ...links.map(({ roundTripMs }) => roundTripMs))
+    const measured = clusters ? links.filter(({ roundTripMs }) => roundTripMs > 0) : []
+    const roundTrips = measured.map(({ peer, roundTripMs }) => ({
+      peer,
+      ms: Math.min(ROUND_TRIP_MS_MAX, Math.ceil(roundTripMs)),
+    }))
+
+    return {
+      kind: 'ready',
+      ...this.#vector,
+      ticket: this.#ticket,
+      uplinkKbps: Math.round(links.reduce((sum, { kbps }) => sum + kbps, 0)),
+      roundTripMs: Math.min(ROUND_TRIP_MS_MAX, Math.round(slowestMs)),
+      relayed: links.filter(({ isRelayed }) => isRelayed).slice(0, RING_PEERS_MAX),
+      roundTrips,
+    }
+  }
+}
+
+/** Returns true if `a` is closer to the tag than `b` is, by XOR distance. */
+function isNearer(tag: string, a: string, b: string): boolean {
+  let i = 0
+  while (i < a.length && a[i] === b[i]) {
+    i++
+  }
+
+  return (a.charCodeAt(i) ^ tag.charCodeAt(i)) < (b.charCodeAt(i) ^ tag.charCodeAt(i))
+}

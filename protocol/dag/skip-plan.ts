@@ -1,0 +1,79 @@
+// A member of a DAG that is behind asks the voting members (*validators*) for the next decided
+// batch of changes. A validator that no longer has the batch offers a later *checkpoint*, which is
+// the resulting state. This class decides for machine.ts when to give up on the batch, and skip to
+// such a checkpoint.
+//
+// If we skip, the application misses `final` events and the outcomes of our own changes. We
+// therefore wait until so many validators have made an offer that one of them must be honest. That
+// one may lack the batch only because it has restarted, so the others then get time to supply it,
+// unless they have all made an offer too.
+
+import { NEVER } from '../core/base/units.ts'
+import { hostileMax } from './limits.ts'
+import type { Peer } from './requests.ts'
+
+/** How long we wait for a batch after enough validators have offered a checkpoint instead. */
+const SKIP_WAIT_MS = 12_000
+
+/** Whom to ask for the batch next. `peers` are the validators that may still have it. */
+export type NextRequest =
+  | { readonly kind: 'ask-one' | 'ask-all'; readonly peers: readonly Peer[] }
+  | { readonly kind: 'ask-nobody' }
+
+export class SkipPlan {
+  /** The validators who have offered a checkpoint. */
+  readonly #offeredBy = new Set<string>()
+  #skipAtMs = NEVER
+
+  /** True if we now accept a checkpoint in place of the batch. */
+  isDue(nowMs: number): boolean {
+    return nowMs >= this.#skipAtMs
+  }
+
+  /** Records an offer. `present` lists the other validators that we can ask. */
+  addOffer(
+    sender: Peer,
+    present: readonly Peer[],
+    validatorCount: number,
+    nowMs: number,
+  ): NextRequest {
+    const isRepeat = this.#offeredBy.has(sender.id)
+    this.#offeredBy.add(sender.id)
+
+    const peers = present.filter(({ id }) => !this.#offeredBy.has(id))
+    const mayAllBeHostile = this.#offeredBy.size <= hostileMax(validatorCount)
+    if (mayAllBeHostile) {
+      return isRepeat ? { kind: 'ask-nobody' } : { kind: 'ask-one', peers }
+    }
+
+    if (peers.length === 0) {
+      this.#skipAtMs = nowMs
+      return { kind: 'ask-nobody' }
+    }
+
+    if (this.#isPlanned) {
+      return { kind: 'ask-nobody' }
+    }
+
+    this.#skipAtMs = nowMs + SKIP_WAIT_MS
+    return { kind: 'ask-all', peers }
+  }
+
+  /**
+   * Returns the validators to which a repeated request may go. We can skip only when a checkpoint
+   * arrives, so once a skip is planned, we prefer those who have offered one before.
+   */
+  choosePeers(present: readonly Peer[]): readonly Peer[] {
+    const preferred = this.#isPlanned ? present.filter(({ id }) => this.#offeredBy.has(id)) : []
+    return preferred.length > 0 ? preferred : present
+  }
+
+  reset(): void {
+    this.#offeredBy.clear()
+    this.#skipAtMs = NEVER
+  }
+
+  get #isPlanned(): boolean {
+    return this.#skipAtMs !== NEVER
+  }
+}

@@ -1,0 +1,81 @@
+// The voting members of a DAG (its *validators*) take turns to propose the next batch of changes,
+// so that their proposals rarely compete. This class times the turns for one decision, on behalf of
+// the DAG's state machine (machine.ts). If a validator's proposal is not decided within its turn,
+// the next validator makes its own.
+
+import { NEVER } from '../core/base/units.ts'
+
+/** How long a validator has to get its proposal decided, before the next one makes its own. */
+export const TURN_MS = 3_000
+/**
+ * Turns last this many times longer while messages await verification, or once we have approved a
+ * proposal, because the vote is then probably just slow. Turns still end, because a hostile
+ * proposer may have shown its batch to too few validators.
+ */
+const TURN_STRETCH = 4
+
+export class Turns {
+  /** Whether we have proposed, and approved, a batch for this decision. */
+  hasProposed = false
+  hasApproved = false
+  readonly #self: string
+  readonly #checkpointNumber: number
+  readonly #listOthers: () => readonly string[]
+  /** When the first turn begins. The wait for our own turn counts from this time. */
+  #firstTurnAtMs = NEVER
+  /** When we began to vote. The wait until we approve a proposal counts from this time. */
+  #votingBeganAtMs = NEVER
+
+  /**
+   * `checkpointNumber` counts the earlier decisions, and `listOthers` returns the other validators
+   * that are present.
+   */
+  constructor(self: string, checkpointNumber: number, listOthers: () => readonly string[]) {
+    this.#self = self
+    this.#checkpointNumber = checkpointNumber
+    this.#listOthers = listOthers
+  }
+
+  get isScheduled(): boolean {
+    return this.#firstTurnAtMs !== NEVER
+  }
+
+  schedule(firstTurnAtMs: number): void {
+    this.#firstTurnAtMs = firstTurnAtMs
+  }
+
+  /** `hasBacklog` is true while messages await verification. */
+  isOurTurn(nowMs: number, hasBacklog: boolean): boolean {
+    const stretch = this.hasApproved || hasBacklog ? TURN_STRETCH : 1
+    return nowMs >= this.#firstTurnAtMs + this.#waitMs(this.#self) * stretch
+  }
+
+  /** Lets us propose again after a pause. */
+  proposalFailed(nowMs: number): void {
+    this.hasProposed = false
+    this.schedule(nowMs + TURN_MS)
+  }
+
+  /** Only the first call has an effect. */
+  beginVoting(nowMs: number): void {
+    this.#votingBeganAtMs = Math.min(this.#votingBeganAtMs, nowMs)
+  }
+
+  /**
+   * Returns true once the proposer's turn has come. If we approved proposals out of turn, a quick
+   * hostile proposer could win every decision, and omit a change until it expires.
+   */
+  mayApprove(proposer: string, nowMs: number): boolean {
+    return nowMs >= this.#votingBeganAtMs + this.#waitMs(proposer)
+  }
+
+  /** Returns how long a validator must wait for its turn. One that is not here comes last. */
+  #waitMs(validator: string): number {
+    const present = [...new Set([this.#self, ...this.#listOthers()])].sort()
+    const index = present.indexOf(validator)
+
+    // The order rotates with each decision.
+    const position = index < 0 ? present.length : (index + this.#checkpointNumber) % present.length
+    return position * TURN_MS
+  }
+}

@@ -1,0 +1,141 @@
+// The routes of the hop directory. A private message passes through a chain of peers, the *hops*,
+// and a hop's *layer* is its position in a chain. Hops register here, and every peer reads the
+// whole list, so a request reveals nothing about whom the peer talks to.
+
+import { serviceClient } from '../../protocol/core/edge/service-object.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { HOP_RECORD_BYTES } from '../../protocol/private/crypto/hop-record.ts'
+import {
+  type HopApplication,
+  type HopDirectoryService,
+  LAYERS,
+  takeCensus,
+  UNKNOWN_ASN,
+} from '../../protocol/private/directory.ts'
+import { HOP_USERS_MAX } from '../../protocol/private/limits.ts'
+import { paidWrite } from '../core/budget.ts'
+import type { EdgeContext, Routes } from '../core/feature.ts'
+import { getClientAddress } from '../core/middleware/client-address.ts'
+import * as s from '../core/schema.ts'
+
+/**
+ * A *record* is one of a hop's signed public keys. A hop has one for the current period, and
+ * possibly another for the next.
+ */
+const RECORDS_MAX = 2
+const APPLICATION_BYTES_MAX = 20_000
+/**
+ * The cost of rewriting a hop's row. The number of hops is bounded, so their bytes are not charged.
+ */
+export const HOP_ENTRY_COST = { rows: 1, bytes: 0, retentionDays: 1 }
+
+const layer = s.oneOf(LAYERS)
+const signedKey = s.described(
+  'A signed key (protocol/private/crypto/hop-record.ts)',
+  s.base64urlBytes(HOP_RECORD_BYTES),
+)
+const ListedHop = s.object(
+  {
+    id: s.peerId,
+    layer,
+    asn: s.count,
+    country: s.text(),
+    users: s.count,
+    recordsAtMs: s.ms,
+    records: s.list(signedKey),
+  },
+  'ListedHop',
+)
+const storedIds = s.described(
+  'Ids of envelopes that hops have put into mailboxes',
+  s.list(s.base64url),
+)
+
+export function getDirectory(c: EdgeContext) {
+  return serviceClient<HopDirectoryService>(c.env, 'hops', `${c.get('network')}/`)
+}
+
+export const directoryRoutes: Routes = {
+  'GET /v1/private/hops': {
+    summary: 'List the hops of private routes',
+    access: { right: 'mail', anonymous: true },
+    priority: 'normal',
+    query: {
+      network: s.networkName,
+      since: s.described(
+        'The `frozenAtMs` of the previous response. Older records and ids are omitted',
+        s.count,
+      ),
+    },
+    responses: {
+      200: s.json(
+        'The hops of the network',
+        s.object({
+          atMs: s.ms,
+          frozenAtMs: s.ms,
+          tickMs: s.count,
+          keyTicks: s.count,
+          hops: s.list(ListedHop),
+          stored: storedIds,
+        }),
+      ),
+    },
+    handler: async (c) => c.json(await getDirectory(c).list(Number(c.req.query('since') ?? 0))),
+  },
+  'POST /v1/private/hops': {
+    summary: 'Register the caller as a hop, or renew its entry',
+    access: { right: 'mail' },
+    query: { network: s.networkName },
+    body: s.json(
+      'The hop to register. If `layer` is omitted, the edge chooses one',
+      s.object({
+        layer: s.optional(layer),
+        users: s.integer({ minimum: 0, maximum: HOP_USERS_MAX.server }),
+        records: s.list(signedKey, { minItems: 1, maxItems: RECORDS_MAX }),
+      }),
+    ),
+    bytesMax: APPLICATION_BYTES_MAX,
+    responses: {
+      200: s.json(
+        'The assigned `layer`, which is absent if the directory has no free slot',
+        s.object({ layer: s.optional(layer) }),
+      ),
+    },
+    errors: { 400: ['malformed'] },
+    handler: renewHop,
+  },
+  'GET /network/private': {
+    summary: 'How many hops and users the private routes of a network have',
+    access: 'viewer',
+    query: { network: s.networkName },
+    responses: {
+      200: s.json('The number of hops and users', s.object({ hops: s.count, users: s.count })),
+    },
+    async handler(c) {
+      // With a time in the far future, the list comes without keys and envelope ids.
+      const { hops } = await getDirectory(c).list(Number.MAX_SAFE_INTEGER)
+      return c.json({ hops: hops.length, users: takeCensus(hops).users })
+    },
+  },
+}
+
+async function renewHop(c: EdgeContext): Promise<Response> {
+  const application = c.get('body') as HopApplication
+
+  // In local development, the platform reports the same made-up location for every caller.
+  const isLocal = getClientAddress(c.req.raw) === undefined
+  const { cf } = c.req.raw as { cf?: { asn?: unknown; country?: unknown } }
+  const location = isLocal ? undefined : cf
+  const { asn, country } = location ?? {}
+
+  const peer = {
+    id: peerIdText(c.get('pass').subject),
+    asn: typeof asn === 'number' ? asn : UNKNOWN_ASN,
+    country: typeof country === 'string' ? country : '',
+  }
+
+  const renew = () => getDirectory(c).renew(peer, application)
+  const layer = await paidWrite(c, HOP_ENTRY_COST, renew, (assigned) => assigned !== undefined)
+
+  return c.json({ layer })
+}

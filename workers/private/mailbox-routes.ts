@@ -1,0 +1,166 @@
+// The routes of the mailboxes for private messages. A private message passes through a chain of
+// peers, and the last of them, the *delivery hop*, puts it into the recipient's mailbox if the
+// sender asks for that. The mailboxes use mail's Durable Objects under separate ids, so ordinary
+// mail never sees a private message and never sends a receipt for one.
+
+import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { ENVELOPE_ID_BYTES, joinPutBatch } from '../../protocol/mail/frames.ts'
+import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
+import { mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
+import { MAILBOX_PAGE_ENVELOPES_MAX } from '../../protocol/mail/mailbox/limits.ts'
+import { privateMailboxId, storedId } from '../../protocol/private/crypto/mailbox-id.ts'
+import {
+  MAILBOX_SALT_BYTES,
+  PRIVATE_ENVELOPE_BYTES,
+  PUT_HEADER_BYTES,
+} from '../../protocol/private/frames.ts'
+import { MAILBOX_DELETES_MAX } from '../../protocol/private/limits.ts'
+import { getPassKeys } from '../core/admission-context.ts'
+import { getPayer, pay } from '../core/budget.ts'
+import type { EdgeContext, Env, Namespace, Routes } from '../core/feature.ts'
+import { refuse } from '../core/refusal.ts'
+import * as s from '../core/schema.ts'
+import type { MailboxStub } from '../mail/index.ts'
+import { getDirectory, HOP_ENTRY_COST } from './directory-routes.ts'
+
+interface Bindings extends Env {
+  readonly MAILBOXES: Namespace<MailboxStub>
+}
+
+/** How much shorter than the full time to live a stored envelope's lifetime may appear. */
+const EXPIRY_TOLERANCE_MS = 60_000
+const SYNC_BYTES_MAX = 4_096
+const PUT_BYTES = PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
+const SyncRequest = s.object({
+  salt: s.described(
+    'Identifies the mailbox, together with the id of the caller',
+    s.base64urlBytes(MAILBOX_SALT_BYTES),
+  ),
+  accessKey: s.optional(
+    s.described(
+      'Opens the mailbox to senders that have this key, and to nobody else',
+      s.base64urlBytes(SIZES.hash),
+    ),
+  ),
+  cursor: s.optional(s.base64url),
+  handled: s.described(
+    'Ids of envelopes to delete',
+    s.list(s.base64urlBytes(ENVELOPE_ID_BYTES), { maxItems: MAILBOX_DELETES_MAX }),
+  ),
+})
+const Page = s.object({
+  envelopes: s.list(s.object({ id: s.base64url, envelope: s.base64url })),
+  cursor: s.base64url,
+})
+
+export const mailboxRoutes: Routes = {
+  'POST /v1/private/mailbox': {
+    summary: "Open and read the caller's mailbox for private messages",
+    access: { right: 'mail' },
+    query: { network: s.networkName },
+    body: s.json('Changes to the mailbox, and where to continue reading', SyncRequest),
+    bytesMax: SYNC_BYTES_MAX,
+    responses: { 200: s.json('The envelopes after the cursor', Page) },
+    errors: { 400: ['malformed'] },
+    handler: syncMailbox,
+  },
+  'POST /v1/private/mailboxes/:id': {
+    summary: 'Put an envelope into a mailbox as a delivery hop, and list its id in the directory',
+    access: { right: 'mail' },
+    path: { id: s.peerId },
+    query: { network: s.networkName },
+    body: s.bytes('Priority, time to live, access proof and an envelope of 16 KiB'),
+    bytesMax: PUT_BYTES,
+    responses: {
+      200: s.json(
+        'Whether the envelope was stored. A refusal is not an error, because the hop only forwards the body',
+        s.object({ isStored: s.flag }),
+      ),
+    },
+    errors: { 400: ['malformed'] },
+    handler: putForUser,
+  },
+}
+
+function mailboxAt(c: EdgeContext, id: string): MailboxStub {
+  const name = mailboxObjectName(c.get('network'), parsePeerId(id))
+  return (c.env as Bindings).MAILBOXES.getByName(name)
+}
+
+/**
+ * Stores an envelope (an encrypted message) that a delivery hop forwards. The sender would reveal
+ * itself by asking the edge whether its envelope has arrived. We therefore confirm the delivery by
+ * adding an id to the directory, which everyone reads.
+ */
+async function putForUser(c: EdgeContext): Promise<Response> {
+  const put = c.get('bytes')
+  if (put.length !== PUT_BYTES) {
+    return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
+  }
+
+  const mailbox = c.req.param('id') ?? ''
+
+  // The first argument, the audience, is needed only to check a proof of work. A body of this size
+  // cannot contain such a proof, so we pass zeros.
+  const result = await mailboxAt(c, mailbox).put(
+    new Uint8Array(SIZES.hash),
+    joinPutBatch([put]),
+    undefined,
+    await getPayer(c),
+  )
+
+  const [stored] = result.ok ? result.stored : []
+
+  // The sender does not authenticate the envelope's time to live, so a hop could shorten it to make
+  // the message vanish. We confirm the delivery only if the envelope has its full lifetime.
+  const expiryMinMs = Date.now() + MAIL_TTL_MS - EXPIRY_TOLERANCE_MS
+  const isStored = stored !== undefined && stored.expiresAtMs > expiryMinMs
+
+  if (isStored) {
+    const { hash } = await getPassKeys(c.env)
+    await pay(c, HOP_ENTRY_COST)
+
+    const hop = peerIdText(c.get('pass').subject)
+    const id = await storedId(hash, mailbox, stored.id)
+    await getDirectory(c).stored(hop, id)
+  }
+
+  return c.json({ isStored })
+}
+
+/** Applies the owner's changes to its mailbox, and returns the next page of envelopes. */
+async function syncMailbox(c: EdgeContext): Promise<Response> {
+  const request = c.get('body') as s.TypeOf<typeof SyncRequest>
+  const decoded = (text = '') => fromBase64url(text) ?? new Uint8Array()
+  const salt = decoded(request.salt)
+  const accessKey = decoded(request.accessKey)
+  const handled = request.handled.map(decoded)
+
+  const { hash } = await getPassKeys(c.env)
+  const mailbox = mailboxAt(c, await privateMailboxId(hash, c.get('pass').subject, salt))
+
+  if (request.accessKey !== undefined) {
+    await mailbox.setAccess({ keys: [accessKey], strangers: false }, await getPayer(c))
+  }
+
+  if (handled.length > 0) {
+    await mailbox.deleteEnvelopes(handled)
+  }
+
+  const cursor = request.cursor === undefined ? undefined : decoded(request.cursor)
+  const page = await mailbox.page(cursor, MAILBOX_PAGE_ENVELOPES_MAX, await getPayer(c))
+  if (page === undefined) {
+    const problem = 'invalid cursor; pass the cursor of the previous response, or none'
+    return refuse(c, 400, 'malformed', problem)
+  }
+
+  const envelopes = page.envelopes.map(({ id, envelope }) => ({
+    id: toBase64url(id),
+    envelope: toBase64url(envelope),
+  }))
+
+  return c.json({ envelopes, cursor: toBase64url(page.cursor) })
+}
