@@ -1,7 +1,7 @@
 // An agreement that this client has open. index.ts creates one for each room. It opens a socket to
 // the edge, and loads the agreement from there, or founds it if there is none. It then passes the
 // messages from the edge and from peers to `RunningMember` (member.ts), which votes, and turns its
-// reports into events. proposals.ts submits our own proposals, and approvals.ts answers the others'.
+// reports into events. proposals.ts submits our proposals, and approvals.ts answers other members'.
 //
 // The *founding record* is the signed list of first members, whose hash is the agreement's id. The
 // edge sends it in the *welcome*, the first frame on the socket. *Validators* are the members who

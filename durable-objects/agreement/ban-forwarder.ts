@@ -48,7 +48,7 @@ export class BanForwarder {
         this.#ctx.storage.kv.delete(UNSENT + key)
       }
     } catch (error) {
-      // biome-ignore lint/suspicious/noConsole: the operator finds this in the logs of the edge
+      // biome-ignore lint/suspicious/noConsole: no client is waiting for this call
       console.warn(`an agreement's bans could not be forwarded, and will be retried: ${error}`)
       this.#alarm.noLaterThan(Date.now() + RETRY_MS)
     }
@@ -60,7 +60,7 @@ export class BanForwarder {
    */
   async resendAll(): Promise<void> {
     await this.#notifyRoom(this.#list(DECIDED)).catch((error) => {
-      // biome-ignore lint/suspicious/noConsole: the operator finds this in the logs of the edge
+      // biome-ignore lint/suspicious/noConsole: no client is waiting for this call
       console.warn(`an agreement's bans could not be sent to its room again: ${error}`)
     })
   }

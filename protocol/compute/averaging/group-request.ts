@@ -18,7 +18,7 @@ const COORDINATOR_SILENCE_MS = 2_000
  */
 export const SKIP_COORDINATOR_MS = 60_000
 /**
- * Values that arrive before the `group` frame are buffered, up to a limit (see `bufferEarlyValues`).
+ * Values that arrive before the `group` frame are buffered, up to a limit for each sender.
  * Each frame counts as this much larger than its data, and the slack below leaves room for that.
  */
 const EARLY_FRAME_OVERHEAD_BYTES = 256
