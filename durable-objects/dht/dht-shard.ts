@@ -47,17 +47,21 @@ interface Settings extends MetricsEnv {
 type AnswerCallback = (answers: readonly ShardAnswer[]) => void
 type ChildCallback = (answer: ParentAnswer | undefined) => void
 
+interface LoadedShard {
+  readonly machine: ShardMachine<AnswerCallback, ChildCallback>
+  readonly monitor: ShardMonitor
+}
+
 export class DhtShard extends EdgeObject<Settings> {
   readonly #config: ShardConfig
   /** The shard's place in the DHT. It is undefined for the object that the health check probes. */
   readonly #address: ShardAddress | undefined
   readonly #store: SqliteShardStore
   readonly #alarm: Alarm
-  #loadedMachine: ShardMachine<AnswerCallback, ChildCallback> | undefined
+  #loaded: LoadedShard | undefined
   /** Counts refused writes against the peers that sent them. */
   readonly #admissions: Admissions
   readonly #reporter: MetricsReporter
-  #monitor: ShardMonitor | undefined
   #requestCount = 0
   #storeFailures = 0
   /**
@@ -76,9 +80,10 @@ export class DhtShard extends EdgeObject<Settings> {
     const { network = '', region = '', prefix = '' } = this.#address ?? {}
     const isReplica = region !== '' // Shards in the first region have no region in their names.
     const source = { kind: 'shard', network, name: `${region}/${prefix}` } as const
-    this.#reporter = new MetricsReporter(env, source, () =>
-      (this.#monitor as ShardMonitor).report(this.#machine.gauges(), isReplica),
-    )
+    this.#reporter = new MetricsReporter(env, source, () => {
+      const { machine, monitor } = this.#loadOnce()
+      return monitor.report(machine.gauges(), isReplica)
+    })
     this.#admissions = new Admissions({ ctx, env, network, close: () => {} })
   }
 
@@ -122,7 +127,7 @@ export class DhtShard extends EdgeObject<Settings> {
     for (let page = 0; page < SHARD_SWEEP_PAGES; page++) {
       this.#receive({ kind: 'wake' })
 
-      const { wakeAtMs } = this.#machine
+      const { wakeAtMs } = this.#loadOnce().machine
       const isMoreDue = wakeAtMs !== undefined && wakeAtMs <= Date.now()
       if (!isMoreDue) {
         break
@@ -139,26 +144,32 @@ export class DhtShard extends EdgeObject<Settings> {
    */
   probe() {
     const counts = { requests: this.#requestCount, storeFailures: this.#storeFailures }
-    return this.#address === undefined ? counts : { ...this.#machine.stats(Date.now()), ...counts }
+    if (this.#address === undefined) {
+      return counts
+    }
+
+    const { machine } = this.#loadOnce()
+    return { ...machine.stats(Date.now()), ...counts }
   }
 
-  /** Loads the machine on first use. */
-  get #machine(): ShardMachine<AnswerCallback, ChildCallback> {
+  /** Reads the shard's state from storage on first use. */
+  #loadOnce(): LoadedShard {
     if (this.#address === undefined) {
       throw new TypeError('the name of this object is not a shard name')
     }
 
-    if (this.#loadedMachine === undefined) {
-      this.#loadedMachine = new ShardMachine(
+    if (this.#loaded === undefined) {
+      const machine = new ShardMachine<AnswerCallback, ChildCallback>(
         this.#address.prefix,
         this.#store,
         this.#config,
         Math.random,
       )
-      this.#monitor = new ShardMonitor(this.#reporter.everyMs, this.#loadedMachine, Date.now())
+      const monitor = new ShardMonitor(this.#reporter.everyMs, machine, Date.now())
+      this.#loaded = { machine, monitor }
     }
 
-    return this.#loadedMachine
+    return this.#loaded
   }
 
   /**
@@ -167,21 +178,21 @@ export class DhtShard extends EdgeObject<Settings> {
    * report was paid for when the records were stored.
    */
   #receive(input: ShardInput<AnswerCallback, ChildCallback>, payer?: Payer): void {
-    const machine = this.#machine
+    const { machine, monitor } = this.#loadOnce()
     for (const effect of machine.receive(input, Date.now())) {
       this.#perform(effect)
     }
 
     this.#alarm.noLaterThan(machine.wakeAtMs)
 
-    if (this.#monitor?.takeDue(machine, Date.now())) {
+    if (monitor.takeDue(machine, Date.now())) {
       this.#reporter.changed(payer)
     }
   }
 
   /** Counts the answers in the metrics, and reports each refused write against its sender. */
   #recordAnswers(requests: readonly ShardRequest[], answers: readonly ShardAnswer[]): void {
-    this.#monitor?.answered(requests, answers)
+    this.#loadOnce().monitor.answered(requests, answers)
 
     for (const [index, answer] of answers.entries()) {
       if (answer.kind !== 'refused') {
@@ -239,7 +250,7 @@ export class DhtShard extends EdgeObject<Settings> {
     try {
       await this.#getShard(parent).childSplit(prefixes)
     } catch {
-      ok = false
+      ok = false // The machine repeats the report after a backoff.
     }
 
     this.#receive({ kind: 'splitReported', prefixes, ok })

@@ -12,9 +12,12 @@ import * as t from '../../protocol/core/base/codec.ts'
 import { NEVER, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { bigU64 } from '../../protocol/dht/records/layout.ts'
 import type {
+  DeletedRow,
   HeadRow,
   LookupKind,
+  ProviderId,
   ProviderRow,
+  RecordId,
   RecordRow,
   ShardState,
   ShardStore,
@@ -39,15 +42,15 @@ const BEFORE_FIRST_SLOT = -1
 const LAST_BYTES = new Uint8Array(64).fill(0xff)
 
 /** The two columns of a primary key: (slot, key) for a record, and (key, peer) for a provider. */
-interface PrimaryKey {
-  readonly first: unknown
-  readonly second: unknown
+interface PrimaryKey<First> {
+  readonly first: First
+  readonly second: Uint8Array
 }
 
-interface SweptPage {
+interface SweptPage<First> {
   readonly outcome: Omit<Swept, 'next'>
   /** Undefined if the page extends to the end of the table. */
-  readonly lastRow: PrimaryKey | undefined
+  readonly lastRow: PrimaryKey<First> | undefined
 }
 
 export class SqliteShardStore implements ShardStore {
@@ -76,7 +79,7 @@ export class SqliteShardStore implements ShardStore {
     return row && { ...row, slot, sequence: t.decode(bigU64, row.sequence) }
   }
 
-  live(
+  firstLiveRecord(
     key: Key,
     kind: LookupKind,
     nowMs: number,
@@ -94,7 +97,7 @@ export class SqliteShardStore implements ShardStore {
     })
   }
 
-  announced(from: Key, to: Key, direction: 'up' | 'down', limit: number, nowMs: number): Key[] {
+  announcedKeys(from: Key, to: Key, direction: 'up' | 'down', limit: number, nowMs: number): Key[] {
     const statements = this.#tables.read()
     if (statements === undefined) {
       return []
@@ -153,7 +156,7 @@ export class SqliteShardStore implements ShardStore {
     }
   }
 
-  counted(): number {
+  countRows(): number {
     const total = this.#tables
       .read()
       ?.db.select({ records: sum(usages.records) })
@@ -169,9 +172,8 @@ export class SqliteShardStore implements ShardStore {
       return NO_STATE
     }
 
-    // The column `one` is only the primary key of the table's single row.
-    const { one: _, ...state } = row
-    return state
+    const { records, isParentDrained, isDrained } = row
+    return { records, isParentDrained, isDrained }
   }
 
   setState(state: ShardState): void {
@@ -190,7 +192,7 @@ export class SqliteShardStore implements ShardStore {
   /**
    * Looks at the next `rows` rows after the cursor, and deletes those whose `endsAtMs` has passed.
    * That can be later than a row's expiry. A whole sweep goes through the records, and then through
-   * the providers. Both use one type of cursor, and ignore the field of it that their table lacks.
+   * the providers.
    */
   sweep({ table, after }: SweepCursor, rows: number, nowMs: number): Swept {
     return table === 'records'
@@ -198,7 +200,7 @@ export class SqliteShardStore implements ShardStore {
       : this.#sweepProviders(after, rows, nowMs)
   }
 
-  #sweepRecords(after: SweepCursor['after'], rows: number, nowMs: number): Swept {
+  #sweepRecords(after: RecordId | undefined, rows: number, nowMs: number): Swept {
     const from = {
       first: after === undefined ? BEFORE_FIRST_SLOT : SLOTS.indexOf(after.slot),
       second: after?.key ?? NO_BYTES,
@@ -208,36 +210,36 @@ export class SqliteShardStore implements ShardStore {
       return { ...outcome, next: { table: 'providers', after: undefined } }
     }
 
-    const slot = SLOTS[lastRow.first as number] as Slot
-    const key = lastRow.second as Key
-    return { ...outcome, next: { table: 'records', after: { slot, key, peer: NO_BYTES } } }
+    const lastRecord = { slot: SLOTS[lastRow.first] as Slot, key: lastRow.second }
+    return { ...outcome, next: { table: 'records', after: lastRecord } }
   }
 
-  #sweepProviders(after: SweepCursor['after'], rows: number, nowMs: number): Swept {
+  #sweepProviders(after: ProviderId | undefined, rows: number, nowMs: number): Swept {
     const from = { first: after?.key ?? NO_BYTES, second: after?.peer ?? NO_BYTES }
     const { outcome, lastRow } = this.#sweepPage('providers', from, rows, nowMs)
     if (lastRow === undefined) {
       return { ...outcome, next: undefined }
     }
 
-    const key = lastRow.first as Key
-    const peer = lastRow.second as Uint8Array
-    return { ...outcome, next: { table: 'providers', after: { slot: 'value', key, peer } } }
+    const lastProvider = { key: lastRow.first, peer: lastRow.second }
+    return { ...outcome, next: { table: 'providers', after: lastProvider } }
   }
 
   /** Sweeps the `rows` rows that follow the primary key `from`. */
-  #sweepPage(
+  #sweepPage<First>(
     table: SweepCursor['table'],
-    from: PrimaryKey,
+    from: PrimaryKey<First>,
     rows: number,
     nowMs: number,
-  ): SweptPage {
+  ): SweptPage<First> {
     const statements = this.#tables.read()?.sweep[table]
     if (statements === undefined) {
-      return { outcome: { gone: [], left: 0, earliestEndMs: NEVER }, lastRow: undefined }
+      return { outcome: { deleted: [], keptCount: 0, earliestEndMs: NEVER }, lastRow: undefined }
     }
 
-    const lastRow: PrimaryKey | undefined = statements.last.get({ ...from, skipped: rows - 1 })
+    // Both tables share the code of their statements, so the rows come back without column types.
+    const pageEnd = statements.lastRowOfPage.get({ ...from, skipped: rows - 1 })
+    const lastRow = pageEnd as PrimaryKey<First> | undefined
     const range = {
       ...from,
       lastFirst: lastRow?.first ?? LAST_BYTES,
@@ -245,13 +247,13 @@ export class SqliteShardStore implements ShardStore {
       nowMs,
     }
 
-    const remaining = statements.left.get(range)
-    const gone = statements.gone.all(range) as Swept['gone']
-    if (gone.length > 0) {
-      statements.remove.run(range)
+    const kept = statements.countKept.get(range)
+    const deleted = statements.listDue.all(range) as DeletedRow[]
+    if (deleted.length > 0) {
+      statements.deleteDue.run(range)
     }
 
-    const outcome = { gone, left: remaining?.count ?? 0, earliestEndMs: remaining?.endMs ?? NEVER }
+    const outcome = { deleted, keptCount: kept?.count ?? 0, earliestEndMs: kept?.endMs ?? NEVER }
     return { outcome, lastRow }
   }
 }

@@ -64,8 +64,8 @@ function recordStatements(db: Database) {
   // Finds the records for a key in all the slots that this kind of lookup accepts. The slot numbers
   // are written into the SQL as constants. The caller filters out expired rows, because SQLite
   // would re-plan the statement for every bound timestamp.
-  const lookup = (of: LookupKind) => {
-    const slotNumbers = SLOTS_OF[of].map((name) => SLOTS.indexOf(name))
+  const lookup = (kind: LookupKind) => {
+    const slotNumbers = SLOTS_OF[kind].map((name) => SLOTS.indexOf(name))
     const slots = sql.raw(slotNumbers.join(', '))
 
     return db
@@ -146,7 +146,7 @@ function sweepStatements(
   const bytes = sql<number>`length(${payload}) + ${sql.raw(String(SHARD_ROW_BYTES))}`
 
   return {
-    last: db
+    lastRowOfPage: db
       .select({ first, second })
       .from(table)
       .where(isAfterCursor)
@@ -154,16 +154,16 @@ function sweepStatements(
       .limit(1)
       .offset(placeholder('skipped'))
       .prepare(),
-    left: db
+    countKept: db
       .select({ count: count(), endMs: min(table.endsAtMs) })
       .from(table)
       .where(and(isAfterCursor, isUpToLastRow, gt(table.endsAtMs, placeholder('nowMs'))))
       .prepare(),
-    gone: db
+    listDue: db
       .select({ ...owners, bytes })
       .from(table)
       .where(isDue)
       .prepare(),
-    remove: db.delete(table).where(isDue).prepare(),
+    deleteDue: db.delete(table).where(isDue).prepare(),
   }
 }

@@ -32,25 +32,21 @@ const RETENTION_DAYS = DHT_TTL_SECONDS_MAX.value / 86_400
 export function costOfRequests(requests: readonly ShardRequest[], copies: number): Cost {
   let rows = 0
   let bytes = 0
-  // `extraRows` is for the shard's own bookkeeping.
-  const addRow = (record: Uint8Array, extraRows: number) => {
-    rows += ROWS_PER_RECORD + extraRows
-    bytes += ROW_BYTES + record.length
-  }
 
   for (const request of requests) {
     if (request.kind === 'put') {
-      addRow(request.record.bytes, ROWS_PER_SHARD)
+      rows += ROWS_PER_RECORD + ROWS_PER_SHARD
+      bytes += ROW_BYTES + request.record.bytes.length
     } else if (request.kind === 'provide') {
       for (const { path } of request.keys) {
-        addRow(path, 0)
+        rows += ROWS_PER_RECORD
+        bytes += ROW_BYTES + path.length
       }
 
       // A provider list has a signed header, its *head*, of which each shard stores its own copy.
-      const shards = new Set(request.keys.map(({ key }) => rootPrefix(key)))
-      for (const _shard of shards) {
-        addRow(request.head.bytes, ROWS_PER_SHARD)
-      }
+      const shardCount = new Set(request.keys.map(({ key }) => rootPrefix(key))).size
+      rows += shardCount * (ROWS_PER_RECORD + ROWS_PER_SHARD)
+      bytes += shardCount * (ROW_BYTES + request.head.bytes.length)
     }
   }
 

@@ -5,8 +5,8 @@
 // record.
 //
 // A "site" is one region's copy of the DHT, identified by its index in the order of distance.
-// Within a site, a `ShardQuery` routes the requests. The caller makes the `calls()`, reports each
-// with `answered()`, and repeats that until `answers()` returns a result.
+// Within a site, a `ShardQuery` routes the requests. The caller makes the calls from
+// `takeCalls()`, reports each with `answered()`, and repeats that until `answers()` has a result.
 
 import { type ShardCall, ShardQuery } from './shard-query.ts'
 import type { ShardTreeCache } from './shard-tree.ts'
@@ -38,6 +38,7 @@ export class RegionQuery {
     this.#requests = requests
     this.#query = new ShardQuery(trees[0], requests)
     this.#unsettled = [...requests.keys()]
+    this.#advance()
   }
 
   /** Index of the region to call now. */
@@ -45,46 +46,19 @@ export class RegionQuery {
     return this.#site
   }
 
-  calls(): readonly ShardCall[] {
-    return this.#query.calls()
+  takeCalls(): readonly ShardCall[] {
+    return this.#query.takeCalls()
   }
 
   /** Records the outcome of a call. `answers` is undefined if the call failed. */
   answered(call: ShardCall, answers: readonly ShardAnswer[] | undefined): void {
     this.#query.answered(call, answers)
+    this.#advance()
   }
 
-  /**
-   * Returns the answers in the order of the requests, or undefined while another region has to be
-   * asked.
-   */
+  /** Returns the answers in the order of the requests, or undefined while some are missing. */
   answers(): readonly ShardAnswer[] | undefined {
-    const regionAnswers = this.#query.answers()
-    if (regionAnswers === undefined) {
-      return undefined
-    }
-
-    const unsettled: number[] = []
-    for (const [position, requestIndex] of this.#unsettled.entries()) {
-      const isSettled = this.#recordAnswer(requestIndex, regionAnswers[position])
-      if (!isSettled) {
-        unsettled.push(requestIndex)
-      }
-    }
-
-    const nextTree = this.#trees[this.#site + 1]
-    this.#unsettled = unsettled
-
-    if (unsettled.length === 0 || nextTree === undefined) {
-      this.#unsettled = []
-      return this.#answers
-    }
-
-    this.#site++
-    const requests = unsettled.map((index) => this.#requests[index] as ShardRequest)
-    this.#query = new ShardQuery(nextTree, requests)
-
-    return undefined
+    return this.#unsettled.length === 0 ? this.#answers : undefined
   }
 
   /**
@@ -105,35 +79,63 @@ export class RegionQuery {
     return copies
   }
 
-  /** Records one region's answer, and returns true if no further region has to be asked. */
-  #recordAnswer(index: number, answer: ShardAnswer | undefined): boolean {
-    const request = this.#requests[index]
-    if (request === undefined || answer === undefined) {
-      return true
+  /** Once the current region has answered everything, passes the unsettled requests to the next. */
+  #advance(): void {
+    const regionAnswers = this.#query.answers()
+    if (regionAnswers === undefined) {
+      return
     }
 
-    const previous = this.#answers[index]
+    const unsettled: number[] = []
+    for (const [position, index] of this.#unsettled.entries()) {
+      const request = this.#requests[index] as ShardRequest
+      const answer = regionAnswers[position] as ShardAnswer
+      this.#recordAnswer(index, request, answer)
 
+      if (!isSettled(request, answer)) {
+        unsettled.push(index)
+      }
+    }
+
+    const nextTree = this.#trees[this.#site + 1]
+    if (unsettled.length === 0 || nextTree === undefined) {
+      this.#unsettled = []
+      return
+    }
+
+    const requests = unsettled.map((index) => this.#requests[index] as ShardRequest)
+    this.#site++
+    this.#unsettled = unsettled
+    this.#query = new ShardQuery(nextTree, requests)
+
+    // Requests that need no call at all are already answered.
+    this.#advance()
+  }
+
+  #recordAnswer(index: number, request: ShardRequest, answer: ShardAnswer): void {
     // Keep the first answer that is not a refusal, even if it is `nothing`. A later region's answer
     // replaces it only if that region finds or stores the record.
-    if (previous === undefined || previous.kind === 'refused') {
+    const previous = this.#answers[index]
+    if (previous === undefined || previous.kind === 'refused' || isSuccess(answer)) {
       this.#answers[index] = answer
     }
 
     if (isWrite(request) && answer.kind === 'stored') {
       this.#siteByWrite.set(request, this.#site)
     }
-
-    const isSuccess = answer.kind === 'stored' || hasResult(answer)
-    if (isSuccess) {
-      this.#answers[index] = answer
-    }
-
-    // A read that found nothing moves on, because this region's copy may lag. A write moves on only
-    // if the shard failed.
-    const isWriteSettled = isWrite(request) && !isFailure(answer)
-    return isSuccess || isWriteSettled
   }
+}
+
+/**
+ * Returns true if no further region has to be asked. A read that found nothing moves on, because
+ * this region's copy may lag. A write moves on only if the shard failed.
+ */
+function isSettled(request: ShardRequest, answer: ShardAnswer): boolean {
+  return isWrite(request) ? !isFailure(answer) : isSuccess(answer)
+}
+
+function isSuccess(answer: ShardAnswer): boolean {
+  return answer.kind === 'stored' || hasResult(answer)
 }
 
 /**

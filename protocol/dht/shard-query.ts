@@ -1,15 +1,15 @@
 // Routes a batch of DHT requests to the right shards until all are answered. A *shard* is the
 // Durable Object that stores the keys with one prefix, and it splits in two when it grows. This
 // class picks each request's shard, follows redirects after splits, retries failed calls, and
-// merges answers from several shards. The caller makes the `calls()`, reports each with
-// `answered()`, and repeats that until `answers()` returns a result.
+// merges answers from several shards. The caller makes the calls from `takeCalls()`, reports each
+// with `answered()`, and repeats that until `answers()` returns a result.
 //
 // A "leaf" is a shard that has not split. A `closest` request, which asks for the announcements
 // nearest to a key, spreads over more and more leaves until it has enough.
 
 import { compareDistance } from './key-space.ts'
 import type { ShardTreeCache } from './shard-tree.ts'
-import type { ClosestEntry, ShardAnswer, ShardRequest } from './types.ts'
+import type { ClosestEntry, Moved, ShardAnswer, ShardRequest } from './types.ts'
 import { refusal } from './types.ts'
 
 /**
@@ -75,7 +75,7 @@ export class ShardQuery {
    * Returns the calls to make now, one for each shard. When no call is left or pending, `answers()`
    * returns the result.
    */
-  calls(): readonly ShardCall[] {
+  takeCalls(): readonly ShardCall[] {
     const byShard = Map.groupBy(this.#unsent, ({ shard }) => shard)
     this.#unsent = []
     return [...byShard].map(([shard, parts]) => {
@@ -149,24 +149,15 @@ export class ShardQuery {
 
   /** Handles one shard's answer, which is undefined if the call failed. */
   #onPartAnswered(part: RequestPart, answer: ShardAnswer | undefined): void {
-    const { pending, request, tries } = part
+    const { pending, request } = part
     pending.unansweredParts--
 
-    const isLastAttempt = tries + 1 >= DHT_SHARD_ATTEMPTS_MAX
-    if (answer?.kind === 'moved') {
-      this.#tree.learn(answer)
-      if (isLastAttempt) {
-        pending.answers.push(refusal('busy', RETRY_AFTER_MS))
-      } else {
-        this.#redirect(part, answer.leaves)
-      }
-    } else if (answer !== undefined) {
-      pending.answers.push(answer)
-    } else if (isLastAttempt || tries > 0) {
-      // A failed call is repeated only if it was the first attempt.
-      pending.answers.push(FAILED)
+    if (answer === undefined) {
+      this.#onPartFailed(part)
+    } else if (answer.kind === 'moved') {
+      this.#onPartMoved(part, answer)
     } else {
-      this.#enqueue(pending, request, part.shard, tries + 1)
+      pending.answers.push(answer)
     }
 
     if (request.kind === 'closest' && pending.unansweredParts === 0 && needsMoreRecords(pending)) {
@@ -174,13 +165,29 @@ export class ShardQuery {
     }
   }
 
-  /** Sends a part again after its shard has answered `moved`. */
-  #redirect({ pending, request, tries }: RequestPart, leaves: readonly string[]): void {
+  /** A failed call is repeated only if it was the first attempt. */
+  #onPartFailed({ pending, request, shard, tries }: RequestPart): void {
+    if (tries === 0) {
+      this.#enqueue(pending, request, shard, tries + 1)
+    } else {
+      pending.answers.push(FAILED)
+    }
+  }
+
+  /** Follows a redirect, unless the part has used up its attempts. */
+  #onPartMoved({ pending, request, tries }: RequestPart, moved: Moved): void {
+    this.#tree.learn(moved)
+
+    if (tries + 1 >= DHT_SHARD_ATTEMPTS_MAX) {
+      pending.answers.push(refusal('busy', RETRY_AFTER_MS))
+      return
+    }
+
     if (request.kind !== 'closest') {
       return this.#route(pending, request, tries + 1)
     }
 
-    for (const leaf of leaves) {
+    for (const leaf of moved.leaves) {
       if (!pending.queried.has(leaf)) {
         this.#enqueue(pending, request, leaf, tries + 1)
       }

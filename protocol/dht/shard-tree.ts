@@ -64,7 +64,10 @@ export class ShardTreeCaches {
   readonly #trees = new BoundedMap<string, ShardTreeCache>(TREES_CACHED_MAX)
 
   /** Returns the cached tree of each site, in the order of the sites. */
-  of(network: string, sites: readonly ShardSite[]): readonly [ShardTreeCache, ...ShardTreeCache[]] {
+  forSites(
+    network: string,
+    sites: readonly ShardSite[],
+  ): readonly [ShardTreeCache, ...ShardTreeCache[]] {
     const trees = sites.map(({ region }) => {
       const key = `${network}/${region}`
       const tree = this.#trees.get(key) ?? new ShardTreeCache()
@@ -117,18 +120,22 @@ export class ShardTreeCache {
     // later redirects will restore any that exist.
     const isLeaf = leaves.length === 1 && leaves[0] === prefix
     if (isLeaf && this.#splits.has(prefix)) {
-      for (const split of [...this.#splits]) {
-        if (split.startsWith(prefix)) {
-          this.#splits.delete(split)
-        }
-      }
-
+      this.#forgetSplitsFrom(prefix)
       hasChanged = true
     }
 
     return hasChanged
   }
 
+  #forgetSplitsFrom(prefix: string): void {
+    for (const split of this.#splits) {
+      if (split.startsWith(prefix)) {
+        this.#splits.delete(split)
+      }
+    }
+  }
+
+  /** Returns the leaves at or below `prefix`. */
   below(prefix: string): string[] {
     return leavesBelow(prefix, this.#splits)
   }

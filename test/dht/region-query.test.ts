@@ -95,7 +95,7 @@ describe('requests to several regions', () => {
       sites.add(inquiry.site)
       const answer = says[inquiry.site]
 
-      for (const call of inquiry.calls()) {
+      for (const call of inquiry.takeCalls()) {
         inquiry.answered(call, answer === undefined ? undefined : call.requests.map(() => answer))
       }
     }

@@ -92,7 +92,7 @@ function askAll(
       return answers
     }
 
-    const calls = inquiry.calls()
+    const calls = inquiry.takeCalls()
     expect(calls.length).toBeGreaterThan(0)
 
     for (const call of calls) {
@@ -163,7 +163,7 @@ describe('shard query', () => {
       const inquiry = new ShardQuery(new ShardTreeCache(), [get(key(1))])
       const trie = new Trie()
 
-      for (let calls = inquiry.calls(); calls.length > 0; calls = inquiry.calls()) {
+      for (let calls = inquiry.takeCalls(); calls.length > 0; calls = inquiry.takeCalls()) {
         for (const call of calls) {
           inquiry.answered(call, left-- > 0 ? undefined : trie.answers(call))
         }
@@ -180,7 +180,7 @@ describe('shard query', () => {
     const inquiry = new ShardQuery(new ShardTreeCache(), [get(key(0))])
     let version = 0
 
-    for (let calls = inquiry.calls(); calls.length > 0; calls = inquiry.calls()) {
+    for (let calls = inquiry.takeCalls(); calls.length > 0; calls = inquiry.takeCalls()) {
       expect(++version).toBeLessThan(10)
       const leaves = ['00000', '00001']
 

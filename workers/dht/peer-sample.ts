@@ -110,17 +110,18 @@ export function pickAcrossRegions(
   max: number,
   random: () => number = Math.random,
 ): SampledPeer[] {
-  const turnsByRegion = new Map<string, number>()
-  const takeTurn = ({ region }: SampledPeer) => {
-    const turn = turnsByRegion.get(region) ?? 0
-    turnsByRegion.set(region, turn + 1)
-    return turn
+  // The first peer of each region gets rank 0, the second rank 1, and so on.
+  const countByRegion = new Map<string, number>()
+  const ranked: { peer: SampledPeer; rank: number }[] = []
+
+  for (const peer of shuffled(peers, random)) {
+    const rank = countByRegion.get(peer.region) ?? 0
+    countByRegion.set(peer.region, rank + 1)
+    ranked.push({ peer, rank })
   }
 
-  // The first peer of each region gets turn 0, the second turn 1, and so on.
-  const turns = shuffled(peers, random).map((peer) => ({ peer, turn: takeTurn(peer) }))
-  return turns
-    .sort((one, other) => one.turn - other.turn)
+  return ranked
+    .sort((one, other) => one.rank - other.rank)
     .slice(0, max)
     .map(({ peer }) => peer)
 }

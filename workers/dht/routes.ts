@@ -22,7 +22,7 @@ import {
   readProvidedList,
 } from '../../protocol/dht/records/provider-list.ts'
 import { encodeValue, RECORD_BYTES_MAX, readValue } from '../../protocol/dht/records/record.ts'
-import type { DhtAnswer, DhtRefusal, DhtRequest } from '../../protocol/dht/types.ts'
+import type { DhtAnswer, DhtRefusal } from '../../protocol/dht/types.ts'
 import { cacheScope } from '../core/access/authorization.ts'
 import { hash } from '../core/admission-context.ts'
 import { type EdgeContext, type Route, type Routes, reportOffence } from '../core/feature.ts'
@@ -31,7 +31,7 @@ import { getRequestRegion } from '../core/region.ts'
 import * as s from '../core/schema.ts'
 import { getMediaType } from '../core/validation.ts'
 import { type ParsedKey, parseKey } from './record-keys.ts'
-import { handleRequest } from './verified-requests.ts'
+import { handleGet, handleWrite, queryShard, type WriteRequest } from './verified-requests.ts'
 
 /**
  * The media type of signed records (names and announcements). Plain values are sent as octet
@@ -147,7 +147,7 @@ export const dhtRoutes: Routes = {
     query: { network },
     body: s.bytes('A signed provider list'),
     bytesMax: PROVIDED_LIST_BYTES_MAX,
-    handler: (c) => provide(c as EdgeContext, undefined),
+    handler: provide,
   },
   'POST /v1/dht/providers/:key': {
     ...WRITE_ROUTE,
@@ -156,7 +156,7 @@ export const dhtRoutes: Routes = {
     query: { network },
     body: s.bytes('A signed provider list that includes this key'),
     bytesMax: PROVIDED_LIST_BYTES_MAX,
-    handler: withKey(provide),
+    handler: withKey(provideKey),
   },
   'GET /v1/dht/providers/:key': {
     summary: 'Find the providers of a key',
@@ -250,7 +250,7 @@ function toValueRecord(
 
 async function getRecord(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
   const of = c.req.query('of') as 'signed' | 'value' | undefined
-  const answer = await handleRequest(c, of ? { kind: 'get', key, of } : { kind: 'get', key })
+  const answer = await handleGet(c, of ? { kind: 'get', key, of } : { kind: 'get', key })
   if (answer.kind === 'nothing') {
     return refuse(c, 404, 'no-such-record', 'nothing is stored under this key')
   }
@@ -259,37 +259,49 @@ async function getRecord(c: EdgeContext, { key }: ParsedKey): Promise<Response> 
     return refuseAnswer(c, answer)
   }
 
-  // A value is served bare and can be cached. A signed record is served whole, for the reader to
-  // verify, and may be replaced at any time.
-  const value = readValue(answer.bytes)?.value
-  const isSigned = value === undefined
+  // A value is served bare and can be cached.
+  const { bytes, expiresAtMs } = answer
+  const value = readValue(bytes)?.value
+  if (value !== undefined) {
+    const cacheControl = immutableUntil(c, expiresAtMs)
+    return serveRecord(c, { body: value, type: s.OCTETS, version: key, cacheControl, expiresAtMs })
+  }
+
+  // A signed record is served whole, for the reader to verify, and may be replaced at any time.
+  const version = await hash.sha256(bytes)
+  const cacheControl = 'no-cache'
+  return serveRecord(c, { body: bytes, type: RECORD_TYPE, version, cacheControl, expiresAtMs })
+}
+
+interface ServedRecord {
+  readonly body: Uint8Array
+  readonly type: string
+  /** A digest of the body, which becomes the ETag. */
+  readonly version: Uint8Array
+  readonly cacheControl: string
+  readonly expiresAtMs: number
+}
+
+function serveRecord(c: EdgeContext, record: ServedRecord): Response {
   const headers = {
-    'X-Expires-At': `${answer.expiresAtMs}`,
-    'Cache-Control': isSigned ? 'no-cache' : immutableUntil(c, answer.expiresAtMs),
-    ETag: await computeEtag(key, isSigned ? answer.bytes : undefined),
+    'X-Expires-At': `${record.expiresAtMs}`,
+    'Cache-Control': record.cacheControl,
+    ETag: `"${toBase64url(record.version)}"`,
   }
 
   if (matchesEtag(headers.ETag, c.req.header('If-None-Match'))) {
     return c.body(null, 304, headers)
   }
 
-  const type = isSigned ? RECORD_TYPE : s.OCTETS
-
   // The bytes are copied, because the body would otherwise include the view's entire underlying
   // buffer.
-  return c.body((value ?? answer.bytes).slice(), 200, { ...headers, 'Content-Type': type })
+  return c.body(record.body.slice(), 200, { ...headers, 'Content-Type': record.type })
 }
 
 /** A value is stored under its own digest, so it never changes. */
 function immutableUntil(c: EdgeContext, expiresAtMs: number): string {
   const secondsLeft = Math.max(0, Math.floor((expiresAtMs - Date.now()) / 1_000))
   return `${cacheScope(c)}, max-age=${secondsLeft}, immutable`
-}
-
-/** Returns the ETag, which is the key for a value and the digest for a signed record. */
-async function computeEtag(key: Uint8Array, signed: Uint8Array | undefined): Promise<string> {
-  const id = signed === undefined ? key : await hash.sha256(signed)
-  return `"${toBase64url(id)}"`
 }
 
 /** Compares ETags weakly, because a proxy that compresses a response marks its ETag as weak. */
@@ -300,7 +312,7 @@ function matchesEtag(tag: string, header: string | undefined): boolean {
 
 async function closestPeers(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? DHT_CLOSEST_MAX)
-  const answer = await handleRequest(c, { kind: 'closest', target: key, limit })
+  const answer = await queryShard(c, { kind: 'closest', target: key, limit })
   if (answer.kind !== 'closest') {
     return refuseAnswer(c, answer)
   }
@@ -313,25 +325,25 @@ async function closestPeers(c: EdgeContext, { key }: ParsedKey): Promise<Respons
   return c.json({ peers } satisfies s.TypeOf<typeof ClosestPeers>)
 }
 
-/** Stores a provider list. If the path names a key, the list must contain it. */
-async function provide(c: EdgeContext, parsed: ParsedKey | undefined): Promise<Response> {
-  const announcement = c.get('bytes')
-  const keys = readProvidedList(announcement)?.keys
+function provide(c: EdgeContext): Promise<Response> {
+  return store(c, { kind: 'provide', announcement: c.get('bytes') })
+}
 
+/** Stores a provider list, which must contain the key in the path. */
+async function provideKey(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
   // A malformed list is refused later, when it is verified.
-  const lacksKey =
-    parsed !== undefined && keys !== undefined && !keys.some((key) => equalBytes(key, parsed.key))
-  if (lacksKey) {
+  const list = readProvidedList(c.get('bytes'))
+  if (list !== undefined && !list.keys.some((listed) => equalBytes(listed, key))) {
     return refuse(c, 403, 'wrong-key', 'the provider list does not contain the key in the path')
   }
 
-  return store(c, { kind: 'provide', announcement })
+  return provide(c)
 }
 
 async function findProviders(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? DHT_PROVIDERS_ANSWERED_MAX)
   const near = (c.req.query('near') as Region | undefined) ?? getRequestRegion(c.req.raw)
-  const answer = await handleRequest(c, { kind: 'providers', key, limit, near })
+  const answer = await queryShard(c, { kind: 'providers', key, limit, near })
   if (answer.kind !== 'providers') {
     return refuseAnswer(c, answer)
   }
@@ -351,9 +363,9 @@ async function findProviders(c: EdgeContext, { key }: ParsedKey): Promise<Respon
 }
 
 /** Sends a write on behalf of the peer that the request's pass was issued to. */
-async function store(c: EdgeContext, query: DhtRequest): Promise<Response> {
+async function store(c: EdgeContext, query: WriteRequest): Promise<Response> {
   const { subject } = c.get('pass')
-  const answer = await handleRequest(c, query, subject)
+  const answer = await handleWrite(c, query, subject)
 
   // Only forged records are reported to the blacklist here. The shards report all other offences.
   if (answer.kind === 'refused' && answer.reason.startsWith('wrong-')) {

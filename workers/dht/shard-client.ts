@@ -24,6 +24,7 @@ import { nearestFirst, readSites } from '../../protocol/dht/sites.ts'
 import type { ShardAnswer, ShardRequest } from '../../protocol/dht/types.ts'
 import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace } from '../core/feature.ts'
+import { logFailure } from '../core/metrics/log.ts'
 import { getRequestRegion } from '../core/region.ts'
 import { SharedLoads } from '../core/shared-loads.ts'
 
@@ -62,6 +63,11 @@ export function queryShards(
   const cost = costOfRequests(requests, sites.length)
   const execute = () => querySites(c, sites, requests)
 
+  const isReadOnly = cost.rows === 0
+  if (isReadOnly) {
+    return execute()
+  }
+
   // The budget refunds a write that stored nothing, with two exceptions. A provider list goes to
   // many shards, some of which may have stored it. And in a deployment with several regions, the
   // other regions may lack a record that the nearest one already had.
@@ -69,11 +75,6 @@ export function queryShards(
     sites.length > 1 ||
     requests[index]?.kind === 'provide' ||
     (answer.kind === 'stored' && answer.isNew)
-
-  const isReadOnly = cost.rows === 0
-  if (isReadOnly) {
-    return execute()
-  }
 
   return paidWrite(c, cost, execute, (answers) => answers.some(mayHaveWritten))
 }
@@ -87,7 +88,7 @@ async function querySites(
   sites: readonly ShardSite[],
   requests: readonly ShardRequest[],
 ): Promise<readonly ShardAnswer[]> {
-  const siteTrees = trees.of(c.get('network'), sites)
+  const siteTrees = trees.forSites(c.get('network'), sites)
   const query = new RegionQuery(siteTrees, requests)
 
   let answers = query.answers()
@@ -120,7 +121,7 @@ async function runRound(
   site: ShardSite,
   query: ShardQuery | RegionQuery,
 ): Promise<void> {
-  const calls = query.calls().map(async (call) => {
+  const calls = query.takeCalls().map(async (call) => {
     const answers = await callShard(c, site, call)
     return { call, answers }
   })
@@ -162,6 +163,7 @@ async function callShard(
       throw error
     }
 
+    logFailure('calling a shard of the DHT')(error)
     return undefined
   }
 }

@@ -70,6 +70,8 @@ export function cacheValue(
     return undefined
   }
 
+  // `public` is safe even on a closed edge. Only this Worker reads the entry, after its own access
+  // check, and these headers never reach a client.
   const headers = {
     'Cache-Control': `public, max-age=${secondsLeft}`,
     [EXPIRES_AT_HEADER]: `${record.expiresAtMs}`,

@@ -5,7 +5,7 @@
 // *Shards* are the Durable Objects that store the DHT. They hold immutable *values*, and *signed
 // records* that their owners can replace, such as names and the announcements of peers' addresses.
 
-import { MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
+import { MIB } from '../../protocol/core/base/units.ts'
 import { encodeSource } from '../../protocol/dht/client-source.ts'
 import { verifyWrite } from '../../protocol/dht/crypto/request-verification.ts'
 import { RecordCache, toCacheKey } from '../../protocol/dht/record-cache.ts'
@@ -30,20 +30,50 @@ const recentRecords = new RecordCache(RECENT_BYTES_MAX, RECENT_SIGNED_MS)
 
 const FAILED: DhtAnswer = refusal('internal', 1_000)
 
-/** Handles one request. `sender` is the authenticated peer, which is required only for writes. */
-export async function handleRequest(
+type GetRequest = Extract<DhtRequest, { kind: 'get' }>
+export type WriteRequest = Extract<DhtRequest, { kind: 'put' | 'provide' }>
+
+/** Looks up a record in the caches, and then in its shard. */
+export async function handleGet(c: EdgeContext, query: GetRequest): Promise<DhtAnswer> {
+  const network = c.get('network')
+  const cacheKey = toCacheKey(network, query)
+  const nowMs = Date.now()
+
+  const recent = recentRecords.get(cacheKey, nowMs)
+  if (recent !== undefined) {
+    return recent
+  }
+
+  // Only a request that explicitly asks for a value can use the data centre's cache. For any other
+  // request a signed record would take precedence, and signed records are never stored in that
+  // cache.
+  const cached = query.of === 'value' ? await readCachedValue(network, query.key, nowMs) : undefined
+  if (cached !== undefined) {
+    recentRecords.keep(cacheKey, cached, Date.now())
+    return cached
+  }
+
+  const answer = await queryShard(c, query)
+  if (answer.kind !== 'record') {
+    return answer
+  }
+
+  recentRecords.keep(cacheKey, answer, Date.now())
+
+  const caching = cacheValue(network, query.key, answer, Date.now())
+  if (caching !== undefined) {
+    c.executionCtx.waitUntil(caching)
+  }
+
+  return answer
+}
+
+/** Verifies a write from the authenticated peer `sender`, and stores it. */
+export async function handleWrite(
   c: EdgeContext,
-  query: DhtRequest,
-  sender: Uint8Array = NO_BYTES,
+  query: WriteRequest,
+  sender: Uint8Array,
 ): Promise<DhtAnswer> {
-  if (query.kind === 'get') {
-    return get(c, query)
-  }
-
-  if (query.kind === 'closest' || query.kind === 'providers') {
-    return queryShard(c, query)
-  }
-
   const context = await admissionContext(c.env)
   const request = await verifyWrite(context, query, sender, Date.now())
   if (typeof request === 'string') {
@@ -82,41 +112,8 @@ export async function withSource(c: EdgeContext, request: ShardRequest): Promise
   return { ...request, source: addressHash && encodeSource(addressHash, region) }
 }
 
-async function get(
-  c: EdgeContext,
-  query: DhtRequest & { readonly kind: 'get' },
-): Promise<DhtAnswer> {
-  const network = c.get('network')
-  const cacheKey = toCacheKey(network, query)
-  const nowMs = Date.now()
-
-  const known = recentRecords.get(cacheKey, nowMs)
-  if (known !== undefined) {
-    return known
-  }
-
-  // Only a request that explicitly asks for a value can use the data centre's cache. For any other
-  // request a signed record would take precedence, and signed records are never stored in that
-  // cache.
-  const cached = query.of === 'value' ? await readCachedValue(network, query.key, nowMs) : undefined
-  const answer = cached ?? (await queryShard(c, query))
-  if (answer.kind !== 'record') {
-    return answer
-  }
-
-  recentRecords.keep(cacheKey, answer, Date.now())
-
-  // A record that came from a shard goes into the data centre's cache, after the response.
-  const caching =
-    cached === undefined ? cacheValue(network, query.key, answer, Date.now()) : undefined
-  if (caching !== undefined) {
-    c.executionCtx.waitUntil(caching)
-  }
-
-  return answer
-}
-
-async function queryShard(c: EdgeContext, request: ShardRequest): Promise<DhtAnswer> {
+/** Sends one request to the shards, past all caches. */
+export async function queryShard(c: EdgeContext, request: ShardRequest): Promise<DhtAnswer> {
   const [answer] = await queryShards(c, [request])
   // Redirects are followed by `queryShards`, so `moved` never reaches a route.
   return answer === undefined || answer.kind === 'moved' ? FAILED : answer

@@ -24,39 +24,6 @@ const view = new DataView(input.buffer)
 const state = new Int32Array(HASH_BYTES / 4)
 let sha256: Sha256Block | undefined
 
-/** Returns SHA-256(LEAF ‖ left) for a leaf, and SHA-256(NODE ‖ left ‖ right) for an inner node. */
-function hashNode(left: Uint8Array, right?: Uint8Array): Uint8Array {
-  const length = right ? 1 + 2 * HASH_BYTES : 1 + HASH_BYTES
-  const paddedLength = right ? 2 * BLOCK_BYTES : BLOCK_BYTES
-
-  input.fill(0)
-  input[0] = right ? NODE : LEAF
-  input.set(left, 1)
-
-  if (right) {
-    input.set(right, 1 + HASH_BYTES)
-  }
-
-  // SHA-256 pads its input with a one bit, then zeros, then the input's length in bits.
-  input[length] = 0x80
-  view.setUint32(paddedLength - 4, 8 * length)
-
-  sha256 ??= sha256Block()
-  for (let offset = 0; offset < paddedLength; offset += BLOCK_BYTES) {
-    for (let i = 0; i < BLOCK_BYTES / 4; i++) {
-      sha256.w[i] = view.getInt32(offset + 4 * i)
-    }
-
-    sha256.compress(offset === 0 ? sha256.initial : state, state)
-  }
-
-  for (let i = 0; i < state.length; i++) {
-    view.setInt32(4 * i, state[i] as number)
-  }
-
-  return input.slice(0, HASH_BYTES)
-}
-
 export interface Tree {
   readonly root: Uint8Array
   /** Returns the concatenated siblings of a leaf and of its ancestors, from the leaf up. */
@@ -69,7 +36,7 @@ export function buildMerkleTree(keys: readonly Uint8Array[]): Tree {
     throw new RangeError('a tree needs at least one leaf')
   }
 
-  let level = keys.map((key) => hashNode(key))
+  let level = keys.map((key) => hashLeaf(key))
   const levels = [level]
 
   while (level.length > 1) {
@@ -109,7 +76,7 @@ export function isInTree(
     return false
   }
 
-  let node = hashNode(key)
+  let node = hashLeaf(key)
   let offset = 0
 
   // Climb from the leaf to the root. `width` is the number of nodes on the current level.
@@ -132,4 +99,45 @@ export function isInTree(
 
   const hasUsedWholePath = offset === path.length
   return hasUsedWholePath && equalBytes(node, root)
+}
+
+/** Returns SHA-256(LEAF ‖ key). */
+function hashLeaf(key: Uint8Array): Uint8Array {
+  input.fill(0)
+  input[0] = LEAF
+  input.set(key, 1)
+
+  return hashInput(1 + HASH_BYTES, BLOCK_BYTES)
+}
+
+/** Returns SHA-256(NODE ‖ left ‖ right). */
+function hashNode(left: Uint8Array, right: Uint8Array): Uint8Array {
+  input.fill(0)
+  input[0] = NODE
+  input.set(left, 1)
+  input.set(right, 1 + HASH_BYTES)
+
+  return hashInput(1 + 2 * HASH_BYTES, 2 * BLOCK_BYTES)
+}
+
+/** Hashes the first `length` bytes of `input`. The bytes after them must be zero. */
+function hashInput(length: number, paddedLength: number): Uint8Array {
+  // SHA-256 pads its input with a one bit, then zeros, then the input's length in bits.
+  input[length] = 0x80
+  view.setUint32(paddedLength - 4, 8 * length)
+
+  sha256 ??= sha256Block()
+  for (let offset = 0; offset < paddedLength; offset += BLOCK_BYTES) {
+    for (let i = 0; i < BLOCK_BYTES / 4; i++) {
+      sha256.w[i] = view.getInt32(offset + 4 * i)
+    }
+
+    sha256.compress(offset === 0 ? sha256.initial : state, state)
+  }
+
+  for (let i = 0; i < state.length; i++) {
+    view.setInt32(4 * i, state[i] as number)
+  }
+
+  return input.slice(0, HASH_BYTES)
 }

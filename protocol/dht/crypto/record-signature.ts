@@ -10,8 +10,13 @@ import { type Hash, SIZES, type Signatures } from '../../core/crypto/suite.ts'
 import { derivePeerId, type Identity } from '../../core/identity/keys.ts'
 import { DHT_AHEAD_MS, DHT_TTL_SECONDS_MAX, DHT_TTL_SECONDS_MIN } from '../limits.ts'
 import { tryDecodeAnnouncement } from '../records/announcement.ts'
-import { readRecord, recordBytesMax } from '../records/record.ts'
-import { encodeSigned, type SignedTerms, signedBytesOfRecord } from '../records/signed-record.ts'
+import { type ParsedValue, readRecord, recordBytesMax } from '../records/record.ts'
+import {
+  encodeSigned,
+  type ParsedSignedRecord,
+  type SignedTerms,
+  signedBytesOfRecord,
+} from '../records/signed-record.ts'
 import type { DhtRefusal, SignedRecord, StoredRecord, Verified } from '../types.ts'
 import { computeDigest } from './digest.ts'
 import { IPNS, NAME_LABEL, SIGN_RECORD } from './labels.ts'
@@ -91,7 +96,7 @@ export async function signRecord(
 
 /** Fully verifies a record that is claimed to belong to `key`. */
 export async function verifyRecord(
-  { hash, signatures }: VerifyingSuite,
+  suite: VerifyingSuite,
   bytes: Uint8Array,
   key: Uint8Array,
   nowMs: number,
@@ -107,29 +112,50 @@ export async function verifyRecord(
     return 'malformed'
   }
 
-  // IPNS signatures cannot be verified here. The edge accepts IPNS records only at
-  // /routing/v1/ipns.
-  if (parsed.kind === 'ipns') {
-    const expectedKey = await ipnsKey(hash, parsed.name)
-    return equalBytes(expectedKey, key) ? 'wrong-signature' : 'wrong-key'
+  switch (parsed.kind) {
+    case 'value':
+      return verifyValue(suite.hash, parsed, bytes, key)
+
+    case 'name':
+    case 'announcement':
+      return verifySigned(suite, parsed, bytes, key, nowMs)
+
+    // IPNS signatures cannot be verified here. The edge accepts IPNS records only at
+    // /routing/v1/ipns.
+    case 'ipns': {
+      const expectedKey = await ipnsKey(suite.hash, parsed.name)
+      return equalBytes(expectedKey, key) ? 'wrong-signature' : 'wrong-key'
+    }
+  }
+}
+
+/** A value has no signature. Its key is its digest. */
+async function verifyValue(
+  hash: Hash,
+  { code, ttlSeconds, value }: ParsedValue,
+  bytes: Uint8Array,
+  key: Uint8Array,
+): Promise<Verified<StoredRecord> | DhtRefusal> {
+  if (!isValidTtl('value', ttlSeconds)) {
+    return 'expired'
   }
 
-  // A value has no signature. Its key is its digest.
-  if (parsed.kind === 'value') {
-    const { code, ttlSeconds, value } = parsed
-    if (!isValidTtl('value', ttlSeconds)) {
-      return 'expired'
-    }
-
-    const digest = await computeDigest(hash, code, value)
-    if (!equalBytes(digest, key)) {
-      return 'wrong-key'
-    }
-
-    return { kind: 'value', key, ttlSeconds, bytes } as Verified<StoredRecord>
+  const digest = await computeDigest(hash, code, value)
+  if (!equalBytes(digest, key)) {
+    return 'wrong-key'
   }
 
-  // What remains is a name or an announcement, whose key is derived from its signer.
+  return { kind: 'value', key, ttlSeconds, bytes } as Verified<StoredRecord>
+}
+
+/** The key of a name or an announcement is derived from its signer. */
+async function verifySigned(
+  { hash, signatures }: VerifyingSuite,
+  parsed: ParsedSignedRecord,
+  bytes: Uint8Array,
+  key: Uint8Array,
+  nowMs: number,
+): Promise<Verified<StoredRecord> | DhtRefusal> {
   if (parsed.kind === 'announcement' && tryDecodeAnnouncement(parsed.value) === undefined) {
     return 'malformed'
   }

@@ -60,7 +60,7 @@ export interface LookupPlan {
   /** How many times each path may take a hop that does not bring it closer to the key. */
   readonly detours: number
   /** Number of paths that run in parallel at first. */
-  readonly paths: number
+  readonly parallelPaths: number
   /** Maximum number of paths in total. */
   readonly pathsMax: number
 }
@@ -69,13 +69,13 @@ export class Lookup {
   readonly plan: LookupPlan
   readonly deadlineMs: number
   /** Neighbours that have already been the first hop of a path. Each is used only once. */
-  readonly used = new Set<Neighbour>()
+  readonly firstHops = new Set<Neighbour>()
   /** True once every neighbour has been used as a first hop. */
   #hasUsedAllNeighbours = false
   /** The paths that await an answer, including the read-back. */
-  readonly paths = new Set<OwnPath>()
+  readonly openPaths = new Set<OwnPath>()
   /** Number of results that are being verified. */
-  verifying = 0
+  verifyingCount = 0
   /** Number of copies that have been reported as stored. */
   copies = 0
   #runningPaths = 0
@@ -104,7 +104,7 @@ export class Lookup {
   constructor(plan: LookupPlan, nowMs: number, hedgeAfterMs: number) {
     this.plan = plan
     this.deadlineMs = nowMs + MESH_LOOKUP_MS
-    this.#parallelPathsMax = plan.paths
+    this.#parallelPathsMax = plan.parallelPaths
     this.#hedgeAtMs = nowMs + hedgeAfterMs
   }
 
@@ -122,7 +122,7 @@ export class Lookup {
     }
 
     // Once there is a result, run only as many paths as the quorum still needs.
-    const possibleResults = this.#resultCount + this.#runningPaths + this.verifying
+    const possibleResults = this.#resultCount + this.#runningPaths + this.verifyingCount
     return this.#resultCount === 0 || possibleResults < MESH_QUORUM
   }
 
@@ -138,16 +138,15 @@ export class Lookup {
     this.#readBack = 'running'
   }
 
-  /**
-   * Records the outcome of the read-back. The record also counts as found if no unused neighbour
-   * was left to ask for it. If the record was not found, the count of reported copies is reduced so
-   * that more paths start.
-   */
-  endReadBack(wasFound: boolean): void {
-    this.#readBack = wasFound ? 'done' : 'pending'
-    if (!wasFound) {
-      this.copies = Math.min(this.copies, MESH_COPIES) - MESH_COPIES_DISCOUNTED
-    }
+  /** Ends the read-back for good, because the record was found or nobody is left to ask for it. */
+  finishReadBack(): void {
+    this.#readBack = 'done'
+  }
+
+  /** The record was not found, so we discount the reported copies, which starts more paths. */
+  failReadBack(): void {
+    this.#readBack = 'pending'
+    this.copies = Math.min(this.copies, MESH_COPIES) - MESH_COPIES_DISCOUNTED
   }
 
   get #canStartPath(): boolean {
@@ -198,7 +197,8 @@ export class Lookup {
       return false
     }
 
-    const hasNothingLeftToDo = this.#runningPaths === 0 && this.verifying === 0 && !this.wantsPath
+    const hasNothingLeftToDo =
+      this.#runningPaths === 0 && this.verifyingCount === 0 && !this.wantsPath
     if (hasNothingLeftToDo) {
       return true
     }

@@ -26,12 +26,12 @@ import {
   MESH_STORE_DETOURS,
   MESH_STORE_PATHS,
 } from './limits.ts'
-import { Lookup } from './lookup.ts'
+import { Lookup, type LookupPlan } from './lookup.ts'
 import type { RequestKind } from './messages.ts'
 import type { NodeState } from './node-state.ts'
 import { PathTimeout } from './path-timeout.ts'
 import { MeshRepublisher } from './republisher.ts'
-import { incrementHops, isPut, toItemKind } from './request-kinds.ts'
+import { incrementHops, toItemKind } from './request-kinds.ts'
 import type { OwnPath, PathAnswer } from './request-table.ts'
 import type { RequestRouter } from './router.ts'
 import type { RoutingEntry } from './routing-table.ts'
@@ -46,9 +46,15 @@ interface PathResult {
   isCounted: boolean
 }
 
-type PathRequest = Pick<Lookup['plan'], 'kind' | 'wireId' | 'bytes' | 'detours'>
-/** `wasSent` is false if no unused neighbour was left to start the path. */
-type PathListener = Pick<OwnPath, 'answered'> & { ended(wasSent: boolean): void }
+type PathRequest = Pick<LookupPlan, 'kind' | 'wireId' | 'bytes' | 'detours'>
+
+/** Exactly one of the methods is called, unless the lookup ends first. */
+interface PathListener extends Pick<OwnPath, 'answered'> {
+  /** The request was sent, but no answer came back. */
+  unanswered(): void
+  /** The request was never sent, for example because no unused neighbour was left. */
+  unsent(): void
+}
 
 /** Returns the records or provider entries in an answer. */
 function itemsIn(answer: PathAnswer): readonly Uint8Array[] {
@@ -91,8 +97,15 @@ export class Lookups {
   // ---- starting and finishing lookups -----------------------------------------------------------
 
   find(hostId: number, kind: RequestKind, key: Key, isThorough: boolean): void {
-    const detours = isThorough ? MESH_DETOURS_THOROUGH : MESH_DETOURS
-    const lookup = this.#begin(hostId, kind, key, NO_BYTES, detours)
+    const lookup = this.#begin({
+      hostId,
+      kind,
+      key,
+      bytes: NO_BYTES,
+      detours: isThorough ? MESH_DETOURS_THOROUGH : MESH_DETOURS,
+      parallelPaths: this.#config.paths ?? MESH_PATHS,
+      pathsMax: this.#config.pathsMax ?? MESH_PATHS_MAX,
+    })
     const { links, nowMs } = this.#state
 
     if (kind === 'findNode') {
@@ -111,28 +124,30 @@ export class Lookups {
   }
 
   #findLocally(kind: RequestKind, key: Key): readonly VerifiedItem[] {
-    const { held, dateMs } = this.#state
+    const { store, dateMs } = this.#state
     if (kind === 'getProviders') {
-      return held.providers(key, dateMs)
+      return store.providers(key, dateMs)
     }
 
-    const record = kind === 'findValue' ? held.record(key, dateMs) : undefined
+    const record = kind === 'findValue' ? store.record(key, dateMs) : undefined
     return record === undefined ? [] : [record]
   }
 
   /** Stores an item at the nodes nearest to its key, including this node if it is one of them. */
   put(hostId: number | undefined, itemKind: PublicationKind, key: Key, item: VerifiedItem): void {
-    const lookup = this.#begin(
+    const lookup = this.#begin({
       hostId,
-      STORE_REQUESTS[itemKind],
+      kind: STORE_REQUESTS[itemKind],
       key,
-      item.bytes,
-      MESH_STORE_DETOURS,
-    )
+      bytes: item.bytes,
+      detours: MESH_STORE_DETOURS,
+      parallelPaths: MESH_STORE_PATHS,
+      pathsMax: MESH_PATHS_MAX,
+    })
 
-    const { held, links, dateMs } = this.#state
+    const { store, links, dateMs } = this.#state
     const isNear = links.neighbours.nearerThanUs(key) < MESH_NEAR
-    if (isNear && held.put(itemKind, key, item, dateMs)) {
+    if (isNear && store.put(itemKind, key, item, dateMs)) {
       lookup.copies++
     }
   }
@@ -200,13 +215,8 @@ export class Lookups {
     }
   }
 
-  #begin(
-    hostId: number | undefined,
-    kind: RequestKind,
-    key: Key,
-    bytes: Uint8Array,
-    detours: number,
-  ): Lookup {
+  #begin(request: Omit<LookupPlan, 'wireId'>): Lookup {
+    const { hostId, key } = request
     if (key.length !== NODE_BYTES) {
       throw new RangeError(`key has ${key.length} bytes, not ${NODE_BYTES}`)
     }
@@ -221,20 +231,7 @@ export class Lookups {
       this.#republishingCount++
     }
 
-    const isWrite = isPut(kind)
-    const paths = isWrite ? MESH_STORE_PATHS : (this.#config.paths ?? MESH_PATHS)
-    const pathsMax = isWrite ? MESH_PATHS_MAX : (this.#config.pathsMax ?? MESH_PATHS_MAX)
-    const plan = {
-      hostId,
-      wireId: this.#newLookupId(),
-      kind,
-      key: key.slice(),
-      bytes,
-      detours,
-      paths,
-      pathsMax,
-    }
-
+    const plan = { ...request, wireId: this.#newLookupId(), key: key.slice() }
     const lookup = new Lookup(plan, this.#state.nowMs, this.#hedgeAfterMs)
     this.#lookups.add(lookup)
     return lookup
@@ -250,7 +247,8 @@ export class Lookups {
         this.#pathTimeout.measured(this.#state.nowMs - beganAtMs)
         this.#onPathAnswer(lookup, from, answer)
       },
-      ended: (wasSent) => (wasSent ? lookup.onPathEnded(0) : lookup.onPathUnavailable()),
+      unanswered: () => lookup.onPathEnded(0),
+      unsent: () => lookup.onPathUnavailable(),
     })
   }
 
@@ -271,10 +269,14 @@ export class Lookups {
     this.#sendRequest(lookup, search, {
       answered: (answer) => {
         const wasFound = itemsIn(answer).some((item) => equalBytes(item, lookup.plan.bytes))
-        lookup.endReadBack(wasFound)
+        if (wasFound) {
+          lookup.finishReadBack()
+        } else {
+          lookup.failReadBack()
+        }
       },
-      // With no neighbour left to ask, the record counts as found. With no answer, it does not.
-      ended: (wasSent) => lookup.endReadBack(!wasSent),
+      unanswered: () => lookup.failReadBack(),
+      unsent: () => lookup.finishReadBack(),
     })
   }
 
@@ -286,22 +288,28 @@ export class Lookups {
     { kind, wireId, bytes, detours }: PathRequest,
     listener: PathListener,
   ): void {
-    const { used, paths, plan } = lookup
-    const usedBefore = used.size
+    const { firstHops, openPaths, plan } = lookup
+    const firstHopsBefore = firstHops.size
     const path: OwnPath = {
-      used,
+      firstHops,
       answered: (answer, from) => {
-        paths.delete(path)
+        openPaths.delete(path)
         listener.answered(answer, from)
       },
       ended: () => {
-        paths.delete(path)
-        const wasSent = used.size > usedBefore // The router adds each neighbour that it sends to.
-        listener.ended(wasSent)
+        openPaths.delete(path)
+
+        // The router adds each neighbour that it sends to.
+        const wasSent = firstHops.size > firstHopsBefore
+        if (wasSent) {
+          listener.unanswered()
+        } else {
+          listener.unsent()
+        }
       },
     }
 
-    paths.add(path)
+    openPaths.add(path)
 
     const withinMs = Math.min(MESH_PATH_MS, lookup.deadlineMs - this.#state.nowMs)
     this.#router.begin(
@@ -358,7 +366,7 @@ export class Lookups {
       if (lookup.hasItem(bytes)) {
         this.#countResult(lookup, result)
       } else {
-        lookup.verifying++
+        lookup.verifyingCount++
         this.#state.verify(toItemKind(kind), key, bytes, (item) =>
           this.#onVerified(lookup, from, result, item),
         )
@@ -377,7 +385,7 @@ export class Lookups {
       return
     }
 
-    lookup.verifying--
+    lookup.verifyingCount--
 
     if (item === undefined) {
       return this.#state.reject(from, 'unverified')
@@ -409,8 +417,8 @@ export class Lookups {
       this.#republishingCount--
     }
 
-    if (lookup.paths.size > 0) {
-      this.#router.forget(lookup.paths)
+    if (lookup.openPaths.size > 0) {
+      this.#router.forget(lookup.openPaths)
     }
   }
 

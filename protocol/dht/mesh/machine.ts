@@ -52,7 +52,7 @@ export class MeshNode implements MeshMachine {
 
   /** Number of records and provider entries that the node stores for others. */
   get held(): number {
-    return this.#state.held.records
+    return this.#state.store.records
   }
 
   get neighbours(): number {

@@ -29,26 +29,24 @@ const MESH_RECORD_BYTES_MAX = 64 * KIB + 8 * KIB
  */
 export const MESH_HELLO = 0xcf
 
-/**
- * Type bytes of the other messages. The numbers in these comments are field sizes in bytes. In a
- * request, the type is followed by 4 token + 8 lookup + 1 hops left + 1 detours left + 2 ms left +
- * 32 key. "Exact" means that trailing bytes are not allowed. README.md shows each message.
- */
+/** Type bytes of the other messages. The codecs at the end of this file define their fields. */
 export const MESH_FRAME = {
-  ping: 0xd0, //          4 token. Exact
-  pong: 0xd1, //          4 token. Exact
-  findNode: 0xd2, //      no further fields. Exact
-  findValue: 0xd3, //     no further fields. Exact
-  getProviders: 0xd4, //  no further fields. Exact
-  store: 0xd5, //         a record
-  addProvider: 0xd6, //   a provided key
-  // 4 token + 1 hops + repeated: 32 node. Exact. Ends a path, listing the nearest known nodes
-  nodes: 0xd8,
-  record: 0xd9, //        4 token + 1 hops + a record
-  providers: 0xda, //     4 token + 1 hops + repeated: 2 length + a provided key. Exact
-  stored: 0xdb, //        4 token + 1 hops + 1 copies. Exact
-  // 4 token + 1 reason. Exact. The sender of the request may ask another neighbour
-  refused: 0xdc,
+  ping: 0xd0,
+  pong: 0xd1,
+
+  // Requests
+  findNode: 0xd2,
+  findValue: 0xd3,
+  getProviders: 0xd4,
+  store: 0xd5,
+  addProvider: 0xd6,
+
+  // Answers
+  nodes: 0xd8, // The nearest known nodes. To any request but `findNode`, it means "not found".
+  record: 0xd9,
+  providers: 0xda,
+  stored: 0xdb,
+  refused: 0xdc, // The sender of the request may ask another neighbour.
 } as const
 
 export const MESH_REFUSAL = {

@@ -25,7 +25,7 @@ export class NodeState {
   readonly random: Random
   readonly links: MeshLinks
   /** The records that this node stores. */
-  readonly held: RecordStore
+  readonly store: RecordStore
   /** The time of the current input on the machine's clock, which is used for timeouts. */
   nowMs = 0
   /** The current time in milliseconds since 1970, which is used to expire records. */
@@ -39,7 +39,7 @@ export class NodeState {
     this.self = self
     this.random = random
     this.links = new MeshLinks(self, random, (effect) => this.emit(effect))
-    this.held = new RecordStore(self, random)
+    this.store = new RecordStore(self, random)
   }
 
   emit(effect: MeshEffect): void {

@@ -58,21 +58,13 @@ export class RecordStore {
     const id = itemKind === 'record' ? RECORD_ID : toBase64url(item.peer ?? item.digest)
 
     const known = slot.items.get(id)
-    if (known !== undefined && known.expiresAtMs > nowMs) {
-      // Records are compared by version. Of one provider's entries, the longer-lived one wins.
-      const isOlder =
-        id === RECORD_ID ? compareVersions(known, item) > 0 : known.expiresAtMs > item.expiresAtMs
-      if (isOlder) {
-        return false
-      }
+    if (known !== undefined && known.expiresAtMs > nowMs && outranks(known, item, id)) {
+      return false
     }
 
     const isNewProvider = known === undefined && id !== RECORD_ID
     if (isNewProvider) {
-      const providers = new Map([...slot.items].filter(([other]) => other !== RECORD_ID))
-      if (providers.size >= MESH_PROVIDERS_MAX) {
-        this.#remove(slot, this.#selection.toEvict(providers, nowMs))
-      }
+      this.#makeRoomForProvider(slot, nowMs)
     }
 
     if (known === undefined) {
@@ -101,6 +93,13 @@ export class RecordStore {
     return items
       .filter(([id, item]) => id !== RECORD_ID && item.expiresAtMs > nowMs)
       .map(([, item]) => item)
+  }
+
+  #makeRoomForProvider(slot: KeySlot, nowMs: number): void {
+    const providers = new Map([...slot.items].filter(([id]) => id !== RECORD_ID))
+    if (providers.size >= MESH_PROVIDERS_MAX) {
+      this.#remove(slot, this.#selection.toEvict(providers, nowMs))
+    }
   }
 
   get #isFull(): boolean {
@@ -136,4 +135,9 @@ export class RecordStore {
       this.#slots.delete(toBase64url(key))
     }
   }
+}
+
+/** Records are compared by version. Of one provider's entries, the longer-lived one wins. */
+function outranks(item: VerifiedItem, other: VerifiedItem, id: string): boolean {
+  return id === RECORD_ID ? compareVersions(item, other) > 0 : item.expiresAtMs > other.expiresAtMs
 }

@@ -27,7 +27,7 @@ export type PathAnswer = Exclude<MeshAnswer, { kind: 'refused' }>
  */
 export interface OwnPath {
   /** Neighbours that have already been the first hop of a path in this lookup. */
-  readonly used: Set<Neighbour>
+  readonly firstHops: Set<Neighbour>
   answered(answer: PathAnswer, from: RoutingEntry): void
   /**
    * The path ended without an answer. This is called synchronously if no unused neighbour was left.
@@ -133,9 +133,9 @@ export class RequestTable {
 
   /**
    * Removes and returns the request that a neighbour is answering. Returns `late` if the request
-   * has already finished, and undefined if it was never sent to that neighbour.
+   * has already finished, and `unexpected` if it was never sent to that neighbour.
    */
-  take(token: number, neighbour: Neighbour): ForwardedRequest | 'late' | undefined {
+  take(token: number, neighbour: Neighbour): ForwardedRequest | 'late' | 'unexpected' {
     const sent = this.#sent.get(token)
     if (sent?.to.neighbour === neighbour) {
       this.#remove(token, sent)
@@ -143,7 +143,7 @@ export class RequestTable {
     }
 
     if (this.#finished.get(token) !== neighbour) {
-      return undefined
+      return 'unexpected'
     }
 
     this.#finished.delete(token)

@@ -39,10 +39,10 @@ export class RequestRouter {
    * The most recent lookups that this node has forwarded. Forwarding each only once prevents
    * routing loops.
    */
-  readonly #seenLookups = new BoundedMap<bigint, true>(MESH_SEEN_MAX)
+  readonly #forwardedLookups = new BoundedMap<bigint, true>(MESH_SEEN_MAX)
   readonly #pending = new RequestTable()
   /** Number of verifications in progress, for records to store and for records in answers. */
-  #verifying = 0
+  #verifyingCount = 0
   #nextToken: number
 
   constructor(state: NodeState) {
@@ -56,9 +56,9 @@ export class RequestRouter {
 
   // ---- paths of our own lookups -----------------------------------------------------------------
 
-  /** Marks a lookup of our own as seen, so that this node does not forward it for others. */
+  /** Registers a lookup of our own, so that this node does not forward it for others. */
   markAsOurs(lookup: bigint): void {
-    this.#seenLookups.set(lookup, true)
+    this.#forwardedLookups.set(lookup, true)
   }
 
   begin(message: MeshRequest, path: OwnPath): void {
@@ -82,22 +82,23 @@ export class RequestRouter {
       return refuse('busy')
     }
 
-    // Answer from the local store even if this lookup was seen before. If we refused instead, an
-    // attacker who knows the lookup's id could hide a record by sending us a request with that id
-    // first.
-    if (this.#answerLocally(entry, message)) {
-      return
+    // Answer from the local store even if we have had this lookup before. If we refused instead,
+    // an attacker who knows the lookup's id could hide a record by sending us a request with that
+    // id first.
+    const localAnswer = this.#findLocalAnswer(message)
+    if (localAnswer !== undefined) {
+      return this.#state.send(entry, localAnswer)
     }
 
     if (!this.#pending.canForward(entry)) {
       return refuse('busy')
     }
 
-    if (this.#seenLookups.has(message.lookup)) {
+    if (this.#forwardedLookups.has(message.lookup)) {
       return refuse('served')
     }
 
-    this.#seenLookups.set(message.lookup, true)
+    this.#forwardedLookups.set(message.lookup, true)
 
     const request = this.#newRequest(message, { entry, token: message.token })
     // A node that is near the key keeps a copy of a write. Any other just passes it on.
@@ -107,38 +108,31 @@ export class RequestRouter {
       return this.#forward(request)
     }
 
-    if (this.#verifying >= MESH_VERIFYING_MAX) {
+    if (this.#verifyingCount >= MESH_VERIFYING_MAX) {
       return refuse('busy')
     }
 
-    this.#verifying++
+    this.#verifyingCount++
     this.#state.verify(toItemKind(message.kind), message.key, message.bytes, (item) =>
       this.#storeAndForward(request, entry, item),
     )
   }
 
-  /** Returns true if the request was answered from this node's own store. */
-  #answerLocally(entry: RoutingEntry, { kind, key, token }: MeshRequest): boolean {
-    const { held, dateMs } = this.#state
+  /** Returns the answer from this node's own store, if that has what the request searches for. */
+  #findLocalAnswer({ kind, key, token }: MeshRequest): MeshAnswer | undefined {
+    const { store, dateMs } = this.#state
+
     if (kind === 'findValue') {
-      const record = held.record(key, dateMs)
-      if (record !== undefined) {
-        this.#state.send(entry, { kind: 'record', token, hops: 0, bytes: record.bytes })
-      }
-
-      return record !== undefined
+      const record = store.record(key, dateMs)
+      return record && { kind: 'record', token, hops: 0, bytes: record.bytes }
     }
 
-    if (kind !== 'getProviders') {
-      return false
+    if (kind === 'getProviders') {
+      const provided = store.providers(key, dateMs).map(({ bytes }) => bytes)
+      return provided.length > 0 ? { kind: 'providers', token, hops: 0, provided } : undefined
     }
 
-    const provided = held.providers(key, dateMs).map(({ bytes }) => bytes)
-    if (provided.length > 0) {
-      this.#state.send(entry, { kind: 'providers', token, hops: 0, provided })
-    }
-
-    return provided.length > 0
+    return undefined
   }
 
   /**
@@ -151,7 +145,7 @@ export class RequestRouter {
     item: VerifiedItem | undefined,
   ): void {
     const { kind, key, token } = request.message
-    this.#verifying--
+    this.#verifyingCount--
 
     if (item === undefined) {
       this.#state.reject(entry, 'unverified')
@@ -159,7 +153,7 @@ export class RequestRouter {
       return
     }
 
-    if (this.#state.held.put(toItemKind(kind), key, item, this.#state.dateMs)) {
+    if (this.#state.store.put(toItemKind(kind), key, item, this.#state.dateMs)) {
       request.copies = 1
     }
 
@@ -175,16 +169,16 @@ export class RequestRouter {
 
     const withinMs = Math.floor(request.deadlineMs - nowMs - MESH_HOP_MS)
     if (withinMs < MESH_HOP_MS_MIN) {
-      return this.#endPath(request, 'late')
+      return this.#endPath(request, 'out-of-time')
     }
 
     if (message.hops === 0 || tried.length >= MESH_TRIES_MAX) {
-      return this.#endPath(request)
+      return this.#endPath(request, 'dead-end')
     }
 
     const next = links.neighbours.next(message.key, createExclusionFilter(request))
     if (next === undefined) {
-      return this.#endPath(request)
+      return this.#endPath(request, 'dead-end')
     }
 
     // A hop away from the key uses up a detour. Our own paths are exempt, because each must start
@@ -194,21 +188,21 @@ export class RequestRouter {
     const detoursUsed = Math.max(request.reroutes, isFarther ? 1 : 0)
     const detours = message.detours - detoursUsed
     if (detours < 0) {
-      return this.#endPath(request)
+      return this.#endPath(request, 'dead-end')
     }
 
     // We have tried a neighbour already, and the next one leads away from the key, so we are near
     // the key. A neighbour there usually refuses because another path of this lookup has reached
     // it, and a search would find nothing new farther away.
     if (isFarther && tried.length > 0 && !isPut(message.kind)) {
-      return this.#endPath(request)
+      return this.#endPath(request, 'dead-end')
     }
 
     const token = this.#newToken()
     tried.push(next.neighbour)
 
     if (isOwn) {
-      origin.used.add(next.neighbour)
+      origin.firstHops.add(next.neighbour)
     }
 
     // If this neighbour stays silent, a search with a detour to spare tries a second one as well.
@@ -238,7 +232,7 @@ export class RequestRouter {
     const request = this.#pending.take(answer.token, entry.neighbour)
 
     // We never sent this neighbour a request with that token.
-    if (request === undefined) {
+    if (request === 'unexpected') {
       return this.#state.reject(entry, 'unexpected')
     }
 
@@ -290,17 +284,17 @@ export class RequestRouter {
     answer: MeshAnswer & { readonly kind: 'record' },
   ): void {
     const { key } = request.message
-    const { held, links } = this.#state
+    const { store, links } = this.#state
 
     // An unverified record is never relayed, so a node that is too busy treats it as a refusal.
-    if (this.#verifying >= MESH_VERIFYING_MAX) {
+    if (this.#verifyingCount >= MESH_VERIFYING_MAX) {
       return this.#forward(request)
     }
 
-    this.#verifying++
+    this.#verifyingCount++
     request.verifying++
     this.#state.verify('record', key, answer.bytes, (item) => {
-      this.#verifying--
+      this.#verifyingCount--
       request.verifying--
 
       if (item === undefined) {
@@ -310,7 +304,7 @@ export class RequestRouter {
 
       const isNear = links.neighbours.nearerThanUs(key) < MESH_NEAR
       if (isNear && item.final) {
-        held.put('record', key, item, this.#state.dateMs)
+        store.put('record', key, item, this.#state.dateMs)
       }
 
       this.#relayAnswer(request, answer)
@@ -347,7 +341,7 @@ export class RequestRouter {
   }
 
   /** Ends the path here and answers the request, unless another neighbour may still answer. */
-  #endPath(request: ForwardedRequest, why?: 'late'): void {
+  #endPath(request: ForwardedRequest, cause: 'dead-end' | 'out-of-time'): void {
     const mayStillBeAnswered = request.inFlight > 0 || request.verifying > 0
     if (request.isOver || mayStillBeAnswered) {
       return
@@ -362,8 +356,8 @@ export class RequestRouter {
 
     const { entry, token } = origin
     // Running out of time is a refusal, unless this node has a stored copy to report.
-    if (why !== undefined && request.copies === 0) {
-      return this.#state.send(entry, { kind: 'refused', token, reason: why })
+    if (cause === 'out-of-time' && request.copies === 0) {
+      return this.#state.send(entry, { kind: 'refused', token, reason: 'late' })
     }
 
     if (isPut(message.kind)) {
@@ -384,7 +378,7 @@ export class RequestRouter {
     for (const { kind, request, to } of this.#pending.takeDue(nowMs)) {
       links.timedOut(to, nowMs)
       if (kind === 'expired') {
-        this.#endPath(request, 'late')
+        this.#endPath(request, 'out-of-time')
       } else {
         this.#reroute(request)
       }
@@ -427,7 +421,7 @@ export class RequestRouter {
 function createExclusionFilter(request: ForwardedRequest): (entry: RoutingEntry) => boolean {
   const { origin, tried } = request
   if (isOwnPath(origin)) {
-    return ({ neighbour }) => origin.used.has(neighbour)
+    return ({ neighbour }) => origin.firstHops.has(neighbour)
   }
 
   const from = origin.entry.neighbour

@@ -82,7 +82,7 @@ export class ExpirySweeper {
       const quota = new Quota(this.#store, this.#config)
 
       // Give the space of each deleted row back to its owner's quota.
-      for (const { owner, bytes, head } of page.gone) {
+      for (const { owner, bytes, head } of page.deleted) {
         quota.addUsage(owner, -1, -bytes)
         if (head !== undefined) {
           quota.releaseHead(head, 1)
@@ -94,13 +94,16 @@ export class ExpirySweeper {
     })
 
     this.#hasNeverSwept = false
-    this.#remainingRows += swept.left
+    this.#remainingRows += swept.keptCount
     this.#earliestEndMs = Math.min(this.#earliestEndMs, swept.earliestEndMs)
     this.#cursor = swept.next
 
     const isComplete = swept.next === undefined
     this.#notBeforeMs = isComplete ? nowMs + SHARD_SWEEP_REST_MS : nowMs
-    return { deleted: swept.gone.length, remaining: isComplete ? this.#remainingRows : undefined }
+    return {
+      deleted: swept.deleted.length,
+      remaining: isComplete ? this.#remainingRows : undefined,
+    }
   }
 
   /**

@@ -18,21 +18,27 @@
 
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
-import { isRoot, parentPrefix, SHARD_BITS_MAX } from '../key-space.ts'
-import { DHT_TTL_MS_MAX } from '../limits.ts'
+import { parentPrefix, SHARD_BITS_MAX } from '../key-space.ts'
 import { ProviderSelection } from '../provider-selection.ts'
-import { movedTo } from '../shard-tree.ts'
 import type { Moved, ShardAnswer, ShardRequest } from '../types.ts'
 import { isWrite, refusal } from '../types.ts'
 import type { ShardConfig } from './config.ts'
 import { ExpirySweeper } from './expiry.ts'
+import { KnownSplits } from './known-splits.ts'
 import { ShardLoad } from './load.ts'
 import type { ShardGauges } from './monitor.ts'
-import { type Call, countRequests, createPendingCall, type PendingCall } from './pending-call.ts'
+import {
+  type Call,
+  type ChildCall,
+  countRequests,
+  createPendingCall,
+  type PendingCall,
+  type WorkerCall,
+} from './pending-call.ts'
 import { Quota } from './quota.ts'
-import { lookupId, RecordView } from './record-view.ts'
+import { RecordView } from './record-view.ts'
 import { executeRequest } from './request-handler.ts'
-import { SplitNotifier } from './split-notifier.ts'
+import { TrackedState } from './tracked-state.ts'
 import type {
   ParentAnswer,
   ShardEffect,
@@ -60,12 +66,7 @@ const SHARD_ROUNDS_MAX = 3
 /** The `retryAfterMs` of requests that fail because of the parent or the store. */
 export const SHARD_RETRY_MS = 250
 
-/**
- * What is known about the parent. `unknown`: it has not been asked yet. `split`: it may still have
- * rows. `drained`: it has no rows left, or this is a root shard.
- */
-type ParentState = 'unknown' | 'split' | 'drained'
-
+/** `Origin` and `Child` are the handles with which the host identifies a Worker and a child. */
 export class ShardMachine<Origin, Child>
   implements Machine<ShardInput<Origin, Child>, ShardEffect<Origin, Child>>
 {
@@ -75,31 +76,15 @@ export class ShardMachine<Origin, Child>
   readonly #selection: ProviderSelection
   readonly #load: ShardLoad
   readonly #sweeper: ExpirySweeper
-  readonly #notifier: SplitNotifier
-  /** The prefixes of the shards that have split, among this one and its descendants. */
-  readonly #splits = new Set<string>()
+  readonly #state: TrackedState
+  readonly #splits: KnownSplits
   /** Calls that wait for the parent, by the token of the query. */
   readonly #pendingCalls = new Map<number, PendingCall<Origin, Child>>()
   /** Total number of requests in those calls. */
   #heldRequests = 0
   #nextToken = 0
-  #parentState: ParentState
-  /** True once a sweep has found this shard empty after its split. */
-  #isDrained: boolean
-  /**
-   * The time by which every row from before the split has expired. From then on the shard counts as
-   * drained, even if no sweep has confirmed it.
-   */
-  #drainedAtMs = NEVER
-  /** Approximate number of records and providers. */
-  #rowCount: number
   /** True if the shard has been written to since its size was last checked. */
   #hasGrown = true
-  /** The row count in the store, which is updated after a change of `#storeCountEvery` rows. */
-  #storedCount: number
-  readonly #storeCountEvery: number
-  /** True once `gauges` has been called. Only its first call may count the rows exactly. */
-  #hasCheckedCount = false
   #effects: ShardEffect<Origin, Child>[] = []
 
   /** Loads the shard's state from the store, and propagates the store's errors. */
@@ -110,39 +95,21 @@ export class ShardMachine<Origin, Child>
     this.#selection = new ProviderSelection(random)
     this.#load = new ShardLoad(config.DHT_REQUESTS_PER_SECOND)
     this.#sweeper = new ExpirySweeper(store, config)
-    this.#notifier = new SplitNotifier()
-
-    const state = store.state()
-    this.#rowCount = state.records
-    this.#storedCount = state.records
-    this.#storeCountEvery = Math.max(1, Math.floor(config.DHT_SPLIT_RECORDS / 64))
-    this.#parentState = isRoot(prefix) || state.isParentDrained ? 'drained' : 'unknown'
-    this.#isDrained = state.isDrained
-
-    for (const split of store.splits()) {
-      this.#splits.add(split.prefix)
-
-      if (split.prefix === prefix) {
-        this.#drainedAtMs = split.atMs + DHT_TTL_MS_MAX.value
-      }
-
-      if (!split.reported && !isRoot(prefix)) {
-        this.#notifier.add(split.prefix)
-      }
-    }
+    this.#state = new TrackedState(prefix, store, config)
+    this.#splits = new KnownSplits(prefix, store, this.#state)
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = Math.min(this.#sweeper.atMs, this.#notifier.atMs)
+    const atMs = Math.min(this.#sweeper.atMs, this.#splits.notifier.atMs)
     return atMs === NEVER ? undefined : atMs
   }
 
   get records(): number {
-    return this.#rowCount
+    return this.#state.rowCount
   }
 
   get isSplit(): boolean {
-    return this.#splits.has(this.#prefix)
+    return this.#splits.hasShardSplit
   }
 
   /**
@@ -150,24 +117,17 @@ export class ShardMachine<Origin, Child>
    * errors.
    */
   gauges(): ShardGauges {
-    // The stored row count may be off by up to `#storeCountEvery`. That error is too large for a
-    // small shard, so a small shard counts its rows once.
-    const isSmall = this.#rowCount < 8 * this.#storeCountEvery
-    if (!this.#hasCheckedCount && isSmall) {
-      this.#rowCount = this.#store.counted()
-    }
-
-    this.#hasCheckedCount = true
-    return { records: this.#rowCount, bytes: this.#store.bytes, isSplit: this.isSplit }
+    this.#state.recountOnceIfSmall()
+    return { records: this.#state.rowCount, bytes: this.#store.bytes, isSplit: this.isSplit }
   }
 
   stats(nowMs: number): ShardStats {
-    const { version, leaves } = this.#redirect()
+    const { version, leaves } = this.#splits.redirect()
     return {
       isLeaf: !this.isSplit,
       leaves: leaves.length,
       version,
-      records: this.#rowCount,
+      records: this.#state.rowCount,
       bytes: this.#store.bytes,
       held: this.#heldRequests,
       perSecond: this.#load.perSecond(nowMs),
@@ -208,10 +168,6 @@ export class ShardMachine<Origin, Child>
     return parentPrefix(this.#prefix) ?? ''
   }
 
-  #redirect(): Moved {
-    return movedTo(this.#prefix, this.#splits)
-  }
-
   // ---- requests ---------------------------------------------------------------------------------
 
   #onRequests(origin: Origin, requests: readonly ShardRequest[], nowMs: number): void {
@@ -222,7 +178,7 @@ export class ShardMachine<Origin, Child>
     }
 
     if (this.isSplit) {
-      return this.#answerAll(origin, requests, this.#redirect())
+      return this.#answerAll(origin, requests, this.#splits.redirect())
     }
 
     const admission = this.#load.admit(requests, nowMs)
@@ -236,98 +192,72 @@ export class ShardMachine<Origin, Child>
     this.#splitIfDue(nowMs)
   }
 
-  /**
-   * Answers the requests if no data is needed from the parent. If data is needed, it queries the
-   * parent and holds the requests until the reply arrives.
-   */
+  /** Answers the call, or holds it while the parent is asked for the rows that it needs. */
   #answerOrHold(pending: PendingCall<Origin, Child>, nowMs: number): void {
-    const { call } = pending
+    const { call, findings } = pending
+    const mayParentHaveRows = this.#state.parent !== 'drained'
+    const view = new RecordView(this.#store, this.#prefix, findings, mayParentHaveRows, nowMs)
 
-    // The call may have come to the wrong shard. If we have split, a Worker is redirected to our
-    // children. If we have not, a child's keys are still ours, so the child is redirected to us.
-    const isKnownLeaf = this.#parentState !== 'unknown' && !this.isSplit
-    const hasMoved = call.kind === 'worker' ? this.isSplit : isKnownLeaf
-    if (hasMoved) {
-      return this.#reject(pending, this.#redirect())
+    if (call.kind === 'worker') {
+      this.#serveWorker(call, pending, view, nowMs)
+    } else {
+      this.#serveChild(call, pending, view, nowMs)
     }
+  }
 
-    const mayParentHaveRows = this.#parentState !== 'drained'
-    const view = new RecordView(
-      this.#store,
-      this.#prefix,
-      pending.findings,
-      mayParentHaveRows,
-      nowMs,
-    )
-    const missing = this.#missingLookups(call, view)
+  #serveWorker(
+    call: WorkerCall<Origin>,
+    pending: PendingCall<Origin, Child>,
+    view: RecordView,
+    nowMs: number,
+  ): void {
+    // We may have split while the call was waiting for the parent.
+    if (this.isSplit) {
+      return this.#redirect(call, this.#splits.redirect())
+    }
 
     // A shard may answer only once its parent has split, but a caller can reach it before that. So
-    // we ask the parent once, even if we need no rows from it. A child's lookup is exempt if we
-    // have split ourselves, which proves that the parent has.
-    const isInUse = this.#parentState !== 'unknown' || (call.kind === 'child' && this.isSplit)
-    if (missing.length === 0 && isInUse) {
-      return this.#answer(pending, view, nowMs)
-    }
-
-    const size = countRequests(call)
-    if (pending.rounds >= SHARD_ROUNDS_MAX || this.#heldRequests + size > SHARD_HELD_MAX) {
-      return this.#reject(pending)
-    }
-
-    pending.rounds++
-    pending.lookups = missing
-
-    const token = this.#nextToken++
-    this.#pendingCalls.set(token, pending)
-    this.#heldRequests += size
-    this.#effects.push({ kind: 'queryParent', token, parent: this.#parentPrefix, lookups: missing })
-  }
-
-  /** Returns what the call still needs from the parent, without duplicates. */
-  #missingLookups(call: Call<Origin, Child>, view: RecordView): ShardLookup[] {
-    if (call.kind === 'child') {
-      return call.lookups.filter((lookup) => view.isMissing(lookup))
-    }
-
-    const missing = new Map<string, ShardLookup>()
-    for (const request of call.requests) {
-      for (const lookup of view.missingFor(request)) {
-        missing.set(lookupId(lookup), lookup)
-      }
-    }
-
-    return [...missing.values()]
-  }
-
-  #answer({ call }: PendingCall<Origin, Child>, view: RecordView, nowMs: number): void {
-    if (call.kind === 'child') {
-      const findings = call.lookups.map((lookup) => view.find(lookup))
-
-      // The child may stop asking once neither we nor our ancestors have any rows left.
-      const hasNoRowsLeft = this.#isDrained || this.#drainedAtMs <= nowMs
-      const isDrained = this.#parentState === 'drained' && hasNoRowsLeft
-      const answer = { kind: 'split', isDrained, findings } as const
-      this.#effects.push({ kind: 'answerChild', to: call.child, answer })
-      return
+    // we ask the parent once, even if we need no rows from it.
+    const missing = view.missingFor(call.requests)
+    if (missing.length > 0 || this.#state.parent === 'unknown') {
+      return this.#queryParent(pending, missing)
     }
 
     const answers = this.#execute(call.requests, view, nowMs)
-    if (answers === undefined) {
-      this.#answerAll(call.origin, call.requests, refusal('internal', SHARD_RETRY_MS))
-    } else {
-      this.#effects.push({ kind: 'answer', to: call.origin, answers })
+    this.#effects.push({ kind: 'answer', to: call.origin, answers })
+  }
+
+  #serveChild(
+    call: ChildCall<Child>,
+    pending: PendingCall<Origin, Child>,
+    view: RecordView,
+    nowMs: number,
+  ): void {
+    // If our parent has split and we have not, the child's keys are ours, so it is redirected to us.
+    if (!this.isSplit && this.#state.parent !== 'unknown') {
+      return this.#redirect(call, this.#splits.redirect())
     }
+
+    // If we have not split, only the parent can say whether those keys are ours or still its own.
+    const missing = call.lookups.filter((lookup) => view.isMissing(lookup))
+    if (missing.length > 0 || !this.isSplit) {
+      return this.#queryParent(pending, missing)
+    }
+
+    const findings = call.lookups.map((lookup) => view.find(lookup))
+
+    // The child may stop asking once neither we nor our ancestors have any rows left.
+    const hasNoRowsLeft = this.#state.isDrained || this.#splits.rowsExpireAtMs <= nowMs
+    const isDrained = this.#state.parent === 'drained' && hasNoRowsLeft
+    const answer = { kind: 'split', isDrained, findings } as const
+    this.#effects.push({ kind: 'answerChild', to: call.child, answer })
   }
 
   /**
-   * Executes the requests in order, in one transaction. Returns undefined if the store failed, in
-   * which case nothing has changed.
+   * Executes the requests in order, in one transaction. If the store fails, nothing changes and all
+   * of them are refused.
    */
-  #execute(
-    requests: readonly ShardRequest[],
-    view: RecordView,
-    nowMs: number,
-  ): ShardAnswer[] | undefined {
+  #execute(requests: readonly ShardRequest[], view: RecordView, nowMs: number): ShardAnswer[] {
     const prefix = this.#prefix
     const store = this.#store
     const quota = new Quota(store, this.#config)
@@ -340,14 +270,14 @@ export class ShardMachine<Origin, Child>
       const context = { store, quota, view, selection: this.#selection, prefix, isFull, nowMs }
       const answers = requests.map((request) => executeRequest(context, request))
       quota.flush()
-      this.#storeCountIfDue(this.#rowCount + quota.records)
+      this.#state.saveIfDrifted(this.#state.rowCount + quota.addedRows)
 
       return answers
     }
 
     try {
       const answers = hasWrites ? store.atomically(executeAll) : executeAll()
-      this.#rowCount += quota.records
+      this.#state.rowCount += quota.addedRows
       this.#hasGrown ||= hasWrites
 
       for (const answer of answers) {
@@ -359,7 +289,7 @@ export class ShardMachine<Origin, Child>
       return answers
     } catch (error) {
       this.#effects.push({ kind: 'storeFailed', error })
-      return undefined
+      return requests.map(() => refusal('internal', SHARD_RETRY_MS))
     }
   }
 
@@ -367,20 +297,41 @@ export class ShardMachine<Origin, Child>
     this.#effects.push({ kind: 'answer', to, answers: requests.map(() => answer) })
   }
 
-  /**
-   * Redirects the caller if `moved` is given, and answers `busy` if it is not. `busy` means that
-   * the parent is unreachable, or that too many requests are already waiting for the parent.
-   */
-  #reject({ call }: PendingCall<Origin, Child>, moved?: Moved): void {
+  #redirect(call: Call<Origin, Child>, moved: Moved): void {
     if (call.kind === 'worker') {
-      this.#answerAll(call.origin, call.requests, moved ?? refusal('busy', SHARD_RETRY_MS))
+      this.#answerAll(call.origin, call.requests, moved)
     } else {
       this.#effects.push({ kind: 'answerChild', to: call.child, answer: moved })
     }
   }
 
+  #refuseAsBusy(call: Call<Origin, Child>): void {
+    if (call.kind === 'worker') {
+      this.#answerAll(call.origin, call.requests, refusal('busy', SHARD_RETRY_MS))
+    } else {
+      this.#effects.push({ kind: 'answerChild', to: call.child, answer: undefined })
+    }
+  }
+
   // ---- the parent -------------------------------------------------------------------------------
 
+  /** Holds the call until the parent has answered these lookups. */
+  #queryParent(pending: PendingCall<Origin, Child>, lookups: readonly ShardLookup[]): void {
+    const size = countRequests(pending.call)
+    if (pending.rounds >= SHARD_ROUNDS_MAX || this.#heldRequests + size > SHARD_HELD_MAX) {
+      return this.#refuseAsBusy(pending.call)
+    }
+
+    pending.rounds++
+    pending.lookups = lookups
+
+    const token = this.#nextToken++
+    this.#pendingCalls.set(token, pending)
+    this.#heldRequests += size
+    this.#effects.push({ kind: 'queryParent', token, parent: this.#parentPrefix, lookups })
+  }
+
+  /** `answer` is undefined if the parent is busy or cannot be reached. */
   #onParentAnswer(token: number, answer: ParentAnswer | undefined, nowMs: number): void {
     const pending = this.#pendingCalls.get(token)
     if (pending === undefined) {
@@ -390,20 +341,24 @@ export class ShardMachine<Origin, Child>
     this.#pendingCalls.delete(token)
     this.#heldRequests -= countRequests(pending.call)
 
-    // The parent could not be reached, or it has not split and the caller must go there instead.
-    if (answer?.kind !== 'split') {
-      return this.#reject(pending, answer)
+    if (answer === undefined) {
+      return this.#refuseAsBusy(pending.call)
     }
 
-    if (this.#parentState === 'unknown') {
-      this.#parentState = 'split'
+    // The parent has not split, so the caller must go there instead.
+    if (answer.kind === 'moved') {
+      return this.#redirect(pending.call, answer)
+    }
+
+    if (this.#state.parent === 'unknown') {
+      this.#state.parent = 'split'
     }
 
     pending.findings.add(pending.lookups, answer.findings)
 
     // Marking the parent as drained is safe even while other requests are waiting for it, because
     // it has no rows for them either.
-    if (answer.isDrained && this.#parentState === 'split') {
+    if (answer.isDrained && this.#state.parent === 'split') {
       this.#markParentDrained()
     }
 
@@ -412,14 +367,14 @@ export class ShardMachine<Origin, Child>
   }
 
   #markParentDrained(): void {
-    this.#parentState = 'drained'
+    this.#state.parent = 'drained'
     if (this.#store.exists) {
-      this.#tryWrite(() => this.#writeState(this.#rowCount))
+      this.#tryWrite(() => this.#state.save())
     }
   }
 
   #reportSplits(nowMs: number): void {
-    const prefixes = this.#notifier.takeDue(nowMs)
+    const prefixes = this.#splits.notifier.takeDue(nowMs)
     if (prefixes.length > 0) {
       this.#effects.push({ kind: 'reportSplit', parent: this.#parentPrefix, prefixes })
     }
@@ -427,26 +382,17 @@ export class ShardMachine<Origin, Child>
 
   #onSplitReported(prefixes: readonly string[], ok: boolean, nowMs: number): void {
     if (!ok) {
-      return this.#notifier.postpone(nowMs)
+      return this.#splits.notifier.postpone(nowMs)
     }
 
-    const markReported = () => {
-      for (const split of this.#store.splits()) {
-        if (prefixes.includes(split.prefix)) {
-          this.#store.putSplit({ ...split, reported: true })
-        }
-      }
-    }
-
-    this.#tryWrite(() => this.#store.atomically(markReported))
-    this.#notifier.acknowledged(prefixes)
+    this.#tryWrite(() => this.#splits.markReported(prefixes))
   }
 
   // ---- splits -----------------------------------------------------------------------------------
 
   get #isTooBig(): boolean {
     return (
-      this.#rowCount > this.#config.DHT_SPLIT_RECORDS ||
+      this.#state.rowCount > this.#config.DHT_SPLIT_RECORDS ||
       this.#store.bytes > this.#config.DHT_SPLIT_BYTES
     )
   }
@@ -456,7 +402,7 @@ export class ShardMachine<Origin, Child>
   }
 
   #splitIfDue(nowMs: number): void {
-    if (this.isSplit || this.#isAtMaxDepth || this.#parentState === 'unknown') {
+    if (this.isSplit || this.#isAtMaxDepth || this.#state.parent === 'unknown') {
       return
     }
 
@@ -476,37 +422,12 @@ export class ShardMachine<Origin, Child>
    * the child will report the split again.
    */
   #recordSplits(prefixes: readonly string[], nowMs: number): void {
-    const newSplits = prefixes.filter(
-      (prefix) => prefix.startsWith(this.#prefix) && !this.#splits.has(prefix),
-    )
-    if (newSplits.length === 0) {
-      return
-    }
+    const wasSplit = this.isSplit
+    this.#splits.add(prefixes, nowMs)
 
-    const reported = isRoot(this.#prefix) // A root has no parent to report to.
-    this.#store.atomically(() => {
-      for (const prefix of newSplits) {
-        this.#store.putSplit({ prefix, atMs: nowMs, reported })
-      }
-
-      this.#writeState(this.#rowCount)
-    })
-
-    for (const prefix of newSplits) {
-      this.#splits.add(prefix)
-
-      if (!reported) {
-        this.#notifier.add(prefix)
-      }
-
-      if (prefix !== this.#prefix) {
-        continue
-      }
-
-      this.#drainedAtMs = nowMs + DHT_TTL_MS_MAX.value
-
-      // A sweep in progress may have missed rows written before the split. Restart it, so that its
-      // row count is accurate.
+    // A sweep in progress may have missed rows written before our split. Restart it, so that its
+    // row count is accurate.
+    if (this.isSplit && !wasSplit) {
       this.#sweeper.restart(nowMs)
     }
   }
@@ -520,7 +441,7 @@ export class ShardMachine<Origin, Child>
 
     try {
       const swept = this.#sweeper.sweepPage(nowMs)
-      this.#rowCount = Math.max(0, this.#rowCount - swept.deleted)
+      this.#state.rowCount = Math.max(0, this.#state.rowCount - swept.deleted)
 
       const hasMorePages = swept.remaining === undefined
       if (hasMorePages) {
@@ -528,36 +449,16 @@ export class ShardMachine<Origin, Child>
       }
 
       // A complete sweep has counted every row, which corrects our estimate.
-      this.#rowCount = swept.remaining
+      this.#state.rowCount = swept.remaining
 
       if (this.isSplit && swept.remaining === 0) {
-        this.#isDrained = true
+        this.#state.isDrained = true
       }
 
-      this.#tryWrite(() => this.#writeState(this.#rowCount))
+      this.#tryWrite(() => this.#state.save())
     } catch (error) {
       this.#sweeper.restart(nowMs)
       this.#effects.push({ kind: 'storeFailed', error })
-    }
-  }
-
-  #writeState(records: number): void {
-    this.#store.setState({
-      records,
-      isParentDrained: this.#parentState === 'drained',
-      isDrained: this.#isDrained,
-    })
-
-    this.#storedCount = records
-  }
-
-  /**
-   * Persists the row count only after it has changed substantially, because persisting every change
-   * would double the cost of a `put`.
-   */
-  #storeCountIfDue(records: number): void {
-    if (Math.abs(records - this.#storedCount) >= this.#storeCountEvery) {
-      this.#writeState(records)
     }
   }
 

@@ -5,14 +5,19 @@ import type { ShardRequest } from '../types.ts'
 import { Findings } from './record-view.ts'
 import type { ShardLookup } from './types.ts'
 
-/** A call from a Worker with requests, or from a child shard with lookups. */
-export type Call<Origin, Child> =
-  | {
-      readonly kind: 'worker'
-      readonly origin: Origin
-      readonly requests: readonly ShardRequest[]
-    }
-  | { readonly kind: 'child'; readonly child: Child; readonly lookups: readonly ShardLookup[] }
+export interface WorkerCall<Origin> {
+  readonly kind: 'worker'
+  readonly origin: Origin
+  readonly requests: readonly ShardRequest[]
+}
+
+export interface ChildCall<Child> {
+  readonly kind: 'child'
+  readonly child: Child
+  readonly lookups: readonly ShardLookup[]
+}
+
+export type Call<Origin, Child> = WorkerCall<Origin> | ChildCall<Child>
 
 /** A call that has not been answered yet, with what the parent has contributed to it so far. */
 export interface PendingCall<Origin, Child> {

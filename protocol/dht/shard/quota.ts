@@ -39,8 +39,8 @@ export class Quota {
   readonly #config: ShardConfig
   readonly #accounts = new Map<string, Account>()
   readonly #heads = new Map<string, HeadReferences>()
-  /** The change in the number of rows. */
-  records = 0
+  /** The change in the shard's number of rows, which is negative if rows were deleted. */
+  addedRows = 0
 
   constructor(store: ShardStore, config: ShardConfig) {
     this.#store = store
@@ -70,7 +70,7 @@ export class Quota {
 
   /** Adds to an owner's usage. The numbers are negative when rows are deleted. */
   addUsage(owner: Uint8Array, records: number, bytes: number): void {
-    this.records += records
+    this.addedRows += records
     this.#addToAccount(owner, records, bytes)
   }
 

@@ -40,7 +40,7 @@ export class Findings {
   }
 }
 
-export function lookupId(lookup: ShardLookup): string {
+function lookupId(lookup: ShardLookup): string {
   switch (lookup.kind) {
     case 'record':
       return `${lookup.slot}${lookup.withBytes ? '+' : '-'}${keyText(lookup.key)}`
@@ -57,45 +57,49 @@ export class RecordView {
   readonly #store: ShardStore
   readonly #prefix: string
   readonly #findings: Findings
-  readonly #hasParent: boolean
+  readonly #mayParentHaveRows: boolean
   readonly #nowMs: number
   /** The shard's own rows that this call has read or written. */
   readonly #records = new Map<string, RecordRow | undefined>()
   readonly #providerRows = new Map<string, ProviderRow | undefined>()
 
-  /** Pass true for `hasParent` if the shard has a parent that may still hold rows. */
   constructor(
     store: ShardStore,
     prefix: string,
     findings: Findings,
-    hasParent: boolean,
+    mayParentHaveRows: boolean,
     nowMs: number,
   ) {
     this.#store = store
     this.#prefix = prefix
     this.#findings = findings
-    this.#hasParent = hasParent
+    this.#mayParentHaveRows = mayParentHaveRows
     this.#nowMs = nowMs
   }
 
   // ---- what must be asked of the parent ---------------------------------------------------------
 
-  /** Returns the lookups that the parent has not answered yet for this request. */
-  *missingFor(request: ShardRequest): Iterable<ShardLookup> {
-    if (!this.#hasParent) {
-      return
+  /** Returns the distinct lookups that these requests need and the parent has not answered yet. */
+  missingFor(requests: readonly ShardRequest[]): ShardLookup[] {
+    if (!this.#mayParentHaveRows) {
+      return []
     }
 
-    for (const lookup of this.#lookupsFor(request)) {
-      if (this.isMissing(lookup)) {
-        yield lookup
+    const missing = new Map<string, ShardLookup>()
+    for (const request of requests) {
+      for (const lookup of this.#lookupsFor(request)) {
+        if (this.isMissing(lookup)) {
+          missing.set(lookupId(lookup), lookup)
+        }
       }
     }
+
+    return [...missing.values()]
   }
 
   /** Returns true if the parent still has to be asked for this lookup. */
   isMissing(lookup: ShardLookup): boolean {
-    if (!this.#hasParent || this.#findings.get(lookup) !== undefined) {
+    if (!this.#mayParentHaveRows || this.#findings.get(lookup) !== undefined) {
       return false
     }
 
@@ -220,15 +224,15 @@ export class RecordView {
   firstLiveRecord(
     request: ShardRequest & { readonly kind: 'get' },
   ): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
-    const { key, of = 'any' } = request
+    const { key, of: kind = 'any' } = request
 
     // Most shards have no parent to consult, and can use a single query that reads only the fields
     // of the answer.
-    if (!this.#hasParent) {
-      return this.#store.live(key, of, this.#nowMs)
+    if (!this.#mayParentHaveRows) {
+      return this.#store.firstLiveRecord(key, kind, this.#nowMs)
     }
 
-    for (const slot of SLOTS_OF[of]) {
+    for (const slot of SLOTS_OF[kind]) {
       const row = this.record(slot, key)
       if (row !== undefined) {
         return row
@@ -315,7 +319,7 @@ export class RecordView {
   #nearest(lookup: ShardLookup & { readonly kind: 'nearest' }): RecordRow[] {
     const { target, prefix } = lookup
     const scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) =>
-      this.#store.announced(from, to, direction, limit, this.#nowMs)
+      this.#store.announcedKeys(from, to, direction, limit, this.#nowMs)
     const rows: RecordRow[] = []
 
     for (const key of nearestKeys(prefix, target, DHT_CLOSEST_MAX, scan)) {

@@ -15,6 +15,7 @@ import type {
   ClosestEntry,
   ProvidedHead,
   ProvidedKey,
+  ProviderEntry,
   ShardAnswer,
   ShardRequest,
 } from '../types.ts'
@@ -62,17 +63,19 @@ export function executeRequest(context: ShardContext, request: ShardRequest): Sh
     case 'providers':
       return findProviders(context, request)
 
-    case 'closest': {
-      const { records } = context.view.find({
-        kind: 'nearest',
-        target: request.target,
-        prefix: context.prefix,
-      })
-
-      const limit = Math.min(request.limit, DHT_CLOSEST_MAX)
-      return { kind: 'closest', records: records.slice(0, limit).map(toClosestEntry) }
-    }
+    case 'closest':
+      return findClosest(context, request)
   }
+}
+
+function findClosest(
+  { view, prefix }: ShardContext,
+  request: ShardRequest & { readonly kind: 'closest' },
+): ShardAnswer {
+  const { records } = view.find({ kind: 'nearest', target: request.target, prefix })
+  const limit = Math.min(request.limit, DHT_CLOSEST_MAX)
+
+  return { kind: 'closest', records: records.slice(0, limit).map(toClosestEntry) }
 }
 
 function toClosestEntry({ key, bytes, owner }: RecordRow): ClosestEntry {
@@ -177,23 +180,25 @@ function findProviders(
   // Providers refer to their signed head by its index, so that each head is sent only once.
   const heads: Uint8Array[] = []
   const headIndexes = new Map<string, number>()
-  const entries = chosen.flatMap((row) => {
-    const id = keyText(row.head)
-    let head = headIndexes.get(id)
-    if (head === undefined) {
-      const bytes = found.heads.find((candidate) => keyText(candidate.id) === id)?.bytes
-      if (bytes === undefined) {
-        return []
+  const entries: ProviderEntry[] = []
+
+  for (const { head, peer, index, path, expiresAtMs } of chosen) {
+    const headId = keyText(head)
+    let headIndex = headIndexes.get(headId)
+
+    if (headIndex === undefined) {
+      const headRow = found.heads.find(({ id }) => keyText(id) === headId)
+      if (headRow === undefined) {
+        continue
       }
 
-      head = heads.length
-      heads.push(bytes)
-      headIndexes.set(id, head)
+      headIndex = heads.length
+      heads.push(headRow.bytes)
+      headIndexes.set(headId, headIndex)
     }
 
-    const { peer, index, path, expiresAtMs } = row
-    return [{ peer, head, index, path, expiresAtMs }]
-  })
+    entries.push({ peer, head: headIndex, index, path, expiresAtMs })
+  }
 
   return { kind: 'providers', heads, providers: entries }
 }
@@ -231,27 +236,38 @@ function provide(
       continue
     }
 
+    accepted++
+
     // An early refresh is accepted without being written, because writes are expensive.
     const hasEnoughLifetime =
       existing !== undefined && !isWorthWriting(expiresAtMs, existing.expiresAtMs, context.nowMs)
-    if (!hasEnoughLifetime) {
+    if (hasEnoughLifetime) {
+      earliestExpiryMs = Math.min(earliestExpiryMs, existing.expiresAtMs)
+    } else {
+      earliestExpiryMs = Math.min(earliestExpiryMs, expiresAtMs)
       planned.push(planWrite(context, head, provided, expiresAtMs))
     }
-
-    accepted++
-    earliestExpiryMs = Math.min(
-      earliestExpiryMs,
-      hasEnoughLifetime ? existing.expiresAtMs : expiresAtMs,
-    )
   }
 
   if (accepted === 0) {
     return refusal('stale')
   }
 
-  const isNew = planned.length > 0
-  const refused = isNew ? writeProviders(context, head, planned) : undefined
-  return refused ?? { kind: 'stored', expiresAtMs: earliestExpiryMs, isNew, accepted }
+  if (planned.length === 0) {
+    return { kind: 'stored', expiresAtMs: earliestExpiryMs, isNew: false, accepted }
+  }
+
+  const { rows, bytes } = measureGrowth(context.quota, head, planned)
+  if (context.isFull && rows > 0) {
+    return refusal('busy', SHARD_FULL_RETRY_MS)
+  }
+
+  if (!context.quota.canStore(head.peer, rows, bytes)) {
+    return refusal('over-quota')
+  }
+
+  writeProviders(context, head, planned)
+  return { kind: 'stored', expiresAtMs: earliestExpiryMs, isNew: true, accepted }
 }
 
 /** Works out the row for one key and what it displaces, without writing anything yet. */
@@ -282,32 +298,28 @@ function planWrite(
   }
 }
 
-/**
- * Writes all planned rows. If they would exceed a limit, it writes nothing and returns a refusal.
- */
-function writeProviders(
-  { view, quota, isFull }: ShardContext,
-  head: ProvidedHead,
-  planned: readonly PlannedWrite[],
-): ShardAnswer | undefined {
-  let records = 0
+/** Returns how many rows and bytes the planned writes would add to the provider's usage. */
+function measureGrowth(quota: Quota, head: ProvidedHead, planned: readonly PlannedWrite[]) {
+  let rows = 0
   let bytes = quota.hasHead(head.id) ? 0 : bytesOfRecord(head)
+
   for (const { row, replaced } of planned) {
     if (replaced === undefined) {
-      records++
+      rows++
+      bytes += bytesOfProvider(row)
+    } else {
+      bytes += bytesOfProvider(row) - bytesOfProvider(replaced)
     }
-
-    bytes += bytesOfProvider(row) - (replaced === undefined ? 0 : bytesOfProvider(replaced))
   }
 
-  if (isFull && records > 0) {
-    return refusal('busy', SHARD_FULL_RETRY_MS)
-  }
+  return { rows, bytes }
+}
 
-  if (!quota.canStore(head.peer, records, bytes)) {
-    return refusal('over-quota')
-  }
-
+function writeProviders(
+  { view, quota }: ShardContext,
+  head: ProvidedHead,
+  planned: readonly PlannedWrite[],
+): void {
   quota.chargeHead({ id: head.id, peer: head.peer, bytes: head.bytes }, planned.length)
 
   for (const { row, replaced, evicted } of planned) {
@@ -327,8 +339,6 @@ function writeProviders(
     quota.addUsage(row.peer, 1, bytesOfProvider(row))
     view.putProvider(row)
   }
-
-  return undefined
 }
 
 function distinctKeys(keys: readonly ProvidedKey[]): Iterable<ProvidedKey> {

@@ -89,23 +89,29 @@ export interface Split {
   readonly reported: boolean
 }
 
-export interface SweepCursor {
-  readonly table: 'records' | 'providers'
-  /** The last row of the previous page, or undefined to start at the beginning. */
-  readonly after: { readonly slot: Slot; readonly key: Key; readonly peer: Uint8Array } | undefined
+/** The primary keys of the two tables that a sweep goes through. */
+export type RecordId = Pick<RecordRow, 'slot' | 'key'>
+export type ProviderId = Pick<ProviderRow, 'key' | 'peer'>
+
+/** `after` is the last row of the previous page, or undefined at the beginning of a table. */
+export type SweepCursor =
+  | { readonly table: 'records'; readonly after: RecordId | undefined }
+  | { readonly table: 'providers'; readonly after: ProviderId | undefined }
+
+/** What a deleted row had been charged for. */
+export interface DeletedRow {
+  /** The peer or client address whose quota the row counted against. */
+  readonly owner: Uint8Array
+  readonly bytes: number
+  /** For a provider, the id of the head that the row referred to. */
+  readonly head?: Uint8Array
 }
 
 /** The outcome of sweeping one page of a table. */
 export interface Swept {
-  /** Deleted rows. */
-  readonly gone: readonly {
-    /** The peer or client address whose quota the row counted against. */
-    readonly owner: Uint8Array
-    readonly bytes: number
-    readonly head?: Uint8Array
-  }[]
-  /** Number of rows that stay. */
-  readonly left: number
+  readonly deleted: readonly DeletedRow[]
+  /** Number of the page's rows that stay. */
+  readonly keptCount: number
   /** The earliest time at which one of the remaining rows may be deleted. */
   readonly earliestEndMs: number
   /** Undefined after the last page. */
@@ -122,9 +128,9 @@ export interface ShardStore {
 
   record(slot: Slot, key: Key): RecordRow | undefined
   /** Returns the first record in the wanted slots that has not expired. */
-  live(
+  firstLiveRecord(
     key: Key,
-    of: LookupKind,
+    kind: LookupKind,
     nowMs: number,
   ): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined
   putRecord(row: RecordRow): void
@@ -132,7 +138,7 @@ export interface ShardStore {
    * Returns up to `limit` keys of unexpired announcements in a range. `from` is included only if
    * `direction` is `up`.
    */
-  announced(from: Key, to: Key, direction: 'up' | 'down', limit: number, nowMs: number): Key[]
+  announcedKeys(from: Key, to: Key, direction: 'up' | 'down', limit: number, nowMs: number): Key[]
 
   provider(key: Key, peer: Uint8Array): ProviderRow | undefined
   /** Returns all providers of the key, including expired ones. */
@@ -140,6 +146,7 @@ export interface ShardStore {
   putProvider(row: ProviderRow): void
   removeProvider(key: Key, peer: Uint8Array): void
 
+  /** `uses` is the number of provider rows that refer to the head. */
   head(id: Uint8Array): (HeadRow & { readonly uses: number }) | undefined
   putHead(head: HeadRow, uses: number): void
   /**
@@ -152,7 +159,7 @@ export interface ShardStore {
   /** Stores an owner's usage, or deletes its row if the owner has no records or bytes left. */
   setUsage(owner: Uint8Array, usage: ShardUsage): void
   /** Counts the records and providers by adding up the usage of all owners. */
-  counted(): number
+  countRows(): number
 
   /**
    * Examines the next `rows` rows after the cursor, and deletes those that are due for deletion.
@@ -163,6 +170,7 @@ export interface ShardStore {
   setState(state: ShardState): void
   splits(): Split[]
   putSplit(split: Split): void
+  /** The size of the database. */
   readonly bytes: number
   /**
    * True if the shard has ever been written to. Reading this property does not create the tables.

@@ -18,7 +18,7 @@ beforeAll(async () => {
 afterAll(() => edge?.stop())
 
 /**
- * Counts the inputs of all machines. It withholds `gone`, which comes late only by chance,
+ * Counts the inputs of all machines. It withholds `memberLeft`, which comes late only by chance,
  * and breaks a loop that no timeout could interrupt.
  */
 function watchDiscovery() {
@@ -29,7 +29,7 @@ function watchDiscovery() {
   const spy = vi.spyOn(DiscoveryMachine.prototype, 'receive')
   spy.mockImplementation(function (this: DiscoveryMachine, input, nowMs) {
     inputs.push(input.kind)
-    const isWithheld = input.kind === 'gone' || count('failed') >= FAILURES_MAX
+    const isWithheld = input.kind === 'memberLeft' || count('failed') >= FAILURES_MAX
     return isWithheld ? [] : receive.call(this, input, nowMs)
   })
 
@@ -57,7 +57,7 @@ it('does not keep connecting to a neighbour that has closed', async () => {
   await expect.poll(() => reportOf(bob).mesh?.neighbours, PATIENCE).toBe(1)
 
   await ada.close()
-  await expect.poll(() => count('gone'), PATIENCE).toBe(1)
+  await expect.poll(() => count('memberLeft'), PATIENCE).toBe(1)
   await expect.poll(() => reportOf(bob).mesh?.neighbours, PATIENCE).toBe(0)
 
   expect(count('failed')).toBeLessThan(FAILURES_MAX)

@@ -4,6 +4,7 @@
 import { compareBytes, keyText } from '../../../protocol/dht/key-space.ts'
 import { bytesOfProvider, bytesOfRecord } from '../../../protocol/dht/shard/quota.ts'
 import type {
+  DeletedRow,
   HeadRow,
   LookupKind,
   ProviderRow,
@@ -67,7 +68,7 @@ export class MemoryShardStore implements ShardStore {
     return this.#tables.records.get(recordText(slot, key))
   }
 
-  live(key: Key, of: LookupKind, nowMs: number): RecordRow | undefined {
+  firstLiveRecord(key: Key, of: LookupKind, nowMs: number): RecordRow | undefined {
     return SLOTS_OF[of]
       .map((slot) => this.record(slot, key))
       .find((row) => row && row.expiresAtMs > nowMs)
@@ -77,7 +78,7 @@ export class MemoryShardStore implements ShardStore {
     this.#tables.records.set(recordText(row.slot, row.key), copy(row))
   }
 
-  announced(from: Key, to: Key, way: 'up' | 'down', limit: number, nowMs: number): Key[] {
+  announcedKeys(from: Key, to: Key, way: 'up' | 'down', limit: number, nowMs: number): Key[] {
     const [low, high] = way === 'up' ? [from, to] : [to, from]
     const keys: Key[] = []
 
@@ -136,7 +137,7 @@ export class MemoryShardStore implements ShardStore {
     return this.#tables.usages.get(keyText(owner)) ?? NO_USAGE
   }
 
-  counted(): number {
+  countRows(): number {
     return this.#tables.usages.rows().reduce((sum, { records }) => sum + records, 0)
   }
 
@@ -155,7 +156,7 @@ export class MemoryShardStore implements ShardStore {
       ? after && recordText(after.slot, after.key)
       : after && keyText(after.key) + keyText(after.peer)
     const page = (isRecords ? records : providers).page(from, rows)
-    const gone: Swept['gone'][number][] = []
+    const deleted: DeletedRow[] = []
     let earliestEndMs = Number.POSITIVE_INFINITY
 
     for (const [text, row] of page) {
@@ -165,9 +166,9 @@ export class MemoryShardStore implements ShardStore {
       }
 
       if ('slot' in row) {
-        gone.push({ owner: row.owner, bytes: bytesOfRecord(row) })
+        deleted.push({ owner: row.owner, bytes: bytesOfRecord(row) })
       } else {
-        gone.push({ owner: row.peer, bytes: bytesOfProvider(row), head: row.head })
+        deleted.push({ owner: row.peer, bytes: bytesOfProvider(row), head: row.head })
       }
 
       ;(isRecords ? records : providers).delete(text)
@@ -179,14 +180,13 @@ export class MemoryShardStore implements ShardStore {
       : undefined
 
     if (last === undefined || page.length < rows) {
-      return { gone, left: page.length - gone.length, earliestEndMs, next: end }
+      return { deleted, keptCount: page.length - deleted.length, earliestEndMs, next: end }
     }
 
-    const slot = 'slot' in last ? last.slot : 'value'
-    const peer = 'slot' in last ? new Uint8Array() : last.peer
-    const next = { table, after: { slot, key: last.key, peer } }
+    const next: SweepCursor =
+      'slot' in last ? { table: 'records', after: last } : { table: 'providers', after: last }
 
-    return { gone, left: page.length - gone.length, earliestEndMs, next }
+    return { deleted, keptCount: page.length - deleted.length, earliestEndMs, next }
   }
 
   state(): ShardState {

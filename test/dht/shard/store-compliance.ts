@@ -69,16 +69,16 @@ function round(store: ShardStore, rows: number, nowMs: number) {
   while (cursor !== undefined) {
     const page: ReturnType<ShardStore['sweep']> = store.sweep(cursor, rows, nowMs)
     all.pages++
-    all.gone += page.gone.length
+    all.gone += page.deleted.length
 
-    for (const { bytes, head } of page.gone) {
+    for (const { bytes, head } of page.deleted) {
       all.bytes += bytes
       if (head !== undefined) {
         all.heads++
       }
     }
 
-    all.left += page.left
+    all.left += page.keptCount
     all.earliestEndMs = Math.min(all.earliestEndMs, page.earliestEndMs)
     cursor = page.next
   }
@@ -91,9 +91,9 @@ type Tests = Readonly<Record<string, (fixture: StoreFixture) => void>>
 const TESTS: Tests = {
   'starts empty, and is not created by reads': ({ store, again }) => {
     expect(store.record('name', keyOf(1))).toBeUndefined()
-    expect(store.announced(lowestKey(''), keyWithPrefix(keyOf(1), 0, 1), 'up', 20, NOW_MS)).toEqual(
-      [],
-    )
+    expect(
+      store.announcedKeys(lowestKey(''), keyWithPrefix(keyOf(1), 0, 1), 'up', 20, NOW_MS),
+    ).toEqual([])
     expect(store.provider(keyOf(1), peerOf(1))).toBeUndefined()
     expect(store.providers(keyOf(1))).toEqual([])
     expect(store.head(noise('head', 32))).toBeUndefined()
@@ -156,12 +156,12 @@ const TESTS: Tests = {
     store.putRecord(record({ slot: 'name', key: keyOf('a name') }))
     const [tenth, twentieth] = [keys[10] as Uint8Array, keys[20] as Uint8Array]
     const living = keys.filter((_, at) => at !== 15)
-    expect(store.announced(tenth, twentieth, 'up', 99, NOW_MS)).toEqual(living.slice(10, 20))
-    expect(store.announced(twentieth, tenth, 'down', 99, NOW_MS)).toEqual(
+    expect(store.announcedKeys(tenth, twentieth, 'up', 99, NOW_MS)).toEqual(living.slice(10, 20))
+    expect(store.announcedKeys(twentieth, tenth, 'down', 99, NOW_MS)).toEqual(
       living.slice(10, 19).reverse(),
     )
-    expect(store.announced(tenth, twentieth, 'up', 3, NOW_MS)).toEqual(living.slice(10, 13))
-    expect(store.announced(twentieth, tenth, 'down', 3, NOW_MS)).toEqual(
+    expect(store.announcedKeys(tenth, twentieth, 'up', 3, NOW_MS)).toEqual(living.slice(10, 13))
+    expect(store.announcedKeys(twentieth, tenth, 'down', 3, NOW_MS)).toEqual(
       living.slice(16, 19).reverse(),
     )
   },
@@ -212,7 +212,7 @@ const TESTS: Tests = {
     store.setUsage(peerOf(1), { records: 5, bytes: 6 })
     expect(again().usage(peerOf(1))).toEqual({ records: 5, bytes: 6 })
     expect(again().usage(new Uint8Array())).toEqual({ records: 1, bytes: 2 ** 40 })
-    expect(again().counted()).toBe(6)
+    expect(again().countRows()).toBe(6)
     store.setUsage(peerOf(1), { records: 0, bytes: 0 })
     expect(again().usage(peerOf(1))).toEqual({ records: 0, bytes: 0 })
   },

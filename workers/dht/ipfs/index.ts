@@ -285,12 +285,9 @@ async function verifyIpns(
   name: Uint8Array,
   record: Uint8Array,
 ): Promise<Verified<IpnsRecord> | undefined> {
-  const [{ ipnsValidator }, { multihashToIPNSRoutingKey, unmarshalIPNSRecord }, { decode }] =
-    await Promise.all([
-      import('ipns/validator'),
-      import('ipns'),
-      import('multiformats/hashes/digest'),
-    ])
+  const [{ ipnsValidator }, { multihashToIPNSRoutingKey, unmarshalIPNSRecord }] = await Promise.all(
+    [import('ipns/validator'), import('ipns')],
+  )
 
   try {
     await ipnsValidator(multihashToIPNSRoutingKey(decode(name) as never), record)
@@ -306,6 +303,7 @@ async function verifyIpns(
       bytes,
     } as Verified<IpnsRecord>
   } catch {
+    // The library throws for every kind of invalid record, and the caller refuses them all alike.
     return undefined
   }
 }

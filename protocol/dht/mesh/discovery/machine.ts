@@ -2,39 +2,31 @@
 // machine decides which rooms to join and which members to connect to, and its host does both.
 //
 // Each room is named after a prefix of node ids. The nodes with that prefix are the room's
-// "residents", and the room is their "neighbourhood". When a room becomes crowded, it splits in
-// two. A few nodes stay behind as "markers", so that nodes that join later can see that the room
-// has split. To fill a distant bucket of its routing table, a node briefly joins another room.
-// README.md has the details.
+// "residents", and the room is their "neighbourhood". residence.ts moves the node between
+// neighbourhoods as they split and merge. This file connects it to the nearest residents, and has
+// it briefly join other rooms to fill the distant buckets of its routing table. README.md has the
+// details.
 //
 // Invariants
-// 1. A node is in at most three rooms: its neighbourhood, a split room in which it is a marker, and
-//    a room that it has joined temporarily.
+// 1. A node is in at most three rooms: its neighbourhood, a split room in which it has stayed
+//    behind to direct new arrivals, and a room that it has joined temporarily.
 // 2. Every `connect` ends with `linked` or `failed`. The pool in the `connections` feature creates
 //    the links and limits their number.
 // 3. `failed` never causes a `connect` to the same peer, so a host may report it synchronously.
 
 import type { Machine } from '../../../core/base/machine-interface.ts'
 import { pickOne } from '../../../core/base/random.ts'
-import { NEVER } from '../../../core/base/units.ts'
-import { compareBytes, sharedBits } from '../../key-space.ts'
+import { sharedBits } from '../../key-space.ts'
 import {
-  DISCOVERY_BITS_MAX,
   DISCOVERY_BUSY_MS,
   DISCOVERY_IDLE_MS,
-  DISCOVERY_LONELY_MS,
-  DISCOVERY_MARKERS,
   DISCOVERY_NEAREST,
-  DISCOVERY_OTHERS_MIN,
-  DISCOVERY_RESIDENTS_MAX,
-  DISCOVERY_RETRY_MS,
-  DISCOVERY_RETURNED_MS,
-  DISCOVERY_SPREAD_MS,
   FAILURE_PAUSE_MS,
 } from './limits.ts'
 import type { LinkedNode } from './link-eviction.ts'
 import { leastUsefulPeer } from './link-eviction.ts'
-import { bucketRoom, childRoom, ROOT_ROOM } from './room-names.ts'
+import { Residence } from './residence.ts'
+import { bucketRoom } from './room-names.ts'
 import type { Bits } from './room-view.ts'
 import { RoomView } from './room-view.ts'
 import type { DiscoveryConfig, DiscoveryEffect, DiscoveryInput } from './types.ts'
@@ -52,40 +44,32 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   readonly #connecting = new Map<string, Bits>()
   /** When each peer that has just failed may be tried again. */
   readonly #pausedUntilMs = new Map<string, number>()
-  #neighbourhood: RoomView | undefined
-  /** The split room in which this node has stayed behind as a marker. */
-  #markedRoom: RoomView | undefined
+  readonly #residence: Residence
   #search: BucketSearch | undefined
   #wantedBuckets: readonly number[] = []
-  /** When to join a neighbourhood, if the node is in none. */
-  #joinAtMs = NEVER
-  /** When to move to the child neighbourhood after a split. */
-  #moveToChildAtMs: number | undefined
-  /** Since when the neighbourhood has had too few residents. */
-  #lonelySinceMs: number | undefined
-  /** After moving back to a parent room, the node stays until this time although it has split. */
-  #ignoreSplitUntilMs = 0
   #nowMs = 0
   #effects: DiscoveryEffect[] = []
 
   constructor(config: DiscoveryConfig) {
     this.#config = config
+    this.#residence = new Residence(config, (effect) => this.#emit(effect))
   }
 
   get wakeAtMs(): number | undefined {
-    const hasBegun = this.#joinAtMs !== NEVER
+    const { hasBegun, isAboutToMove, neighbourhood } = this.#residence
     if (!hasBegun) {
       return undefined
     }
 
-    const isBusy = this.#search !== undefined || this.#moveToChildAtMs !== undefined
-    const hasRecentJoins = this.#neighbourhood?.hasRecentJoins(this.#nowMs) === true
+    const isBusy = this.#search !== undefined || isAboutToMove
+    const hasRecentJoins = neighbourhood?.hasRecentJoins(this.#nowMs) === true
     return this.#nowMs + (isBusy || hasRecentJoins ? DISCOVERY_BUSY_MS : DISCOVERY_IDLE_MS)
   }
 
   /** The prefix of this node's neighbourhood, or undefined if it has not joined one. */
   get neighbourhood(): Bits | undefined {
-    return this.#neighbourhood?.hasEntered === true ? this.#neighbourhood.bits : undefined
+    const { neighbourhood } = this.#residence
+    return neighbourhood?.hasEntered === true ? neighbourhood.bits : undefined
   }
 
   /**
@@ -117,8 +101,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   #applyInput(input: DiscoveryInput): void {
     switch (input.kind) {
       case 'begin':
-        this.#joinAtMs = this.#nowMs
-        return
+        return this.#residence.begin(this.#nowMs)
 
       case 'entered':
         return this.#findRoom(input.room)?.markEntered(this.#nowMs)
@@ -126,10 +109,10 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       case 'ended':
         return this.#onRoomEnded(input.room, input.isFull)
 
-      case 'seen':
+      case 'memberUpdated':
         return this.#findRoom(input.room)?.setMember(input.member, this.#nowMs)
 
-      case 'gone':
+      case 'memberLeft':
         return this.#findRoom(input.room)?.removeMember(input.peer)
 
       case 'linked': {
@@ -158,137 +141,20 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
   /** Runs after every input, and takes whichever steps have become due. */
   #advance(): void {
-    if (this.#neighbourhood === undefined) {
-      if (this.#nowMs >= this.#joinAtMs) {
-        this.#moveTo(ROOT_ROOM)
-      }
+    this.#residence.moveIfDue(this.#nowMs)
 
-      return
+    const { neighbourhood } = this.#residence
+    if (neighbourhood?.hasEntered === true) {
+      this.#connectToNearest(neighbourhood)
+      this.#fillBuckets(neighbourhood)
     }
-
-    // Either step may move the node to a room that it has yet to enter.
-    if (this.#neighbourhood.hasEntered) {
-      this.#splitIfCrowded(this.#neighbourhood)
-    }
-
-    if (this.#neighbourhood.hasEntered) {
-      this.#mergeIfLonely(this.#neighbourhood)
-    }
-
-    if (!this.#neighbourhood.hasEntered) {
-      return
-    }
-
-    this.#connectToNearest(this.#neighbourhood)
-    this.#fillBuckets(this.#neighbourhood)
-  }
-
-  // ---- moving between neighbourhoods ------------------------------------------------------------
-
-  /**
-   * Moves to a neighbourhood. If the node is already in that room as a marker, it stays and becomes
-   * an ordinary resident.
-   */
-  #moveTo(bits: Bits): void {
-    const markedRoom = this.#markedRoom
-    if (markedRoom?.bits === bits) {
-      this.#neighbourhood = markedRoom
-      this.#markedRoom = undefined
-      this.#emit({ kind: 'setMarker', room: bits, isMarker: false })
-    } else {
-      this.#neighbourhood = this.#enter(bits)
-    }
-
-    this.#moveToChildAtMs = undefined
-    this.#lonelySinceMs = undefined
-  }
-
-  /**
-   * Moves to the child neighbourhood if this room has markers, which means that it has split. If
-   * the room is overfull and has no markers yet, this node may start the split.
-   */
-  #splitIfCrowded(neighbourhood: RoomView): void {
-    const { bits } = neighbourhood
-    if (bits.length >= DISCOVERY_BITS_MAX || this.#nowMs < this.#ignoreSplitUntilMs) {
-      return
-    }
-
-    const residents = neighbourhood.residents
-    const markerCount = residents.filter(({ isMarker }) => isMarker).length
-    if (markerCount === 0) {
-      this.#moveToChildAtMs = undefined
-
-      // All residents choose the same markers: those with the lowest ids.
-      const isFull = residents.length + 1 > DISCOVERY_RESIDENTS_MAX
-      const lowerIds = residents.filter(({ node }) => compareBytes(node, this.#config.self) < 0)
-      const isChosenAsMarker = lowerIds.length < DISCOVERY_MARKERS
-      if (isFull && isChosenAsMarker) {
-        this.#moveToChild(neighbourhood, { staysBehind: true })
-      }
-
-      return
-    }
-
-    // A node that has just joined moves to the child room at once. Existing residents move at
-    // random times, so that they do not all join it together.
-    const hasJustJoined = neighbourhood.enteredAtMs === this.#nowMs
-    const waitMs = hasJustJoined ? 0 : this.#config.random() * DISCOVERY_SPREAD_MS
-    this.#moveToChildAtMs ??= this.#nowMs + waitMs
-
-    if (this.#nowMs >= this.#moveToChildAtMs) {
-      this.#moveToChild(neighbourhood, { staysBehind: markerCount < DISCOVERY_MARKERS })
-    }
-  }
-
-  /** A node can be a marker in only one room. If it already is one, it leaves regardless. */
-  #moveToChild(neighbourhood: RoomView, { staysBehind }: { readonly staysBehind: boolean }): void {
-    if (staysBehind && this.#markedRoom === undefined) {
-      this.#markedRoom = neighbourhood
-      this.#emit({ kind: 'setMarker', room: neighbourhood.bits, isMarker: true })
-    } else {
-      this.#leave(neighbourhood)
-    }
-
-    this.#moveTo(childRoom(neighbourhood.bits, this.#config.self))
-  }
-
-  /**
-   * Moves back to the parent neighbourhood if there are too few residents here, in order to find
-   * other isolated nodes.
-   */
-  #mergeIfLonely(neighbourhood: RoomView): void {
-    const isLonely =
-      neighbourhood.bits.length > 0 && neighbourhood.residents.length < DISCOVERY_OTHERS_MIN
-    if (!isLonely) {
-      this.#lonelySinceMs = undefined
-      return
-    }
-
-    this.#lonelySinceMs ??= this.#nowMs
-
-    if (this.#nowMs < this.#lonelySinceMs + DISCOVERY_LONELY_MS) {
-      return
-    }
-
-    this.#ignoreSplitUntilMs = this.#nowMs + DISCOVERY_RETURNED_MS
-    this.#leave(neighbourhood)
-    this.#moveTo(neighbourhood.bits.slice(0, -1))
   }
 
   #onRoomEnded(bits: Bits, isFull: boolean): void {
-    const neighbourhood = this.#neighbourhood
-    if (this.#markedRoom?.bits === bits) {
-      this.#markedRoom = undefined
-    } else if (this.#search?.room.bits === bits) {
+    if (this.#search?.room.bits === bits) {
       this.#search = undefined
-    } else if (neighbourhood?.bits === bits) {
-      // Treat a full room as if it had split, since the child neighbourhood will have space.
-      if (isFull && bits.length < DISCOVERY_BITS_MAX) {
-        return this.#moveTo(childRoom(bits, this.#config.self))
-      }
-
-      this.#neighbourhood = undefined
-      this.#joinAtMs = this.#nowMs + DISCOVERY_RETRY_MS
+    } else {
+      this.#residence.onRoomEnded(bits, isFull, this.#nowMs)
     }
   }
 
@@ -420,9 +286,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   // ---- rooms ------------------------------------------------------------------------------------
 
   #findRoom(bits: Bits): RoomView | undefined {
-    return [this.#neighbourhood, this.#markedRoom, this.#search?.room].find(
-      (room) => room?.bits === bits,
-    )
+    const { neighbourhood, markedRoom } = this.#residence
+    return [neighbourhood, markedRoom, this.#search?.room].find((room) => room?.bits === bits)
   }
 
   #enter(bits: Bits): RoomView {
@@ -432,11 +297,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
   #endSearch({ room }: BucketSearch): void {
     this.#search = undefined
-    this.#leave(room)
-  }
-
-  #leave({ bits }: RoomView): void {
-    this.#emit({ kind: 'leave', room: bits })
+    this.#emit({ kind: 'leave', room: room.bits })
   }
 
   #emit(effect: DiscoveryEffect): void {

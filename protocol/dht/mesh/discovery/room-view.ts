@@ -31,15 +31,18 @@ export const DISCOVERY_CONNECT_DELAY_MS = 3_000
  */
 export const DISCOVERY_MEMBERS_MAX = 256
 
+interface TrackedMember {
+  readonly member: DiscoveryMember
+  /** When this node first learned of the member. */
+  readonly knownSinceMs: number
+}
+
 export class RoomView {
   readonly bits: Bits
   readonly #self: Uint8Array
   /** True if this node has tried to connect to a member. */
   hasTriedMember = false
-  readonly #members = new Map<
-    string,
-    { readonly member: DiscoveryMember; readonly seenAtMs: number }
-  >()
+  readonly #members = new Map<string, TrackedMember>()
   /**
    * These two lists are cached until the membership changes, because the machine reads them for
    * every input.
@@ -48,7 +51,8 @@ export class RoomView {
   #nearest: readonly DiscoveryMember[] | undefined
   /** When this node joined the room, or undefined while the join is still in progress. */
   enteredAtMs: number | undefined
-  #lastSeenAtMs = 0
+  /** When a member last joined or changed its metadata. */
+  #lastUpdateAtMs = 0
 
   constructor(bits: Bits, self: Uint8Array) {
     this.bits = bits
@@ -88,8 +92,8 @@ export class RoomView {
       return
     }
 
-    this.#members.set(member.peer, { member, seenAtMs: known?.seenAtMs ?? nowMs })
-    this.#lastSeenAtMs = nowMs
+    this.#members.set(member.peer, { member, knownSinceMs: known?.knownSinceMs ?? nowMs })
+    this.#lastUpdateAtMs = nowMs
     this.#clearCache()
   }
 
@@ -104,13 +108,13 @@ export class RoomView {
    * later connects immediately, while the other waits for DISCOVERY_CONNECT_DELAY_MS.
    */
   shouldConnect(peer: string, nowMs: number): boolean {
-    const seenAtMs = this.#members.get(peer)?.seenAtMs
-    if (seenAtMs === undefined || this.enteredAtMs === undefined) {
+    const knownSinceMs = this.#members.get(peer)?.knownSinceMs
+    if (knownSinceMs === undefined || this.enteredAtMs === undefined) {
       return false
     }
 
-    const wasHereBeforeUs = seenAtMs <= this.enteredAtMs
-    return wasHereBeforeUs || nowMs >= seenAtMs + DISCOVERY_CONNECT_DELAY_MS
+    const wasHereBeforeUs = knownSinceMs <= this.enteredAtMs
+    return wasHereBeforeUs || nowMs >= knownSinceMs + DISCOVERY_CONNECT_DELAY_MS
   }
 
   #clearCache(): void {
@@ -120,6 +124,6 @@ export class RoomView {
 
   /** True while a member that was just seen may still be about to connect to us. */
   hasRecentJoins(nowMs: number): boolean {
-    return nowMs < this.#lastSeenAtMs + DISCOVERY_CONNECT_DELAY_MS
+    return nowMs < this.#lastUpdateAtMs + DISCOVERY_CONNECT_DELAY_MS
   }
 }

@@ -22,7 +22,7 @@ export type DiscoveryInput =
   | { readonly kind: 'begin' }
   /**
    * The node has joined the room. All members that were already there have been reported with
-   * `seen`.
+   * `memberUpdated`.
    */
   | { readonly kind: 'entered'; readonly room: Bits }
   /**
@@ -31,9 +31,9 @@ export type DiscoveryInput =
    */
   | { readonly kind: 'ended'; readonly room: Bits; readonly isFull: boolean }
   /** A member joined, or changed its metadata. */
-  | { readonly kind: 'seen'; readonly room: Bits; readonly member: DiscoveryMember }
+  | { readonly kind: 'memberUpdated'; readonly room: Bits; readonly member: DiscoveryMember }
   /** A member left the room. */
-  | { readonly kind: 'gone'; readonly room: Bits; readonly peer: string }
+  | { readonly kind: 'memberLeft'; readonly room: Bits; readonly peer: string }
   /** The peer has become a neighbour in the mesh, whether or not it shares a room with us. */
   | { readonly kind: 'linked'; readonly peer: string; readonly node: Uint8Array }
   | { readonly kind: 'unlinked'; readonly peer: string }

@@ -83,7 +83,7 @@ describe('a few mesh nodes', () => {
 
     // This node does not exist, so it never answers.
     const ghost = { peer: 'ghost', node: placed(0, 1), isMarker: false }
-    world.dispatch(one, { kind: 'seen', room: '', member: ghost })
+    world.dispatch(one, { kind: 'memberUpdated', room: '', member: ghost })
     world.runs(DEFAULTS.connectTimeoutMs + RETRY_MS)
     expect(asked).toEqual(['ghost'])
     world.runs(RETRY_MS + 5_000)

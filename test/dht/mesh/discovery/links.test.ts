@@ -47,9 +47,9 @@ describe('link discovery', () => {
     expect(connectedPeers(one.dispatch({ kind: 'unlinked', peer: 'peer 4' }))).toEqual(['peer 4'])
     const nearer = { peer: 'nearer', node: nodeIdStartingWith(0x80, 1), isMarker: false }
     one.nowMs++
-    one.dispatch({ kind: 'seen', room: '', member: nearer })
+    one.dispatch({ kind: 'memberUpdated', room: '', member: nearer })
     one.nowMs += DISCOVERY_CONNECT_DELAY_MS - 1
-    expect(one.dispatch({ kind: 'seen', room: '', member: nearer })).toEqual([])
+    expect(one.dispatch({ kind: 'memberUpdated', room: '', member: nearer })).toEqual([])
     expect(connectedPeers(one.onWake(1))).toEqual(['nearer'])
   })
 
@@ -76,10 +76,9 @@ describe('link discovery', () => {
     )
     const marker = { peer: 'peer 0', node: nodeIdStartingWith(0, 0, 1), isMarker: true }
     one.nowMs++
-    expect(roomEffects(one.dispatch({ kind: 'seen', room: '0', member: marker }))).toEqual([
-      setMarker('0', true),
-      enter('00'),
-    ])
+    expect(roomEffects(one.dispatch({ kind: 'memberUpdated', room: '0', member: marker }))).toEqual(
+      [setMarker('0', true), enter('00')],
+    )
   })
 
   it('closes a link in the fullest bucket, but keeps the links to its closest nodes', () => {

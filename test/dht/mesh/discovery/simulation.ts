@@ -271,7 +271,11 @@ export class DiscoveryWorld {
     }
 
     const isMarker = rooms.get(room)?.isMarker === true
-    this.dispatch(to, { kind: 'seen', room, member: { peer: name, node: place, isMarker } })
+    this.dispatch(to, {
+      kind: 'memberUpdated',
+      room,
+      member: { peer: name, node: place, isMarker },
+    })
   }
 
   #leaveRoom(node: Node, bits: Bits): void {
@@ -283,7 +287,7 @@ export class DiscoveryWorld {
     }
 
     for (const other of room) {
-      this.dispatch(other, { kind: 'gone', room: bits, peer: node.name })
+      this.dispatch(other, { kind: 'memberLeft', room: bits, peer: node.name })
     }
   }
 }

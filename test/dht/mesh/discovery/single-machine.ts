@@ -62,7 +62,7 @@ export class SingleMachine {
     this.nowMs++
     const before = Array.from({ length: others }, (_, i) => {
       const member = { peer: `peer ${i}`, node: nodeOf(i), isMarker: i < markers }
-      return this.dispatch({ kind: 'seen', room, member })
+      return this.dispatch({ kind: 'memberUpdated', room, member })
     })
     this.nowMs++
 

@@ -64,11 +64,11 @@ describe('a node choosing its neighbourhood', () => {
     const marker = (room: Bits) => {
       const member = { peer: 'marker', node: nodeIdStartingWith(0, 0, 99), isMarker: true }
       one.nowMs++
-      return roomEffects(one.dispatch({ kind: 'seen', room, member }))
+      return roomEffects(one.dispatch({ kind: 'memberUpdated', room, member }))
     }
 
     expect(marker('')).toEqual([])
-    one.dispatch({ kind: 'gone', room: '', peer: 'marker' })
+    one.dispatch({ kind: 'memberLeft', room: '', peer: 'marker' })
     expect(roomEffects(one.onWake(DISCOVERY_SPREAD_MS))).toEqual([])
 
     for (const room of ['', '0']) {
@@ -91,7 +91,7 @@ describe('a node choosing its neighbourhood', () => {
     one.descendTo('0'.repeat(DISCOVERY_BITS_MAX), DISCOVERY_OTHERS_MIN)
     const marker = { peer: 'marker', node: nodeIdStartingWith(0, 0, 99), isMarker: true }
     const room = one.discovery.neighbourhood as Bits
-    expect(roomEffects(one.dispatch({ kind: 'seen', room, member: marker }))).toEqual([])
+    expect(roomEffects(one.dispatch({ kind: 'memberUpdated', room, member: marker }))).toEqual([])
     expect(roomEffects(one.dispatch({ kind: 'ended', room, isFull: true }))).toEqual([])
     expect(roomEffects(one.onWake(DISCOVERY_RETRY_MS - 1))).toEqual([])
     expect(roomEffects(one.onWake(1))).toEqual([enter('')])
@@ -116,11 +116,11 @@ describe('a node choosing its neighbourhood', () => {
     const one = new SingleMachine(nodeIdStartingWith(0))
     one.descendTo('0', DISCOVERY_OTHERS_MIN)
     one.nowMs += DISCOVERY_LONELY_MS
-    one.dispatch({ kind: 'gone', room: '0', peer: 'peer 0' })
+    one.dispatch({ kind: 'memberLeft', room: '0', peer: 'peer 0' })
     expect(roomEffects(one.onWake(DISCOVERY_LONELY_MS - 1))).toEqual([])
     const back = { peer: 'peer 0', node: nodeIdStartingWith(0, 0, 1), isMarker: false }
-    one.dispatch({ kind: 'seen', room: '0', member: back })
-    one.dispatch({ kind: 'gone', room: '0', peer: 'peer 0' })
+    one.dispatch({ kind: 'memberUpdated', room: '0', member: back })
+    one.dispatch({ kind: 'memberLeft', room: '0', peer: 'peer 0' })
     expect(roomEffects(one.onWake(DISCOVERY_LONELY_MS - 1))).toEqual([])
     expect(roomEffects(one.onWake(1))).toEqual([leave('0'), enter('')])
   })
@@ -180,13 +180,13 @@ describe('the discovery timer', () => {
     one.onWake(DISCOVERY_CONNECT_DELAY_MS)
     isBusy(false)
     one.dispatch({
-      kind: 'seen',
+      kind: 'memberUpdated',
       room: '000',
       member: { peer: 'late', node: nodeIdStartingWith(0x10), isMarker: false },
     })
 
     isBusy(true)
-    one.dispatch({ kind: 'gone', room: '000', peer: 'late' })
+    one.dispatch({ kind: 'memberLeft', room: '000', peer: 'late' })
     one.onWake(DISCOVERY_CONNECT_DELAY_MS)
     isBusy(false)
     one.dispatch({ kind: 'wanted', buckets: [0] })
@@ -195,14 +195,14 @@ describe('the discovery timer', () => {
     isBusy(false)
     one.random = 0.9
     one.dispatch({
-      kind: 'seen',
+      kind: 'memberUpdated',
       room: '000',
       member: { peer: 'peer 0', node: nodeIdStartingWith(0, 0, 1), isMarker: true },
     })
 
     one.onWake(DISCOVERY_CONNECT_DELAY_MS)
     isBusy(true)
-    one.dispatch({ kind: 'gone', room: '000', peer: 'peer 0' })
+    one.dispatch({ kind: 'memberLeft', room: '000', peer: 'peer 0' })
     isBusy(false)
   })
 })
@@ -234,7 +234,7 @@ describe('an empty bucket', () => {
 
   it('triggers a search as soon as the node has joined a neighbourhood', () => {
     const one = new SingleMachine(nodeIdStartingWith(0))
-    one.dispatch({ kind: 'seen', room: '', member: OTHER('far') })
+    one.dispatch({ kind: 'memberUpdated', room: '', member: OTHER('far') })
     expect(one.dispatch(WANTED)).toEqual([])
     expect(connectedPeers(one.dispatch({ kind: 'entered', room: '' }))).toEqual(['far'])
   })
@@ -243,7 +243,7 @@ describe('an empty bucket', () => {
     const one = settled()
     expect(one.dispatch({ kind: 'wanted', buckets: [3] })).toEqual([])
     const late = { peer: 'late', node: nodeIdStartingWith(0x10), isMarker: false }
-    expect(one.dispatch({ kind: 'seen', room: '000', member: late })).toEqual([])
+    expect(one.dispatch({ kind: 'memberUpdated', room: '000', member: late })).toEqual([])
     expect(one.dispatch({ kind: 'wanted', buckets: [3] })).toEqual([
       { kind: 'connect', room: '000', peer: 'late' },
     ])
@@ -261,7 +261,7 @@ describe('an empty bucket', () => {
     one.dispatch(WANTED)
 
     for (const peer of ['far', 'farther']) {
-      one.dispatch({ kind: 'seen', room: '100', member: OTHER(peer) })
+      one.dispatch({ kind: 'memberUpdated', room: '100', member: OTHER(peer) })
     }
 
     one.random = 0.9
@@ -285,7 +285,7 @@ describe('an empty bucket', () => {
     one.hasCapacity = true
     expect(one.onWake(1)).toEqual([enter('100')])
     one.hasCapacity = false
-    one.dispatch({ kind: 'seen', room: '100', member: OTHER('far') })
+    one.dispatch({ kind: 'memberUpdated', room: '100', member: OTHER('far') })
     expect(one.joinRoom('100')).toEqual([leave('100')])
   })
 })

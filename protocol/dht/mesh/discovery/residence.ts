@@ -1,0 +1,188 @@
+// Decides in which room a mesh node lives, on behalf of the discovery machine (machine.ts).
+//
+// Each room is named after a prefix of node ids. The nodes with that prefix are the room's
+// "residents", and the room is their "neighbourhood". When a room becomes crowded, it splits in
+// two. A few nodes stay behind as "markers", so that nodes that join later can see that the room
+// has split. A node that finds itself nearly alone moves back to the parent room.
+
+import { NEVER } from '../../../core/base/units.ts'
+import { compareBytes } from '../../key-space.ts'
+import {
+  DISCOVERY_BITS_MAX,
+  DISCOVERY_LONELY_MS,
+  DISCOVERY_MARKERS,
+  DISCOVERY_OTHERS_MIN,
+  DISCOVERY_RESIDENTS_MAX,
+  DISCOVERY_RETRY_MS,
+  DISCOVERY_RETURNED_MS,
+  DISCOVERY_SPREAD_MS,
+} from './limits.ts'
+import { childRoom, ROOT_ROOM } from './room-names.ts'
+import { type Bits, RoomView } from './room-view.ts'
+import type { DiscoveryConfig, DiscoveryEffect } from './types.ts'
+
+export class Residence {
+  /** The room that the node lives in or is joining. Undefined while it waits to join one. */
+  neighbourhood: RoomView | undefined
+  /** The split room in which this node has stayed behind as a marker. */
+  markedRoom: RoomView | undefined
+
+  readonly #config: DiscoveryConfig
+  readonly #emit: (effect: DiscoveryEffect) => void
+  /** When to join a neighbourhood, if the node is in none. */
+  #joinAtMs = NEVER
+  /** When to move to the child neighbourhood after a split. */
+  #moveToChildAtMs: number | undefined
+  /** Since when the neighbourhood has had too few residents. */
+  #lonelySinceMs: number | undefined
+  /** After moving back to a parent room, the node stays until this time although it has split. */
+  #ignoreSplitUntilMs = 0
+
+  constructor(config: DiscoveryConfig, emit: (effect: DiscoveryEffect) => void) {
+    this.#config = config
+    this.#emit = emit
+  }
+
+  get hasBegun(): boolean {
+    return this.#joinAtMs !== NEVER
+  }
+
+  /** True if the neighbourhood has split, and the node is waiting for its time to move. */
+  get isAboutToMove(): boolean {
+    return this.#moveToChildAtMs !== undefined
+  }
+
+  begin(nowMs: number): void {
+    this.#joinAtMs = nowMs
+  }
+
+  moveIfDue(nowMs: number): void {
+    if (this.neighbourhood === undefined) {
+      if (nowMs >= this.#joinAtMs) {
+        this.#moveTo(ROOT_ROOM)
+      }
+
+      return
+    }
+
+    if (this.neighbourhood.hasEntered) {
+      this.#splitIfCrowded(this.neighbourhood, nowMs)
+    }
+
+    // The split may have moved the node to a room that it has yet to enter.
+    if (this.neighbourhood.hasEntered) {
+      this.#mergeIfLonely(this.neighbourhood, nowMs)
+    }
+  }
+
+  /** Called when the node was removed from a room, or could not join it. */
+  onRoomEnded(bits: Bits, isFull: boolean, nowMs: number): void {
+    if (this.markedRoom?.bits === bits) {
+      this.markedRoom = undefined
+      return
+    }
+
+    if (this.neighbourhood?.bits !== bits) {
+      return
+    }
+
+    // Treat a full room as if it had split, since the child neighbourhood will have space.
+    if (isFull && bits.length < DISCOVERY_BITS_MAX) {
+      return this.#moveTo(childRoom(bits, this.#config.self))
+    }
+
+    this.neighbourhood = undefined
+    this.#joinAtMs = nowMs + DISCOVERY_RETRY_MS
+  }
+
+  /**
+   * Moves to a neighbourhood. If the node is already in that room as a marker, it stays and becomes
+   * an ordinary resident.
+   */
+  #moveTo(bits: Bits): void {
+    const markedRoom = this.markedRoom
+    if (markedRoom?.bits === bits) {
+      this.neighbourhood = markedRoom
+      this.markedRoom = undefined
+      this.#emit({ kind: 'setMarker', room: bits, isMarker: false })
+    } else {
+      this.neighbourhood = new RoomView(bits, this.#config.self)
+      this.#emit({ kind: 'enter', room: bits })
+    }
+
+    this.#moveToChildAtMs = undefined
+    this.#lonelySinceMs = undefined
+  }
+
+  /**
+   * Moves to the child neighbourhood if this room has markers, which means that it has split. If
+   * the room is overfull and has no markers yet, this node may start the split.
+   */
+  #splitIfCrowded(neighbourhood: RoomView, nowMs: number): void {
+    const { bits } = neighbourhood
+    if (bits.length >= DISCOVERY_BITS_MAX || nowMs < this.#ignoreSplitUntilMs) {
+      return
+    }
+
+    const residents = neighbourhood.residents
+    const markerCount = residents.filter(({ isMarker }) => isMarker).length
+    if (markerCount === 0) {
+      this.#moveToChildAtMs = undefined
+
+      // All residents choose the same markers: those with the lowest ids.
+      const isFull = residents.length + 1 > DISCOVERY_RESIDENTS_MAX
+      const lowerIds = residents.filter(({ node }) => compareBytes(node, this.#config.self) < 0)
+      const isChosenAsMarker = lowerIds.length < DISCOVERY_MARKERS
+      if (isFull && isChosenAsMarker) {
+        this.#moveToChild(neighbourhood, { staysBehind: true })
+      }
+
+      return
+    }
+
+    // A node that has just joined moves to the child room at once. Existing residents move at
+    // random times, so that they do not all join it together.
+    const hasJustJoined = neighbourhood.enteredAtMs === nowMs
+    const waitMs = hasJustJoined ? 0 : this.#config.random() * DISCOVERY_SPREAD_MS
+    this.#moveToChildAtMs ??= nowMs + waitMs
+
+    if (nowMs >= this.#moveToChildAtMs) {
+      this.#moveToChild(neighbourhood, { staysBehind: markerCount < DISCOVERY_MARKERS })
+    }
+  }
+
+  /** A node can be a marker in only one room. If it already is one, it leaves regardless. */
+  #moveToChild(neighbourhood: RoomView, { staysBehind }: { readonly staysBehind: boolean }): void {
+    if (staysBehind && this.markedRoom === undefined) {
+      this.markedRoom = neighbourhood
+      this.#emit({ kind: 'setMarker', room: neighbourhood.bits, isMarker: true })
+    } else {
+      this.#emit({ kind: 'leave', room: neighbourhood.bits })
+    }
+
+    this.#moveTo(childRoom(neighbourhood.bits, this.#config.self))
+  }
+
+  /**
+   * Moves back to the parent neighbourhood if there are too few residents here, in order to find
+   * other isolated nodes.
+   */
+  #mergeIfLonely(neighbourhood: RoomView, nowMs: number): void {
+    const isLonely =
+      neighbourhood.bits.length > 0 && neighbourhood.residents.length < DISCOVERY_OTHERS_MIN
+    if (!isLonely) {
+      this.#lonelySinceMs = undefined
+      return
+    }
+
+    this.#lonelySinceMs ??= nowMs
+
+    if (nowMs < this.#lonelySinceMs + DISCOVERY_LONELY_MS) {
+      return
+    }
+
+    this.#ignoreSplitUntilMs = nowMs + DISCOVERY_RETURNED_MS
+    this.#emit({ kind: 'leave', room: neighbourhood.bits })
+    this.#moveTo(neighbourhood.bits.slice(0, -1))
+  }
+}

@@ -1,0 +1,70 @@
+// A shard's row count and its knowledge about its parent, which its machine (machine.ts) keeps in
+// memory and saves as a single row. A shard that has split keeps its rows until they expire, and is
+// "drained" once it has none left.
+
+import { isRoot } from '../key-space.ts'
+import type { ShardConfig } from './config.ts'
+import type { ShardStore } from './types.ts'
+
+/**
+ * What is known about the parent. `unknown`: it has not been asked yet. `split`: it may still have
+ * rows. `drained`: it has no rows left, or this is a root shard.
+ */
+type ParentState = 'unknown' | 'split' | 'drained'
+
+/** Every method propagates the store's errors. */
+export class TrackedState {
+  /** Approximate number of records and providers. */
+  rowCount: number
+  parent: ParentState
+  /** True once a sweep has found this shard empty after its split. */
+  isDrained: boolean
+
+  readonly #store: ShardStore
+  /** How far `rowCount` may drift from the saved count before it is saved again. */
+  readonly #driftMax: number
+  #savedRowCount: number
+  #mayRecount = true
+
+  constructor(prefix: string, store: ShardStore, config: ShardConfig) {
+    const saved = store.state()
+    this.rowCount = saved.records
+    this.parent = isRoot(prefix) || saved.isParentDrained ? 'drained' : 'unknown'
+    this.isDrained = saved.isDrained
+
+    this.#store = store
+    this.#driftMax = Math.max(1, Math.floor(config.DHT_SPLIT_RECORDS / 64))
+    this.#savedRowCount = saved.records
+  }
+
+  /** Inside a transaction, pass the row count that will apply once it has committed. */
+  save(rowCount = this.rowCount): void {
+    this.#store.setState({
+      records: rowCount,
+      isParentDrained: this.parent === 'drained',
+      isDrained: this.isDrained,
+    })
+
+    this.#savedRowCount = rowCount
+  }
+
+  /** Saves only after a substantial change. Saving every change would double the cost of a `put`. */
+  saveIfDrifted(rowCount: number): void {
+    if (Math.abs(rowCount - this.#savedRowCount) >= this.#driftMax) {
+      this.save(rowCount)
+    }
+  }
+
+  /**
+   * The count that was loaded may be off by the permitted drift. That error is too large for a
+   * small shard, which therefore counts its rows exactly on the first call.
+   */
+  recountOnceIfSmall(): void {
+    const isSmall = this.rowCount < 8 * this.#driftMax
+    if (this.#mayRecount && isSmall) {
+      this.rowCount = this.#store.countRows()
+    }
+
+    this.#mayRecount = false
+  }
+}
