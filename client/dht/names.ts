@@ -98,18 +98,10 @@ export class Names {
       // Persist the sequence number before using it, so that it is never reused even after a crash.
       await this.#sequences.remember('own', key, sequence)
 
-      const { ttlMs, ...fields } = name
-      const terms = {
-        ...fields,
-        sequence,
-        createdMs: this.#host.edge.clock.dateMs(),
-        ttlSeconds: Math.ceil(ttlMs / 1_000),
-      }
-
-      const record = await signRecord(this.#host.suite, this.#identity, terms)
+      const record = await this.#sign(name, sequence)
       const stored = await this.#queries.put(key, record.bytes, signal)
       if (stored !== 'stale') {
-        this.#sequences.newest(record, this.#host.edge.clock.dateMs())
+        this.#sequences.cacheIfNewer(record, this.#host.edge.clock.dateMs())
         return { sequence, expiresAt: Math.min(stored, recordExpiryMs(record)), record }
       }
 
@@ -123,6 +115,15 @@ export class Names {
       const newerSequence: bigint = newer?.record.sequence ?? sequence
       lastSequence = newerSequence > sequence ? newerSequence : sequence
     }
+  }
+
+  #sign({ ttlMs, ...fields }: NewName, sequence: bigint): Promise<Verified<SignedRecord>> {
+    return signRecord(this.#host.suite, this.#identity, {
+      ...fields,
+      sequence,
+      createdMs: this.#host.edge.clock.dateMs(),
+      ttlSeconds: Math.ceil(ttlMs / 1_000),
+    })
   }
 
   /** Rejects with `not-found` if there is no such record. */
@@ -141,7 +142,7 @@ export class Names {
     }
 
     // If we have a newer version in memory than the one that was found, we return that one.
-    const record = this.#sequences.newest(found.record, this.#host.edge.clock.dateMs())
+    const record = this.#sequences.cacheIfNewer(found.record, this.#host.edge.clock.dateMs())
     if (record !== found.record && !equalBytes(record.bytes, found.record.bytes)) {
       this.#host.report.dropped('stale')
     }
@@ -174,11 +175,11 @@ export class Names {
     signal: AbortSignal,
     isThorough = false,
   ): Promise<(FoundRecord & Pick<PublishedRecord, 'record'>) | undefined> {
-    const last =
-      kind === 'name' ? this.#sequences.last(key, this.#host.edge.clock.dateMs()) : undefined
-    const known = last && { record: last, expiresAtMs: recordExpiryMs(last) }
+    const cached =
+      kind === 'name' ? this.#sequences.cached(key, this.#host.edge.clock.dateMs()) : undefined
+    const fallback = cached && { record: cached, expiresAtMs: recordExpiryMs(cached) }
 
-    const found = await this.#queries.record(key, 'signed', signal, isThorough, known)
+    const found = await this.#queries.record(key, 'signed', signal, isThorough, fallback)
     if (found === undefined) {
       return undefined
     }

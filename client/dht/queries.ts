@@ -96,33 +96,20 @@ export class DhtQueries {
   }
 
   /**
-   * Looks up a record, and resolves to undefined if there is none. `known` is a version that the
-   * caller has seen before. It is returned if the mesh finds nothing while the edge is unreachable,
-   * because the mesh can lose records.
+   * Looks up a record, and resolves to undefined if there is none. `fallback` is a version that
+   * the caller has seen before. It is returned if the mesh finds nothing while the edge is
+   * unreachable, because the mesh can lose records.
    */
   async record(
     key: Key,
-    of: 'signed' | 'value',
+    type: 'signed' | 'value',
     signal: AbortSignal,
     isThorough = false,
-    known?: FoundRecord,
+    fallback?: FoundRecord,
   ): Promise<FoundRecord | undefined> {
-    const check: Check<FoundRecord> = async (answer) => {
-      if (answer.kind !== 'record') {
-        return this.#dropUnexpected()
-      }
-
-      const dateMs = this.#host.edge.clock.dateMs()
-      const record = await verifyRecord(this.#host.suite, answer.bytes, key, dateMs)
-      if (typeof record === 'string') {
-        return this.#dropInvalid(record)
-      }
-
-      const expiresAtMs = Math.min(answer.expiresAtMs, recordExpiresAtMs(record))
-      return { kind: 'found', value: { record, expiresAtMs } }
-    }
-
-    const { edge, mesh } = this.#queryBoth({ kind: 'get', key, of }, check, signal, isThorough)
+    const check = (answer: DhtAnswer) => this.#checkRecord(answer, key)
+    const request = { kind: 'get', key, of: type } as const
+    const { edge, mesh } = this.#queryBoth(request, check, signal, isThorough)
     void this.#reportDisagreement(edge, mesh)
 
     const found = unwrapVerdict(await awaitBestVerdict(edge, mesh))
@@ -131,13 +118,13 @@ export class DhtQueries {
     }
 
     const edgeVerdict = await edge
-    return edgeVerdict.kind === 'unreachable' ? known : undefined
+    return edgeVerdict.kind === 'unreachable' ? fallback : undefined
   }
 
   /** Stores a record. Resolves to its expiry time, or to `stale` if the DHT has a newer version. */
   async put(key: Key, record: Uint8Array, signal: AbortSignal): Promise<number | 'stale'> {
     const stored = await this.#write({ kind: 'put', key, record }, signal)
-    const isStale = stored.kind === 'refused' && (stored.error as WaypostError).cause === 'stale'
+    const isStale = stored.kind === 'refused' && stored.reason === 'stale'
     return isStale ? 'stale' : (unwrapVerdict(stored) as number)
   }
 
@@ -162,6 +149,21 @@ export class DhtQueries {
     const { edge, mesh } = this.#queryBoth(request, check, signal, isThorough)
 
     return unwrapVerdict(await awaitBestVerdict(edge, mesh)) ?? []
+  }
+
+  async #checkRecord(answer: DhtAnswer, key: Key): Promise<Verdict<FoundRecord>> {
+    if (answer.kind !== 'record') {
+      return this.#dropUnexpected()
+    }
+
+    const dateMs = this.#host.edge.clock.dateMs()
+    const record = await verifyRecord(this.#host.suite, answer.bytes, key, dateMs)
+    if (typeof record === 'string') {
+      return this.#dropInvalid(record)
+    }
+
+    const expiresAtMs = Math.min(answer.expiresAtMs, recordExpiresAtMs(record))
+    return { kind: 'found', value: { record, expiresAtMs } }
   }
 
   /**
@@ -235,8 +237,7 @@ export class DhtQueries {
 
     const verdict = await edge
     // Success and permanent refusals settle the write. Otherwise the mesh may still store it.
-    const isPermanentRefusal =
-      verdict.kind === 'refused' && !isTemporary((verdict.error as WaypostError).cause)
+    const isPermanentRefusal = verdict.kind === 'refused' && !isTemporary(verdict.reason)
     if (verdict.kind === 'found' || isPermanentRefusal) {
       return verdict
     }

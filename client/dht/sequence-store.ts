@@ -70,15 +70,15 @@ export class SequenceStore {
     await this.#saving.run(() => this.#save(storageKey(origin, key), page))
   }
 
-  /** Returns the last record seen under this key, unless it has expired. */
-  last(key: Uint8Array, nowMs: number): Verified<SignedRecord> | undefined {
+  /** Returns the cached record of this key, unless it has expired. */
+  cached(key: Uint8Array, nowMs: number): Verified<SignedRecord> | undefined {
     const known = this.#recentRecords.get(toBase64url(key))
     return known !== undefined && recordExpiryMs(known) > nowMs ? known : undefined
   }
 
-  /** Returns the newer of this record and the last one seen under its key. */
-  newest(record: Verified<SignedRecord>, nowMs: number): Verified<SignedRecord> {
-    const known = this.last(record.key, nowMs)
+  /** Caches the record, unless a newer version is cached. Returns whichever is cached now. */
+  cacheIfNewer(record: Verified<SignedRecord>, nowMs: number): Verified<SignedRecord> {
+    const known = this.cached(record.key, nowMs)
     const newest = known !== undefined && compareRecords(known, record) > 0 ? known : record
     this.#recentRecords.set(toBase64url(record.key), newest)
 

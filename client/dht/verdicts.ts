@@ -13,7 +13,11 @@ import type { DhtAnswer, DhtRefusal } from '../../protocol/dht/types.ts'
 export type Verdict<Value> =
   | { readonly kind: 'found'; readonly value: Value }
   | { readonly kind: 'nothing' }
-  | { readonly kind: 'refused' | 'invalid' | 'unreachable'; readonly error: unknown }
+  | { readonly kind: 'refused'; readonly reason: DhtRefusal; readonly error: WaypostError }
+  /** The answer failed verification. */
+  | { readonly kind: 'invalid'; readonly error: WaypostError }
+  /** `error` is undefined if the source simply did not answer. */
+  | { readonly kind: 'unreachable'; readonly error: unknown }
 
 /**
  * After the mesh finds a record, the lookup waits this long for the edge, which may have a newer
@@ -85,8 +89,8 @@ export function isEmpty(answer: DhtAnswer): boolean {
   return answer.kind === 'nothing' || (answer.kind === 'providers' && answer.providers.length === 0)
 }
 
-export function isTemporary(reason: unknown): boolean {
-  return TEMPORARY_REFUSALS.includes(reason as DhtRefusal)
+export function isTemporary(reason: DhtRefusal): boolean {
+  return TEMPORARY_REFUSALS.includes(reason)
 }
 
 export function toRefusedVerdict({
@@ -103,7 +107,7 @@ export function toRefusedVerdict({
   }
 
   const message = `the DHT refused the request: ${reason}`
-  return { kind: 'refused', error: new WaypostError(toErrorCode(reason), message, options) }
+  return { kind: 'refused', reason, error: new WaypostError(toErrorCode(reason), message, options) }
 }
 
 function toErrorCode(reason: DhtRefusal): WaypostError['code'] {

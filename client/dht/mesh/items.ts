@@ -1,6 +1,6 @@
 // The *mesh* is the peer-to-peer half of the DHT. It stores records, and *provider entries*, which
 // each say that a peer has the content with some key. Its state machine treats both as *items*:
-// bytes with an expiry time and a version. This file verifies and converts them for mesh.ts.
+// bytes with an expiry time and a version. This file verifies and converts them.
 //
 // A peer signs all the keys that it provides at once, as a *provider list*. An entry consists of
 // the list's signed *head*, and a Merkle path which proves that the key is in the list.

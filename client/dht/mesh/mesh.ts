@@ -5,27 +5,18 @@
 // A *node id* is a peer's position in the key space, and costs a proof of work (node-id.ts). A
 // *neighbour* is a connected peer whose hello has proved its node id. An *item* is a record, or an
 // entry which says that a peer provides some content. The machine treats both alike.
-// peer-discovery.ts finds the peers to connect to.
+// peer-discovery.ts finds the peers to connect to, and mesh-queries.ts runs the DHT's requests.
 
 import * as t from '../../../protocol/core/base/codec.ts'
-import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
-import { verifyProvided } from '../../../protocol/dht/crypto/provider-list.ts'
-import { verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'
 import { verifyNodeClaim } from '../../../protocol/dht/mesh/crypto/node-id.ts'
-import { MESH_LOOKUPS_MAX } from '../../../protocol/dht/mesh/limits.ts'
 import { MeshNode } from '../../../protocol/dht/mesh/machine.ts'
 import { MESH_HELLO } from '../../../protocol/dht/mesh/messages.ts'
-import type {
-  LookupResult,
-  LookupTarget,
-  MeshEffect,
-  MeshInput,
-  VerifiedItem,
-} from '../../../protocol/dht/mesh/types.ts'
+import type { MeshEffect, MeshInput } from '../../../protocol/dht/mesh/types.ts'
 import type { NodeClaim } from '../../../protocol/dht/records/announcement.ts'
-import { type DhtAnswer, recordExpiryMs, refusal } from '../../../protocol/dht/types.ts'
+import type { DhtAnswer } from '../../../protocol/dht/types.ts'
 import { type Holder, type HolderListener, openHolder } from '../../connections/index.ts'
 import {
   type FeatureHost,
@@ -36,21 +27,11 @@ import {
 } from '../../core/index.ts'
 import { getConnectivity } from '../../core/internals.ts'
 import type { DhtSource, SourceRequest } from '../queries.ts'
-import {
-  providedKeyToItem,
-  recordToItem,
-  toProvidersAnswer,
-  toRecordAnswer,
-  verifyItem,
-} from './items.ts'
+import { verifyItem } from './items.ts'
+import { MeshQueries } from './mesh-queries.ts'
 import { HELLO, type LocalNode, loadLocalNode } from './node-id.ts'
 import { PeerDiscovery } from './peer-discovery.ts'
 
-/**
- * Maximum number of keys in a provider list that is published in the mesh. For each key, the list's
- * 5 KB signed head is sent to twenty nodes.
- */
-const MESH_PROVIDED_MAX = 16
 /**
  * How long we wait for our node id to be generated before we publish an announcement without it.
  * The weekly proof of work takes about a second, or ten seconds on a slow device.
@@ -97,8 +78,7 @@ export class Mesh implements DhtSource {
   readonly #neighbourByPeer = new Map<PeerId, number>()
   readonly #peerByNeighbour = new Map<number, PeerId>()
   #lastNeighbour = 0
-  readonly #lookupResolvers = new Map<number, (result: LookupResult) => void>()
-  #lastLookupId = 0
+  readonly #queries: MeshQueries
   /** Our node id and its proof. This, `#machine` and `#runner` are undefined until `begin` ends. */
   #node: LocalNode | undefined
   #starting = Promise.resolve()
@@ -110,6 +90,8 @@ export class Mesh implements DhtSource {
   constructor(host: FeatureHost, openHolder: (listener: HolderListener) => Promise<Holder>) {
     this.#host = host
     this.#openHolder = openHolder
+    this.#queries = new MeshQueries(host, (input) => this.#runner?.dispatch(input))
+
     host.peers.onChange(perPeer((peer, isConnected) => this.peerChanged(peer, isConnected)))
     host.peers.onMessage((from, bytes) => this.onMessage(from.id, bytes))
     host.report.status(() => this.status)
@@ -155,7 +137,7 @@ export class Mesh implements DhtSource {
    * long.
    */
   async nodeClaim(): Promise<NodeClaim | undefined> {
-    // A failure is reported by the caller of `begin`.
+    // After a timeout we go on without the proof. Any other failure is reported by `openMesh`.
     await withDeadline(this.#starting, MESH_NODE_ID_WAIT_MS).catch(() => {})
     return this.#node?.claim
   }
@@ -168,12 +150,7 @@ export class Mesh implements DhtSource {
   #close(): void {
     this.#runner?.stop()
     this.#discovery?.close()
-
-    for (const settle of this.#lookupResolvers.values()) {
-      settle(EMPTY_RESULT)
-    }
-
-    this.#lookupResolvers.clear()
+    this.#queries.close()
   }
 
   // ---- neighbours -------------------------------------------------------------------------------
@@ -226,7 +203,7 @@ export class Mesh implements DhtSource {
    * Sends a message without retrying. If the message is lost, the machine tries another neighbour.
    */
   #send(peer: PeerId, bytes: Uint8Array): void {
-    this.#host.peers.send(peer, bytes).catch(() => {})
+    this.#host.peers.send(peer, bytes).catch(() => {}) // The link has ended.
   }
 
   /** Makes the peer a neighbour if the proof of work for its node id is valid. */
@@ -276,143 +253,11 @@ export class Mesh implements DhtSource {
     signal: AbortSignal,
     isThorough = false,
   ): Promise<DhtAnswer | undefined> {
-    if (this.status.neighbours === 0 || this.#lookupResolvers.size >= MESH_LOOKUPS_MAX) {
+    if (this.status.neighbours === 0 || this.#queries.isAtLimit) {
       return undefined
     }
 
-    switch (request.kind) {
-      case 'get': {
-        const result = await this.#find('value', request.key, signal, isThorough)
-        return toRecordAnswer(result)
-      }
-
-      case 'providers': {
-        const result = await this.#find('providers', request.key, signal, isThorough)
-        return toProvidersAnswer(result, request.limit)
-      }
-
-      case 'put':
-        return this.#put(request.key, request.record, signal)
-
-      case 'provide':
-        return this.#provide(request.announcement, signal)
-    }
-  }
-
-  #find(
-    wanted: LookupTarget,
-    key: Uint8Array,
-    signal: AbortSignal,
-    thorough: boolean,
-  ): Promise<LookupResult> {
-    return this.#lookUp((lookup) => ({ kind: 'find', lookup, wanted, key, thorough }), signal)
-  }
-
-  /** Starts a lookup in the machine and awaits its result. Cancels it if the signal is aborted. */
-  async #lookUp(
-    createInput: (lookup: number) => MeshInput,
-    signal: AbortSignal,
-  ): Promise<LookupResult> {
-    signal.throwIfAborted()
-
-    const lookup = ++this.#lastLookupId
-    const { promise, resolve } = Promise.withResolvers<LookupResult>()
-    this.#lookupResolvers.set(lookup, resolve)
-
-    try {
-      // The machine throws if too many lookups are running. The `finally` block must then remove
-      // the entry too.
-      this.#runner?.dispatch(createInput(lookup))
-      return await orAborted(promise, signal)
-    } finally {
-      const isUnfinished = this.#lookupResolvers.delete(lookup)
-      if (isUnfinished) {
-        this.#runner?.dispatch({ kind: 'cancel', lookup })
-      }
-    }
-  }
-
-  /**
-   * Stores the record at other nodes now, and republishes it until it expires or the client closes.
-   */
-  async #put(key: Uint8Array, bytes: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
-    const dateMs = this.#host.edge.clock.dateMs()
-    const record = await verifyRecord(this.#host.suite, bytes, key, dateMs)
-    if (typeof record === 'string') {
-      return refusal(record)
-    }
-
-    const item = recordToItem(record, dateMs)
-    const isStored = await this.#storeAndRepublish('record', key, item, signal)
-    if (!isStored) {
-      return refusal('busy')
-    }
-
-    return { kind: 'stored', expiresAtMs: item.expiresAtMs, isNew: true }
-  }
-
-  /**
-   * Publishes a provider list. Each key is sent with the whole signed head, so long lists are
-   * refused here and stored only at the edge.
-   */
-  async #provide(announcement: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
-    const dateMs = this.#host.edge.clock.dateMs()
-    const list = await verifyProvided(this.#host.suite, announcement, dateMs)
-    if (typeof list === 'string') {
-      return refusal(list)
-    }
-
-    if (list.keys.length > MESH_PROVIDED_MAX) {
-      return refusal('too-large')
-    }
-
-    const stored = await Promise.all(
-      list.keys.map((provided) =>
-        this.#storeAndRepublish(
-          'provided',
-          provided.key,
-          providedKeyToItem(list.head, provided),
-          signal,
-        ),
-      ),
-    )
-
-    if (stored.includes(false)) {
-      return refusal('busy')
-    }
-
-    return { kind: 'stored', expiresAtMs: recordExpiryMs(list.head), isNew: true }
-  }
-
-  /**
-   * Stores an item at the closest nodes and schedules it for republishing. Resolves to false if no
-   * node stored it. If this client's node already republishes the maximum number of items, this
-   * item is stored once and never republished.
-   */
-  async #storeAndRepublish(
-    itemKind: 'record' | 'provided',
-    key: Uint8Array,
-    item: VerifiedItem,
-    signal: AbortSignal,
-  ): Promise<boolean> {
-    const { copies } = await this.#lookUp(
-      (lookup) => ({ kind: 'put', lookup, itemKind, key, item }),
-      signal,
-    )
-    if (copies === 0) {
-      return false
-    }
-
-    try {
-      this.#runner?.dispatch({ kind: 'publish', itemKind, key, item })
-    } catch (error) {
-      // A RangeError means that the node already republishes as many items as it can.
-      if (!(error instanceof RangeError)) {
-        throw error
-      }
-    }
-
-    return true
+    return this.#queries.run(request, signal, isThorough)
   }
 
   // ---- effects of the machine -------------------------------------------------------------------
@@ -431,11 +276,8 @@ export class Mesh implements DhtSource {
         this.#verify(effect)
         return
 
-      case 'done': {
-        const settle = this.#lookupResolvers.get(effect.lookup)
-        this.#lookupResolvers.delete(effect.lookup)
-        return settle?.(effect.result)
-      }
+      case 'done':
+        return this.#queries.onLookupDone(effect.lookup, effect.result)
 
       case 'drop':
         return this.#host.report.dropped(effect.reason)
@@ -464,5 +306,3 @@ export class Mesh implements DhtSource {
     this.#runner?.dispatch({ kind: 'verified', task, item })
   }
 }
-
-const EMPTY_RESULT: LookupResult = { items: [], nodes: [], copies: 0, hops: 0, paths: 0 }

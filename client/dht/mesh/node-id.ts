@@ -62,6 +62,8 @@ export async function loadLocalNode(
   const puzzle = await nodePuzzle(hash, peer, era)
   const proofOfWork = await solve(puzzle, { signal })
   const claim = { era, proofOfWork }
+
+  // If the claim cannot be stored, the next page load computes it again.
   await storage.commit(new Map([[STORAGE_KEY, t.encode(CLAIM, claim)]])).catch(() => {})
 
   return { id: await nodeId(hash, peer, claim), claim }

@@ -92,11 +92,11 @@ export class PeerDiscovery implements HolderListener {
 
   /** Releases the link to a peer that the mesh does not need. */
   release(peer: PeerId): void {
-    const held = this.#heldLinks.get(peer)
+    const heldLink = this.#heldLinks.get(peer)
     this.#heldLinks.delete(peer)
 
-    if (held !== undefined) {
-      this.#holder?.release(held.endpoint, { avoid: true })
+    if (heldLink !== undefined) {
+      this.#holder?.release(heldLink.endpoint, { avoid: true })
     }
 
     this.#runner.dispatch({ kind: 'failed', peer })
@@ -104,15 +104,15 @@ export class PeerDiscovery implements HolderListener {
 
   /** Called by the pool when the state of a held link changes. */
   changed({ id }: Endpoint, state: 'up' | 'suspected' | 'failed'): void {
-    const held = this.#heldLinks.get(id)
+    const heldLink = this.#heldLinks.get(id)
     if (state === 'failed') {
       this.#heldLinks.delete(id)
       this.#runner.dispatch({ kind: 'failed', peer: id })
-    } else if (held?.hasSentHello === false) {
+    } else if (heldLink?.hasSentHello === false) {
       // The link works, but the peer has yet to send its hello. When it does, `linked` replaces the
       // entry.
       setAlarm(nowMs() + DISCOVERY_GREETING_MS, () => {
-        const isStillWaiting = this.#heldLinks.get(id) === held
+        const isStillWaiting = this.#heldLinks.get(id) === heldLink
         if (isStillWaiting) {
           this.release(id)
         }
@@ -175,7 +175,7 @@ export class PeerDiscovery implements HolderListener {
       memberLeft: ({ id }) => {
         // A peer with several tabs is gone only when its last tab has left.
         if (room.endpointOf(id) === undefined) {
-          this.#runner.dispatch({ kind: 'gone', room: bits, peer: id })
+          this.#runner.dispatch({ kind: 'memberLeft', room: bits, peer: id })
         }
       },
       closed: (reason) => {
@@ -214,8 +214,8 @@ export class PeerDiscovery implements HolderListener {
 
     // The member may have left during the check.
     if (room.has(member)) {
-      const seen = { peer: member.id, node, isMarker: presence.isMarker }
-      this.#runner.dispatch({ kind: 'seen', room: bits, member: seen })
+      const verified = { peer: member.id, node, isMarker: presence.isMarker }
+      this.#runner.dispatch({ kind: 'memberUpdated', room: bits, member: verified })
     }
 
     return true

@@ -1,0 +1,89 @@
+// Looks up other peers' *announcements*, the signed records in which they describe themselves and
+// list their *capabilities* (named services). announcer.ts publishes this client's own.
+
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { DHT_PROVIDERS_ANSWERED_MAX } from '../../protocol/dht/limits.ts'
+import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
+import type { Key } from '../../protocol/dht/types.ts'
+import type { KnownPeer, Provider } from './api.ts'
+import type { Names } from './names.ts'
+import type { DhtQueries } from './queries.ts'
+
+interface CapabilitySearch {
+  readonly capability: string
+  /** The DHT key under which the peers with this capability list themselves as providers. */
+  readonly key: Key
+  readonly limit: number
+}
+
+export class AnnouncementReader {
+  readonly #ownId: PeerId
+  readonly #names: Names
+  readonly #queries: DhtQueries
+
+  constructor(ownId: PeerId, names: Names, queries: DhtQueries) {
+    this.#ownId = ownId
+    this.#names = names
+    this.#queries = queries
+  }
+
+  /** Rejects with `not-found` if the peer has no announcement, or `unverified` if it is invalid. */
+  async find(
+    peer: Uint8Array,
+    signal: AbortSignal,
+    isThorough = false,
+  ): Promise<Omit<KnownPeer, 'peer'>> {
+    const found = await this.#names.find('announcement', peer, NO_BYTES, signal, isThorough)
+    const about = tryDecodeAnnouncement(found.value)
+    if (about === undefined) {
+      throw new WaypostError('unverified', 'the announcement is malformed')
+    }
+
+    const { addresses, capabilities, rooms, mailbox, region, edges = [] } = about
+    const { sequence, expiresAt } = found
+    return { addresses, capabilities, rooms, mailbox, region, edges, sequence, expiresAt }
+  }
+
+  /**
+   * Finds other peers that offer a capability. A peer's entry under the capability's key cannot be
+   * withdrawn and may be out of date, so we confirm it by reading the peer's current announcement.
+   */
+  async findCapable(
+    { capability, key, limit }: CapabilitySearch,
+    signal: AbortSignal,
+  ): Promise<readonly KnownPeer[]> {
+    const providers = await this.#queries.providers(key, DHT_PROVIDERS_ANSWERED_MAX, signal)
+    const candidates = providers.filter(({ peer }) => peer !== this.#ownId)
+
+    const found: KnownPeer[] = []
+    const addIfCapable = async ({ peer }: Provider) => {
+      const about = await this.find(parsePeerId(peer), signal).catch(skipMissingOrInvalid)
+      if (about?.capabilities.includes(capability)) {
+        found.push({ peer, ...about })
+      }
+    }
+
+    // Look up only as many candidates at a time as are still needed.
+    while (found.length < limit && candidates.length > 0) {
+      const batch = candidates.splice(0, limit - found.length)
+      await Promise.all(batch.map(addIfCapable))
+    }
+
+    return found
+  }
+}
+
+/** A candidate whose announcement is missing or invalid must not hide the others. */
+function skipMissingOrInvalid(error: unknown): undefined {
+  if (
+    error instanceof WaypostError &&
+    (error.code === 'not-found' || error.code === 'unverified')
+  ) {
+    return undefined
+  }
+
+  throw error
+}
