@@ -35,7 +35,9 @@ export class NodeConnector implements Connector {
   readonly dialled = new Map<string, Address>()
   readonly paths = new Set<NodePath>()
   readonly natProbe = new NatProbe()
-  listener: TcpListener | undefined
+  /** Undefined if TCP is off. */
+  tcpListener: TcpListener | undefined
+  /** Undefined if WebRTC is off, or its library is not installed. */
   rtcLibrary: RtcLibrary | undefined
   #mapping: PortMapping | undefined
 
@@ -45,7 +47,7 @@ export class NodeConnector implements Connector {
     this.publicHost = new PublicHost(host)
     host.report.status(() => this.status)
     host.onClose(async () => {
-      this.listener?.close()
+      this.tcpListener?.close()
       await this.#mapping?.close()
     })
   }
@@ -64,12 +66,12 @@ export class NodeConnector implements Connector {
     }
 
     if (tcp) {
-      connector.listener = new TcpListener(host.report.dropped)
-      await connector.listener.listen(port)
+      connector.tcpListener = new TcpListener(host.report.dropped)
+      await connector.tcpListener.listen(port)
 
       const gateway = typeof portMapping === 'object' ? portMapping.gateway : undefined
       if (portMapping) {
-        connector.#mapping = new PortMapping(connector.listener.port, gateway)
+        connector.#mapping = new PortMapping(connector.tcpListener.port, gateway)
       }
     }
 
@@ -81,7 +83,7 @@ export class NodeConnector implements Connector {
   }
 
   get abilities(): Abilities {
-    return { tcp: this.listener !== undefined, webrtc: this.rtcLibrary !== undefined }
+    return { tcp: this.tcpListener !== undefined, webrtc: this.rtcLibrary !== undefined }
   }
 
   /**
@@ -89,7 +91,7 @@ export class NodeConnector implements Connector {
    * forwarded manually, or behind a cloud provider's one-to-one NAT.
    */
   get addresses(): readonly Address[] {
-    const port = this.listener?.port
+    const port = this.tcpListener?.port
     if (port === undefined) {
       return []
     }
@@ -111,7 +113,7 @@ export class NodeConnector implements Connector {
   get status(): NodeStatus {
     return {
       webrtc: this.#webrtcState,
-      port: this.listener?.port,
+      port: this.tcpListener?.port,
       addresses: this.addresses.map(addressText),
       mapping: this.#mapping?.status,
       portStep: this.natProbe.portStep,

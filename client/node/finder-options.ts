@@ -53,7 +53,7 @@ export function checkFindPeers(
   }
 
   const needsTcp = Boolean(mdns || dht || dns || list || sources)
-  if (needsTcp && connector.listener === undefined) {
+  if (needsTcp && connector.tcpListener === undefined) {
     throw new TypeError(
       'findPeers: every source except the edge needs TCP; leave out `tcp: false` and `relayOnly`',
     )

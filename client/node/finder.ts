@@ -1,14 +1,11 @@
 // Implements `findPeers`, with which Node peers that use the same group name find each other. A
 // finder polls its *sources* (a list, mDNS, DNS, the DHT) for addresses. The dialler machine
 // decides when to dial each one, and introductions.ts turns the socket into a link. The finder also
-// meets peers in a hidden room at the edge. Once a link works, both peers prove that they know the
-// group's name, and only then is the peer revealed to the application.
+// meets peers in a hidden room at the edge. group-members.ts then checks that each of these peers
+// knows the group's name, before it is revealed to the application.
 //
-// An endpoint is one running client of a peer, and a link is our encrypted connection to it. An
-// endpoint is a "candidate" until its proof arrives, and "found" from then until its link breaks.
 // The group's tag is derived from its name, and identifies the group without revealing that name.
 
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { addressText } from '../../protocol/node/addresses.ts'
 import {
   type DialAttempt,
@@ -26,41 +23,57 @@ import {
   meet,
   nowMs,
   oncePer,
+  type PeerId,
   type Waypost,
 } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
-import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
+import type { FindPeersOptions, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
 import { checkFindPeers } from './finder-options.ts'
 import { GroupKey } from './group-key.ts'
+import { GroupMembers } from './group-members.ts'
 import { Introductions } from './introductions.ts'
 import { Mdns } from './mdns.ts'
 import { dhtSource, dnsSource } from './sources.ts'
-import { KEY_BYTES } from './tcp-listener.ts'
 
 /** Timeout for one query to a source. */
 const SOURCE_TIMEOUT_MS = 20_000
-/** Maximum number of peers per finder. Further peers are ignored. */
-const FOUND_PEERS_MAX = 256
-
-/**
- * An endpoint that may belong to the group. We send it our proof of membership as soon as its link
- * works.
- */
-interface Candidate {
-  readonly endpoint: Endpoint
-  readonly source: string
-  /** When to give up on the candidate. */
-  readonly expiresAtMs: number
-  isProofSent: boolean
-}
 
 /** The expiry of a candidate that stays for as long as it is in the edge's room. */
 const WHILE_IN_ROOM = Number.POSITIVE_INFINITY
 
-/** The byte between a message's tag and its proof says whether it is a request or a reply. */
-const REQUEST = 0
-const REPLY = 1
+interface OpenGroup {
+  readonly members: GroupMembers
+  close(): void
+}
+
+/** Returns a client's open groups by their tags, and passes the client's events on to them. */
+const getOpenGroups = oncePer((host: FeatureHost) => {
+  const groups = new Map<string, OpenGroup>()
+  host.peers.onMessage((from, bytes) => {
+    for (const { members } of groups.values()) {
+      members.onMessage(from, bytes)
+    }
+  })
+
+  // Links to found peers stay open even while they are idle.
+  getLinks(host).holdWhile((endpoint) =>
+    [...groups.values()].some(({ members }) => members.isFound(endpoint)),
+  )
+  getLinks(host).onChange((endpoint) => {
+    for (const { members } of groups.values()) {
+      queueMicrotask(() => members.onLinkChanged(endpoint))
+    }
+  })
+
+  host.signal.addEventListener('abort', () => {
+    for (const group of groups.values()) {
+      group.close()
+    }
+  })
+
+  return groups
+})
 
 export class Finder {
   readonly api: PeerFinder
@@ -72,15 +85,13 @@ export class Finder {
   readonly #dialler: MachineRunner<DiallerInput<Endpoint>, DiallerEffect>
   readonly #mdns: Mdns | undefined
   readonly #sources: readonly PeerSource[]
-  /** Both maps are keyed by connection id. */
-  readonly #candidates = new Map<string, Candidate>()
-  readonly #found = new Map<string, NodePeer & Endpoint>()
+  readonly #members: GroupMembers
   readonly #closing = new AbortController()
   readonly #timers: readonly ReturnType<typeof setInterval>[]
   #room: Meeting | undefined
 
   constructor(waypost: Waypost, connector: NodeConnector, name: string, options: FindPeersOptions) {
-    const { host, listener } = connector
+    const { host, tcpListener } = connector
     checkFindPeers(connector, name, options)
     host.signal.throwIfAborted()
     this.#host = host
@@ -88,26 +99,35 @@ export class Finder {
     this.#key = new GroupKey(host.self.network, name)
 
     const { tag, tagText } = this.#key
-    const open = Finder.#openFinders(host)
-    if (open.has(tagText)) {
+    const openGroups = getOpenGroups(host)
+    if (openGroups.has(tagText)) {
       throw new TypeError(`findPeers: '${name}' is already open; close that finder first`)
     }
 
-    open.set(tagText, this)
+    const members = new GroupMembers(host, this.#key, {
+      closed: this.#closing.signal,
+      isAccepted: (id) => this.#isAccepted(id),
+      verified: (endpoint) => this.#introductions.verified(endpoint),
+      joined: (peer) => this.#listeners.emit('join', peer),
+      left: (peer) => this.#listeners.emit('leave', peer),
+    })
+    this.#members = members
+    openGroups.set(tagText, { members, close: () => this.#close() })
+
     this.#introductions = new Introductions(connector, tag, {
-      accepts: (id) => this.#accepts(id),
-      isFound: (endpoint) => this.#isFound(endpoint),
-      introduced: (endpoint, source) => this.#addCandidate(endpoint, source, nowMs() + VERIFY_MS),
+      accepts: (id) => members.mayAdd(id),
+      isFound: (endpoint) => members.isFound(endpoint),
+      introduced: (endpoint, source) => members.addCandidate(endpoint, source, nowMs() + VERIFY_MS),
     })
 
     const isWanted = (endpoint: Endpoint) =>
-      endpoint.id !== host.self.id && !this.#isFound(endpoint)
+      endpoint.id !== host.self.id && !members.isFound(endpoint)
     const dialler = new Dialler({ isWanted, random: Math.random })
     this.#dialler = new MachineRunner(dialler, (effect) => this.#perform(effect))
 
     const { mdns = true } = options
-    if (mdns && listener !== undefined) {
-      this.#mdns = new Mdns(tagText, listener.port, (addresses) =>
+    if (mdns && tcpListener !== undefined) {
+      this.#mdns = new Mdns(tagText, tcpListener.port, (addresses) =>
         this.#dialler.dispatch({ kind: 'reported', source: 'mdns', addresses }),
       )
     }
@@ -119,45 +139,16 @@ export class Finder {
     ]
     this.#poll()
 
-    const found = this.#found
     const close = async () => this.#close()
     this.api = {
       get peers() {
-        return [...found.values()]
+        return members.peers
       },
       on: (event, handler) => this.#listeners.add(event, handler),
       close,
       [Symbol.asyncDispose]: close,
     }
   }
-
-  /** The open finders of each client, by their tags. */
-  static readonly #openFinders = oncePer((host: FeatureHost): Map<string, Finder> => {
-    const open = new Map<string, Finder>()
-    host.peers.onMessage((from, bytes) => {
-      for (const finder of open.values()) {
-        finder.#receiveProof(from, bytes)
-      }
-    })
-
-    // Links to found peers stay open even while they are idle.
-    getLinks(host).holdWhile((endpoint) =>
-      [...open.values()].some((finder) => finder.#isFound(endpoint)),
-    )
-    getLinks(host).onChange((endpoint) => {
-      for (const finder of open.values()) {
-        queueMicrotask(() => finder.#linkChanged(endpoint))
-      }
-    })
-
-    host.signal.addEventListener('abort', () => {
-      for (const finder of open.values()) {
-        finder.#close()
-      }
-    })
-
-    return open
-  })
 
   // ---- sources ----------------------------------------------------------------------------------
 
@@ -218,27 +209,19 @@ export class Finder {
     const room = meet(this.#host, `waypost/node/${this.#key.tagText}`, {
       joinTimeoutMs: SOURCE_TIMEOUT_MS,
       accept: async (member) => {
-        if (!this.#accepts(member.id) || !room.has(member)) {
+        if (!this.#members.mayAdd(member.id) || !room.has(member)) {
           return false
         }
 
         room.connect(member)
-        this.#addCandidate(member, 'edge', WHILE_IN_ROOM)
+        this.#members.addCandidate(member, 'edge', WHILE_IN_ROOM)
         return true
       },
-      memberLeft: ({ connectionId }) => {
-        this.#candidates.delete(connectionId)
-      },
+      memberLeft: (member) => this.#members.removeCandidate(member),
       closed: (reason) => {
         // The next poll joins the room again.
         this.#room = undefined
-
-        for (const [key, { source }] of this.#candidates) {
-          if (source === 'edge') {
-            this.#candidates.delete(key)
-          }
-        }
-
+        this.#members.removeCandidatesFrom('edge')
         this.#reportProblem(new Error(`the room at the edge has closed: ${reason}`), 'edge')
       },
     })
@@ -247,12 +230,7 @@ export class Finder {
   }
 
   #expireAndRedial(): void {
-    for (const [key, { expiresAtMs }] of this.#candidates) {
-      if (expiresAtMs <= nowMs()) {
-        this.#candidates.delete(key)
-      }
-    }
-
+    this.#members.expireCandidates()
     this.#dialler.dispatch({ kind: 'wake' })
   }
 
@@ -294,15 +272,8 @@ export class Finder {
     this.#listeners.emit('problem', problem, { source })
   }
 
-  // ---- proofs -----------------------------------------------------------------------------------
-
-  #accepts(id: string): boolean {
-    const { self, peers } = this.#host
-    const isFull = this.#found.size >= FOUND_PEERS_MAX
-    if (isFull || id === self.id || peers.isBlocked(id as Endpoint['id'])) {
-      return false
-    }
-
+  /** Asks the application's `accept`. If that throws, the peer is refused. */
+  #isAccepted(id: PeerId): boolean {
     try {
       return this.#options.accept === undefined || this.#options.accept(id) === true
     } catch (error) {
@@ -311,111 +282,13 @@ export class Finder {
     }
   }
 
-  #isFound({ id, connectionId }: Endpoint): boolean {
-    return this.#found.get(connectionId)?.id === id
-  }
-
-  /**
-   * Records an endpoint that may belong to the group, and connects to it. If it is already a
-   * candidate, it keeps its original source and the later of the two expiry times, and we send it
-   * our proof again.
-   */
-  #addCandidate({ id, connectionId }: Endpoint, source: string, expiresAtMs: number): void {
-    const endpoint = { id, connectionId }
-    const known = this.#candidates.get(connectionId)
-    if (known === undefined || known.expiresAtMs <= expiresAtMs) {
-      this.#candidates.set(connectionId, {
-        endpoint,
-        source: known?.source ?? source,
-        expiresAtMs,
-        isProofSent: false,
-      })
-    } else {
-      known.isProofSent = false
-    }
-
-    getLinks(this.#host).connect(endpoint)
-    this.#linkChanged(endpoint)
-  }
-
-  /** Sends our proof when a candidate's link starts to work. Removes a peer whose link broke. */
-  #linkChanged({ connectionId }: Endpoint): void {
-    const candidate = this.#candidates.get(connectionId)
-    const found = this.#found.get(connectionId)
-    const endpoint = found ?? candidate?.endpoint
-    if (endpoint === undefined || this.#closing.signal.aborted) {
-      return
-    }
-
-    const isReachable = getLinks(this.#host).find(endpoint)?.isReachable === true
-    if (isReachable && candidate?.isProofSent === false) {
-      this.#sendProof(endpoint, REQUEST)
-    }
-
-    // A link that breaks and comes back needs the proof again.
-    if (candidate !== undefined) {
-      candidate.isProofSent = isReachable
-    }
-
-    if (!isReachable && found !== undefined) {
-      this.#found.delete(connectionId)
-      this.#listeners.emit('leave', found)
-    }
-  }
-
-  #sendProof(to: Endpoint, kind: number): void {
-    const message = Buffer.concat([
-      this.#key.tag,
-      Uint8Array.of(kind),
-      this.#key.proof(this.#host.self, to),
-    ])
-
-    this.#host.peers.send(to, message).catch(() => {}) // The link has ended.
-  }
-
-  /** Every finder sees every message, and ignores those with the tag of another group. */
-  #receiveProof(from: Endpoint, message: Uint8Array): void {
-    const tag = message.subarray(0, KEY_BYTES)
-    const kind = message[KEY_BYTES]
-    const proof = message.subarray(KEY_BYTES + 1)
-    if (!equalBytes(tag, this.#key.tag)) {
-      return
-    }
-
-    // The application's `accept` is called only for a peer that we have not found yet.
-    const isProof = this.#key.isProof(proof, from, this.#host.self)
-    const isMember = isProof && (this.#isFound(from) || this.#accepts(from.id))
-    if (!isMember) {
-      return this.#host.report.dropped('not-a-member')
-    }
-
-    if (kind === REQUEST) {
-      this.#sendProof(from, REPLY)
-    }
-
-    if (!this.#isFound(from) && getLinks(this.#host).find(from)?.isReachable) {
-      this.#addPeer(from)
-    }
-  }
-
-  #addPeer({ id, connectionId }: Endpoint): void {
-    const source = this.#candidates.get(connectionId)?.source ?? 'incoming'
-    const peer = { id, connectionId, source }
-
-    this.#found.set(connectionId, peer)
-    this.#introductions.verified(peer)
-    getLinks(this.#host).reveal(peer)
-    getLinks(this.#host).connect(peer)
-    this.#listeners.emit('join', peer)
-  }
-
   #close(): void {
     if (this.#closing.signal.aborted) {
       return
     }
 
     this.#closing.abort()
-    Finder.#openFinders(this.#host).delete(this.#key.tagText)
+    getOpenGroups(this.#host).delete(this.#key.tagText)
 
     for (const timer of this.#timers) {
       clearInterval(timer)
@@ -424,6 +297,6 @@ export class Finder {
     this.#mdns?.close()
     this.#room?.leave()
     this.#introductions.close()
-    this.#found.clear()
+    this.#members.clear()
   }
 }

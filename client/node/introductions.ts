@@ -36,18 +36,22 @@ export interface IntroductionsOwner {
   introduced(endpoint: Endpoint, source: string): void
 }
 
-type Connector = Pick<NodeConnector, 'host' | 'listener' | 'dialled'>
+type Connector = Pick<NodeConnector, 'host' | 'tcpListener' | 'dialled'>
+
+type SocketOrigin =
+  | { readonly kind: 'incoming' }
+  | { readonly kind: 'outgoing'; readonly address: Address }
 
 interface LinkSocket {
   readonly socket: FrameSocket
-  /** True if we dialled it. */
-  readonly isOurs: boolean
+  readonly isOutgoing: boolean
+  /** Closes the socket and ends its link. */
   end(): void
 }
 
 export class Introductions {
   readonly #connector: Connector
-  readonly #tag: Uint8Array
+  readonly #groupTag: Uint8Array
   readonly #owner: IntroductionsOwner
   readonly #ownIntroduction: Uint8Array
   readonly #sockets = new Set<FrameSocket>()
@@ -55,16 +59,16 @@ export class Introductions {
   readonly #linkSockets = new Map<string, LinkSocket>()
   /** Sockets whose peers are not verified, the oldest first. */
   readonly #unverified = new Set<FrameSocket>()
-  readonly #limit = new HandshakeLimit(nowMs)
+  readonly #handshakeLimit = new HandshakeLimit(nowMs)
   readonly #stopExpecting: (() => void) | undefined
 
   constructor(connector: Connector, tag: Uint8Array, owner: IntroductionsOwner) {
     const { bytes, session } = connector.host.self
     this.#connector = connector
-    this.#tag = tag
+    this.#groupTag = tag
     this.#owner = owner
     this.#ownIntroduction = Buffer.concat([tag, bytes, session])
-    this.#stopExpecting = connector.listener?.expect('introduction', tag, (socket, payload) =>
+    this.#stopExpecting = connector.tcpListener?.expect('introduction', tag, (socket, payload) =>
       this.#answerIncoming(socket, payload),
     )
   }
@@ -100,7 +104,8 @@ export class Introductions {
       }
 
       const host = socket.socket.remoteAddress ?? address.host
-      this.#attach(socket, endpoint, source, { host, port: address.port })
+      this.#attach(socket, endpoint, { kind: 'outgoing', address: { host, port: address.port } })
+      this.#owner.introduced(endpoint, source)
     }
 
     socket.send('introduction', this.#ownIntroduction)
@@ -130,7 +135,7 @@ export class Introductions {
     // so that the dialler learns that the address is ours.
     const isSelf = endpoint?.id === this.#connector.host.self.id
     const isWanted = endpoint !== undefined && (isSelf || this.#owner.accepts(endpoint.id))
-    if (!isWanted || !this.#limit.admits(socket.socket.remoteAddress ?? '')) {
+    if (!isWanted || !this.#handshakeLimit.admits(socket.socket.remoteAddress ?? '')) {
       this.#connector.host.report.dropped('stranger')
       return socket.close()
     }
@@ -141,11 +146,15 @@ export class Introductions {
     if (isSelf) {
       socket.close()
     } else {
-      this.#attach(socket, endpoint, 'incoming')
+      this.#attach(socket, endpoint, { kind: 'incoming' })
+      this.#owner.introduced(endpoint, 'incoming')
     }
   }
 
-  /** Closes the socket unless its peer is verified in time. */
+  /**
+   * Closes the socket unless its peer is verified in time. `getEndpoint` returns that peer once it
+   * has introduced itself.
+   */
   #closeUnlessVerified(socket: FrameSocket, getEndpoint: () => Endpoint | undefined): void {
     const timer = setTimeout(() => {
       const endpoint = getEndpoint()
@@ -170,26 +179,25 @@ export class Introductions {
     })
   }
 
-  /** Runs a link over the socket. `address` is set if we opened the socket by dialling the peer. */
-  #attach(socket: FrameSocket, endpoint: Endpoint, source: string, address?: Address): void {
-    const isOurs = address !== undefined
+  /** Runs a link over the socket. */
+  #attach(socket: FrameSocket, endpoint: Endpoint, origin: SocketOrigin): void {
+    const isOutgoing = origin.kind === 'outgoing'
 
     // If both peers dial at the same time, both keep the socket that was dialled by the peer with
     // the lower connection id.
     const existing = this.#linkSockets.get(endpoint.connectionId)
     const isOurIdLower = this.#connector.host.self.connectionId < endpoint.connectionId
-    const isPreferred = isOurs === isOurIdLower
-    const hasCrossed = existing !== undefined && existing.isOurs !== isOurs
+    const isPreferred = isOutgoing === isOurIdLower
+    const hasCrossed = existing !== undefined && existing.isOutgoing !== isOutgoing
     if (hasCrossed && isPreferred && !this.#owner.isFound(endpoint)) {
       existing.end()
     }
 
-    this.#openCircuit(socket, endpoint, address)
-    this.#owner.introduced(endpoint, source)
+    this.#openCircuit(socket, endpoint, origin)
   }
 
   /** Connects the socket's frames to the link. When the socket closes, the link ends too. */
-  #openCircuit(socket: FrameSocket, endpoint: Endpoint, address: Address | undefined): void {
+  #openCircuit(socket: FrameSocket, endpoint: Endpoint, origin: SocketOrigin): void {
     const { host, dialled } = this.#connector
     const { connectionId } = endpoint
 
@@ -221,9 +229,9 @@ export class Introductions {
       getLinks(host).close(endpoint)
     }
 
-    this.#linkSockets.set(connectionId, { socket, isOurs: address !== undefined, end })
-    if (address !== undefined) {
-      dialled.set(connectionId, address)
+    this.#linkSockets.set(connectionId, { socket, isOutgoing: origin.kind === 'outgoing', end })
+    if (origin.kind === 'outgoing') {
+      dialled.set(connectionId, origin.address)
     }
 
     socket.trust()
@@ -244,7 +252,7 @@ export class Introductions {
       return undefined
     }
 
-    if (!equalBytes(introduction.subarray(0, KEY_BYTES), this.#tag)) {
+    if (!equalBytes(introduction.subarray(0, KEY_BYTES), this.#groupTag)) {
       return undefined
     }
 

@@ -35,9 +35,10 @@ const TCP_BEFORE_WEBRTC_MS = 1_500
 /** Timeout for TCP when there is no other transport to fall back on. */
 const TCP_ALONE_MS = 8_000
 
+/** What all paths of a client share. connector.ts provides it. */
 export interface PathOwner {
   readonly abilities: Abilities
-  readonly listener: TcpListener | undefined
+  readonly tcpListener: TcpListener | undefined
   readonly rtcLibrary: RtcLibrary | undefined
   readonly publicHost: PublicHost
   readonly natProbe: NatProbe
@@ -48,6 +49,8 @@ export interface PathOwner {
   readonly paths: Set<NodePath>
 }
 
+type Role = 'offerer' | 'answerer'
+
 export class NodePath implements DirectPath {
   readonly listener: DirectPathListener
   /** Undefined until the path is open. */
@@ -56,14 +59,15 @@ export class NodePath implements DirectPath {
   readonly #id: number
   readonly #owner: PathOwner
   readonly #servers: IceServers
-  #tcp: TcpAttempt | undefined
+  #tcpAttempt: TcpAttempt | undefined
+  /** The socket on which TCP has succeeded. */
   #socket: FrameSocket | undefined
   #rtc: RtcConnection | undefined
   #ownSdp = ''
   /** Empty until the peer's offer or answer has arrived. */
   #peerSdp = ''
-  #isStarted = false
-  #isOfferer = false
+  /** Undefined until we make an offer or receive one. */
+  #role: Role | undefined
   #hasPredicted = false
   readonly #steps = new SerialQueue()
   #fallbackTimer: ReturnType<typeof setTimeout> | undefined
@@ -94,7 +98,7 @@ export class NodePath implements DirectPath {
    * connection.
    */
   acceptOffer(round: number, sdp: string): void {
-    if (this.#isStarted) {
+    if (this.#role !== undefined) {
       return this.giveUp()
     }
 
@@ -136,7 +140,7 @@ export class NodePath implements DirectPath {
 
   addCandidates(candidates: readonly string[]): void {
     this.#enqueue(async () => {
-      if (!this.#isOfferer) {
+      if (this.#role !== 'offerer') {
         await this.#predictPorts()
       }
 
@@ -164,21 +168,18 @@ export class NodePath implements DirectPath {
     this.#owner.paths.delete(this)
     clearTimeout(this.#fallbackTimer)
 
-    for (const part of [this.#tcp, this.#socket, this.#rtc]) {
+    for (const part of [this.#tcpAttempt, this.#socket, this.#rtc]) {
       part?.close()
     }
   }
 
-  /** Prepares the transports that a peer with these abilities can use. */
-  #start(role: 'offerer' | 'answerer', peer: Abilities, describe: () => void): void {
-    const { abilities, listener, rtcLibrary, publicHost } = this.#owner
+  /** Prepares the transports that a peer with these abilities can use, then calls `onReady`. */
+  #start(role: Role, peer: Abilities, onReady: () => void): void {
+    const { abilities, tcpListener, rtcLibrary, publicHost } = this.#owner
     const order = transportsBetween(abilities, peer)
     const hasTcp = order.includes('tcp')
     const hasWebRtc = order.includes('webrtc')
-    const isOfferer = role === 'offerer'
-
-    this.#isStarted = true
-    this.#isOfferer = isOfferer
+    this.#role = role
 
     // The description needs our public address for TCP, and the ICE servers for WebRTC.
     this.#enqueue(() =>
@@ -190,24 +191,24 @@ export class NodePath implements DirectPath {
         this.#rtc = this.#makeRtc(rtcLibrary)
       }
 
-      if (hasTcp && listener) {
-        this.#tcp = new TcpAttempt({
-          listener,
-          isOfferer,
+      if (hasTcp && tcpListener) {
+        this.#tcpAttempt = new TcpAttempt({
+          listener: tcpListener,
+          isOfferer: role === 'offerer',
           addresses: this.#owner.addresses,
           publicHost: publicHost.known,
           connected: (socket, transport) => this.#useSocket(socket, transport),
         })
       }
 
-      describe()
+      onReady()
     })
   }
 
   /** Sends our offer or answer: the SDP for WebRTC, followed by one line for TCP. */
   #describe(as: 'offer' | 'answer', round: number): void {
     const webrtcPart = this.#rtc?.describe(as) ?? ''
-    const tcpPart = this.#tcp ? tcpLine(this.#tcp.own) : ''
+    const tcpPart = this.#tcpAttempt ? tcpLine(this.#tcpAttempt.own) : ''
     this.#ownSdp = webrtcPart + tcpPart
 
     this.#dispatch({ kind: 'described', connection: this.#id, as, round, sdp: this.#ownSdp })
@@ -227,7 +228,8 @@ export class NodePath implements DirectPath {
 
     this.#hasPredicted = true
 
-    const candidates = await natProbe.predict(stunUrls(this.#servers.forLinks()), this.#isOfferer)
+    const isOfferer = this.#role === 'offerer'
+    const candidates = await natProbe.predict(stunUrls(this.#servers.forLinks()), isOfferer)
     for (const candidate of candidates) {
       this.#dispatch({ kind: 'candidate', connection: this.#id, candidate })
     }
@@ -254,7 +256,7 @@ export class NodePath implements DirectPath {
   #startTcp(): void {
     const peer = parseTcpDescription(this.#peerSdp)
     if (peer && !this.#isClosed) {
-      this.#tcp?.start(peer, this.#owner.dialled.get(this.listener.endpoint.connectionId))
+      this.#tcpAttempt?.start(peer, this.#owner.dialled.get(this.listener.endpoint.connectionId))
     }
   }
 
@@ -279,7 +281,7 @@ export class NodePath implements DirectPath {
       candidate: (candidate) =>
         this.#dispatch({ kind: 'candidate', connection: this.#id, candidate }),
       opened: () => {
-        this.#tcp?.close()
+        this.#tcpAttempt?.close()
         this.usesTurn = rtc.usesTurn
         this.#opened('webrtc')
       },
@@ -305,7 +307,7 @@ export class NodePath implements DirectPath {
       return { ours: parseFingerprint(this.#ownSdp), theirs: parseFingerprint(this.#peerSdp) }
     }
 
-    const { own, peer } = this.#tcp ?? {}
+    const { own, peer } = this.#tcpAttempt ?? {}
     return {
       ours: own && Buffer.from(own.token, 'hex'),
       theirs: peer && Buffer.from(peer.token, 'hex'),

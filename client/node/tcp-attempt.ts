@@ -39,11 +39,13 @@ const PUNCH_PORTS = { min: 10_000, max: 32_768 }
 const SOCKETS_MAX = 2 * (ADDRESSES_MAX + 2)
 
 export class TcpAttempt {
+  /** The TCP part of our offer or answer. */
   readonly own: TcpDescription
+  /** The same from the peer, which is undefined until `start`. */
   peer: TcpDescription | undefined
   readonly #options: TcpAttemptOptions
   readonly #sockets = new Map<FrameSocket, Transport>()
-  /** The sockets on which the answerer has sent its hello. Only the offerer uses this set. */
+  /** The offerer's sockets on which a hello has arrived ahead of the peer's answer. */
   readonly #greeted = new Set<FrameSocket>()
   readonly #stopExpecting: () => void
   #punchTimer: ReturnType<typeof setTimeout> | undefined
@@ -78,8 +80,9 @@ export class TcpAttempt {
     this.peer = peer
 
     // The answerer's hello may have arrived before its answer did.
-    if (this.#choose()) {
-      return
+    const [greeted] = this.#greeted
+    if (greeted !== undefined) {
+      return this.#choose(greeted, peer)
     }
 
     const allowed = peer.addresses.filter(mayDial)
@@ -151,26 +154,24 @@ export class TcpAttempt {
     }
 
     if (this.#options.isOfferer) {
-      this.#greeted.add(socket)
-      this.#choose()
+      this.#onHello(socket)
     } else if (kind === 'chosen') {
       this.#finish(socket)
     }
   }
 
-  /**
-   * Picks a socket once we have both a hello and the peer's answer, which can arrive in either
-   * order. Returns true if it has picked one.
-   */
-  #choose(): boolean {
-    const [socket] = this.#greeted
-    if (socket === undefined || this.peer === undefined) {
-      return false
+  /** The offerer chooses once it has both a hello and the answer, which arrive in either order. */
+  #onHello(socket: FrameSocket): void {
+    if (this.peer === undefined) {
+      this.#greeted.add(socket)
+    } else {
+      this.#choose(socket, this.peer)
     }
+  }
 
-    socket.send('chosen', helloKey(this.peer))
+  #choose(socket: FrameSocket, peer: TcpDescription): void {
+    socket.send('chosen', helloKey(peer))
     this.#finish(socket)
-    return true
   }
 
   /** Hands the socket to the caller, and closes all others. */

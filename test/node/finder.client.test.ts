@@ -200,7 +200,7 @@ async function intrude(victim: Waypost, name: string, claimed?: Waypost) {
 
   const key = new GroupKey('default', name)
   const introductions = new Introductions(
-    { host: liar, dialled: new Map(), listener: undefined },
+    { host: liar, dialled: new Map(), tcpListener: undefined },
     key.tag,
     owner,
   )

@@ -119,7 +119,7 @@ function roomTask(
 ): Task {
   const start = async () => {
     const room = await waypost.join(name, joinOptions)
-    return { isOver: () => room.state === 'closed', stop: room.close }
+    return { check: () => checkState(room), stop: room.close }
   }
 
   return { kind: 'room', name, start }
@@ -133,7 +133,7 @@ function topicTask(
   const start = async () => {
     const topic = await openTopic(waypost, name, joinOptions)
     topic.on('message', () => {}) // Without a listener, messages would be buffered.
-    return { isOver: () => topic.state === 'closed', stop: () => topic.close() }
+    return { check: () => checkState(topic), stop: () => topic.close() }
   }
 
   return { kind: 'topic', name, start }
@@ -150,7 +150,7 @@ function hopTask(
     let lastLine = ''
 
     // Private routes recover by themselves, so this check only logs their state.
-    const isOver = () => {
+    const check = () => {
       const { layer } = routes.status()
       const line =
         layer === undefined
@@ -161,10 +161,10 @@ function hopTask(
       }
 
       lastLine = line
-      return false
+      return 'running' as const
     }
 
-    return { isOver, stop: routes.close }
+    return { check, stop: routes.close }
   }
 
   return { kind: 'hop', name: 'of private routes', start }
@@ -181,10 +181,15 @@ function downloadRoomTask(waypost: Waypost): Task {
     await room.wait()
     await getLazyDht(waypost).announce({ rooms: [name], mailbox: true })
 
-    return { isOver: () => room.state === 'closed', stop: async () => room.leave() }
+    return { check: () => checkState(room), stop: async () => room.leave() }
   }
 
   return { kind: 'room', name, start }
+}
+
+/** A task in a room or topic is over when that has closed. */
+function checkState({ state }: { readonly state: string }): 'running' | 'over' {
+  return state === 'closed' ? 'over' : 'running'
 }
 
 function checkPeerOptions(options: PeerOptions): void {

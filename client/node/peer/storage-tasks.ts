@@ -91,13 +91,14 @@ export class StorageTasks {
   }
 
   createTask(request: KeepRequest): Task {
-    const { kind, name, value } = parseKeepRequest(request)
-    return {
-      kind,
-      name,
-      start: () =>
-        kind === 'document' ? this.#keepDocument(value, name) : this.#queueContent(value),
+    const item = parseKeepRequest(request)
+    const { kind, name } = item
+
+    if (item.kind === 'document') {
+      return { kind, name, start: () => this.#keepDocument(item.invite, name) }
     }
+
+    return { kind, name, start: () => this.#downloads.run(() => this.#keepContent(name)) }
   }
 
   #bytesOfOtherTasks(name: string): number {
@@ -148,25 +149,23 @@ export class StorageTasks {
       return this.#documentBytes.get(name) ?? 0
     }
 
-    const isGone = () => document.error?.code === 'removed' || document.error?.code === 'deleted'
+    const hasLostAccess = () =>
+      document.error?.code === 'removed' || document.error?.code === 'deleted'
     const isTooLarge = () => this.#bytesOfOtherTasks(name) + bytes() > this.#bytesMax
 
     // Once the document has been closed, the task stays over until it is restarted.
     let hasEnded = false
-    const isOver = () => {
-      hasEnded ||= isGone() || isTooLarge()
-      if (hasEnded) {
-        void close()
+    const check = () => {
+      hasEnded ||= hasLostAccess() || isTooLarge()
+      if (!hasEnded) {
+        return 'running'
       }
 
-      return hasEnded
+      void close()
+      return 'over'
     }
 
-    return { isOver, bytes, stop: close }
-  }
-
-  #queueContent(cid: string): Promise<RunningTask> {
-    return this.#downloads.run(() => this.#keepContent(cid))
+    return { check, bytes, stop: close }
   }
 
   /** Downloads content and provides it to others. The task ends when it is time to renew it. */
@@ -196,36 +195,42 @@ export class StorageTasks {
 
     const renewAtMs = leaseClockMs() + CONTENT_RENEW_MS
     return {
-      isOver: () => leaseClockMs() >= renewAtMs,
+      check: () => (leaseClockMs() >= renewAtMs ? 'over' : 'running'),
       bytes: () => length,
       stop: () => dht.forget(cid),
     }
   }
 }
 
-/** Parses a request. Throws a TypeError if it names neither a document nor content. */
-export function parseKeepRequest(request: KeepRequest) {
-  const { document, content } = (request ?? {}) as {
-    readonly document?: unknown
-    readonly content?: unknown
-  }
-  if (typeof document === 'string') {
-    const [value, token] = INVITE_SECRET.exec(document.trim()) ?? []
-    if (value === undefined || token === undefined) {
-      throw new TypeError(
-        "a document needs an invite URL from members.invite('read'), which ends in #waypost= and a secret",
-      )
-    }
+type KeptItem =
+  /** The name is logged, so it has only the document's id and not the invite's secret. */
+  | { readonly kind: 'document'; readonly name: string; readonly invite: string }
+  /** The name is the content's CID. */
+  | { readonly kind: 'content'; readonly name: string }
 
-    // The name is logged, so it has only the document's id and not the secret that follows it.
-    const id = Buffer.from(token, 'base64url').toString('base64url', 0, 32)
-    return { kind: 'document', name: `#waypost=${id}`, value } as const
+/** Parses a request. Throws a TypeError if it names neither a document nor content. */
+export function parseKeepRequest(request: KeepRequest): KeptItem {
+  // The request may be a message from a peer, so its type cannot be trusted.
+  const { document, content } = (request ?? {}) as Record<string, unknown>
+  if (typeof document === 'string') {
+    return parseInvite(document)
   }
 
   try {
-    const cid = CID.parse(content as string).toString()
-    return { kind: 'content', name: cid, value: cid } as const
+    return { kind: 'content', name: CID.parse(content as string).toString() }
   } catch {
     throw new TypeError('expected the invite URL of a document, or a CID from dht.put()')
   }
+}
+
+function parseInvite(url: string): KeptItem {
+  const [invite, token] = INVITE_SECRET.exec(url.trim()) ?? []
+  if (invite === undefined || token === undefined) {
+    throw new TypeError(
+      "a document needs an invite URL from members.invite('read'), which ends in #waypost= and a secret",
+    )
+  }
+
+  const documentId = Buffer.from(token, 'base64url').toString('base64url', 0, 32)
+  return { kind: 'document', name: `#waypost=${documentId}`, invite }
 }

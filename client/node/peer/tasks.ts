@@ -17,9 +17,11 @@ export interface Task extends Pick<TaskStatus, 'kind' | 'name'> {
 }
 
 export interface RunningTask {
-  /** Returns true if the task has ended and must be restarted. */
-  isOver(): boolean
+  /** Called periodically. A task that is `over` is started again, without a call to `stop`. */
+  check(): 'running' | 'over'
+  /** The disk space that the task uses. */
   bytes?(): number
+  /** Called when the task is removed. */
   stop(): Promise<unknown>
 }
 
@@ -97,7 +99,7 @@ export class Tasks {
   #startDueTasks(): void {
     for (const [title, entry] of this.#entries) {
       const isDue = nowMs() >= entry.dueAtMs && !this.#starting.has(title)
-      if (isDue && (entry.running === undefined || entry.running.isOver())) {
+      if (isDue && (entry.running === undefined || entry.running.check() === 'over')) {
         void this.#start(entry)
       }
     }

@@ -17,7 +17,7 @@ it('stops a task that was replaced while starting, before it starts the replacem
     start: async () => {
       events.push(`start ${label}`)
       await download.promise
-      return { isOver: () => false, stop: async () => events.push(`stop ${label}`) }
+      return { check: () => 'running', stop: async () => events.push(`stop ${label}`) }
     },
   })
 

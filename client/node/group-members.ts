@@ -1,0 +1,196 @@
+// Tracks which peers belong to a group of `findPeers` (finder.ts). Once a link works, both peers
+// prove that they know the group's name, and only then is the peer revealed to the application.
+//
+// An endpoint is one running client of a peer, and a link is our encrypted connection to it. An
+// endpoint is a "candidate" until its proof arrives, and "found" from then until its link breaks.
+// Each proof begins with the group's tag, which identifies the group without revealing its name.
+
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { type Endpoint, type FeatureHost, nowMs } from '../core/index.ts'
+import { getLinks } from '../core/internals.ts'
+import type { NodePeer } from './api.ts'
+import type { GroupKey } from './group-key.ts'
+import { KEY_BYTES } from './tcp-listener.ts'
+
+/** Maximum number of peers per finder. Further peers are ignored. */
+const FOUND_PEERS_MAX = 256
+
+/**
+ * An endpoint that may belong to the group. We send it our proof of membership as soon as its link
+ * works.
+ */
+interface Candidate {
+  readonly endpoint: Endpoint
+  readonly source: string
+  /** When to give up on the candidate. */
+  readonly expiresAtMs: number
+  isProofSent: boolean
+}
+
+/** The byte between a message's tag and its proof says whether it is a request or a reply. */
+const REQUEST = 0
+const REPLY = 1
+
+interface MembersOwner {
+  readonly closed: AbortSignal
+  /** Returns true if the application accepts this peer. */
+  isAccepted(id: PeerId): boolean
+  /** Called when a peer's proof is valid, before its link is revealed and `joined` is called. */
+  verified(endpoint: Endpoint): void
+  joined(peer: NodePeer): void
+  left(peer: NodePeer): void
+}
+
+export class GroupMembers {
+  readonly #host: FeatureHost
+  readonly #key: GroupKey
+  readonly #owner: MembersOwner
+  /** Both maps are keyed by connection id. */
+  readonly #candidates = new Map<string, Candidate>()
+  readonly #found = new Map<string, NodePeer & Endpoint>()
+
+  constructor(host: FeatureHost, key: GroupKey, owner: MembersOwner) {
+    this.#host = host
+    this.#key = key
+    this.#owner = owner
+  }
+
+  get peers(): readonly NodePeer[] {
+    return [...this.#found.values()]
+  }
+
+  /** Returns true if there is room for this peer, and nothing rules it out. */
+  mayAdd(id: PeerId): boolean {
+    const { self, peers } = this.#host
+    const isFull = this.#found.size >= FOUND_PEERS_MAX
+    if (isFull || id === self.id || peers.isBlocked(id)) {
+      return false
+    }
+
+    return this.#owner.isAccepted(id)
+  }
+
+  isFound({ id, connectionId }: Endpoint): boolean {
+    return this.#found.get(connectionId)?.id === id
+  }
+
+  /**
+   * Records an endpoint that may belong to the group, and connects to it. If it is already a
+   * candidate, it keeps its original source and the later of the two expiry times, and we send it
+   * our proof again.
+   */
+  addCandidate({ id, connectionId }: Endpoint, source: string, expiresAtMs: number): void {
+    const endpoint = { id, connectionId }
+    const known = this.#candidates.get(connectionId)
+    if (known === undefined || known.expiresAtMs <= expiresAtMs) {
+      this.#candidates.set(connectionId, {
+        endpoint,
+        source: known?.source ?? source,
+        expiresAtMs,
+        isProofSent: false,
+      })
+    } else {
+      known.isProofSent = false
+    }
+
+    getLinks(this.#host).connect(endpoint)
+    this.onLinkChanged(endpoint)
+  }
+
+  removeCandidate({ connectionId }: Endpoint): void {
+    this.#candidates.delete(connectionId)
+  }
+
+  removeCandidatesFrom(source: string): void {
+    for (const [connectionId, candidate] of this.#candidates) {
+      if (candidate.source === source) {
+        this.#candidates.delete(connectionId)
+      }
+    }
+  }
+
+  expireCandidates(): void {
+    for (const [connectionId, { expiresAtMs }] of this.#candidates) {
+      if (expiresAtMs <= nowMs()) {
+        this.#candidates.delete(connectionId)
+      }
+    }
+  }
+
+  /** Forgets the found peers, without reporting that they have left. */
+  clear(): void {
+    this.#found.clear()
+  }
+
+  /** Sends our proof when a candidate's link starts to work. Removes a peer whose link broke. */
+  onLinkChanged({ connectionId }: Endpoint): void {
+    const candidate = this.#candidates.get(connectionId)
+    const found = this.#found.get(connectionId)
+    const endpoint = found ?? candidate?.endpoint
+    if (endpoint === undefined || this.#owner.closed.aborted) {
+      return
+    }
+
+    const isReachable = getLinks(this.#host).find(endpoint)?.isReachable === true
+    if (isReachable && candidate?.isProofSent === false) {
+      this.#sendProof(endpoint, REQUEST)
+    }
+
+    // A link that breaks and comes back needs the proof again.
+    if (candidate !== undefined) {
+      candidate.isProofSent = isReachable
+    }
+
+    if (!isReachable && found !== undefined) {
+      this.#found.delete(connectionId)
+      this.#owner.left(found)
+    }
+  }
+
+  #sendProof(to: Endpoint, kind: number): void {
+    const message = Buffer.concat([
+      this.#key.tag,
+      Uint8Array.of(kind),
+      this.#key.proof(this.#host.self, to),
+    ])
+
+    this.#host.peers.send(to, message).catch(() => {}) // The link has ended.
+  }
+
+  /** Every group sees every message, and ignores those with the tag of another group. */
+  onMessage(from: Endpoint, message: Uint8Array): void {
+    const tag = message.subarray(0, KEY_BYTES)
+    const kind = message[KEY_BYTES]
+    const proof = message.subarray(KEY_BYTES + 1)
+    if (!equalBytes(tag, this.#key.tag)) {
+      return
+    }
+
+    // The application's `accept` is called only for a peer that we have not found yet.
+    const isProof = this.#key.isProof(proof, from, this.#host.self)
+    const isMember = isProof && (this.isFound(from) || this.mayAdd(from.id))
+    if (!isMember) {
+      return this.#host.report.dropped('not-a-member')
+    }
+
+    if (kind === REQUEST) {
+      this.#sendProof(from, REPLY)
+    }
+
+    if (!this.isFound(from) && getLinks(this.#host).find(from)?.isReachable) {
+      this.#addPeer(from)
+    }
+  }
+
+  #addPeer({ id, connectionId }: Endpoint): void {
+    const source = this.#candidates.get(connectionId)?.source ?? 'incoming'
+    const peer = { id, connectionId, source }
+
+    this.#found.set(connectionId, peer)
+    this.#owner.verified(peer)
+    getLinks(this.#host).reveal(peer)
+    getLinks(this.#host).connect(peer)
+    this.#owner.joined(peer)
+  }
+}
