@@ -233,7 +233,7 @@ export class ShardMachine<Origin, Child>
     view: RecordView,
     nowMs: number,
   ): void {
-    // If our parent has split and we have not, the child's keys are ours, so it is redirected to us.
+    // If our parent has split and we have not, the child's keys are ours, so we redirect it to us.
     if (!this.isSplit && this.#state.parent !== 'unknown') {
       return this.#redirect(call, this.#splits.redirect())
     }

@@ -48,7 +48,7 @@ export class TrackedState {
     this.#savedRowCount = rowCount
   }
 
-  /** Saves only after a substantial change. Saving every change would double the cost of a `put`. */
+  /** Saves only after a substantial change. Saving every one would double the cost of a `put`. */
   saveIfDrifted(rowCount: number): void {
     if (Math.abs(rowCount - this.#savedRowCount) >= this.#driftMax) {
       this.save(rowCount)
