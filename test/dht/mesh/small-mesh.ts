@@ -50,7 +50,7 @@ export interface MeshMember {
 
 const PENDING_WORK: Resources = [
   { '#state': ['#tasks', { 'links.neighbours.#entries.*': ['forwarded'] }] },
-  { '#router': ['#verifying', { '#pending': ['#sent'] }] },
+  { '#router': ['#verifyingCount', { '#pending': ['#sent'] }] },
   { '#lookups': ['#lookups', '#republishingCount'] },
 ]
 
