@@ -31,50 +31,26 @@ const CLOSE_MS = 3_000
 export function selfHosted(worker: Handler, proxies: string): Handler {
   const parsed = parseAddressList(proxies)
   const trusted: AddressList = parsed?.kind === 'only' ? parsed : { kind: 'only', ranges: [] }
-  let warnedAtMs = 0
+  const warnOfUndeclaredProxy = proxyWarning()
 
   return {
     ...worker,
     async fetch(request, env, context) {
       const url = new URL(request.url)
-      const headers = new Headers(request.headers)
-      const forwarded = headers.get('X-Forwarded-For')?.split(',') ?? []
-      let address = bareAddress(headers.get('CF-Connecting-IP') ?? '')
+      const forwarded = request.headers.get('X-Forwarded-For')?.split(',') ?? []
+      const connectedFrom = bareAddress(request.headers.get('CF-Connecting-IP') ?? '')
 
-      const isFromProxy = isAddressAllowed(trusted, address)
-      if (isFromProxy) {
-        if (headers.get('X-Forwarded-Proto') === 'https') {
-          url.protocol = 'https:'
-        }
-      } else if (forwarded.length > 0 && Date.now() - warnedAtMs > WARNING_INTERVAL_MS) {
-        warnedAtMs = Date.now()
-
-        // biome-ignore lint/suspicious/noConsole: only the operator can fix this, and the log is where they look
-        console.warn(
-          `Ignoring X-Forwarded-For from ${address}. If that is your proxy, add --proxy ${address}`,
-        )
+      const isFromProxy = isAddressAllowed(trusted, connectedFrom)
+      if (isFromProxy && request.headers.get('X-Forwarded-Proto') === 'https') {
+        url.protocol = 'https:'
       }
 
-      // Each proxy appends the address that called it, and the client may have made up the entries
-      // before that. So we read from the right, and stop at the first address that is not a trusted
-      // proxy.
-      while (forwarded.length > 0 && isAddressAllowed(trusted, address)) {
-        address = bareAddress(forwarded.pop() as string)
+      if (!isFromProxy && forwarded.length > 0) {
+        warnOfUndeclaredProxy(connectedFrom)
       }
 
-      for (const name of request.headers.keys()) {
-        if (FORGEABLE.test(name)) {
-          headers.delete(name)
-        }
-      }
-
-      headers.set('CF-Connecting-IP', address)
-
-      // The application's functions may read these headers too, so they must not be forgeable
-      // either.
-      headers.set('X-Forwarded-For', address)
-      headers.set('X-Forwarded-Proto', url.protocol.slice(0, -1))
-
+      const address = findClientAddress(connectedFrom, forwarded, trusted)
+      const headers = trustworthyHeaders(request, address, url)
       const rewritten = new Request(url, new Request(request, { headers }))
       const response = await worker.fetch(rewritten, env, context)
 
@@ -85,6 +61,64 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
 
       return response
     },
+  }
+}
+
+/**
+ * Each proxy appends the address that called it, and the client may have made up the entries before
+ * that. So we read from the right, and stop at the first address that is not a trusted proxy.
+ */
+function findClientAddress(
+  connectedFrom: string,
+  forwarded: readonly string[],
+  trusted: AddressList,
+): string {
+  let address = connectedFrom
+
+  for (const entry of forwarded.toReversed()) {
+    if (!isAddressAllowed(trusted, address)) {
+      break
+    }
+
+    address = bareAddress(entry)
+  }
+
+  return address
+}
+
+/** Returns the request's headers, with our own findings in place of those that can be forged. */
+function trustworthyHeaders(request: Request, clientAddress: string, url: URL): Headers {
+  const headers = new Headers(request.headers)
+  for (const name of request.headers.keys()) {
+    if (FORGEABLE.test(name)) {
+      headers.delete(name)
+    }
+  }
+
+  headers.set('CF-Connecting-IP', clientAddress)
+
+  // The application's functions may read these two.
+  headers.set('X-Forwarded-For', clientAddress)
+  headers.set('X-Forwarded-Proto', url.protocol.slice(0, -1))
+
+  return headers
+}
+
+/** Returns a function that warns of an undeclared proxy, at most once in each interval. */
+function proxyWarning(): (address: string) => void {
+  let warnedAtMs = 0
+
+  return (address) => {
+    if (Date.now() - warnedAtMs <= WARNING_INTERVAL_MS) {
+      return
+    }
+
+    warnedAtMs = Date.now()
+
+    // biome-ignore lint/suspicious/noConsole: only the operator can fix this, and the log is where they look
+    console.warn(
+      `Ignoring X-Forwarded-For from ${address}. If that is your proxy, add --proxy ${address}`,
+    )
   }
 }
 

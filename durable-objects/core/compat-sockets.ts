@@ -159,37 +159,45 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     }
 
     // With `dropsExcess`, a client that exceeds its limits only loses frames. A far larger flood
-    // must still close its socket, so this block calls `super.exceeded`, which always closes.
-    if (limits.dropsExcess) {
-      if (length > FLOOD.frameLengthMax) {
-        return super.exceeded(socket, 'too-large')
-      }
-
-      const cost = 1 + length / KIB
-      const flood = this.#floodBuckets.take(
-        this.#bucketName(socket),
-        FLOOD.rate,
-        nowMs,
-        WHOLE_BURST,
-        cost,
-      )
-      if (!flood.ok) {
-        return super.exceeded(socket, 'flooding')
-      }
+    // must still close its socket.
+    const flood = limits.dropsExcess ? this.#chargeFloodLimits(socket, length, nowMs) : undefined
+    if (flood !== undefined) {
+      this.close(socket, flood)
+      return false
     }
 
-    if (length > limits.frameLengthMax) {
-      return this.exceeded(socket, 'too-large')
-    }
-
-    const isWithinRates =
-      this.spend(socket, limits.bytes, length, nowMs) && this.spend(socket, limits.frames, 1, nowMs)
-    if (!isWithinRates) {
-      return this.exceeded(socket, 'rate-limited')
+    const excess = this.#chargeOwnLimits(socket, length, nowMs)
+    if (excess !== undefined) {
+      this.onLimitExceeded(socket, excess)
+      return false
     }
 
     this.noteActive(socket)
     return true
+  }
+
+  /** Counts a frame against the limits of `FLOOD`, and returns the one that it exceeds. */
+  #chargeFloodLimits(socket: WebSocket, length: number, nowMs: number): RefusalCode | undefined {
+    if (length > FLOOD.frameLengthMax) {
+      return 'too-large'
+    }
+
+    const bucket = this.#bucketName(socket)
+    const cost = 1 + length / KIB
+    const { ok } = this.#floodBuckets.take(bucket, FLOOD.rate, nowMs, WHOLE_BURST, cost)
+    return ok ? undefined : 'flooding'
+  }
+
+  /** Counts a frame against this object's `SocketLimits`, and returns the one that it exceeds. */
+  #chargeOwnLimits(socket: WebSocket, length: number, nowMs: number): RefusalCode | undefined {
+    const { frameLengthMax, bytes, frames } = this.#limits
+    if (length > frameLengthMax) {
+      return 'too-large'
+    }
+
+    const isWithinRates =
+      this.spend(socket, bytes, length, nowMs) && this.spend(socket, frames, 1, nowMs)
+    return isWithinRates ? undefined : 'rate-limited'
   }
 
   /** Counts and parses a frame. Returns undefined if the frame must be dropped. */
@@ -213,13 +221,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
    */
   mayCopy(from: WebSocket, copies: number, length: number): boolean {
     const cost = copies * Math.ceil(length / (4 * KIB))
-    return this.#fanOutBuckets.take(
-      this.#bucketName(from),
-      COPIES_RATE,
-      Date.now(),
-      WHOLE_BURST,
-      cost,
-    ).ok
+    const bucket = this.#bucketName(from)
+    return this.#fanOutBuckets.take(bucket, COPIES_RATE, Date.now(), WHOLE_BURST, cost).ok
   }
 
   override maySend(socket: WebSocket, length: number): boolean {
@@ -237,7 +240,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     }
 
     if (this.isSilent(socket, nowMs, state.activeAtMs)) {
-      return super.exceeded(socket, 'vanished')
+      this.close(socket, 'vanished')
+      return false
     }
 
     return true
@@ -265,8 +269,10 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   }
 
   /** With `dropsExcess`, the offending frame is dropped and the socket stays open. */
-  protected override exceeded(socket: WebSocket, code: RefusalCode): false {
-    return this.#limits.dropsExcess ? false : super.exceeded(socket, code)
+  protected override onLimitExceeded(socket: WebSocket, code: RefusalCode): void {
+    if (!this.#limits.dropsExcess) {
+      this.close(socket, code)
+    }
   }
 
   /** Returns the socket's state, or closes the socket if its access has expired. */

@@ -78,7 +78,7 @@ export class Connections implements MemberDirectory {
   }
 
   get count(): number {
-    return this.every().size
+    return this.sockets.all.size
   }
 
   at(address: number): ConnectedMember | undefined {
@@ -97,12 +97,13 @@ export class Connections implements MemberDirectory {
   }
 
   slotTaken(slot: number): boolean {
-    this.every() // After waking, this fills `#bySlot`.
+    // After waking, `#bySlot` is complete only once every socket has been restored.
+    this.sockets.restoreAll()
     return this.#bySlot.has(slot)
   }
 
   *all(): Iterable<ConnectedMember> {
-    for (const connection of this.every().values()) {
+    for (const connection of this.sockets.all.values()) {
       yield connection.member
     }
   }
@@ -140,13 +141,9 @@ export class Connections implements MemberDirectory {
     return (socket && this.sockets.tagsOf(socket).address) ?? ''
   }
 
+  /** Returns the connection in the member's slot, which may by now belong to a later member. */
   connectionOf(member: ConnectedMember): Connection | undefined {
     return this.#bySlot.get(addressSlot(member.address))
-  }
-
-  /** Returns all connections, and first restores any that have not been used since waking. */
-  every(): ReadonlyMap<WebSocket, Connection> {
-    return this.sockets.all
   }
 
   regionOf(member: ConnectedMember): Region | '' {

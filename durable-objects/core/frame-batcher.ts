@@ -4,10 +4,7 @@
 // `end`.
 //
 // Frames from the same event are always batched. In a busy room, frames from several events are
-// batched too: we flush from a 0 ms timer, which fires after all queued events. In a quiet room
-// that timer costs as much as a message and saves nothing. The batcher therefore starts using the
-// timer when events arrive close together, and continues for as long as the timer saves enough
-// messages to be worth its cost.
+// batched too, by flushing from a timer. flush-policy.ts decides when that is worthwhile.
 //
 // In a large room, sending one message to everyone (a *round*) occupies the object for
 // milliseconds. Frames for everyone are therefore held back for a moment after each round, and go
@@ -18,22 +15,9 @@ import { UNREAD_BYTES_CEILING, UNREAD_BYTES_MAX } from '../../protocol/core/room
 import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
 import { BATCH_FRAMES_MAX, packMessages } from '../../protocol/core/wire/batch.ts'
 import type { Connection, Connections } from './connections.ts'
+import { FlushPolicy } from './flush-policy.ts'
 import { sendTo } from './websocket.ts'
 
-/**
- * Events that arrive within this interval of each other suggest that more events are queued. A room
- * with only a few events per second therefore never delays a frame.
- */
-const CLOSELY_SPACED_MS = 2
-/** The room counts as quiet after this long without an event. */
-const QUIET_AFTER_MS = 10
-/** Minimum number of messages that a timer must save to be worth its cost. */
-const MESSAGES_SAVED_MIN = 2
-/**
- * When a timer saves too few messages, we wait for twice as many closely spaced events before
- * trying the next timer. This is the maximum number of events to wait for.
- */
-const BACKOFF_EVENTS_MAX = 64
 /**
  * Maximum delay of a frame, even if more events are queued. Under full load, the timer fires after
  * about half this time.
@@ -63,15 +47,10 @@ export class FrameBatcher {
   #eventAtMs = 0
 
   // Batching across events.
-  /** True while frames from several events are being combined into one message. */
-  #isBatchingAcrossEvents = false
+  readonly #policy = new FlushPolicy()
   #isTimerSet = false
   /** Number of messages that the current timer has saved, compared to flushing after each event. */
   #messagesSaved = 0
-  /** How many closely spaced events must arrive before we try a timer again. */
-  #backoffEvents = 1
-  /** How many of those events are still missing. */
-  #eventsUntilNextTimer = 1
 
   // Pacing the frames that go to everyone in a large room.
   #pausedUntilMs = 0
@@ -93,14 +72,7 @@ export class FrameBatcher {
     this.#eventNumber++
     this.#eventAtMs = nowMs
 
-    // A pause with nothing left to send ends the batching. Enough closely spaced events start it.
-    if (this.#isBatchingAcrossEvents) {
-      const isQuiet = sinceLastEventMs > QUIET_AFTER_MS && this.#waiting.length === 0
-      this.#isBatchingAcrossEvents = !isQuiet
-    } else if (sinceLastEventMs <= CLOSELY_SPACED_MS) {
-      this.#eventsUntilNextTimer--
-      this.#isBatchingAcrossEvents = this.#eventsUntilNextTimer <= 0
-    }
+    this.#policy.onEvent(sinceLastEventMs, this.#waiting.length > 0)
   }
 
   send(connection: Connection, frame: Uint8Array): void {
@@ -116,20 +88,6 @@ export class FrameBatcher {
     this.#enqueue(connection, frame)
   }
 
-  #enqueue(connection: Connection, frame: Uint8Array): void {
-    connection.unreadBytes += frame.length
-    connection.queue.push(frame)
-
-    // The batch is full, so there is no benefit in waiting longer.
-    if (connection.queue.length === BATCH_FRAMES_MAX) {
-      this.#flush(connection)
-    }
-
-    if (connection.unreadBytes > UNREAD_BYTES_CEILING) {
-      this.#onOverflow(connection)
-    }
-  }
-
   /**
    * Sends a frame to every member but `except`, or to those that `only` selects. A lossy frame
    * skips the members that have too many unread bytes. Returns how many it skipped.
@@ -139,7 +97,7 @@ export class FrameBatcher {
     frame: Uint8Array,
     { isLossy = false, only }: SendAllOptions = {},
   ): number {
-    const connections = this.#connections.every()
+    const connections = this.#connections.sockets.all
     const isHeld = connections.size >= PACED_MEMBERS_MIN && this.#holdForNextRound(connections.size)
 
     let skipped = 0
@@ -160,6 +118,44 @@ export class FrameBatcher {
 
     return skipped
   }
+
+  /**
+   * Marks the member's record to be saved at the next flush, so that several changes cost one
+   * write.
+   */
+  save(connection: Connection): void {
+    this.#includeInNextFlush(connection)
+    connection.needsSaving = true
+  }
+
+  /**
+   * Flushes the queued frames, or schedules a flush if the room is busy. Call this at the end of
+   * each event.
+   */
+  end(): void {
+    if (this.#waiting.length === 0) {
+      return
+    }
+
+    const isOverdue = this.#eventAtMs - this.#waitingSinceMs > WAIT_MS_MAX
+    if (!this.#policy.usesTimer || isOverdue) {
+      this.#flushAll()
+    } else if (!this.#isTimerSet) {
+      this.#isTimerSet = true
+      setTimeout(() => this.#onTimer(), 0)
+    }
+  }
+
+  /** Flushes the member's queued frames. Call this before its socket is replaced or closed. */
+  finish(connection: Connection): void {
+    if (connection.queue.length > 0) {
+      this.#flush(connection)
+    }
+
+    connection.needsSaving = false
+  }
+
+  // ---- pacing the frames that go to everyone
 
   /**
    * Decides whether a frame for everyone must wait. During the pause after a round, this schedules
@@ -188,7 +184,7 @@ export class FrameBatcher {
     this.#isRoundScheduled = false
     this.#pausedUntilMs = Date.now() + pauseMs
 
-    for (const connection of this.#connections.every().values()) {
+    for (const connection of this.#connections.sockets.all.values()) {
       if (connection.queue.length > 0) {
         this.#includeInNextFlush(connection)
       }
@@ -197,40 +193,20 @@ export class FrameBatcher {
     this.#flushAll()
   }
 
-  /**
-   * Marks the member's record to be saved at the next flush, so that several changes cost one
-   * write.
-   */
-  save(connection: Connection): void {
-    this.#includeInNextFlush(connection)
-    connection.needsSaving = true
-  }
+  // ---- queueing and flushing
 
-  /**
-   * Flushes the queued frames, or schedules a flush if the room is busy. Call this at the end of
-   * each event.
-   */
-  end(): void {
-    if (this.#waiting.length === 0) {
-      return
-    }
+  #enqueue(connection: Connection, frame: Uint8Array): void {
+    connection.unreadBytes += frame.length
+    connection.queue.push(frame)
 
-    const isOverdue = this.#eventAtMs - this.#waitingSinceMs > WAIT_MS_MAX
-    if (!this.#isBatchingAcrossEvents || isOverdue) {
-      this.#flushAll()
-    } else if (!this.#isTimerSet) {
-      this.#isTimerSet = true
-      setTimeout(() => this.#onTimer(), 0)
-    }
-  }
-
-  /** Flushes the member's queued frames. Call this before its socket is replaced or closed. */
-  finish(connection: Connection): void {
-    if (connection.queue.length > 0) {
+    // The batch is full, so there is no benefit in waiting longer.
+    if (connection.queue.length === BATCH_FRAMES_MAX) {
       this.#flush(connection)
     }
 
-    connection.needsSaving = false
+    if (connection.unreadBytes > UNREAD_BYTES_CEILING) {
+      this.#onOverflow(connection)
+    }
   }
 
   #includeInNextFlush(connection: Connection): void {
@@ -251,13 +227,7 @@ export class FrameBatcher {
   #onTimer(): void {
     this.#isTimerSet = false
     this.#flushAll()
-
-    // Keep using timers if this one was worth its cost, and back off if it was not.
-    this.#isBatchingAcrossEvents = this.#messagesSaved >= MESSAGES_SAVED_MIN
-    this.#backoffEvents = this.#isBatchingAcrossEvents
-      ? 1
-      : Math.min(this.#backoffEvents * 2, BACKOFF_EVENTS_MAX)
-    this.#eventsUntilNextTimer = this.#backoffEvents
+    this.#policy.onTimerFired(this.#messagesSaved)
   }
 
   #flushAll(): void {

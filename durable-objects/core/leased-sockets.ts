@@ -27,6 +27,9 @@ export interface LeaseOptions<State> extends SocketOptions<State> {
   onRevoked?(user: RevokedUser): void
 }
 
+/** `revoked` means that the lease was in doubt, and the new token has turned out to be revoked. */
+export type RenewalOutcome = 'renewed' | 'not-renewed' | 'revoked'
+
 interface ActiveLease extends Lease {
   readonly untilMs: number
   readonly isInDoubt?: boolean
@@ -104,30 +107,29 @@ export class LeasedSockets<State> extends Sockets<State> {
     return this.#leases.get(socket)
   }
 
-  /**
-   * Renews a lease if it may be renewed now. The result does not say whether it was: the client
-   * learns that over its socket. It is false only if the lease was in doubt and the new token turns
-   * out to be revoked, so that the Worker can refuse the request. Otherwise no token is checked.
-   */
-  async renew(id: string, lease: Lease): Promise<boolean> {
+  /** Renews the lease with this id, if it is due. The client learns the outcome over its socket. */
+  async renew(id: string, lease: Lease): Promise<RenewalOutcome> {
     const renewal = this.#admitRenewal(id, lease)
     if (renewal === undefined) {
-      return true
+      return 'not-renewed'
     }
 
     // After a revocation, the new token must be checked too. If that check fails for any reason,
     // the lease is left to expire.
-    const { grant } = lease
-    const mustCheckToken = grant !== undefined && renewal.current.isInDoubt
-    const status = mustCheckToken ? await this.grants.statusOf(grant) : 'valid'
-    if (status === 'valid') {
-      this.#completeRenewal(renewal, lease)
+    if (renewal.current.isInDoubt && lease.grant !== undefined) {
+      const status = await this.grants.statusOf(lease.grant)
+      if (status !== 'valid') {
+        return status === 'revoked' ? 'revoked' : 'not-renewed'
+      }
     }
 
-    return status !== 'revoked'
+    return this.#completeRenewal(renewal, lease)
   }
 
-  /** Returns undefined unless the lease belongs to the same peer and user, and is due. */
+  /**
+   * Returns undefined unless the lease belongs to the same peer and user, and is due. A socket that
+   * tries to change its user is closed.
+   */
   #admitRenewal(id: string, lease: Lease): Renewal | undefined {
     this.closeExpired()
 
@@ -154,11 +156,11 @@ export class LeasedSockets<State> extends Sockets<State> {
     return { socket, current }
   }
 
-  #completeRenewal({ socket, current }: Renewal, lease: Lease): void {
+  #completeRenewal({ socket, current }: Renewal, lease: Lease): RenewalOutcome {
     // A socket has no state once it has closed, which it may have while we were checking the grant.
     const state = this.of(socket)
     if (state === undefined) {
-      return
+      return 'not-renewed'
     }
 
     this.#replaceLease(socket, startLease(lease))
@@ -168,6 +170,8 @@ export class LeasedSockets<State> extends Sockets<State> {
     if (hasAccessChanged) {
       this.#options.onAccessChanged?.(state, lease)
     }
+
+    return 'renewed'
   }
 
   /**
@@ -218,7 +222,7 @@ export class LeasedSockets<State> extends Sockets<State> {
       this.close(socket, 'token-expired')
     }
 
-    return this.of(socket) !== undefined
+    return this.isOpen(socket)
   }
 
   /**
@@ -235,8 +239,8 @@ export class LeasedSockets<State> extends Sockets<State> {
 
     // Either all sockets have leases or none has, so a large room on an open edge needs to restore
     // only one socket here.
-    const first = this.held().find((socket) => this.of(socket) !== undefined)
-    if (first === undefined || !this.#leases.has(first)) {
+    const anySocket = this.findAny()
+    if (anySocket === undefined || !this.#leases.has(anySocket)) {
       return
     }
 
@@ -259,19 +263,13 @@ export class LeasedSockets<State> extends Sockets<State> {
     super.attach(socket, [attachment, this.#leases.get(socket)])
   }
 
-  /** Unwraps what `attach` stored, and restores the socket's lease on the way. */
-  protected override attachmentOf(socket: WebSocket): unknown {
-    const stored = super.attachmentOf(socket)
-    if (!Array.isArray(stored)) {
-      return stored
-    }
-
-    const [attachment, lease] = stored
+  protected override restoreState(stored: unknown, socket: WebSocket): State | undefined {
+    const { attachment, lease } = unwrapAttachment(stored)
     if (lease !== undefined) {
       this.#leases.set(socket, lease)
     }
 
-    return attachment
+    return super.restoreState(attachment, socket)
   }
 
   #setLease(socket: WebSocket, lease: ActiveLease): void {
@@ -280,8 +278,7 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 
   #replaceLease(socket: WebSocket, lease: ActiveLease): void {
-    // This must come first, because reading the attachment restores the stored, old lease.
-    const attachment = this.attachmentOf(socket)
+    const { attachment } = unwrapAttachment(this.attachmentOf(socket))
     this.#setLease(socket, lease)
     this.attach(socket, attachment)
   }
@@ -296,4 +293,14 @@ export class LeasedSockets<State> extends Sockets<State> {
     const delayMs = Math.max(0, Math.ceil(renewAtMs(lease) - Date.now()))
     sendTo(socket, `${RENEW_LEASE}${this.tagsOf(socket).leaseId} ${delayMs}`)
   }
+}
+
+/** Separates the two values that `LeasedSockets.attach` has stored. */
+function unwrapAttachment(stored: unknown): { attachment: unknown; lease?: ActiveLease } {
+  if (!Array.isArray(stored)) {
+    return { attachment: stored }
+  }
+
+  const [attachment, lease] = stored
+  return { attachment, lease }
 }

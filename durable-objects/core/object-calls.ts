@@ -8,43 +8,6 @@
 
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
 
-/** Lets one shard call the others of its network. A shard's object is named after its index. */
-export class Shards<Shard> {
-  /** The index of the calling shard. */
-  readonly index: number
-  readonly #self: Shard
-  readonly #others: OrderedCalls<number, Shard>
-
-  constructor(
-    ctx: { readonly id: { readonly name?: string | undefined } },
-    namespace: { getByName(name: string): Shard },
-    self: Shard,
-  ) {
-    const { name = '' } = ctx.id
-    const network = networkOfRoom(name)
-    this.index = Number(name.slice(network.length + 1))
-    this.#others = new OrderedCalls((index) =>
-      namespace.getByName(roomObjectName(network, `${index}`)),
-    )
-    this.#self = self
-  }
-
-  /**
-   * Calls another shard of the same network by its index. A call to this shard itself runs
-   * synchronously.
-   */
-  call<Result>(
-    shardIndex: number,
-    use: (shard: Shard) => Promise<Result> | Result,
-  ): Promise<Result> | Result {
-    if (shardIndex === this.index) {
-      return use(this.#self)
-    }
-
-    return this.#others.call(shardIndex, use)
-  }
-}
-
 /**
  * Retries a failed call once, because the called object may just have restarted. `call` must create
  * a new stub and be idempotent.
@@ -87,5 +50,42 @@ export class OrderedCalls<Key, Stub> {
         throw error
       }
     })
+  }
+}
+
+/** Lets one shard call the others of its network. A shard's object is named after its index. */
+export class Shards<Shard> {
+  /** The index of the calling shard. */
+  readonly index: number
+  readonly #self: Shard
+  readonly #others: OrderedCalls<number, Shard>
+
+  constructor(
+    ctx: { readonly id: { readonly name?: string | undefined } },
+    namespace: { getByName(name: string): Shard },
+    self: Shard,
+  ) {
+    const { name = '' } = ctx.id
+    const network = networkOfRoom(name)
+    this.index = Number(name.slice(network.length + 1))
+    this.#others = new OrderedCalls((index) =>
+      namespace.getByName(roomObjectName(network, `${index}`)),
+    )
+    this.#self = self
+  }
+
+  /**
+   * Calls another shard of the same network by its index. A call to this shard itself runs
+   * synchronously.
+   */
+  call<Result>(
+    shardIndex: number,
+    use: (shard: Shard) => Promise<Result> | Result,
+  ): Promise<Result> | Result {
+    if (shardIndex === this.index) {
+      return use(this.#self)
+    }
+
+    return this.#others.call(shardIndex, use)
   }
 }

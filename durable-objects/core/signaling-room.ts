@@ -6,16 +6,12 @@
 // which says what its user may do and until when. Features such as monitoring follow the room's
 // effects through *observers*.
 
-import type { RevokedUser } from '../../protocol/core/access/grant.ts'
-import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
-import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
 import { getSocketsPerAddressMax } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { memoized } from '../../protocol/core/edge/settings/setting-types.ts'
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import {
   ROOM_SETTINGS,
@@ -30,14 +26,14 @@ import type {
 import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
 import type { ConnectedMember, Endpoint } from '../../protocol/core/room/server/member.ts'
 import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
-import { tryDecodeFeatureMessage } from '../../protocol/core/wire/feature-message.ts'
 import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
 import { accessFrame, type Connection, Connections } from './connections.ts'
-import { EdgeObject } from './edge-object.ts'
-import type { BanTest, ObservedRoom, Refusal, RoomObserver } from './feature.ts'
+import type { ObservedRoom, Refusal } from './feature.ts'
 import { FrameBatcher } from './frame-batcher.ts'
 import type { LeasedSockets } from './leased-sockets.ts'
 import { renewedPassFrame } from './pass-renewal.ts'
+import { RoomObservers } from './room-observers.ts'
+import { RoomRights } from './room-rights.ts'
 import { SocketObject } from './socket-object.ts'
 import { ABNORMAL_CLOSURE, type Closure, type SocketSettings } from './sockets.ts'
 import { BAD_REQUEST, BUSY, type Upgrade } from './upgrade.ts'
@@ -53,8 +49,8 @@ export class SignalingRoom extends SocketObject<Settings> {
   readonly #machine: RoomMachine
   readonly #batcher: FrameBatcher
   readonly #drops = new DropCounts()
-  /** The features that observe this room, keyed by name. */
-  readonly #observers = new Map<string, RoomObserver>()
+  readonly #rights: RoomRights
+  readonly #observers = new RoomObservers()
   #awakeUntilMs = 0
   #awakeTimer: ReturnType<typeof setTimeout> | undefined
 
@@ -63,8 +59,8 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#connections = new Connections(ctx, env, {
       beforeClose: (connection, closure) => this.#onClosed(connection, closure),
       onPeerClosed: (peer) => this.#dispatch({ kind: 'ban', peer }),
-      onAccessChanged: (connection, lease) => this.#announceNewAccess(connection, lease),
-      onRevoked: (user) => this.#banAbsentDevices(user),
+      onAccessChanged: (connection, lease) => this.#rights.announceChange(connection, lease),
+      onRevoked: (user) => this.#rights.banAbsentDevices(user),
     })
 
     this.sockets = this.#connections.sockets
@@ -76,36 +72,10 @@ export class SignalingRoom extends SocketObject<Settings> {
       this.#dispatch({ kind: 'slowReader', member: connection.member }),
     )
 
-    const room = this.#createObservedRoom(network)
-    for (const feature of EdgeObject.features) {
-      const observer = feature.observeRoom?.(room)
-      if (observer !== undefined) {
-        this.#observers.set(feature.name, observer)
-      }
-    }
-  }
-
-  /** Returns the part of this room that features may use. */
-  #createObservedRoom(network: string): ObservedRoom {
-    const connections = this.#connections
-
-    return {
-      ctx: this.ctx,
-      env: this.env,
-      network,
-      close: (peer, refusal) => this.sockets.closePeer(peer, refusal),
-      get memberCount() {
-        return connections.count
-      },
-      hasClosedStale: () => this.sockets.hasClosedStale,
-      members: () => connections.all(),
-      regionOf: (member) => connections.regionOf(member),
-      payerOf: (member) => connections.payerOf(member),
-      noteOf: (member) => connections.noteOf(member),
-      saveNote: (member, note) => connections.saveNote(member, note),
-      leaseOf: (member) => connections.leaseOf(member),
-      banWhere: (isBanned, refusal) => this.#banWhere(isBanned, refusal),
-    }
+    this.#rights = new RoomRights(this.#connections, this.#batcher, (input) =>
+      this.#dispatch(input),
+    )
+    this.#observers.attachTo(this.#createObservedRoom(network))
   }
 
   // ---- socket events ----------------------------------------------------------------------------
@@ -121,11 +91,9 @@ export class SignalingRoom extends SocketObject<Settings> {
       return BUSY
     }
 
-    for (const observer of this.#observers.values()) {
-      const refusal = observer.admit?.(join, lease)
-      if (refusal !== undefined) {
-        return refusal
-      }
+    const refusal = this.#observers.admit(join, lease)
+    if (refusal !== undefined) {
+      return refusal
     }
 
     const access = lease && accessFrame(join, lease)
@@ -144,7 +112,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   protected override onRefused({ code }: Refusal): void {
-    this.#notifyObservers([{ kind: 'refuseJoin', code }], Date.now())
+    this.#observers.notify([{ kind: 'refuseJoin', code }], Date.now())
   }
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
@@ -200,7 +168,7 @@ export class SignalingRoom extends SocketObject<Settings> {
    * in this room.
    */
   callFeature(feature: string, data: unknown): void {
-    this.#observers.get(feature)?.call?.(data)
+    this.#observers.call(feature, data)
   }
 
   /** Called by the health route to check that objects of this class are working. */
@@ -229,7 +197,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       this.#reportToAdmissions(input.from, effects)
     }
 
-    this.#notifyObservers(effects, nowMs)
+    this.#observers.notify(effects, nowMs)
     this.#stayAwake(nowMs)
   }
 
@@ -323,7 +291,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
 
     if (upgrade.lease !== undefined) {
-      this.#announceAccess(connection, upgrade.lease)
+      this.#rights.announceJoiner(connection, upgrade.lease)
     }
   }
 
@@ -366,66 +334,30 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#awakeTimer = untilMs > nowMs ? setTimeout(() => {}, untilMs - nowMs) : undefined
   }
 
-  // ---- access -----------------------------------------------------------------------------------
-
-  /**
-   * Sends a new member's rights to the existing members, and sends the existing members' rights to
-   * the new member. This must happen before the join is announced and the roster is sent.
-   */
-  #announceAccess(joiner: Connection, lease: Lease): void {
-    this.#batcher.sendAll(joiner, accessFrame(joiner.member, lease))
-    for (const [socket, { member }] of this.sockets.all) {
-      const memberLease = this.sockets.leaseOf(socket)
-      if (memberLease !== undefined) {
-        this.#batcher.send(joiner, accessFrame(member, memberLease))
-      }
-    }
-  }
-
-  /** Tells everyone that a member's rights have changed with the renewal of its lease. */
-  #announceNewAccess(connection: Connection, lease: Lease): void {
-    this.#batcher.begin(Date.now())
-    this.#batcher.sendAll(undefined, accessFrame(connection.member, lease))
-    this.#batcher.end()
-  }
-
-  /** Bans the matching members, both the connected ones and those that have no socket right now. */
-  #banWhere(isBanned: BanTest, refusal: Refusal): void {
-    for (const member of [...this.#connections.all()]) {
-      if (isBanned(member.peer, this.#connections.leaseOf(member))) {
-        this.sockets.closePeer(member.peer, refusal)
-      }
-    }
-
-    this.#banAbsentWhere(isBanned)
-  }
-
-  /**
-   * After a revocation, bans the user's members that have no socket right now. Otherwise a revoked
-   * device could drop its socket to avoid the check, and keep its links and its key.
-   */
-  #banAbsentDevices({ userId, peerIds }: RevokedUser): void {
-    this.#banAbsentWhere((peer, lease) => {
-      const isRevokedPeer = peerIds.includes(peerIdText(peer))
-      return isRevokedPeer || parseJsonFields(lease?.user ?? '')?.userId === userId
-    })
-  }
-
-  /**
-   * Bans the matching members that have no socket. Such a member has no lease, so the test is given
-   * the member's last `access` frame, which describes the same user.
-   */
-  #banAbsentWhere(isBanned: BanTest): void {
-    this.#dispatch({
-      kind: 'banWhere',
-      isBanned: (peer, access) => {
-        const frame = tryDecode(access)
-        return isBanned(peer, frame?.kind === 'access' ? frame : undefined)
-      },
-    })
-  }
-
   // ---- features ---------------------------------------------------------------------------------
+
+  /** Returns the part of this room that features may use. */
+  #createObservedRoom(network: string): ObservedRoom {
+    const connections = this.#connections
+
+    return {
+      ctx: this.ctx,
+      env: this.env,
+      network,
+      close: (peer, refusal) => this.sockets.closePeer(peer, refusal),
+      get memberCount() {
+        return connections.count
+      },
+      hasClosedStale: () => this.sockets.hasClosedStale,
+      members: () => connections.all(),
+      regionOf: (member) => connections.regionOf(member),
+      payerOf: (member) => connections.payerOf(member),
+      noteOf: (member) => connections.noteOf(member),
+      saveNote: (member, note) => connections.saveNote(member, note),
+      leaseOf: (member) => connections.leaseOf(member),
+      banWhere: (isBanned, refusal) => this.#rights.banWhere(isBanned, refusal),
+    }
+  }
 
   /**
    * Reports a member's activity and dropped frames to features such as the blacklist. Activity
@@ -450,25 +382,15 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
   }
 
-  #notifyObservers(effects: readonly RoomEffect[], nowMs: number): void {
-    for (const observer of this.#observers.values()) {
-      observer.observe(effects, nowMs)
-    }
-  }
-
   /** Counts a frame that was dropped outside the state machine. */
   #countDrop(reason: DropReason, times: number, nowMs: number): void {
     this.#drops.count(reason, times)
-    this.#notifyObservers([{ kind: 'drop', reason, times }], nowMs)
+    this.#observers.notify([{ kind: 'drop', reason, times }], nowMs)
   }
 
   /** A message that is malformed, or names no feature that takes messages, counts as an offence. */
   #deliverToFeature(from: ConnectedMember, message: Uint8Array, nowMs: number): void {
-    const { feature = '', bytes = message } = tryDecodeFeatureMessage(message) ?? {}
-    const observer = this.#observers.get(feature)
-
-    const reason =
-      observer?.receive === undefined ? 'unexpected' : observer.receive(from, bytes, nowMs)
+    const reason = this.#observers.deliver(from, message, nowMs)
     if (reason === undefined) {
       return
     }

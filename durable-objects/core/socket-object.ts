@@ -5,9 +5,11 @@
 import type { RevokedUser, SocketHolder } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
-import { EdgeObject, tracedFetch } from './edge-object.ts'
+import { EdgeObject } from './edge-object.ts'
 import type { Refusal } from './feature.ts'
+import type { RenewalOutcome } from './leased-sockets.ts'
 import { ABNORMAL_CLOSURE, type SocketSettings, type Sockets } from './sockets.ts'
+import { tracedFetch } from './tracing.ts'
 import { Upgrade } from './upgrade.ts'
 
 /**
@@ -16,7 +18,7 @@ import { Upgrade } from './upgrade.ts'
  */
 interface Leases {
   closeExpired(): void
-  renew(id: string, lease: Lease): Promise<boolean>
+  renew(id: string, lease: Lease): Promise<RenewalOutcome>
 }
 
 /** Only the Worker calls `fetch`, after it has admitted the client. */
@@ -87,10 +89,11 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
 
   /**
    * Called by the Worker, after it has checked a client's access again. Resolves to false if the
-   * token has been revoked, which the Worker may not know yet.
+   * object finds that the token has been revoked, which the Worker may not know yet.
    */
   async renewLease(id: string, lease: Lease): Promise<boolean> {
-    return (await this.sockets.renew?.(id, lease)) ?? true
+    const outcome = await this.sockets.renew?.(id, lease)
+    return outcome !== 'revoked'
   }
 
   /** This method and the next are called by the feature that revokes users' tokens. */

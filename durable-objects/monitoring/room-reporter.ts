@@ -25,9 +25,9 @@ import {
   type ReportedSpan,
   tryDecodeTelemetry,
 } from '../../protocol/monitoring/telemetry.ts'
-import { exportSpans, type TraceSettings } from '../core/edge-object.ts'
 import type { ObservedRoom, RoomObserver } from '../core/feature.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
+import { exportSpans, type TraceSettings } from '../core/tracing.ts'
 
 /** Drop reasons that count as failed deliveries. All other reasons count as refusals. */
 const UNDELIVERED: ReadonlySet<DropReason> = new Set<DropReason>([

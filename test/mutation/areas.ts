@@ -46,7 +46,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
         'compat-clients.ts',
       ),
       'workers/core/admin-token.ts',
-      'workers/core/admission.ts authenticateRequest authenticate',
+      'workers/core/authentication.ts authenticateRequest authenticate',
       'client/create-token.ts',
     ],
     tests: ['test/core/access/{rules,create-token}.test.ts', 'test/core/access/*.worker.test.ts'],

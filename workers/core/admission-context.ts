@@ -93,9 +93,10 @@ export async function admissionContext(env: Env): Promise<AdmissionContext> {
 async function nativeSuite(): Promise<AdmissionSuite> {
   try {
     return await platformSuite(subtle)
-  } catch {
+  } catch (cause) {
     throw new Misconfigured(
       'this runtime has no ML-DSA-65: wrangler.toml must set the flag webcrypto_modern_algorithms',
+      { cause },
     )
   }
 }

@@ -11,28 +11,24 @@ import { routePath } from 'hono/route'
 import { TrieRouter } from 'hono/router/trie-router'
 import { LOCAL_EDGE, type LocalEdge } from '../../protocol/core/access/server.ts'
 import { noteAuthorizeHook } from '../../protocol/core/admission/fingerprint.ts'
-import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
-import { untilTomorrowMs } from '../../protocol/core/edge/budget/machine.ts'
-import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import { memoized, problemsIn } from '../../protocol/core/edge/settings/setting-types.ts'
 import { markLocal } from './access/local-requests.ts'
-import { checkAccess } from './access/route-access.ts'
 import { completeAudit } from './audit.ts'
+import { errorResponse, refuseUnrouted } from './error-responses.ts'
 import type { Authorize, Edge, EdgeContext, EdgeFeature, Env, Exchange, Route } from './feature.ts'
-import { firstRefusal } from './feature.ts'
+import { firstRefusal } from './feature-hooks.ts'
 import { getBreakers, isolate } from './metrics/counters.ts'
-import { measure } from './metrics/middleware.ts'
+import { measure, startMeter } from './metrics/middleware.ts'
 import { meterObjects } from './metrics/object-calls.ts'
 import { missingBinding, refuseDisabled, refuseUnlistedNetwork } from './middleware/enabled.ts'
 import { shedEarly, shedLoad } from './middleware/load-shedding.ts'
 import { checkRates } from './middleware/rate-limit.ts'
-import { checkRequest, METHODS } from './middleware/request-filter.ts'
+import { checkRequest } from './middleware/request-filter.ts'
 import { responseHeaders } from './middleware/response-headers.ts'
-import { isUpgrade, Misconfigured, refuse, setSocketRefusal, Unavailable } from './refusal.ts'
-import { networkName } from './schema.ts'
+import { isUpgrade, refuse, setSocketRefusal } from './refusal.ts'
+import { checkRoute } from './route-checks.ts'
 import { settings, turnProblem } from './settings/settings.ts'
-import { checkBody, checkParameters } from './validation.ts'
 import { isRehearsal, warmUp } from './warm-up.ts'
 
 /**
@@ -66,6 +62,7 @@ interface EdgeParts {
   readonly authorize: Authorize | undefined
   /** Describes the first invalid setting, if there is one. */
   findProblem(env: Env): string | undefined
+  /** Handles a request that the edge makes to itself, such as for a tunnelled socket. */
   fetchSelf(request: Request, env: Env, context: EdgeContext['executionCtx']): Promise<Response>
 }
 
@@ -167,10 +164,11 @@ function contextMiddleware({ features, routes, authorize, findProblem, fetchSelf
       c.set('settings', validSettings)
     }
 
-    return measure(c, pattern, next, validSettings, (meter) => {
-      c.set('meter', meter)
-      c.env = wrapBindings(c.env, meter)
-    })
+    const meter = startMeter(c, validSettings)
+    c.set('meter', meter)
+    c.env = wrapBindings(c.env, meter)
+
+    return measure(c, pattern, next, validSettings)
   }
 }
 
@@ -204,43 +202,8 @@ function serveLocally(worker: ReturnType<typeof createEdge>): void {
   Reflect.set(globalThis, LOCAL_EDGE, localEdge)
 }
 
-/** Answers the requests that no route has handled. */
-function refuseUnrouted(app: Hono<Edge>, routes: object): void {
-  for (const [path, methods] of methodsByPath(routes)) {
-    app.all(path, (c) =>
-      refuse(c, 405, 'method-not-allowed', `${c.req.method} is not served here; use ${methods}`, {
-        headers: { Allow: methods },
-      }),
-    )
-  }
-
-  app.notFound((c) => refuse(c, 404, 'not-found', `nothing is served at ${c.req.path}`))
-}
-
 function applyFeatureFilters(c: EdgeContext): Promise<Response | undefined> {
   return firstRefusal(c.get('features'), (feature) => feature.filter?.(c))
-}
-
-/** Turns an error that a handler threw into a refusal. Unexpected errors reveal no details. */
-function errorResponse(error: Error, c: EdgeContext): Response {
-  const quota = findQuotaProblem(error)
-  if (quota !== undefined) {
-    return refuse(c, 429, 'quota', quota, {
-      retryAfterMs: untilTomorrowMs(Date.now()),
-      detail: quota,
-    })
-  }
-
-  if (error instanceof Unavailable) {
-    return refuse(c, 503, 'unavailable', error.message, { retryAfterMs: error.retryAfterMs })
-  }
-
-  if (error instanceof Misconfigured) {
-    return refuse(c, 500, 'misconfigured', error.message)
-  }
-
-  const advice = `look in its log for request ${c.get('requestId')}`
-  return refuse(c, 500, 'internal', `the edge failed to handle the request; ${advice}`)
 }
 
 /**
@@ -270,50 +233,4 @@ function settingsChecker(features: readonly EdgeFeature[]): (env: Env) => string
     const [invalidSetting] = problemsIn(table, env as unknown as Record<string, unknown>)
     return invalidSetting ?? turnProblem(settings(env)) ?? missingBinding(env)
   })
-}
-
-/** Returns the value of the `Allow` header for each path. */
-function methodsByPath(routes: object): Map<string, string> {
-  const allowHeaders = new Map<string, string>()
-
-  for (const methodAndPath of Object.keys(routes)) {
-    const [, path = ''] = methodAndPath.split(' ')
-    const isServed = (method: string) => `${method === 'HEAD' ? 'GET' : method} ${path}` in routes
-    allowHeaders.set(path, [...METHODS.filter(isServed), 'OPTIONS'].join(', '))
-  }
-
-  return allowHeaders
-}
-
-/** Checks a request against the declaration of its route. */
-export async function checkRoute(c: EdgeContext, route: Route): Promise<Response | undefined> {
-  const invalid = checkParameters(c, route)
-  if (invalid !== undefined) {
-    return invalid
-  }
-
-  const isSocketOnly = 101 in route.responses && !(200 in route.responses)
-  if (isSocketOnly && !isUpgrade(c.req.raw)) {
-    return refuse(c, 426, 'upgrade-required', 'this route is a WebSocket', {
-      headers: { Upgrade: 'websocket' },
-    })
-  }
-
-  const network = requestedNetwork(c, route)
-  if (network !== undefined) {
-    c.set('network', network)
-  }
-
-  // The body is read only after the caller has been admitted.
-  const refusal = (await checkAccess(c, route)) ?? (await route.authenticate?.(c))
-  return refusal ?? checkBody(c, route)
-}
-
-/** The network comes from the standard `network` parameter, or else from the route's own rule. */
-function requestedNetwork(c: EdgeContext, route: Route): string | undefined {
-  if (route.query?.network === networkName) {
-    return c.req.query('network') ?? DEFAULT_NETWORK
-  }
-
-  return route.network?.(c)
 }

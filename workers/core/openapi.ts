@@ -93,29 +93,7 @@ export function openApiDocument(features: readonly EdgeFeature[], { strict = fal
     }
   }
 
-  const schemas: Record<string, unknown> = {}
-
-  /** Moves each schema that has a title into `components`, and leaves a reference in its place. */
-  const extractTitled = (_: string, value: unknown): unknown => {
-    const { title, ...schema } = (value ?? {}) as {
-      title?: unknown
-      additionalProperties?: unknown
-    }
-    if (!strict && schema.additionalProperties === false) {
-      delete schema.additionalProperties
-    }
-
-    if (typeof title !== 'string') {
-      const isObject = value !== null && typeof value === 'object' && !Array.isArray(value)
-      return isObject ? schema : value
-    }
-
-    schemas[title] ??= JSON.parse(JSON.stringify(schema, extractTitled))
-    return { $ref: `#/components/schemas/${title}` }
-  }
-
-  // `JSON.stringify` calls its replacer for every nested value, which saves us a tree walk.
-  const pathsWithReferences = JSON.parse(JSON.stringify(paths, extractTitled))
+  const { pathsWithReferences, schemas } = extractTitledSchemas(paths, { strict })
   return {
     openapi: '3.1.0',
     info: {
@@ -129,6 +107,34 @@ export function openApiDocument(features: readonly EdgeFeature[], { strict = fal
     paths: pathsWithReferences,
     components: { schemas, securitySchemes: SECURITY },
   }
+}
+
+/** Collects the schemas that have a title, and leaves a reference in the place of each. */
+function extractTitledSchemas(paths: Json, { strict }: { strict: boolean }) {
+  const schemas: Record<string, unknown> = {}
+
+  // `JSON.stringify` calls its replacer for every nested value, which saves us a tree walk.
+  const rewrite = (tree: Json): Json => JSON.parse(JSON.stringify(tree, replacer))
+
+  function replacer(_key: string, value: unknown): unknown {
+    if (value === null || typeof value !== 'object' || Array.isArray(value)) {
+      return value
+    }
+
+    const { title, ...schema } = value as Record<string, unknown>
+    if (!strict && schema.additionalProperties === false) {
+      delete schema.additionalProperties
+    }
+
+    if (typeof title !== 'string') {
+      return schema
+    }
+
+    schemas[title] ??= rewrite(schema)
+    return { $ref: `#/components/schemas/${title}` }
+  }
+
+  return { pathsWithReferences: rewrite(paths), schemas }
 }
 
 function describeOperation(methodAndPath: string, tag: string, route: Route): Json {

@@ -13,32 +13,7 @@ import type { EdgeContext, Route } from './feature.ts'
 import { awaitBody } from './middleware/load-shedding.ts'
 import { refuse } from './refusal.ts'
 import { JSON_TYPE, OCTETS, type Schema } from './schema.ts'
-
-/**
- * The JSON Schema keywords that request schemas may use. A test fails if a route uses any other
- * keyword.
- */
-interface Keywords {
-  readonly type?: string
-  readonly const?: unknown
-  readonly enum?: readonly unknown[]
-  readonly anyOf?: readonly Schema[]
-  readonly minimum?: number
-  readonly maximum?: number
-  readonly pattern?: string
-  readonly maxLength?: number
-  readonly items?: Schema
-  readonly minItems?: number
-  readonly maxItems?: number
-  readonly properties?: Readonly<Record<string, Schema>>
-  readonly required?: readonly string[]
-  readonly additionalProperties?: Schema | false
-  /**
-   * Describes a valid value in error messages. If it is absent, the error quotes the pattern
-   * instead.
-   */
-  readonly $comment?: string
-}
+import { findProblem } from './schema-problems.ts'
 
 /** Refuses a request whose path, query or headers do not match the route's schemas. */
 export function checkParameters(c: EdgeContext, route: Route): Response | undefined {
@@ -66,6 +41,30 @@ export function checkParameters(c: EdgeContext, route: Route): Response | undefi
   }
 
   return undefined
+}
+
+/** `values` has one text for each time that the parameter occurs. A missing parameter is valid. */
+function findParameterProblem(
+  schema: Schema,
+  values: readonly string[],
+  name: string,
+): string | undefined {
+  const [value] = values
+  if (value === undefined) {
+    return undefined
+  }
+
+  if (schema.type === 'array') {
+    return findProblem(schema, values, name)
+  }
+
+  // Reject repeated parameters, because parsers disagree about which value to use.
+  if (values.length > 1) {
+    return `${name} must be given only once`
+  }
+
+  const isInteger = schema.type === 'integer' && /^\d+$/.test(value)
+  return findProblem(schema, isInteger ? Number(value) : value, name)
 }
 
 /**
@@ -124,17 +123,32 @@ export async function readBody(
   bytesMax = REQUEST_BYTES_MAX,
 ): Promise<Uint8Array | Response> {
   const expectedBytes = Number(c.req.header('Content-Length') ?? bytesMax)
-  // The result is the body, an error if the upload broke off, or undefined if it is too large.
-  const arriving = readStream(openBody(c.req.raw), bytesMax).catch(
-    (cause) => new Error(String(cause)),
-  )
-
-  const body = await awaitBody(c, arriving, expectedBytes)
-  if (body instanceof Error) {
-    return refuse(c, 400, 'malformed', `the body did not arrive completely (${body.message})`)
+  const upload = await awaitBody(c, receiveBody(c.req.raw, bytesMax), expectedBytes)
+  if (upload instanceof Response) {
+    return upload
   }
 
-  return body ?? refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
+  switch (upload.kind) {
+    case 'complete':
+      return upload.bytes
+    case 'too-large':
+      return refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
+    case 'broken':
+      return refuse(c, 400, 'malformed', `the body did not arrive completely (${upload.cause})`)
+  }
+}
+
+type Upload =
+  | { readonly kind: 'complete'; readonly bytes: Uint8Array }
+  | { readonly kind: 'too-large' }
+  | { readonly kind: 'broken'; readonly cause: string }
+
+/** Never rejects, because an upload that breaks off is the client's fault and not the edge's. */
+function receiveBody(request: Request, bytesMax: number): Promise<Upload> {
+  return readStream(openBody(request), bytesMax).then<Upload, Upload>(
+    (bytes) => (bytes === undefined ? { kind: 'too-large' } : { kind: 'complete', bytes }),
+    (error) => ({ kind: 'broken', cause: String(error) }),
+  )
 }
 
 /**
@@ -169,149 +183,4 @@ function openBody({ body, headers }: Request): ByteStream | null {
   }
 
   return { getReader: () => ({ read, cancel: () => reader.cancel() }) }
-}
-
-/** `values` has one text for each time that the parameter occurs. A missing parameter is valid. */
-function findParameterProblem(
-  schema: Schema,
-  values: readonly string[],
-  name: string,
-): string | undefined {
-  const [value] = values
-  if (value === undefined) {
-    return undefined
-  }
-
-  if (schema.type === 'array') {
-    return findProblem(schema, values, name)
-  }
-
-  // Reject repeated parameters, because parsers disagree about which value to use.
-  if (values.length > 1) {
-    return `${name} must be given only once`
-  }
-
-  const isInteger = schema.type === 'integer' && /^\d+$/.test(value)
-  return findProblem(schema, isInteger ? Number(value) : value, name)
-}
-
-/**
- * Describes the first part of `value` that does not match the schema, or returns undefined if it is
- * valid.
- */
-function findProblem(schema: Schema, value: unknown, name: string): string | undefined {
-  const keywords = schema as Keywords
-
-  const allowedValues = 'const' in keywords ? [keywords.const] : keywords.enum
-  if (allowedValues !== undefined) {
-    return allowedValues.includes(value)
-      ? undefined
-      : `${name} must be ${allowedValues.join(' or ')}`
-  }
-
-  if (keywords.anyOf !== undefined) {
-    const problems = keywords.anyOf.map((option) => findProblem(option, value, name))
-    return problems.includes(undefined) ? undefined : problems[0]
-  }
-
-  switch (keywords.type) {
-    case 'null':
-      return value === null ? undefined : `${name} must be null`
-
-    case 'boolean':
-      return typeof value === 'boolean' ? undefined : `${name} must be true or false`
-
-    case 'integer':
-    case 'number':
-      return findNumberProblem(keywords, value, name)
-
-    case 'string':
-      return findStringProblem(keywords, value, name)
-
-    case 'array':
-      return findListProblem(keywords, value, name)
-
-    default:
-      return findObjectProblem(keywords, value, name)
-  }
-}
-
-function findNumberProblem(keywords: Keywords, value: unknown, name: string): string | undefined {
-  const { type, minimum = 0, maximum = Number.MAX_SAFE_INTEGER } = keywords
-
-  const hasRightType = typeof value === 'number' && (type === 'number' || Number.isInteger(value))
-  if (hasRightType && value >= minimum && value <= maximum) {
-    return undefined
-  }
-
-  const expected = type === 'number' ? 'a number' : 'a whole number'
-  return `${name} must be ${expected} from ${minimum} to ${maximum}`
-}
-
-function findStringProblem(keywords: Keywords, value: unknown, name: string): string | undefined {
-  const { pattern, maxLength = Number.POSITIVE_INFINITY, $comment } = keywords
-  if (typeof value !== 'string') {
-    return `${name} must be a string`
-  }
-
-  if (value.length > maxLength) {
-    return `${name} must have at most ${maxLength} characters`
-  }
-
-  if (pattern === undefined || new RegExp(pattern, 'u').test(value)) {
-    return undefined
-  }
-
-  const expected = $comment ?? `a string that matches ${pattern}`
-  return `${name} must be ${expected}`
-}
-
-function findListProblem(keywords: Keywords, values: unknown, name: string): string | undefined {
-  if (!Array.isArray(values)) {
-    return `${name} must be a list`
-  }
-
-  const { items, minItems = 0, maxItems = Number.POSITIVE_INFINITY } = keywords
-  if (values.length < minItems) {
-    return `${name} must have at least ${minItems} items`
-  }
-
-  if (values.length > maxItems) {
-    return `${name} must have at most ${maxItems} items`
-  }
-
-  for (const [index, item] of values.entries()) {
-    const problem = items && findProblem(items, item, `${name}[${index}]`)
-    if (problem !== undefined) {
-      return problem
-    }
-  }
-
-  return undefined
-}
-
-function findObjectProblem(keywords: Keywords, value: unknown, name: string): string | undefined {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) {
-    return `${name} must be an object`
-  }
-
-  const { properties = {}, required = [], additionalProperties } = keywords
-  const missing = required.find((field) => !Object.hasOwn(value, field))
-  if (missing !== undefined) {
-    return `${name} must have the field ${missing}`
-  }
-
-  for (const [field, fieldValue] of Object.entries(value)) {
-    const schema = Object.hasOwn(properties, field) ? properties[field] : additionalProperties
-    if (schema === false) {
-      return `${name} may only have the fields ${Object.keys(properties).join(', ')}`
-    }
-
-    const problem = schema && findProblem(schema, fieldValue, `${name}.${field}`)
-    if (problem !== undefined) {
-      return problem
-    }
-  }
-
-  return undefined
 }

@@ -77,18 +77,12 @@ function startTimer(
 ): number {
   const id = ++lastTimerId
   const timer: Timer = { dueAtMs: Date.now() + delayMs, release: clock.onTimer() }
-  const wait = () => {
-    timer.systemId = system.setTimeout(check, Math.min(POLL_MS, timer.dueAtMs - Date.now()))
-  }
-  const check = () => {
-    if (Date.now() < timer.dueAtMs) {
-      return wait()
-    }
 
+  function fire(): void {
     timer.dueAtMs = Date.now() + Math.max(1, delayMs)
 
     if (repeats) {
-      wait()
+      pollUntilDue(timer, fire)
     }
 
     try {
@@ -101,8 +95,14 @@ function startTimer(
   }
 
   timers.set(id, timer)
-  wait()
+  pollUntilDue(timer, fire)
   return id
+}
+
+/** Checks the clock at short intervals, because it may jump at any moment. */
+function pollUntilDue(timer: Timer, onDue: () => void): void {
+  const check = () => (Date.now() < timer.dueAtMs ? pollUntilDue(timer, onDue) : onDue())
+  timer.systemId = system.setTimeout(check, Math.min(POLL_MS, timer.dueAtMs - Date.now()))
 }
 
 function removeTimer(id: number): void {

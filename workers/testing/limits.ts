@@ -8,7 +8,7 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import type { PlatformOptions } from '../../protocol/testing/controls.ts'
 import { invocations } from './accounting.ts'
-import { intercept } from './storage.ts'
+import { intercept } from './intercept.ts'
 
 type Plan = PlatformOptions['plan']
 

@@ -15,8 +15,9 @@ import {
   ObjectRecord,
 } from './accounting.ts'
 import { clock, system } from './clock.ts'
+import { intercept } from './intercept.ts'
 import { limitStorage } from './limits.ts'
-import { intercept, meterStorage } from './storage.ts'
+import { meterStorage } from './storage.ts'
 
 /** Maximum number of Durable Object calls per invocation. */
 const OBJECT_CALLS_MAX = { free: 1_000, paid: 10_000 }
@@ -44,30 +45,46 @@ function getRecord(className: string, binding: string, id: DurableObjectId): Obj
 
 /** Returns the bindings that the edge sees in place of workerd's. */
 export function meteredNamespaces(namespaces: Namespaces, options: PlatformOptions): object {
-  const metered = ([binding, className]: [string, string]) => {
+  const bindings: Record<string, object> = {}
+
+  for (const [binding, className] of Object.entries(options.classes)) {
     const namespace = namespaces[binding] as Namespaces[string]
-    const get = (id: DurableObjectId) => {
-      const target = { stub: namespace.get(id), object: getRecord(className, binding, id) }
-      // A stub must have no `then`, or awaiting it would count as a call.
-      const method = (name: string | symbol) =>
-        typeof name === 'string' && name !== 'then'
-          ? (...args: unknown[]) => callObject(target, name, args, options)
-          : undefined
+    const get = (id: DurableObjectId) =>
+      meteredStub({ stub: namespace.get(id), object: getRecord(className, binding, id) }, options)
 
-      return new Proxy({}, { get: (_, name) => method(name) })
+    bindings[binding] = {
+      [Symbol.toStringTag]: 'DurableObjectNamespace',
+      get,
+      getByName: (name: string) => get(namespace.idFromName(name)),
+      idFromName: (name: string) => namespace.idFromName(name),
     }
-
-    const idFromName = (name: string) => namespace.idFromName(name)
-    const getByName = (name: string) => get(idFromName(name))
-    return [binding, { [Symbol.toStringTag]: 'DurableObjectNamespace', get, getByName, idFromName }]
   }
 
-  return Object.fromEntries(Object.entries(options.classes).map(metered))
+  return bindings
+}
+
+interface CallTarget {
+  readonly stub: DurableObjectStub<ObjectHost>
+  readonly object: ObjectRecord
+}
+
+/** Returns a stub that sends every method call through `callObject`. */
+function meteredStub(target: CallTarget, options: PlatformOptions): object {
+  const getMethod = (_: object, name: string | symbol) => {
+    // A stub must have no `then`, or awaiting it would count as a call.
+    if (typeof name !== 'string' || name === 'then') {
+      return undefined
+    }
+
+    return (...args: unknown[]) => callObject(target, name, args, options)
+  }
+
+  return new Proxy({}, { get: getMethod })
 }
 
 /** Forwards a call to an object, with Cloudflare's limits and latency, and records it. */
 async function callObject(
-  { stub, object }: { readonly stub: DurableObjectStub<ObjectHost>; readonly object: ObjectRecord },
+  { stub, object }: CallTarget,
   method: string,
   args: readonly unknown[],
   { latencyMs, plan }: PlatformOptions,

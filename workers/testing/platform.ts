@@ -277,18 +277,14 @@ export class Platform implements Controls, Housekeeping {
    * alarms.
    */
   async #catchUp(): Promise<void> {
-    // This is infinite for an object that is hibernating or runs the current deployment.
-    const outdatedSinceMs = ({ version }: ObjectRecord) =>
-      this.#replacedAtMs[version ?? -1] ?? Number.POSITIVE_INFINITY
-
     await this.#hibernate((object) => {
       const hasIdledLongEnough = object.billedUntilMs + HIBERNATE_AFTER_MS <= Date.now()
-      const isOutdated = outdatedSinceMs(object) <= Date.now()
+      const isOutdated = this.#outdatedSinceMs(object) <= Date.now()
       return hasIdledLongEnough || isOutdated
     })
 
     for (const object of objects.values()) {
-      if (outdatedSinceMs(object) + UPDATE_DELAY_MS <= Date.now()) {
+      if (this.#outdatedSinceMs(object) + UPDATE_DELAY_MS <= Date.now()) {
         // This call resets the object, and therefore always fails.
         await this.#getStub(object)
           .reset()
@@ -301,6 +297,12 @@ export class Platform implements Controls, Housekeeping {
         await this.#getStub(object).runDueAlarm()
       }
     }
+  }
+
+  /** Returns Infinity for an object that is hibernating or runs the current deployment. */
+  #outdatedSinceMs({ version }: ObjectRecord): number {
+    const replacedAtMs = version === undefined ? undefined : this.#replacedAtMs[version]
+    return replacedAtMs ?? Number.POSITIVE_INFINITY
   }
 
   /** Evicts the chosen objects if they are idle, and returns how many were running. */

@@ -7,21 +7,10 @@
 
 import { checkLimits, count, invocations, ledger, type ObjectRecord } from './accounting.ts'
 import { clock } from './clock.ts'
+import { intercept } from './intercept.ts'
 
-type Method = (...args: unknown[]) => unknown
 /** Bills rows to the current invocation. `rows` is read later, once the count is final. */
 type Bill = (counter: 'rowsRead' | 'rowsWritten', rows: () => number) => void
-
-/** Replaces a method of one object with a wrapper that receives the original method. */
-export function intercept(
-  target: object,
-  name: string,
-  around: (call: Method, ...args: never[]) => unknown,
-) {
-  const methods = target as Record<string, Method>
-  const original = (methods[name] as Method).bind(target)
-  methods[name] = (...args) => around(original, ...(args as never[]))
-}
 
 export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord): void {
   const measureSize = () => {
@@ -57,6 +46,10 @@ export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord
     measureSize()
   })
 
+  meterAlarm(storage, object, bill)
+}
+
+function meterAlarm(storage: DurableObjectStorage, object: ObjectRecord, bill: Bill): void {
   intercept(storage, 'getAlarm', async (get) =>
     object.alarmAtMs === undefined ? get() : object.alarmAtMs,
   )
@@ -108,12 +101,12 @@ function meterSql(storage: DurableObjectStorage, bill: Bill): void {
 function meterKeys(store: object, bill: Bill): void {
   // Each method, the counter that it is billed to, and any further limit that can refuse it.
   const operations = [
-    ['get', 'rowsRead'],
-    ['put', 'rowsWritten', 'storedBytes'],
-    ['delete', 'rowsWritten'],
+    { name: 'get', counter: 'rowsRead', otherLimits: [] },
+    { name: 'put', counter: 'rowsWritten', otherLimits: ['storedBytes'] },
+    { name: 'delete', counter: 'rowsWritten', otherLimits: [] },
   ] as const
 
-  for (const [name, counter, ...otherLimits] of operations) {
+  for (const { name, counter, otherLimits } of operations) {
     intercept(store, name, (call, keys: string | object, ...rest: unknown[]) => {
       checkLimits(counter, ...otherLimits)
       const result = call(keys, ...rest)
@@ -138,11 +131,13 @@ function meterKeys(store: object, bill: Bill): void {
       })
     }
 
-    return (function* () {
-      for (const entry of listed) {
-        bill('rowsRead', () => 1)
-        yield entry
-      }
-    })()
+    return billEachEntry(listed, bill)
   })
+}
+
+function* billEachEntry(entries: Iterable<unknown>, bill: Bill): Iterable<unknown> {
+  for (const entry of entries) {
+    bill('rowsRead', () => 1)
+    yield entry
+  }
 }

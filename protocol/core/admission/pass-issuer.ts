@@ -9,10 +9,15 @@
 import { concat, Reader, utf8 } from '../base/bytes.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
 import { isEphemeral } from '../crypto/identity-keys.ts'
-import { SIZES, type Suite } from '../crypto/suite.ts'
+import { type Hash, SIZES, type Suite } from '../crypto/suite.ts'
 import { compactVerifier } from '../identity/compact-signatures.ts'
 import { derivePeerId, peerIdOfPreimage } from '../identity/keys.ts'
-import { type AdmissionRefusal, checkChallenge, readChallenge } from './challenge.ts'
+import {
+  type AdmissionRefusal,
+  type Challenge,
+  checkChallenge,
+  readChallenge,
+} from './challenge.ts'
 import type { KeyRing } from './keys.ts'
 import { CHALLENGE_BYTES, PASS_LIFETIME_MS, PROOF_OF_WORK_BYTES, SCOPE } from './limits.ts'
 import { mintPass } from './pass.ts'
@@ -68,6 +73,17 @@ interface PassRequest {
   hasSigned(message: Uint8Array): Promise<boolean>
 }
 
+/** A parsed request, with everything that its checks need. */
+interface Attempt {
+  readonly request: PassRequest
+  readonly terms: PassTerms
+  /** The hash of the edge's origin and the network. */
+  readonly audience: Uint8Array
+  /** How often the request's challenge may be submitted. */
+  readonly triesMax: number
+  readonly nowMs: number
+}
+
 /**
  * Verifies a request and issues the pass. The checks run from cheapest to most expensive: the
  * length, the challenge, the replay cache, the proof of work (or the address's free passes), and
@@ -76,76 +92,126 @@ interface PassRequest {
 export async function decidePass(
   issuer: PassIssuer,
   body: Uint8Array,
-  { origin, network, socket, address, bitsMin = 0, takeFree }: PassTerms,
+  terms: PassTerms,
   nowMs: number,
 ): Promise<IssuedPass | AdmissionRefusal> {
-  const { hash, ring, spent } = issuer
+  const { hash, ring } = issuer
+  const { origin, network, socket } = terms
+
   const request = await readPassRequest(issuer, body)
   if (request === undefined) {
     return 'malformed'
   }
 
-  const { challengeBytes, proofOfWork, subject } = request
+  const { challengeBytes, subject } = request
   const audience = await hashAudience(hash, origin, network)
-
-  // A voucher's MAC also covers the peer that it was issued for.
-  const isVoucher = readChallenge(challengeBytes)?.scope === SCOPE.voucher
-  const purpose = isVoucher
-    ? { scope: SCOPE.voucher, resource: await proofOfWorkBinding(hash, audience, subject) }
-    : { scope: SCOPE.pass, resource: audience }
-
-  const challenge = await checkChallenge(hash, ring, challengeBytes, purpose, nowMs)
-  if (typeof challenge === 'string') {
-    // The check has failed, and this is its reason.
-    return challenge
-  }
-
-  // The edge now requires more work than this challenge asks for. `expired` makes the client try
-  // again with a new challenge.
-  const isTooEasy = !isVoucher && challenge.bits < bitsMin
-  if (isTooEasy) {
-    return 'expired'
-  }
-
   const triesMax = socket === undefined ? CHALLENGE_TRIES_MAX : 1
-  if (spent.isSpent(challengeBytes, triesMax)) {
-    return 'spent'
-  }
+  const attempt = { request, terms, audience, triesMax, nowMs }
 
-  const requiresWork = challenge.bits > 0
-  if (requiresWork) {
-    // The claimed peer id is part of the binding, so a proof that was made for another peer fails.
-    const binding = await proofOfWorkBinding(hash, audience, subject)
-    const hasWorked = await isValidProofOfWork(hash, challenge, binding, proofOfWork)
-    if (!hasWorked) {
-      return 'wrong-proof-of-work'
-    }
-  } else if (!isVoucher && !takeFree()) {
-    // The address has used up its free passes, so the client needs a challenge that requires work.
-    return 'expired'
-  }
-
-  // Count the attempt before the expensive signature check. Others may see a voucher and must not
-  // be able to use it up, so attempts with a voucher are counted for each address separately.
-  const attempt = isVoucher ? concat([challengeBytes, utf8(` ${address}`)]) : challengeBytes
-  if (!spent.recordUse(attempt, nowMs, triesMax)) {
-    return 'spent'
-  }
-
-  const isSigned = await request.hasSigned(concat([challengeBytes, audience, socket ?? NO_SOCKET]))
-  if (!isSigned) {
-    return 'wrong-signature'
-  }
-
-  // The signature shows that this is the voucher's owner, so now the voucher itself counts as used.
-  if (isVoucher && !spent.recordUse(challengeBytes, nowMs, triesMax)) {
-    return 'spent'
+  const isVoucher = readChallenge(challengeBytes)?.scope === SCOPE.voucher
+  const refusal = isVoucher
+    ? await redeemVoucher(issuer, attempt)
+    : await redeemChallenge(issuer, attempt)
+  if (refusal !== undefined) {
+    return refusal
   }
 
   // A pass stores its expiry in whole seconds, so we report the same rounded time to the caller.
   const expiresAtMs = Math.floor((nowMs + PASS_LIFETIME_MS) / 1_000) * 1_000
   const pass = await mintPass(hash, ring.current, network, { subject, expiresAtMs })
   return { pass, expiresAtMs, subject }
+}
+
+/** Checks a request that answers an ordinary challenge, and counts that challenge as used. */
+async function redeemChallenge(
+  { hash, ring, spent }: PassIssuer,
+  attempt: Attempt,
+): Promise<AdmissionRefusal | undefined> {
+  const { request, terms, audience, triesMax, nowMs } = attempt
+  const { challengeBytes } = request
+  const { bitsMin = 0, takeFree } = terms
+
+  const purpose = { scope: SCOPE.pass, resource: audience }
+  const challenge = await checkChallenge(hash, ring, challengeBytes, purpose, nowMs)
+  if (typeof challenge === 'string') {
+    return challenge
+  }
+
+  // The edge now requires more work than this challenge asks for. `expired` makes the client try
+  // again with a new challenge.
+  if (challenge.bits < bitsMin) {
+    return 'expired'
+  }
+
+  if (spent.isSpent(challengeBytes, triesMax)) {
+    return 'spent'
+  }
+
+  if (challenge.bits > 0) {
+    if (!(await hasWorked(hash, challenge, attempt))) {
+      return 'wrong-proof-of-work'
+    }
+  } else if (!takeFree()) {
+    // The address has used up its free passes, so the client needs a challenge that requires work.
+    return 'expired'
+  }
+
+  // Count the attempt before the expensive signature check.
+  if (!spent.recordUse(challengeBytes, nowMs, triesMax)) {
+    return 'spent'
+  }
+
+  return (await isSigned(attempt)) ? undefined : 'wrong-signature'
+}
+
+/** Checks a request that presents a voucher, and counts that voucher as used. */
+async function redeemVoucher(
+  { hash, ring, spent }: PassIssuer,
+  attempt: Attempt,
+): Promise<AdmissionRefusal | undefined> {
+  const { request, terms, audience, triesMax, nowMs } = attempt
+  const { challengeBytes, subject } = request
+
+  // A voucher's MAC also covers the peer that it was issued for.
+  const resource = await proofOfWorkBinding(hash, audience, subject)
+  const purpose = { scope: SCOPE.voucher, resource }
+  const voucher = await checkChallenge(hash, ring, challengeBytes, purpose, nowMs)
+  if (typeof voucher === 'string') {
+    return voucher
+  }
+
+  if (spent.isSpent(challengeBytes, triesMax)) {
+    return 'spent'
+  }
+
+  if (voucher.bits > 0 && !(await hasWorked(hash, voucher, attempt))) {
+    return 'wrong-proof-of-work'
+  }
+
+  // Count the attempt before the expensive signature check. Others may see a voucher and must not
+  // be able to use it up, so these attempts are counted for each address separately.
+  const voucherAtAddress = concat([challengeBytes, utf8(` ${terms.address}`)])
+  if (!spent.recordUse(voucherAtAddress, nowMs, triesMax)) {
+    return 'spent'
+  }
+
+  if (!(await isSigned(attempt))) {
+    return 'wrong-signature'
+  }
+
+  // The signature shows that this is the voucher's owner, so now the voucher itself counts as used.
+  return spent.recordUse(challengeBytes, nowMs, triesMax) ? undefined : 'spent'
+}
+
+/** The claimed peer id is part of the binding, so a proof that was made for another peer fails. */
+async function hasWorked(hash: Hash, challenge: Challenge, attempt: Attempt): Promise<boolean> {
+  const { subject, proofOfWork } = attempt.request
+  const binding = await proofOfWorkBinding(hash, attempt.audience, subject)
+  return isValidProofOfWork(hash, challenge, binding, proofOfWork)
+}
+
+function isSigned({ request, audience, terms }: Attempt): Promise<boolean> {
+  return request.hasSigned(concat([request.challengeBytes, audience, terms.socket ?? NO_SOCKET]))
 }
 
 /**

@@ -147,7 +147,7 @@ export class Writer {
     return this.bytes(encoder.encode(text))
   }
 
-  /** Returns a view of the written bytes. Do not use the writer afterwards. */
+  /** Returns a view of the written bytes. The view does not include later writes. */
   done(): Uint8Array<ArrayBuffer> {
     return this.#bytes.subarray(0, this.#length)
   }

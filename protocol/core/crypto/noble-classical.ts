@@ -34,6 +34,7 @@ export function pureKem(random: (length: number) => Uint8Array): Kem {
           try {
             return ml_kem768_x25519.decapsulate(ciphertext, secretKey)
           } catch {
+            // noble throws if the X25519 half is a point of small order.
             return undefined
           }
         },
@@ -52,6 +53,7 @@ function encapsulateWith(publicKey: Uint8Array, randomness: Uint8Array): Encapsu
     const { cipherText, sharedSecret } = ml_kem768_x25519.encapsulate(publicKey, randomness)
     return { ciphertext: cipherText, sharedSecret }
   } catch {
+    // noble throws if either half of the public key is invalid.
     return undefined
   }
 }

@@ -25,6 +25,7 @@ export const pureAead: Aead = {
         try {
           return chacha20poly1305(key, nonce, aad).decrypt(sealed)
         } catch {
+          // noble throws if the tag is wrong.
           return undefined
         }
       },
@@ -51,6 +52,7 @@ export function pureMlDsa(random: (length: number) => Uint8Array): MlDsa {
       try {
         return ml_dsa65.verify(signature, message, publicKey, { context })
       } catch {
+        // Input that noble cannot even parse is not a valid signature.
         return false
       }
     },

@@ -103,6 +103,7 @@ async function tryPlatform<Implementation>(
     await probe(implementation)
     return implementation
   } catch {
+    // Platforms report a missing algorithm with many different errors.
     return undefined
   }
 }

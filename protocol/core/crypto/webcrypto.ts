@@ -202,6 +202,7 @@ export function nativeKem(subtle: Subtle): Kem {
 
         return { ciphertext: new Uint8Array(ciphertext), sharedSecret: new Uint8Array(sharedKey) }
       } catch {
+        // The platform throws if the public key is invalid.
         return undefined
       }
     },
@@ -247,6 +248,7 @@ export function nativeMlDsa(subtle: Subtle): MlDsa {
         const key = await subtle.importKey('raw-public', publicKey, MLDSA, false, ['verify'])
         return await subtle.verify({ name: MLDSA, context }, key, signature, message)
       } catch {
+        // A key that the platform cannot import verifies nothing.
         return false
       }
     },

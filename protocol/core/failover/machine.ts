@@ -1,8 +1,8 @@
 // Chooses the edge that a client uses: the first healthy one in the order that the application
-// listed them. Each edge has a circuit breaker, which is closed while the edge responds, opens
-// after three failures, and is half open while the edge is being tested. Edges that the client has
-// discovered through other edges or through peers are used only as a last resort. A *test* is one
-// health check, which the host performs. See README.md.
+// listed them. An edge that loses a socket becomes *suspect*, and is tested. After three failures
+// it has *failed*, and the client moves to the next one. Edges that the client has discovered
+// through other edges or through peers are used only as a last resort. A *test* is one health
+// check, which the host performs. See README.md.
 //
 // Invariants
 // 1. Exactly one edge is in use at any time, and a `use` effect always names a different edge than
@@ -18,41 +18,18 @@ import type { Machine, Random, ToWallClock } from '../base/machine-interface.ts'
 import { NEVER } from '../base/units.ts'
 import { type EdgeHealth, isPreferred, isUsable, isWithdrawn, untriedEdge } from './edge-health.ts'
 import { EDGE_RETURN_MS, EDGE_STEADY_MS } from './limits.ts'
+import {
+  EDGE_FAILURES_MAX,
+  EDGE_PAUSE_MAX_MS,
+  EDGE_PAUSE_MIN_MS,
+  EDGE_RELAPSE_MS,
+  EDGE_RETURN_SPREAD_MS,
+  EDGE_STEADY_MAX_MS,
+  EDGE_SUCCESSES,
+  RECOVERY_TEST_MS,
+  SUSPECT_CHECK_MS,
+} from './timing.ts'
 import type { EdgeState, FailoverConfig, FailoverEffect, FailoverInput } from './types.ts'
-
-/**
- * Number of consecutive failures after which an edge counts as failed. One failure could be a lost
- * packet, and two could be a restart.
- */
-export const EDGE_FAILURES_MAX = 3
-/**
- * The interval between health checks of a suspect edge. An edge that is merely restarting is back
- * within about three of these intervals.
- */
-export const SUSPECT_CHECK_MS = 400
-/** The bounds of the backoff between health checks of a failed edge. */
-export const EDGE_PAUSE_MIN_MS = 1_000
-export const EDGE_PAUSE_MAX_MS = 20_000
-/**
- * The client returns to an edge after `EDGE_SUCCESSES` consecutive successful checks, spread over
- * at least `EDGE_STEADY_MS`.
- */
-const EDGE_SUCCESSES = 3
-const RECOVERY_TEST_MS = EDGE_STEADY_MS / (EDGE_SUCCESSES - 1)
-/**
- * An edge that fails again within this time after the client's return must stay healthy four times
- * as long before the next return, up to `EDGE_STEADY_MAX_MS`. An edge that lasts longer starts
- * afresh. Only a return from a working edge counts, because the delay exists to prevent needless
- * moves, and every client that waits longer than its peers is apart from its rooms meanwhile.
- */
-const EDGE_RELAPSE_MS = 600_000
-const EDGE_STEADY_MAX_MS = 600_000
-/**
- * Clients return to a recovered edge at a random moment within this time, to avoid a thundering
- * herd. A client that returns one `EDGE_RETURN_MS` period later than its peers still arrives before
- * they consider it gone (`RECONNECT_GRACE_MS`).
- */
-export const EDGE_RETURN_SPREAD_MS = 10_000
 
 type InputOfKind<Kind> = Extract<FailoverInput, { kind: Kind }>
 

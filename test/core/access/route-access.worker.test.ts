@@ -13,11 +13,8 @@ import {
   PASS_SUBPROTOCOL_PREFIX,
   SUBPROTOCOL,
 } from '../../../protocol/core/wire/frame-registry.ts'
-import {
-  accessMode,
-  leaseRoute,
-  splitCredentials,
-} from '../../../workers/core/access/authorization.ts'
+import { accessMode, splitCredentials } from '../../../workers/core/access/authorization.ts'
+import { leaseRoute } from '../../../workers/core/access/lease-route.ts'
 import { checkAccess } from '../../../workers/core/access/route-access.ts'
 import { isAdminToken } from '../../../workers/core/admin-token.ts'
 import type { Edge, EdgeContext, Env, Route, RouteAccess } from '../../../workers/core/feature.ts'

@@ -3,12 +3,12 @@
 import { describe, expect, it } from 'vitest'
 import { NEVER } from '../../../protocol/core/base/units.ts'
 import { EDGE_STEADY_MS } from '../../../protocol/core/failover/limits.ts'
+import { FailoverMachine } from '../../../protocol/core/failover/machine.ts'
 import {
   EDGE_FAILURES_MAX,
   EDGE_PAUSE_MIN_MS,
-  FailoverMachine,
   SUSPECT_CHECK_MS,
-} from '../../../protocol/core/failover/machine.ts'
+} from '../../../protocol/core/failover/timing.ts'
 import type { FailoverInput } from '../../../protocol/core/failover/types.ts'
 
 /**

@@ -13,7 +13,7 @@ import {
   TURN_REQUESTS_PER_SECOND,
 } from '../../../protocol/core/edge/turn/limits.ts'
 import type { RawCoreSettings } from '../../../workers/core/settings/settings.ts'
-import { coturnServer, hmac, rankTurnServers } from '../../../workers/core/turn/provider.ts'
+import { coturnServer, hmac, rankTurnServers } from '../../../workers/core/turn/coturn.ts'
 import { freezeClock } from '../../support/frozen-clock.ts'
 import { passFor, type TestPass } from '../../support/passes.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'

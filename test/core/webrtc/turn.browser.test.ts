@@ -3,7 +3,7 @@
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import type { ConnectOptions } from '../../../client/index.ts'
-import { coturnServer } from '../../../workers/core/turn/provider.ts'
+import { coturnServer } from '../../../workers/core/turn/coturn.ts'
 import { TestBrowser } from '../../support/browser.ts'
 import { newRoom } from '../../support/clients.ts'
 import { type EdgeVars, freePort, LocalEdge } from '../../support/local-edge.ts'

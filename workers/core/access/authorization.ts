@@ -20,9 +20,7 @@ import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
-import type { EdgeContext, LeaseStub, Route } from '../feature.ts'
-import { refuse } from '../refusal.ts'
-import * as s from '../schema.ts'
+import type { EdgeContext } from '../feature.ts'
 import { getLocalAccess } from './local-requests.ts'
 import { verifyToken } from './token.ts'
 
@@ -71,8 +69,8 @@ export function splitCredentials(credentials: string): {
 }
 
 /**
- * Resolves to a lease, to the reason for a refusal, or to undefined on an open edge. The peer's
- * pass must be checked first.
+ * Resolves to a lease, or to the reason for a refusal. Call it only on a closed edge, and after
+ * checking the peer's pass.
  */
 export async function grantLease(
   c: EdgeContext,
@@ -80,11 +78,7 @@ export async function grantLease(
   token: string | undefined,
   right: Right | undefined,
   room: string | undefined,
-): Promise<Lease | string | undefined> {
-  if (accessMode(c) === 'open') {
-    return undefined
-  }
-
+): Promise<Lease | string> {
   const peer = peerIdText(subject)
   const need = requiredAccess(c.get('network'), right, room)
   const access = await decideAccess(c, peer, token, need)
@@ -147,16 +141,22 @@ export async function decideAccess(
     return `authorize(): ${problem}`
   }
 
-  // A field that the hook leaves undefined keeps the token's value. Overwriting it would widen the
-  // user's access, because a missing list allows everything.
-  const defined = Object.entries(decision).filter(([, value]) => value !== undefined)
-  const access: Access = { ...signed, ...Object.fromEntries(defined) }
+  const access = applyDecision(signed, decision)
   if (c.get('settings').TOKENS_REVOKED.has(access.userId)) {
     return 'the user was revoked'
   }
 
   c.set('access', access)
   return findDenial(access, need, Date.now()) ?? access
+}
+
+/**
+ * A field that the hook leaves undefined keeps the token's value. Overwriting it would widen the
+ * user's access, because a missing list allows everything.
+ */
+function applyDecision(signed: Access | undefined, decision: Access): Access {
+  const defined = Object.entries(decision).filter(([, value]) => value !== undefined)
+  return { ...signed, ...Object.fromEntries(defined) }
 }
 
 /**
@@ -176,43 +176,4 @@ function requiredAccess(network: string, right: Right | undefined, room?: string
   }
 
   return { network, room, right }
-}
-
-/**
- * Returns the route that renews the lease of a socket. Its path is the socket's path followed by
- * `/lease`.
- */
-export function leaseRoute(
-  socket: Required<Pick<Route, 'access' | 'path' | 'query'>>,
-  findObject: (c: EdgeContext) => LeaseStub | undefined | Promise<LeaseStub | undefined>,
-): Route {
-  return {
-    ...socket,
-    summary: 'Renew the lease of a socket on a closed edge',
-    priority: 'high',
-    query: {
-      ...socket.query,
-      lease: s.described("The lease id from the socket's `renew` message", s.text()),
-    },
-    responses: {
-      204: {
-        description:
-          'The caller still has access, and the lease was renewed if it belongs to the caller',
-      },
-    },
-    async handler(c) {
-      const lease = c.get('lease')
-      const object = lease && (await findObject(c))
-      if (lease === undefined || object === undefined) {
-        return c.body(null, 204)
-      }
-
-      const isValid = await object.renewLease(c.req.query('lease') ?? '', lease)
-      if (!isValid) {
-        return refuse(c, 403, 'token-expired', 'the token has been revoked')
-      }
-
-      return c.body(null, 204)
-    },
-  }
 }

@@ -1,10 +1,10 @@
 // Access control for all routes. Every route declares who may call it (`Route.access`), and
 // `checkAccess` enforces that before the handler runs, for HTTP requests and sockets alike.
 //
-// A peer is checked in three steps. Its pass proves who it is (admission.ts). On a closed edge, the
-// application then decides what the peer may do (authorization.ts). The peer's rate limit and the
-// blacklist are applied last, so that a caller without a genuine token cannot cause any write.
-// For a socket, the lease carries the peer's rights to the Durable Object.
+// A peer is checked in three steps. Its pass proves who it is (authentication.ts). On a closed
+// edge, the application then decides what the peer may do (authorization.ts). The peer's rate limit
+// and the blacklist are applied last, so that a caller without a genuine token cannot cause any
+// write. For a socket, the lease carries the peer's rights to the Durable Object.
 //
 // A *pass* is the credential that the edge issues to a peer that has proved that it owns its key. A
 // *closed* edge admits only users whom the application authorizes, and an *open* one admits
@@ -13,14 +13,9 @@
 import { EXPIRED } from '../../../protocol/core/access/access.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { isViewOpen, refuseUnlessAdmin } from '../admin-token.ts'
-import { authenticateRequest, authenticateSocket } from '../admission.ts'
-import {
-  admitPeer,
-  checkGrantedAccess,
-  type EdgeContext,
-  type PeerAccess,
-  type Route,
-} from '../feature.ts'
+import { authenticateRequest, authenticateSocket } from '../authentication.ts'
+import type { EdgeContext, PeerAccess, Route } from '../feature.ts'
+import { admitPeer, checkGrantedAccess } from '../feature-hooks.ts'
 import { counters } from '../metrics/counters.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
 import { type HttpRefusal, readBearer, refuse } from '../refusal.ts'
@@ -88,25 +83,9 @@ async function admitPassHolder(
 
   const { pass, token } = caller
   const roomOrDocument = room ?? (await scope?.(c, pass.subject))
-  const lease = await grantLease(c, pass.subject, token, right, roomOrDocument)
+  const lease = isOpen ? undefined : await grantLease(c, pass.subject, token, right, roomOrDocument)
   if (typeof lease === 'string') {
-    const reason = lease
-    const code = Object.values(EXPIRED).includes(reason) ? 'token-expired' : 'not-allowed'
-
-    // The route's `onDenied` hook calls Durable Objects, which strangers must not be able to
-    // trigger at will. If the edge requires tokens, we call it only for a token with a valid
-    // signature. Each call also counts against the peer's rate limit.
-    const hasGenuineToken = c.get('signed') !== undefined || reason === TOKEN_REVOKED
-    const isStranger = accessMode(c) === 'token' && !hasGenuineToken
-    const mayReport = onDenied !== undefined && code === 'not-allowed' && !isStranger
-    if (mayReport) {
-      const limitRefusal = await limitPeer(c, pass.subject)
-      if (limitRefusal === undefined) {
-        onDenied(c)
-      }
-    }
-
-    return [403, code, reason, { detail: reason }]
+    return refuseDenied(c, pass.subject, lease, onDenied)
   }
 
   const revocation = await checkGrantedAccess(c, pass.subject)
@@ -129,6 +108,33 @@ async function admitPassHolder(
   c.set('pass', pass)
   c.set('lease', lease && grant ? { ...lease, grant } : lease)
   return undefined
+}
+
+/** Returns the refusal for a peer whom the application has denied, and calls the route's hook. */
+async function refuseDenied(
+  c: EdgeContext,
+  peer: Uint8Array,
+  reason: string,
+  onDenied: Route['onDenied'],
+): Promise<HttpRefusal> {
+  const hasExpired = Object.values(EXPIRED).includes(reason)
+  if (hasExpired) {
+    return [403, 'token-expired', reason, { detail: reason }]
+  }
+
+  // The hook calls Durable Objects, which strangers must not be able to trigger at will. If the
+  // edge requires tokens, we call it only for a token with a valid signature. Each call also counts
+  // against the peer's rate limit.
+  const hasGenuineToken = c.get('signed') !== undefined || reason === TOKEN_REVOKED
+  const isStranger = accessMode(c) === 'token' && !hasGenuineToken
+  if (onDenied !== undefined && !isStranger) {
+    const limitRefusal = await limitPeer(c, peer)
+    if (limitRefusal === undefined) {
+      onDenied(c)
+    }
+  }
+
+  return [403, 'not-allowed', reason, { detail: reason }]
 }
 
 /** Applies the peer's rate limit, and then the features' own checks, such as the blacklist. */

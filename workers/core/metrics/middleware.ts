@@ -7,7 +7,8 @@ import { isUpgrade, wasRefused } from '../refusal.ts'
 import type { Settings } from '../settings/settings.ts'
 import { counters } from './counters.ts'
 import { log } from './log.ts'
-import { createMeter, exportSpans, type RequestMeter, type TraceSettings } from './request-meter.ts'
+import { createMeter, type RequestMeter, type TraceSettings } from './request-meter.ts'
+import { exportSpans } from './span-export.ts'
 
 /** The route label for requests that match no route. */
 const NO_ROUTE = 'none'
@@ -21,19 +22,19 @@ const failedRoutes = new WeakMap<Request, string>()
  */
 export const getFailedRoute = (request: Request) => failedRoutes.get(request)
 
-/**
- * Runs and measures the rest of the request. `start` receives the request's meter before any
- * handler runs.
- */
+/** Creates the request's meter. `settings` is undefined while they are invalid. */
+export function startMeter(c: EdgeContext, settings: Settings | undefined): RequestMeter {
+  return createMeter(c.req.raw, settings ?? NO_TRACES, Date.now())
+}
+
+/** Runs the rest of the request, and records its outcome. The context must have a `meter`. */
 export async function measure(
   c: EdgeContext,
   pattern: string,
   next: Next,
   settings: Settings | undefined,
-  start: (meter: RequestMeter) => void,
 ): Promise<void> {
-  const meter = createMeter(c.req.raw, settings ?? NO_TRACES, Date.now())
-  start(meter)
+  const meter = c.get('meter')
 
   // The runtime cancels a request when its client disconnects. `waitUntil` ensures that such a
   // request is still counted and releases its resources.

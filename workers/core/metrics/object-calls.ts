@@ -8,7 +8,7 @@
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
-import type { ObjectVerdict } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
+import type { ObjectCall } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
 import {
   BREAKER_OPEN_MS,
   CALL_TIMEOUT_MS,
@@ -85,9 +85,17 @@ interface CallTarget {
   readonly meter: RequestMeter
 }
 
-/**
- * The times at which an object started and finished handling a call, according to its own clock.
- */
+/** A call that has begun. */
+interface Call {
+  readonly target: CallTarget
+  readonly beganAtMs: number
+  /** Undefined if the call bypasses the circuit breakers. */
+  readonly breakerCall: ObjectCall | undefined
+  /** Undefined if the request is not traced. */
+  readonly tracing: TracedCall | undefined
+}
+
+/** When an object started and finished handling a call, according to its own clock. */
 interface ObjectTiming {
   readonly beganAtMs: number
   readonly endedAtMs: number
@@ -105,21 +113,12 @@ async function meteredCall(
   stub: object,
   args: readonly unknown[],
 ): Promise<unknown> {
-  const { objectClass, name, method, meter } = target
+  const { objectClass, method, meter } = target
   const beganAtMs = Date.now()
-
-  // Health probes bypass the breaker, because failing objects are exactly what they need to reach.
-  const breakerVerdict =
-    method === 'probe' ? undefined : getBreakers(objectClass).tryCall(name, beganAtMs)
-  if (breakerVerdict?.pass === false) {
-    countCall(objectClass, `open-${breakerVerdict.by}`)
-    throw new Unavailable(
-      `${objectClass} keeps failing; try again later`,
-      breakerVerdict.retryAfterMs,
-    )
-  }
-
+  const breakerCall = passBreakers(target, beganAtMs)
   const tracing = meter.beginCall()
+  const call = { target, beganAtMs, breakerCall, tracing }
+
   const [request] = args
   const isFetch = request instanceof Request
 
@@ -134,7 +133,7 @@ async function meteredCall(
       // `fetch` is only used to open sockets. We set no timeout for it, because clients have their
       // own timeout, and a timer would add 10% to the cost of a join.
       const answer = isFetch ? await invoke() : await withCallTimeout(invoke)
-      recordCall(target, breakerVerdict, tracing, beganAtMs, 'succeeded')
+      recordCall(call, 'succeeded')
       return answer
     }
 
@@ -142,14 +141,33 @@ async function meteredCall(
     // Worker creates the span.
     const invokeTimed = () => (stub as Callable).timed?.(method, args)
     const { answer, ...timing } = (await withCallTimeout(invokeTimed)) as TimedAnswer
-    recordCall(target, breakerVerdict, tracing, beganAtMs, 'succeeded', timing)
+    recordCall(call, 'succeeded', timing)
 
     return answer
   } catch (error) {
-    recordCall(target, breakerVerdict, tracing, beganAtMs, classifyFailure(error))
+    recordCall(call, classifyFailure(error))
     meter.failure ??= { of: `${objectClass}.${method}`, error }
     throw error
   }
+}
+
+/** Throws `Unavailable` if the breaker of the object or of its class is open. */
+function passBreakers(
+  { objectClass, name, method }: CallTarget,
+  nowMs: number,
+): ObjectCall | undefined {
+  // Health probes bypass the breakers, because failing objects are exactly what they need to reach.
+  if (method === 'probe') {
+    return undefined
+  }
+
+  const verdict = getBreakers(objectClass).tryCall(name, nowMs)
+  if (!verdict.pass) {
+    countCall(objectClass, `open-${verdict.by}`)
+    throw new Unavailable(`${objectClass} keeps failing; try again later`, verdict.retryAfterMs)
+  }
+
+  return verdict.call
 }
 
 function classifyFailure(error: unknown): CallResult {
@@ -170,19 +188,14 @@ function classifyFailure(error: unknown): CallResult {
 }
 
 /** Reports a finished call to the circuit breaker, the counters and the request's trace. */
-function recordCall(
-  { objectClass, method, meter }: CallTarget,
-  breakerVerdict: (ObjectVerdict & { readonly pass: true }) | undefined,
-  tracing: TracedCall | undefined,
-  beganAtMs: number,
-  outcome: CallResult,
-  timing?: ObjectTiming,
-): void {
+function recordCall(call: Call, outcome: CallResult, timing?: ObjectTiming): void {
+  const { target, beganAtMs, breakerCall, tracing } = call
+  const { objectClass, method, meter } = target
   const endedAtMs = Date.now()
   const failed = outcome === 'failed' || outcome === 'timeout'
 
-  if (breakerVerdict !== undefined) {
-    getBreakers(objectClass).record(breakerVerdict.call, failed ? 'failed' : 'succeeded', endedAtMs)
+  if (breakerCall !== undefined) {
+    getBreakers(objectClass).record(breakerCall, failed ? 'failed' : 'succeeded', endedAtMs)
   }
 
   countCall(objectClass, outcome)

@@ -1,15 +1,8 @@
-// Tracks the timing, failure and trace spans of one request. This file also decides which requests
-// are traced, and exports their spans to the collector after the response has been sent.
+// Tracks the timing, failure and trace spans of one request, and decides which requests are traced.
 
 import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
-import { VERSION } from '../../../protocol/core/base/version.ts'
-import {
-  TRACE_EXPORT_TIMEOUT_MS,
-  TRACE_EXPORTS_MAX,
-  TRACE_SPANS_MAX,
-  TRACED_PER_SECOND,
-} from '../../../protocol/core/edge/trace/limits.ts'
-import { exportRequest, type Span } from '../../../protocol/core/edge/trace/otlp.ts'
+import { TRACE_SPANS_MAX, TRACED_PER_SECOND } from '../../../protocol/core/edge/trace/limits.ts'
+import type { Span } from '../../../protocol/core/edge/trace/otlp.ts'
 import {
   formatTraceparent,
   newSpanId,
@@ -19,7 +12,6 @@ import {
   type TraceContext,
 } from '../../../protocol/core/edge/trace/trace-context.ts'
 import type { Settings } from '../settings/settings.ts'
-import { counters, type EXPORT_OUTCOMES, isolate } from './counters.ts'
 
 export type TraceSettings = Pick<Settings, 'TRACE_SAMPLE' | 'TRACE_COLLECTOR' | 'TRACE_HEADERS'>
 
@@ -65,62 +57,6 @@ export function createMeter(
  */
 function readParentContext({ headers, url }: Request): TraceContext | undefined {
   return parseTraceparent(headers.get(TRACE_HEADER) ?? new URL(url).searchParams.get(TRACE_HEADER))
-}
-
-type ExportOutcome = (typeof EXPORT_OUTCOMES)[number]
-
-let exportsInFlight = 0
-
-/** Starts exporting the spans. Returns undefined if nothing is sent. */
-export function exportSpans(
-  { TRACE_COLLECTOR, TRACE_HEADERS }: TraceSettings,
-  spans: readonly Span[],
-): Promise<unknown> | undefined {
-  if (TRACE_COLLECTOR === '' || spans.length === 0) {
-    return undefined
-  }
-
-  if (exportsInFlight >= TRACE_EXPORTS_MAX) {
-    countExport('dropped')
-    return undefined
-  }
-
-  exportsInFlight++
-  return postSpans(TRACE_COLLECTOR, TRACE_HEADERS, spans)
-    .then(countExport)
-    .finally(() => exportsInFlight--)
-}
-
-async function postSpans(
-  collector: string,
-  headers: TraceSettings['TRACE_HEADERS'],
-  spans: readonly Span[],
-): Promise<ExportOutcome> {
-  const service = {
-    'service.name': 'waypost',
-    'service.version': VERSION,
-    'service.instance.id': isolate().name,
-  }
-
-  try {
-    const response = await fetch(collector, {
-      method: 'POST',
-      headers: { ...headers, 'Content-Type': 'application/json' },
-      body: JSON.stringify(exportRequest(service, spans)),
-      // Following a redirect would leak the collector's credentials.
-      redirect: 'manual',
-      signal: AbortSignal.timeout(TRACE_EXPORT_TIMEOUT_MS),
-    })
-
-    await response.body?.cancel()
-    return response.ok ? 'exported' : 'failed'
-  } catch {
-    return 'failed'
-  }
-}
-
-function countExport(outcome: ExportOutcome): void {
-  counters.exports.add(`outcome="${outcome}"`)
 }
 
 export const randomBytes = (length: number) => crypto.getRandomValues(new Uint8Array(length))

@@ -2,9 +2,8 @@
 // counts separately. Exact limits are enforced in Durable Objects. If Cloudflare's rate limiting
 // binding is configured, it adds a limit across the whole data centre.
 //
-// `checkRates` runs for every request, and `peerWaitMs` once the caller is authenticated. The other
-// exports help to decide how much proof of work a client must do to get a *pass*, the credential
-// that proves its peer id.
+// `checkRates` runs for every request, and `peerWaitMs` once the caller is authenticated.
+// `extraBits` makes the proof of work harder for a caller that is close to its limits.
 
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
@@ -19,7 +18,9 @@ import {
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { hasServerCredential } from '../access/server-credential.ts'
-import { type EdgeContext, type Env, reportOffence } from '../feature.ts'
+import type { EdgeContext, Env } from '../feature.ts'
+import { reportOffence } from '../feature-hooks.ts'
+import { logFailure } from '../metrics/log.ts'
 import { isUpgrade, refuse } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
 import { limitedAddress } from './client-address.ts'
@@ -43,7 +44,6 @@ const addresses = new BucketTable(RATE_BUCKETS_MAX)
 const peers = new BucketTable(RATE_BUCKETS_MAX)
 const networks = new BucketTable(RATE_BUCKETS_MAX)
 const connections = new BucketTable(RATE_BUCKETS_MAX)
-const freePasses = new BucketTable(RATE_BUCKETS_MAX)
 /** How many refusals a peer may cause before it counts as flooding. */
 const refusalBudget = new BucketTable(RATE_BUCKETS_MAX)
 const floodReports = new BucketTable(RATE_BUCKETS_MAX)
@@ -59,131 +59,6 @@ const REFUSAL_RATE = { perSecond: REQUEST_REFUSALS_PER_SECOND, burst: REQUEST_RE
  * because the binding does not return a delay.
  */
 const BINDING_PERIOD_MS = 10_000
-
-/**
- * Applies the rate limit of an authenticated peer, and reports the peer for flooding if it ignores
- * hundreds of refusals.
- */
-export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
-  if (limitedAddress(c.req.raw, c.env) === undefined) {
-    return 0
-  }
-
-  const nowMs = Date.now()
-  const name = `${c.get('network')}/${peerIdText(peer)}`
-  const { RATE_PEER_PER_SECOND } = fixedLimits(REQUEST_LIMITS, c.env)
-  const retryAfterMs = takeOrWaitMs(peers, name, RATE_PEER_PER_SECOND, c.get('priority'), nowMs)
-
-  const isFlooding = retryAfterMs > 0 && !refusalBudget.take(name, REFUSAL_RATE, nowMs).ok
-  if (isFlooding && floodReports.take(name, FLOOD_REPORT_RATE, nowMs).ok) {
-    reportOffence(c, peer, 'flooding')
-  }
-
-  return retryAfterMs
-}
-
-/**
- * Limits how fast an address opens sockets. Durable Objects limit how many sockets the address
- * keeps open.
- */
-export function connectionWaitMs(env: Env, address: string, nowMs: number): WaitMs {
-  const max = settings(env).SOCKETS_PER_ADDRESS_MAX
-  if (max === 0) {
-    return 0
-  }
-
-  const rate = { perSecond: max / CONNECTIONS_REFILL_SECONDS, burst: max }
-  return connections.takeOrWaitMs(address, rate, nowMs)
-}
-
-/**
- * Uses up one of the passes that this address may obtain each hour without proof of work. Returns
- * false if none is left.
- */
-export function takeFreePass(env: Env, address: string | undefined, nowMs: number): boolean {
-  const rate = freePassRate(env)
-  if (rate === undefined) {
-    return false
-  }
-
-  return address === undefined || freePasses.take(address, rate, nowMs).ok
-}
-
-/** Returns true if this address can get its next pass without proof of work. */
-export function hasFreePass(env: Env, address: string | undefined, nowMs: number): boolean {
-  const rate = freePassRate(env)
-  if (rate === undefined) {
-    return false
-  }
-
-  return address === undefined || freePasses.waitMs(address, rate, nowMs) === 0
-}
-
-function freePassRate(env: Env): Rate | undefined {
-  const { FREE_PASSES_PER_HOUR: burst } = settings(env)
-  return burst === 0 ? undefined : { perSecond: burst / 3_600, burst }
-}
-
-/**
- * Consults Cloudflare's rate limiting binding, if there is one. If the binding fails, only the
- * isolate's own limits apply.
- */
-async function bindingWaitMs(env: Env, address: string): Promise<WaitMs> {
-  if (env.RATE_LIMITER === undefined) {
-    return 0
-  }
-
-  try {
-    const { success } = await env.RATE_LIMITER.limit({ key: address })
-    return success ? 0 : BINDING_PERIOD_MS
-  } catch {
-    return 0
-  }
-}
-
-/**
- * Returns how many bits to add to the proof of work because this address or network has used much
- * of its rate limit.
- */
-export function extraBits(
-  env: Env,
-  address: string | undefined,
-  network: string,
-  nowMs: number,
-): number {
-  if (address === undefined) {
-    return extraWorkBits(0)
-  }
-
-  const usedShare = (buckets: BucketTable, name: string, perSecond: number) =>
-    perSecond === 0 ? 0 : buckets.used(name, withBurst(perSecond), nowMs)
-
-  const { RATE_NETWORK_PER_SECOND } = fixedLimits(REQUEST_LIMITS, env)
-  const usedByAddress = usedShare(addresses, address, settings(env).RATE_ADDRESS_PER_SECOND)
-  const usedByNetwork = usedShare(networks, network, RATE_NETWORK_PER_SECOND)
-
-  return extraWorkBits(Math.max(usedByAddress, usedByNetwork))
-}
-
-function withBurst(perSecond: number): Rate {
-  return { perSecond, burst: perSecond * RATE_BURST_SECONDS }
-}
-
-/** Takes a token from the named bucket, or returns the time until there is one. */
-function takeOrWaitMs(
-  buckets: BucketTable,
-  name: string,
-  perSecond: number,
-  priority: Priority,
-  nowMs: number,
-): WaitMs {
-  // A rate of 0 disables the limit.
-  if (perSecond === 0) {
-    return 0
-  }
-
-  return buckets.takeOrWaitMs(name, withBurst(perSecond), nowMs, RATE_SHARES[priority])
-}
 
 /**
  * Applies the limits of the address and the network. Returns undefined synchronously for local
@@ -244,6 +119,104 @@ async function checkAddressAndNetwork(
   }
 
   return undefined
+}
+
+/**
+ * Applies the rate limit of an authenticated peer, and reports the peer for flooding if it ignores
+ * hundreds of refusals.
+ */
+export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
+  if (limitedAddress(c.req.raw, c.env) === undefined) {
+    return 0
+  }
+
+  const nowMs = Date.now()
+  const name = `${c.get('network')}/${peerIdText(peer)}`
+  const { RATE_PEER_PER_SECOND } = fixedLimits(REQUEST_LIMITS, c.env)
+  const retryAfterMs = takeOrWaitMs(peers, name, RATE_PEER_PER_SECOND, c.get('priority'), nowMs)
+
+  const isFlooding = retryAfterMs > 0 && !refusalBudget.take(name, REFUSAL_RATE, nowMs).ok
+  if (isFlooding && floodReports.take(name, FLOOD_REPORT_RATE, nowMs).ok) {
+    reportOffence(c, peer, 'flooding')
+  }
+
+  return retryAfterMs
+}
+
+/**
+ * Limits how fast an address opens sockets. Durable Objects limit how many sockets the address
+ * keeps open.
+ */
+export function connectionWaitMs(env: Env, address: string, nowMs: number): WaitMs {
+  const max = settings(env).SOCKETS_PER_ADDRESS_MAX
+  if (max === 0) {
+    return 0
+  }
+
+  const rate = { perSecond: max / CONNECTIONS_REFILL_SECONDS, burst: max }
+  return connections.takeOrWaitMs(address, rate, nowMs)
+}
+
+/**
+ * Consults Cloudflare's rate limiting binding, if there is one. If the binding fails, only the
+ * isolate's own limits apply.
+ */
+async function bindingWaitMs(env: Env, address: string): Promise<WaitMs> {
+  if (env.RATE_LIMITER === undefined) {
+    return 0
+  }
+
+  try {
+    const { success } = await env.RATE_LIMITER.limit({ key: address })
+    return success ? 0 : BINDING_PERIOD_MS
+  } catch (error) {
+    logFailure('consulting the RATE_LIMITER binding')(error)
+    return 0
+  }
+}
+
+/**
+ * Returns how many bits to add to the proof of work because this address or network has used much
+ * of its rate limit.
+ */
+export function extraBits(
+  env: Env,
+  address: string | undefined,
+  network: string,
+  nowMs: number,
+): number {
+  if (address === undefined) {
+    return extraWorkBits(0)
+  }
+
+  const usedShare = (buckets: BucketTable, name: string, perSecond: number) =>
+    perSecond === 0 ? 0 : buckets.used(name, withBurst(perSecond), nowMs)
+
+  const { RATE_NETWORK_PER_SECOND } = fixedLimits(REQUEST_LIMITS, env)
+  const usedByAddress = usedShare(addresses, address, settings(env).RATE_ADDRESS_PER_SECOND)
+  const usedByNetwork = usedShare(networks, network, RATE_NETWORK_PER_SECOND)
+
+  return extraWorkBits(Math.max(usedByAddress, usedByNetwork))
+}
+
+function withBurst(perSecond: number): Rate {
+  return { perSecond, burst: perSecond * RATE_BURST_SECONDS }
+}
+
+/** Takes a token from the named bucket, or returns the time until there is one. */
+function takeOrWaitMs(
+  buckets: BucketTable,
+  name: string,
+  perSecond: number,
+  priority: Priority,
+  nowMs: number,
+): WaitMs {
+  // A rate of 0 disables the limit.
+  if (perSecond === 0) {
+    return 0
+  }
+
+  return buckets.takeOrWaitMs(name, withBurst(perSecond), nowMs, RATE_SHARES[priority])
 }
 
 function refuseRateLimited(c: EdgeContext, reason: string, retryAfterMs: number): Response {

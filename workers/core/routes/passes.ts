@@ -9,7 +9,8 @@ import {
   PASS_REQUEST_BYTES,
 } from '../../../protocol/core/admission/pass-issuer.ts'
 import { issuePass } from '../admission.ts'
-import { admitNewPeer, admitPeer, type EdgeContext, type Routes } from '../feature.ts'
+import type { EdgeContext, Routes } from '../feature.ts'
+import { admitNewPeer, admitPeer } from '../feature-hooks.ts'
 import { counters } from '../metrics/counters.ts'
 import { type ErrorStatus, refuse } from '../refusal.ts'
 import * as s from '../schema.ts'

@@ -11,7 +11,7 @@ import { admissionFingerprint } from '../../../protocol/core/admission/fingerpri
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
-import { leaseRoute } from '../access/authorization.ts'
+import { leaseRoute } from '../access/lease-route.ts'
 import { getPayer } from '../budget.ts'
 import type { EdgeContext, Namespace, Route, Routes } from '../feature.ts'
 import { addressTag } from '../middleware/client-address.ts'

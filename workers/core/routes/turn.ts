@@ -16,13 +16,9 @@ import type { EdgeContext, Routes } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import { getRequestRegion } from '../region.ts'
 import * as s from '../schema.ts'
-import {
-  coturnServer,
-  fetchCloudflareServers,
-  hasTurnProvider,
-  rankTurnServers,
-  type UpstreamFailure,
-} from '../turn/provider.ts'
+import { fetchCloudflareServers, type UpstreamFailure } from '../turn/cloudflare.ts'
+import { coturnServer, rankTurnServers } from '../turn/coturn.ts'
+import { hasTurnProvider } from '../turn/provider.ts'
 import { IceServer as IceServerSchema } from './bootstrap.ts'
 
 /** Maximum number of peers whose rate limits an isolate tracks. */

@@ -59,6 +59,13 @@ interface CarriedSocket {
   readonly posted: LineSplitter
 }
 
+interface SocketClosure {
+  /** The close event that the client receives. By default, it says that the socket has broken. */
+  readonly toClient?: { readonly code: number; readonly reason: string }
+  /** The code with which the client has closed the socket, if it has. */
+  readonly clientCode?: number | undefined
+}
+
 /**
  * When a page closes, the browser aborts the stream before the page's *goodbye* arrives, which is
  * the request that says that the client has left for good. We keep the sockets open this long to
@@ -125,9 +132,9 @@ export class Tunnel {
 
   /** Opens another socket. A client that exceeds the limits or reuses a number loses its tunnel. */
   async #open(number: number, upgrade: Upgrade): Promise<void> {
-    const isUsedUp =
+    const isExhausted =
       this.#openedCount >= TUNNEL_SOCKETS_MAX || Date.now() > this.#acceptsSocketsUntilMs
-    if (isUsedUp || this.#sockets.has(number)) {
+    if (isExhausted || this.#sockets.has(number)) {
       return this.#close()
     }
 
@@ -167,16 +174,16 @@ export class Tunnel {
       this.#sendToClient({ socket: number, message })
     })
 
-    const closed = ({ code, reason } = BROKEN) => {
+    const onClosed = ({ code, reason } = BROKEN) => {
       // By the time that this event arrives, the client may have reused the number for a new
       // socket, which must stay open.
       if (this.#sockets.get(number) === carried) {
-        this.#closeSocket(number, { code, reason })
+        this.#closeSocket(number, { toClient: { code, reason } })
       }
     }
 
-    webSocket.addEventListener('close', closed)
-    webSocket.addEventListener('error', () => closed())
+    webSocket.addEventListener('close', onClosed)
+    webSocket.addEventListener('error', () => onClosed())
 
     if (this.#inbox !== undefined) {
       this.#sendToClient({ socket: number, key: this.#inbox.key })
@@ -195,8 +202,8 @@ export class Tunnel {
       // Anything other than a message is a close event or malformed, and ends the socket.
       const event = decodeEvent(line)
       if (event === undefined || !('message' in event)) {
-        const code = event !== undefined && 'code' in event ? event.code : undefined
-        return this.#closeSocket(number, BROKEN, code)
+        const clientCode = event !== undefined && 'code' in event ? event.code : undefined
+        return this.#closeSocket(number, { clientCode })
       }
 
       // The platform answers pings itself, bypassing the object's rate limits, so we forward at
@@ -272,14 +279,13 @@ export class Tunnel {
 
   /**
    * Closes a socket, and the tunnel with its last one. Unless the client has announced that it is
-   * leaving, the close code tells a room to wait for the client to reconnect. `event` is sent to
-   * the client, and `code` to the object.
+   * leaving, the close code tells a room to wait for the client to reconnect.
    */
-  #closeSocket(number: number, event = BROKEN, code = CLOSE_RECONNECTING): void {
-    const isLeaving = code === CLOSE_NORMAL || code === CLOSE_REVOKED
-    closeIfOpen(this.#sockets.get(number)?.webSocket, isLeaving ? code : CLOSE_RECONNECTING)
+  #closeSocket(number: number, { toClient = BROKEN, clientCode }: SocketClosure = {}): void {
+    const isLeaving = clientCode === CLOSE_NORMAL || clientCode === CLOSE_REVOKED
+    closeIfOpen(this.#sockets.get(number)?.webSocket, isLeaving ? clientCode : CLOSE_RECONNECTING)
     this.#sockets.delete(number)
-    this.#sendToClient({ socket: number, ...event })
+    this.#sendToClient({ socket: number, ...toClient })
 
     if (this.#sockets.size === 0) {
       this.#close()

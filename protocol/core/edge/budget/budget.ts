@@ -112,7 +112,10 @@ export class Budget {
     return this.#payments.run(() => this.#pay(payer, cost))
   }
 
-  /** Pays for an optional write. Resolves to false if the write must be skipped. */
+  /**
+   * Pays for an optional write. Resolves to false if the write must be skipped, because a budget
+   * has run out or the budget service has failed.
+   */
   tryToPay(payer: Payer, cost: Cost): Promise<boolean> {
     return this.pay(payer, cost).then(
       () => true,
@@ -131,16 +134,7 @@ export class Budget {
       return Promise.resolve(0)
     }
 
-    // Pays for the writes from `index` on, and resolves to the index of the first unpaid one.
-    const payFrom = (index: number): number | Promise<number> => {
-      const cost = costs[index]
-      if (cost === undefined) {
-        return index
-      }
-
-      return this.tryToPay(payer, cost).then((isPaid) => (isPaid ? payFrom(index + 1) : index))
-    }
-    const paySeparately = () => this.pay(payer, first).then(() => payFrom(1))
+    const paySeparately = () => this.pay(payer, first).then(() => this.#payFrom(1, payer, costs))
 
     const haveSameRetention = costs.every((cost) => cost.retentionDays === first.retentionDays)
     if (costs.length === 1 || !haveSameRetention) {
@@ -150,6 +144,18 @@ export class Budget {
     // Try to pay for all writes at once. If that is refused, a part of them may still fit.
     const total = { ...first, ...costs.reduce(plus, NOTHING) }
     return this.pay(payer, total).then(() => costs.length, paySeparately)
+  }
+
+  /** Pays for the writes from `index` on, and resolves to the index of the first unpaid one. */
+  #payFrom(index: number, payer: Payer, costs: readonly Cost[]): number | Promise<number> {
+    const cost = costs[index]
+    if (cost === undefined) {
+      return index
+    }
+
+    return this.tryToPay(payer, cost).then((isPaid) =>
+      isPaid ? this.#payFrom(index + 1, payer, costs) : index,
+    )
   }
 
   /**

@@ -13,47 +13,41 @@
 // Full storage must not block all writes for months. As storage fills up, the daily byte budgets
 // therefore shrink to a sustainable rate.
 //
-// An exhausted budget must not keep anyone from locking a thief out. Such writes name their payer
-// with `withReserve`, and can then fall back on a small *reserve* that no other write can touch. A
-// thief or strangers could use up the reserves too. The application's server can therefore give a
-// user a *credit*, which is one more reserve. It is drawn last, and counts towards no shared total.
+// A write that locks a thief out may exceed these budgets, by drawing on a reserve (reserves.ts).
 //
 // A *draw* is a request for part of a budget. The whole state is one small value, so a draw costs
 // one written row. The ledger charges that row to the payer too.
 
 import { DAY_MS } from '../../base/units.ts'
+import { type Amount, type Cost, covers, NOTHING, plus } from './amount.ts'
 import {
   DEPLOYMENT_BUDGET,
-  DEPLOYMENT_RESERVE,
   LIGHT_USE,
   PAYER_BUDGET,
-  PAYER_RESERVE,
   PAYERS,
-  REFILLS_PER_DAY,
   RETENTION_DAYS_MAX,
   SHRINK_FROM,
   STORED_BYTES_MAX,
   STORED_RESERVE_BYTES,
   TYPICAL_WRITE,
 } from './limits.ts'
+import {
+  drawCredit,
+  drawReserve,
+  hasReserve,
+  type Refill,
+  type ReserveState,
+  resetReserve,
+  unusedReserves,
+} from './reserves.ts'
+
+export { type Amount, type Cost, covers, NOTHING, plus } from './amount.ts'
+export { hasReserve, type Refill, withReserve } from './reserves.ts'
 
 /** A backup does not record when its data expires, so the ledger assumes this lifetime. */
 const RESTORED_DAYS = 30
 
-export interface Amount {
-  /**
-   * Written rows as Cloudflare counts them, including the writes needed to delete the data later.
-   */
-  readonly rows: number
-  readonly bytes: number
-}
-
-export interface Cost extends Amount {
-  /** How long the bytes are expected to stay in storage. */
-  readonly retentionDays: number
-}
-
-export interface LedgerState {
+export interface LedgerState extends ReserveState {
   /** The current day, counted from 1970 in UTC. */
   day: number
   /** What has been granted today, in total and to each payer. */
@@ -61,44 +55,6 @@ export interface LedgerState {
   payers: Map<number, Amount>
   /** The number of stored bytes that expire on each day. */
   expiring: Map<number, number>
-  /** What has been drawn from the reserves today. It is not part of `total`. */
-  reserveTotal: Amount
-  reserves: Map<number, Reserve>
-  /** What has been drawn from the credit of each payer that has one. */
-  credits: Map<number, Amount>
-}
-
-/** Why a payer's reserve should be reset: the user has revoked access, perhaps after a theft. */
-export interface Refill {
-  /** Whether the user's logins have ended, or only tokens, which a thief may be able to renew. */
-  readonly cause: 'tokens' | 'logins'
-  /**
-   * If one login has signed out all others, this is the time at which that login began, which
-   * identifies it. Each such login gets only one refill, however often it signs the others out.
-   */
-  readonly sparedLoginMs?: number | undefined
-  /** True if the application's server has decided this by itself, and not for a login. */
-  readonly isByServer?: boolean | undefined
-}
-
-interface Reserve {
-  readonly used: Amount
-  readonly refills: readonly Refill[]
-}
-
-const FULL_RESERVE: Reserve = { used: { rows: 0, bytes: 0 }, refills: [] }
-
-/**
- * Marks a payer as allowed to draw on its reserve. Ordinary payers are numbered below `PAYERS`, and
- * the mark consists of adding `PAYERS`. The permission thus reaches every function and object that
- * the payer is passed to, without another parameter.
- */
-export function withReserve(payer: number | undefined): number | undefined {
-  return payer === undefined ? undefined : (payer % PAYERS) + PAYERS
-}
-
-export function hasReserve(account: number): boolean {
-  return account >= PAYERS
 }
 
 /**
@@ -107,7 +63,6 @@ export function hasReserve(account: number): boolean {
  */
 export type Draw = { readonly advance: Amount } | { readonly exhausted: string }
 
-export const NOTHING: Amount = { rows: 0, bytes: 0 }
 /** The row that the ledger itself writes for each draw. */
 const LEDGER_ROW: Amount = { rows: 1, bytes: 0 }
 
@@ -119,22 +74,9 @@ export function untilTomorrowMs(nowMs: number): number {
   return DAY_MS - (nowMs % DAY_MS)
 }
 
-export function plus(a: Amount, b: Amount): Amount {
-  return { rows: a.rows + b.rows, bytes: a.bytes + b.bytes }
+function unusedBudgets(): Omit<LedgerState, 'day' | 'expiring'> {
+  return { total: NOTHING, payers: new Map(), ...unusedReserves() }
 }
-
-/** Returns true if `budget` has enough rows and enough bytes for `amount`. */
-export function covers(budget: Amount, amount: Amount): boolean {
-  return budget.rows >= amount.rows && budget.bytes >= amount.bytes
-}
-
-const unusedBudgets = () => ({
-  total: NOTHING,
-  payers: new Map<number, Amount>(),
-  reserveTotal: NOTHING,
-  reserves: new Map<number, Reserve>(),
-  credits: new Map<number, Amount>(),
-})
 
 export class Ledger {
   readonly state: LedgerState
@@ -161,7 +103,8 @@ export class Ledger {
       }
 
       // The write locks someone out, so it may use the reserve. It gets no advance from there.
-      const isGranted = this.#drawReserve(payer, needed) || this.#drawCredit(payer, needed)
+      const isGranted =
+        drawReserve(this.state, payer, needed, this.#scale) || drawCredit(this.state, payer, needed)
       if (!isGranted) {
         return { exhausted: `${exhausted}, and so is the reserve for recovering from a theft` }
       }
@@ -186,57 +129,7 @@ export class Ledger {
   /** Resets a payer's reserve, or grants a credit. Returns true if the state has changed. */
   refillReserve(payer: number, refill: Refill, nowMs: number): boolean {
     this.#advanceDay(nowMs)
-
-    if (refill.isByServer) {
-      this.state.credits.set(payer, NOTHING)
-      return true
-    }
-
-    const { used, refills } = this.state.reserves.get(payer) ?? FULL_RESERVE
-    const sameCause = refills.filter(({ cause }) => cause === refill.cause)
-    const isRepeated =
-      refill.sparedLoginMs !== undefined &&
-      sameCause.some(({ sparedLoginMs }) => sparedLoginMs === refill.sparedLoginMs)
-    const isAlreadyFull = used.rows === 0
-    const hasNoRefillsLeft = sameCause.length >= REFILLS_PER_DAY
-    if (isAlreadyFull || isRepeated || hasNoRefillsLeft) {
-      return false
-    }
-
-    this.state.reserves.set(payer, { used: NOTHING, refills: [...refills, refill] })
-    return true
-  }
-
-  #drawReserve(payer: number, amount: Amount): boolean {
-    const { state } = this
-    const reserve = state.reserves.get(payer) ?? FULL_RESERVE
-    const used = plus(reserve.used, amount)
-    const total = plus(state.reserveTotal, amount)
-
-    const isCovered =
-      covers(this.#scaled(PAYER_RESERVE), used) && covers(this.#scaled(DEPLOYMENT_RESERVE), total)
-    if (!isCovered) {
-      return false
-    }
-
-    state.reserves.set(payer, { ...reserve, used })
-    state.reserveTotal = total
-    return true
-  }
-
-  /**
-   * Draws on the payer's credit, if it has one. `BUDGET_SCALE` does not apply, because replacing a
-   * stolen identity takes the same writes on every plan.
-   */
-  #drawCredit(payer: number, amount: Amount): boolean {
-    const { credits } = this.state
-    const used = credits.get(payer)
-    if (used === undefined || !covers(PAYER_RESERVE, plus(used, amount))) {
-      return false
-    }
-
-    credits.set(payer, plus(used, amount))
-    return true
+    return resetReserve(this.state, payer, refill)
   }
 
   #recordStored(bytes: number, retentionDays: number): void {

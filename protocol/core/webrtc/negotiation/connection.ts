@@ -58,3 +58,14 @@ export function offerResendAtMs({ pendingOffer }: Connection): number | undefine
 export function isNegotiating({ deadlineMs }: Connection): boolean {
   return deadlineMs !== undefined
 }
+
+/** Cancels a planned ICE restart. One whose offer is still unanswered keeps its deadline. */
+export function markWorking(connection: Connection): void {
+  connection.isSilent = false
+  connection.isDisconnected = false
+  connection.restartAtMs = undefined
+
+  if (connection.pendingOffer === undefined) {
+    connection.deadlineMs = undefined
+  }
+}

@@ -14,13 +14,25 @@
 // 4. A failed restart closes an open connection only if that connection was silent or disconnected.
 // 5. No attempt begins while signals cannot reach the peer.
 
-import { backoffMs } from '../../base/backoff.ts'
 import { type Machine, randomU32 } from '../../base/machine-interface.ts'
 import { FULL, take } from '../../base/token-bucket.ts'
 import { NEVER } from '../../base/units.ts'
 import type { FrameOf, SignalFrame } from '../../wire/frames.ts'
-import { type Connection, newConnection, offerResendAtMs } from './connection.ts'
+import { type Connection, markWorking, newConnection, offerResendAtMs } from './connection.ts'
 import { OutgoingSignals, SIGNAL_RESEND_MS } from './outgoing-signals.ts'
+import {
+  ATTEMPT_RETRY_MAX_MS,
+  ATTEMPT_TIMEOUT_MS,
+  ICE_RESTART_AFTER_MS,
+  ICE_RESTART_SILENT_MS,
+  OFFERS_BURST,
+  OFFERS_PER_SECOND,
+  POLITE_DELAY_MS,
+  RECONNECT_DELAY_MS,
+  RECONNECT_JITTER_MS,
+  RESTART_TIMEOUT_MS,
+  retryDelayMs,
+} from './timing.ts'
 import type {
   FailureReason,
   IceState,
@@ -29,46 +41,6 @@ import type {
   NegotiationInput,
   NegotiationState,
 } from './types.ts'
-
-/**
- * An attempt fails if no channel has opened after this time. We need our own timeout because
- * Chromium reports no failure when it cannot resolve any candidate.
- */
-export const ATTEMPT_TIMEOUT_MS = 16_000
-/**
- * The rate at which a peer may start new connections. The limit is needed because Chromium allows
- * only 500 connections per page, and counts closed ones until they are garbage-collected. Excess
- * offers are dropped, and the peer resends them.
- */
-export const OFFERS_PER_SECOND = 1 / 2
-export const OFFERS_BURST = 8
-/** ICE restarts if an open connection is disconnected for this long. */
-const ICE_RESTART_AFTER_MS = 1_500
-/**
- * ICE is restarted this long after the link reports that the path has gone silent. The link itself
- * takes about a second to notice the silence.
- */
-const ICE_RESTART_SILENT_MS = 1_000
-/**
- * An ICE restart counts as failed after this time. If the connection is still broken by then, it is
- * closed and a new one is attempted.
- */
-export const RESTART_TIMEOUT_MS = 8_000
-/**
- * Peers that had a direct connection within the last `RECOVERY_MS` retry with this short backoff,
- * so they reconnect within ten seconds of the path working again.
- */
-const RECOVERY_MS = 600_000
-const RECOVERY_RETRY_MS = 1_000
-const RECOVERY_RETRY_MAX_MS = 8_000
-/** The backoff between attempts for peers that have not had a direct connection recently. */
-export const ATTEMPT_RETRY_MS = 15_000
-export const ATTEMPT_RETRY_MAX_MS = 300_000
-/** The polite peer acts this much later than the other, so that their offers rarely cross. */
-const POLITE_DELAY_MS = 1_000
-/** After an open connection has closed, the next attempt follows after this delay and a jitter. */
-const RECONNECT_DELAY_MS = 500
-const RECONNECT_JITTER_MS = 1_000
 
 /** The inputs that report an event of one particular connection. */
 type ConnectionInput = Extract<NegotiationInput, { connection: number }>
@@ -84,8 +56,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   readonly #config: NegotiationConfig
   readonly #signals = new OutgoingSignals((frame) => this.#emit({ kind: 'signal', frame }))
   #connection: Connection | undefined
-  /** The state while there is no connection. */
-  #closedState: NegotiationState = { kind: 'idle' }
+  #stateWithoutConnection: NegotiationState = { kind: 'idle' }
   /** True if an attempt is due, but waits until signals can reach the peer. */
   #isPostponed = false
   /** The number of failed attempts since a connection last opened. */
@@ -103,7 +74,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   get state(): NegotiationState {
     if (this.#connection === undefined) {
-      return this.#closedState
+      return this.#stateWithoutConnection
     }
 
     return this.#connection.isOpen ? { kind: 'open' } : { kind: 'attempting' }
@@ -116,7 +87,9 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
     const connection = this.#connection
     if (connection === undefined) {
-      return this.#closedState.kind === 'failed' ? this.#closedState.retryAtMs : undefined
+      return this.#stateWithoutConnection.kind === 'failed'
+        ? this.#stateWithoutConnection.retryAtMs
+        : undefined
     }
 
     const { deadlineMs, restartAtMs, candidatesDueAtMs } = connection
@@ -143,7 +116,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
     switch (input.kind) {
       case 'connect':
-        if (connection === undefined && this.#closedState.kind === 'idle') {
+        if (connection === undefined && this.#stateWithoutConnection.kind === 'idle') {
           this.#beginAttempt(nowMs)
         }
         return
@@ -160,7 +133,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
       case 'responsive':
         if (connection?.isOpen) {
-          this.#markWorking(connection)
+          markWorking(connection)
         }
         return
 
@@ -185,7 +158,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       case 'close':
         this.#isPostponed = false
         this.#destroyConnection()
-        this.#closedState = { kind: 'idle' }
+        this.#stateWithoutConnection = { kind: 'idle' }
         return
 
       case 'wake':
@@ -226,7 +199,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
     // While we would decline the peer's offer, we make none ourselves.
     if (this.#config.declineReason() !== undefined) {
-      this.#closedState = { kind: 'idle' }
+      this.#stateWithoutConnection = { kind: 'idle' }
       return
     }
 
@@ -270,7 +243,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     }
 
     // An attempt that is unfinished or has failed may succeed on the new network.
-    if (this.#connection !== undefined || this.#closedState.kind === 'failed') {
+    if (this.#connection !== undefined || this.#stateWithoutConnection.kind === 'failed') {
       this.#destroyConnection()
       this.#beginAttempt(nowMs)
     }
@@ -279,19 +252,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   #onChannelsOpen(connection: Connection): void {
     this.#failures = 0
     connection.isOpen = true
-    this.#markWorking(connection)
+    markWorking(connection)
     this.#emit({ kind: 'opened', connection: connection.id })
-  }
-
-  /** Cancels a planned ICE restart. One whose offer is still unanswered keeps its deadline. */
-  #markWorking(connection: Connection): void {
-    connection.isSilent = false
-    connection.isDisconnected = false
-    connection.restartAtMs = undefined
-
-    if (connection.pendingOffer === undefined) {
-      connection.deadlineMs = undefined
-    }
   }
 
   #onIceState(connection: Connection, state: IceState, nowMs: number): void {
@@ -305,7 +267,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       // ICE can report `connected` although no data gets through. If the link has reported silence,
       // only the link can confirm that the path works again.
       if (connection.isOpen && !connection.isSilent) {
-        this.#markWorking(connection)
+        markWorking(connection)
       }
 
       return
@@ -341,7 +303,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
     const jitterMs = this.#config.random() * RECONNECT_JITTER_MS
     const retryAtMs = nowMs + RECONNECT_DELAY_MS + jitterMs + this.#politeDelayMs()
-    this.#closedState = { kind: 'failed', reason: 'no-path', retryAtMs }
+    this.#stateWithoutConnection = { kind: 'failed', reason: 'no-path', retryAtMs }
   }
 
   /** Ends the attempt and schedules the next. A failure with a fixed delay skips the backoff. */
@@ -350,7 +312,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
     const delayMs = fixedDelayMs ?? retryDelayMs(this.#failures++, nowMs - this.#lastOpenAtMs)
     const waitMs = delayMs * (1 + this.#config.random() / 4)
-    this.#closedState = { kind: 'failed', reason, retryAtMs: nowMs + waitMs }
+    this.#stateWithoutConnection = { kind: 'failed', reason, retryAtMs: nowMs + waitMs }
     this.#emit({ kind: 'failed', reason })
   }
 
@@ -371,7 +333,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   #onWake(connection: Connection | undefined, nowMs: number): void {
     if (connection === undefined) {
-      if (this.#closedState.kind === 'failed' && nowMs >= this.#closedState.retryAtMs) {
+      if (
+        this.#stateWithoutConnection.kind === 'failed' &&
+        nowMs >= this.#stateWithoutConnection.retryAtMs
+      ) {
         this.#beginAttempt(nowMs)
       }
 
@@ -440,7 +405,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
       case 'decline':
         this.#destroyConnection()
-        this.#closedState = { kind: 'declined', reason: frame.reason }
+        this.#stateWithoutConnection = { kind: 'declined', reason: frame.reason }
         return
     }
   }
@@ -538,16 +503,6 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   #emit(effect: NegotiationEffect): void {
     this.#effects.push(effect)
   }
-}
-
-/**
- * The backoff is short if the peers were connected recently, because the path may come back at any
- * moment.
- */
-function retryDelayMs(failures: number, sinceOpenMs: number): number {
-  return sinceOpenMs < RECOVERY_MS
-    ? backoffMs(failures, RECOVERY_RETRY_MS, RECOVERY_RETRY_MAX_MS)
-    : backoffMs(failures, ATTEMPT_RETRY_MS, ATTEMPT_RETRY_MAX_MS)
 }
 
 function hasPassed(deadlineMs: number | undefined, nowMs: number): boolean {

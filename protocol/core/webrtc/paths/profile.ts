@@ -74,6 +74,7 @@ export function decodeProfile(signal: Uint8Array): Profile | undefined {
       turnMs: parsePerServer(turnMs),
     }
   } catch {
+    // The signal is not JSON, or is `null`.
     return undefined
   }
 }

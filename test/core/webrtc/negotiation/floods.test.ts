@@ -2,11 +2,11 @@
 // offers.
 
 import { expect, it } from 'vitest'
+import { NegotiationMachine } from '../../../../protocol/core/webrtc/negotiation/machine.ts'
 import {
-  NegotiationMachine,
   OFFERS_BURST,
   OFFERS_PER_SECOND,
-} from '../../../../protocol/core/webrtc/negotiation/machine.ts'
+} from '../../../../protocol/core/webrtc/negotiation/timing.ts'
 
 it.each([true, false])(
   'a flood of offers creates only a limited number of connections (polite: %s)',

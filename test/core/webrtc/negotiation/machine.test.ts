@@ -1,13 +1,13 @@
 // Tests how two peers open, maintain and give up a direct connection.
 
 import { describe, expect, it } from 'vitest'
+import { NegotiationMachine } from '../../../../protocol/core/webrtc/negotiation/machine.ts'
+import { SIGNAL_RESEND_MS } from '../../../../protocol/core/webrtc/negotiation/outgoing-signals.ts'
 import {
   ATTEMPT_RETRY_MS,
   ATTEMPT_TIMEOUT_MS,
-  NegotiationMachine,
   RESTART_TIMEOUT_MS,
-} from '../../../../protocol/core/webrtc/negotiation/machine.ts'
-import { SIGNAL_RESEND_MS } from '../../../../protocol/core/webrtc/negotiation/outgoing-signals.ts'
+} from '../../../../protocol/core/webrtc/negotiation/timing.ts'
 import { seeded } from '../../link/simulation.ts'
 import { Pair } from './pair.ts'
 

@@ -7,7 +7,7 @@ import { describe, expect, it } from 'vitest'
 import {
   ATTEMPT_RETRY_MAX_MS,
   ATTEMPT_TIMEOUT_MS,
-} from '../../../../protocol/core/webrtc/negotiation/machine.ts'
+} from '../../../../protocol/core/webrtc/negotiation/timing.ts'
 import { cases } from '../../../support/cases.ts'
 import { seeded } from '../../link/simulation.ts'
 import { anyFrame } from '../../wire/arbitrary.ts'

@@ -1,0 +1,88 @@
+// Tells the members of a signaling room (signaling-room.ts) about each other's rights, and bans
+// those who have lost their access. The members enforce the rights themselves, because the edge
+// cannot read their messages. A member's rights come from its *lease*, which only an edge with
+// access control issues.
+
+import type { RevokedUser } from '../../protocol/core/access/grant.ts'
+import type { Lease } from '../../protocol/core/access/lease.ts'
+import { parseJsonFields } from '../../protocol/core/base/json.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import type { RoomInput } from '../../protocol/core/room/server/host-interface.ts'
+import { tryDecode } from '../../protocol/core/wire/frames.ts'
+import { accessFrame, type Connection, type Connections } from './connections.ts'
+import type { BanTest, Refusal } from './feature.ts'
+import type { FrameBatcher } from './frame-batcher.ts'
+
+export class RoomRights {
+  readonly #connections: Connections
+  readonly #batcher: FrameBatcher
+  readonly #dispatch: (input: RoomInput) => void
+
+  /** `dispatch` passes an input to the room's state machine. */
+  constructor(
+    connections: Connections,
+    batcher: FrameBatcher,
+    dispatch: (input: RoomInput) => void,
+  ) {
+    this.#connections = connections
+    this.#batcher = batcher
+    this.#dispatch = dispatch
+  }
+
+  /**
+   * Sends a new member's rights to the existing members, and sends the existing members' rights to
+   * the new member. This must happen before the join is announced and the roster is sent.
+   */
+  announceJoiner(joiner: Connection, lease: Lease): void {
+    this.#batcher.sendAll(joiner, accessFrame(joiner.member, lease))
+    for (const [socket, { member }] of this.#connections.sockets.all) {
+      const memberLease = this.#connections.sockets.leaseOf(socket)
+      if (memberLease !== undefined) {
+        this.#batcher.send(joiner, accessFrame(member, memberLease))
+      }
+    }
+  }
+
+  /** Tells everyone that a member's rights have changed with the renewal of its lease. */
+  announceChange(connection: Connection, lease: Lease): void {
+    this.#batcher.begin(Date.now())
+    this.#batcher.sendAll(undefined, accessFrame(connection.member, lease))
+    this.#batcher.end()
+  }
+
+  /** Bans the matching members, both the connected ones and those that have no socket right now. */
+  banWhere(isBanned: BanTest, refusal: Refusal): void {
+    for (const member of [...this.#connections.all()]) {
+      if (isBanned(member.peer, this.#connections.leaseOf(member))) {
+        this.#connections.sockets.closePeer(member.peer, refusal)
+      }
+    }
+
+    this.#banAbsentWhere(isBanned)
+  }
+
+  /**
+   * After a revocation, bans the user's members that have no socket right now. Otherwise a revoked
+   * device could drop its socket to avoid the check, and keep its links and its key.
+   */
+  banAbsentDevices({ userId, peerIds }: RevokedUser): void {
+    this.#banAbsentWhere((peer, lease) => {
+      const isRevokedPeer = peerIds.includes(peerIdText(peer))
+      return isRevokedPeer || parseJsonFields(lease?.user ?? '')?.userId === userId
+    })
+  }
+
+  /**
+   * Bans the matching members that have no socket. Such a member has no lease, so the test is given
+   * the member's last `access` frame, which describes the same user.
+   */
+  #banAbsentWhere(isBanned: BanTest): void {
+    this.#dispatch({
+      kind: 'banWhere',
+      isBanned: (peer, access) => {
+        const frame = tryDecode(access)
+        return isBanned(peer, frame?.kind === 'access' ? frame : undefined)
+      },
+    })
+  }
+}

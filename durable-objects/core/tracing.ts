@@ -1,0 +1,81 @@
+// Exports the trace spans that Durable Objects record themselves, such as the span of accepting a
+// socket. RPC calls are traced by the Worker instead, through `EdgeObject.timed`.
+
+import { parseJsonFields } from '../../protocol/core/base/json.ts'
+import { VERSION } from '../../protocol/core/base/version.ts'
+import { exportRequest, type Span } from '../../protocol/core/edge/trace/otlp.ts'
+import {
+  newSpanId,
+  parseTraceparent,
+  TRACE_HEADER,
+} from '../../protocol/core/edge/trace/trace-context.ts'
+import { postJson } from './post-json.ts'
+
+/** The deployment's tracing settings, which the Worker has already validated. */
+export interface TraceSettings {
+  readonly TRACE_SAMPLE?: string | number
+  readonly TRACE_COLLECTOR?: string
+  readonly TRACE_HEADERS?: string
+}
+
+/**
+ * How long an object waits for the trace collector. The Worker waits longer, but an object is
+ * billed while it waits and cannot hibernate.
+ */
+const EXPORT_TIMEOUT_MS = 2_000
+
+/** Handles a request, and exports a span if the request is traced. */
+export function tracedFetch(
+  ctx: DurableObjectState,
+  settings: TraceSettings,
+  className: string,
+  request: Request,
+  handle: () => Response | Promise<Response>,
+): Response | Promise<Response> {
+  const parent = parseTraceparent(request.headers.get(TRACE_HEADER))
+  if (parent?.sampled !== true || !settings.TRACE_COLLECTOR) {
+    return handle()
+  }
+
+  const beganAtMs = Date.now()
+  const recordSpan = (response: Response) => {
+    const span = {
+      traceId: parent.traceId,
+      spanId: newSpanId((length) => crypto.getRandomValues(new Uint8Array(length))),
+      parentSpanId: parent.spanId,
+      name: `${className} accepts a socket`,
+      kind: 'server',
+      beganAtMs,
+      endedAtMs: Date.now(),
+      failed: false,
+      attributes: { 'http.response.status_code': response.status },
+    } as const
+
+    ctx.waitUntil(exportSpans(settings, 'waypost', [span]))
+    return response
+  }
+
+  // A synchronous handler stays synchronous, so that sockets are accepted in arrival order.
+  const response = handle()
+  return response instanceof Promise ? response.then(recordSpan) : recordSpan(response)
+}
+
+/**
+ * Sends spans to the collector, if there is one. `name` is the service under which the collector
+ * lists them.
+ */
+export async function exportSpans(
+  settings: TraceSettings,
+  name: string,
+  spans: Span[],
+): Promise<void> {
+  const { TRACE_COLLECTOR, TRACE_HEADERS = '' } = settings
+  if (!TRACE_COLLECTOR) {
+    return
+  }
+
+  // Tracing is best effort, so a lost span is ignored.
+  const service = { 'service.name': name, 'service.version': VERSION }
+  const body = exportRequest(service, spans)
+  await postJson(TRACE_COLLECTOR, body, EXPORT_TIMEOUT_MS, parseJsonFields(TRACE_HEADERS))
+}
