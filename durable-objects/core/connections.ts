@@ -81,6 +81,10 @@ export class Connections implements MemberDirectory {
     return this.sockets.all.size
   }
 
+  get bySocket(): ReadonlyMap<WebSocket, Connection> {
+    return this.sockets.all
+  }
+
   at(address: number): ConnectedMember | undefined {
     const member = this.#findBySlot(addressSlot(address))?.member
     return member?.address === address ? member : undefined

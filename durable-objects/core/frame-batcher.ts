@@ -97,7 +97,7 @@ export class FrameBatcher {
     frame: Uint8Array,
     { isLossy = false, only }: SendAllOptions = {},
   ): number {
-    const connections = this.#connections.sockets.all
+    const connections = this.#connections.bySocket
     const isHeld = connections.size >= PACED_MEMBERS_MIN && this.#holdForNextRound(connections.size)
 
     let skipped = 0
@@ -184,7 +184,7 @@ export class FrameBatcher {
     this.#isRoundScheduled = false
     this.#pausedUntilMs = Date.now() + pauseMs
 
-    for (const connection of this.#connections.sockets.all.values()) {
+    for (const connection of this.#connections.bySocket.values()) {
       if (connection.queue.length > 0) {
         this.#includeInNextFlush(connection)
       }

@@ -179,6 +179,7 @@ export class Sockets<State> extends HibernatingSockets<State> {
     return true
   }
 
+  /** Closes the socket. A subclass may choose to drop only the offending frame. */
   protected onLimitExceeded(socket: WebSocket, code: RefusalCode): void {
     this.close(socket, code)
   }

@@ -22,7 +22,7 @@ let publicKeys: PublicKeys | undefined
 export function findPublicKey(
   url: string,
   ...token: Parameters<JWTVerifyGetKey>
-): Promise<Awaited<ReturnType<JWTVerifyGetKey>>> {
+): ReturnType<JWTVerifyGetKey> {
   if (publicKeys?.url !== url) {
     publicKeys = new PublicKeys(url)
   }

@@ -1,8 +1,7 @@
 // Verifies the JWTs that an application's server issues: HS256 with TOKEN_SECRET, and ES256 or
 // EdDSA with the keys at TOKEN_JWKS_URL.
 
-import type { JWTPayload } from 'jose'
-import { errors, type JWTVerifyGetKey, jwtVerify } from 'jose'
+import { errors, type JWTPayload, type JWTVerifyGetKey, jwtVerify } from 'jose'
 import {
   type Access,
   accessProblem,
