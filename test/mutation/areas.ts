@@ -46,7 +46,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
         'compat-clients.ts',
       ),
       'workers/core/admin-token.ts',
-      'workers/core/admission.ts authenticateRequest authenticate',
+      'workers/core/authentication.ts authenticateRequest authenticate',
       'client/create-token.ts',
     ],
     tests: ['test/core/access/{rules,create-token}.test.ts', 'test/core/access/*.worker.test.ts'],
@@ -100,7 +100,13 @@ export const AREAS: Readonly<Record<string, Area>> = {
     tests: ['test/core/room-key/{golden,frames,machine,attacks}.test.ts'],
   },
   mail: {
-    mutate: within('protocol/mail/crypto', 'ratchet.ts', 'decryption.ts', 'initial-message.ts'),
+    mutate: within(
+      'protocol/mail/crypto',
+      'ratchet.ts',
+      'decryption.ts',
+      'introduction.ts',
+      'initial-message.ts',
+    ),
     tests: [
       'test/mail/crypto/{golden,erasure,ratchet,decryption,messages,attacks,forgeries}.test.ts',
     ],
