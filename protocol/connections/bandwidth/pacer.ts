@@ -4,7 +4,7 @@
 // when the queue overflows.
 //
 // The bandwidth machine (machine.ts) creates a pacer for each peer whose bulk streams must make way
-// for such traffic. It calls `reserve` for each chunk, sends a *probe* if `tryStartProbe` allows it,
+// for such traffic. It calls `reserve` for each chunk, sends a *probe* if `tryStartProbe` says so,
 // and reports the answer with `probed`. A probe is a tiny message whose acknowledgement measures
 // the round trip. Only one is in flight at a time.
 
