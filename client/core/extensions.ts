@@ -167,7 +167,7 @@ export interface RouterPort {
   emitReceipt(receipt: MailReceipt, channel: string): void
   /**
    * Like `peers.isBlocked`, but reads the storage, so it also covers peers that were blocked in
-   * other tabs. False if the read fails.
+   * other tabs. Rejects if the read fails, so that the router can try again later.
    */
   isBlocked(peer: PeerId): Promise<boolean>
 }

@@ -41,7 +41,7 @@ export function createRouterPort(client: WaypostClient): RouterPort {
       }
 
       // A persistent identity keeps its blocked peers in the storage, which other tabs change too.
-      const mark = await storage?.get(BLOCKED + peer).catch(() => undefined)
+      const mark = await storage?.get(BLOCKED + peer)
       return mark !== undefined
     },
   }
