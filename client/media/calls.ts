@@ -9,18 +9,11 @@ import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import { EarlySignals } from '../../protocol/media/early-signals.ts'
 import { type Endpoint, type FeatureHost, nowMs, type To } from '../core/index.ts'
 import { belongsTo, getRooms, parseRecipient, watchNetwork } from '../core/internals.ts'
 import { Call, type SharedStream } from './call.ts'
 
-/**
- * A peer may see us join a room before we have its list of members. Its signals wait this long for
- * that list, up to this total size.
- */
-const EARLY_MS_MAX = 30_000
-const EARLY_BYTES_MAX = 256_000
-/** A smaller signal counts as this size, which bounds the number of signals too. */
-const EARLY_COST_MIN = 1_000
 /**
  * How often we look for changed tracks. A `MediaStream` fires no event when a script adds or
  * removes one.
@@ -29,13 +22,6 @@ const TRACK_CHECK_MS = 100
 /** How often a peer can make us begin its call again, which takes a new RTCPeerConnection. */
 const RESTART_RATE = { perSecond: 0.1, burst: 5 }
 const RESTARTING_PEERS_MAX = 256
-
-/** A signal from an endpoint that may not call us yet. */
-interface EarlySignal {
-  readonly from: Endpoint
-  readonly bytes: Uint8Array
-  readonly atMs: number
-}
 
 /** An endpoint, and the streams that are meant for it. */
 interface Receiver {
@@ -48,8 +34,7 @@ export class Calls {
   readonly #sharedStreams = new Set<SharedStream>()
   /** The active calls, keyed by connection id. */
   readonly #calls = new Map<string, Call>()
-  /** Oldest first. */
-  readonly #earlySignals: EarlySignal[] = []
+  readonly #earlySignals = new EarlySignals<Endpoint>()
   /** The state of each peer's token bucket for `RESTART_RATE`. */
   readonly #restartBuckets = new BoundedMap<string, number>(RESTARTING_PEERS_MAX)
   readonly #stopWatching: () => void
@@ -100,26 +85,13 @@ export class Calls {
 
   receive(from: Endpoint, bytes: Uint8Array): void {
     if (this.#mayCall(from)) {
-      this.#deliver(from, bytes)
-    } else {
-      this.#holdEarlySignal(from, bytes)
-    }
-  }
-
-  /** Keeps a signal in case its sender is about to appear in one of our rooms. */
-  #holdEarlySignal(from: Endpoint, bytes: Uint8Array): void {
-    while (this.#earlySignals[0] !== undefined && !isRecent(this.#earlySignals[0])) {
-      this.#earlySignals.shift()
+      return this.#deliver(from, bytes)
     }
 
-    const heldBytes = this.#earlySignals
-      .filter((signal) => signal.from.id === from.id)
-      .reduce((sum, signal) => sum + Math.max(EARLY_COST_MIN, signal.bytes.length), 0)
-
-    if (heldBytes + bytes.length > EARLY_BYTES_MAX) {
-      this.#host.report.dropped('not-allowed')
-    } else {
-      this.#earlySignals.push({ from, bytes, atMs: performance.now() })
+    // The sender may be about to appear in one of our rooms.
+    const droppedCount = this.#earlySignals.hold(from, bytes, nowMs())
+    for (let count = 0; count < droppedCount; count++) {
+      this.#host.report.dropped('too-much-held')
     }
   }
 
@@ -216,12 +188,9 @@ export class Calls {
   }
 
   #deliverEarlySignals(): void {
-    for (const signal of this.#earlySignals.splice(0).filter(isRecent)) {
-      if (this.#mayCall(signal.from)) {
-        this.#deliver(signal.from, signal.bytes)
-      } else {
-        this.#earlySignals.push(signal)
-      }
+    const released = this.#earlySignals.release((from) => this.#mayCall(from), nowMs())
+    for (const { from, bytes } of released) {
+      this.receive(from, bytes)
     }
   }
 
@@ -242,10 +211,6 @@ export class Calls {
     this.#calls.delete(connectionId)
     call.close()
   }
-}
-
-function isRecent({ atMs }: EarlySignal): boolean {
-  return performance.now() - atMs < EARLY_MS_MAX
 }
 
 /** A recipient without a connection id stands for all endpoints of that peer or user. */

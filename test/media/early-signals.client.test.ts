@@ -48,3 +48,27 @@ it("does not treat a stranger's signals as those of a member whose connection id
   calls.receive(eve, Uint8Array.of(3))
   expect(receive.mock.calls).toEqual([[Uint8Array.of(2)]])
 })
+
+it('holds only the newest signals if many strangers send some', async () => {
+  const members: Endpoint[] = []
+  const { calls, dropped } = await stubCalls(members)
+  const receive = vi.spyOn(Call.prototype, 'receive').mockReturnValue('handled')
+  onTestFinished(() => {
+    receive.mockRestore()
+    calls.close()
+  })
+
+  const strangers = Array.from({ length: 100 }, (_, index) => {
+    return { id: `${index}`, connectionId: `${index}` } as Endpoint
+  })
+  for (const [index, stranger] of strangers.entries()) {
+    calls.receive(stranger, new Uint8Array(200_000).fill(index))
+  }
+
+  members.push(...strangers)
+  calls.membersChanged()
+
+  expect(receive.mock.calls.length).toBeLessThanOrEqual(20)
+  expect(receive.mock.lastCall?.[0][0]).toBe(99)
+  expect(dropped).toHaveBeenCalledWith('too-much-held')
+})
