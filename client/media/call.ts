@@ -1,18 +1,21 @@
 // Audio and video between two endpoints. A call uses its own RTCPeerConnection, which the endpoints
-// negotiate over their link. That link is encrypted and authenticated, so no third party can
-// intercept the call.
+// negotiate with *signals* over their link. That link is encrypted and authenticated, so no third
+// party can intercept the call.
 //
-// Both sides may change their streams at any time. If two offers collide, the polite side rolls
-// back its own (W3C WebRTC, "perfect negotiation").
-//
-// A call can end on one side while the other still has it, because a peer that has lost the edge is
-// removed from the room without knowing it. Its old RTCPeerConnection cannot negotiate with our new
-// one. So each side numbers its calls, and puts the number into its *signals*, the messages that
-// negotiate a call. When the other side's number grows, calls.ts replaces this call too.
+// protocol/media/machine.ts decides how to negotiate. This class passes it the connection's events
+// and the peer's signals, and performs its effects.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { decodeCbor } from '../../protocol/core/base/cbor.ts'
-import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import {
+  type CallEffect,
+  type CallInput,
+  CallMachine,
+  type ConnectionSnapshot,
+  type Operation,
+} from '../../protocol/media/machine.ts'
+import type { ListedStream, Signal, SignalContent } from '../../protocol/media/signals.ts'
 import type {
   ApplicationRoom,
   Endpoint,
@@ -20,15 +23,10 @@ import type {
   MediaBlockedReason,
   To,
 } from '../core/index.ts'
-import {
-  getConnectivity,
-  getRooms,
-  withCurrentRole,
-  withLowHostPriority,
-} from '../core/internals.ts'
-import { type Blockage, BlockageWatch, diagnose } from './blockage.ts'
-import { decodeSignal, type Signal, type StreamDetails } from './signals.ts'
-import { addTracks, replaceOrRemoveTracks, scaleVideo } from './tracks.ts'
+import { getConnectivity, withCurrentRole, withLowHostPriority } from '../core/internals.ts'
+import { BlockageWatch, diagnose } from './blockage.ts'
+import { CallEvents } from './call-events.ts'
+import { type Outgoing, OutgoingTracks } from './tracks.ts'
 
 export interface CallStatus {
   readonly peer: string
@@ -47,49 +45,35 @@ export interface SharedStream {
   readonly metadata: Uint8Array
 }
 
-interface RemoteStream {
-  readonly stream: MediaStream
-  readonly ended: PromiseWithResolvers<void>
-  /** True once the `media` event has been emitted. */
-  isAnnounced: boolean
-}
-
 let lastCallNumber = 0
 
 export class Call {
-  readonly #number = ++lastCallNumber
-  #theirNumber: number | undefined
+  readonly events: CallEvents
   readonly #endpoint: Endpoint
   readonly #host: FeatureHost
-  /** True on exactly one side: the one that gives way when offers collide. */
-  readonly #isPolite: boolean
-  /** The senders of the tracks of each stream that we send. */
-  readonly #senders = new Map<MediaStream, Set<RTCRtpSender>>()
-  readonly #remoteStreams = new Map<string, RemoteStream>()
-  /** What the endpoint has said about its streams. */
-  #theirStreams: readonly StreamDetails<unknown>[] = []
-  #ourStreams: readonly StreamDetails<string>[] = []
-  /** The names of all rooms in which either side has ever shared a stream. */
-  readonly #allRooms = new Set<string>()
-  #connection: RTCPeerConnection | undefined
-  #receiverCount = 1
-  #isOffering = false
-  #isClosed = false
-  /** A *blockage* is a period in which the call should be connected, but has found no path. */
+  readonly #machine: CallMachine<Outgoing>
+  readonly #tracks = new OutgoingTracks()
+  /** Notices when the call should be connected, but has found no path for too long. */
   readonly #blockage = new BlockageWatch(
     () => this.#findBlockedReason(),
-    () => this.#announceBlockage(),
+    () => this.events.announceBlockage(),
   )
-  /** The rooms in which a blockage has been reported. */
-  readonly #announcedBlockages = new WeakMap<Blockage, Set<string>>()
-  /** The end of the queue in which signals and changes are handled one after another. */
-  #lastStep: Promise<void>
+  /** Undefined until we have its configuration, and after the call has closed. */
+  #connection: RTCPeerConnection | undefined
+  #isClosed = false
 
   constructor(endpoint: Endpoint, host: FeatureHost) {
     this.#endpoint = endpoint
     this.#host = host
-    this.#isPolite = host.self.connectionId < endpoint.connectionId
-    this.#lastStep = this.#open().catch(host.report.failure('starting a call'))
+    this.events = new CallEvents(endpoint, host, () => this.#blockage.current)
+    this.#machine = new CallMachine({
+      number: ++lastCallNumber,
+      isPolite: host.self.connectionId < endpoint.connectionId,
+    })
+
+    void this.#open()
+      .catch(host.report.failure('starting a call'))
+      .then(() => this.#dispatch({ kind: 'finished' }))
   }
 
   get status(): CallStatus {
@@ -104,15 +88,51 @@ export class Call {
   }
 
   get isActive(): boolean {
-    return this.#senders.size + this.#remoteStreams.size > 0
+    return !this.#tracks.isEmpty || this.events.isReceiving
   }
 
-  /** True if the endpoint is in none of the rooms in which either side has shared a stream. */
-  get hasLeft(): boolean {
-    const rooms = getRooms(this.#host)
-    const isInAnyRoom = [...this.#allRooms].some((name) => this.#isMember(rooms.get(name)))
+  /**
+   * Sets the streams to send, with their current tracks. `receiverCount` is the total number of
+   * endpoints that we send to.
+   */
+  send(shared: ReadonlyMap<MediaStream, SharedStream>, receiverCount: number): void {
+    this.events.setOurStreams([...shared.values()].map(toListedStream))
+    this.#watchBlockage()
 
-    return this.#allRooms.size > 0 && !isInAnyRoom
+    const streams = { streams: [...shared.keys()], receiverCount }
+    this.#dispatch({ kind: 'streamsChanged', streams })
+  }
+
+  /** Returns `superseded` if the endpoint has begun a new call, which needs a new one of ours. */
+  receive(bytes: Uint8Array): 'handled' | 'superseded' {
+    const signal = decodeSignal(bytes)
+    if (signal === undefined) {
+      this.#host.report.dropped('malformed')
+      return 'handled'
+    }
+
+    if (this.#machine.isSupersededBy(signal)) {
+      return 'superseded'
+    }
+
+    this.#dispatch({ kind: 'signal', signal })
+    return 'handled'
+  }
+
+  networkChanged(): void {
+    this.#dispatch({ kind: 'networkChanged' })
+  }
+
+  linkReturned(): void {
+    this.#dispatch({ kind: 'linkReturned' })
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#blockage.clear()
+    this.#connection?.close()
+    this.#connection = undefined
+    this.events.close()
   }
 
   // ---- the RTCPeerConnection --------------------------------------------------------------------
@@ -128,7 +148,7 @@ export class Call {
     const connection = new RTCPeerConnection(configuration)
     this.#connection = connection
 
-    connection.onnegotiationneeded = () => void this.#offer(connection)
+    connection.onnegotiationneeded = () => this.#dispatch({ kind: 'negotiationNeeded' })
 
     connection.onicecandidate = ({ candidate }) => {
       if (candidate) {
@@ -145,95 +165,49 @@ export class Call {
       }
 
       this.#watchBlockage()
-
-      if (hasLostPath(connection)) {
-        this.reconnect()
-      }
+      this.#dispatch({ kind: 'connectionStateChanged' })
     }
 
     connection.ontrack = ({ streams }) => {
       for (const stream of streams) {
-        this.#addRemoteStream(stream)
+        this.events.addRemoteStream(stream)
       }
     }
 
     return connection
   }
 
-  /**
-   * In Chromium 156, a connection sometimes stays `new` forever after its first offer was rolled
-   * back (2026-12-25). We therefore replace the connection instead of rolling back.
-   */
-  #replaceConnection(old: RTCPeerConnection): RTCPeerConnection {
-    const connection = this.#createConnection(old.getConfiguration())
-    old.close()
-    this.#isOffering = false
+  // ---- the machine's effects --------------------------------------------------------------------
 
-    for (const [stream, senders] of this.#senders) {
-      senders.clear()
-      addTracks(connection, stream, senders)
-    }
-
-    return connection
-  }
-
-  // ---- our streams ------------------------------------------------------------------------------
-
-  /**
-   * Sets the streams to send, with their current tracks. `receiverCount` is the total number of
-   * endpoints that we send to, which decides the video's quality.
-   */
-  send(streams: ReadonlyMap<MediaStream, SharedStream>, receiverCount: number): void {
-    this.#ourStreams = [...streams].map(([{ id }, { room, metadata }]) => ({
-      id,
-      room: room.name,
-      metadata: toBase64url(metadata),
-    }))
-
-    for (const { room } of this.#ourStreams) {
-      this.#allRooms.add(room)
-    }
-
-    this.#watchBlockage()
-
-    this.#enqueue(async (connection) => {
-      // First remove what is no longer shared, and then add what is new.
-      for (const [stream, senders] of this.#senders) {
-        const tracks = streams.has(stream) ? stream.getTracks() : []
-        await replaceOrRemoveTracks(connection, tracks, senders)
-
-        if (!streams.has(stream)) {
-          this.#senders.delete(stream)
-        }
-
-        if (this.#isClosed) {
-          return
-        }
-      }
-
-      for (const stream of streams.keys()) {
-        const senders = this.#senders.get(stream) ?? new Set()
-        this.#senders.set(stream, senders)
-        addTracks(connection, stream, senders)
-      }
-
-      this.#receiverCount = receiverCount
-      await this.#scaleVideos()
-    })
-  }
-
-  async #scaleVideos(): Promise<void> {
-    for (const senders of this.#senders.values()) {
-      for (const sender of senders) {
-        await scaleVideo(sender, this.#receiverCount)
-      }
+  #dispatch(input: CallInput<Outgoing>): void {
+    const snapshot = this.#connection && toSnapshot(this.#connection)
+    for (const effect of this.#machine.receive(input, snapshot)) {
+      this.#perform(effect)
     }
   }
 
-  // ---- negotiation ------------------------------------------------------------------------------
+  #perform(effect: CallEffect<Outgoing>): void {
+    if (effect.kind === 'introduce') {
+      return this.#sendSignal({})
+    }
+
+    const connection = this.#connection
+    if (connection === undefined) {
+      return
+    }
+
+    if (effect.kind === 'resendOffer') {
+      this.#sendDescription(connection)
+    } else if (effect.kind === 'offer') {
+      void this.#offer(connection)
+    } else {
+      void this.#run(connection, effect.operation)
+        .catch((error) => this.#reportFailure(effect.operation, error))
+        .then(() => this.#dispatch({ kind: 'finished' }))
+    }
+  }
 
   async #offer(connection: RTCPeerConnection): Promise<void> {
-    this.#isOffering = true
     try {
       await connection.setLocalDescription()
       this.#sendDescription(connection)
@@ -242,211 +216,99 @@ export class Call {
         this.#host.report.failure('making an offer')(error)
       }
     } finally {
-      this.#isOffering = false
+      this.#dispatch({ kind: 'offerSettled' })
     }
+  }
+
+  async #run(connection: RTCPeerConnection, operation: Operation<Outgoing>): Promise<void> {
+    switch (operation.kind) {
+      case 'updateTracks':
+        return this.#tracks.update(connection, operation.streams)
+
+      case 'addCandidate':
+        // This fails for the candidates of an offer that we have ignored, which we do not need.
+        return connection.addIceCandidate(operation.candidate).catch(() => {})
+
+      case 'acceptAnswer':
+        this.#setTheirStreams(operation.streams)
+        return connection.setRemoteDescription(operation.description)
+
+      case 'answer': {
+        const { streams, description, needsNewConnection } = operation
+        this.#setTheirStreams(streams)
+        return needsNewConnection
+          ? this.#answerOnNewConnection(connection, description)
+          : this.#answer(connection, description)
+      }
+
+      case 'restartIce':
+        connection.setConfiguration(await getConnectivity(this.#host).rtcConfiguration())
+        return connection.restartIce()
+
+      case 'requestIceRestart':
+        connection.setConfiguration(await getConnectivity(this.#host).rtcConfiguration())
+        return this.#sendSignal({ needsIceRestart: true })
+    }
+  }
+
+  #reportFailure(operation: Operation<Outgoing>, error: unknown): void {
+    const isFromPeer = 'description' in operation || 'candidate' in operation
+    if (isFromPeer) {
+      this.#host.report.dropped('malformed')
+    } else {
+      this.#host.report.failure('updating a call')(error)
+    }
+  }
+
+  async #answer(connection: RTCPeerConnection, offer: RTCSessionDescriptionInit): Promise<void> {
+    // Keep our DTLS role, which Firefox might otherwise change when it answers an ICE restart.
+    const sdp = withCurrentRole(offer.sdp ?? '', connection)
+    await connection.setRemoteDescription({ type: 'offer', sdp })
+    await connection.setLocalDescription()
+    this.#sendDescription(connection)
+  }
+
+  async #answerOnNewConnection(
+    old: RTCPeerConnection,
+    offer: RTCSessionDescriptionInit,
+  ): Promise<void> {
+    const connection = this.#createConnection(old.getConfiguration())
+    old.close()
+    this.#tracks.moveTo(connection)
+
+    await this.#answer(connection, offer)
+    await this.#tracks.scaleVideos()
+  }
+
+  #setTheirStreams(streams: readonly ListedStream[]): void {
+    this.events.setTheirStreams(streams)
+    this.#watchBlockage()
   }
 
   #sendDescription({ localDescription }: RTCPeerConnection): void {
     this.#watchBlockage()
 
     if (localDescription !== null) {
-      this.#sendSignal({ description: localDescription.toJSON(), streams: this.#ourStreams })
+      this.#sendSignal({ description: localDescription.toJSON(), streams: this.events.ourStreams })
     }
   }
 
-  #sendSignal(content: Omit<Signal, 'from' | 'to'>): void {
-    const signal: Signal = { ...content, from: this.#number, to: this.#theirNumber }
-
+  #sendSignal(content: SignalContent): void {
     // `withLowHostPriority` works around a problem with ICE restarts between Firefox and Chromium.
-    const bytes = utf8(withLowHostPriority(JSON.stringify(signal)))
+    const bytes = utf8(withLowHostPriority(JSON.stringify(this.#machine.address(content))))
 
-    // A lost signal needs no handling here, because `linkReturned` repeats a pending offer.
+    // A lost signal needs no handling here, because `linkReturned` repeats what is still needed.
     this.#host.peers.send(this.#endpoint, bytes).catch(() => {})
   }
 
-  /** Returns `superseded` if the endpoint has begun a new call, which needs a new one of ours. */
-  receive(bytes: Uint8Array): 'handled' | 'superseded' {
-    const signal = decodeSignal(bytes)
-    if (signal === undefined) {
-      this.#host.report.dropped('malformed')
-      return 'handled'
-    }
-
-    const isFromNewerCall = this.#theirNumber !== undefined && signal.from > this.#theirNumber
-    if (isFromNewerCall) {
-      return 'superseded'
-    }
-
-    const isForThisCall = signal.to === undefined || signal.to === this.#number
-    if (isForThisCall) {
-      this.#theirNumber ??= signal.from
-      this.#enqueue(
-        (connection) => this.#apply(connection, signal),
-        () => this.#host.report.dropped('malformed'),
-      )
-    } else {
-      // The endpoint is still talking to a call that we have ended. An empty signal tells it the
-      // number of this one.
-      this.#sendSignal({})
-    }
-
-    return 'handled'
-  }
-
-  async #apply(connection: RTCPeerConnection, signal: Signal): Promise<void> {
-    const { description, candidate, needsIceRestart, streams = [] } = signal
-
-    if (needsIceRestart && !this.#isPolite) {
-      return this.#restartIce(connection)
-    }
-
-    if (candidate !== undefined) {
-      // The candidate may belong to an offer that we ignored.
-      return connection.addIceCandidate(candidate).catch(() => {})
-    }
-
-    if (description === undefined) {
-      return
-    }
-
-    const isOffer = description.type === 'offer'
-    const isCollision = isOffer && (this.#isOffering || connection.signalingState !== 'stable')
-
-    // We ignore a colliding offer, and the polite side answers ours instead.
-    if (isCollision && !this.#isPolite) {
-      return
-    }
-
-    this.#setTheirStreams(streams)
-
-    if (!isOffer) {
-      return connection.setRemoteDescription(description)
-    }
-
-    // Answering would roll back our own offer. If that was our first, see `#replaceConnection`.
-    const mustReplace = isCollision && connection.remoteDescription === null
-    const answering = mustReplace ? this.#replaceConnection(connection) : connection
-
-    // Keep our DTLS role, which Firefox might otherwise change when it answers an ICE restart.
-    const sdp = withCurrentRole(description.sdp ?? '', answering)
-    await answering.setRemoteDescription({ type: 'offer', sdp })
-    await answering.setLocalDescription()
-    this.#sendDescription(answering)
-
-    if (mustReplace) {
-      await this.#scaleVideos()
-    }
-  }
-
-  // ---- their streams ----------------------------------------------------------------------------
-
-  #setTheirStreams(streams: readonly StreamDetails<string>[]): void {
-    this.#theirStreams = streams.map(({ id, room, metadata: encoded }) => {
-      const [metadata] = decodeCbor(fromBase64url(encoded) ?? new Uint8Array())
-      return { id, room, metadata }
-    })
-
-    for (const { room } of streams) {
-      this.#allRooms.add(room)
-    }
-
-    this.#watchBlockage()
-  }
-
-  #addRemoteStream(stream: MediaStream): void {
-    if (this.#remoteStreams.has(stream.id)) {
-      return
-    }
-
-    const remote = { stream, ended: Promise.withResolvers<void>(), isAnnounced: false }
-    this.#remoteStreams.set(stream.id, remote)
-    stream.addEventListener('removetrack', () => {
-      if (stream.getTracks().length > 0) {
-        return
-      }
-
-      this.#remoteStreams.delete(stream.id)
-      remote.ended.resolve()
-    })
-
-    this.announce()
-  }
-
-  /** Emits the `media` event for new streams, as soon as their sender is a member of the room. */
-  announce(): void {
-    for (const remote of this.#remoteStreams.values()) {
-      const details = this.#theirStreams.find(({ id }) => id === remote.stream.id)
-      const room = getRooms(this.#host).get(details?.room ?? '')
-      if (remote.isAnnounced || room === undefined || !this.#isMember(room)) {
-        continue
-      }
-
-      remote.isAnnounced = true
-      const { stream, ended } = remote
-      room.emitFrom(this.#endpoint, (listeners, from) =>
-        listeners.emit('media', stream, {
-          from,
-          ended: ended.promise,
-          metadata: details?.metadata,
-        }),
-      )
-    }
-
-    this.#announceBlockage()
-  }
-
-  #isMember(room: ApplicationRoom | undefined): boolean {
-    const members = room?.members ?? []
-    return members.some(({ connectionId }) => connectionId === this.#endpoint.connectionId)
-  }
-
-  // ---- recovering from outages ------------------------------------------------------------------
-
-  /** Restarts ICE to find a new path, unless the call is still connected. */
-  reconnect(): void {
-    this.#enqueue(async (connection) => {
-      if (connection.connectionState !== 'connected') {
-        await this.#restartIce(connection)
-      }
-    })
-  }
-
-  /**
-   * Restarts ICE with fresh TURN credentials. Both sides notice a broken path at the same time, so
-   * their offers would collide, and after the resulting rollback Chromium can keep decoding video
-   * without passing it to the track. So the polite side does not offer, and asks the other side to.
-   */
-  async #restartIce(connection: RTCPeerConnection): Promise<void> {
-    connection.setConfiguration(await getConnectivity(this.#host).rtcConfiguration())
-    if (this.#isPolite) {
-      this.#sendSignal({ needsIceRestart: true })
-    } else {
-      connection.restartIce()
-    }
-  }
-
-  /**
-   * Repeats a pending offer after the link has recovered, because the offer or its answer may have
-   * been lost. The same goes for a request to restart ICE.
-   */
-  linkReturned(): void {
-    const connection = this.#connection
-    if (connection?.signalingState === 'have-local-offer') {
-      this.#sendDescription(connection)
-    } else if (hasLostPath(connection)) {
-      this.reconnect()
-    }
-  }
-
-  // ---- reporting blockages ----------------------------------------------------------------------
+  // ---- calls without a path ---------------------------------------------------------------------
 
   /**
    * Starts or clears the timeout after which the call is reported as blocked. The connection stays
    * open after the last stream has been removed, but a call without streams is never reported.
    */
   #watchBlockage(): void {
-    const hasStreams = this.#ourStreams.length + this.#theirStreams.length > 0
-    if (this.#isClosed || !hasStreams || this.#connection?.connectionState === 'connected') {
+    if (!this.events.hasStreams || this.#connection?.connectionState === 'connected') {
       this.#blockage.clear()
     } else if (this.#connection?.localDescription) {
       this.#blockage.start()
@@ -457,58 +319,19 @@ export class Call {
     const expectsTurn = getConnectivity(this.#host).usesEdgeTurn
     return this.#connection === undefined ? 'no-answer' : diagnose(this.#connection, expectsTurn)
   }
-
-  /** Emits `mediaBlocked` once in each room in which either side is sharing a stream. */
-  #announceBlockage(): void {
-    const blockage = this.#blockage.current
-    if (blockage === undefined) {
-      return
-    }
-
-    const announced = this.#announcedBlockages.get(blockage) ?? new Set()
-    this.#announcedBlockages.set(blockage, announced)
-
-    for (const { room: name } of [...this.#ourStreams, ...this.#theirStreams]) {
-      const room = getRooms(this.#host).get(name)
-      if (!announced.has(name) && this.#isMember(room)) {
-        announced.add(name)
-        room?.emitAbout(this.#endpoint, (listeners, peer) =>
-          listeners.emit('mediaBlocked', peer, blockage),
-        )
-      }
-    }
-  }
-
-  // ---- closing, and the queue of steps ----------------------------------------------------------
-
-  close(): void {
-    this.#isClosed = true
-    this.#blockage.clear()
-    this.#connection?.close()
-
-    for (const { ended } of this.#remoteStreams.values()) {
-      ended.resolve()
-    }
-
-    this.#remoteStreams.clear()
-  }
-
-  /** Runs the step after all earlier ones have finished. */
-  #enqueue(
-    step: (connection: RTCPeerConnection) => Promise<unknown>,
-    failed: (error: unknown) => void = this.#host.report.failure('updating a call'),
-  ): void {
-    this.#lastStep = this.#lastStep
-      .then(async () => {
-        if (this.#connection !== undefined && !this.#isClosed) {
-          await step(this.#connection)
-        }
-      })
-      .catch(failed)
-  }
 }
 
-function hasLostPath(connection: RTCPeerConnection | undefined): boolean {
-  const state = connection?.connectionState
-  return state === 'disconnected' || state === 'failed'
+function toListedStream({ stream, room, metadata }: SharedStream): ListedStream {
+  return { id: stream.id, room: room.name, metadata: toBase64url(metadata) }
+}
+
+function toSnapshot(connection: RTCPeerConnection): ConnectionSnapshot {
+  const { signalingState, connectionState, remoteDescription } = connection
+  return { signalingState, connectionState, hasRemoteDescription: remoteDescription !== null }
+}
+
+/** Checks only the call's number. The browser checks the rest when it applies the signal. */
+function decodeSignal(bytes: Uint8Array): Signal | undefined {
+  const signal: Signal | undefined = unlessThrown(() => JSON.parse(new TextDecoder().decode(bytes)))
+  return Number.isSafeInteger(signal?.from) ? signal : undefined
 }

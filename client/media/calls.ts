@@ -3,13 +3,12 @@
 // messages that negotiate a call.
 //
 // `share` registers a stream from `room.addMedia()`, and `receive` routes a signal to its call.
-// Whenever streams, tracks or members change, `membersChanged` brings all calls up to date.
+// Whenever streams, tracks or members change, `updateCalls` brings all calls up to date.
 
-import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
-import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { EarlySignals } from '../../protocol/media/early-signals.ts'
+import { RestartLimit } from '../../protocol/media/restart-limit.ts'
 import { type Endpoint, type FeatureHost, nowMs, type To } from '../core/index.ts'
 import { belongsTo, getRooms, parseRecipient, watchNetwork } from '../core/internals.ts'
 import { Call, type SharedStream } from './call.ts'
@@ -19,9 +18,6 @@ import { Call, type SharedStream } from './call.ts'
  * removes one.
  */
 const TRACK_CHECK_MS = 100
-/** How often a peer can make us begin its call again, which takes a new RTCPeerConnection. */
-const RESTART_RATE = { perSecond: 0.1, burst: 5 }
-const RESTARTING_PEERS_MAX = 256
 
 /** An endpoint, and the streams that are meant for it. */
 interface Receiver {
@@ -35,15 +31,14 @@ export class Calls {
   /** The active calls, keyed by connection id. */
   readonly #calls = new Map<string, Call>()
   readonly #earlySignals = new EarlySignals<Endpoint>()
-  /** The state of each peer's token bucket for `RESTART_RATE`. */
-  readonly #restartBuckets = new BoundedMap<string, number>(RESTARTING_PEERS_MAX)
+  readonly #restartLimit = new RestartLimit()
   readonly #stopWatching: () => void
 
   constructor(host: FeatureHost) {
     this.#host = host
     this.#stopWatching = watchNetwork(() => {
       for (const call of this.#calls.values()) {
-        call.reconnect()
+        call.networkChanged()
       }
     })
 
@@ -66,16 +61,16 @@ export class Calls {
 
       const hasNewTrack = tracks.some((track) => !previousTracks.includes(track))
       if (hasNewTrack || tracks.length !== previousTracks.length) {
-        this.membersChanged()
+        this.updateCalls()
       }
     }, TRACK_CHECK_MS)
 
     this.#sharedStreams.add(shared)
-    this.membersChanged()
+    this.updateCalls()
     return () => {
       clearInterval(timer)
       this.#sharedStreams.delete(shared)
-      this.membersChanged()
+      this.updateCalls()
     }
   }
 
@@ -102,17 +97,13 @@ export class Calls {
     }
 
     // The peer has begun a new call, so we replace ours, within a rate limit.
-    const bucket = this.#restartBuckets.get(from.id) ?? FULL
-    const allowance = take(bucket, RESTART_RATE, 1, nowMs())
-    if (!allowance.ok) {
+    if (!this.#restartLimit.tryRestart(from.id, nowMs())) {
       return this.#host.report.dropped('rate-limited')
     }
 
-    this.#restartBuckets.set(from.id, allowance.paidUntilMs)
-
-    // End the old call, let `membersChanged` add our streams to a new one, and pass it the signal.
+    // End the old call, let `updateCalls` add our streams to a new one, and pass it the signal.
     this.#end(from.connectionId, call)
-    this.membersChanged()
+    this.updateCalls()
     this.receive(from, bytes)
   }
 
@@ -142,7 +133,7 @@ export class Calls {
    * Sends each member the streams that are meant for it, and ends the calls with members who have
    * left.
    */
-  membersChanged(): void {
+  updateCalls(): void {
     const receivers = this.#findReceivers()
     for (const { endpoint, streams } of receivers.values()) {
       this.#getCall(endpoint).send(streams, receivers.size)
@@ -155,10 +146,10 @@ export class Calls {
       }
 
       const isInNoRoom = this.#findMemberships(connectionId).length === 0
-      if (call.hasLeft || isInNoRoom) {
+      if (call.events.hasLeft || isInNoRoom) {
         this.#end(connectionId, call)
       } else {
-        call.announce()
+        call.events.announce()
       }
     }
 

@@ -26,7 +26,7 @@ export function open(waypost: Waypost): void {
     hasRealtimeTraffic: () => calls?.isActive === true,
   })
 
-  getRooms(host).onMembersChange(() => calls?.membersChanged())
+  getRooms(host).onMembersChange(() => calls?.updateCalls())
   host.peers.onMessage((from, bytes) => start().receive(from, bytes))
   host.signal.addEventListener('abort', () => calls?.close(), { once: true })
 }

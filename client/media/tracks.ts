@@ -1,4 +1,4 @@
-// Keeps the senders of an RTCPeerConnection in step with the tracks of a shared stream.
+// Keeps the senders of an RTCPeerConnection in step with the tracks of the shared streams.
 
 /**
  * The total video bitrate for all receivers of a stream. Most internet connections can upload at
@@ -8,12 +8,70 @@ const VIDEO_BITS_PER_SECOND = 3_000_000
 /** Video is unusable below this rate. */
 const VIDEO_BITS_MIN = 150_000
 
+export interface Outgoing {
+  readonly streams: readonly MediaStream[]
+  /** How many endpoints we send to in all calls together, which decides the video's quality. */
+  readonly receiverCount: number
+}
+
+/** The tracks that one call sends. */
+export class OutgoingTracks {
+  /** The senders of the tracks of each stream. */
+  readonly #senders = new Map<MediaStream, Set<RTCRtpSender>>()
+  #receiverCount = 1
+
+  get isEmpty(): boolean {
+    return this.#senders.size === 0
+  }
+
+  /** Removes what is no longer shared, and then adds what is new. */
+  async update(connection: RTCPeerConnection, { streams, receiverCount }: Outgoing): Promise<void> {
+    for (const [stream, senders] of this.#senders) {
+      const isShared = streams.includes(stream)
+      await replaceOrRemoveTracks(connection, isShared ? stream.getTracks() : [], senders)
+
+      if (!isShared) {
+        this.#senders.delete(stream)
+      }
+
+      if (connection.signalingState === 'closed') {
+        return
+      }
+    }
+
+    for (const stream of streams) {
+      const senders = this.#senders.get(stream) ?? new Set()
+      this.#senders.set(stream, senders)
+      addTracks(connection, stream, senders)
+    }
+
+    this.#receiverCount = receiverCount
+    await this.scaleVideos()
+  }
+
+  /** Sends the same streams over a connection that has replaced the previous one. */
+  moveTo(connection: RTCPeerConnection): void {
+    for (const [stream, senders] of this.#senders) {
+      senders.clear()
+      addTracks(connection, stream, senders)
+    }
+  }
+
+  async scaleVideos(): Promise<void> {
+    for (const senders of this.#senders.values()) {
+      for (const sender of senders) {
+        await scaleVideo(sender, this.#receiverCount)
+      }
+    }
+  }
+}
+
 function isBeingSent(track: MediaStreamTrack, senders: Iterable<RTCRtpSender>): boolean {
   return [...senders].some((sender) => sender.track === track)
 }
 
 /** Starts sending the tracks that none of the stream's senders has yet. */
-export function addTracks(
+function addTracks(
   connection: RTCPeerConnection,
   stream: MediaStream,
   senders: Set<RTCRtpSender>,
@@ -36,7 +94,7 @@ export function addTracks(
  * Stops sending whatever is not in `tracks`. A new track of the same kind takes over the sender,
  * which needs no negotiation.
  */
-export async function replaceOrRemoveTracks(
+async function replaceOrRemoveTracks(
   connection: RTCPeerConnection,
   tracks: readonly MediaStreamTrack[],
   senders: Set<RTCRtpSender>,
@@ -69,7 +127,7 @@ export async function replaceOrRemoveTracks(
  * Lowers the resolution and bitrate as the number of receivers grows, because we send a copy to
  * each receiver. The browser adapts both settings further to each connection.
  */
-export async function scaleVideo(sender: RTCRtpSender, receivers: number): Promise<void> {
+async function scaleVideo(sender: RTCRtpSender, receivers: number): Promise<void> {
   if (sender.track?.kind !== 'video') {
     return
   }

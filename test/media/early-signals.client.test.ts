@@ -21,7 +21,7 @@ it('does not compare all held signals with each other when a signal arrives or t
     )
   }
 
-  calls.membersChanged()
+  calls.updateCalls()
   expect(dropped).not.toHaveBeenCalled()
 
   // Each check of a signal's age reads the clock.
@@ -43,7 +43,7 @@ it("does not treat a stranger's signals as those of a member whose connection id
   })
   calls.receive(eve, Uint8Array.of(1))
   members.push(bob)
-  calls.membersChanged()
+  calls.updateCalls()
   calls.receive(bob, Uint8Array.of(2))
   calls.receive(eve, Uint8Array.of(3))
   expect(receive.mock.calls).toEqual([[Uint8Array.of(2)]])
@@ -66,7 +66,7 @@ it('holds only the newest signals if many strangers send some', async () => {
   }
 
   members.push(...strangers)
-  calls.membersChanged()
+  calls.updateCalls()
 
   expect(receive.mock.calls.length).toBeLessThanOrEqual(20)
   expect(receive.mock.lastCall?.[0][0]).toBe(99)

@@ -1,0 +1,167 @@
+// Tells the application about one call, with the room events `media` and `mediaBlocked`.
+//
+// A call is between two endpoints, which may share several rooms, but each stream belongs to one
+// room. An event waits until the other endpoint is a member of that room.
+
+import { decodeCbor } from '../../protocol/core/base/cbor.ts'
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import type { ListedStream } from '../../protocol/media/signals.ts'
+import type { ApplicationRoom, Endpoint, FeatureHost } from '../core/index.ts'
+import { getRooms } from '../core/internals.ts'
+import type { Blockage } from './blockage.ts'
+
+/** What the endpoint has said about one of its streams. */
+interface StreamDetails {
+  readonly id: string
+  readonly room: string
+  readonly metadata: unknown
+}
+
+interface RemoteStream {
+  readonly stream: MediaStream
+  readonly ended: PromiseWithResolvers<void>
+  /** True once the `media` event has been emitted. */
+  isAnnounced: boolean
+}
+
+export class CallEvents {
+  readonly #endpoint: Endpoint
+  readonly #host: FeatureHost
+  readonly #getBlockage: () => Blockage | undefined
+  /** The streams whose tracks have arrived, by id. */
+  readonly #remoteStreams = new Map<string, RemoteStream>()
+  #theirStreams: readonly StreamDetails[] = []
+  #ourStreams: readonly ListedStream[] = []
+  /** The names of all rooms in which either side has ever shared a stream. */
+  readonly #allRooms = new Set<string>()
+  /** The names of the rooms in which each blockage has been reported. */
+  readonly #announcedBlockages = new WeakMap<Blockage, Set<string>>()
+
+  /** `getBlockage` says why the call has no path, if that has lasted long enough to be reported. */
+  constructor(endpoint: Endpoint, host: FeatureHost, getBlockage: () => Blockage | undefined) {
+    this.#endpoint = endpoint
+    this.#host = host
+    this.#getBlockage = getBlockage
+  }
+
+  get ourStreams(): readonly ListedStream[] {
+    return this.#ourStreams
+  }
+
+  /** True if either side is sharing a stream, whether or not it has arrived. */
+  get hasStreams(): boolean {
+    return this.#ourStreams.length + this.#theirStreams.length > 0
+  }
+
+  get isReceiving(): boolean {
+    return this.#remoteStreams.size > 0
+  }
+
+  /** True if the endpoint is in none of the rooms in which either side has shared a stream. */
+  get hasLeft(): boolean {
+    const isInAnyRoom = [...this.#allRooms].some((name) => this.#findSharedRoom(name))
+    return this.#allRooms.size > 0 && !isInAnyRoom
+  }
+
+  setOurStreams(streams: readonly ListedStream[]): void {
+    this.#ourStreams = streams
+    this.#rememberRooms(streams)
+  }
+
+  /** Throws if the list is malformed. */
+  setTheirStreams(streams: readonly ListedStream[]): void {
+    this.#theirStreams = streams.map(({ id, room, metadata: encoded }) => {
+      const [metadata] = decodeCbor(fromBase64url(encoded) ?? new Uint8Array())
+      return { id, room, metadata }
+    })
+
+    this.#rememberRooms(streams)
+  }
+
+  /** Called for each track that arrives, and so several times for one stream. */
+  addRemoteStream(stream: MediaStream): void {
+    if (this.#remoteStreams.has(stream.id)) {
+      return
+    }
+
+    const remote = { stream, ended: Promise.withResolvers<void>(), isAnnounced: false }
+    this.#remoteStreams.set(stream.id, remote)
+    stream.addEventListener('removetrack', () => {
+      if (stream.getTracks().length === 0) {
+        this.#remoteStreams.delete(stream.id)
+        remote.ended.resolve()
+      }
+    })
+
+    this.announce()
+  }
+
+  /** Emits the events that are due. Call it whenever the members of a room have changed. */
+  announce(): void {
+    this.#announceStreams()
+    this.announceBlockage()
+  }
+
+  /** Emits `mediaBlocked` once in each room in which either side is sharing a stream. */
+  announceBlockage(): void {
+    const blockage = this.#getBlockage()
+    if (blockage === undefined) {
+      return
+    }
+
+    const announcedIn = this.#announcedBlockages.get(blockage) ?? new Set()
+    this.#announcedBlockages.set(blockage, announcedIn)
+
+    for (const { room: name } of [...this.#ourStreams, ...this.#theirStreams]) {
+      const room = this.#findSharedRoom(name)
+      if (room !== undefined && !announcedIn.has(name)) {
+        announcedIn.add(name)
+        room.emitAbout(this.#endpoint, (listeners, peer) =>
+          listeners.emit('mediaBlocked', peer, blockage),
+        )
+      }
+    }
+  }
+
+  /** Ends the endpoint's streams for the application. */
+  close(): void {
+    for (const { ended } of this.#remoteStreams.values()) {
+      ended.resolve()
+    }
+
+    this.#remoteStreams.clear()
+  }
+
+  #announceStreams(): void {
+    for (const remote of this.#remoteStreams.values()) {
+      const { stream, ended, isAnnounced } = remote
+      const details = this.#theirStreams.find(({ id }) => id === stream.id)
+      const room = details && this.#findSharedRoom(details.room)
+      if (isAnnounced || room === undefined) {
+        continue
+      }
+
+      remote.isAnnounced = true
+      const info = { ended: ended.promise, metadata: details?.metadata }
+      room.emitFrom(this.#endpoint, (listeners, from) =>
+        listeners.emit('media', stream, { from, ...info }),
+      )
+    }
+  }
+
+  #rememberRooms(streams: readonly ListedStream[]): void {
+    for (const { room } of streams) {
+      this.#allRooms.add(room)
+    }
+  }
+
+  /** Returns the room with this name, if both the application and the endpoint are in it. */
+  #findSharedRoom(name: string): ApplicationRoom | undefined {
+    const room = getRooms(this.#host).get(name)
+    const isMember = room?.members.some(
+      ({ connectionId }) => connectionId === this.#endpoint.connectionId,
+    )
+
+    return isMember ? room : undefined
+  }
+}

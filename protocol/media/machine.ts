@@ -1,0 +1,245 @@
+// Decides how one end of a call negotiates with the other: which signals count, who gives way when
+// offers collide, and how a lost path or a lost signal is repaired. Its host, client/media/call.ts,
+// owns the RTCPeerConnection.
+//
+// Both sides may change their streams at any time. If two offers collide, the *polite* side gives
+// up its own (W3C WebRTC, "perfect negotiation").
+//
+// Changes to a connection are asynchronous and must not overlap. So the machine queues its work,
+// starts one *operation* at a time, and waits for the input `finished`.
+//
+// A call can end on one side while the other still has it, because a peer that has lost the edge is
+// removed from the room without knowing it. Its old connection cannot negotiate with our new one.
+// So each side numbers its calls, and puts the number into its signals.
+
+import type { Description, ListedStream, Signal, SignalContent } from './signals.ts'
+
+/** What the host reads from its RTCPeerConnection before each input. */
+export interface ConnectionSnapshot {
+  /** As in WebRTC. The machine looks for `stable` and `have-local-offer`. */
+  readonly signalingState: string
+  /** As in WebRTC. The machine looks for `connected`, `disconnected` and `failed`. */
+  readonly connectionState: string
+  readonly hasRemoteDescription: boolean
+}
+
+/** `Streams` is the host's description of what to send, which the machine only passes back. */
+export type CallInput<Streams> =
+  /** The host has created its connection, or an operation has ended, successfully or not. */
+  | { readonly kind: 'finished' }
+  | { readonly kind: 'signal'; readonly signal: Signal }
+  | { readonly kind: 'streamsChanged'; readonly streams: Streams }
+  | { readonly kind: 'negotiationNeeded' }
+  /** The effect `offer` has ended, successfully or not. */
+  | { readonly kind: 'offerSettled' }
+  | { readonly kind: 'connectionStateChanged' }
+  | { readonly kind: 'networkChanged' }
+  /** The link that carries the signals works again. Those sent in the meantime are lost. */
+  | { readonly kind: 'linkReturned' }
+
+/** An asynchronous change to the connection. */
+export type Operation<Streams> =
+  | { readonly kind: 'updateTracks'; readonly streams: Streams }
+  | { readonly kind: 'addCandidate'; readonly candidate: object }
+  | ({ readonly kind: 'acceptAnswer' } & RemoteDescription)
+  | ({ readonly kind: 'answer'; readonly needsNewConnection: boolean } & RemoteDescription)
+  /** Renew the TURN credentials, and then restart ICE. */
+  | { readonly kind: 'restartIce' }
+  /** Renew the TURN credentials, and then ask the other side to restart ICE. */
+  | { readonly kind: 'requestIceRestart' }
+
+export interface RemoteDescription {
+  readonly description: Description
+  readonly streams: readonly ListedStream[]
+}
+
+export type CallEffect<Streams> =
+  | { readonly kind: 'start'; readonly operation: Operation<Streams> }
+  /** Create an offer and send it. The browser orders this among the operations by itself. */
+  | { readonly kind: 'offer' }
+  | { readonly kind: 'resendOffer' }
+  /** Send an empty signal, so that the other side learns the number of this call. */
+  | { readonly kind: 'introduce' }
+
+/** Work that waits its turn. What it leads to depends on the connection's state at that time. */
+type Task<Streams> =
+  | Extract<CallInput<Streams>, { kind: 'signal' | 'streamsChanged' }>
+  | { readonly kind: 'reconnect' }
+
+export interface CallOptions {
+  /** Higher than the number of every earlier call of this endpoint. */
+  readonly number: number
+  /** True on exactly one side. */
+  readonly isPolite: boolean
+}
+
+export class CallMachine<Streams> {
+  readonly #number: number
+  readonly #isPolite: boolean
+  readonly #tasks: Task<Streams>[] = []
+  #theirNumber: number | undefined
+  /** True while an operation runs, and at first while the host creates its connection. */
+  #isBusy = true
+  #isOffering = false
+
+  constructor({ number, isPolite }: CallOptions) {
+    this.#number = number
+    this.#isPolite = isPolite
+  }
+
+  /** `connection` is undefined if the host has none yet, or no longer. */
+  receive(
+    input: CallInput<Streams>,
+    connection: ConnectionSnapshot | undefined,
+  ): CallEffect<Streams>[] {
+    const effects = this.#handle(input, connection)
+
+    const operation = this.#takeOperation(connection)
+    return operation === undefined ? effects : [...effects, { kind: 'start', operation }]
+  }
+
+  /** True if the other side has begun a new call, which needs a new machine and connection. */
+  isSupersededBy(signal: Signal): boolean {
+    return this.#theirNumber !== undefined && signal.from > this.#theirNumber
+  }
+
+  /** Adds the numbers of both calls to a signal that we are about to send. */
+  address(content: SignalContent): Signal {
+    return { ...content, from: this.#number, to: this.#theirNumber }
+  }
+
+  #handle(
+    input: CallInput<Streams>,
+    connection: ConnectionSnapshot | undefined,
+  ): CallEffect<Streams>[] {
+    switch (input.kind) {
+      case 'finished':
+        this.#isBusy = false
+        return []
+
+      case 'signal':
+        return this.#receiveSignal(input.signal)
+
+      case 'streamsChanged':
+        this.#tasks.push(input)
+        return []
+
+      case 'negotiationNeeded':
+        this.#isOffering = true
+        return [{ kind: 'offer' }]
+
+      case 'offerSettled':
+        this.#isOffering = false
+        return []
+
+      case 'connectionStateChanged':
+        this.#reconnectIfLost(connection)
+        return []
+
+      case 'networkChanged':
+        this.#tasks.push({ kind: 'reconnect' })
+        return []
+
+      case 'linkReturned':
+        // Our offer or its answer may have been lost, and so may a request to restart ICE.
+        if (connection?.signalingState === 'have-local-offer') {
+          return [{ kind: 'resendOffer' }]
+        }
+
+        this.#reconnectIfLost(connection)
+        return []
+    }
+  }
+
+  #receiveSignal(signal: Signal): CallEffect<Streams>[] {
+    const isForEndedCall = signal.to !== undefined && signal.to !== this.#number
+    if (isForEndedCall) {
+      return [{ kind: 'introduce' }]
+    }
+
+    this.#theirNumber ??= signal.from
+    this.#tasks.push({ kind: 'signal', signal })
+    return []
+  }
+
+  #reconnectIfLost(connection: ConnectionSnapshot | undefined): void {
+    const state = connection?.connectionState
+    if (state === 'disconnected' || state === 'failed') {
+      this.#tasks.push({ kind: 'reconnect' })
+    }
+  }
+
+  /** Works through the tasks until one of them needs an operation. */
+  #takeOperation(connection: ConnectionSnapshot | undefined): Operation<Streams> | undefined {
+    while (!this.#isBusy) {
+      const task = this.#tasks.shift()
+      if (task === undefined) {
+        break
+      }
+
+      // Without a connection, the call has failed to start or has ended, and tasks are discarded.
+      const operation = connection && this.#decide(task, connection)
+      if (operation !== undefined) {
+        this.#isBusy = true
+        return operation
+      }
+    }
+
+    return undefined
+  }
+
+  #decide(task: Task<Streams>, connection: ConnectionSnapshot): Operation<Streams> | undefined {
+    switch (task.kind) {
+      case 'streamsChanged':
+        return { kind: 'updateTracks', streams: task.streams }
+
+      case 'signal':
+        return this.#decideOnSignal(task.signal, connection)
+
+      case 'reconnect':
+        if (connection.connectionState === 'connected') {
+          return undefined
+        }
+
+        // Both sides notice a broken path at the same time, so their offers would collide. After
+        // the resulting rollback, Chromium can keep decoding video without passing it to the track.
+        // So only one side restarts ICE.
+        return this.#isPolite ? { kind: 'requestIceRestart' } : { kind: 'restartIce' }
+    }
+  }
+
+  #decideOnSignal(signal: Signal, connection: ConnectionSnapshot): Operation<Streams> | undefined {
+    const { description, candidate, needsIceRestart, streams = [] } = signal
+
+    if (needsIceRestart && !this.#isPolite) {
+      return { kind: 'restartIce' }
+    }
+
+    if (candidate !== undefined) {
+      return { kind: 'addCandidate', candidate }
+    }
+
+    if (description === undefined) {
+      return undefined
+    }
+
+    // A peer can send null here, which the host then reports as malformed.
+    if (description?.type !== 'offer') {
+      return { kind: 'acceptAnswer', description, streams }
+    }
+
+    const isCollision = this.#isOffering || connection.signalingState !== 'stable'
+    if (isCollision && !this.#isPolite) {
+      return undefined // The polite side answers our offer instead.
+    }
+
+    // Answering rolls back our own offer. In Chromium 156, a connection sometimes stays `new`
+    // forever after its first offer was rolled back (2026-12-25), so we replace such a connection.
+    const needsNewConnection = isCollision && !connection.hasRemoteDescription
+    if (needsNewConnection) {
+      this.#isOffering = false
+    }
+
+    return { kind: 'answer', description, streams, needsNewConnection }
+  }
+}
