@@ -24,7 +24,7 @@ import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ChannelOptions, Contact, Receipt, RoomChannel, SendOptions, To } from '../api.ts'
 import { wallClockMs } from '../base/clock.ts'
 import { checkChoice, checkOptions } from '../base/options.ts'
-import type { Endpoint } from '../base/types.ts'
+import { belongsTo, type Endpoint, parseRecipient } from '../base/types.ts'
 import type { Handling } from '../link/peer-link.ts'
 import { type ChannelMessage, type ChannelOwner, reject } from './messages.ts'
 import {
@@ -35,7 +35,7 @@ import {
   NamedChannel,
   type ReceivedContent,
 } from './named-channel.ts'
-import { isList, sendToEach } from './recipients.ts'
+import { firstSuccess, isList, sendToEach } from './recipients.ts'
 import { Requests } from './requests.ts'
 
 /**
@@ -263,12 +263,20 @@ export class Channels<From extends Contact> {
   // ---- sending ----------------------------------------------------------------------------------
 
   #send(channel: string, message: unknown, options?: AddressedOptions<To | readonly To[]>) {
-    if (!isList(options?.to)) {
-      return this.#sendOne(channel, message, options as AddressedOptions<To>)
-    }
+    return isList(options?.to)
+      ? this.#sendToList(channel, message, options, options.to)
+      : this.#sendOne(channel, message, options as AddressedOptions<To>)
+  }
 
-    return sendToEach(options.to, async (to) => {
-      const receipt = await this.#sendOne(channel, message, { ...options, to })
+  async #sendToList(channel: string, message: unknown, options: SendOptions, list: readonly To[]) {
+    const sendTo = (to: To) => this.#sendOne(channel, message, { ...options, to })
+    const ownTab = list.map((to) => this.#owner.findOwnEndpoint?.(to)).find(Boolean)
+
+    return sendToEach(list, async (to) => {
+      // A listed tab is left out if its peer or user is listed too. But our own id and our own user
+      // do not reach this very tab, so it needs a copy of its own then.
+      const coversOwnTab = ownTab && !parseRecipient(to).connectionId && belongsTo(ownTab, to)
+      const receipt = await (coversOwnTab ? firstSuccess([to, ownTab].map(sendTo)) : sendTo(to))
       return { ...receipt, to }
     })
   }

@@ -60,3 +60,8 @@ export async function sendToEach<Result>(
   const error = new WaypostError(cause.code, problem, { cause, hint: cause.hint })
   throw Object.assign(error, { failures })
 }
+
+/** Resolves as soon as one of the sends does. If all of them fail, rejects like the first. */
+export function firstSuccess<Result>(sendings: readonly Promise<Result>[]): Promise<Result> {
+  return Promise.any(sendings).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
+}

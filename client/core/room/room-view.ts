@@ -71,6 +71,7 @@ import {
   readMessage,
   reject,
 } from '../channels/messages.ts'
+import { firstSuccess } from '../channels/recipients.ts'
 import type { Tracer } from '../extensions.ts'
 import { rejectionError } from '../link/deliveries.ts'
 import { createHandling } from '../link/handling.ts'
@@ -848,7 +849,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
         : this.delivery.send(bytes, limits, connectionId)
     })
 
-    return Promise.any(sending).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
+    return firstSuccess(sending)
   }
 
   /** Passes a message to our own channels, as if it had arrived over a direct link. */

@@ -64,6 +64,23 @@ it('says so if a stream or a user id would reach only our own tab', async () => 
   await expect(sending).rejects.toThrow('but this tab')
 })
 
+it('reaches our own tab once if a list names it beside our user or our id', async () => {
+  const { ada, adas } = await startGame()
+  const received: unknown[] = []
+
+  await ada.run(async () => {
+    const moves = adas.channel('moves')
+    moves.on('message', (move) => {
+      received.push(move)
+    })
+
+    await moves.send('with our user', { to: [adas.self, { userId: 'ada' }, { userId: 'bob' }] })
+    await moves.send('with our id', { to: [adas.self.id, adas.self] })
+  })
+
+  expect(received).toEqual(['with our user', 'with our id'])
+})
+
 it('steps down while it is disconnected, and returns if nobody else is left', async () => {
   const { team, ada, bob, adas, bobs } = await startGame()
   expect([adas.host.userId, bobs.host.userId]).toEqual(['ada', 'ada'])
