@@ -1041,6 +1041,16 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
     options: MailOptions & { readonly to: To | readonly To[] },
   ): Promise<Receipt | (Receipt & { readonly to: To })[]>
   /**
+   * Sends a request without a message, if the channel's type allows that. The peer's listener gets
+   * `undefined`.
+   *
+   * @example
+   * const round = await room.channel('current-round').request({ to: room.host })
+   */
+  request(
+    options: undefined extends Message ? SendOptions & { readonly to: To } : never,
+  ): Promise<Reply>
+  /**
    * Sends a message, and resolves with the value that the peer's listener returns.
    *
    * @example

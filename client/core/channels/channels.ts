@@ -34,6 +34,7 @@ import {
   loadStreams,
   NamedChannel,
   type ReceivedContent,
+  type RequestOptions,
 } from './named-channel.ts'
 import { firstSuccess, isList, sendToEach } from './recipients.ts'
 import { Requests } from './requests.ts'
@@ -135,7 +136,8 @@ export class Channels<From extends Contact> {
     const calls: ChannelCalls<From> = {
       send: (message: unknown, options?: AddressedOptions<To | readonly To[]>) =>
         this.#send(name, message, options) as never,
-      request: (message, options) => this.#request(name, message, options),
+      request: (message: unknown, options?: RequestOptions) =>
+        this.#request(name, message, options),
       open: async (options) => {
         const { openStream } = await loadStreams()
         return openStream(this.#owner, name, options)
@@ -329,7 +331,7 @@ export class Channels<From extends Contact> {
   async #request(
     channel: string,
     message: unknown,
-    options: SendOptions & { readonly to: To } = {} as never,
+    options: RequestOptions = {} as never,
   ): Promise<unknown> {
     checkSendOptions('request', options)
     this.#owner.checkRight(options.to)

@@ -17,7 +17,7 @@ import {
   readSentAtMs,
 } from '../../../protocol/core/channels/messages.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { ChannelEvents, RoomChannel, Schema } from '../api.ts'
+import type { ChannelEvents, RoomChannel, Schema, SendOptions, To } from '../api.ts'
 import type { OpenHandle } from '../base/handles.ts'
 import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
 import { isThenable, Listeners, report } from '../base/listeners.ts'
@@ -35,6 +35,8 @@ export const loadStreams = (options?: LoadOptions) =>
   loadCode(() => import('./streaming.ts'), options)
 
 export type ChannelCalls<From> = Omit<RoomChannel<unknown, unknown, From>, 'on'>
+
+export type RequestOptions = SendOptions & { readonly to: To }
 
 export type ReceivedContent<From> = ChannelMessage<From, ContentMessage>
 
@@ -107,7 +109,7 @@ export class NamedChannel<From> {
   constructor(calls: ChannelCalls<From>, port: ChannelPort<From>) {
     this.#port = port
     this.api = {
-      ...calls,
+      ...allowEmptyRequests(calls),
       on: (event, listener) => {
         const remove = this.listeners.add(event, listener)
         port.onListen(event)
@@ -168,7 +170,7 @@ export class NamedChannel<From> {
 
     // The position of each method's `options` argument, through which `guard` passes a signal.
     const optionsIndexes = { send: 1, request: 1, open: 0, sendFile: 1 }
-    const view = handle.guard({ ...this.api, on }, optionsIndexes)
+    const view = allowEmptyRequests(handle.guard({ ...this.api, on }, optionsIndexes))
     this.#views.set(handle, view)
 
     return view
@@ -355,6 +357,16 @@ export class NamedChannel<From> {
       }
     })
   }
+}
+
+/** Makes `request({ to })` mean `request(undefined, { to })`. */
+function allowEmptyRequests<Calls extends Pick<RoomChannel, 'request'>>(calls: Calls): Calls {
+  const request = (message?: RequestOptions, options?: RequestOptions) =>
+    options === undefined && message?.to
+      ? calls.request(undefined, message)
+      : calls.request(message, options as RequestOptions)
+
+  return { ...calls, request }
 }
 
 /** The result of a Standard Schema. The message is invalid if there are `issues`. */

@@ -81,6 +81,24 @@ it('reaches our own tab once if a list names it beside our user or our id', asyn
   expect(received).toEqual(['with our user', 'with our id'])
 })
 
+it('takes a request that has only options, in a room and outside', async () => {
+  const { ada, bob, adas, bobs } = await startGame()
+  const answer = (message: unknown) => `round 1, asked with ${message}`
+  await ada.run(async (waypost) => {
+    adas.channel('round').on('message', answer)
+    waypost.channel('round').on('message', answer)
+  })
+
+  const replies = await bob.run((waypost) =>
+    Promise.all([
+      bobs.channel('round').request({ to: bobs.host }),
+      waypost.channel('round').request({ to: bobs.host }),
+    ]),
+  )
+
+  expect(replies).toEqual([answer(undefined), answer(undefined)])
+})
+
 it('steps down while it is disconnected, and returns if nobody else is left', async () => {
   const { team, ada, bob, adas, bobs } = await startGame()
   expect([adas.host.userId, bobs.host.userId]).toEqual(['ada', 'ada'])

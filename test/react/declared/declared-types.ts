@@ -28,12 +28,13 @@ declare module 'waypost' {
 
   interface Channels {
     chat: string
+    round: () => number
     sum: (numbers: number[]) => Promise<number>
     [name: `moves/${string}`]: { square: number }
   }
 }
 
-type DeclaredName = 'chat' | 'sum' | `moves/${string}`
+type DeclaredName = 'chat' | 'round' | 'sum' | `moves/${string}`
 
 export async function presence(waypost: Waypost, connecting: Connecting): Promise<void> {
   const room = await connecting.join('lobby', { presence: { name: 'Ada' } })
@@ -47,6 +48,10 @@ export async function presence(waypost: Waypost, connecting: Connecting): Promis
   expectTypeOf<['lobby']>().not.toExtend<Arguments>()
   expectTypeOf<['lobby', { password: 'secret' }]>().not.toExtend<Arguments>()
   expectTypeOf<['lobby', { presence: { nmae: 'Ada' } }]>().not.toExtend<Arguments>()
+}
+
+export async function requestWithoutMessage(room: Room): Promise<void> {
+  expectTypeOf(await room.channel('round').request({ to: room.host })).toBeNumber()
 }
 
 export async function anotherKindOfRoom(waypost: Waypost): Promise<void> {
