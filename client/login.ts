@@ -54,22 +54,14 @@ export async function connectWithLogin(
 
   // A device that does not have the identity yet derives it from a secret. That comes from the
   // server, unless the page passes its own.
-  let identitySecret: IdentitySecret = async () =>
-    firstGrant?.secret ?? secretIn(await session.request({ action: 'connect', wantsSecret: true }))
-
   const isReplacing = options.replace?.identity === true
-  if (isReplacing) {
-    const replacement = await session.beginReplacement({ wantsSecret: secret === undefined })
-    identitySecret = replacement.secret
-  }
-
-  if (secret !== undefined) {
-    identitySecret = async () => {
-      const grant = session.grant ?? (await session.request({ action: 'connect' }))
-      checkServerHasNoSecret(grant)
-      return secret({ userId, isNew: isReplacing || grant.id === undefined })
-    }
-  }
+  const replacement = isReplacing
+    ? await session.beginReplacement({ wantsSecret: secret === undefined })
+    : undefined
+  const identitySecret =
+    secret === undefined
+      ? (replacement?.secret ?? secretFromServer(session, firstGrant))
+      : secretFromPage(session, secret, { isReplacing })
 
   // Derive the stored identity again if we are replacing it, or if the server knows another id. The
   // user may have replaced it on another device since this one was last here.
@@ -103,6 +95,23 @@ export async function connectWithLogin(
 
   followLogin(client, session, lastUser)
   return client
+}
+
+function secretFromServer(session: LoginSession, grant: LoginGrant | undefined): IdentitySecret {
+  return async () =>
+    grant?.secret ?? secretIn(await session.request({ action: 'connect', wantsSecret: true }))
+}
+
+function secretFromPage(
+  session: LoginSession,
+  secret: NonNullable<ConnectOptions['secret']>,
+  { isReplacing }: { isReplacing: boolean },
+): IdentitySecret {
+  return async () => {
+    const grant = session.grant ?? (await session.request({ action: 'connect' }))
+    checkServerHasNoSecret(grant)
+    return secret({ userId: session.userId, isNew: isReplacing || grant.id === undefined })
+  }
 }
 
 /**

@@ -48,16 +48,8 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
    * Returns the user for whom this device has stored (pinned) this key, without asking the edge.
    */
   userOfKey?(id: string): string | undefined
-  /**
-   * Implements `room.addMedia`, with the metadata encoded as CBOR. Resolves to a function that
-   * stops sharing the stream.
-   */
-  addMedia?(
-    room: Room<Fields>,
-    stream: MediaStream,
-    to: readonly To[] | undefined,
-    metadata: Uint8Array,
-  ): Promise<() => void>
+  /** Implements `room.addMedia`, including the checks of its arguments. */
+  addMedia?(room: Room<Fields>, ...args: Parameters<Room['addMedia']>): () => void
   /**
    * Returns true while the feature has latency-sensitive traffic that does not pass through the
    * links.

@@ -51,7 +51,7 @@ export { watchNetwork } from './base/page-events.ts'
 
 // Carrying the application's messages over another transport.
 export { Channels } from './channels/channels.ts'
-export { sendToEach } from './channels/recipients.ts'
+export { distinctRecipients, sendToEach } from './channels/recipients.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
 export { describeRecipient, parseRecipient, belongsTo, toContact } from './base/types.ts'

@@ -1,32 +1,56 @@
 // The chunk of the feature `calls`, which carries the audio and video that applications share.
 
+import { encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { openConnections } from '../connections/index.ts'
-import { getApplicationRoom, getFeatureHost, type Waypost } from '../core/index.ts'
-import { extendCore, getRooms } from '../core/internals.ts'
+import { checkOptions, getApplicationRoom, getFeatureHost, type Waypost } from '../core/index.ts'
+import { distinctRecipients, extendCore, getRooms } from '../core/internals.ts'
 import { Calls } from './calls.ts'
 
-/** Does nothing on platforms without WebRTC. */
+/** A stream's metadata is repeated in every offer and answer of a call, so it must be small. */
+const METADATA_BYTES_MAX = 3_000
+
+const hasWebRtc = () => typeof RTCPeerConnection === 'function'
+
 export function open(waypost: Waypost): void {
-  if (typeof RTCPeerConnection !== 'function') {
-    return
-  }
-
-  openConnections(waypost) // It makes streams yield to calls.
-
   const host = getFeatureHost(waypost, 'media')
   let calls: Calls | undefined
-  const start = () => {
+  const getCalls = () => {
     calls ??= new Calls(host)
     return calls
   }
 
   extendCore(host, {
-    addMedia: async (room, stream, to, metadata) =>
-      start().share({ room: getApplicationRoom(room, 'addMedia'), stream, to, metadata }),
+    addMedia(room, stream, options = {}) {
+      checkOptions('addMedia', options, ['to', 'metadata'])
+      const metadata = encodeMetadata(options.metadata)
+
+      if (!hasWebRtc()) {
+        throw new WaypostError('unsupported', 'this runtime has no RTCPeerConnection')
+      }
+
+      const to = options.to === undefined ? undefined : distinctRecipients(options.to)
+      return getCalls().share({ room: getApplicationRoom(room, 'addMedia'), stream, to, metadata })
+    },
     hasRealtimeTraffic: () => calls?.isActive === true,
   })
 
+  if (!hasWebRtc()) {
+    return
+  }
+
+  openConnections(waypost) // It makes streams yield to calls.
+
   getRooms(host).onMembersChange(() => calls?.updateCalls())
-  host.peers.onMessage((from, bytes) => start().receive(from, bytes))
+  host.peers.onMessage((from, bytes) => getCalls().receive(from, bytes))
   host.signal.addEventListener('abort', () => calls?.close(), { once: true })
+}
+
+function encodeMetadata(metadata: unknown): Uint8Array {
+  const bytes = encodeCbor([metadata], 'metadata')
+  if (bytes.length > METADATA_BYTES_MAX) {
+    throw new RangeError(`addMedia: metadata must have at most ${METADATA_BYTES_MAX} bytes`)
+  }
+
+  return bytes
 }

@@ -43,9 +43,9 @@ interface OpeningStatus<Opened> extends HandleStatus {
 interface OpenResult<Opened> {
   /** A result is shown only while its request is the current one. */
   readonly request: object
-  readonly opening?: Promise<Opened>
+  readonly opening?: Promise<Opened> | undefined
   readonly opened?: Opened
-  readonly error?: HookError
+  readonly error?: HookError | undefined
   readonly hasFailedPermanently?: boolean
 }
 
@@ -97,7 +97,7 @@ export function useHandle<
 
     const unmounted = new AbortController()
     const signal = AbortSignal.any([unmounted.signal, request.options?.signal ?? unmounted.signal])
-    const updateResult = (fields: object) => {
+    const updateResult = (fields: Partial<OpenResult<Opened>>) => {
       if (!unmounted.signal.aborted) {
         setResult((last) => {
           const previous = last?.request === request ? last : undefined
@@ -186,7 +186,7 @@ interface OpenRequest<Parent, Name, Options> {
 async function openWithRetries<Parent, Name, Options, Opened>(
   kind: HandleKind<Parent, Name, Options, Opened, unknown>,
   { parent, name, latestOptions, signal }: OpenRequest<Parent, Name, Options>,
-  updateResult: (fields: object) => void,
+  updateResult: (fields: Partial<OpenResult<Opened>>) => void,
 ): Promise<Opened> {
   // In StrictMode, React mounts a new component, unmounts it at once, and mounts it again. This
   // `await` always yields, so the first mount has been aborted before it can open anything.

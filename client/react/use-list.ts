@@ -41,7 +41,7 @@ export function useList<Parent, Item>(
 
     const unmounted = new AbortController()
     const { signal } = unmounted
-    const update = (fields: object) => {
+    const update = (fields: Partial<ListResult<Parent, Item>>) => {
       if (!signal.aborted) {
         setResult((last) => {
           const previous = last?.parent === parent ? last : undefined

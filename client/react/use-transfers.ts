@@ -80,9 +80,9 @@ export function useTransfers(
   return [transfers, (file, options = {}) => list.send(channel, file, options)]
 }
 
-/** Holds one immutable row for each transfer, and renders the list whenever a row is replaced. */
+/** Renders the rows of all transfers whenever one of them changes. */
 class TransferList {
-  readonly #rows = new Map<string, FileTransfer>()
+  readonly #transfers = new Map<string, TrackedTransfer>()
   readonly #render: (transfers: FileTransfer[]) => void
   #sentCount = 0
 
@@ -119,7 +119,7 @@ class TransferList {
   }
 
   clear(): void {
-    for (const row of this.#rows.values()) {
+    for (const { row } of this.#transfers.values()) {
       row.remove()
     }
   }
@@ -128,66 +128,100 @@ class TransferList {
    * Adds a row. It replaces an earlier offer of the same file, whose later updates are then
    * ignored.
    */
-  #add(
-    details: Pick<FileTransfer, 'key' | 'name' | 'size' | 'metadata' | 'from' | 'to'>,
-    run: RunTransfer,
-    decline?: () => void,
-  ) {
-    const removed = new AbortController()
-    let isRunning = false
+  #add(details: TransferDetails, run: RunTransfer, decline?: () => void): FileTransfer {
+    const transfer = new TrackedTransfer(details, {
+      run,
+      decline,
+      changed: () => {
+        if (this.#transfers.get(details.key) === transfer) {
+          this.#renderRows()
+        }
+      },
+      removed: () => {
+        this.#transfers.delete(details.key)
+        this.#renderRows()
+      },
+    })
 
-    const setRow = (next: FileTransfer) => {
-      row = next
-      this.#rows.set(row.key, row)
-      this.#render([...this.#rows.values()])
+    this.#transfers.set(details.key, transfer)
+    this.#renderRows()
+    return transfer.row
+  }
+
+  #renderRows(): void {
+    this.#render([...this.#transfers.values()].map(({ row }) => row))
+  }
+}
+
+type TransferDetails = Pick<FileTransfer, 'key' | 'name' | 'size' | 'metadata' | 'from' | 'to'>
+
+interface TransferActions {
+  readonly run: RunTransfer
+  /** Undefined for a file that we send. */
+  readonly decline: (() => void) | undefined
+  changed(): void
+  removed(): void
+}
+
+/** Runs one transfer, and replaces its immutable row whenever it makes progress. */
+class TrackedTransfer {
+  row: FileTransfer
+  readonly #actions: TransferActions
+  readonly #removal = new AbortController()
+  /** Stays true after a success, so that a finished transfer cannot be started again. */
+  #isStarted = false
+
+  constructor(details: TransferDetails, actions: TransferActions) {
+    this.#actions = actions
+    this.row = {
+      ...details,
+      state: 'offered',
+      progress: 0,
+      start: () => this.#start(),
+      remove: () => this.#remove(),
+    }
+  }
+
+  #start(): void {
+    if (this.#isStarted) {
+      return
     }
 
-    const update = (changes: Partial<FileTransfer>) => {
-      const isListed = this.#rows.get(row.key) === row
-      if (isListed) {
-        setRow({ ...row, ...changes })
-      }
+    this.#isStarted = true
+
+    // Starting accepts an incoming file. An outgoing one stays offered until its first progress.
+    const isIncoming = this.row.from !== undefined
+    this.#update({ state: isIncoming ? 'active' : 'offered', error: undefined })
+
+    const onProgress = (fraction: number) => this.#showProgress(fraction)
+    this.#actions.run({ signal: this.#removal.signal, onProgress }).then(
+      (result) => this.#update({ ...result, state: 'done', progress: 1 }),
+      (error) => {
+        this.#isStarted = false
+        this.#update({ state: 'failed', error })
+      },
+    )
+  }
+
+  /** Renders at most once for each percent. */
+  #showProgress(fraction: number): void {
+    const progress = Math.floor(fraction * 100) / 100
+    if (progress !== this.row.progress || this.row.state === 'offered') {
+      this.#update({ state: 'active', progress })
+    }
+  }
+
+  #remove(): void {
+    if (this.row.state === 'offered') {
+      this.#actions.decline?.()
     }
 
-    const onProgress = (fraction: number) => {
-      // Render at most once for each percent.
-      const progress = Math.floor(fraction * 100) / 100
-      if (progress !== row.progress || row.state === 'offered') {
-        update({ state: 'active', progress })
-      }
-    }
+    this.#removal.abort()
+    this.#actions.removed()
+  }
 
-    const start = () => {
-      if (isRunning) {
-        return
-      }
-
-      isRunning = true
-
-      // Starting accepts an incoming file. An outgoing one stays offered until its first progress.
-      const isIncoming = details.from !== undefined
-      update({ state: isIncoming ? 'active' : 'offered', error: undefined })
-      run({ signal: removed.signal, onProgress }).then(
-        (result) => update({ ...result, state: 'done', progress: 1 }),
-        (error) => {
-          isRunning = false
-          update({ state: 'failed', error })
-        },
-      )
-    }
-
-    const remove = () => {
-      if (row.state === 'offered') {
-        decline?.()
-      }
-
-      removed.abort()
-      this.#rows.delete(row.key)
-      this.#render([...this.#rows.values()])
-    }
-
-    let row: FileTransfer = { ...details, state: 'offered', progress: 0, start, remove }
-    setRow(row)
-    return row
+  #update(changes: Partial<FileTransfer>): void {
+    this.row = { ...this.row, ...changes }
+    this.#actions.changed()
   }
 }

@@ -8,7 +8,7 @@ import type { Arrival } from './messages.ts'
 
 /** The part of a room's view that knows who is a member. */
 export interface MemberGate {
-  readonly everyone: readonly Endpoint[]
+  readonly members: { readonly everyone: readonly Endpoint[] }
   admit(arrival: Arrival): void
 }
 
@@ -22,7 +22,7 @@ export function admitContent(
   const proceed: Arrival['proceed'] = ({ endpoint, peer }) => {
     if (lacks(endpoint, DENIED.send)) {
       refuse('not-allowed')
-    } else if (room.everyone.includes(endpoint)) {
+    } else if (room.members.everyone.includes(endpoint)) {
       receive(peer as Peer<Fields>)
     } else {
       refuse('not-in-room')

@@ -4,15 +4,10 @@
 // features.
 //
 // An *endpoint* is one running client of a peer. Its link is *visible* if the application shares a
-// room with it. An *impostor* is a member whose key does not belong to the user that the edge has
-// stated for it.
+// room with it.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import {
-  type KnownMember,
-  lacks,
-  type MemberAccess,
-} from '../../../protocol/core/room/client/roster.ts'
+import { type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
 import {
   encodeFeatureMessage,
   tryDecodeFeatureMessage,
@@ -31,15 +26,10 @@ import type { Relay } from '../link/relay-path.ts'
 import { EarlyMessages } from './early-messages.ts'
 import { createEdgeAccess } from './edge-access.ts'
 import type { FeatureHost, FeaturePeers } from './feature-host.ts'
+import { checkForImpostor } from './impostors.ts'
 import { attachMeter } from './link-measurements.ts'
 import { toOwnIdentity } from './own-identity.ts'
 import { createRouterPort } from './router-port.ts'
-
-/** The bit mask of denied rights that denies everything. */
-const ALL_DENIED = 255
-
-/** Replaces the access of an impostor, so that its link carries nothing for the application. */
-const IMPOSTOR: MemberAccess = { denied: ALL_DENIED, user: '', isImpostor: true }
 
 /** What one feature has registered through its host. */
 interface RegisteredFeature {
@@ -108,11 +98,6 @@ class FeatureRegistry implements ClientFeatures {
   readonly #earlyMessages: EarlyMessages
   readonly #hosts = new Map<string, FeatureHost>()
   readonly #features = new Map<string, RegisteredFeature>()
-  /**
-   * Maps each access that `checkUser` has assigned to a member to the access that the edge had
-   * stated, so that the original can be restored.
-   */
-  readonly #statedAccess = new WeakMap<MemberAccess, MemberAccess>()
   /** The links that we have reported to the features as connected. */
   readonly #connected = new Set<PeerLink>()
   readonly #closeHandlers: (() => Promise<unknown>)[] = []
@@ -340,36 +325,8 @@ class FeatureRegistry implements ClientFeatures {
     return status
   }
 
-  /** Takes away the rights of a member that is not the user it claims to be, or restores them. */
   checkUser(room: Relay, member: KnownMember): void {
-    const { access, id, connectionId } = member
-    if (access === undefined) {
-      return
-    }
-
-    // An earlier check may have replaced the access, so we go by what the edge has stated.
-    const stated = this.#statedAccess.get(access) ?? access
-
-    // A malicious edge can list the member under the connection id of another peer's link. That
-    // link would then take its user from this entry, so we treat the member as an impostor.
-    const link = this.#client.links.all.get(connectionId)
-    const isOtherPeer = link !== undefined && !link.isUnverified && link.id !== id
-    const isImpostor =
-      stated.userId !== undefined &&
-      (isOtherPeer || this.extensions.isImpostor?.(stated.userId, id) === true)
-
-    const wasImpostor = access !== stated
-    if (isImpostor === wasImpostor) {
-      return
-    }
-
-    member.access = isImpostor ? { ...IMPOSTOR, statedUserId: stated.userId } : stated
-    this.#statedAccess.set(member.access, stated)
-    room.machine.roster.access.set(connectionId, member.access)
-
-    // Update which members the application sees. We defer that, because the room may be in the
-    // middle of announcing its members.
-    queueMicrotask(() => this.#client.views.get(room.name)?.refilter())
+    checkForImpostor(this.#client, room, member)
   }
 
   membersChanged(): void {

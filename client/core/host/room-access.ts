@@ -68,7 +68,7 @@ export function roomAccess(client: WaypostClient, name: string, isOpen = true): 
     name,
     waypost: client.api,
     get members() {
-      return view?.everyone ?? []
+      return view?.members.everyone ?? []
     },
     isCutOff: ({ connectionId }) => !getMachine()?.canReach(connectionId),
     password: client.rooms.get(name)?.password,

@@ -5,8 +5,9 @@
 
 import type { PeerId } from '../base/types.ts'
 import { reject } from '../channels/messages.ts'
-import { isForClientChannel, type WaypostClient } from '../client.ts'
+import type { WaypostClient } from '../client.ts'
 import type { RouterPort } from '../extensions.ts'
+import { checkMessage, isForClientChannel } from '../incoming.ts'
 import { BLOCKED } from '../room/blocked-peers.ts'
 
 export function createRouterPort(client: WaypostClient): RouterPort {
@@ -15,7 +16,7 @@ export function createRouterPort(client: WaypostClient): RouterPort {
       // The message has not come from a particular endpoint, so the peer id stands in for its
       // connection id.
       const id = parties.from.id as PeerId
-      const message = client.decode({ id, connectionId: id }, data, via, handling)
+      const message = checkMessage(client, { id, connectionId: id }, data, via, handling)
       if (message === undefined) {
         return
       }
@@ -26,8 +27,8 @@ export function createRouterPort(client: WaypostClient): RouterPort {
         reject(client, message, 'invalid')
       }
     },
-    endpointOf: (to, what) => client.linkTo(to, what),
-    sendByLink: (to, data, options) => client.send(data, { ...options, to }),
+    endpointOf: (to, what) => client.sender.linkTo(to, what),
+    sendByLink: (to, data, options) => client.sender.send(data, { ...options, to }),
     channelsWithListener: (event) =>
       [...client.channels.byName]
         .filter(([, { listeners }]) => listeners.has(event))

@@ -48,7 +48,7 @@ export { type Handling, UNACKNOWLEDGED } from './handling.ts'
 export type { LinkSendOptions, MessageShaper, PeerLinkSettings } from './send-options.ts'
 
 /** The bit mask of denied rights that denies everything. */
-const ALL_DENIED = 255
+export const ALL_DENIED = 255
 
 export interface PeerLinkOptions {
   readonly endpoint: Endpoint

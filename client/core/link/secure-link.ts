@@ -373,8 +373,8 @@ export class SecureLink {
   }
 
   /**
-   * Sends the next message of a key update. If that fails, for example because the code did not
-   * load, we retry when we next send data.
+   * Sends the next message of a key update. If that fails, for example because the session has
+   * ended, it counts as a drop, and we retry when we next send data.
    */
   #rekey(state: PathState, session: LiveSession, received?: RekeyRecord): void {
     const exchange = session

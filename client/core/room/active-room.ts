@@ -1,7 +1,7 @@
 // A room that this client is in, from the start of the join until its socket has closed. It owns
 // the room's connection (room-connection.ts). For each member that the connection reports, it
 // checks the member's user, creates a link, and then informs the application's *view*
-// (room-view.ts), which implements the public `Room`. A room that only features have joined has no
+// (room-view.ts), which is behind the public `Room`. A room that only features have joined has no
 // view, and is hidden from the application.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -337,10 +337,9 @@ export class ActiveRoom {
   }
 
   #interrupted(): void {
-    // A newer instance of this room exists, so this one must not reconnect. `markReplaced` did not
-    // leave while the socket was working, but calling it again now does.
+    // A newer instance of this room exists, so this one must not reconnect.
     if (this.#isReplaced) {
-      this.markReplaced()
+      this.connection.dispatch({ kind: 'leave' })
     }
 
     this.#owner.links.roomChanged()

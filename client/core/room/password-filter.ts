@@ -119,14 +119,17 @@ class PasswordFilter implements ConnectionListener {
     return new WaypostError('timeout', `the members of '${name}' did not confirm the password`)
   }
 
-  /** If the link may not be used yet, this also starts the exchange of link proofs. */
   permitsLink(member: string): boolean {
     const isPermitted = this.#machine.permitsLink(member)
-    if (!isPermitted) {
+    this.#requestLinkProof(member)
+    return isPermitted
+  }
+
+  /** Starts the exchange of link proofs, unless the member has already sent its own. */
+  #requestLinkProof(member: string): void {
+    if (!this.#machine.permitsLink(member)) {
       this.#runner.dispatch({ kind: 'linkWanted', member })
     }
-
-    return isPermitted
   }
 
   // ---- events of the connection -----------------------------------------------------------------
@@ -153,7 +156,7 @@ class PasswordFilter implements ConnectionListener {
       // We may already have a link to this member through another room. That link is paused until
       // the member has sent its link proof for this room, so we ask for the proof at once.
       if (this.#owner.links.to(member)?.isReachable) {
-        this.permitsLink(member.connectionId)
+        this.#requestLinkProof(member.connectionId)
       }
     }
 
@@ -219,10 +222,10 @@ class PasswordFilter implements ConnectionListener {
     // The password machine's own signals are told from a link's signals by their first byte.
     const signal = as === 'signal' ? lookUpName(PASSWORD_SIGNAL, payload[0] ?? 0) : undefined
     if (signal === undefined) {
-      // A relayed payload may begin a handshake. `permitsLink` is called for its side effect: it
-      // sends our link proof, which has to reach the member before our answer to that handshake.
+      // A relayed payload may begin a handshake. The request carries our own link proof, which has
+      // to reach the member before our answer to that handshake.
       if (as === 'relay') {
-        this.permitsLink(from.connectionId)
+        this.#requestLinkProof(from.connectionId)
       }
 
       return this.#listener.received(as, from, payload)

@@ -1,29 +1,19 @@
-// Implements the public `Room` interface. The edge's *roster* lists who is in the room, and the
+// The application's side of a room. The edge's *roster* lists who is in the room, and the
 // membership machine (protocol/core/room/membership/machine.ts) turns that into `join`, `update`
-// and `leave` events. This class keeps the snapshot that the application sees of each member, also
-// after a leave until the member's last messages have arrived. It leaves the order of messages and
-// the room's key to room-traffic.ts.
+// and `leave` events. This class runs that machine, and lets only members' messages through.
+// room-handle.ts builds the public `Room` on it, and room-sender.ts sends.
 //
-// active-room.ts calls this class with the events of the room's connection, and client.ts with the
-// messages that arrive over links. A received message passes through three stages. `admit` holds it
-// until its sender is a member, the *inbox* (message-delivery.ts) holds it until all earlier
-// messages have been delivered, and `#deliver` hands it to its channel.
+// active-room.ts calls this class with the events of the room's connection, and ../incoming.ts with
+// the messages that arrive over links. A received message passes through three stages. `admit`
+// holds it until its sender is a member, message-delivery.ts holds it until all earlier messages
+// have been delivered, and `#deliver` hands it to its channel.
 //
-// The application does not see everyone in the roster:
-// - A *blocked* member is one that the application has blocked. It still gets the room's key.
-// - An *excluded* member gets no key. Its own key contradicts its user, or a feature has banned it.
-// - *Hidden* means blocked or excluded.
-//
-// A *guest* has joined only to reach somebody, and has neither presence nor the key. Each member is
-// an *endpoint*, which is one running client of a peer, such as a browser tab. The state machines
-// identify it by its connection id, so a string called `member` holds such an id. A *frame* is a
-// message that is encrypted with the room's key and sent through the edge.
+// A member is an *endpoint*, such as one browser tab, and a string called `member` is its
+// connection id. A *guest* has joined only to reach somebody, and has neither presence nor the
+// room's key.
 
-import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { encodeMessage, hasContent } from '../../../protocol/core/channels/messages.ts'
-import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import {
   type Departure,
@@ -37,88 +27,31 @@ import {
   MembershipMachine,
 } from '../../../protocol/core/room/membership/machine.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type {
-  Fields,
-  Handle,
-  HandleState,
-  Peer,
-  PeerState,
-  Room,
-  RoomEvents,
-  RoomHost,
-  To,
-  Via,
-} from '../api.ts'
+import type { Fields, HandleState, Peer, RoomEvents, RoomHost } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
-import { OpenHandle, Shared } from '../base/handles.ts'
+import { Shared } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import { mergePresence } from '../base/presence.ts'
-import {
-  adviceForUserId,
-  belongsTo,
-  describeRecipient,
-  type Endpoint,
-  isServerUser,
-  parseRecipient,
-  toContact,
-} from '../base/types.ts'
+import { type Endpoint, isServerUser } from '../base/types.ts'
 import { Channels } from '../channels/channels.ts'
-import {
-  type Arrival,
-  type ChannelOwner,
-  type OwnerSendOptions,
-  type ReceivedMessage,
-  readMessage,
-  reject,
-} from '../channels/messages.ts'
-import { firstSuccess } from '../channels/recipients.ts'
-import type { Tracer } from '../extensions.ts'
-import { rejectionError } from '../link/deliveries.ts'
-import { createHandling } from '../link/handling.ts'
-import type { PeerStream } from '../streams/stream.ts'
+import { type Arrival, type ReceivedMessage, reject } from '../channels/messages.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
-import { addMedia, type MediaServices } from './add-media.ts'
+import { MemberList, type TrackedMember } from './member-list.ts'
 import type { MessageDelivery } from './message-delivery.ts'
+import type { RoomConnection } from './room-connection.ts'
+import { type HandleServices, type HandleSource, ROOM_EVENTS } from './room-handle.ts'
+import { RoomSender, type SenderServices, type SendingRoom } from './room-sender.ts'
 import { openTraffic } from './room-traffic.ts'
 import type { FramesClient, SealedFrames } from './sealed-frames.ts'
 import { SelfAndHost } from './self-and-host.ts'
-import { setSendDeadline, type TimedOptions } from './sending.ts'
+import { sendDatagram } from './sending.ts'
+import { UnapprovedMembers } from './unapproved-members.ts'
 
-const ROOM_EVENTS = [
-  'join',
-  'leave',
-  'update',
-  'presence',
-  'host',
-  'missed',
-  'media',
-  'mediaBlocked',
-  'server',
-  'unapproved',
-] as const
+export interface ViewServices extends FramesClient, HandleServices, SenderServices {}
 
-export interface ViewServices extends FramesClient, MediaServices {
-  readonly roomTracer: Tracer | undefined
-  openStream(endpoint: Endpoint): Promise<PeerStream>
-}
-
-interface TrackedMember {
-  readonly endpoint: KnownMember
-  /**
-   * The snapshot that the application sees. Each change creates a new object, so that React detects
-   * it.
-   */
-  peer: Peer<Fields>
-  /** The member's user and rights when the snapshot was made. */
-  access?: Endpoint['access']
-  /** True between the member's `join` and `leave` events. */
-  isListed?: boolean
-  /** When we last delivered a message from the member, or 0. */
-  receivedAtMs: number
-}
-
-export class RoomView implements ChannelOwner, ApplicationView {
-  readonly room: string
+export class RoomView implements ApplicationView, HandleSource, SendingRoom {
+  readonly name: string
+  readonly connection: RoomConnection
   readonly delivery: MessageDelivery
   readonly frames: SealedFrames
   /** Marks the roster's members that may hold the key, which includes the blocked ones. */
@@ -126,7 +59,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
   readonly #ready = Promise.withResolvers<void>()
   readonly #active: ActiveRoom
   readonly #client: ViewServices
-  readonly #selfAndHost: SelfAndHost
+  readonly selfAndHost: SelfAndHost
   readonly #machine = new MembershipMachine<Arrival>()
   readonly #runner = new MachineRunner<MembershipInput<Arrival>, MembershipEffect<Arrival>>(
     this.#machine,
@@ -137,16 +70,13 @@ export class RoomView implements ChannelOwner, ApplicationView {
    * it sends our presence, so several changes in a row result in one message.
    */
   readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
-  /** All members that the membership machine tracks, in any state. */
-  readonly #members = new Map<string, TrackedMember>()
-  /** The cached value of `room.peers`. It is cleared whenever a member changes. */
-  #peers: readonly Peer<Fields>[] | undefined
-  #unapproved: Room['unapproved'] = []
-  readonly #updateUnapprovedSoon = oncePerMicrotask(() => this.#updateUnapproved())
+  readonly members: MemberList
+  readonly unapproved: UnapprovedMembers
   /** The state and the events that all handles of this room share. */
   readonly shared: Shared<RoomEvents<Fields>>
-  readonly channels = new Channels<Peer<Fields>>(this)
-  #presence: Fields = {}
+  readonly channels: Channels<Peer<Fields>>
+  readonly sender: RoomSender
+  presence: Fields = {}
   #presenceVersion = 0
   /** Set by a feature that keeps certain endpoints out of the room. */
   #isBanned: ((endpoint: Endpoint) => boolean) | undefined
@@ -156,14 +86,19 @@ export class RoomView implements ChannelOwner, ApplicationView {
    * The room's current state. `stateChanged` sets it first, then updates the members, and only then
    * tells the handles, so `shared.state` can briefly lag behind.
    */
-  #state: HandleState = 'connecting'
+  state: HandleState = 'connecting'
 
   constructor(active: ActiveRoom, client: ViewServices, presence: Fields) {
-    this.room = active.name
+    this.name = active.name
     this.#active = active
     this.#client = client
+    this.connection = active.connection
+    this.members = new MemberList(client.links, this.#machine)
+    this.unapproved = new UnapprovedMembers(active, () => this.shared.emit('unapproved'))
+    this.sender = new RoomSender(this, client)
+    this.channels = new Channels(this.sender)
 
-    this.#selfAndHost = new SelfAndHost(active.connection, client.parts.identity, (host) =>
+    this.selfAndHost = new SelfAndHost(active.connection, client.parts.identity, (host) =>
       this.#announceHost(host),
     )
 
@@ -171,9 +106,9 @@ export class RoomView implements ChannelOwner, ApplicationView {
       holders: this.#keyHolders,
       admit: (arrival) => this.admit(arrival),
       presence: (from, version, presence) => this.#receiveSealedPresence(from, version, presence),
-      resealPresence: () => this.#dispatch({ kind: 'republish' }),
+      resealPresence: () => this.dispatch({ kind: 'republish' }),
       deliver: (message) => this.#deliver(message),
-      missed: (member) => this.#reportMissed(member),
+      missed: (member) => this.reportMissed(member),
       encodePresence: () => this.#encodePresence(),
     })
 
@@ -183,11 +118,9 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.#ready.promise.catch(() => {}) // The error is reported to each caller of `join()`.
     this.#setPresence(presence)
 
-    const title = `the room '${this.room}'`
+    const title = `the room '${this.name}'`
     this.shared = new Shared<RoomEvents<Fields>>(title, ROOM_EVENTS, () => this.close())
   }
-
-  // ---- the application's handle -----------------------------------------------------------------
 
   /**
    * Resolves when the members that were here before us are listed, or when we have stopped waiting
@@ -197,108 +130,28 @@ export class RoomView implements ChannelOwner, ApplicationView {
     return this.#ready.promise
   }
 
-  /** Returns a new handle for `join()`. */
-  open(): Room<Fields> {
-    const view = this
-    const handle = new OpenHandle(this.shared)
-    handle.onListener = () => {
-      if (this.#hasUnreportedGap) {
-        this.#reportMissed()
-      }
-    }
-
-    const emptyList: never[] = []
-    const room: Room<Fields> = handle.expose<Omit<Room<Fields>, keyof Handle>>({
-      name: this.room,
-      get peers() {
-        view.#peers ??= view.#listPeers().filter((peer) => !isServerUser(peer))
-        return handle.signal.aborted ? emptyList : view.#peers
-      },
-      get servers() {
-        return view.#listPeers().filter(isServerUser)
-      },
-      get unapproved() {
-        return handle.signal.aborted ? emptyList : view.#unapproved
-      },
-      get self() {
-        return view.#selfAndHost.self(view.#presence)
-      },
-      get host() {
-        return view.#selfAndHost.host
-      },
-      now: () => this.#active.connection.machine.edgeTimeMs(nowMs()),
-      get presence() {
-        return view.#presence
-      },
-      updatePresence: (changes) => {
-        handle.signal.throwIfAborted()
-        this.updatePresence(changes)
-      },
-      channel: (name, options) => this.channels.open(name, options, handle),
-      addMedia: (stream, options = {}) => {
-        handle.signal.throwIfAborted()
-        return handle.own(addMedia(this.#client, room, stream, options))
-      },
-    })
-
-    // Without the feature `calls`, a listener for media would never be called. Wrap `on`, so that
-    // adding one throws instead.
-    const { on } = room
-    const checkedOn: typeof on = (event, listener) => {
-      if (event === 'media' || event === 'mediaBlocked') {
-        this.#client.requireFeature('calls', `the event '${event}'`)
-      }
-
-      return on(event, listener)
-    }
-
-    return Object.assign(room, { on: checkedOn })
-  }
-
-  /** Returns the people and the servers whose `join` has been announced. */
-  #listPeers(): Peer<Fields>[] {
-    return [...this.#members.values()].filter(({ isListed }) => isListed).map(({ peer }) => peer)
-  }
-
-  /**
-   * Updates `room.unapproved`: the members whose key contradicts the user that the edge has named.
-   */
-  #updateUnapproved(): void {
-    const unapproved = this.#active.members
-      .filter(({ access }) => access?.isImpostor)
-      .map(({ id, connectionId, access }) => ({ id, connectionId, userId: access?.statedUserId }))
-
-    if (JSON.stringify(unapproved) !== JSON.stringify(this.#unapproved)) {
-      this.#unapproved = unapproved
-      this.shared.emit('unapproved')
-    }
-  }
-
-  /**
-   * Schedules an update of `room.unapproved` if this member can have changed it. An update scans
-   * all members, so doing one for every arrival would make joining take quadratic time.
-   */
-  #checkUnapproved({ access }: KnownMember): void {
-    if (access?.isImpostor || this.#unapproved.length > 0) {
-      this.#updateUnapprovedSoon()
+  /** Reports a gap that has occurred while nobody listened for `missed`. */
+  listenerAdded(): void {
+    if (this.#hasUnreportedGap) {
+      this.reportMissed()
     }
   }
 
   // ---- what the room's connection reports -------------------------------------------------------
 
   arrived(endpoint: KnownMember): void {
-    this.#checkUnapproved(endpoint)
+    this.unapproved.check(endpoint)
 
     // Ignore an excluded member, and one without a link. The latter happens if a malicious edge has
     // given it a connection id that already belongs to our link to another peer.
     const { links } = this.#client
-    if (this.#state === 'closed' || this.#isExcluded(endpoint) || !links.to(endpoint)) {
+    if (this.state === 'closed' || this.#isExcluded(endpoint) || !links.to(endpoint)) {
       return
     }
 
     const { id, connectionId } = endpoint
     if (!isGuest(endpoint)) {
-      this.#selfAndHost.update(endpoint)
+      this.selfAndHost.update(endpoint)
     }
 
     const isBlocked = links.blocked.has(id)
@@ -316,18 +169,16 @@ export class RoomView implements ChannelOwner, ApplicationView {
     this.delivery.added(endpoint)
     this.#addKeyHolder(endpoint)
 
-    const snapshot = this.#snapshot(endpoint, 'connected', {})
-
     // The member may have left and come back before we have emitted all events of its last visit.
     // Those events read its old entry, so the machine must emit them before we replace that.
-    this.#dispatch({ kind: 'replacing', member: connectionId })
-    this.#members.set(connectionId, { endpoint, peer: snapshot, receivedAtMs: 0 })
-    this.#dispatch({
+    this.dispatch({ kind: 'replacing', member: connectionId })
+    this.members.add(endpoint)
+    this.dispatch({
       kind: 'arrived',
       member: connectionId,
       peer: id,
       userId: endpoint.access?.userId,
-      isReachable: this.#isReachable(endpoint),
+      isReachable: this.members.isReachable(endpoint),
       hasPresence: !isGuest(endpoint) && !lacks(endpoint, DENIED.presence),
     })
 
@@ -343,8 +194,8 @@ export class RoomView implements ChannelOwner, ApplicationView {
   }
 
   departed(endpoint: KnownMember, departure: Departure): void {
-    this.#checkUnapproved(endpoint)
-    this.#selfAndHost.departed(endpoint)
+    this.unapproved.check(endpoint)
+    this.selfAndHost.departed(endpoint)
 
     // Whoever leaves with the room's key may make a new key necessary. A guest is reported too,
     // because it may still have the key from an earlier join as a full member.
@@ -362,16 +213,16 @@ export class RoomView implements ChannelOwner, ApplicationView {
     const member = endpoint.connectionId
     this.delivery.removed(member, departure === 'timeout')
 
-    if (this.#isMember(member)) {
+    if (this.members.has(member)) {
       this.channels.endpointLeft(endpoint)
-      this.#dispatch({ kind: 'departed', member, hasLeft: departure === 'left' })
+      this.dispatch({ kind: 'departed', member, hasLeft: departure === 'left' })
       this.#client.features?.membersChanged()
     }
   }
 
   reachChanged(endpoint: KnownMember): void {
     if (this.#keyHolders.has(endpoint)) {
-      this.#selfAndHost.update(endpoint)
+      this.selfAndHost.update(endpoint)
       this.frames.keys.update(endpoint)
     }
 
@@ -384,7 +235,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
    */
   receivedRelayed({ connectionId }: KnownMember): void {
     if (this.#machine.isAwaited(connectionId)) {
-      this.#dispatch({ kind: 'heard', member: connectionId })
+      this.dispatch({ kind: 'heard', member: connectionId })
     }
   }
 
@@ -412,84 +263,59 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
   /** Emits `update` if the member's path, user or rights differ from its snapshot. */
   #checkForUpdate(member: string): void {
-    const tracked = this.#members.get(member)
-    if (!tracked?.isListed || !this.#isMember(member)) {
-      return
+    if (this.members.isOutdated(member)) {
+      this.dispatch({ kind: 'detailsChanged', member })
     }
-
-    const { peer, access, endpoint } = tracked
-    const hasSameAccess =
-      access?.user === endpoint.access?.user && access?.denied === endpoint.access?.denied
-    if (!hasSameAccess || peer.via !== this.#findVia(member)) {
-      this.#dispatch({ kind: 'detailsChanged', member })
-    }
-  }
-
-  #snapshot(endpoint: Endpoint, state: PeerState, presence: Fields): Peer<Fields> {
-    const { connectionId } = endpoint
-    const via = this.#findVia(connectionId)
-    return { ...toContact(endpoint), connectionId, state, presence, via }
-  }
-
-  #findVia(connectionId: string): Via | undefined {
-    const link = this.#client.links.all.get(connectionId)
-
-    // If no relay is available, a link keeps using an unresponsive direct path. Report the peer as
-    // unreachable in that case.
-    return link?.via === 'direct' && !link.isDirectAlive ? undefined : link?.via
   }
 
   /** Called when the member's socket or our direct link to it has changed. */
   linkChanged(member: string): void {
-    const endpoint = this.#members.get(member)?.endpoint
+    const endpoint = this.members.get(member)?.endpoint
     if (endpoint !== undefined) {
-      this.#dispatch({ kind: 'reachChanged', member, isReachable: this.#isReachable(endpoint) })
+      this.dispatch({
+        kind: 'reachChanged',
+        member,
+        isReachable: this.members.isReachable(endpoint),
+      })
       this.pathChanged(member)
     }
   }
 
-  /** A member without a socket can still be reached directly, or through another member. */
-  #isReachable(endpoint: KnownMember): boolean {
-    const link = this.#client.links.to(endpoint)
-    const isLinked = link !== undefined && (link.isDirectAlive || Boolean(link.confirmedCircuit))
-    return endpoint.attendance === 'present' || isLinked
-  }
-
   stateChanged(state: HandleState, error?: WaypostError): void {
-    if (state === this.#state || this.#state === 'closed') {
+    if (state === this.state || this.state === 'closed') {
       return
     }
 
-    this.#state = state
+    this.state = state
 
     if (state === 'closed') {
       this.#shutDown(error ?? this.shared.closedError())
     } else if (state === 'connected') {
-      this.#selfAndHost.entered()
+      this.selfAndHost.entered()
       this.frames.entered()
-      this.#dispatch({ kind: 'entered' })
+      this.dispatch({ kind: 'entered' })
       this.#runner.dispatch({ kind: 'endOfTurn' }) // Our presence precedes our waiting messages.
       this.delivery.setOnline(true)
     } else {
-      this.#selfAndHost.interrupted()
+      this.selfAndHost.interrupted()
       this.frames.keys.interrupted()
-      this.#dispatch({ kind: 'interrupted' })
+      this.dispatch({ kind: 'interrupted' })
       this.delivery.setOnline(false)
     }
 
-    for (const { connectionId } of this.everyone) {
+    for (const { connectionId } of this.members.everyone) {
       this.linkChanged(connectionId)
     }
 
     // A listener of the events above may have closed the room in the meantime.
-    if (state === this.#state) {
+    if (state === this.state) {
       this.shared.setState(state, error)
     }
   }
 
   // ---- the membership machine -------------------------------------------------------------------
 
-  #dispatch(input: MembershipInput<Arrival>): void {
+  dispatch(input: MembershipInput<Arrival>): void {
     this.#runner.dispatch(input)
     this.#endTurn()
   }
@@ -503,25 +329,25 @@ export class RoomView implements ChannelOwner, ApplicationView {
       case 'refuse':
         return effect.message.refuse(effect.reason)
       case 'publishPresence':
-        void this.frames.publishPresence(this.#presenceVersion, this.#presence)
+        void this.frames.publishPresence(this.#presenceVersion, this.presence)
         return
       case 'sendDatagrams':
-        for (const { connectionId } of this.everyone) {
-          this.#sendDatagram(connectionId, effect.data)
+        for (const { connectionId } of this.members.everyone) {
+          sendDatagram(this.#client.links, connectionId, effect.data)
         }
         return
       case 'sendUnreliableFrame':
         void this.frames.sendUnreliable(effect.data)
         return
       case 'dropUnreliable':
-        return this.dropped('rate-limited')
+        return this.#client.dropped('rate-limited')
       default:
         return this.#performForMember(effect)
     }
   }
 
   #performForMember(effect: Extract<MembershipEffect<Arrival>, { member: string }>): void {
-    const member = this.#members.get(effect.member)
+    const member = this.members.get(effect.member)
     if (member === undefined) {
       return // A listener has closed the room.
     }
@@ -529,23 +355,12 @@ export class RoomView implements ChannelOwner, ApplicationView {
     const { endpoint } = member
     switch (effect.kind) {
       case 'join':
-      case 'update': {
-        const presence = lacks(endpoint, DENIED.presence) ? {} : (effect.presence as Fields)
-        member.peer = this.#snapshot(endpoint, effect.state, presence)
-        member.access = endpoint.access
-
-        if (!member.isListed) {
-          // Moving the entry to the end keeps `room.peers` in the order of the `join` events.
-          this.#members.delete(effect.member)
-          this.#members.set(effect.member, member)
-          member.isListed = true
-        }
-
+      case 'update':
+        this.members.show(member, effect.state, effect.presence as Fields)
         return this.#announce(effect.kind, member.peer)
-      }
 
       case 'leave':
-        member.isListed = false
+        this.members.hide(member)
         return this.#announce('leave', member.peer)
 
       case 'silenced':
@@ -556,7 +371,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
       case 'forgotten':
         // This is the machine's last effect for the member.
-        return this.#afterFrames(member, () => this.#members.delete(effect.member))
+        return this.#afterFrames(member, () => this.members.delete(effect.member))
 
       case 'sendPresence':
         return this.#sendPresence(effect.member, effect.as)
@@ -569,14 +384,13 @@ export class RoomView implements ChannelOwner, ApplicationView {
    */
   #announceHost(host: RoomHost): void {
     queueMicrotask(() => {
-      if (this.#selfAndHost.host === host && this.#state !== 'closed') {
+      if (this.selfAndHost.host === host && this.state !== 'closed') {
         this.shared.emit('host', host)
       }
     })
   }
 
   #announce(change: 'join' | 'update' | 'leave', peer: Peer<Fields>): void {
-    this.#peers = undefined
     this.shared.emit(isServerUser(peer) ? 'server' : change, peer)
   }
 
@@ -584,33 +398,28 @@ export class RoomView implements ChannelOwner, ApplicationView {
   #afterFrames(member: TrackedMember, next: () => void): void {
     const { connectionId } = member.endpoint
     this.frames.afterFrames(connectionId, () => {
-      if (this.#members.get(connectionId) === member) {
+      if (this.members.get(connectionId) === member) {
         next()
       }
     })
   }
 
-  /** False for a member that has departed, even while we keep its entry for its last messages. */
-  #isMember(connectionId: string): boolean {
-    return this.#members.has(connectionId) && this.#machine.has(connectionId)
-  }
-
   /** Emits `missed`. Without a connection id, we do not know whose messages were lost. */
-  #reportMissed(connectionId?: string): void {
+  reportMissed(connectionId?: string): void {
     if (connectionId === undefined) {
       // A gap can occur before `join()` resolves, when the application cannot have a listener yet.
       // We then remember it, and `open` reports it again once a listener is added.
       const hasListener = [...this.shared.handles].some(({ listeners }) => listeners.has('missed'))
       this.#hasUnreportedGap = !hasListener
 
-      if (this.#state !== 'closed') {
+      if (this.state !== 'closed') {
         this.shared.emit('missed', undefined)
       }
 
       return
     }
 
-    const member = this.#members.get(connectionId)
+    const member = this.members.get(connectionId)
 
     // The messages of a member that may not send would have been rejected anyway.
     if (member !== undefined && !lacks(member.endpoint, DENIED.send)) {
@@ -632,13 +441,16 @@ export class RoomView implements ChannelOwner, ApplicationView {
       } else if (this.#isHidden(endpoint)) {
         this.delivery.setBlocked(endpoint.connectionId, true)
         this.#remove(endpoint, 'revoked')
-      } else if (!this.#isMember(endpoint.connectionId)) {
+      } else if (!this.members.has(endpoint.connectionId)) {
         this.arrived(endpoint)
       }
     }
   }
 
-  /** Unlike a blocked member, an excluded one does not get the room's key. */
+  /**
+   * True if the member's key contradicts its user, or a feature has banned it. Unlike a member that
+   * the application has blocked, it does not get the room's key.
+   */
   #isExcluded(endpoint: Endpoint): boolean {
     return Boolean(endpoint.access?.isImpostor || this.#isBanned?.(endpoint))
   }
@@ -651,41 +463,36 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
   updatePresence(changes: Fields): void {
     this.#setPresence(changes)
-    this.#dispatch({ kind: 'ownPresenceChanged', otherSenders: this.#otherSenders })
-    this.shared.emit('presence', this.#presence)
+
+    // The more members have recently sent presence, the more the machine throttles ours.
+    const otherSenders = this.connection.machine.activeSenders(nowMs())
+    this.dispatch({ kind: 'ownPresenceChanged', otherSenders })
+    this.shared.emit('presence', this.presence)
   }
 
   #setPresence(changes: Fields): void {
-    this.#presence = mergePresence(this.#presence, changes)
+    this.presence = mergePresence(this.presence, changes)
     this.#presenceVersion = ++this.#client.updateCounter
-  }
-
-  /**
-   * How many other members have recently sent presence or unreliable frames. The machine uses this
-   * number to throttle our own.
-   */
-  get #otherSenders(): number {
-    return this.#active.connection.machine.activeSenders(nowMs())
   }
 
   #encodePresence(): Uint8Array {
     const version = this.#presenceVersion
-    return encodeMessage(this.room, { kind: 'presence', version, presence: this.#presence })
+    return encodeMessage(this.name, { kind: 'presence', version, presence: this.presence })
   }
 
   #sendPresence(member: string, as: 'datagram' | 'message'): void {
     const bytes = this.#encodePresence()
     if (as === 'datagram') {
-      return this.#sendDatagram(member, bytes)
+      return sendDatagram(this.#client.links, member, bytes)
     }
 
     // Presence is sent ahead of all other messages, so that peers already have our presence when
     // our first message arrives.
-    const tracked = this.#members.get(member)
+    const tracked = this.members.get(member)
     const settle = (isDelivered: boolean) => {
       // Ignore the result if the member's entry has been removed or replaced by then.
-      if (this.#members.get(member) === tracked) {
-        this.#dispatch({ kind: 'presenceSettled', member, isDelivered })
+      if (this.members.get(member) === tracked) {
+        this.dispatch({ kind: 'presenceSettled', member, isDelivered })
       }
     }
 
@@ -698,15 +505,15 @@ export class RoomView implements ChannelOwner, ApplicationView {
   /** Reads the presence that a member has published in its roster entry. */
   #readRosterPresence(endpoint: KnownMember): void {
     const { metadata } = endpoint
-    if (metadata.length > 0 && this.#isMember(endpoint.connectionId)) {
+    if (metadata.length > 0 && this.members.has(endpoint.connectionId)) {
       void this.frames.open('presence', endpoint, metadata)
     }
   }
 
   #receiveSealedPresence(from: Endpoint, version: number, presence: object): void {
     const member = from.connectionId
-    if (this.#members.get(member)?.endpoint.id === from.id) {
-      this.#dispatch({ kind: 'presence', member, version, presence, source: 'edge' })
+    if (this.members.get(member)?.endpoint.id === from.id) {
+      this.dispatch({ kind: 'presence', member, version, presence, source: 'edge' })
     }
   }
 
@@ -722,7 +529,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
       const { endpoint, version, presence, handling } = message
       const member = endpoint.connectionId
       handling.finish()
-      this.#dispatch({ kind: 'presence', member, version, presence, source: 'link' })
+      this.dispatch({ kind: 'presence', member, version, presence, source: 'link' })
     }
 
     this.admit({
@@ -730,7 +537,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
       bytes: message.size,
       followsJoin: message.kind !== 'presence',
       proceed,
-      refuse: (reason) => reject(this, message, reason),
+      refuse: (reason) => reject(this.#client, message, reason),
     })
   }
 
@@ -748,7 +555,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
    */
   admit(arrival: Arrival): void {
     const { id, connectionId } = arrival.from
-    if (this.#state === 'closed') {
+    if (this.state === 'closed') {
       return arrival.refuse('not-in-room')
     }
 
@@ -757,17 +564,17 @@ export class RoomView implements ChannelOwner, ApplicationView {
     }
 
     const state = this.#machine.stateOf(connectionId)
-    const tracked = this.#members.get(connectionId)
+    const tracked = this.members.get(connectionId)
     const isStranger = state === undefined && !arrival.isFrame
     if (isStranger) {
       // A peer believes that it shares this room with us, but the edge has not announced it. Our
       // socket may have died unnoticed, so we ask the connection to test it.
-      this.#active.connection.dispatch({ kind: 'suspected' })
+      this.connection.dispatch({ kind: 'suspected' })
     }
 
     const waitsForJoinEvent = state === 'arriving' && arrival.followsJoin
     if (isStranger || waitsForJoinEvent) {
-      this.#dispatch({ kind: 'hold', member: connectionId, message: arrival, bytes: arrival.bytes })
+      this.dispatch({ kind: 'hold', member: connectionId, message: arrival, bytes: arrival.bytes })
     } else if (tracked?.endpoint.id === id) {
       arrival.proceed(tracked)
     } else {
@@ -776,18 +583,18 @@ export class RoomView implements ChannelOwner, ApplicationView {
   }
 
   #deliver(message: ReceivedMessage): void {
-    const member = this.#members.get(message.endpoint.connectionId)
+    const member = this.members.get(message.endpoint.connectionId)
     if (member?.endpoint.id !== message.endpoint.id) {
-      return reject(this, message, 'not-in-room')
+      return reject(this.#client, message, 'not-in-room')
     }
 
     if (this.#isHidden(member.endpoint)) {
-      return reject(this, message, 'unwanted')
+      return reject(this.#client, message, 'unwanted')
     }
 
     // A member without the right to send may still answer requests.
     if (lacks(member.endpoint, DENIED.send) && hasContent(message)) {
-      return reject(this, message, 'not-allowed')
+      return reject(this.#client, message, 'not-allowed')
     }
 
     member.receivedAtMs = nowMs()
@@ -795,191 +602,9 @@ export class RoomView implements ChannelOwner, ApplicationView {
 
     // A member's last requests can arrive after it has left. Nobody is waiting for the answers, so
     // we abort them at once.
-    if (message.kind === 'request' && !this.#isMember(member.endpoint.connectionId)) {
+    if (message.kind === 'request' && !this.members.has(member.endpoint.connectionId)) {
       this.channels.endpointLeft(member.endpoint)
     }
-  }
-
-  overflowed({ endpoint, position }: ReceivedMessage): void {
-    // The sender of a room-wide message is not notified when one member rejects it, so we report
-    // the loss to our own application.
-    if (position?.kind === 'roomWide') {
-      this.#reportMissed(endpoint.connectionId)
-    }
-  }
-
-  // ---- sending ----------------------------------------------------------------------------------
-
-  get unsent(): number {
-    return this.channels.unsent
-  }
-
-  checkRight(to?: To): void {
-    this.#client.features?.extensions.checkKey?.(to)
-    this.#active.connection.machine.roster.requireRight(this.#client.parts.identity, 'send')
-  }
-
-  async send(bytes: Uint8Array, { to, ...options }: OwnerSendOptions): Promise<Via> {
-    this.#checkOpen()
-    this.#client.links.messageAtMs = nowMs()
-
-    const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
-    if (to !== undefined && this.findOwnEndpoint(to)) {
-      const sending = this.#sendToSelf(bytes, limits)
-
-      // The sender of an unreliable message never learns that it was rejected.
-      return options.reliable === false ? sending.catch(() => 'direct') : sending
-    }
-
-    if (options.reliable === false) {
-      return this.#sendUnreliable(bytes, to)
-    }
-
-    if (to === undefined) {
-      return this.delivery.send(bytes, limits)
-    }
-
-    // A peer id or a user can refer to several endpoints. The message goes to all of them, and the
-    // first confirmation is enough.
-    const sending = this.#findEndpoints(to).map(({ connectionId }) => {
-      // The member holds our message until it has our presence, so the machine may send that first.
-      this.#dispatch({ kind: 'addressing', member: connectionId })
-      return options.isUnordered
-        ? this.delivery.sendUnordered(bytes, limits, connectionId)
-        : this.delivery.send(bytes, limits, connectionId)
-    })
-
-    return firstSuccess(sending)
-  }
-
-  /** Passes a message to our own channels, as if it had arrived over a direct link. */
-  async #sendToSelf(bytes: Uint8Array, options: TimedOptions): Promise<Via> {
-    // Listeners must not run before the call that sends to them has returned.
-    await Promise.resolve()
-    this.#checkOpen()
-
-    const outcome = Promise.withResolvers<Via>()
-    const cancelDeadline = setSendDeadline(this.#active.connection, options, outcome.reject)
-    const handling = createHandling(
-      (rejection) =>
-        rejection ? outcome.reject(rejectionError(rejection)) : outcome.resolve('direct'),
-      () => {},
-    )
-
-    const { endpoint } = this.#selfAndHost
-    const message = readMessage(endpoint, bytes, 'direct', handling)
-    if (message === undefined) {
-      handling.refuse('invalid')
-    } else {
-      const self = this.#selfAndHost.self(this.#presence)
-      this.channels.receive({ ...message, from: { ...self, state: 'connected', via: 'direct' } })
-    }
-
-    return outcome.promise.finally(cancelDeadline)
-  }
-
-  findOwnEndpoint(to: To): Endpoint | undefined {
-    const { endpoint } = this.#selfAndHost
-    const isThisTab = parseRecipient(to).connectionId === endpoint.connectionId
-    return isThisTab && belongsTo(endpoint, to) ? endpoint : undefined
-  }
-
-  /** Returns the route to the first recipient. */
-  #sendUnreliable(bytes: Uint8Array, to: To | undefined): Via {
-    const endpoints = to === undefined ? this.everyone : this.#findEndpoints(to)
-
-    if (to === undefined) {
-      this.#dispatch({ kind: 'unreliable', data: bytes, otherSenders: this.#otherSenders })
-    } else {
-      for (const { connectionId } of endpoints) {
-        this.#sendDatagram(connectionId, bytes)
-      }
-    }
-
-    const firstLink = this.#client.links.all.get(endpoints[0]?.connectionId ?? '')
-    return firstLink?.via ?? 'relay'
-  }
-
-  #sendDatagram(connectionId: string, bytes: Uint8Array): void {
-    const link = this.#client.links.all.get(connectionId)
-    link?.connect()
-    link?.sendDatagram(bytes)
-  }
-
-  openStream(endpoint: Endpoint): Promise<PeerStream> {
-    return this.#client.openStream(endpoint)
-  }
-
-  /** The current members, including those whose `join` has not been emitted yet. */
-  get everyone(): readonly KnownMember[] {
-    return [...this.#members.values()]
-      .map(({ endpoint }) => endpoint)
-      .filter((endpoint) => this.#isMember(endpoint.connectionId))
-  }
-
-  audience(): readonly Endpoint[] | undefined {
-    this.#checkOpen()
-
-    const { everyone } = this
-
-    // While we are reconnecting, an empty list does not mean that the room is empty.
-    const isKnown = everyone.length > 0 || this.#state === 'connected'
-    return isKnown ? everyone : undefined
-  }
-
-  /** Returns the peer's reachable endpoint from which we most recently received something. */
-  endpointOf(to: To): Endpoint {
-    const rank = (endpoint: KnownMember) => {
-      const receivedAtMs = this.#members.get(endpoint.connectionId)?.receivedAtMs ?? 0
-
-      // An unreachable endpoint ranks below even one that has never sent anything.
-      return this.#isReachable(endpoint) ? receivedAtMs : -1
-    }
-
-    return this.#findEndpoints(to).reduce((best, endpoint) =>
-      rank(endpoint) > rank(best) ? endpoint : best,
-    )
-  }
-
-  /** Returns the members that `to` names. Throws if there are none. */
-  #findEndpoints(to: To): readonly KnownMember[] {
-    this.#checkOpen()
-
-    const { connectionId } = parseRecipient(to)
-    const named = this.#members.get(connectionId ?? '')?.endpoint
-    if (named && belongsTo(named, to) && this.#isMember(named.connectionId)) {
-      return [named]
-    }
-
-    // A named endpoint that has left is not replaced by another one of the same peer.
-    const candidates = connectionId === undefined ? this.everyone : []
-    const found = candidates.filter((endpoint) => belongsTo(endpoint, to))
-    if (found.length > 0) {
-      return found
-    }
-
-    const isOnlyUs = connectionId
-      ? this.findOwnEndpoint(to)
-      : belongsTo(this.#selfAndHost.endpoint, to)
-    if (isOnlyUs) {
-      throw new WaypostError('peer-unreachable', '`to` names nobody in the room but this tab', {
-        hint: 'A tab can send itself only messages and requests, with `to: room.self`.',
-      })
-    }
-
-    throw new WaypostError(
-      'peer-unreachable',
-      `${describeRecipient(to)} is not in the room '${this.room}'`,
-      typeof to === 'string' && !isPeerId(to) ? { hint: adviceForUserId(to) } : {},
-    )
-  }
-
-  get tracer() {
-    return this.#client.roomTracer
-  }
-
-  dropped(reason: DropReason): void {
-    this.#client.dropped(reason)
   }
 
   // ---- closing ----------------------------------------------------------------------------------
@@ -989,7 +614,7 @@ export class RoomView implements ChannelOwner, ApplicationView {
    * until our last messages have been delivered and `sending` has settled.
    */
   async close(sending?: Promise<void>, error?: WaypostError): Promise<void> {
-    if (this.#state === 'closed') {
+    if (this.state === 'closed') {
       return
     }
 
@@ -999,16 +624,9 @@ export class RoomView implements ChannelOwner, ApplicationView {
     await leaving
   }
 
-  #checkOpen(): void {
-    if (this.#state === 'closed') {
-      throw this.shared.closedError()
-    }
-  }
-
   #shutDown(error: WaypostError): void {
-    this.#selfAndHost.interrupted()
-    this.#members.clear()
-    this.#peers = undefined
+    this.selfAndHost.interrupted()
+    this.members.clear()
     this.#runner.dispatch({ kind: 'close' })
     queueMicrotask(() => this.#runner.stop())
     this.delivery.stopReceiving()

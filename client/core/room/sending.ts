@@ -25,6 +25,12 @@ export function sendOverLink(
   return link.send(lane, bytes, options)
 }
 
+export function sendDatagram(links: Links, connectionId: string, bytes: Uint8Array): void {
+  const link = links.all.get(connectionId)
+  link?.connect()
+  link?.sendDatagram(bytes)
+}
+
 /** Calls `giveUp` when a send times out or is aborted. Returns a function that cancels this. */
 export function setSendDeadline(
   connection: RoomConnection,

@@ -96,7 +96,9 @@ it('rejects decompression bombs and damaged data, and goes on delivering', async
       [ada.name, 'log', new Uint8Array(16), hostile, undefined, true],
       'message',
     )
-    const sending = getClient(waypost).views.get(ada.name)?.send(bytes, { to }) as Promise<unknown>
+    const sending = getClient(waypost)
+      .views.get(ada.name)
+      ?.sender.send(bytes, { to }) as Promise<unknown>
     expect(await codeOf(sending)).toBe('declined')
   }
 

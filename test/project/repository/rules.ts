@@ -264,6 +264,7 @@ export const coreEntry: Rule = (sources) =>
  * describes them.
  */
 const CORE_LAYERS = [
+  'api',
   'api.ts',
   'base',
   'identity',
@@ -277,6 +278,8 @@ const CORE_LAYERS = [
   'channels',
   'room',
   'status.ts',
+  'client-sender.ts',
+  'incoming.ts',
   'client.ts',
   'debug-log.ts',
   'host',

@@ -168,13 +168,13 @@ export class Upload {
 
     let refusals = 0
 
-    // A peer that has only lost its connection is waited for indefinitely. `goneMs` counts the time
-    // since it has left, during which a reloaded page may still appear.
-    for (let goneMs = 0; goneMs < RECONNECT_GRACE_MS; await sleep(TICK_MS)) {
+    // A peer that has only lost its connection is waited for indefinitely. One that has left gets a
+    // grace period, during which its reloaded page may still appear.
+    for (let sinceLeftMs = 0; sinceLeftMs < RECONNECT_GRACE_MS; await sleep(TICK_MS)) {
       checkSignal(options.signal)
 
       const remainingMs = this.#checkTimeout()
-      goneMs = remote.hasLeft() ? goneMs + TICK_MS : 0
+      sinceLeftMs = remote.hasLeft() ? sinceLeftMs + TICK_MS : 0
 
       const isBack = this.#isInRoom(this.#endpoint)
       const endpoint = isBack ? this.#endpoint : remote.siblings().findLast(isReloadedPage)
@@ -198,12 +198,11 @@ export class Upload {
 
         // We try again after another outage, and while the receiver does not list us as a member
         // yet. Any other error is final.
-        if (code !== 'peer-unreachable') {
+        const isOutage = code === 'peer-unreachable'
+        if (!isOutage && cause === 'not-a-member' && refusals < REFUSALS_MAX) {
           refusals += 1
-          const isTemporary = cause === 'not-a-member' && refusals <= REFUSALS_MAX
-          if (!isTemporary) {
-            throw error
-          }
+        } else if (!isOutage) {
+          throw error
         }
 
         // This new endpoint has had no chance to answer, so it may get another offer.

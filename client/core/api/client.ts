@@ -1,0 +1,189 @@
+// The client that `connect()` resolves to, with its events and its status.
+
+import type {
+  ChannelName,
+  DeclaredMessage,
+  DeclaredPresence,
+  DeclaredReply,
+  NameArgument,
+} from '../../../protocol/core/base/declarations.ts'
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { Channel, ChannelOptions } from './channels.ts'
+import type { Closable, On } from './handles.ts'
+import type { PeerId, Via } from './peers.ts'
+import type { JoinArguments, Room } from './rooms.ts'
+
+/**
+ * A client, as returned by `connect()`. An application usually has one, and opens its rooms,
+ * channels and documents through it.
+ */
+export interface Waypost extends Closable {
+  /** This client's id, which other peers use to address it. */
+  readonly id: PeerId
+  /**
+   * The user for whom a closed edge has enrolled this client's persistent identity. It is stored
+   * with the identity, so it is also known offline. With `auth`, it is always set. Otherwise it is
+   * undefined for an ephemeral identity, on an open edge, and until the edge has been reached once.
+   */
+  readonly userId: string | undefined
+  /**
+   * Distinguishes this client from the identity's other tabs and devices. Other peers see it as
+   * `peer.connectionId`.
+   */
+  readonly connectionId: string
+  /**
+   * Joins a room, creating it if necessary. Resolves once the list of peers is known. Each call
+   * returns its own `Handle`.
+   *
+   * The call waits for 30 seconds, or for `timeoutMs`. The client rejoins by itself after a lost
+   * connection. Watch `room.state` to show that in your UI.
+   *
+   * @throws {WaypostError} `not-allowed` if the token does not cover this room, `wrong-password`,
+   * `room-full` or `edge-unreachable`.
+   * @example
+   * const room = await waypost.join('lobby', { presence: { name: 'Ada' } })
+   * room.on('join', (peer) => console.log(`${peer.presence.name} joined`))
+   */
+  join<Presence extends object = DeclaredPresence>(
+    room: string,
+    ...options: JoinArguments<Presence>
+  ): Promise<Room<Presence>>
+  /**
+   * Returns a channel for messages to any peer, addressed by id. With a persistent identity,
+   * messages also reach peers that are offline. The same name returns the same channel.
+   *
+   * @example
+   * await waypost.channel('mail').send('See you tomorrow', { to: bobId })
+   */
+  channel<Message = unknown, Reply = unknown, Name extends ChannelName = never>(
+    name: NameArgument<Name>,
+    options?: ChannelOptions<DeclaredMessage<Name, Message>>,
+  ): Channel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>>
+  /**
+   * Blocks a peer. It disappears from your rooms and documents, and its messages are dropped. A
+   * persistent identity remembers its blocked peers.
+   *
+   * @example
+   * await waypost.block(peer.id)
+   * await waypost.block(peer.id, false) // Unblocks the peer.
+   */
+  block(peer: PeerId, blocked?: boolean): Promise<void>
+  /**
+   * Closes the client in all tabs, removes this device from the user's list if the edge is
+   * reachable, and deletes the identity from this device with its documents and mail. It also
+   * works after the client has closed.
+   *
+   * With `auth`, it ends the login too, and resolves only once the login handler confirms that. If
+   * you do not pass `loggedInAt` there, end your own session first.
+   *
+   * @throws {WaypostError} `unsent-work` if edits or mail exist only on this device and cannot be
+   * sent in time, `edge-unreachable` if the login handler does not answer, or `unsupported` if the
+   * user would stay logged in. Nothing is deleted then.
+   * @example
+   * await waypost.signOut()
+   */
+  signOut(options?: SignOutOptions): Promise<void>
+  /**
+   * Closes the client with everything that it has open, after sending its last messages and edits.
+   *
+   * @throws {WaypostError} `unsent-work` if an edit to a document exists only in memory. The client
+   * is closed anyway.
+   * @example
+   * await waypost.close()
+   */
+  close(): Promise<void>
+  /**
+   * Returns a snapshot of the client's connection to the edge and of its links to other peers. The
+   * `status` event reports changes.
+   *
+   * @example
+   * if (!waypost.status().online) console.log('Reconnecting …')
+   */
+  status(): Status
+  /**
+   * Adds a listener, and returns a function that removes it.
+   *
+   * @example
+   * const stop = waypost.on('status', ({ online }) => console.log(online ? 'online' : 'offline'))
+   */
+  readonly on: On<ClientEvents>
+}
+
+/** A client that was connected with `auth`, and so always has a user. */
+export interface LoggedInWaypost extends Waypost {
+  /** The user whom your login handler has named. */
+  readonly userId: string
+}
+
+/** The options of `waypost.signOut()`. */
+export interface SignOutOptions {
+  /** Signs out at once, even if edits or mail are lost. */
+  readonly discardUnsent?: boolean
+  /** How long to wait for unsent edits and mail, in milliseconds. Default: 7 seconds. */
+  readonly timeoutMs?: number
+}
+
+/** The events of `waypost.on()`. */
+export interface ClientEvents {
+  /** Emitted when the client's status changes, for example when it goes offline. */
+  status(status: Status): void
+  /**
+   * The client has closed. `error` says why, such as `signed-out`. It is undefined after your
+   * own call of `close()`.
+   */
+  close(error: WaypostError | undefined): void
+  /**
+   * A user whom this device has looked up before now has a different identity, and therefore a
+   * different safety number.
+   */
+  keychange(change: {
+    readonly userId: string
+    readonly id: PeerId
+    readonly previousId: PeerId
+    /** True if the user was verified, and gets nothing until you approve the new key. */
+    readonly needsApproval: boolean
+  }): void
+}
+
+/** A snapshot of the client's connectivity, as returned by `waypost.status()`. */
+export interface Status {
+  /** True while the client is connected to the edge. Direct links keep working when it is not. */
+  readonly online: boolean
+  /**
+   * A `not-allowed` error once `token()` has returned status 401, which means that the user must
+   * sign in again. It is cleared when `token()` next succeeds. An outage never sets it. With
+   * `auth`, the client closes with `signed-out` instead.
+   *
+   * @example
+   * waypost.on('status', ({ error }) => error && location.assign('/login'))
+   */
+  readonly error: WaypostError | undefined
+  /** Address of the edge in use. */
+  readonly edge: string
+  /**
+   * How the client talks to the edge. It switches to `http` automatically while the network blocks
+   * WebSockets.
+   */
+  readonly transport: 'websocket' | 'http'
+  /**
+   * The type of NAT that this device is behind. The client detects it during the first attempt at a
+   * direct connection.
+   */
+  readonly nat: 'open' | 'cone' | 'symmetric' | 'udp-blocked' | 'unknown' | undefined
+  /**
+   * Number of your reliable messages that have not reached a peer or a mailbox yet, including mail
+   * that is waiting in the outbox.
+   */
+  readonly unsent: number
+  /** The client's links to other peers, each with its current path and round-trip time. */
+  readonly links: readonly {
+    readonly peer: PeerId
+    readonly connectionId: string
+    readonly via?: Via
+    readonly roundTripMs?: number
+    /** The reason why messages to this peer go through the relay. */
+    readonly notDirect?: string
+  }[]
+  /** Diagnostic details to include in a bug report. Their format may change between versions. */
+  readonly report: object
+}

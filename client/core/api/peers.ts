@@ -1,0 +1,118 @@
+// Peers and their presence, as rooms and shared documents show them to an application.
+
+import type { Claims, DeclaredPresence } from '../../../protocol/core/base/declarations.ts'
+import type { Handle, HandleEvents } from './handles.ts'
+
+/**
+ * A client's public id. It is the hash of the client's public key, so no other client can claim it.
+ */
+export type PeerId = string
+
+/** How a message travelled: directly to the peer, through the edge, or into the peer's mailbox. */
+export type Via = 'direct' | 'relay' | 'mailbox'
+
+/** A peer that can receive messages. The peer has proved that it owns the key behind its id. */
+export interface Contact {
+  readonly id: PeerId
+  /**
+   * Set by your server, in the peer's token or by `authorize`. The peer cannot choose it. It is
+   * undefined only for a guest, whose token names no user, and on an open edge.
+   */
+  readonly userId?: string | undefined
+  /**
+   * Set by your server, in the same way as `userId`. Claims apply to a room, so senders on
+   * `waypost.channel()` never have any.
+   */
+  readonly claims?: Readonly<Claims> | undefined
+}
+
+/**
+ * A recipient. A `Peer` addresses that one tab. A peer id or a `userId` addresses all of the
+ * recipient's tabs and devices: on a room's channel those in the room, and on `waypost.channel()`
+ * also those that are offline. Requests, streams and files go to one connected tab.
+ *
+ * Your own tab gets a message or a request only if you name that very tab on a room's channel, as
+ * `room.self` does.
+ *
+ * `send()`, `sendFile()` and `addMedia()` also take a list. An empty list means nobody. A recipient
+ * that is listed twice, or is a `Peer` whose id or user is listed too, counts once.
+ */
+export type To = Contact | PeerId | { readonly userId: string }
+
+/**
+ * A snapshot of one peer in a room. A peer with several tabs in the room appears once for each tab.
+ */
+export interface Peer<Presence extends object = DeclaredPresence> extends Contact {
+  /** Unique for each tab. Use it as the React key. */
+  readonly connectionId: string
+  /** Whether the peer can be reached at the moment. */
+  readonly state: PeerState
+  /**
+   * The state that the peer shares with the room, such as its name or cursor. The peer chooses it,
+   * so do not trust it.
+   *
+   * Each field is optional, because a room also lists those who can read it but show no presence:
+   * a peer without the right `presence`, a program that has set none, or a peer whose presence has
+   * not arrived within ten seconds. Your server has none either.
+   */
+  readonly presence: Partial<Presence>
+  /**
+   * Undefined while the peer cannot be reached. `waypost.status().links` has the current round-trip
+   * time.
+   */
+  readonly via: Via | undefined
+}
+
+/**
+ * `reconnecting` means that the peer is currently unreachable, both through the edge and directly.
+ * Messages to it are queued.
+ */
+export type PeerState = 'connected' | 'reconnecting'
+
+/** Your own entry in a room. */
+export interface RoomSelf<Presence extends object = DeclaredPresence> extends Contact {
+  readonly connectionId: string
+  readonly presence: Presence
+}
+
+/**
+ * The members through which a room or a shared document shows who is there, and in what state. Each
+ * room and document has a presence of its own, which only those who may enter it can see.
+ */
+export interface PresenceScope<Presence extends object = DeclaredPresence>
+  extends Pick<Handle, 'state'> {
+  /** Everyone else who is here, with their presence. Each change produces a new array. */
+  readonly peers: readonly Peer<Presence>[]
+  /**
+   * You, as the others see you. Each change produces a new object. It is undefined in a document
+   * whose client is still starting.
+   */
+  readonly self: RoomSelf<Presence> | undefined
+  /** Your own presence, which the others see as `peer.presence`. */
+  readonly presence: Presence
+  /**
+   * Merges the changes into your presence. Updates are throttled, so you can call this as often as
+   * you like.
+   *
+   * @throws {WaypostError} `too-large` above 960 bytes in a room, or 60 KiB in a document.
+   * @example
+   * addEventListener('pointermove', ({ x, y }) => room.updatePresence({ cursor: { x, y } }), {
+   *   signal: room.signal,
+   * })
+   */
+  updatePresence(changes: Partial<Presence>): void
+  /** Listens to changes of peers or presence, and returns a function that removes the listener. */
+  readonly on: (event: keyof PresenceEvents, listener: () => void) => () => void
+}
+
+/** The events about presence, which rooms and shared documents have in common. */
+export interface PresenceEvents<Presence extends object = DeclaredPresence> extends HandleEvents {
+  /** A peer was added to `peers`. */
+  join(peer: Peer<Presence>): void
+  /** A peer left, lost its access, or lost its connection. */
+  leave(peer: Peer<Presence>): void
+  /** A peer's `presence`, `state`, `via` or user changed. */
+  update(peer: Peer<Presence>): void
+  /** Your own `presence` or `self` changed, through this handle or another one. */
+  presence(presence: Presence): void
+}

@@ -1,0 +1,212 @@
+// A room as an application sees it, with its options and its events.
+
+import type {
+  ChannelName,
+  DeclaredMessage,
+  DeclaredPresence,
+  DeclaredReply,
+  InitialPresence,
+  NameArgument,
+} from '../../../protocol/core/base/declarations.ts'
+import type { ChannelOptions, RoomChannel } from './channels.ts'
+import type { CallOptions, Handle, On } from './handles.ts'
+import type { Peer, PeerId, PresenceEvents, PresenceScope, RoomSelf, To } from './peers.ts'
+
+/**
+ * A room that you have joined with `waypost.join()`. It lists the other peers with their presence,
+ * and has channels for talking to them.
+ */
+export interface Room<Presence extends object = DeclaredPresence>
+  extends Handle,
+    Omit<PresenceScope<Presence>, 'on'> {
+  readonly name: string
+  /**
+   * Lists your server while it briefly joins the room for `backend.send()`. It can then read the
+   * room's messages like any member, but it is not in `peers` and never becomes the host.
+   */
+  readonly servers: readonly Peer<Presence>[]
+  /**
+   * The members that are kept out of `peers`, because their key is not the one that this device has
+   * approved for their user. They get none of your messages, but can use the room's document.
+   * Their `userId` is what the edge claims, and has not been verified.
+   */
+  readonly unapproved: readonly Pick<Peer, 'id' | 'connectionId' | 'userId'>[]
+  /** You, as the other peers see you. Each change produces a new object. */
+  readonly self: RoomSelf<Presence>
+  /**
+   * The peer that has been connected to the room for the longest time, which may be you. Let it do
+   * whatever only one peer should do, such as running a game. The `host` event reports changes.
+   *
+   * @example
+   * if (room.host.isSelf) await room.channel('game').send('start')
+   */
+  readonly host: RoomHost
+  /**
+   * Returns the edge's time in milliseconds since 1970, which is the same for all peers whatever
+   * their devices' clocks say. It is accurate to about the network's latency, and never goes back.
+   *
+   * @example
+   * const round = { endsAt: room.now() + 10_000 }
+   */
+  now(): number
+  /**
+   * Returns a named channel that everyone in the room shares. The same name returns the same
+   * channel.
+   *
+   * @example
+   * const chat = room.channel('chat')
+   * chat.on('message', (text, { from }) => console.log(from.id, text))
+   */
+  channel<Message = unknown, Reply = unknown, Name extends ChannelName = never>(
+    name: NameArgument<Name>,
+    options?: ChannelOptions<DeclaredMessage<Name, Message>>,
+  ): RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, Peer<Presence>>
+  /**
+   * Shares a media stream with the peers in `to`, or with the whole room, including peers who join
+   * later. Returns a function that stops sharing. The stream's tracks keep running after that.
+   *
+   * The call follows the stream, so use its `addTrack` and `removeTrack` to switch cameras or to
+   * add video. `metadata` can be anything that a message can hold, up to 3 kB, and receivers get it
+   * with the `media` event.
+   *
+   * @throws {WaypostError} `unsupported` without the feature `calls`, or without WebRTC.
+   * @example
+   * const stopSharing = room.addMedia(
+   *   await navigator.mediaDevices.getUserMedia({ audio: true, video: true }),
+   * )
+   */
+  addMedia(
+    stream: MediaStream,
+    options?: { readonly to?: To | readonly To[]; readonly metadata?: unknown },
+  ): () => void
+  /**
+   * Adds a listener, and returns a function that removes it.
+   *
+   * @example
+   * room.on('join', (peer) => console.log(`${peer.presence.name} joined`))
+   * room.on('leave', (peer) => console.log(`${peer.presence.name} left`))
+   */
+  readonly on: On<RoomEvents<Presence>>
+}
+
+/** The options of `waypost.join()`. */
+export interface JoinOptions<Presence> extends CallOptions {
+  /** Your initial presence, which the other peers see as `peer.presence`. */
+  readonly presence?: InitialPresence<Presence>
+  /**
+   * The first peer in an empty room sets the password. If a later peer has a different one, or
+   * none, `join` rejects with `wrong-password`. Generate it with `crypto.randomUUID()`, because the
+   * edge and other peers can test guesses offline.
+   */
+  readonly password?: string | undefined
+}
+
+/** The options of `join()`, which need a `presence` if you have declared required fields. */
+export type JoinArguments<Presence> =
+  Partial<DeclaredPresence> extends DeclaredPresence
+    ? [options?: JoinOptions<Presence>]
+    : Partial<Presence> extends Presence
+      ? [options?: JoinOptions<Presence>]
+      : [options: JoinOptions<Presence> & { readonly presence: object }]
+
+/** The host of a room. Pass it as `to` of a message or a request, even if you are the host. */
+export interface RoomHost {
+  readonly id: PeerId
+  /** Undefined for a guest, and on an open edge. */
+  readonly userId?: string | undefined
+  readonly connectionId: string
+  /**
+   * Higher than the term of any earlier host of the room, even after the edge has restarted. Terms
+   * are not consecutive. A database can compare them, to ignore a host that has been replaced and
+   * does not know it yet. Everyone knows the term, so check `from` to see who sent a message.
+   */
+  readonly term: number
+  /**
+   * True if this tab is the host and is connected. A host that has lost its connection cannot know
+   * its successor, so the other fields still describe it until it is back.
+   */
+  readonly isSelf: boolean
+}
+
+/** The events of `room.on()`. */
+export interface RoomEvents<Presence extends object> extends PresenceEvents<Presence> {
+  /**
+   * A peer joined after you. Peers that were there before are in `room.peers`. The event does not
+   * fire again when a peer merely reconnects.
+   */
+  join(peer: Peer<Presence>): void
+  /**
+   * A peer left the room, lost its access, or did not come back within the grace period of 30
+   * seconds.
+   */
+  leave(peer: Peer<Presence>): void
+  /** Your server arrived or left, so `room.servers` has changed. */
+  server(server: Peer<Presence>): void
+  /** `room.unapproved` has changed. */
+  unapproved(): void
+  /**
+   * The room has another host or a new term, because the host left or lost its connection, or the
+   * edge restarted. A host also gets this event when it loses its connection, and when it is back.
+   */
+  host(host: RoomHost): void
+  /**
+   * Some of the peer's room-wide messages may have been lost, because this client was disconnected
+   * for too long or fell too far behind. `peer` is undefined if we cannot tell whose
+   * messages they were, for example after the edge has restarted.
+   *
+   * @example
+   * room.on('missed', async (peer = room.peers[0]) => {
+   *   if (peer) show(await room.channel('history').request('all', { to: peer }))
+   * })
+   */
+  missed(peer: Peer<Presence> | undefined): void
+  /**
+   * A peer shares a media stream. `ended` resolves when the peer stops sharing it, removes its last
+   * track or leaves. `metadata` is what the peer passed to `addMedia`, and has not been validated.
+   *
+   * @example
+   * room.on('media', async (stream, { ended }) => {
+   *   const video = Object.assign(document.createElement('video'), {
+   *     srcObject: stream,
+   *     autoplay: true,
+   *   })
+   *   document.body.append(video)
+   *   await ended
+   *   video.remove()
+   * })
+   */
+  media(
+    stream: MediaStream,
+    info: {
+      readonly from: Peer<Presence>
+      readonly ended: Promise<void>
+      readonly metadata: unknown
+    },
+  ): void
+  /**
+   * A call with this peer has had no path for ten seconds, so no audio or video flows. The call
+   * keeps trying, and `cleared` resolves when it connects or ends. `hint` is for the developer.
+   *
+   * @example
+   * room.on('mediaBlocked', async (peer, { reason, hint, cleared }) => {
+   *   console.warn(`No call with ${peer.id}: ${reason}. ${hint}`)
+   *   await cleared
+   * })
+   */
+  mediaBlocked(
+    peer: Peer<Presence>,
+    info: {
+      readonly reason: MediaBlockedReason
+      readonly hint: string
+      readonly cleared: Promise<void>
+    },
+  ): void
+}
+
+/** Why a call cannot connect. The guide to calls says what to do in each case. */
+export type MediaBlockedReason =
+  | 'no-answer'
+  | 'no-turn'
+  | 'no-credentials'
+  | 'turn-unreachable'
+  | 'no-path'

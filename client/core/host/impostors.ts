@@ -1,0 +1,45 @@
+// Keeps *impostors* out of rooms: members whose key does not belong to the user that the edge has
+// stated for them. Such a member loses its user and all of its rights, until its key is approved.
+
+import type { KnownMember, MemberAccess } from '../../../protocol/core/room/client/roster.ts'
+import type { WaypostClient } from '../client.ts'
+import { ALL_DENIED } from '../link/peer-link.ts'
+import type { Relay } from '../link/relay-path.ts'
+
+/** Replaces the access of an impostor, so that its link carries nothing for the application. */
+const IMPOSTOR: MemberAccess = { denied: ALL_DENIED, user: '', isImpostor: true }
+
+/** Maps each access that we have assigned to the one that the edge had stated. */
+const statedAccess = new WeakMap<MemberAccess, MemberAccess>()
+
+/** Takes away the rights of a member that is not the user it claims to be, or restores them. */
+export function checkForImpostor(client: WaypostClient, room: Relay, member: KnownMember): void {
+  const { access, id, connectionId } = member
+  if (access === undefined) {
+    return
+  }
+
+  // An earlier check may have replaced the access, so we go by what the edge has stated.
+  const stated = statedAccess.get(access) ?? access
+
+  // A malicious edge can list the member under the connection id of another peer's link. That link
+  // would then take its user from this entry, so we treat the member as an impostor.
+  const link = client.links.all.get(connectionId)
+  const isOtherPeer = link !== undefined && !link.isUnverified && link.id !== id
+  const isImpostor =
+    stated.userId !== undefined &&
+    (isOtherPeer || client.features?.extensions.isImpostor?.(stated.userId, id) === true)
+
+  const wasImpostor = access !== stated
+  if (isImpostor === wasImpostor) {
+    return
+  }
+
+  member.access = isImpostor ? { ...IMPOSTOR, statedUserId: stated.userId } : stated
+  statedAccess.set(member.access, stated)
+  room.machine.roster.access.set(connectionId, member.access)
+
+  // Update which members the application sees. We defer that, because the room may be in the middle
+  // of announcing its members.
+  queueMicrotask(() => client.views.get(room.name)?.refilter())
+}

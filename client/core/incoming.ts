@@ -1,0 +1,152 @@
+// Routes the messages that arrive over a link, which is the connection to one endpoint of a peer.
+// A message of the application goes to a room, or to one of the client's own channels. A *service
+// message* is internal, and goes to a feature or to the exchange of a room's key.
+
+import { hasContent } from '../../protocol/core/channels/messages.ts'
+import { lacks } from '../../protocol/core/room/client/roster.ts'
+import {
+  DENIED,
+  SERVICE_FEATURE,
+  SERVICE_ROOM_KEY,
+} from '../../protocol/core/wire/frame-registry.ts'
+import type { Contact, Via } from './api.ts'
+import type { Endpoint } from './base/types.ts'
+import type { Channels } from './channels/channels.ts'
+import { type ReceivedMessage, readMessage, reject, tryDecodeCbor } from './channels/messages.ts'
+import type { ClientFeatures } from './extensions.ts'
+import { declineMail } from './link/decline-mail.ts'
+import type { Handling, PeerLink } from './link/peer-link.ts'
+import type { ActiveRoom } from './room/active-room.ts'
+import type { ClientServices } from './room/key-session-types.ts'
+import type { RoomView } from './room/room-view.ts'
+
+/** The parts of a client (client.ts) to which a message can go. */
+interface Receivers extends ClientServices {
+  readonly features: ClientFeatures | undefined
+  readonly channels: Channels<Contact>
+  readonly views: ReadonlyMap<string, RoomView>
+  readonly allRooms: ReadonlySet<ActiveRoom>
+}
+
+export function routeMessage(
+  client: Receivers,
+  from: PeerLink,
+  bytes: Uint8Array,
+  via: Via,
+  handling: Handling,
+): void {
+  // Unreliable messages from features also arrive here.
+  if (bytes[0] === SERVICE_FEATURE) {
+    return routeServiceMessage(client, from, bytes, handling.finish)
+  }
+
+  const message = checkMessage(client, from, bytes, via, handling)
+  if (message === undefined) {
+    return
+  }
+
+  const isForRoom = message.room !== ''
+  if (isForRoom) {
+    return routeToRoom(client, message)
+  }
+
+  // So far only features use this link, but its endpoint may be about to join one of the
+  // application's rooms.
+  if (!from.isVisible) {
+    return client.features
+      ? client.features.hold(from, bytes, via, handling)
+      : reject(client, message, 'unwanted')
+  }
+
+  const sender = { id: from.id, userId: from.access?.userId }
+  const deliver = (handling: Handling) =>
+    client.channels.receive({ ...message, handling, from: sender })
+
+  // The feature `mail` inspects messages and requests first. Replies go straight to the channels.
+  const router = client.features?.extensions.messageRouter
+  if (router === undefined || !hasContent(message)) {
+    deliver(handling)
+  } else {
+    router.receive({ ...message, from: sender, data: bytes }, deliver)
+  }
+}
+
+/** Decodes a message and checks its sender. Otherwise rejects it, and returns undefined. */
+export function checkMessage(
+  client: ClientServices,
+  from: Endpoint,
+  bytes: Uint8Array,
+  via: Via,
+  handling: Handling,
+): ReceivedMessage | undefined {
+  if (client.links.blocked.has(from.id)) {
+    reject(client, { handling }, 'unwanted')
+    return
+  }
+
+  const message = readMessage(from, bytes, via, handling)
+  if (message === undefined) {
+    reject(client, { handling }, 'invalid')
+    return
+  }
+
+  if (isForClientChannel(message) && lacks(from, DENIED.mail)) {
+    reject(client, message, 'not-allowed')
+    return
+  }
+
+  return message
+}
+
+/** True for a message or a request outside any room. */
+export function isForClientChannel(message: ReceivedMessage): boolean {
+  return message.room === '' && hasContent(message)
+}
+
+function routeToRoom(client: Receivers, message: ReceivedMessage): void {
+  const view = client.views.get(message.room)
+  if (view === undefined) {
+    client.dropped('wrong-room')
+    message.handling.refuse('not-in-room')
+  } else {
+    view.receive(message)
+  }
+}
+
+/** Calling `consumed` lets the sender send more. */
+export function routeServiceMessage(
+  client: Receivers,
+  from: PeerLink,
+  bytes: Uint8Array,
+  consumed: () => void,
+): void {
+  if (bytes[0] !== SERVICE_FEATURE) {
+    consumed()
+    return routeKeyMessage(client, from, bytes)
+  }
+
+  // Without the feature `mail`, tell a peer that sends us mail that we do not take it.
+  if (client.features?.extensions.messageRouter === undefined) {
+    declineMail(from, bytes).catch(client.parts.failures.reporter('declining mail'))
+  }
+
+  client.features?.receive(from, bytes)
+  consumed()
+}
+
+function routeKeyMessage(client: Receivers, from: PeerLink, bytes: Uint8Array): void {
+  const [room, message] = tryDecodeCbor(bytes.subarray(1))
+  if (bytes[0] !== SERVICE_ROOM_KEY || !(message instanceof Uint8Array)) {
+    return client.dropped('malformed')
+  }
+
+  // We search `allRooms`, which includes the rooms that we are leaving, because their members may
+  // still need the key for our last messages.
+  const newest = [...client.allRooms].findLast((active) => active.view && active.name === room)
+  const view = newest?.view
+  if (view === undefined) {
+    return client.dropped('wrong-room')
+  }
+
+  view.receiveKeyMessage(from, message)
+}

@@ -1,0 +1,80 @@
+// Implements `waypost.join()`. A joined room is two objects: an `ActiveRoom` for its connection, and
+// a `RoomView` for what the application sees of it. Later calls with the same name share both.
+
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { JOIN_WITHIN_MS } from '../../../protocol/core/room/client/limits.ts'
+import { newCredentials } from '../../../protocol/core/room/key/credentials.ts'
+import type { Fields, JoinOptions, Room } from '../api.ts'
+import { checkJoin } from '../base/check-join.ts'
+import { mergePresence } from '../base/presence.ts'
+import type { ActiveRoom, ActiveRoomOptions } from './active-room.ts'
+import { wrongPasswordError } from './room-connection.ts'
+import { createRoomHandle } from './room-handle.ts'
+import { RoomView, type ViewServices } from './room-view.ts'
+
+/** What joining needs from the client (../client.ts). */
+interface JoiningClient extends ViewServices {
+  readonly isClosed: boolean
+  readonly rooms: ReadonlyMap<string, ActiveRoom>
+  readonly views: Map<string, RoomView>
+  makeRoom(name: string, options: ActiveRoomOptions): ActiveRoom
+  registerHandle(room: Room<Fields>): void
+}
+
+export async function joinRoom(
+  client: JoiningClient,
+  name: string,
+  options: JoinOptions<Fields> = {},
+): Promise<Room<Fields>> {
+  checkJoin(name, options)
+  const { presence = {}, password, timeoutMs, signal } = options
+  mergePresence({}, presence) // Rejects an invalid presence before we join.
+
+  if (client.isClosed) {
+    throw new WaypostError('closed', 'this Waypost is closed')
+  }
+
+  if (signal?.aborted) {
+    throw new WaypostError('aborted', `joining '${name}' was aborted`, { cause: signal.reason })
+  }
+
+  const existingView = client.views.get(name)
+  if (existingView === undefined) {
+    // A feature may already be in this room as a *guest*, without the credentials or the password
+    // that the application's join needs. We leave that room, and join afresh below.
+    void client.rooms.get(name)?.leave()
+  }
+
+  // `connect().join()` may have begun an *early join* of this room while the core was loading. We
+  // take it over, unless this call has a password, because an early join never has one.
+  const { suite, identity, earlyJoins } = client.parts
+  const earlyJoin = earlyJoins?.take(name)
+  if (password !== undefined) {
+    earlyJoin?.abandon()
+  }
+
+  // The edge has already seen the credentials of an early join, so we must keep them.
+  const ongoingJoin = earlyJoin?.isOver ? undefined : earlyJoin
+  const credentials = ongoingJoin?.credentials ?? newCredentials(suite, identity.key.preimage)
+  const room = client.rooms.get(name) ?? client.makeRoom(name, { credentials, password, earlyJoin })
+  if (room.password !== password) {
+    throw wrongPasswordError(name)
+  }
+
+  // Joining a room again returns another handle to the same view.
+  existingView?.updatePresence(presence)
+  const view = existingView ?? new RoomView(room, client, presence)
+  client.views.set(name, view)
+
+  const handle = createRoomHandle(view, client)
+  client.registerHandle(handle)
+  room.view = view
+  room.start(ongoingJoin?.hello)
+
+  await room.wait(signal, timeoutMs ?? JOIN_WITHIN_MS).catch((error) => {
+    void handle.close()
+    throw error
+  })
+
+  return handle
+}
