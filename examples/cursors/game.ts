@@ -12,8 +12,6 @@ export interface Presence {
 }
 
 export interface Game {
-  /** The term of the host that sent this state. */
-  term: number
   round: number
   /** The index of the dish that scores in this round. */
   order: number
@@ -49,7 +47,6 @@ function nextRound(room: Room<Presence>, game: Game | undefined): Game {
   // The same dish is never ordered twice in a row, so everyone has to move.
   const step = 1 + Math.floor(Math.random() * (DISHES.length - 1))
   return {
-    term: room.host.term,
     round: (game?.round ?? 0) + 1,
     order: ((game?.order ?? 0) + step) % DISHES.length,
     endsAt: room.now() + ROUND_MS,
@@ -62,17 +59,16 @@ export function useGame(room: Room<Presence> | undefined): Game | undefined {
   const host = useHost(room)
   const channel = room?.channel<Game>('game')
 
-  // A host that has slept may not know yet that it was replaced. Its term gives it away.
-  useListener(channel, 'message', (received) => {
-    if (host !== undefined && received.term >= host.term) {
+  // Any player can send on the channel, and so can a host that does not know that it was replaced.
+  useListener(channel, 'message', (received, { from }) => {
+    if (from.connectionId === room?.host.connectionId) {
       setGame(received)
     }
   })
 
   useListener(room, 'join', (peer) => {
     if (host?.isSelf && game !== undefined) {
-      // The previous host may have started this round, and the newcomer would ignore its term.
-      channel?.send({ ...game, term: host.term }, { to: peer }).catch(console.warn)
+      channel?.send(game, { to: peer }).catch(console.warn)
     }
   })
 

@@ -145,6 +145,27 @@ it('the cursors example shows a late joiner the scores, and goes on when its hos
     .toBeGreaterThan(points)
 })
 
+it('the cursors example accepts a round only from the host', async () => {
+  await using client = await openClient(edge.url)
+  const room = await client.join('lunch')
+  const page = await open('cursors/')
+  await shows(page, '.scores [data-self=false]', 'host')
+
+  await using cheater = await openClient(edge.url)
+  const cheatersRoom = await cheater.join('lunch')
+  const round = { term: room.host.term, order: 0, endsAt: room.now() + 60_000, scores: {} }
+  const pageOnly = () => ({ to: room.peers.filter(({ id }) => id !== cheater.id) })
+
+  await room.channel('game').send({ ...round, round: 2 }, pageOnly())
+  await shows(page, '#round', 'Round 2.')
+  await cheatersRoom.channel('game').send({ ...round, round: 999 }, pageOnly())
+
+  // Once the page shows the cheater's next change, it has rendered the forged round too, if ever.
+  cheatersRoom.updatePresence({ name: 'Eve' })
+  await shows(page, '.scores', 'Eve')
+  expect(await page.textContent('#round')).toContain('Round 2.')
+})
+
 it('the editor example shows the text and the cursor on another device that opens the invite URL', async () => {
   const one = await open('editor/')
   await one.getByRole('textbox').fill('Hello')
