@@ -109,7 +109,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     this.#featureNames = setup.chosen
     this.#openUsers = lazy(async () => {
       await setup.openUsers(this.api)
-      this.checkUsers()
+      this.features?.checkUsers()
     })
     this.channels.onListen = (event) => {
       if (event === 'receipt') {
@@ -202,15 +202,6 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     }
 
     this.features?.checkUser(room, member)
-  }
-
-  /** Checks the members of all rooms again. */
-  checkUsers(): void {
-    for (const room of this.allRooms) {
-      for (const member of room.members) {
-        this.features?.checkUser(room.connection, member)
-      }
-    }
   }
 
   // ---- rooms ------------------------------------------------------------------------------------

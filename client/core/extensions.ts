@@ -213,6 +213,10 @@ export interface ClientFeatures {
   linkChanged(link: PeerLink): void
   /** Applies `isImpostor` to a member's access. This must precede any use of that access. */
   checkUser(room: Relay, member: KnownMember): void
+  /** Checks the members of all rooms again. */
+  checkUsers(): void
+  /** Updates `room.unapproved` after this member has arrived or departed. */
+  checkUnapproved(room: string, member: KnownMember): void
   membersChanged(): void
   /**
    * Called when the client starts closing. `cause` is set unless the application asked for that.

@@ -60,7 +60,7 @@ export function getAccount(host: FeatureHost): Account {
     setUserId: (userId) => {
       Object.assign(client.api, { userId })
     },
-    checkUsers: () => client.checkUsers(),
+    checkUsers: () => client.features?.checkUsers(),
     emitKeyChange: (change) => {
       client.listeners.emit('keychange', change)
     },

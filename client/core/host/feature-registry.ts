@@ -26,7 +26,7 @@ import type { Relay } from '../link/relay-path.ts'
 import { EarlyMessages } from './early-messages.ts'
 import { createEdgeAccess } from './edge-access.ts'
 import type { FeatureHost, FeaturePeers } from './feature-host.ts'
-import { checkForImpostor } from './impostors.ts'
+import { checkForImpostor, updateUnapproved } from './impostors.ts'
 import { attachMeter } from './link-measurements.ts'
 import { toOwnIdentity } from './own-identity.ts'
 import { createRouterPort } from './router-port.ts'
@@ -327,6 +327,18 @@ class FeatureRegistry implements ClientFeatures {
 
   checkUser(room: Relay, member: KnownMember): void {
     checkForImpostor(this.#client, room, member)
+  }
+
+  checkUsers(): void {
+    for (const room of this.#client.allRooms) {
+      for (const member of room.members) {
+        this.checkUser(room.connection, member)
+      }
+    }
+  }
+
+  checkUnapproved(room: string, member: KnownMember): void {
+    updateUnapproved(this.#client, room, member)
   }
 
   membersChanged(): void {

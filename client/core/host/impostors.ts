@@ -2,9 +2,12 @@
 // stated for them. Such a member loses its user and all of its rights, until its key is approved.
 
 import type { KnownMember, MemberAccess } from '../../../protocol/core/room/client/roster.ts'
+import { oncePerMicrotask } from '../base/machine-runner.ts'
+import { oncePer } from '../base/once-per.ts'
 import type { WaypostClient } from '../client.ts'
 import { ALL_DENIED } from '../link/peer-link.ts'
 import type { Relay } from '../link/relay-path.ts'
+import type { RoomView } from '../room/room-view.ts'
 
 /** Replaces the access of an impostor, so that its link carries nothing for the application. */
 const IMPOSTOR: MemberAccess = { denied: ALL_DENIED, user: '', isImpostor: true }
@@ -43,3 +46,27 @@ export function checkForImpostor(client: WaypostClient, room: Relay, member: Kno
   // of announcing its members.
   queueMicrotask(() => client.views.get(room.name)?.refilter())
 }
+
+/**
+ * Schedules an update of `room.unapproved` if this member can have changed it. An update scans all
+ * members, so doing one for every arrival would make joining take quadratic time.
+ */
+export function updateUnapproved(client: WaypostClient, room: string, member: KnownMember): void {
+  const view = client.views.get(room)
+  if (view !== undefined && (member.access?.isImpostor || view.unapproved.length > 0)) {
+    getUpdater(view)()
+  }
+}
+
+const getUpdater = /* @__PURE__ */ oncePer((view: RoomView) =>
+  oncePerMicrotask(() => {
+    const unapproved = view.active.members
+      .filter(({ access }) => access?.isImpostor)
+      .map(({ id, connectionId, access }) => ({ id, connectionId, userId: access?.statedUserId }))
+
+    if (JSON.stringify(unapproved) !== JSON.stringify(view.unapproved)) {
+      view.unapproved = unapproved
+      view.shared.emit('unapproved')
+    }
+  }),
+)

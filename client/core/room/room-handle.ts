@@ -7,10 +7,9 @@ import { OpenHandle, type Shared } from '../base/handles.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { Channels } from '../channels/channels.ts'
 import type { ClientFeatures } from '../extensions.ts'
+import type { ActiveRoom } from './active-room.ts'
 import type { MemberList } from './member-list.ts'
-import type { RoomConnection } from './room-connection.ts'
 import type { SelfAndHost } from './self-and-host.ts'
-import type { UnapprovedMembers } from './unapproved-members.ts'
 
 export const ROOM_EVENTS = [
   'join',
@@ -35,9 +34,9 @@ export interface HandleServices {
 export interface HandleSource {
   readonly name: string
   readonly shared: Shared<RoomEvents<Fields>>
-  readonly connection: RoomConnection
+  readonly active: ActiveRoom
   readonly members: MemberList
-  readonly unapproved: UnapprovedMembers
+  readonly unapproved: Room['unapproved']
   readonly selfAndHost: SelfAndHost
   readonly channels: Channels<Peer<Fields>>
   readonly presence: Fields
@@ -60,7 +59,7 @@ export function createRoomHandle(view: HandleSource, client: HandleServices): Ro
       return view.members.servers
     },
     get unapproved() {
-      return handle.signal.aborted ? emptyList : view.unapproved.list
+      return handle.signal.aborted ? emptyList : view.unapproved
     },
     get self() {
       return view.selfAndHost.self(view.presence)
@@ -68,7 +67,7 @@ export function createRoomHandle(view: HandleSource, client: HandleServices): Ro
     get host() {
       return view.selfAndHost.host
     },
-    now: () => view.connection.machine.edgeTimeMs(nowMs()),
+    now: () => view.active.connection.machine.edgeTimeMs(nowMs()),
     get presence() {
       return view.presence
     },

@@ -101,9 +101,9 @@ export class RoomSender implements ChannelOwner {
     await Promise.resolve()
     this.#checkOpen()
 
-    const { connection, selfAndHost, presence, channels } = this.#view
+    const { active, selfAndHost, presence, channels } = this.#view
     const outcome = Promise.withResolvers<Via>()
-    const cancelDeadline = setSendDeadline(connection, options, outcome.reject)
+    const cancelDeadline = setSendDeadline(active.connection, options, outcome.reject)
     const handling = createHandling(
       (rejection) =>
         rejection ? outcome.reject(rejectionError(rejection)) : outcome.resolve('direct'),
@@ -127,7 +127,7 @@ export class RoomSender implements ChannelOwner {
     const endpoints = to === undefined ? this.#view.members.everyone : this.#findEndpoints(to)
 
     if (to === undefined) {
-      const otherSenders = this.#view.connection.machine.activeSenders(nowMs())
+      const otherSenders = this.#view.active.connection.machine.activeSenders(nowMs())
       this.#view.dispatch({ kind: 'unreliable', data: bytes, otherSenders })
     } else {
       for (const { connectionId } of endpoints) {
@@ -208,7 +208,7 @@ export class RoomSender implements ChannelOwner {
 
   checkRight(to?: To): void {
     this.#client.features?.extensions.checkKey?.(to)
-    this.#view.connection.machine.roster.requireRight(this.#client.parts.identity, 'send')
+    this.#view.active.connection.machine.roster.requireRight(this.#client.parts.identity, 'send')
   }
 
   overflowed({ endpoint, position }: ReceivedMessage): void {

@@ -27,7 +27,7 @@ import {
   MembershipMachine,
 } from '../../../protocol/core/room/membership/machine.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Fields, HandleState, Peer, RoomEvents, RoomHost } from '../api.ts'
+import type { Fields, HandleState, Peer, Room, RoomEvents, RoomHost } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { Shared } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
@@ -38,26 +38,23 @@ import { type Arrival, type ReceivedMessage, reject } from '../channels/messages
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
 import { MemberList, type TrackedMember } from './member-list.ts'
 import type { MessageDelivery } from './message-delivery.ts'
-import type { RoomConnection } from './room-connection.ts'
 import { type HandleServices, type HandleSource, ROOM_EVENTS } from './room-handle.ts'
 import { RoomSender, type SenderServices, type SendingRoom } from './room-sender.ts'
 import { openTraffic } from './room-traffic.ts'
 import type { FramesClient, SealedFrames } from './sealed-frames.ts'
 import { SelfAndHost } from './self-and-host.ts'
 import { sendDatagram } from './sending.ts'
-import { UnapprovedMembers } from './unapproved-members.ts'
 
 export interface ViewServices extends FramesClient, HandleServices, SenderServices {}
 
 export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   readonly name: string
-  readonly connection: RoomConnection
   readonly delivery: MessageDelivery
   readonly frames: SealedFrames
   /** Marks the roster's members that may hold the key, which includes the blocked ones. */
   readonly #keyHolders = new WeakSet<KnownMember>()
   readonly #ready = Promise.withResolvers<void>()
-  readonly #active: ActiveRoom
+  readonly active: ActiveRoom
   readonly #client: ViewServices
   readonly selfAndHost: SelfAndHost
   readonly #machine = new MembershipMachine<Arrival>()
@@ -71,7 +68,8 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
    */
   readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
   readonly members: MemberList
-  readonly unapproved: UnapprovedMembers
+  /** Only a feature can find such members, so ../host/impostors.ts keeps this up to date. */
+  unapproved: Room['unapproved'] = []
   /** The state and the events that all handles of this room share. */
   readonly shared: Shared<RoomEvents<Fields>>
   readonly channels: Channels<Peer<Fields>>
@@ -90,11 +88,9 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
 
   constructor(active: ActiveRoom, client: ViewServices, presence: Fields) {
     this.name = active.name
-    this.#active = active
+    this.active = active
     this.#client = client
-    this.connection = active.connection
     this.members = new MemberList(client.links, this.#machine)
-    this.unapproved = new UnapprovedMembers(active, () => this.shared.emit('unapproved'))
     this.sender = new RoomSender(this, client)
     this.channels = new Channels(this.sender)
 
@@ -140,7 +136,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   // ---- what the room's connection reports -------------------------------------------------------
 
   arrived(endpoint: KnownMember): void {
-    this.unapproved.check(endpoint)
+    this.#client.features?.checkUnapproved(this.name, endpoint)
 
     // Ignore an excluded member, and one without a link. The latter happens if a malicious edge has
     // given it a connection id that already belongs to our link to another peer.
@@ -194,7 +190,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   }
 
   departed(endpoint: KnownMember, departure: Departure): void {
-    this.unapproved.check(endpoint)
+    this.#client.features?.checkUnapproved(this.name, endpoint)
     this.selfAndHost.departed(endpoint)
 
     // Whoever leaves with the room's key may make a new key necessary. A guest is reported too,
@@ -435,7 +431,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
    */
   refilter(isBanned = this.#isBanned): void {
     this.#isBanned = isBanned
-    for (const endpoint of this.#active.members) {
+    for (const endpoint of this.active.members) {
       if (this.#isExcluded(endpoint)) {
         this.departed(endpoint, 'revoked')
       } else if (this.#isHidden(endpoint)) {
@@ -465,7 +461,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     this.#setPresence(changes)
 
     // The more members have recently sent presence, the more the machine throttles ours.
-    const otherSenders = this.connection.machine.activeSenders(nowMs())
+    const otherSenders = this.active.connection.machine.activeSenders(nowMs())
     this.dispatch({ kind: 'ownPresenceChanged', otherSenders })
     this.shared.emit('presence', this.presence)
   }
@@ -569,7 +565,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     if (isStranger) {
       // A peer believes that it shares this room with us, but the edge has not announced it. Our
       // socket may have died unnoticed, so we ask the connection to test it.
-      this.connection.dispatch({ kind: 'suspected' })
+      this.active.connection.dispatch({ kind: 'suspected' })
     }
 
     const waitsForJoinEvent = state === 'arriving' && arrival.followsJoin
@@ -619,7 +615,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     }
 
     // Release the room's name first, because a `state` listener may join the room again.
-    const leaving = this.#active.leave(Promise.all([this.delivery.flush(), sending]))
+    const leaving = this.active.leave(Promise.all([this.delivery.flush(), sending]))
     this.stateChanged('closed', error)
     await leaving
   }

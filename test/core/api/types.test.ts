@@ -69,7 +69,8 @@ async function useTypes(waypost: Waypost): Promise<void> {
     .returns.extract<string>()
     .toBeNever()
   expectTypeOf(await sum.request([1, 2], { to: room.peers[0] as Peer<Person> })).toBeNumber()
-  expectTypeOf(sum.request).parameter(1).not.toBeNullable()
+  expectTypeOf<Parameters<typeof sum.request>[1]>().not.toBeNullable()
+  expectTypeOf(sum.request).parameter(0).toEqualTypeOf<[number, number]>()
 
   const schema = {
     '~standard': { validate: (value: unknown) => ({ value }), types: { output: { text: '' } } },

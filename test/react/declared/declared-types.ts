@@ -120,7 +120,7 @@ export async function channels(waypost: Waypost, room: Room, peer: Peer): Promis
 export function library(room: Room<object>): void {
   const own = room.channel<{ move: string }, boolean>('chess')
   expectTypeOf(own.request).parameter(0).toEqualTypeOf<{ move: string }>()
-  expectTypeOf(own.request).returns.resolves.toBeBoolean()
+  expectTypeOf<ReturnType<typeof own.request>>().resolves.toBeBoolean()
 }
 
 export function useHooks(waypost: Waypost): void {
