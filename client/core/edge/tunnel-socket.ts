@@ -1,27 +1,14 @@
-// A stand-in for a WebSocket on networks that block them. It receives its events from an HTTP
-// *tunnel*, a long streaming response that several sockets share (tunnel.ts), and sends its own
-// events as POST requests. Only one request is in flight at a time, so the events arrive in order.
+// A stand-in for a WebSocket on networks that block them. It sends and receives through an HTTP
+// *tunnel*, which several sockets share (tunnel.ts).
 
-import { sleep } from '../../../protocol/core/base/promises.ts'
-import {
-  BROKEN,
-  encodeEvent,
-  TUNNEL_POST_LENGTH_MAX,
-  type TunnelEvent,
-} from '../../../protocol/core/edge/tunnel/events.ts'
+import { BROKEN, encodeEvent, type TunnelEvent } from '../../../protocol/core/edge/tunnel/events.ts'
 import { CLOSE_NORMAL } from '../../../protocol/core/wire/frame-registry.ts'
-
-/**
- * Minimum interval between a socket's requests, because all clients behind one proxy share a rate
- * limit.
- */
-const POST_PERIOD_MS = 50
 
 /** What a socket needs from the tunnel that carries it. */
 export interface TunnelPort {
-  /** Never rejects, because a failure ends the tunnel and its sockets. */
-  post(text: string): Promise<void>
-  onClosing(): void
+  /** `line` is an encoded event. */
+  send(line: string): void
+  close(code: number): void
 }
 
 /** Implements the subset of the WebSocket interface that the client uses. */
@@ -32,10 +19,6 @@ export class TunnelSocket {
   onclose: ((event: CloseEvent) => void) | null = null
   /** Undefined while the socket waits for a tunnel. */
   port: TunnelPort | undefined
-  #isOpenAtEdge = false
-  /** The encoded events that wait for the next request. */
-  #unsent = ''
-  #isPosting = false
 
   /** True until the socket starts to close. */
   get isWanted(): boolean {
@@ -43,7 +26,7 @@ export class TunnelSocket {
   }
 
   send(message: string | Uint8Array): void {
-    this.#enqueue({ message })
+    this.port?.send(encodeEvent({ message }))
   }
 
   /** Sends what is queued, and emits `close` when the edge has closed its end. */
@@ -53,8 +36,7 @@ export class TunnelSocket {
       this.receive(BROKEN)
     } else if (this.isWanted) {
       this.readyState = WebSocket.CLOSING
-      this.#enqueue({ code, reason: '' })
-      this.port.onClosing()
+      this.port.close(code)
     }
   }
 
@@ -67,42 +49,16 @@ export class TunnelSocket {
     }
 
     if ('key' in event) {
-      // The edge has opened its end. If the owner has closed the socket meanwhile, it stays
-      // closing, and the queued close event can now be sent.
-      this.#isOpenAtEdge = true
+      // The edge has opened its end. If the owner has closed the socket meanwhile, it stays closing.
       this.readyState = this.isWanted ? WebSocket.OPEN : WebSocket.CLOSING
-      void this.#flush()
     } else if ('message' in event) {
       const { message } = event
       const data = typeof message === 'string' ? message : message.buffer
       this.onmessage?.({ data } as MessageEvent)
     } else {
-      this.#isOpenAtEdge = false
       this.readyState = WebSocket.CLOSED
       // Like a real WebSocket, emit `close` after the call that caused it has returned.
       queueMicrotask(() => this.onclose?.(event as CloseEvent))
     }
-  }
-
-  #enqueue(event: TunnelEvent): void {
-    this.#unsent += encodeEvent(event)
-    void this.#flush()
-  }
-
-  /** Posts the queued events, one request at a time. An event may span several requests. */
-  async #flush(): Promise<void> {
-    if (this.#isPosting) {
-      return
-    }
-
-    this.#isPosting = true
-
-    while (this.#unsent !== '' && this.#isOpenAtEdge) {
-      const text = this.#unsent.slice(0, TUNNEL_POST_LENGTH_MAX)
-      this.#unsent = this.#unsent.slice(text.length)
-      await Promise.all([this.port?.post(text), sleep(POST_PERIOD_MS)])
-    }
-
-    this.#isPosting = false
   }
 }

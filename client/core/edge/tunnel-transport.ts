@@ -1,27 +1,20 @@
 // Carries a client's sockets over HTTP for as long as its network blocks WebSockets. diagnosis.ts
 // creates this transport when it detects that, and `EdgeSocket` then opens its sockets through it.
 //
-// A *tunnel* is one long streaming response (tunnel.ts). Sockets share a tunnel, because a browser
-// has only six HTTP/1.1 connections to a host, and each tunnel occupies one. Meanwhile, we keep
-// *probing*: we open a test WebSocket, and switch back once it gets through. See
-// docs/decisions/0008-transports.md.
+// A *tunnel* is one long streaming response that several sockets share (tunnel.ts). Meanwhile, we
+// keep *probing*: we open a test WebSocket, and switch back once it gets through.
 
-import { backoffMs } from '../../../protocol/core/base/backoff.ts'
-import { TUNNEL_SOCKETS_MAX } from '../../../protocol/core/edge/tunnel/events.ts'
+import {
+  findTunnelToClose,
+  type ProbeEffect,
+  type ProbeInput,
+  ProbeMachine,
+} from '../../../protocol/core/edge/tunnel/fallback.ts'
 import { CLOSE_RECONNECTING } from '../../../protocol/core/wire/frame-registry.ts'
-import { nowMs } from '../base/clock.ts'
+import { MachineRunner } from '../base/machine-runner.ts'
 import type { EdgeAddress } from './edge-info.ts'
 import { Tunnel } from './tunnel.ts'
 import { TunnelSocket } from './tunnel-socket.ts'
-
-/** The backoff between probes. It starts low, because the cause may be just a short fault. */
-const PROBE_BASE_MS = 1_000
-const PROBE_MAX_MS = 60_000
-/**
- * If this many tunnels are open when we need another, we first close the one with the fewest
- * sockets, provided that it is less than half full.
- */
-const TUNNELS_MAX = 2
 
 export interface WebSocketWatch {
   /** Resolves to true if a WebSocket gets through. It never rejects. */
@@ -36,10 +29,10 @@ export class TunnelTransport {
   readonly #tunnels = new Set<Tunnel>()
   /** The only tunnel to which new sockets are added. */
   #newest: Tunnel | undefined
-  /** Whether WebSockets get through. `restored` is final. */
-  #state: 'blocked' | 'probing' | 'restored' = 'blocked'
-  #failedProbes = 0
-  #nextProbeAtMs = 0
+  readonly #probes = new ProbeMachine()
+  readonly #runner = new MachineRunner<ProbeInput, ProbeEffect>(this.#probes, (effect) =>
+    this.#perform(effect),
+  )
 
   constructor(edge: EdgeAddress, webSockets: WebSocketWatch) {
     this.#edge = edge
@@ -62,7 +55,7 @@ export class TunnelTransport {
     }
 
     // While we waited, WebSockets may have begun to work, or the owner may have closed the socket.
-    if (this.#state === 'restored' || !socket.isWanted) {
+    if (this.#probes.isRestored || !socket.isWanted) {
       return socket.close(CLOSE_RECONNECTING)
     }
 
@@ -75,49 +68,29 @@ export class TunnelTransport {
 
   #startTunnel(): Tunnel {
     // Free an HTTP connection. The owners of the closed sockets reconnect through the new tunnel.
-    if (this.#tunnels.size >= TUNNELS_MAX) {
-      const [smallest] = [...this.#tunnels].sort((one, other) => one.size - other.size)
-      if (smallest !== undefined && smallest.size < TUNNEL_SOCKETS_MAX / 2) {
-        smallest.close(CLOSE_RECONNECTING)
-      }
-    }
+    findTunnelToClose([...this.#tunnels])?.close(CLOSE_RECONNECTING)
 
     const tunnel: Tunnel = new Tunnel(this.#edge, {
-      onData: () => {
-        // The tunnel's heartbeats drive the probes, so they need no timer of their own.
-        if (nowMs() >= this.#nextProbeAtMs) {
-          void this.#probe()
-        }
-      },
+      onData: () => this.#runner.dispatch({ kind: 'tunnelData' }),
       onEnd: () => this.#tunnels.delete(tunnel),
     })
 
     this.#tunnels.add(tunnel)
     this.#newest = tunnel
+    this.#runner.dispatch({ kind: 'tunnelStarted' })
 
-    // Probe at once. The previous tunnel may have broken because the device has moved to another
-    // network, in which WebSockets work.
-    void this.#probe()
     return tunnel
   }
 
-  async #probe(): Promise<void> {
-    if (this.#state !== 'blocked') {
+  #perform(effect: ProbeEffect): void {
+    if (effect.kind === 'probe') {
+      void this.#webSockets
+        .probe()
+        .then((gotThrough) => this.#runner.dispatch({ kind: 'probed', gotThrough }))
       return
     }
 
-    this.#state = 'probing'
-
-    const isRestored = await this.#webSockets.probe()
-    if (!isRestored) {
-      this.#state = 'blocked'
-      this.#nextProbeAtMs = nowMs() + backoffMs(this.#failedProbes++, PROBE_BASE_MS, PROBE_MAX_MS)
-      return
-    }
-
-    this.#state = 'restored'
     this.#webSockets.onRestored()
-
     for (const tunnel of this.#tunnels) {
       tunnel.close(CLOSE_RECONNECTING)
     }

@@ -1,0 +1,313 @@
+// The client's side of one HTTP tunnel, which stands in for WebSockets on a network that blocks
+// them. A long streaming response carries the incoming events of several sockets (events.ts), and
+// everything that the client sends is a POST request. The request for the stream opens the first
+// socket, and the tunnel ends with its last one.
+//
+// - Each socket has at most one request in flight, so its events arrive in order.
+// - Only a rate-limited request is repeated, because it has had no effect. Repeating any other
+//   could deliver its events twice, so we end the tunnel instead, and the sockets' owners reconnect.
+
+import type { Machine } from '../../base/machine-interface.ts'
+import { NEVER } from '../../base/units.ts'
+import {
+  decodeEvent,
+  encodeEvent,
+  LineSplitter,
+  TUNNEL_ADMITS_MS,
+  TUNNEL_HEARTBEAT_MS,
+  TUNNEL_POST_LENGTH_MAX,
+  TUNNEL_SOCKETS_MAX,
+} from './events.ts'
+import type { TunnelEffect, TunnelInput, TunnelRequest } from './types.ts'
+
+/** Minimum interval between a socket's posts. All clients behind one proxy share a rate limit. */
+export const POST_PERIOD_MS = 50
+/** Timeout for a request. It allows for the longest one on a connection of 64 kbit/s. */
+export const POST_TIMEOUT_MS = 45_000
+/** Delay after a rate-limited request, unless the edge asks for a shorter one. */
+export const RETRY_MS = 1_000
+/** How long the stream stays open after a refusal, to deliver the event that gives the reason. */
+export const REFUSAL_GRACE_MS = 1_000
+/** How long a tunnel whose sockets are all closing keeps trying to send their last messages. */
+export const FLUSH_TIMEOUT_MS = 2_000
+/**
+ * A stream is dead after this many checks without data. We count checks instead of measuring time,
+ * so that a blocked event loop does not look like silence.
+ */
+const SILENT_CHECKS_MAX = 3
+
+const EVENT_PREFIX = 'data: '
+
+interface Socket {
+  readonly number: number
+  /** True until either side starts to close the socket. */
+  isWanted: boolean
+  /** True from when the edge has opened its end until it reports that end as closed. */
+  isOpenAtEdge: boolean
+  /** The encoded events that wait for the next request. An event may span several requests. */
+  unsent: string
+  /** The request that the edge has not accepted yet. */
+  request: TunnelRequest | undefined
+  /** When the request in flight times out. */
+  timeoutAtMs: number
+  /** When the rate-limited request is repeated. */
+  retryAtMs: number
+  /** The earliest time at which more events may be posted. */
+  nextPostAtMs: number
+}
+
+export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
+  /** Every socket that the tunnel has carried. A socket's index is its number. */
+  readonly #sockets: Socket[] = []
+  readonly #lines = new LineSplitter()
+  /** The edge admits sockets for `TUNNEL_ADMITS_MS`, and even a slow request must be in time. */
+  readonly #acceptsUntilMs: number
+  /** Authorizes our requests. The edge sends it when the first socket has opened. */
+  #key = ''
+  #silentChecks = 0
+  #silenceCheckAtMs = NEVER
+  /** Set once the tunnel is only waiting for last events. */
+  #endAtMs = NEVER
+  #hasEnded = false
+  #effects: TunnelEffect[] = []
+
+  constructor(nowMs: number) {
+    this.#acceptsUntilMs = nowMs + TUNNEL_ADMITS_MS - POST_TIMEOUT_MS
+  }
+
+  /** The number of sockets that are open or opening. */
+  get size(): number {
+    return this.#hasEnded ? 0 : this.#sockets.filter(({ isWanted }) => isWanted).length
+  }
+
+  acceptsSockets(nowMs: number): boolean {
+    const hasSpace = this.#sockets.length < TUNNEL_SOCKETS_MAX
+    return this.size > 0 && hasSpace && nowMs < this.#acceptsUntilMs
+  }
+
+  get wakeAtMs(): number | undefined {
+    let atMs = Math.min(this.#endAtMs, this.#silenceCheckAtMs)
+    for (const socket of this.#sockets) {
+      atMs = Math.min(atMs, socket.timeoutAtMs, socket.retryAtMs, postDueAtMs(socket))
+    }
+
+    return this.#hasEnded || atMs === NEVER ? undefined : atMs
+  }
+
+  receive(input: TunnelInput, nowMs: number): readonly TunnelEffect[] {
+    // The edge may not have noticed yet that the tunnel has ended, so we say goodbye even then.
+    if (input.kind === 'pageHidden') {
+      return this.#hasOpenSockets ? [{ kind: 'sayGoodbye', key: this.#key }] : []
+    }
+
+    if (this.#hasEnded) {
+      return []
+    }
+
+    this.#effects = []
+    this.#handle(input, nowMs)
+    this.#postWhatIsDue(nowMs)
+
+    return this.#effects
+  }
+
+  #handle(input: Exclude<TunnelInput, { kind: 'pageHidden' }>, nowMs: number): void {
+    switch (input.kind) {
+      case 'add':
+        return this.#addSocket(input.body, nowMs)
+
+      case 'send':
+        return this.#enqueue(this.#socket(input.socket), input.line)
+
+      case 'close': {
+        const socket = this.#socket(input.socket)
+        this.#enqueue(socket, encodeEvent({ code: input.code, reason: '' }))
+        socket.isWanted = false
+        return this.#endIfUnused(nowMs)
+      }
+
+      case 'streamStarted':
+        this.#silenceCheckAtMs = nowMs + TUNNEL_HEARTBEAT_MS
+        return
+
+      case 'streamData':
+        return this.#readStream(input.text, nowMs)
+
+      case 'answered':
+        return this.#onAnswer(input, nowMs)
+
+      case 'broken':
+        return this.#end()
+
+      case 'wake':
+        return this.#checkDeadlines(nowMs)
+    }
+  }
+
+  // ---- sending ----------------------------------------------------------------------------------
+
+  #addSocket(body: string, nowMs: number): void {
+    const socket: Socket = {
+      number: this.#sockets.length,
+      isWanted: true,
+      isOpenAtEdge: false,
+      unsent: '',
+      request: undefined,
+      timeoutAtMs: NEVER,
+      retryAtMs: NEVER,
+      nextPostAtMs: nowMs,
+    }
+    this.#sockets.push(socket)
+
+    if (socket.number === 0) {
+      this.#effects.push({ kind: 'openStream', body })
+    } else {
+      this.#post(socket, { route: 'sockets', body }, nowMs)
+    }
+  }
+
+  #enqueue(socket: Socket, line: string): void {
+    if (socket.isWanted) {
+      socket.unsent += line
+    }
+  }
+
+  #postWhatIsDue(nowMs: number): void {
+    if (this.#hasEnded) {
+      return
+    }
+
+    for (const socket of this.#sockets) {
+      if (socket.request !== undefined && socket.retryAtMs <= nowMs) {
+        this.#post(socket, socket.request, nowMs)
+      } else if (postDueAtMs(socket) <= nowMs) {
+        const body = socket.unsent.slice(0, TUNNEL_POST_LENGTH_MAX)
+        socket.unsent = socket.unsent.slice(body.length)
+        socket.nextPostAtMs = nowMs + POST_PERIOD_MS
+        this.#post(socket, { route: 'events', body }, nowMs)
+      }
+    }
+  }
+
+  #post(socket: Socket, request: TunnelRequest, nowMs: number): void {
+    socket.request = request
+    socket.timeoutAtMs = nowMs + POST_TIMEOUT_MS
+    socket.retryAtMs = NEVER
+    this.#effects.push({ kind: 'post', socket: socket.number, key: this.#key, ...request })
+  }
+
+  #onAnswer(answer: Extract<TunnelInput, { kind: 'answered' }>, nowMs: number): void {
+    const socket = this.#socket(answer.socket)
+    socket.timeoutAtMs = NEVER
+
+    if (answer.status === 204) {
+      socket.request = undefined
+    } else if (answer.status === 429) {
+      socket.retryAtMs = nowMs + Math.min(answer.retryAfterMs || RETRY_MS, RETRY_MS)
+    } else {
+      // The request stays in place, so that the socket sends nothing after the lost events.
+      this.#endBy(nowMs + REFUSAL_GRACE_MS)
+    }
+  }
+
+  // ---- receiving --------------------------------------------------------------------------------
+
+  #readStream(text: string, nowMs: number): void {
+    this.#silentChecks = 0
+
+    for (const line of this.#lines.push(text)) {
+      if (line.startsWith(EVENT_PREFIX)) {
+        this.#onEvent(line.slice(EVENT_PREFIX.length), nowMs)
+      }
+
+      if (this.#hasEnded) {
+        return
+      }
+    }
+
+    // While a long message for one socket is arriving, the others' pongs queue behind it. An empty
+    // message shows each owner that the connection is alive, so that it does not time out.
+    if (this.#lines.held > 0) {
+      for (const { number } of this.#sockets.filter(({ isOpenAtEdge }) => isOpenAtEdge)) {
+        this.#effects.push({ kind: 'deliver', socket: number, event: { message: '' } })
+      }
+    }
+  }
+
+  /** Passes an event to its socket. A malformed event, or an unknown socket, ends the tunnel. */
+  #onEvent(line: string, nowMs: number): void {
+    const event = decodeEvent(line)
+    const socket = event?.socket === undefined ? undefined : this.#sockets[event.socket]
+    if (event === undefined || socket === undefined) {
+      return this.#end()
+    }
+
+    this.#effects.push({ kind: 'deliver', socket: socket.number, event })
+
+    if ('key' in event) {
+      this.#key = event.key
+      socket.isOpenAtEdge = true
+    } else if ('code' in event) {
+      socket.isOpenAtEdge = false
+      socket.isWanted = false
+      socket.unsent = ''
+      this.#endIfUnused(nowMs)
+    }
+  }
+
+  // ---- ending -----------------------------------------------------------------------------------
+
+  #checkDeadlines(nowMs: number): void {
+    if (this.#silenceCheckAtMs <= nowMs) {
+      this.#silentChecks++
+      this.#silenceCheckAtMs = nowMs + TUNNEL_HEARTBEAT_MS
+    }
+
+    // A silent stream must go, or sockets that time out would reconnect through it.
+    const isSilent = this.#silentChecks >= SILENT_CHECKS_MAX
+    const hasTimedOut = this.#sockets.some(({ timeoutAtMs }) => timeoutAtMs <= nowMs)
+    if (isSilent || hasTimedOut || this.#endAtMs <= nowMs) {
+      this.#end()
+    }
+  }
+
+  /**
+   * Ends the tunnel once no socket is wanted. If the edge has not confirmed every close yet, the
+   * sockets get a moment to send their last messages.
+   */
+  #endIfUnused(nowMs: number): void {
+    if (this.size > 0) {
+      return
+    }
+
+    if (this.#hasOpenSockets) {
+      this.#endBy(nowMs + FLUSH_TIMEOUT_MS)
+    } else {
+      this.#end()
+    }
+  }
+
+  #endBy(atMs: number): void {
+    this.#endAtMs = Math.min(this.#endAtMs, atMs)
+  }
+
+  #end(): void {
+    this.#hasEnded = true
+    this.#effects.push({ kind: 'end' })
+  }
+
+  get #hasOpenSockets(): boolean {
+    return this.#sockets.some(({ isOpenAtEdge }) => isOpenAtEdge)
+  }
+
+  /** The host names only sockets that it has added. */
+  #socket(number: number): Socket {
+    return this.#sockets[number] as Socket
+  }
+}
+
+/** Returns when the socket's queued events can be posted, if only time stands in their way. */
+function postDueAtMs({ unsent, isOpenAtEdge, request, nextPostAtMs }: Socket): number {
+  const isReady = unsent !== '' && isOpenAtEdge && request === undefined
+  return isReady ? nextPostAtMs : NEVER
+}
