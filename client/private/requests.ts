@@ -1,18 +1,11 @@
 // Sends the HTTP requests of private routes to the edge, and converts their failures into errors.
 
-import type { ErrorCode } from '../../protocol/core/base/errors.ts'
 import {
   foreignAnswerError,
   parseJsonBody,
-  routeError,
+  responseError,
 } from '../../protocol/core/edge/error-response.ts'
 import type { FeatureHost } from '../core/index.ts'
-
-/** A refusal with any other status is `edge-unreachable`, and so is tried again. */
-const CODES_BY_STATUS: Readonly<Record<number, ErrorCode>> = {
-  403: 'not-allowed',
-  404: 'version-mismatch',
-}
 
 /**
  * Calls a route under /v1/private, with POST if there is a body. These are background requests, so
@@ -35,7 +28,7 @@ export async function requestEdge<Answer>(
   const { status } = response
   const text = await response.text()
   if (!response.ok) {
-    throw routeError(host.edge.url, status, text, CODES_BY_STATUS[status] ?? 'edge-unreachable')
+    throw responseError(host.edge.url, status, text)
   }
 
   const answer = parseJsonBody(text)

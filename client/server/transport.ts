@@ -9,13 +9,14 @@ import {
   serverCredentialText,
 } from '../../protocol/core/access/server.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
 import {
   foreignAnswerError,
   parseEdgeError,
   parseJsonBody,
-  routeError,
+  type RouteErrors,
+  responseError,
 } from '../../protocol/core/edge/error-response.ts'
 import {
   decodeJobResult,
@@ -39,11 +40,10 @@ export interface BackendOptions {
 /** Longer than any job may take, so that the caller gets the job's own error if there is one. */
 const ANSWER_TIMEOUT_MS = 90_000
 
-/** A refusal with any other status is `not-allowed`. */
-const CODES_BY_STATUS: Readonly<Record<number, ErrorCode>> = {
-  404: 'version-mismatch',
-  413: 'too-large',
-  429: 'rate-limited',
+/** A page's client deals with these refusals by itself, but a server leaves them to its caller. */
+const SERVER_ERRORS: RouteErrors = {
+  'too-large': { code: 'too-large' },
+  'rate-limited': { code: 'rate-limited' },
 }
 
 const utf8 = (text: string) => new TextEncoder().encode(text)
@@ -163,5 +163,5 @@ function toError(edge: URL, status: number, text: string): Error {
     return new TypeError(message)
   }
 
-  return routeError(edge, status, text, CODES_BY_STATUS[status] ?? 'not-allowed')
+  return responseError(edge, status, text, SERVER_ERRORS)
 }

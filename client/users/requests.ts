@@ -1,13 +1,14 @@
 // Sends requests to the routes of the users feature, and converts their failures into errors for
 // the application.
 
-import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
+import type { RouteErrors } from '../../protocol/core/edge/error-response.ts'
 import { type EdgeAccess, type EdgeRequest, responseError } from '../core/index.ts'
 import { readEdgeError } from '../core/internals.ts'
 
 /** The application's error for each of the edge's error codes. */
-const REFUSALS: Readonly<Record<string, { readonly code: ErrorCode; readonly hint?: string }>> = {
+const REFUSALS: RouteErrors = {
   'identity-conflict': {
     code: 'identity-conflict',
     hint: "Give all of a user's devices the same identity with `identity: { name, secret }`. If the old identity is lost, connect with `replace: { identity: true }`.",
@@ -28,7 +29,6 @@ const REFUSALS: Readonly<Record<string, { readonly code: ErrorCode; readonly hin
     code: 'mailbox-full',
     hint: 'Try again after the user has opened or dismissed some of them.',
   },
-  quota: { code: 'quota' },
 }
 
 /** Resolves to the body of the response. The `cause` of a refusal is the edge's own error code. */
@@ -43,23 +43,12 @@ export async function request<Body>(
       return (await response.json()) as Body
     }
 
-    const edgeError = await readEdgeError(response)
-    const edgeCode = edgeError.code ?? ''
-    const { message = `status ${response.status}` } = edgeError
-    if (edgeCode === 'identity-replaced' || edgeCode === 'device-removed') {
-      throw identityError(edgeCode, message, { cause: edgeCode })
+    const { code, message = `status ${response.status}` } = await readEdgeError(response)
+    if (code === 'identity-replaced' || code === 'device-removed') {
+      throw identityError(code, message, { cause: code })
     }
 
-    const { code, hint } = REFUSALS[edgeCode] ?? {}
-    const isGeneralRefusal = code === undefined && [403, 429].includes(response.status)
-    if (isGeneralRefusal) {
-      throw responseError(edge.url, response.status, await response.text())
-    }
-
-    throw new WaypostError(code ?? 'edge-unreachable', message, {
-      cause: edgeCode,
-      ...(hint && { hint }),
-    })
+    throw responseError(edge.url, response.status, await response.text(), REFUSALS)
   } catch (cause) {
     if (cause instanceof WaypostError) {
       throw cause

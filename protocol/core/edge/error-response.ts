@@ -57,49 +57,45 @@ export function foreignAnswerError(url: EdgeUrl): WaypostError {
   })
 }
 
+/** The errors for refusals that have a special meaning on some routes, by the edge's code. */
+export type RouteErrors = Readonly<
+  Record<string, { readonly code: ErrorCode; readonly hint?: string }>
+>
+
 /**
- * Converts a failed response into `quota` or `edge-unreachable` if a retry may help, and otherwise
- * into `not-allowed`.
+ * Converts a failed response into an error. Its `cause` is the edge's own code, and its
+ * `retryAfterMs` is the delay that the edge has asked for.
  */
-export function responseError({ origin }: EdgeUrl, status: number, text: string): WaypostError {
-  const { code, message } = parseEdgeError(parseJsonBody(text))
+export function responseError(
+  { origin }: EdgeUrl,
+  status: number,
+  text: string,
+  routeErrors: RouteErrors = {},
+): WaypostError {
+  const { code, message, retryAfterMs } = parseEdgeError(parseJsonBody(text))
+  const options = retryAfterMs > 0 ? { cause: code, retryAfterMs } : { cause: code }
+
   // Either the edge reports an exhausted quota itself, or Cloudflare answers in its place.
   const quotaProblem = code === 'quota' ? message : findQuotaProblemInResponse(status, text)
   if (quotaProblem !== undefined) {
-    return new WaypostError('quota', quotaProblem, { cause: 'quota' })
+    return new WaypostError('quota', quotaProblem, { ...options, cause: 'quota' })
   }
 
-  const problem = `${origin} answers with status ${status}`
-  if (isTemporaryStatus(status)) {
-    const explanation = message ?? `${problem}; try again later`
-    return refusalError('edge-unreachable', explanation, { cause: code })
+  const problem = message ?? `${origin} answers with status ${status}; try again later`
+  const routeError = routeErrors[code ?? '']
+  if (routeError?.hint !== undefined) {
+    return new WaypostError(routeError.code, problem, { ...options, hint: routeError.hint })
   }
 
-  return refusalError('not-allowed', message ?? problem, { cause: code })
+  return refusalError(routeError?.code ?? defaultCode(status, code), problem, options)
 }
 
-/**
- * Like `responseError`, for routes that have their own codes. The error gets `refusalCode` only if
- * the edge itself has refused the request, and for another reason than a quota.
- */
-export function routeError(
-  url: EdgeUrl,
-  status: number,
-  text: string,
-  refusalCode: ErrorCode,
-): WaypostError {
-  const quotaProblem = findQuotaProblemInResponse(status, text)
-  if (quotaProblem !== undefined) {
-    return new WaypostError('quota', quotaProblem, { cause: 'quota' })
+function defaultCode(status: number, edgeCode: string | undefined): ErrorCode {
+  // A response without a code comes from something in front of the edge, which may go away.
+  if (edgeCode === undefined || isTemporaryStatus(status)) {
+    return 'edge-unreachable'
   }
 
-  const { code, message, retryAfterMs } = parseEdgeError(parseJsonBody(text))
-  const problem = message ?? `${url.origin} answers with status ${status}`
-  const options = retryAfterMs > 0 ? { cause: code, retryAfterMs } : { cause: code }
-  if (code === 'quota') {
-    return refusalError('quota', problem, options)
-  }
-
-  const isRefusal = code !== undefined && status < 500
-  return refusalError(isRefusal ? refusalCode : 'edge-unreachable', problem, options)
+  // The edge answers `not-found` if it has no such route.
+  return edgeCode === 'not-found' ? 'version-mismatch' : 'not-allowed'
 }
