@@ -8,7 +8,7 @@ import { LinkScene } from '../sim/clients/link-scene.ts'
 let newScene: () => LinkScene<{ hold: typeof hold }>
 
 beforeAll(async () => {
-  newScene = await LinkScene.compile(`export { hold } from './client/connections/index.ts'`)
+  newScene = await LinkScene.compile('client/connections/index.ts')
 })
 
 it('keeps a link after its last room until the side that holds it lets go', async () => {

@@ -10,7 +10,7 @@ type Member = Awaited<ReturnType<Scene['join']>>
 let newScene: () => Scene
 
 beforeAll(async () => {
-  newScene = await LinkScene.compile(`export { configure } from './client/connections/index.ts'`)
+  newScene = await LinkScene.compile('client/connections/index.ts')
 })
 
 function set(scene: Scene, member: Member, settings: Partial<ConnectionSettings>) {

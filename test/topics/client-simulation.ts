@@ -176,13 +176,7 @@ class TopicWorkload implements FeatureWorkload {
 }
 
 export const feature: SimulatedFeature = {
-  entry: `
-    import { TopicRelay } from './durable-objects/topics/topic-relay.ts'
-    import { topics } from './workers/topics/index.ts'
-    export { openTopic } from './client/topics/index.ts'
-    Object.assign(routes, topics.routes)
-    objects.TOPIC_RELAYS = TopicRelay
-  `,
+  entries: ['test/topics/client-simulation.edge.ts', 'client/topics/index.ts'],
   begin: (product, stage, faults, random) =>
     random.chance(SHARE)
       ? new TopicWorkload(

@@ -3,7 +3,9 @@
 // rate limits, metrics and circuit breakers. This file is bundled with the product.
 
 interface WorkerCode {
-  readonly routes: Readonly<Record<string, { handler(context: object): Promise<Response> }>>
+  readonly routes: Readonly<
+    Record<string, { handler(context: object): Response | Promise<Response> }>
+  >
   settings(env: object): object
   checkRoute(context: object, route: object): Promise<Response | undefined>
 }

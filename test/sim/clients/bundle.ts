@@ -109,13 +109,15 @@ const simulated = (sizes: KeySizes): Plugin => ({
 })
 
 /**
- * Bundles a module, and resolves to a function that runs a new copy of it with the given globals.
- * That function returns the module's exports, and its variables as `modules`. `entry` is the
- * module's source code, with import paths relative to the repository root.
+ * Bundles modules, and resolves to a function that runs a new copy of them with the given globals.
+ * That function returns all of their exports, and their variables as `modules`. `entries` are paths
+ * from the repository's root. The edge and the client need separate ones, because they are checked
+ * with different global types.
  */
-export async function compileProduct(entry: string, sizes = KEY_SIZES) {
+export async function compileProduct(entries: readonly string[], sizes = KEY_SIZES) {
+  const contents = entries.map((path) => `export * from './${path}'`).join('\n')
   const { outputFiles } = await build({
-    stdin: { contents: entry, resolveDir: root, loader: 'ts' },
+    stdin: { contents, resolveDir: root, loader: 'ts' },
     bundle: true,
     write: false,
     format: 'iife',

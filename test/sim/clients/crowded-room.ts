@@ -21,7 +21,7 @@ import { Page } from './network.ts'
 import { PLATFORM, toyCrypto } from './platform.ts'
 import type { Stage } from './realm.ts'
 import type { Product } from './schedule.ts'
-import { CORE_ENTRY } from './schedules.ts'
+import { CORE_ENTRIES } from './schedules.ts'
 import { Edge } from './workerd.ts'
 
 const UPLINK_BYTES_PER_SECOND = 625_000
@@ -80,7 +80,7 @@ export class CrowdedRoom {
 
   /** Each cryptographic operation takes up to `cryptoMs`. */
   static async create(cryptoMs = 0): Promise<CrowdedRoom> {
-    const instantiate = await compileProduct(CORE_ENTRY, SIZES)
+    const instantiate = await compileProduct(CORE_ENTRIES, SIZES)
     const product = instantiate({ ...PLATFORM, toyCrypto: toyCrypto(SIZES) }) as Product
     return new CrowdedRoom(product, cryptoMs)
   }

@@ -10,10 +10,10 @@ import type { Stage } from './realm.ts'
 
 export interface SimulatedFeature {
   /**
-   * The source code of a module that is bundled with the product. It exports what `begin` needs,
-   * and adds to `routes` and `objects`.
+   * The modules to bundle with the product, as paths from the repository's root. `begin` gets their
+   * exports. One of them adds the feature to the `routes` and `objects` of entries/core.edge.ts.
    */
-  readonly entry: string
+  readonly entries: readonly string[]
   /** Returns undefined if the feature is not used in this schedule. */
   begin(product: unknown, stage: Stage, faults: Faults, random: Random): FeatureWorkload | undefined
 }

@@ -8,7 +8,7 @@ import { Page } from './network.ts'
 import { PLATFORM } from './platform.ts'
 import type { Stage } from './realm.ts'
 import type { Product } from './schedule.ts'
-import { CORE_ENTRY } from './schedules.ts'
+import { CORE_ENTRIES } from './schedules.ts'
 import { directPathDisturbed, resetPeerConnections } from './webrtc.ts'
 import { Edge } from './workerd.ts'
 
@@ -41,9 +41,9 @@ export class LinkScene<Exports = unknown> implements Stage {
     this.faults = new Faults(this, this.#edge, this.#pages)
   }
 
-  /** Resolves to a function that starts a scene. `entry` adds exports to the product. */
-  static async compile<Exports>(entry = ''): Promise<() => LinkScene<Exports>> {
-    const instantiate = await compileProduct(CORE_ENTRY + entry)
+  /** Resolves to a function that starts a scene. The product also exports what `entries` do. */
+  static async compile<Exports>(...entries: string[]): Promise<() => LinkScene<Exports>> {
+    const instantiate = await compileProduct([...CORE_ENTRIES, ...entries])
     return () => new LinkScene(instantiate(PLATFORM) as Product & Exports)
   }
 

@@ -9,7 +9,7 @@ import { Page } from './network.ts'
 import { PLATFORM, toyCrypto } from './platform.ts'
 import type { Stage } from './realm.ts'
 import type { Product } from './schedule.ts'
-import { CORE_ENTRY } from './schedules.ts'
+import { CORE_ENTRIES } from './schedules.ts'
 import { Edge } from './workerd.ts'
 
 interface Client {
@@ -19,7 +19,7 @@ interface Client {
   room?: Room
 }
 
-const instantiate = await compileProduct(CORE_ENTRY, SIZES)
+const instantiate = await compileProduct(CORE_ENTRIES, SIZES)
 const BOTH_SIDES = { page: true, edge: true }
 
 function scene() {

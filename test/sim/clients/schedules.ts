@@ -19,19 +19,10 @@ const PROGRESS_MS = 10_000
  */
 const SEEDS_PER_RULE = 3
 
-export const CORE_ENTRY = `
-  import { SignalingRoom } from './durable-objects/core/signaling-room.ts'
-  import { bootstrapRoute } from './workers/core/routes/bootstrap.ts'
-  import { roomRoutes } from './workers/core/routes/rooms.ts'
-  export { connect } from './test/support/connect.ts'
-  export { getClient } from './client/core/client.ts'
-  import { checkRoute } from './workers/core/edge.ts'
-  import { settings } from './workers/core/settings/settings.ts'
-  import { bareWorker } from './test/sim/clients/bare-worker.ts'
-  export const routes = { ...roomRoutes, 'GET /v1/bootstrap': bootstrapRoute([]) }
-  export const worker = bareWorker({ routes, settings, checkRoute })
-  export const objects = { ROOMS: SignalingRoom }
-`
+export const CORE_ENTRIES = [
+  'test/sim/clients/entries/core.edge.ts',
+  'test/sim/clients/entries/core-client.ts',
+]
 
 let loading: Promise<readonly [Product, readonly SimulatedFeature[]]> | undefined
 
@@ -44,8 +35,8 @@ async function load(): Promise<readonly [Product, readonly SimulatedFeature[]]> 
     ),
   )
 
-  const entry = [CORE_ENTRY, ...features.map((feature) => feature.entry)].join('\n')
-  const instantiate = await compileProduct(entry)
+  const entries = [...CORE_ENTRIES, ...features.flatMap((feature) => feature.entries)]
+  const instantiate = await compileProduct(entries)
   return [instantiate(PLATFORM) as Product, features]
 }
 

@@ -8,32 +8,14 @@
 //
 // Set SIM_TRACE=1 to print every request and socket.
 
-import type * as Y from 'yjs'
-import type { getFeatureHost } from '../../../client/core/index.ts'
-import type { getEdges } from '../../../client/core/internals.ts'
 import type * as Tokens from '../../../client/create-token.ts'
-import type { moveDocuments } from '../../../client/document-mover.ts'
-import type { syncClosedDocuments } from '../../../client/documents/closed-documents.ts'
-import type * as DocumentAccess from '../../../client/documents/document-access.ts'
-import type * as DocumentUrls from '../../../client/documents/document-url.ts'
-import type * as Documents from '../../../client/documents/index.ts'
-import type { OpenDocuments } from '../../../client/documents/open-documents.ts'
-import type {
-  ConnectOptions,
-  connect,
-  identities,
-  Waypost,
-  WaypostError,
-} from '../../../client/index.ts'
-import type { runReplacement } from '../../../client/users/api.ts'
-import type { getUsers } from '../../../client/users/index.ts'
-import type * as Users from '../../../client/users.ts'
+import type { ConnectOptions, Waypost, WaypostError } from '../../../client/index.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { ALLOW_LIMIT_OVERRIDES } from '../../support/limit-overrides.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 import { flushPromises, World } from '../simulator.ts'
 import { BrowserPage, browserGlobals, Profile } from './browser.ts'
 import { compileProduct } from './bundle.ts'
+import type * as TeamClient from './entries/team-client.ts'
 import { toyCrypto } from './platform.ts'
 import type { ModuleVariables, Stage } from './realm.ts'
 import { Edge, type EdgeCode } from './workerd.ts'
@@ -46,53 +28,10 @@ export const DAY = 24 * HOUR
 const WAIT_MS = 5 * MINUTE
 const IDENTITY_SECRET = 'the secret from which the simulated server derives identities'
 
-/** What `team.sdk` contains. The compiler cannot check this text, so keep `Sdk` in step with it. */
-const ENTRY = `
-  import worker, * as classes from './workers/index.ts'
-  import { withCore } from './workers/core/index.ts'
-  import * as features from './workers/features.ts'
-  export { connect } from './test/support/connect.ts'; export { identities } from './client/index.ts'
-  export * from './client/documents/index.ts'
-  export * from './client/create-token.ts'
-  export * from './client/users.ts'
-  export { moveDocuments } from './client/document-mover.ts'
-  export { runReplacement } from './client/users/api.ts'
-  export { getFeatureHost } from './client/core/index.ts'
-  export { getEdges } from './client/core/internals.ts'
-  export { getUsers } from './client/users/index.ts'
-  export { OpenDocuments } from './client/documents/open-documents.ts'
-  export { syncClosedDocuments } from './client/documents/closed-documents.ts'
-  export * from './client/documents/document-access.ts'
-  export * from './client/documents/document-url.ts'
-  export * as Y from 'yjs'
-  export { worker }
-  ${ALLOW_LIMIT_OVERRIDES}
-  export const objects = Object.fromEntries(
-    withCore(features)
-      .flatMap((feature) => Object.entries(feature.objects ?? {}))
-      .map(([binding, name]) => [binding, classes[name]]),
-  )
-`
-
-/** Single exports of `ENTRY`, mostly for scenarios that inspect a client or make it misbehave. */
-interface Internals {
-  readonly Y: typeof Y
-  readonly getFeatureHost: typeof getFeatureHost
-  readonly getEdges: typeof getEdges
-  readonly getUsers: typeof getUsers
-  readonly moveDocuments: typeof moveDocuments
-  readonly runReplacement: typeof runReplacement
-  readonly OpenDocuments: typeof OpenDocuments
-  readonly syncClosedDocuments: typeof syncClosedDocuments
-}
+const ENTRIES = ['test/sim/clients/entries/team.edge.ts', 'test/sim/clients/entries/team-client.ts']
 
 /** The functions of the simulated product. Those that a test imports itself run in real time. */
-export type Sdk = typeof Documents &
-  typeof DocumentAccess &
-  typeof DocumentUrls &
-  typeof Users &
-  typeof Tokens &
-  Internals & { readonly connect: typeof connect; readonly identities: typeof identities }
+export type Sdk = typeof TeamClient
 
 export interface TeamOptions {
   readonly seed?: number
@@ -112,7 +51,7 @@ let compiling: ReturnType<typeof compileProduct> | undefined
  * await team.until(() => notes.state === 'connected')
  */
 export async function startTeam(options: TeamOptions = {}): Promise<Team> {
-  compiling ??= compileProduct(ENTRY, SIZES)
+  compiling ??= compileProduct(ENTRIES, SIZES)
   const instantiate = await compiling
   const product = instantiate({ ...browserGlobals(), toyCrypto: toyCrypto(SIZES) })
 

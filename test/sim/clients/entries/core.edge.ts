@@ -1,0 +1,13 @@
+// The edge for simulations of the core, which has only rooms. This file is bundled with the product,
+// and its exports are an `EdgeCode` (workerd.ts). A feature adds to `routes` and `objects`.
+
+import { SignalingRoom } from '../../../../durable-objects/core/signaling-room.ts'
+import { checkRoute } from '../../../../workers/core/edge.ts'
+import { bootstrapRoute } from '../../../../workers/core/routes/bootstrap.ts'
+import { roomRoutes } from '../../../../workers/core/routes/rooms.ts'
+import { settings } from '../../../../workers/core/settings/settings.ts'
+import { bareWorker } from '../bare-worker.ts'
+
+export const routes = { ...roomRoutes, 'GET /v1/bootstrap': bootstrapRoute([]) }
+export const worker = bareWorker({ routes, settings, checkRoute })
+export const objects = { ROOMS: SignalingRoom }

@@ -1,0 +1,45 @@
+// The client's functions that a team's tests call through `team.sdk`. To make another function
+// available there, export it here. This file is bundled with the product, so import only its type.
+
+export * as Y from 'yjs'
+export { getFeatureHost } from '../../../../client/core/index.ts'
+export { getEdges } from '../../../../client/core/internals.ts'
+export { createIdentitySecret, createToken } from '../../../../client/create-token.ts'
+export { moveDocuments } from '../../../../client/document-mover.ts'
+export { syncClosedDocuments } from '../../../../client/documents/closed-documents.ts'
+export {
+  deriveMemberKeys,
+  derivePasswordSeed,
+  privateAccess,
+  sharedAccess,
+  urlAccess,
+} from '../../../../client/documents/document-access.ts'
+export { formatUrl, parseId, parseUrl } from '../../../../client/documents/document-url.ts'
+export {
+  dismissDocument,
+  fields,
+  getAwareness,
+  listDocuments,
+  openDocument,
+  openMailHistory,
+  undeleteDocument,
+  watchDocuments,
+} from '../../../../client/documents/index.ts'
+export { OpenDocuments } from '../../../../client/documents/open-documents.ts'
+export { identities } from '../../../../client/index.ts'
+export { runReplacement } from '../../../../client/users/api.ts'
+export { getUsers } from '../../../../client/users/index.ts'
+export {
+  acceptKey,
+  createRecoveryPhrase,
+  findUser,
+  listDevices,
+  onDeviceReplaced,
+  passkeySecret,
+  recoveryPhraseSecret,
+  removeDevice,
+  replaceIdentity,
+  signOutEverywhere,
+  verifyUser,
+} from '../../../../client/users.ts'
+export { connect } from '../../../support/connect.ts'
