@@ -7,7 +7,7 @@ import { Failures } from './core/base/failures.ts'
 import type { EdgeSockets } from './core/edge/edge.ts'
 import { Edges } from './core/edge/edges.ts'
 import { Tokens } from './core/edge/tokens.ts'
-import type { Device } from './core/identity/encrypted-storage.ts'
+import type { Device } from './core/identity/database.ts'
 import { openSuite } from './core/identity/identity.ts'
 import { openPersistentIdentity } from './core/identity/identity-manager.ts'
 import { loadFeatures } from './load-features.ts'
@@ -19,8 +19,8 @@ export {
   type Fence,
   IDENTITY_ROW,
   type StoredIdentity,
-} from './core/identity/encrypted-storage.ts'
-export { decodeIdentity, encodeIdentity } from './core/identity/sqlite.ts'
+} from './core/identity/database.ts'
+export { decodeIdentity, encodeIdentity } from './core/identity/identity-row.ts'
 export type { Device, EdgeSockets }
 
 export interface HostedOptions {

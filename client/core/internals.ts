@@ -60,7 +60,8 @@ export { type Handling, UNACKNOWLEDGED } from './link/peer-link.ts'
 // The details of talking to an edge.
 export type { EdgeClock } from './edge/edge-clock.ts'
 export { parseEdgeError } from '../../protocol/core/edge/error-response.ts'
-export { edgeUrl, readEdgeError } from './edge/edge-info.ts'
+export { edgeUrl } from './edge/edge-info.ts'
+export { readEdgeError } from './edge/edge-address.ts'
 export type { FeatureSocketOptions } from './edge/feature-socket.ts'
 export { solve, solveChallenge } from './edge/proof-of-work.ts'
 

@@ -1,7 +1,7 @@
 // How the doctor tests UDP and TURN in a browser, which can reach them only through WebRTC.
 
 import type { ObservedNat, TurnResult, UdpProbes } from '../../client/core/doctor/examination.ts'
-import { gather } from '../../client/core/webrtc/local-network.ts'
+import { gather } from '../../client/core/webrtc/ice-probes.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import { inferNatType } from '../../protocol/core/webrtc/paths/nat.ts'
 

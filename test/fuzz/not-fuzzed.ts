@@ -38,7 +38,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   'It reads only what the same device or edge has stored or written.': [
     'client/agreement/member.ts',
     'client/core/identity/device-session.ts',
-    'client/core/identity/sqlite.ts',
+    'client/core/identity/identity-row.ts',
     'client/dht/block-store.ts',
     'client/dht/sequence-store.ts',
     'client/mail/mailboxes.ts',

@@ -1,4 +1,5 @@
-// Types that are shared within the client, including those of `status().report`.
+// How the client describes a peer or a recipient, with the functions that read those descriptions,
+// and the types of `status().report`.
 
 import { SERVER_USER_ID } from '../../../protocol/core/access/server-user.ts'
 import type { Share } from '../../../protocol/core/base/traffic.ts'

@@ -150,6 +150,6 @@ async function canUseHttpFallback(
 
     return first?.value?.startsWith('data: ') === true
   } catch {
-    return false
+    return false // The request has failed or timed out, which the caller reports as its finding.
   }
 }

@@ -6,7 +6,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { loadCode } from '../base/lazy-code.ts'
-import { type EdgeAddress, untilClosed } from './edge-info.ts'
+import { type EdgeAddress, untilClosed } from './edge-address.ts'
 import type { TunnelTransport } from './tunnel-transport.ts'
 
 /** The part of the class `Edge` that a diagnosis uses. */

@@ -1,6 +1,6 @@
 // Opens a room's socket while the rest of the client (the *core*) is still downloading, and buffers
 // what arrives. `connect()` uses this for rooms that the application joins before the client
-// exists. `EarlyJoin` is one such socket, and `EarlyJoins` holds them by room.
+// exists.
 //
 // This code reads no frames and never retries. Once the core has loaded, the room's ordinary
 // connection *adopts* the socket as its first attempt, and so handles every refusal. If the socket
@@ -52,7 +52,7 @@ export class EarlyJoin {
   /** The first message of a handshake, which travels with the join to save a round trip. */
   readonly hello: Promise<Hello>
   /**
-   * The socket's credentials: the edge's pass or a signed request for one, followed by the
+   * What this client presents to the edge: its pass or a signed request for one, followed by the
    * application's token.
    */
   readonly pass: Promise<string>
@@ -79,7 +79,7 @@ export class EarlyJoin {
 
   /**
    * Hands over the socket, provided that it made exactly the request that the caller is about to
-   * make. The caller must replace the socket's listeners at once.
+   * make, and otherwise abandons it. The caller must replace the socket's listeners at once.
    */
   adopt(edge: Edge, subprotocols: readonly string[]): EarlySocket | undefined {
     const isSameRequest = edge === this.edge && subprotocols.join() === this.#subprotocols
@@ -88,6 +88,7 @@ export class EarlyJoin {
       this.#opened = undefined
     }
 
+    // This ends the wait in both cases, and closes the socket only if we still have it.
     this.abandon()
     return adopted
   }
@@ -115,7 +116,7 @@ export class EarlyJoin {
     const { edge, credentials } = this
     const { identity } = edge.client
 
-    // This is a first join, so there is no earlier position in the room's log to resume from.
+    // `stay` says where a returning member left off. This is a first join, so it is all zeros.
     const stay = { logId: 0, position: 0, audience: 0, term: 0, credentials }
     const join = {
       version: WIRE_VERSION,
@@ -154,74 +155,6 @@ export class EarlyJoin {
 
     socket.onclose = (event) => {
       opened.closeEvent = event
-    }
-  }
-}
-
-/** The rooms that the application has asked for before its client exists. */
-export class EarlyJoins {
-  /**
-   * The value is undefined for a room that waits for `start`, because a join needs the client's
-   * identity.
-   */
-  readonly #byRoom = new Map<string, EarlyJoin | undefined>()
-  readonly #onJoin: (edge: Edge) => void
-  #edge: Edge | undefined
-  #isAccepting = true
-
-  /** `onJoin` is called whenever a join begins. */
-  constructor(onJoin: (edge: Edge) => void) {
-    this.#onJoin = onJoin
-  }
-
-  /** Starts joining the room, or remembers it for `start` if the identity is not open yet. */
-  add(room: string): void {
-    if (!this.#isAccepting || this.#byRoom.get(room) !== undefined) {
-      return
-    }
-
-    const edge = this.#edge
-    if (edge === undefined) {
-      this.#byRoom.set(room, undefined)
-    } else {
-      this.#byRoom.set(room, new EarlyJoin(edge, room))
-      this.#onJoin(edge)
-    }
-  }
-
-  /** Called when the identity is open. */
-  start(edge: Edge): void {
-    this.#edge = edge
-    for (const room of this.#byRoom.keys()) {
-      this.add(room)
-    }
-  }
-
-  /**
-   * Called before the client is created. The client opens its own sockets from then on, and the
-   * edge could close one of those in favour of a later early socket to the same room.
-   */
-  stopAccepting(): void {
-    this.#isAccepting = false
-  }
-
-  /** The caller becomes responsible for adopting or abandoning the join. */
-  take(room: string): EarlyJoin | undefined {
-    const join = this.#byRoom.get(room)
-    this.#byRoom.delete(room)
-    return join
-  }
-
-  /**
-   * Gives up joining the room. A join that has started stays in the map, because its request may
-   * still reach the room, and a later connection to that room has to expect that.
-   */
-  cancel(room: string): void {
-    const join = this.#byRoom.get(room)
-    if (join === undefined) {
-      this.#byRoom.delete(room)
-    } else {
-      join.abandon()
     }
   }
 }

@@ -14,7 +14,6 @@ import {
   parsePathInfo,
 } from '../../../protocol/core/edge/bootstrap.ts'
 import {
-  type EdgeError,
   foreignAnswerError,
   isTemporaryStatus,
   parseEdgeError,
@@ -27,42 +26,8 @@ import {
   EDGE_URL_LENGTH_MAX,
 } from '../../../protocol/core/failover/limits.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Failures } from '../base/failures.ts'
 import { memoryStorage } from '../identity/memory-storage.ts'
-import type { Storage } from '../identity/storage.ts'
-
-/** The part of `Edge` that is needed to send it a request. */
-export interface EdgeAddress {
-  readonly url: URL
-  readonly client: {
-    readonly network: string
-    readonly identity: { readonly connectionId: string }
-    storage?: Storage
-    readonly failures: Failures
-    readonly closed?: AbortSignal
-    readonly fetch?: typeof fetch
-  }
-  address(path: string): URL
-}
-
-/** Sends a request to a path of the edge, without a pass. */
-export function fetchPath(edge: EdgeAddress, path: string, init: RequestInit): Promise<Response> {
-  const send = edge.client.fetch ?? fetch
-  return send(edge.address(path), init)
-}
-
-/**
- * Returns a signal that also aborts when the client closes, so that no request keeps a process
- * alive.
- */
-export function untilClosed(
-  { client }: EdgeAddress,
-  ...signals: (AbortSignal | null | undefined)[]
-): AbortSignal {
-  return AbortSignal.any([client.closed, ...signals].filter((signal) => !!signal))
-}
-
-// ---- the edge's description ---------------------------------------------------------------------
+import { type EdgeAddress, noAnswerError } from './edge-address.ts'
 
 export interface EdgeInfo {
   /** True for a closed edge, on which the application decides who is admitted. */
@@ -240,20 +205,4 @@ export function mayUseDiscoveredEdges(client: {
 }): boolean {
   const hidesAddress = client.notDirect === 'relay-only'
   return !hidesAddress && client.tokens === undefined
-}
-
-// ---- error responses ----------------------------------------------------------------------------
-
-export function noAnswerError({ origin }: URL, cause: unknown): WaypostError {
-  return new WaypostError('edge-unreachable', `no answer from ${origin}`, { cause })
-}
-
-/** Like `parseEdgeError`, but reads the body from a copy of the response. */
-export async function readEdgeError(response: Response): Promise<EdgeError> {
-  const text = await response
-    .clone()
-    .text()
-    .catch(() => '') // A truncated body is treated as a body without error details.
-
-  return parseEdgeError(parseJsonBody(text))
 }

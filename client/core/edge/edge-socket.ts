@@ -10,23 +10,21 @@
 // credential for the user. A *lease* is the time for which a closed edge keeps a socket open
 // without checking the user again. An *early socket* was opened before the core had loaded.
 
-import { lookUpName } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
-import { refusalError } from '../../../protocol/core/edge/refusal-error.ts'
 import type { SocketEffect, SocketInput } from '../../../protocol/core/reconnecting-socket/types.ts'
 import {
   CLOSE_CODE_BASE,
   CLOSE_NORMAL,
   CLOSE_RECONNECTING,
   CLOSE_REVOKED,
-  isDenial,
   REFUSAL,
   RENEW_LEASE,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import type { EarlyJoin } from './early-join.ts'
 import { type Edge, loadRequests } from './edge.ts'
 import type { Edges } from './edges.ts'
+import { closeError } from './socket-error.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
 
 export type EdgeSocketInput =
@@ -134,17 +132,6 @@ export class EdgeSocket {
 
     this.#isFirstSocket = false
 
-    const onClosed = ({ code, reason }: { code: number; reason: string }) => {
-      if (code !== CLOSE_CODE_BASE + REFUSAL.blacklisted) {
-        this.#closeError = closeError(this.edge, code, reason)
-      }
-
-      // The socket no longer counts as silent if the edge has closed it, which any code other than
-      // `CLOSE_ABNORMAL` shows.
-      this.#isSilent &&= code === CLOSE_ABNORMAL
-      dispatch({ kind: 'socketClosed', socket, code, reason })
-    }
-
     this.#isSilent = true
 
     try {
@@ -158,7 +145,7 @@ export class EdgeSocket {
       // the machine as a failed connection.
       const problem = `could not open a WebSocket: ${cause}`
       this.#admissionError = new WaypostError('edge-unreachable', problem, { cause })
-      queueMicrotask(() => onClosed({ code: CLOSE_ABNORMAL, reason: '' }))
+      queueMicrotask(() => this.#onClosed(socket, { code: CLOSE_ABNORMAL, reason: '' }))
       return
     }
 
@@ -176,12 +163,12 @@ export class EdgeSocket {
       dispatch({ kind: 'socketText', socket, text: data })
 
       if (data.startsWith(RENEW_LEASE) && this.#socket === opened) {
-        void this.#renewLease(data, onClosed)
+        void this.#renewLease(socket, data)
       }
     }
 
     this.#socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => onMessage(data)
-    this.#socket.onclose = onClosed
+    this.#socket.onclose = (event: CloseEvent) => this.#onClosed(socket, event)
 
     // Replay what the early socket has received so far.
     for (const { data, receivedAtMs } of early?.messages ?? []) {
@@ -189,15 +176,23 @@ export class EdgeSocket {
     }
 
     if (early?.closeEvent !== undefined) {
-      onClosed(early.closeEvent)
+      this.#onClosed(socket, early.closeEvent)
     }
   }
 
+  #onClosed(socket: number, { code, reason }: { code: number; reason: string }): void {
+    // A ban is first announced in a frame, from which the owner has recorded a better `cause`.
+    if (code !== CLOSE_CODE_BASE + REFUSAL.blacklisted) {
+      this.#closeError = closeError(this.edge.url, code, reason)
+    }
+
+    // Any code other than `CLOSE_ABNORMAL` comes from the edge, which is therefore not silent.
+    this.#isSilent &&= code === CLOSE_ABNORMAL
+    this.#options.dispatch({ kind: 'socketClosed', socket, code, reason })
+  }
+
   /** Handles the edge's message `renew ID DELAY_MS`, which replaces any earlier one. */
-  async #renewLease(
-    message: string,
-    onClosed: (event: { code: number; reason: string }) => void,
-  ): Promise<void> {
+  async #renewLease(socket: number, message: string): Promise<void> {
     const [, , delayMs] = message.split(' ')
     const isImmediate = Number(delayMs) === 0
     if (isImmediate) {
@@ -213,7 +208,7 @@ export class EdgeSocket {
     // the cause.
     const refused = () => {
       this.#close(CLOSE_REVOKED)
-      onClosed({ code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
+      this.#onClosed(socket, { code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
     }
 
     // The code that renews leases loads on demand. Its download is retried until this renewal is
@@ -391,30 +386,4 @@ export class EdgeSocket {
     this.#socket = undefined
     this.#isSilent = true
   }
-}
-
-/** Returns undefined unless the close code is one of the edge's refusals. */
-function closeError({ url }: Edge, code: number, reason: string): WaypostError | undefined {
-  const refusal = lookUpName(REFUSAL, code - CLOSE_CODE_BASE)
-  if (refusal === undefined) {
-    return undefined
-  }
-
-  // A close reason consists of the refusal's name, optionally followed by a space and an
-  // explanation.
-  const explanation = reason.slice(`${refusal} `.length)
-  const isRefused = isDenial(refusal) || refusal === 'forbidden'
-  if (isRefused && explanation !== '') {
-    return refusalError('not-allowed', explanation)
-  }
-
-  if (refusal === 'quota') {
-    return new WaypostError(refusal, reason.replace(' ', ': '))
-  }
-
-  // If the edge has refused a pass, the explanation holds a challenge for the next attempt, and is
-  // not meant for people.
-  const isReadable = explanation !== '' && !refusal.startsWith('pass')
-  const fallback = `${url.origin} closed the connection: ${refusal}; try again later`
-  return refusalError('edge-unreachable', isReadable ? explanation : fallback)
 }

@@ -9,7 +9,11 @@
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { ReconnectingSocket } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import type { SocketEnd, SocketState } from '../../../protocol/core/reconnecting-socket/types.ts'
+import type {
+  SocketEffect,
+  SocketEnd,
+  SocketState,
+} from '../../../protocol/core/reconnecting-socket/types.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import {
   CLOSE_CODE_BASE,
@@ -101,18 +105,7 @@ export class FeatureSocket {
     })
 
     const connection = new ReconnectingSocket(Math.random, NEVER, {
-      do: (effect) => {
-        // The only text that the machine sends is a ping.
-        if (effect.kind === 'sendText') {
-          this.#pingsAtMs.push(nowMs())
-          const message = options.withPing?.()
-          if (message) {
-            socket.perform({ kind: 'sendMessage', socket: effect.socket, message })
-          }
-        }
-
-        socket.perform(effect)
-      },
+      do: (effect) => this.#perform(effect),
       connect: (socketId, pass) => {
         this.#pingsAtMs = []
         socket.open(socketId, subprotocols(pass, defaultSubprotocols(edges, pass)))
@@ -122,12 +115,7 @@ export class FeatureSocket {
         socket.lost()
         options.lost()
       },
-      ended: (reason) => {
-        const error = this.errorOf(reason)
-        socket.stop(reason)
-        this.close()
-        options.ended(error, reason)
-      },
+      ended: (reason) => this.#onEnded(reason),
     })
 
     // `MachineRunner` provides the timer and keeps inputs in order, but it expects a machine that
@@ -286,6 +274,27 @@ export class FeatureSocket {
       default:
         return connection.receive(input, atMs)
     }
+  }
+
+  #perform(effect: SocketEffect): void {
+    // The only text that the machine sends is a ping.
+    if (effect.kind === 'sendText') {
+      this.#pingsAtMs.push(nowMs())
+
+      const message = this.#options.withPing?.()
+      if (message) {
+        this.#socket.perform({ kind: 'sendMessage', socket: effect.socket, message })
+      }
+    }
+
+    this.#socket.perform(effect)
+  }
+
+  #onEnded(reason: SocketEnd): void {
+    const error = this.errorOf(reason)
+    this.#socket.stop(reason)
+    this.close()
+    this.#options.ended(error, reason)
   }
 
   /** Pongs arrive in order, so each one answers the oldest unanswered ping. */

@@ -3,7 +3,7 @@
 // because the site may be unreachable by the time that it is needed.
 
 export { diagnose } from './diagnosis.ts'
-export { scheduleRenewal } from './edge-fetch.ts'
 export { readEdgeInfo } from './edge-info.ts'
+export { scheduleRenewal } from './lease-renewal.ts'
 export { redeemVoucher, sharedPass } from './pass-request.ts'
 export { answerChallenge } from './proof-of-work.ts'

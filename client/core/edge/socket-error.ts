@@ -1,7 +1,10 @@
 // Converts the reason why a room's or a feature's socket ended into an error for the application.
 
+import { lookUpName } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { refusalError } from '../../../protocol/core/edge/refusal-error.ts'
 import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
+import { CLOSE_CODE_BASE, isDenial, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
 
 /** Reports an exception that did not come from the edge, such as one from WebCrypto. */
 export function deviceError(cause: unknown): WaypostError {
@@ -87,4 +90,30 @@ const END_ERRORS: Partial<
     code: 'version-mismatch',
     message: 'the edge uses a different protocol version',
   },
+}
+
+/** Returns undefined unless the close code is one of the edge's refusals. */
+export function closeError(url: URL, code: number, reason: string): WaypostError | undefined {
+  const refusal = lookUpName(REFUSAL, code - CLOSE_CODE_BASE)
+  if (refusal === undefined) {
+    return undefined
+  }
+
+  // A close reason consists of the refusal's name, optionally followed by a space and an
+  // explanation.
+  const explanation = reason.slice(`${refusal} `.length)
+  const isRefused = isDenial(refusal) || refusal === 'forbidden'
+  if (isRefused && explanation !== '') {
+    return refusalError('not-allowed', explanation)
+  }
+
+  if (refusal === 'quota') {
+    return new WaypostError(refusal, reason.replace(' ', ': '))
+  }
+
+  // If the edge has refused a pass, the explanation holds a challenge for the next attempt, and is
+  // not meant for people.
+  const isReadable = explanation !== '' && !refusal.startsWith('pass')
+  const fallback = `${url.origin} closed the connection: ${refusal}; try again later`
+  return refusalError('edge-unreachable', isReadable ? explanation : fallback)
 }

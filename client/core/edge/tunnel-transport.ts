@@ -12,7 +12,7 @@ import {
 } from '../../../protocol/core/edge/tunnel/fallback.ts'
 import { CLOSE_RECONNECTING } from '../../../protocol/core/wire/frame-registry.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
-import type { EdgeAddress } from './edge-info.ts'
+import type { EdgeAddress } from './edge-address.ts'
 import { Tunnel } from './tunnel.ts'
 import { TunnelSocket } from './tunnel-socket.ts'
 

@@ -8,7 +8,7 @@ import type { TunnelEffect, TunnelInput } from '../../../protocol/core/edge/tunn
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { watchPageHide } from '../base/page-events.ts'
-import { type EdgeAddress, readEdgeError } from './edge-info.ts'
+import { type EdgeAddress, readEdgeError } from './edge-address.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
 
 /**

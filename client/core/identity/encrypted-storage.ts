@@ -1,12 +1,9 @@
 // Implements the `Storage` of a persistent identity. It encrypts the keys and values of entries,
-// and writes them as rows to a `Database`. indexeddb.ts and sqlite.ts implement that interface, and
-// `Device`, which opens and deletes databases.
+// and writes them as rows to a `Database`.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
-import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import {
   decodeEntry,
   type EntryEncryption,
@@ -14,109 +11,8 @@ import {
   entryEncryption,
 } from '../../../protocol/core/identity/storage/entry-encryption.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
-import type {
-  Changes,
-  EntryRange,
-  LockOptions,
-  Processes,
-  Storage,
-  StorageEntry,
-} from './storage.ts'
-
-/**
- * An identity as it is stored on a device. Decrypting `sealed` requires `key`, which browsers do
- * not let scripts export.
- */
-export interface StoredIdentity {
-  /** The 32 bytes of the PeerId. */
-  readonly id: Uint8Array
-  /** True if a passphrase is needed too. */
-  readonly locked: boolean
-  /** The identity's encrypted secrets. */
-  readonly sealed: Uint8Array
-  readonly key: SubtleKey
-}
-
-/**
- * The storage of one identity on this device. Calls fail with `storage-evicted` if it has been
- * deleted, and otherwise with `storage-failed`.
- */
-export interface Database {
-  /** Called when the database turns out to have been deleted, before any call fails for that. */
-  onEvicted?: (error: WaypostError) => void
-  readonly processes?: Processes
-  identity(): Promise<StoredIdentity | 'damaged' | undefined>
-  /**
-   * Stores the identity. Resolves to false if another tab or process stored one first, unless
-   * `overwrites` is set.
-   */
-  add(identity: StoredIdentity, overwrites?: boolean): Promise<boolean>
-  /** Resolves to the rows from `from` (inclusive) to `to` (exclusive), ordered by row key. */
-  read(from: string, to: string, limit?: number): Promise<readonly Row[]>
-  /**
-   * Applies all changes atomically, and resolves once they are on disk. Resolves to false, and
-   * changes nothing, if the fence is outdated.
-   */
-  write(changes: Changes, fence?: Fence): Promise<boolean>
-  /** Makes this the only valid fencing token with its name. */
-  raise(fence: Fence): Promise<void>
-  /**
-   * Acquires a lock, waiting until no other tab or process holds it. Rejects when the signal is
-   * aborted.
-   */
-  lock(name: string, options: LockOptions & { readonly signal: AbortSignal }): Promise<() => void>
-  close(): void
-}
-
-/**
- * The row key of the identity, and the prefix for the row keys of fences. They begin with '~',
- * which sorts after the keys of all entries.
- */
-export const IDENTITY_ROW = '~identity'
-export const FENCE_ROW = '~fence '
-
-/** Runs a database operation, and converts any failure into a `storage-failed` error. */
-export async function attempt<Result>(
-  database: 'IndexedDB' | 'SQLite',
-  work: () => Result | Promise<Result>,
-): Promise<Result> {
-  try {
-    return await work()
-  } catch (cause) {
-    throw new WaypostError('storage-failed', `${database} failed: ${String(cause)}`, { cause })
-  }
-}
-
-/** Tells the database's owner that it has been deleted, and returns the error to throw. */
-export function reportEviction(database: Database): WaypostError {
-  const error = identityError('storage-evicted', 'the data stored on this device has been deleted')
-  database.onEvicted?.(error)
-  return error
-}
-
-/** A fencing token. Only the latest token of each name may write. See `Storage.fence`. */
-export interface Fence {
-  readonly name: string
-  readonly token: string
-}
-
-/** Where identities are stored: in a browser's IndexedDB, or in a directory under Node. */
-export interface Device {
-  /** The location for error messages, such as "in this browser" or "in /a/directory". */
-  readonly where: string
-  /** True if keys must be extractable, because they are written to a file. */
-  readonly extractable: boolean
-  names(): Promise<readonly string[]>
-  /** Opens the database of this name, or creates it. */
-  open(name: string): Promise<Database>
-  /** Deletes the database, even if other tabs are using it. */
-  erase(name: string): Promise<void>
-}
-
-export interface Row {
-  readonly rowKey: string
-  readonly bytes: Uint8Array
-}
+import type { Database, Fence } from './database.ts'
+import type { Changes, EntryRange, LockOptions, Storage, StorageEntry } from './storage.ts'
 
 /**
  * Opens the encrypted storage. Closing it waits for pending commits, releases all locks and closes

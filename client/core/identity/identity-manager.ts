@@ -12,20 +12,12 @@ import { newSecrets } from '../../../protocol/core/identity/storage/identity-rec
 import type { Identities, IdentitySecret, PersistentIdentity, SignOutOptions } from '../api.ts'
 import { checkOptions } from '../base/options.ts'
 import type { IdentityChoice } from '../base/types.ts'
+import { announce, signedOutError, watchEnd } from './announcements.ts'
 import { checkIdentityChoice, checkName } from './argument-checks.ts'
-import type { Database, Device, StoredIdentity } from './encrypted-storage.ts'
+import type { Database, Device, StoredIdentity } from './database.ts'
 import type { IdentityLifecycle, ManagedClient, OpenIdentity } from './identity.ts'
 import { exportBackup, importBackup } from './identity-backup.ts'
-import {
-  announce,
-  attemptAtEdge,
-  FORMER,
-  OUTDATED,
-  signedOutError,
-  storageOfKey,
-  waitUntilSent,
-  watchEnd,
-} from './identity-lifecycle.ts'
+import { FORMER, OUTDATED, storageOfKey } from './identity-lifecycle.ts'
 import { exchangeRoot, replace, SECRET_LOCK, successors } from './identity-replacement.ts'
 import { rootFromSecret } from './identity-secret.ts'
 import {
@@ -41,6 +33,7 @@ import {
   wipe,
   withUnlocked,
 } from './stored-identity.ts'
+import { attemptAtEdge, waitUntilSent } from './unsent-work.ts'
 
 /**
  * Opens an identity for connect(). Creates it if this name is new, and derives it again if the edge

@@ -8,17 +8,10 @@ import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import type { IdentitySecret } from '../api.ts'
-import type { Database, StoredIdentity } from './encrypted-storage.ts'
+import { announce, replacedError } from './announcements.ts'
+import type { Database, StoredIdentity } from './database.ts'
 import type { OpenIdentity } from './identity.ts'
-import {
-  ATTEMPTED,
-  announce,
-  FIRST,
-  FORMER,
-  leftoverDeletions,
-  OUTDATED,
-  replacedError,
-} from './identity-lifecycle.ts'
+import { ATTEMPTED, FIRST, FORMER, leftoverDeletions, OUTDATED } from './identity-lifecycle.ts'
 import { rootFromSecret } from './identity-secret.ts'
 import type { Storage } from './storage.ts'
 import {

@@ -54,24 +54,7 @@ async function callSecret(source: IdentitySecret): Promise<unknown> {
   let answer: unknown
   try {
     answer = await source()
-
-    if (!(answer instanceof Response)) {
-      return answer
-    }
-
-    if (answer.ok) {
-      return await answer.text()
-    }
-
-    void answer.body?.cancel().catch(() => {}) // Frees the connection. Only the status is reported.
-
-    if (answer.status !== 401 && answer.status !== 403) {
-      throw new Error(`status ${answer.status}`)
-    }
-
-    throw new WaypostError('not-allowed', `secret() was refused with status ${answer.status}`, {
-      hint: 'Sign in again.',
-    })
+    return answer instanceof Response ? await readSecret(answer) : answer
   } catch (cause) {
     if (cause instanceof WaypostError) {
       throw cause
@@ -86,4 +69,21 @@ async function callSecret(source: IdentitySecret): Promise<unknown> {
     const options = isTemporary ? { cause, retryAfterMs: RETRY_MS } : { cause }
     throw identityError('secret-failed', `secret() failed: ${why}`, options)
   }
+}
+
+async function readSecret(response: Response): Promise<string> {
+  const { ok, status } = response
+  if (ok) {
+    return response.text()
+  }
+
+  void response.body?.cancel().catch(() => {}) // Frees the connection. Only the status is reported.
+
+  if (status !== 401 && status !== 403) {
+    throw new Error(`status ${status}`)
+  }
+
+  throw new WaypostError('not-allowed', `secret() was refused with status ${status}`, {
+    hint: 'Sign in again.',
+  })
 }

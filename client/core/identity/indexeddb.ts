@@ -21,7 +21,7 @@ import {
   type Row,
   reportEviction,
   type StoredIdentity,
-} from './encrypted-storage.ts'
+} from './database.ts'
 import type { LockOptions } from './storage.ts'
 
 const PREFIX = 'waypost identity '

@@ -8,11 +8,10 @@
 //
 // Node's modules are taken from `process`, so that bundlers for web pages have nothing to resolve.
 
-import { concat, Reader, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { PEER_ID_BYTES } from '../../../protocol/core/identity/peer-id.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import {
   attempt,
@@ -24,12 +23,12 @@ import {
   type Row,
   reportEviction,
   type StoredIdentity,
-} from './encrypted-storage.ts'
+} from './database.ts'
+import { decodeIdentity, encodeIdentity } from './identity-row.ts'
 import type { Connection, Files, Process, Sqlite } from './node-modules.ts'
 import type { Processes } from './storage.ts'
 
 const SUFFIX = '.sqlite'
-const KEY_BYTES = 32
 /** How long a call waits for the transaction of another process. */
 const BUSY_TIMEOUT_MS = 5_000
 /** How often a process retries a lock that another process holds. */
@@ -255,17 +254,17 @@ class SqliteDatabase implements Database {
    * Moves the write-ahead log into the database and truncates it. Returns `busy` if another
    * connection prevents that.
    */
-  #purgeLog(): 'busy' | undefined {
+  #purgeLog(): 'purged' | 'busy' | 'failed' {
     this.#purgeAlarm?.cancel()
     this.#purgeAlarm = undefined
 
     try {
       const [result] = this.#connection.prepare('PRAGMA wal_checkpoint(TRUNCATE)').all()
-      return (result as { readonly busy: number }).busy ? 'busy' : undefined
+      return (result as { readonly busy: number }).busy ? 'busy' : 'purged'
     } catch {
       // The log still holds every commit. The next write reports a failing disk to its caller, or
       // else tries this again.
-      return undefined
+      return 'failed'
     }
   }
 
@@ -345,41 +344,6 @@ class SqliteDatabase implements Database {
     }
 
     this.#connection.close()
-  }
-}
-
-/** The layout is a byte for `locked`, the id, the AES key, and the encrypted secrets. */
-export async function encodeIdentity(
-  subtle: Subtle,
-  { id, locked, sealed, key }: StoredIdentity,
-): Promise<Uint8Array> {
-  const raw = await subtle.exportKey('raw', key)
-  if (!(raw instanceof ArrayBuffer)) {
-    throw new TypeError('a raw key must be bytes')
-  }
-
-  return concat([Uint8Array.of(locked ? 1 : 0), id, new Uint8Array(raw), sealed])
-}
-
-export async function decodeIdentity(
-  subtle: Subtle,
-  bytes: Uint8Array,
-): Promise<StoredIdentity | 'damaged'> {
-  if (bytes.length < 1 + PEER_ID_BYTES + KEY_BYTES) {
-    return 'damaged'
-  }
-
-  const reader = new Reader(bytes)
-  const locked = reader.u8()
-  const id = reader.bytes(PEER_ID_BYTES)
-  const key = reader.bytes(KEY_BYTES)
-  const algorithm = { name: 'AES-GCM' }
-
-  return {
-    id,
-    locked: locked === 1,
-    key: await subtle.importKey('raw', key, algorithm, false, ['encrypt', 'decrypt']),
-    sealed: reader.rest(),
   }
 }
 

@@ -22,13 +22,9 @@ import {
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import { subtleFor } from '../base/platform.ts'
 import { checkDirectory } from './argument-checks.ts'
+import type { Database, Device, StoredIdentity } from './database.ts'
 import { withDeviceSession } from './device-session.ts'
-import {
-  type Database,
-  type Device,
-  encryptedStorage,
-  type StoredIdentity,
-} from './encrypted-storage.ts'
+import { encryptedStorage } from './encrypted-storage.ts'
 import { type Identity, openSuite, withSession } from './identity.ts'
 import { storageOfKey } from './identity-lifecycle.ts'
 import { browserDevice } from './indexeddb.ts'

@@ -153,6 +153,7 @@ export class DirectConnections {
       return notDirect
     }
 
+    // A blocked peer gets the same answer as one for which we have no space.
     const isFull = this.#isAtLimit(link) && this.#findReplaceable(link) === undefined
     return isFull || links.blocked.has(link.id) ? 'too-many' : undefined
   }

@@ -6,101 +6,16 @@
 // our internet provider for the statistics of direct connection attempts.
 
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
-import {
-  ATTEMPT_REPORTS_MAX,
-  PROBE_TIMEOUT_MS,
-  PROBE_VALID_MS,
-} from '../../../protocol/core/webrtc/paths/limits.ts'
-import {
-  type Candidate,
-  type Gathered,
-  inferNatType,
-  type NatType,
-  stunUrls,
-} from '../../../protocol/core/webrtc/paths/nat.ts'
+import { ATTEMPT_REPORTS_MAX, PROBE_VALID_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
+import { inferNatType, type NatType, stunUrls } from '../../../protocol/core/webrtc/paths/nat.ts'
 import { attemptKind, type Profile } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { nowMs } from '../base/clock.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { Edges } from '../edge/edges.ts'
 import type { Connector } from './direct-path.ts'
+import { gather, timeTurnServer } from './ice-probes.ts'
 import type { IceServers } from './ice-servers.ts'
-
-/** Queries STUN servers for our addresses. Rejects if the browser cannot create a connection. */
-export async function gather(servers: readonly IceServer[]): Promise<Gathered> {
-  const urls = stunUrls(servers)
-  const candidates: Candidate[] = []
-  let errors = 0
-
-  const collect = (connection: RTCPeerConnection, done: () => void) => {
-    // On a network without IPv6, Chromium 156 reports an IPv6 lookup error for every server,
-    // although they all answer over IPv4.
-    connection.onicecandidateerror = ({ address }) => {
-      if (!address?.includes(':')) {
-        errors++
-      }
-    }
-
-    connection.onicecandidate = ({ candidate }) => {
-      if (candidate === null) {
-        return done()
-      }
-
-      const { type, address, port, foundation } = candidate
-      if (type && address && port) {
-        candidates.push({ type, address, port, foundation: foundation ?? '' })
-      }
-    }
-  }
-
-  const durationMs = urls.length > 0 ? await probe({ iceServers: [{ urls }] }, collect) : undefined
-  return { candidates, finished: durationMs !== undefined, errors, servers: urls.length }
-}
-
-/**
- * Measures how long a TURN server takes to allocate a port. Over UDP, an allocation takes two round
- * trips. Resolves to undefined if the allocation fails.
- */
-function timeTurnServer(server: IceServer): Promise<number | undefined> {
-  const iceServers = [server as RTCIceServer]
-  const timing = probe({ iceServers, iceTransportPolicy: 'relay' }, (connection, done) => {
-    connection.onicecandidate = ({ candidate }) => {
-      if (candidate?.type === 'relay') {
-        done()
-      }
-    }
-  })
-
-  return timing.catch(() => undefined)
-}
-
-/**
- * Gathers ICE candidates on a connection without a peer. Resolves to the time until `watch` calls
- * `done`, or to undefined after the timeout.
- */
-async function probe(
-  configuration: RTCConfiguration,
-  watch: (connection: RTCPeerConnection, done: () => void) => void,
-): Promise<number | undefined> {
-  const connection = new RTCPeerConnection(configuration)
-  const { promise, resolve } = Promise.withResolvers<number | undefined>()
-  let timer: ReturnType<typeof setTimeout> | undefined
-
-  try {
-    watch(connection, () => resolve(performance.now()))
-    connection.createDataChannel('probe')
-    await connection.setLocalDescription()
-
-    const startedAtMs = performance.now()
-    timer = setTimeout(resolve, PROBE_TIMEOUT_MS, undefined)
-
-    const doneAtMs = await promise
-    return doneAtMs && Math.round(doneAtMs - startedAtMs)
-  } finally {
-    clearTimeout(timer)
-    connection.close()
-  }
-}
 
 interface Measurement<Value> {
   readonly atMs: number

@@ -132,23 +132,23 @@ export class Negotiation {
   signalled(payload: Uint8Array): void {
     if (isBindingMessage(payload)) {
       this.#bound?.dispatch({ kind: 'received', bytes: payload.slice(), via: 'signal' })
-      return
+    } else if (payload[0] === PROFILE_SIGNAL) {
+      this.#receiveProfile(payload)
+    } else {
+      this.#receiveFrame(payload)
     }
+  }
 
-    // If we would decline this peer's offer, we must not send it any information about our network.
-    const isDeclined = !this.isConnecting && this.#config.declineReason() !== undefined
-    if (payload[0] === PROFILE_SIGNAL) {
-      if (!isDeclined) {
-        this.#receiveProfile(payload)
-      }
+  /** If we would decline this peer's offer, we must not tell it anything about our network. */
+  get #wouldDecline(): boolean {
+    return !this.isConnecting && this.#config.declineReason() !== undefined
+  }
 
-      return
-    }
-
+  #receiveFrame(payload: Uint8Array): void {
     const frame = tryDecode(payload)
     // The machine itself declines unwanted offers. We filter out those that we cannot use, or that
     // are unlikely to succeed.
-    if (frame?.kind === 'offer' && !isDeclined) {
+    if (frame?.kind === 'offer' && !this.#wouldDecline) {
       if (!this.#connector.accepts(frame.sdp)) {
         return this.#link.signal(
           encode({ kind: 'decline', connection: frame.connection, reason: 'no-webrtc' }),
@@ -172,6 +172,10 @@ export class Negotiation {
   }
 
   #receiveProfile(payload: Uint8Array): void {
+    if (this.#wouldDecline) {
+      return
+    }
+
     const profile = decodeProfile(payload)
     if (profile === undefined) {
       this.#link.dropped('malformed')

@@ -52,8 +52,8 @@ export class ProfileExchange {
   #turnState: 'unmeasured' | 'timing' | 'chosen' = 'unmeasured'
   /** Whether the first attempt succeeded. Undefined until it has ended. */
   #hasFirstAttemptOpened: boolean | undefined
-  #wasOpen = false
-  #hasSent = false
+  #hasEverOpened = false
+  #hasSentProfile = false
   /** The NAT type in our latest profile. */
   #sentNat: Profile['nat']
   /** Set while the first NAT measurement is being put off. */
@@ -102,7 +102,7 @@ export class ProfileExchange {
   /** Called when an attempt has ended. `opened` is true if it has succeeded. */
   ended(opened: boolean): void {
     this.#hasFirstAttemptOpened ??= opened
-    this.#wasOpen ||= opened
+    this.#hasEverOpened ||= opened
 
     if (!opened) {
       this.turnServer = undefined // The server may be down.
@@ -149,13 +149,15 @@ export class ProfileExchange {
    * connected before always try again.
    */
   skipIfUnlikely(): boolean {
+    if (this.#hasEverOpened) {
+      return false
+    }
+
     // Either side may skip an attempt that cannot work. The leading side also skips those that
     // rarely work according to the edge's statistics.
     const usesStatistics = this.#listener.leads && !this.#triesUnlikelyAttempts
     const rarelyWorking = usesStatistics ? this.#network.rarelyWorkingKinds : []
-    const reason = this.#wasOpen
-      ? undefined
-      : skipReason(this.#network.profile, this.#peerProfile, rarelyWorking)
+    const reason = skipReason(this.#network.profile, this.#peerProfile, rarelyWorking)
     if (reason === undefined) {
       return false
     }
@@ -221,11 +223,11 @@ export class ProfileExchange {
     // A profile that says nothing is normally not sent. But after a change of network, it has to
     // replace the outdated one that the peer has from us.
     const isEmpty = own.site === undefined && this.#turnScores === undefined
-    if (!isEmpty || this.#hasSent) {
+    if (!isEmpty || this.#hasSentProfile) {
       this.#listener.signal(encodeProfile(profile))
     }
 
-    this.#hasSent ||= !isEmpty
+    this.#hasSentProfile ||= !isEmpty
     this.#sentNat = own.nat
   }
 }

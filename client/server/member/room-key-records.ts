@@ -1,10 +1,11 @@
-// The records that room-keys.ts stores, and their storage keys.
+// The records that room-keys.ts stores, their storage keys, and the queries for them.
 //
 // A *holder* is a user who has been given the key of a room's document. An *intent* is a rotation
 // of that key which has been decided but not yet finished.
 
-import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
-import type { KeyHolder } from '../../../protocol/server/key-holders.ts'
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { isObsolete, type KeyHolder } from '../../../protocol/server/key-holders.ts'
+import { type MemberStore, readValue } from '../../../protocol/server/member.ts'
 import type { RoomEpoch } from '../../documents/room-admin.ts'
 
 export type Changes = Map<string, Uint8Array | undefined>
@@ -30,28 +31,111 @@ export interface Intent {
  * Records the restore from a backup that we have last dealt with. If the storage's `restoreId`
  * differs, our records of holders may be incomplete.
  */
-export interface Completeness {
+interface Completeness {
   readonly restoreId: string
 }
 
 /** Where the search for obsolete records of holders continues. */
-export interface Sweep {
+interface Sweep {
   readonly fromKey: string
 }
 
+/**
+ * Whenever we record a new holder, we check this many existing records and delete the obsolete
+ * ones, so that they cannot pile up.
+ */
+const SWEPT_PER_HOLDER = 8
+
 export const COMPLETENESS = 'room-keys/completeness'
-export const SWEEP = 'room-keys/sweep'
-export const HOLDERS = 'room-keys/holders/'
-export const ROOMS = 'room-keys/rooms/'
-export const INTENTS = 'room-keys/intents/'
+const SWEEP = 'room-keys/sweep'
+const HOLDERS = 'room-keys/holders/'
+const ROOMS = 'room-keys/rooms/'
+const INTENTS = 'room-keys/intents/'
 
 export const intentKey = (room: string) => INTENTS + room
 export const roomRowKey = (room: string) => ROOMS + room
 // The user id is quoted as JSON, so that no user's folder is a prefix of another's, even if an id
 // contains a slash.
-export const holderFolder = (userId: string) => `${HOLDERS}${JSON.stringify(userId)}/`
+const holderFolder = (userId: string) => `${HOLDERS}${JSON.stringify(userId)}/`
 export const holderKey = (userId: string, room: string) => holderFolder(userId) + room
 // Returns the first key after all keys in a folder, by replacing its final '/' with the next
 // character, '0'.
-export const folderEnd = (folder: string) => `${folder.slice(0, -1)}0`
+const folderEnd = (folder: string) => `${folder.slice(0, -1)}0`
 export const encodeRow = (row: object) => encodeCbor([row], "a record of a room's key")
+
+export class RoomKeyRecords {
+  readonly #store: MemberStore
+
+  constructor(store: MemberStore) {
+    this.#store = store
+  }
+
+  /** The restore from a backup that we have last dealt with. */
+  get restoreId(): string | undefined {
+    return this.#readRow<Completeness>(COMPLETENESS)?.restoreId
+  }
+
+  room(room: string): RoomRow | undefined {
+    return this.#readRow(roomRowKey(room))
+  }
+
+  roomNames(): string[] {
+    return this.#entriesIn(ROOMS).map(({ key }) => key.slice(ROOMS.length))
+  }
+
+  intent(room: string): Intent | undefined {
+    return this.#readRow(intentKey(room))
+  }
+
+  intents(): Intent[] {
+    return this.#listRows(INTENTS)
+  }
+
+  holder(userId: string, room: string): HolderRow | undefined {
+    return this.#readRow(holderKey(userId, room))
+  }
+
+  /** Returns the user's records in all rooms, or only in one. */
+  holders(userId: string, onlyRoom?: string): HolderRow[] {
+    if (onlyRoom === undefined) {
+      return this.#listRows(holderFolder(userId))
+    }
+
+    const holder = this.holder(userId, onlyRoom)
+    return holder === undefined ? [] : [holder]
+  }
+
+  /** Returns the changes that delete the obsolete ones among the next few records of holders. */
+  planSweep(nowMs: number): Changes {
+    const { fromKey } = this.#readRow<Sweep>(SWEEP) ?? { fromKey: HOLDERS }
+    const entries = this.#store.read(fromKey, folderEnd(HOLDERS), SWEPT_PER_HOLDER + 1)
+
+    const changes: Changes = new Map()
+    for (const { key, bytes } of entries.slice(0, SWEPT_PER_HOLDER)) {
+      const holder = decodeCbor(bytes)[0] as HolderRow
+      if (isObsolete(holder, this.room(holder.room)?.generation, nowMs)) {
+        changes.set(key, undefined)
+      }
+    }
+
+    const nextKey = entries[SWEPT_PER_HOLDER]?.key ?? HOLDERS
+    if (nextKey !== fromKey) {
+      changes.set(SWEEP, encodeRow({ fromKey: nextKey }))
+    }
+
+    return changes
+  }
+
+  #readRow<Row>(key: string): Row | undefined {
+    const bytes = readValue(this.#store, key)
+    return bytes && (decodeCbor(bytes)[0] as Row)
+  }
+
+  #listRows<Row>(folder: string): Row[] {
+    return this.#entriesIn(folder).map(({ bytes }) => decodeCbor(bytes)[0] as Row)
+  }
+
+  #entriesIn(folder: string) {
+    return this.#store.read(folder, folderEnd(folder))
+  }
+}

@@ -13,7 +13,6 @@
 // After the storage has been lost or restored from a backup, anyone may have a key without being on
 // record. All rooms are then rotated once, and no revocation resolves before that.
 
-import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { GroupRole } from '../../../protocol/documents/entry.ts'
@@ -25,29 +24,20 @@ import {
   afterChange,
   afterGrant,
   grantWaitMs,
-  isObsolete,
   mustPayForRotation,
 } from '../../../protocol/server/key-holders.ts'
-import { type MemberStore, readValue, type Safeguard } from '../../../protocol/server/member.ts'
+import type { MemberStore, Safeguard } from '../../../protocol/server/member.ts'
 import type { RoomEpoch, RoomRoster } from '../../documents/room-admin.ts'
 import {
   type Changes,
   COMPLETENESS,
-  type Completeness,
   encodeRow,
-  folderEnd,
-  HOLDERS,
   type HolderRow,
-  holderFolder,
   holderKey,
-  INTENTS,
   type Intent,
   intentKey,
-  ROOMS,
-  type RoomRow,
+  RoomKeyRecords,
   roomRowKey,
-  SWEEP,
-  type Sweep,
 } from './room-key-records.ts'
 
 /** Each rotation holds a roster in memory, and a socket. */
@@ -64,11 +54,6 @@ export const ROTATION_RETRY_MS = 30_000
  * often.
  */
 const REREAD_INTERVAL_MS = 10_000
-/**
- * Whenever we record a new holder, we check this many existing records and delete the obsolete
- * ones, so that they cannot pile up.
- */
-const SWEPT_PER_HOLDER = 8
 
 export interface RoomKeyPorts {
   readonly store: MemberStore
@@ -83,11 +68,13 @@ export interface RoomKeyPorts {
 
 export class RoomKeys {
   readonly #ports: RoomKeyPorts
+  readonly #records: RoomKeyRecords
   /** The last task of each room that has any. */
   readonly #lastTasks = new Map<string, Promise<unknown>>()
 
   constructor(ports: RoomKeyPorts) {
     this.#ports = ports
+    this.#records = new RoomKeyRecords(ports.store)
   }
 
   /**
@@ -101,7 +88,7 @@ export class RoomKeys {
     return this.#runExclusively(room, async () => {
       await this.#invalidateKeysIfRestored()
 
-      if (!isPaid && this.#readRow(roomRowKey(room)) === undefined) {
+      if (!isPaid && this.#records.room(room) === undefined) {
         return { due: 'room' }
       }
 
@@ -118,7 +105,7 @@ export class RoomKeys {
       const name = { generation: epoch.generation, role }
 
       if (userId !== undefined) {
-        const holder = this.#readRow<HolderRow>(holderKey(userId, room))
+        const holder = this.#records.holder(userId, room)
         if (!isPaid && mustPayForRotation(holder, epoch.generation)) {
           return { due: 'rotation' }
         }
@@ -139,7 +126,7 @@ export class RoomKeys {
     await this.#invalidateKeysIfRestored()
 
     // The user may also have the key of any room whose holders we do not know.
-    const uncertain = this.#listRows<Intent>(INTENTS).filter((intent) => intent.hasUnknownHolders)
+    const uncertain = this.#records.intents().filter((intent) => intent.hasUnknownHolders)
     const dueRooms = this.#recordChange(userId, end)
     const rooms = [...new Set([...dueRooms, ...uncertain.map(({ room }) => room)])]
 
@@ -159,7 +146,7 @@ export class RoomKeys {
    */
   retire(room: string, remove: () => Promise<void>): Promise<void> {
     return this.#runExclusively(room, async () => {
-      const known = this.#readRow<RoomRow>(roomRowKey(room))
+      const known = this.#records.room(room)
       if (known !== undefined) {
         this.#ports.store.write(new Map([[roomRowKey(room), encodeRow({ ...known, roles: [] })]]))
       }
@@ -185,7 +172,7 @@ export class RoomKeys {
 
   /** Finishes the rotations that were postponed or interrupted. */
   async rotateDue(): Promise<void> {
-    const intents = this.#listRows<Intent>(INTENTS)
+    const intents = this.#records.intents()
     this.#scheduleWakeUp(intents)
 
     const due = intents.filter(({ atMs }) => atMs <= this.#ports.nowMs())
@@ -197,7 +184,7 @@ export class RoomKeys {
   /** Makes a rotation of every room due, if the records are new or come from a backup. */
   async #invalidateKeysIfRestored(): Promise<void> {
     const { store, safeguard, restoreId } = this.#ports
-    const isComplete = () => this.#readRow<Completeness>(COMPLETENESS)?.restoreId === restoreId
+    const isComplete = () => this.#records.restoreId === restoreId
     if (isComplete()) {
       return
     }
@@ -208,7 +195,7 @@ export class RoomKeys {
       return
     }
 
-    const known = this.#entriesIn(ROOMS).map(({ key }) => key.slice(ROOMS.length))
+    const known = this.#records.roomNames()
     const atMs = this.#ports.nowMs()
     const intents = [...safeguarded, ...known].map((room) => ({
       room,
@@ -224,7 +211,7 @@ export class RoomKeys {
   }
 
   #checkRate(userId: string, room: string): void {
-    const holder = this.#readRow<HolderRow>(holderKey(userId, room))
+    const holder = this.#records.holder(userId, room)
     const retryAfterMs = grantWaitMs(holder, this.#ports.nowMs())
     if (retryAfterMs > 0) {
       const message = "this user has caused too many rotations of the room's key"
@@ -243,7 +230,8 @@ export class RoomKeys {
       return
     }
 
-    const changes: Changes = before === undefined ? this.#sweepHolders() : new Map()
+    const isNewHolder = before === undefined
+    const changes: Changes = isNewHolder ? this.#records.planSweep(this.#ports.nowMs()) : new Map()
     changes.set(holderKey(userId, room), encodeRow({ ...holder, room }))
     this.#ports.store.write(changes)
   }
@@ -254,16 +242,16 @@ export class RoomKeys {
     const changes = new Map<string, Uint8Array>()
     const intents: Intent[] = []
 
-    for (const before of this.#holders(userId, onlyRoom)) {
+    for (const before of this.#records.holders(userId, onlyRoom)) {
       const { room } = before
-      const generation = this.#readRow<RoomRow>(roomRowKey(room))?.generation
+      const generation = this.#records.room(room)?.generation
       const { holder, rotateAtMs } = afterChange(before, change, generation, nowMs)
       if (holder !== before) {
         changes.set(holderKey(userId, room), encodeRow({ ...holder, room }))
       }
 
       if (rotateAtMs !== undefined) {
-        const earlier = this.#readRow<Intent>(intentKey(room))
+        const earlier = this.#records.intent(room)
         const intent = { ...earlier, room, atMs: Math.min(rotateAtMs, earlier?.atMs ?? Infinity) }
         intents.push(intent)
         changes.set(intentKey(room), encodeRow(intent))
@@ -277,38 +265,6 @@ export class RoomKeys {
     }
 
     return intents.filter(({ atMs }) => atMs <= nowMs).map(({ room }) => room)
-  }
-
-  #holders(userId: string, room: string | undefined): HolderRow[] {
-    if (room === undefined) {
-      return this.#listRows<HolderRow>(holderFolder(userId))
-    }
-
-    const holder = this.#readRow<HolderRow>(holderKey(userId, room))
-    return holder === undefined ? [] : [holder]
-  }
-
-  /** Returns the changes that delete the obsolete ones among the next few records of holders. */
-  #sweepHolders(): Changes {
-    const { store, nowMs } = this.#ports
-    const { fromKey } = this.#readRow<Sweep>(SWEEP) ?? { fromKey: HOLDERS }
-    const entries = store.read(fromKey, folderEnd(HOLDERS), SWEPT_PER_HOLDER + 1)
-
-    const changes: Changes = new Map()
-    for (const { key, bytes } of entries.slice(0, SWEPT_PER_HOLDER)) {
-      const holder = decodeCbor(bytes)[0] as HolderRow
-      const generation = this.#readRow<RoomRow>(roomRowKey(holder.room))?.generation
-      if (isObsolete(holder, generation, nowMs())) {
-        changes.set(key, undefined)
-      }
-    }
-
-    const nextKey = entries[SWEPT_PER_HOLDER]?.key ?? HOLDERS
-    if (nextKey !== fromKey) {
-      changes.set(SWEEP, encodeRow({ fromKey: nextKey }))
-    }
-
-    return changes
   }
 
   // ---- rotating ---------------------------------------------------------------------------------
@@ -367,7 +323,7 @@ export class RoomKeys {
   }
 
   #isDue(room: string): boolean {
-    const intent = this.#readRow<Intent>(intentKey(room))
+    const intent = this.#records.intent(room)
     return intent !== undefined && intent.atMs <= this.#ports.nowMs()
   }
 
@@ -376,7 +332,7 @@ export class RoomKeys {
    * members of a room can fetch the next key without our opening a socket to the document.
    */
   async #findEpoch({ room, role, denied }: JobInput<'grantRoomKey'>): Promise<RoomEpoch> {
-    const known = this.#readRow<RoomRow>(roomRowKey(room))
+    const known = this.#records.room(room)
     if (known === undefined || !known.roles.includes(role) || this.#isDue(room)) {
       return this.#syncRoster(room, role)
     }
@@ -391,7 +347,7 @@ export class RoomKeys {
   /** Reads the roster, rotates the keys if necessary, and then adds the role's group. */
   #syncRoster(room: string, role?: GroupRole): Promise<RoomEpoch> {
     return this.#ports.withRoster(room, async (roster) => {
-      const known = this.#readRow<RoomRow>(roomRowKey(room))
+      const known = this.#records.room(room)
 
       if (known === undefined) {
         await this.#ports.safeguard.addRoom(room)
@@ -431,20 +387,5 @@ export class RoomKeys {
         this.#lastTasks.delete(room)
       }
     }
-  }
-
-  // ---- storage ----------------------------------------------------------------------------------
-
-  #readRow<Row>(key: string): Row | undefined {
-    const bytes = readValue(this.#ports.store, key)
-    return bytes && (decodeCbor(bytes)[0] as Row)
-  }
-
-  #listRows<Row>(folder: string): Row[] {
-    return this.#entriesIn(folder).map(({ bytes }) => decodeCbor(bytes)[0] as Row)
-  }
-
-  #entriesIn(folder: string) {
-    return this.#ports.store.read(folder, folderEnd(folder))
   }
 }

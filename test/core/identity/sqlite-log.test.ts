@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import type { Device } from '../../../client/core/identity/encrypted-storage.ts'
+import type { Device } from '../../../client/core/identity/database.ts'
 import { nodeDevice } from '../../../client/core/identity/sqlite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 

@@ -1,0 +1,98 @@
+// Signing out deletes everything that an identity has stored on this device. This file first waits
+// until none of that is an edit or a message that exists nowhere else.
+
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
+import { nowMs } from '../base/clock.ts'
+import type { ManagedClient } from './identity.ts'
+import { type Storage, storageBelow } from './storage.ts'
+
+/**
+ * The default for how long `signOut()` waits for unsent work. An open document sends its edits
+ * within five seconds.
+ */
+const SIGN_OUT_WAIT_MS = 7_000
+const UNSENT_POLL_MS = 100
+/** How long `signOut()` waits for each of its optional steps at the edge. */
+const EDGE_WAIT_MS = 3_000
+
+/**
+ * Waits for a step that needs the edge, but goes on without it, because signing out must also work
+ * offline.
+ */
+export const attemptAtEdge = (step: Promise<unknown> | undefined, ms = EDGE_WAIT_MS) =>
+  withDeadline(Promise.allSettled([step]), ms, () => {})
+
+/**
+ * Resolves when the storage holds no edits or mail that exist only on this device. Rejects if some
+ * remain after the timeout.
+ */
+export async function waitUntilSent(
+  client: ManagedClient,
+  storage: Storage,
+  timeoutMs = SIGN_OUT_WAIT_MS,
+): Promise<void> {
+  const hooks = client.features?.extensions
+  const storageOf = (feature: string) =>
+    storageBelow(storage, `${feature}/${client.parts.network}/`)
+
+  // If this page has the mail feature, it describes the unsent mail. Otherwise, another page of the
+  // site may have left some. We cannot tell which of those messages were sent, so we count every
+  // stored one as unconfirmed.
+  const describeMail = async () => {
+    if (hooks?.describeUnsent !== undefined) {
+      return hooks.describeUnsent(storageOf)
+    }
+
+    const { length } = await storageOf('mail').list('plaintext/')
+    return length > 0 ? pluralize(length, 'unconfirmed message') : undefined
+  }
+
+  const deadlineMs = nowMs() + timeoutMs
+
+  // Make the features send what they have, and then poll the storage until nothing is left.
+  await Promise.all([
+    attemptAtEdge(hooks?.flush?.(), Math.min(EDGE_WAIT_MS, timeoutMs)),
+    attemptAtEdge(hooks?.flushReceipts?.(), timeoutMs),
+  ])
+
+  let unsent: string
+  do {
+    // The first pause lets the features store what the application did just before signing out.
+    await sleep(UNSENT_POLL_MS)
+
+    const edits = await describeUnsentEdits(storageOf('documents'))
+    const mail = await describeMail()
+    unsent = [...edits, mail].filter(Boolean).join(' and ')
+    if (unsent === '') {
+      return
+    }
+  } while (nowMs() < deadlineMs && !client.isClosed)
+
+  throw new WaypostError('unsent-work', `this device has not yet sent ${unsent}`, {
+    hint: 'Ask the user whether to wait for a connection, or to lose them with `signOut({ discardUnsent: true })`.',
+  })
+}
+
+/** Reads the documents' storage directly, because this page may not have loaded their code. */
+async function describeUnsentEdits(documents: Storage): Promise<string[]> {
+  const pending = await documents.list('pending/')
+
+  // A key with a '~' holds bookkeeping rather than an edit.
+  const edits = pending.filter(([key]) => !key.includes('~'))
+  const documentIds = new Set(edits.map(([key]) => key.split('/')[1]))
+
+  // A mail history is stored as a document, but the user does not know it as one.
+  const histories = await documents.list('history/')
+  const unsentHistories = histories.filter(([key]) => documentIds.has(key.split('/')[1]))
+  const editedCount = documentIds.size - unsentHistories.length
+
+  return [
+    ...(editedCount > 0 ? [`edits to ${pluralize(editedCount, 'document')}`] : []),
+    ...(unsentHistories.length > 0 ? ['changes to the message history'] : []),
+  ]
+}
+
+function pluralize(count: number, noun: string): string {
+  return `${count} ${noun}${count > 1 ? 's' : ''}`
+}

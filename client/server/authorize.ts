@@ -1,0 +1,188 @@
+// Implements `backend.authorize()`, the *login handler*, which answers a page's requests for a
+// token. Tokens and identity secrets are made here, so that IDENTITY_SECRET does not have to be in
+// the edge's Worker.
+//
+// A *login* is a session of the application, identified by the time at which it began. A *visit* is
+// one request of a page to the handler. We report each visit to the edge, which admits it unless
+// its login has ended.
+
+import { accessProblem } from '../../protocol/core/access/access.ts'
+import {
+  type LoginGrant,
+  type LoginRefusal,
+  type LoginRequest,
+  NEEDS_LOGIN_TIME,
+} from '../../protocol/core/access/login.ts'
+import { SECOND_MS } from '../../protocol/core/base/units.ts'
+import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
+import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/logins.ts'
+import { createIdentitySecret, createToken } from '../create-token.ts'
+import { checkAccess, checkKnownUsers, type LoginAccess, type Secrets } from './login-access.ts'
+import { NO_STORE, readRequest } from './login-request.ts'
+import { addUsers } from './member-calls.ts'
+import { signOutEverywhere } from './sign-out-everywhere.ts'
+import type { Transport } from './transport.ts'
+
+/** How often one login may ask the handler in this process. A page load asks once. */
+const LOGIN_RATE = { perSecond: 2, burst: 60 }
+const LIMITED_LOGINS_MAX = 10_000
+/**
+ * The lower rate limit for requests to replace the identity. Each one revokes the user's other
+ * logins again, in case the previous attempt was interrupted.
+ */
+const REPLACEMENT_RATE = { perSecond: 1 / 60, burst: 5 }
+const requestsByLogin = /* @__PURE__ */ new BucketTable(LIMITED_LOGINS_MAX)
+
+export async function authorize(
+  transport: Transport,
+  secrets: Secrets,
+  httpRequest: Request,
+  loginAccess: LoginAccess | null | undefined,
+): Promise<Response> {
+  // We take the token's date before anything is awaited. If the user is revoked during this call,
+  // the token is then older than the revocation, and the edge refuses it.
+  const nowMs = Date.now()
+
+  const parsed = await readRequest(httpRequest)
+  if (parsed.kind === 'refused') {
+    return parsed.response
+  }
+
+  if (loginAccess === undefined || loginAccess === null) {
+    return refuseLogin('ended')
+  }
+
+  const { request } = parsed
+  const { knownUsers, ...access } = loginAccess
+  checkAccess(access)
+  checkKnownUsers(knownUsers, secrets)
+
+  // The page names the user for whom it was opened. If someone else has logged in since, the page
+  // must not act on that login, for example by ending it. So we treat its request as a plain
+  // `connect`.
+  const { userId } = access
+  const isSameUser = (request.userId ?? userId) === userId
+  const { action, wantsSecret }: LoginRequest = isSameUser ? request : { action: 'connect' }
+
+  const loggedInAtMs = access.loggedInAt?.getTime()
+  const visit: Visit = { loggedInAtMs, wantsReplacement: action === 'replace', nowMs }
+
+  // A login can be ended only if the application says when it began.
+  const endsLogins = action !== 'connect' && action !== 'add-user'
+  if (endsLogins && loggedInAtMs === undefined) {
+    return refuseLogin('untracked')
+  }
+
+  // Each action has its own rate limit. A thief with the same cookie thus cannot prevent signing
+  // out by flooding us with other requests.
+  const bucket = JSON.stringify([transport.network, userId, loggedInAtMs, action])
+  const rate = action === 'replace' ? REPLACEMENT_RATE : LOGIN_RATE
+  const waitMs = requestsByLogin.takeOrWaitMs(bucket, rate, nowMs)
+  if (waitMs > 0) {
+    return tooManyRequests(waitMs)
+  }
+
+  const outcome = await transport.call<VisitOutcome>('visit', { userId, ...visit })
+  if (outcome.kind === 'refused') {
+    return refuseLogin(outcome.reason)
+  }
+
+  if (action === 'sign-out') {
+    await transport.call('sign-out', { userId, loggedInAtMs, nowMs })
+    return noContent()
+  }
+
+  if (action === 'sign-out-everywhere') {
+    await signOutEverywhere(transport, userId, { isByServer: false })
+    return noContent()
+  }
+
+  // The page wants to reach a user who has never logged in. If it may, we publish that user's keys.
+  const { missingUserId = '' } = request
+  if (action === 'add-user' && (await isKnownUser(knownUsers, missingUserId))) {
+    await addUsers({ transport, identitySecret: secrets.IDENTITY_SECRET }, [missingUserId])
+  }
+
+  const token = await createToken(secrets.TOKEN_SECRET ?? '', {
+    ...access,
+    networks: [transport.network],
+    issuedAt: new Date(nowMs),
+    mayReplaceIdentity: outcome.mayReplace,
+  })
+
+  const grant: LoginGrant = {
+    userId,
+    token,
+    id: outcome.id,
+    rooms: access.rooms,
+    documents: access.documents,
+    loggedInAtMs,
+    issuesSecrets: secrets.IDENTITY_SECRET !== undefined,
+  }
+
+  const secretFields = wantsSecret ? await deriveIdentitySecrets(secrets, userId, outcome) : {}
+  return Response.json({ ...grant, ...secretFields }, { headers: NO_STORE })
+}
+
+function noContent(): Response {
+  return new Response(null, { status: 204, headers: NO_STORE })
+}
+
+function tooManyRequests(waitMs: number): Response {
+  const headers = { ...NO_STORE, 'Retry-After': `${Math.ceil(waitMs / SECOND_MS)}` }
+  return Response.json({ message: 'too many requests from this login' }, { status: 429, headers })
+}
+
+/**
+ * Asks `knownUsers` about a user id. The id comes from a page and is untrusted, so we validate it
+ * before the application's function sees it.
+ */
+async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string) {
+  if (knownUsers === undefined || userId === '' || accessProblem({ userId }) !== undefined) {
+    return false
+  }
+
+  if (typeof knownUsers !== 'function') {
+    return knownUsers.includes(userId)
+  }
+
+  // We insist on a boolean. A function that returns a database query's rows by mistake would
+  // otherwise admit everyone, because even an empty array is truthy.
+  const isKnown: unknown = await knownUsers(userId)
+  if (typeof isKnown !== 'boolean') {
+    throw new TypeError('authorize: knownUsers must return true or false')
+  }
+
+  return isKnown
+}
+
+async function deriveIdentitySecrets(
+  { IDENTITY_SECRET }: Secrets,
+  userId: string,
+  { version, abandonedVersions }: Extract<VisitOutcome, { kind: 'admitted' }>,
+): Promise<Pick<LoginGrant, 'secret' | 'abandonedSecrets'>> {
+  if (IDENTITY_SECRET === undefined) {
+    return {}
+  }
+
+  const deriveSecret = (version: number) =>
+    createIdentitySecret(IDENTITY_SECRET, { userId, version })
+  return {
+    secret: await deriveSecret(version),
+    abandonedSecrets: await Promise.all(abandonedVersions.map(deriveSecret)),
+  }
+}
+
+const REFUSALS: Readonly<Record<VisitRefusal, LoginRefusal>> = {
+  ended: { message: 'nobody is logged in', hint: 'Show your login page.' },
+  'not-recent': {
+    message: 'only a login of the last ten minutes can replace the identity',
+    hint: 'Ask the user to log in again, and then repeat the call.',
+  },
+  untracked: { message: 'the server did not say when this login began', hint: NEEDS_LOGIN_TIME },
+}
+
+function refuseLogin(reason: VisitRefusal): Response {
+  const status = reason === 'ended' ? 401 : 403
+  return Response.json(REFUSALS[reason], { status, headers: NO_STORE })
+}
