@@ -743,7 +743,10 @@ export class LogSync {
       // So `token-expired` is worth another attempt.
       const isRefused = error.code === 'not-allowed' && error.cause !== 'token-expired'
       const isPermanent =
-        isRefused || error.code === 'deleted' || error.reason === 'identity-replaced'
+        isRefused ||
+        error.code === 'deleted' ||
+        error.code === 'version-mismatch' ||
+        error.reason === 'identity-replaced'
       const waitMs = backoffMs(this.#keyRequestCount - 1, RESTART_MS, DOCUMENT_RETRY_MS)
 
       return this.#pause('refused', { error, isPermanent }, waitMs)
