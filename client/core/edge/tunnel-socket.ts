@@ -49,7 +49,7 @@ export class TunnelSocket {
     }
 
     if ('key' in event) {
-      // The edge has opened its end. If the owner has closed the socket meanwhile, it stays closing.
+      // The edge has opened its end. A socket that the owner has closed meanwhile stays closing.
       this.readyState = this.isWanted ? WebSocket.OPEN : WebSocket.CLOSING
     } else if ('message' in event) {
       const { message } = event

@@ -1,5 +1,5 @@
-// Queries STUN and TURN servers from a browser. A page cannot send UDP itself, so each probe creates
-// an RTCPeerConnection without a peer, and watches the ICE candidates that it gathers.
+// Queries STUN and TURN servers from a browser. A page cannot send UDP itself, so each probe
+// creates an RTCPeerConnection without a peer, and watches the ICE candidates that it gathers.
 
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import { PROBE_TIMEOUT_MS } from '../../../protocol/core/webrtc/paths/limits.ts'

@@ -5,7 +5,7 @@
 //
 // - Each socket has at most one request in flight, so its events arrive in order.
 // - Only a rate-limited request is repeated, because it has had no effect. Repeating any other
-//   could deliver its events twice, so we end the tunnel instead, and the sockets' owners reconnect.
+//   could deliver its events twice, so we end the tunnel instead, and the sockets reconnect.
 
 import type { Machine } from '../../base/machine-interface.ts'
 import { NEVER } from '../../base/units.ts'

@@ -1,5 +1,5 @@
-// The edge for simulations of the core, which has only rooms. This file is bundled with the product,
-// and its exports are an `EdgeCode` (workerd.ts). A feature adds to `routes` and `objects`.
+// The edge for simulations of the core, which has only rooms. This file is bundled with the
+// product, and its exports are an `EdgeCode` (workerd.ts). Features add to `routes` and `objects`.
 
 import { SignalingRoom } from '../../../../durable-objects/core/signaling-room.ts'
 import { checkRoute } from '../../../../workers/core/edge.ts'
