@@ -171,7 +171,9 @@ describe('a component', () => {
     await page.route('**/secret', async (route) => route.fulfill({ body: await secretOf(userId) }))
 
     // The hook does not retry a refusal, so only the end of the outage can load the list.
-    await page.route(/v1\/devices/, (route) => route.fulfill({ status: 403, json: {} }))
+    await page.route(/v1\/devices/, (route) =>
+      route.fulfill({ status: 403, json: { error: { code: 'not-allowed' } } }),
+    )
     await render('Devices', userId)
     await shows('true failed')
     await page.context().setOffline(true)

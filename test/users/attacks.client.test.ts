@@ -148,7 +148,7 @@ it('binds a verified user to the pinned key, whatever the edge says in a room', 
   const realFetch = fetch
   vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) =>
     String(url).includes(`userId=${bobId}`)
-      ? new Response('', { status: 403 })
+      ? Response.json({ error: { code: 'not-allowed' } }, { status: 403 })
       : realFetch(url, init),
   )
 

@@ -87,15 +87,13 @@ export function responseError(
     return new WaypostError(routeError.code, problem, { ...options, hint: routeError.hint })
   }
 
-  return refusalError(routeError?.code ?? defaultCode(status, code), problem, options)
-}
-
-function defaultCode(status: number, edgeCode: string | undefined): ErrorCode {
-  // A response without a code comes from something in front of the edge, which may go away.
-  if (edgeCode === undefined || isTemporaryStatus(status)) {
-    return 'edge-unreachable'
+  // A response without the edge's error comes from something in front of it, which may go away.
+  const isFromEdge = (code ?? message) !== undefined
+  if (!isFromEdge || isTemporaryStatus(status)) {
+    return refusalError(routeError?.code ?? 'edge-unreachable', problem, options)
   }
 
   // The edge answers `not-found` if it has no such route.
-  return edgeCode === 'not-found' ? 'version-mismatch' : 'not-allowed'
+  const defaultCode = code === 'not-found' ? 'version-mismatch' : 'not-allowed'
+  return refusalError(routeError?.code ?? defaultCode, problem, options)
 }
