@@ -4,5 +4,6 @@ import { TopicRelay } from '../../durable-objects/topics/topic-relay.ts'
 import { topics } from '../../workers/topics/index.ts'
 import { objects, routes } from '../sim/clients/entries/core.edge.ts'
 
-Object.assign(routes, topics.routes)
-Object.assign(objects, { TOPIC_RELAYS: TopicRelay })
+// The results are exported because the bundler drops a module of which nothing is used.
+export const routesWithTopics = Object.assign(routes, topics.routes)
+export const objectsWithTopics = Object.assign(objects, { TOPIC_RELAYS: TopicRelay })
