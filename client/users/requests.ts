@@ -43,12 +43,7 @@ export async function request<Body>(
       return (await response.json()) as Body
     }
 
-    const { code, message = `status ${response.status}` } = await readEdgeError(response)
-    if (code === 'identity-replaced' || code === 'device-removed') {
-      throw identityError(code, message, { cause: code })
-    }
-
-    throw responseError(edge.url, response.status, await response.text(), REFUSALS)
+    throw await refusalToError(edge, response)
   } catch (cause) {
     if (cause instanceof WaypostError) {
       throw cause
@@ -56,4 +51,13 @@ export async function request<Body>(
 
     throw new WaypostError('edge-unreachable', `no answer from ${edge.url.origin}`, { cause })
   }
+}
+
+async function refusalToError(edge: EdgeAccess, response: Response): Promise<WaypostError> {
+  const { code, message = `status ${response.status}` } = await readEdgeError(response)
+  if (code === 'identity-replaced' || code === 'device-removed') {
+    return identityError(code, message, { cause: code })
+  }
+
+  return responseError(edge.url, response.status, await response.text(), REFUSALS)
 }

@@ -71,7 +71,11 @@ export type AckOutcome =
 
 export type InboxInput =
   | { readonly kind: 'arrived'; readonly arrivals: readonly Arrival[] }
-  | { readonly kind: 'handled'; readonly message: InboxMessage; readonly fate: 'read' | 'refused' }
+  | {
+      readonly kind: 'finished'
+      readonly message: InboxMessage
+      readonly fate: 'handled' | 'refused'
+    }
   /** The application listens for mail, but not on this message's channel. */
   | { readonly kind: 'unheard'; readonly message: InboxMessage }
   | AckOutcome
@@ -87,9 +91,9 @@ export type InboxEffect =
   | { readonly kind: 'saveStream'; readonly key: string; readonly value?: InboxStream }
   | { readonly kind: 'savePart'; readonly key: string; readonly value?: HeldPart }
   | { readonly kind: 'saveMessage'; readonly key: string; readonly value?: InboxMessage }
-  /** Pass the message to the application, and answer with `handled` or `unheard`. */
+  /** Pass the message to the application, and answer with `finished` or `unheard`. */
   | { readonly kind: 'deliver'; readonly message: InboxMessage }
-  /** Unless a listener has taken the message by now, answer that it was handled and `refused`. */
+  /** Unless a listener has taken the message by now, answer that it has `finished` as `refused`. */
   | { readonly kind: 'withdraw'; readonly message: InboxMessage }
   /** Send the acknowledgement over a link, if there is one, or to the sender's mailbox. */
   | {

@@ -2,7 +2,7 @@
 // product, and its exports are an `EdgeCode` (workerd.ts). Features add to `routes` and `objects`.
 
 import { SignalingRoom } from '../../../../durable-objects/core/signaling-room.ts'
-import { checkRoute } from '../../../../workers/core/edge.ts'
+import { checkRoute } from '../../../../workers/core/route-checks.ts'
 import { bootstrapRoute } from '../../../../workers/core/routes/bootstrap.ts'
 import { roomRoutes } from '../../../../workers/core/routes/rooms.ts'
 import { settings } from '../../../../workers/core/settings/settings.ts'
