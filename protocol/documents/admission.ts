@@ -157,9 +157,10 @@ export class Admission {
     // Right after a revocation, even a new token of a user who is still admitted can be too old. So
     // `token-expired` is worth another attempt.
     const isRefused = error.code === 'not-allowed' && error.cause !== 'token-expired'
+    const isUnavailable = error.code === 'deleted' || error.code === 'version-mismatch'
 
     return {
-      isPermanent: isRefused || error.code === 'deleted' || error.reason === 'identity-replaced',
+      isPermanent: isRefused || isUnavailable || error.reason === 'identity-replaced',
       waitMs: backoffMs(this.#keyRequestCount - 1, KEY_RETRY_MS, DOCUMENT_RETRY_MS),
     }
   }
