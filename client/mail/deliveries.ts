@@ -5,8 +5,8 @@
 // contains the recipient and the original message.
 //
 // The *leader* is the one tab of this device that stores mail. It keeps each message until a tab
-// reports its *fate*, which is `read` or `refused`. A message is *unheard* while its channel has no
-// listener.
+// reports its *fate*, which is `handled` or `refused`. A message is *unheard* while its channel has
+// no listener.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -15,6 +15,7 @@ import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { readFlags } from '../../protocol/core/channels/messages.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { OWN_COPY } from '../../protocol/mail/envelope-content.ts'
+import type { ChannelReceipt } from '../../protocol/mail/routing.ts'
 import type { FeatureHost } from '../core/index.ts'
 import {
   type Handling,
@@ -23,7 +24,6 @@ import {
   UNACKNOWLEDGED,
 } from '../core/internals.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
-import type { StoredReceipt } from './storage.ts'
 import type { TabLinks } from './tab-links.ts'
 import type { ReceivedMessage, ToLeader } from './tab-messages.ts'
 import type { MailTabs } from './tabs.ts'
@@ -41,13 +41,7 @@ export interface TabContext {
   toLeader(message: ToLeader): void
 }
 
-/**
- * A receipt to emit. `order` identifies it in the leader's storage, and is absent if it was never
- * stored, for example because the message went directly over a link.
- */
-export type ChannelReceipt = Omit<StoredReceipt, 'order' | 'atMs'> & { readonly order?: number }
-
-type Fate = 'read' | 'refused'
+type Fate = 'handled' | 'refused'
 
 type MessageName = Pick<ReceivedMessage, 'from' | 'id'>
 
@@ -61,7 +55,7 @@ export class Deliveries {
   readonly #context: TabContext
   readonly #recentMessages = new BoundedMap<string, Promise<Fate>>(RECENT_MAX)
   /**
-   * The stored messages that the application has not read or refused yet. One can wait for a
+   * The stored messages that the application has not handled or refused yet. One can wait for a
    * listener long enough to be evicted from `#recentMessages`, so this map has no size limit.
    */
   readonly #unsettled = new Map<string, Promise<Fate>>()
@@ -91,7 +85,7 @@ export class Deliveries {
       void handled.then((fate) => {
         this.#unsettled.delete(key)
         this.#recentMessages.set(key, handled)
-        this.#context.toLeader({ kind: 'handled', from, id, fate })
+        this.#context.toLeader({ kind: 'finished', from, id, fate })
       })
     }
 
@@ -124,7 +118,7 @@ export class Deliveries {
   /**
    * Handles a message that came directly over a link, without passing through the inbox. It is
    * shared with our other tabs if the sender meant it for all of them. Resolves to the callbacks
-   * for delivering it here, which send a read receipt if the sender wants one.
+   * for delivering it here, which send a `handled` receipt if the sender wants one.
    */
   async receiveDirect(message: LinkedMessage): Promise<Handling> {
     const { from, endpoint, data, via, handling } = message
@@ -150,7 +144,7 @@ export class Deliveries {
     }
 
     return observe(handling, (fate) => {
-      if (fate === 'read' && flags.wantsReceipt) {
+      if (fate === 'handled' && flags.wantsReceipt) {
         links.send(endpoint, { kind: 'handled', id })
       }
     })
@@ -220,7 +214,7 @@ export class Deliveries {
     return { isStored: true, unheard, accept: forget, refuse: forget, finish: forget }
   }
 
-  /** Passes a message to its channel, and resolves when the application has read or refused it. */
+  /** Passes a message to its channel, and resolves when it has been handled or refused. */
   async #emit(message: ReceivedMessage): Promise<Fate> {
     const { userId, data, via, isStored } = message
     const { host, port, users } = this.#context
@@ -252,7 +246,7 @@ export class Deliveries {
 
 /**
  * Wraps a message's callbacks, and reports its fate to `settled`. A message that is finished while
- * it still waits for a listener does not count as read.
+ * it still waits for a listener does not count as handled.
  */
 function observe(inner: Handling, settled: (fate: Fate) => void): Handling {
   let isWithListener = false
@@ -269,7 +263,7 @@ function observe(inner: Handling, settled: (fate: Fate) => void): Handling {
     },
     finish() {
       if (isWithListener) {
-        settled('read')
+        settled('handled')
       }
 
       inner.finish()

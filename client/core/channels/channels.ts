@@ -53,6 +53,13 @@ const WAITING_BYTES_MAX = 64 * MIB
  */
 const CHANNEL_BYTES = 8_192
 
+export type SendListener = (
+  channel: string,
+  message: unknown,
+  to: To | undefined,
+  sending: Promise<Receipt> & { readonly id: string },
+) => void
+
 export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
   readonly byName = new Map<string, NamedChannel<From>>()
@@ -80,6 +87,10 @@ export class Channels<From extends Contact> {
   unsent = 0
   /** Called when the application adds a listener to any channel. */
   declare onListen?: (event: string) => void
+  /** Called for each recipient of a reliable `send()`, before its arguments have been checked. */
+  declare onSend?: SendListener
+  /** True for a recipient that `send()` skips in a list, because it is the sender. */
+  declare isSelf?: (to: To) => boolean
 
   constructor(owner: ChannelOwner) {
     this.#owner = owner
@@ -270,6 +281,7 @@ export class Channels<From extends Contact> {
       : this.#sendOne(channel, message, options as AddressedOptions<To>)
   }
 
+<<<<<<< HEAD
   async #sendToList(channel: string, message: unknown, options: SendOptions, list: readonly To[]) {
     const sendTo = (to: To) => this.#sendOne(channel, message, { ...options, to })
     const ownTab = list.map((to) => this.#owner.findOwnEndpoint?.(to)).find(Boolean)
@@ -279,8 +291,14 @@ export class Channels<From extends Contact> {
       // do not reach this very tab, so it needs a copy of its own then.
       const coversOwnTab = ownTab && !parseRecipient(to).connectionId && belongsTo(ownTab, to)
       const receipt = await (coversOwnTab ? firstSuccess([to, ownTab].map(sendTo)) : sendTo(to))
+=======
+    const sendTo = async (to: To) => {
+      const receipt = await this.#sendOne(channel, message, { ...options, to })
+>>>>>>> next
       return { ...receipt, to }
-    })
+    }
+
+    return sendToEach(options.to, sendTo, this.isSelf)
   }
 
   /**
@@ -325,7 +343,12 @@ export class Channels<From extends Contact> {
       return { id: encodedId, via }
     }
 
-    return Object.assign(send(), { id: encodedId })
+    const result = Object.assign(send(), { id: encodedId })
+    if (isReliable) {
+      this.onSend?.(channel, message, options?.to, result)
+    }
+
+    return result
   }
 
   async #request(
