@@ -186,7 +186,7 @@ export interface ChannelEvents<Message, Reply, From> {
   file(file: IncomingFile, info: { readonly from: From }): void
   /**
    * Reports the progress of a message on `waypost.channel()`, whichever path it took: `delivered`
-   * and then `read`, or else `failed` or `expired`. Each state is reported once, and only after
+   * and then `handled`, or else `failed` or `expired`. Each state is reported once, and only after
    * `send()` has settled. Receipts require a persistent identity, and are stored until the channel
    * has a listener.
    */

@@ -98,9 +98,9 @@ export interface MailReceipt {
    */
   readonly userId?: string | undefined
   /**
-   * `delivered` means that the peer's device has the message, and `read` means that a listener has
-   * handled it. `failed` means that it was refused, and `expired` that no device had confirmed it
-   * when its `ttlMs` ended.
+   * `delivered` means that the peer's device has the message, and `handled` that a listener has
+   * finished with it, whether or not a person has seen it. `failed` means that it was refused, and
+   * `expired` that no device had confirmed it when its `ttlMs` ended.
    */
-  readonly state: 'delivered' | 'read' | 'failed' | 'expired'
+  readonly state: 'delivered' | 'handled' | 'failed' | 'expired'
 }

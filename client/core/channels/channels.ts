@@ -281,24 +281,19 @@ export class Channels<From extends Contact> {
       : this.#sendOne(channel, message, options as AddressedOptions<To>)
   }
 
-<<<<<<< HEAD
   async #sendToList(channel: string, message: unknown, options: SendOptions, list: readonly To[]) {
     const sendTo = (to: To) => this.#sendOne(channel, message, { ...options, to })
     const ownTab = list.map((to) => this.#owner.findOwnEndpoint?.(to)).find(Boolean)
 
-    return sendToEach(list, async (to) => {
+    const sendToListed = async (to: To) => {
       // A listed tab is left out if its peer or user is listed too. But our own id and our own user
       // do not reach this very tab, so it needs a copy of its own then.
       const coversOwnTab = ownTab && !parseRecipient(to).connectionId && belongsTo(ownTab, to)
       const receipt = await (coversOwnTab ? firstSuccess([to, ownTab].map(sendTo)) : sendTo(to))
-=======
-    const sendTo = async (to: To) => {
-      const receipt = await this.#sendOne(channel, message, { ...options, to })
->>>>>>> next
       return { ...receipt, to }
     }
 
-    return sendToEach(options.to, sendTo, this.isSelf)
+    return sendToEach(list, sendToListed, this.isSelf)
   }
 
   /**
