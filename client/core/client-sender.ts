@@ -1,5 +1,5 @@
-// Sends the messages of the client's own channels, those from `waypost.channel()`. They belong to no
-// room, so every message needs the option `to`.
+// Sends the messages of the client's own channels, those from `waypost.channel()`. They belong to
+// no room, so every message needs the option `to`.
 //
 // With the feature `mail`, its *router* chooses how a reliable message travels. Everything else
 // goes over a *link*, the connection to one endpoint (such as a tab) of a peer in one of our rooms.

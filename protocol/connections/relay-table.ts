@@ -112,7 +112,9 @@ export class RelayTable {
     this.#settings = settings
   }
 
-  /** Returns the record of a relay's reputation. A new one is created in the middle of the range. */
+  /**
+   * Returns the record of a relay's reputation. A new one is created in the middle of the range.
+   */
   getRelayRecord(relay: string): { reputation: number } {
     const { id } = parseEndpointKey(relay)
     const record = this.#relayRecords.get(id) ?? { reputation: 0.5 }
@@ -305,7 +307,8 @@ export class RelayTable {
       // Relays are tried in the order of their last failure. One without any gets -1, and is first.
       const failureIndex = failures.findLastIndex(({ id }) => id === parseEndpointKey(relay).id)
 
-      // Each strategy has its own measure, in which a higher value is better. The score breaks ties.
+      // Each strategy has its own measure, in which a higher value is better. The score breaks
+      // ties.
       const preferences = {
         score: 0,
         'least-loaded': -offer.load,

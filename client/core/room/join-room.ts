@@ -1,5 +1,5 @@
-// Implements `waypost.join()`. A joined room is two objects: an `ActiveRoom` for its connection, and
-// a `RoomView` for what the application sees of it. Later calls with the same name share both.
+// Implements `waypost.join()`. A joined room is two objects: an `ActiveRoom` for its connection,
+// and a `RoomView` for what the application sees of it. Later calls with the same name share both.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { JOIN_WITHIN_MS } from '../../../protocol/core/room/client/limits.ts'
