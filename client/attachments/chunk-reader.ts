@@ -14,36 +14,36 @@ import type { AttachmentTransferOptions } from './api.ts'
 import { cacheChunk, cachedChunk } from './chunk-cache.ts'
 import { request } from './requests.ts'
 
-export class ChunkReader {
+export interface ChunkReaderOptions {
+  readonly onProgress: AttachmentTransferOptions['onProgress']
   /** Whether chunks are looked up in this device's cache, and added to it. */
-  usesCache = false
+  readonly usesCache: boolean
+}
+
+export class ChunkReader {
   readonly #host: FeatureHost
   readonly #reference: ParsedReference
   readonly #cipher: ChunkCipher
-  readonly #onProgress: AttachmentTransferOptions['onProgress']
+  readonly #options: ChunkReaderOptions
   /** The index of the next chunk, and the hash that it must have. */
   #index = 0
   #hash: Uint8Array
 
-  static async open(
-    host: FeatureHost,
-    reference: ParsedReference,
-    onProgress: AttachmentTransferOptions['onProgress'],
-  ) {
+  static async open(host: FeatureHost, reference: ParsedReference, options: ChunkReaderOptions) {
     const cipher = await ChunkCipher.create(host.suite, reference.key, reference.size)
-    return new ChunkReader(host, reference, cipher, onProgress)
+    return new ChunkReader(host, reference, cipher, options)
   }
 
-  constructor(
+  private constructor(
     host: FeatureHost,
     reference: ParsedReference,
     cipher: ChunkCipher,
-    onProgress: AttachmentTransferOptions['onProgress'],
+    options: ChunkReaderOptions,
   ) {
     this.#host = host
     this.#reference = reference
     this.#cipher = cipher
-    this.#onProgress = onProgress
+    this.#options = options
     this.#hash = reference.hash
   }
 
@@ -52,6 +52,7 @@ export class ChunkReader {
   }
 
   async next(signal: AbortSignal): Promise<Uint8Array> {
+    const { usesCache, onProgress } = this.#options
     const address = this.#reference
     const { size } = address
     const index = this.#index
@@ -60,7 +61,7 @@ export class ChunkReader {
     // A cache that fails must not fail the download.
     const { storage } = this.#host
     const report = this.#host.report.failure('caching an attachment')
-    const cached = this.usesCache ? await cachedChunk(storage, this.#hash).catch(report) : undefined
+    const cached = usesCache ? await cachedChunk(storage, this.#hash).catch(report) : undefined
 
     const sealed = cached ?? (await request(this.#host, { method: 'GET', address, chunk, signal }))
     const opened = await this.#cipher.open(index, { sealed, hash: this.#hash })
@@ -71,13 +72,13 @@ export class ChunkReader {
       })
     }
 
-    if (this.usesCache && cached === undefined) {
+    if (usesCache && cached === undefined) {
       await cacheChunk(storage, this.#hash, sealed).catch(report)
     }
 
     this.#index += 1
     this.#hash = opened.nextHash
-    this.#onProgress?.(this.isDone ? 1 : (this.#index * CHUNK_BYTES) / size)
+    onProgress?.(this.isDone ? 1 : (this.#index * CHUNK_BYTES) / size)
 
     return opened.bytes
   }

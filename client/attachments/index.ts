@@ -137,9 +137,9 @@ export async function download(
 
   const host = getFeatureHost(waypost, 'attachments')
   return withinLimits(host, 'download', options, async (signal) => {
-    const reader = await ChunkReader.open(host, reference, onProgress)
-    reader.usesCache =
-      options.cache === true && host.self.isPersistent && reference.size <= CACHED_FILE_BYTES_MAX
+    const fitsCache = reference.size <= CACHED_FILE_BYTES_MAX
+    const usesCache = options.cache === true && host.self.isPersistent && fitsCache
+    const reader = await ChunkReader.open(host, reference, { onProgress, usesCache })
 
     const parts: Blob[] = []
     while (!reader.isDone) {
@@ -160,7 +160,10 @@ export async function stream(
 ): Promise<ReadableStream<Uint8Array>> {
   checkOptions('stream', options, TRANSFER_OPTIONS)
   const host = getFeatureHost(waypost, 'attachments')
-  const reader = await ChunkReader.open(host, checkedReference(attachment), options.onProgress)
+  const reader = await ChunkReader.open(host, checkedReference(attachment), {
+    onProgress: options.onProgress,
+    usesCache: false,
+  })
 
   const cancelled = new AbortController()
   const signal = AbortSignal.any([cancelled.signal, options.signal ?? cancelled.signal])

@@ -31,7 +31,7 @@ const RETRY_MAX_MS = 10_000
  */
 const ERROR_ANSWERS_MAX = 8
 /**
- * Chunks up to this size, such as thumbnails, skip the queues in `getTurns`. Their transfer time is
+ * Chunks up to this size, such as thumbnails, skip the queues below. Their transfer time is
  * mostly latency, so they take little bandwidth from the others.
  */
 const SMALL_CHUNK_BYTES = CHUNK_BYTES / 8
@@ -41,7 +41,7 @@ const SMALL_CHUNK_BYTES = CHUNK_BYTES / 8
  * connection, the requests for a whole gallery would otherwise share the bandwidth until all of
  * them time out.
  */
-const getTurns = oncePer((_: FeatureHost) => ({ up: new SerialQueue(), down: new SerialQueue() }))
+const getQueues = oncePer((_: FeatureHost) => ({ up: new SerialQueue(), down: new SerialQueue() }))
 
 /**
  * When any attachment request of this client last succeeded. The default timeout counts from this
@@ -74,7 +74,7 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
   let errorAnswers = 0
 
   for (let retry = 0; ; retry++) {
-    const answer = await sendInTurn(host, details)
+    const answer = await sendQueued(host, details)
     if (answer !== undefined && answer.status < 300) {
       getProgress(host).atMs = nowMs()
       return answer.body
@@ -97,14 +97,14 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
   }
 }
 
-function sendInTurn(host: FeatureHost, details: AttachmentRequest): Promise<Answer | undefined> {
+function sendQueued(host: FeatureHost, details: AttachmentRequest): Promise<Answer | undefined> {
   if ((details.chunk?.length ?? 0) <= SMALL_CHUNK_BYTES) {
     return send(host, details)
   }
 
-  const { up, down } = getTurns(host)
-  const turns = details.method === 'PUT' ? up : down
-  return turns.run(() => send(host, details))
+  const { up, down } = getQueues(host)
+  const queue = details.method === 'PUT' ? up : down
+  return queue.run(() => send(host, details))
 }
 
 /** Resolves to undefined if the edge is out of reach, or if its answer breaks off. */

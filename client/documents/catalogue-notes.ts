@@ -49,7 +49,7 @@ export class CatalogueNotes {
   /** Called when a note has been stored. */
   readonly listeners = new Set<() => void>()
   readonly #host: FeatureHost
-  /** The rows of notes that the device has not stored yet. */
+  /** The encoded notes that the device has not stored yet, by storage key. */
   readonly #unstoredNotes = new Map<string, Uint8Array>()
 
   constructor(host: FeatureHost) {
@@ -65,22 +65,22 @@ export class CatalogueNotes {
     { name, invitedTo, ...note }: Partial<CatalogueNote>,
   ): void {
     const idText = toBase64url(id)
-    const rows = this.#unstoredNotes
+    const unstored = this.#unstoredNotes
     const key = `${FOLDERS.opened}${idText}/${Math.floor(Date.now() / DAY_MS)}`
-    rows.set(key, encodeCbor([note], 'note'))
+    unstored.set(key, encodeCbor([note], 'note'))
 
-    // Opening the document again on the same day overwrites the row above, and a plain URL has no
-    // name. Names therefore get rows of their own, so that they are not lost.
+    // Opening the document again on the same day overwrites the note above, and a plain URL has no
+    // name. Names therefore get keys of their own, so that they are not lost.
     if (name) {
-      rows.set(`${key}/name`, encodeCbor([{ name }], 'note'))
+      unstored.set(`${key}/name`, encodeCbor([{ name }], 'note'))
     }
 
     if (invitedTo) {
-      rows.set(`${key}/invitedTo`, encodeCbor([{ invitedTo }], 'note'))
+      unstored.set(`${key}/invitedTo`, encodeCbor([{ invitedTo }], 'note'))
     }
 
     if (note.seed) {
-      rows.set(FOLDERS.seed + idText, note.seed)
+      unstored.set(FOLDERS.seed + idText, note.seed)
     }
 
     this.commitWithNotes(new Map()).catch(this.#host.report.failure('listing a document'))

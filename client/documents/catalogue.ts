@@ -11,7 +11,7 @@
 
 import * as Y from 'yjs'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
-import { HISTORY_DAYS } from '../../protocol/documents/background-sync.ts'
+import { HISTORY_DAYS } from '../../protocol/documents/background-round.ts'
 import { UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'

@@ -5,11 +5,8 @@
 
 import * as Y from 'yjs'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
-import {
-  type ClosedDocument,
-  planRound,
-  type RoundOutcome,
-} from '../../protocol/documents/background-sync.ts'
+import { type ClosedDocument, planRound } from '../../protocol/documents/background-round.ts'
+import type { RoundOutcome } from '../../protocol/documents/background-sync.ts'
 import { judgeFailedSync } from '../../protocol/documents/outcomes.ts'
 import { type Storage, wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'

@@ -1,7 +1,7 @@
 // Implements `fields()`, a key-value view of a Y.Map that lets the application choose how
 // concurrent writes to the same key are resolved.
 //
-// Each writer stores its *version* of a key in a separate entry of the Y.Map, called a *slot*.
+// Each writer stores its *version* of a key in a separate entry of the Y.Map.
 // Writing to a key deletes all versions that the writer has seen, and adds a new one. Versions that
 // exist side by side were therefore written concurrently, and only those are compared, using a
 // hybrid logical clock.
@@ -102,33 +102,33 @@ export function fields<T>(
   }
 }
 
-/** A version is stored in the slot `<Yjs client id>/<key>`. */
-function toKey(slot: string): string {
-  return slot.slice(slot.indexOf('/') + 1)
+/** A version is stored under the entry name `<Yjs client id>/<key>`. */
+function toKey(entryName: string): string {
+  return entryName.slice(entryName.indexOf('/') + 1)
 }
 
-function toKeys(slots: Iterable<string>): string[] {
-  return [...new Set(Array.from(slots, toKey))]
+function toKeys(entryNames: Iterable<string>): string[] {
+  return [...new Set(Array.from(entryNames, toKey))]
 }
 
-function findSlots(map: YMap<Version>, key: string): string[] {
-  return [...map.keys()].filter((slot) => toKey(slot) === key)
+function findEntryNames(map: YMap<Version>, key: string): string[] {
+  return [...map.keys()].filter((entryName) => toKey(entryName) === key)
 }
 
 /**
- * Returns a key's values, newest first. Sorting the slots first makes every device order equal
+ * Returns a key's values, newest first. Sorting the names first makes every device order equal
  * timestamps in the same way.
  */
 function readValues<T>(map: YMap<Version>, key: string): T[] {
-  const slots = findSlots(map, key).sort()
-  const versions = slots.map((slot) => map.get(slot) as Version).sort(newestFirst)
+  const entryNames = findEntryNames(map, key).sort()
+  const versions = entryNames.map((entryName) => map.get(entryName) as Version).sort(newestFirst)
 
   return versions.map(({ value }) => decodeCbor(value)[0] as T)
 }
 
 function deleteVersions(map: YMap<Version>, key: string): void {
-  for (const slot of findSlots(map, key)) {
-    map.delete(slot)
+  for (const entryName of findEntryNames(map, key)) {
+    map.delete(entryName)
   }
 }
 

@@ -10,11 +10,12 @@ import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import {
-  blobBody,
+  checkpointBody,
   isEdit,
   LOG_START,
   type LogEntry,
   type LogPosition,
+  largeEditBody,
   readBlobName,
   readLogPosition,
 } from '../../protocol/documents/entry.ts'
@@ -136,7 +137,7 @@ export class LogContent {
     }
 
     const hash = await this.#hash.sha256(sealed)
-    const body = blobBody({ hash, length: sealed.length })
+    const body = largeEditBody({ hash, length: sealed.length })
     const entry = await membership.sign('largeEdit', body, { schema })
     this.#uploaded = { entryHash: entry.hash, update }
 
@@ -187,7 +188,7 @@ export class LogContent {
 
     const { update, position } = merged
     const hash = await this.#hash.sha256(sealed)
-    const body = blobBody({ hash, length: sealed.length }, position)
+    const body = checkpointBody({ hash, length: sealed.length }, position)
 
     // A checkpoint normally carries the log's highest schema. A schema counts only while its signer
     // is a member, so removing a malicious writer undoes it. The application's server is never

@@ -11,7 +11,7 @@ import { isPeerId, type PeerId, peerIdText } from '../../protocol/core/identity/
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import { ROLES } from '../../protocol/documents/entry.ts'
-import type { RosterSlot } from '../../protocol/documents/roster.ts'
+import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import { type CallOptions, checkChoice, type FeatureHost, wallClockMs } from '../core/index.ts'
 import { getExtensions } from '../core/internals.ts'

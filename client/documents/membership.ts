@@ -28,7 +28,8 @@ import {
   splitIntoRuns,
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
-import { DocumentRoster, type RosterSlot } from '../../protocol/documents/roster.ts'
+import { DocumentRoster } from '../../protocol/documents/roster.ts'
+import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import type { DocumentAccess, GroupAccess } from './access-types.ts'
 import type { DeviceLog } from './device-log.ts'
 import { beginBody, RosterChanges, type SignOptions } from './roster-changes.ts'

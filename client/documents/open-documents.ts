@@ -32,10 +32,12 @@ import {
 import type { DocumentAccess } from './access-types.ts'
 import { CatalogueNotes } from './catalogue-notes.ts'
 import { openDiscardChannel } from './divergence.ts'
+import { canOpenOffline, waitForAdmission } from './first-admission.ts'
 import { openLogSocket } from './log-socket.ts'
 import { PeerLinks } from './peer-links.ts'
-import { ACCESS_PROBLEMS, reportUncaught } from './problems.ts'
-import { Replica, type ReplicaOptions } from './replica.ts'
+import { reportUncaught } from './problems.ts'
+import { Replica } from './replica.ts'
+import type { ReplicaOptions } from './replica-options.ts'
 import { FOLDERS } from './storage-keys.ts'
 import { deleteUnusedLogs, eraseStoredCopy, listDeletions } from './stored-documents.ts'
 import type { SocketListener } from './sync-types.ts'
@@ -44,6 +46,7 @@ import { SyncedDocument } from './synced-document.ts'
 interface OpenDocument {
   readonly id: string
   readonly replica: Replica
+  /** Set once the document syncs with other tabs and peers. */
   links?: PeerLinks | undefined
 }
 
@@ -66,6 +69,22 @@ export class OpenDocuments {
   private constructor(host: FeatureHost) {
     this.host = host
     this.notes = new CatalogueNotes(host)
+    this.#followPeers()
+    host.onClose(() => this.#closeAll())
+
+    // Flush when the page is hidden, because it may never run again.
+    const flush = () => {
+      if (document.hidden) {
+        void this.sendNow()
+      }
+    }
+    globalThis.document?.addEventListener('visibilitychange', flush, { signal: host.signal })
+  }
+
+  /** Passes what happens on the client's links and in its rooms on to each open document. */
+  #followPeers(): void {
+    const { host } = this
+
     host.peers.onChange((endpoint, isConnected) => {
       if (isConnected) {
         this.#linkedPeers.add(endpoint)
@@ -97,16 +116,6 @@ export class OpenDocuments {
         }
       },
     })
-
-    host.onClose(() => this.#closeAll())
-
-    // Flush when the page is hidden, because it may never run again.
-    const flush = () => {
-      if (document.hidden) {
-        void this.sendNow()
-      }
-    }
-    globalThis.document?.addEventListener('visibilitychange', flush, { signal: host.signal })
   }
 
   /**
@@ -164,7 +173,7 @@ export class OpenDocuments {
     access: DocumentAccess,
     replica: Replica,
     limits?: CallOptions,
-    closed?: () => void,
+    onClosed?: () => void,
   ): Promise<SyncedDocument> {
     const opened: OpenDocument = { id: toBase64url(access.id), replica }
     const discards = this.#openDiscardChannel(opened.id)
@@ -174,7 +183,7 @@ export class OpenDocuments {
       opened.links?.close()
       discards?.close()
       this.#documentClosed(document)
-      closed?.()
+      onClosed?.()
     })
 
     this.#open.set(document, opened)
@@ -193,14 +202,7 @@ export class OpenDocuments {
       replica.device.saveRole(document.role)
       replica.log.connect()
 
-      // Opening need not wait for the edge if the stored roster lists us as a member. For a room's
-      // document any stored copy is enough, because our key may merely have been rotated.
-      const { group, roster, slot } = replica.membership
-      const usesRoomKey = group !== undefined
-      const hasStoredCopy = roster.version > 0
-      const isListedMember = slot !== undefined
-      const canOpenOffline = usesRoomKey ? hasStoredCopy : isListedMember
-      if (!canOpenOffline) {
+      if (!canOpenOffline(replica.membership)) {
         await waitForAdmission(document, access, limits)
       }
     } catch (error) {
@@ -220,7 +222,8 @@ export class OpenDocuments {
 
     opened.links = await PeerLinks.open(this.host, opened.replica)
 
-    if (!this.#open.has(document)) {
+    const hasClosedMeanwhile = !this.#open.has(document)
+    if (hasClosedMeanwhile) {
       return opened.links?.close()
     }
 
@@ -386,7 +389,8 @@ export class OpenDocuments {
     { id, device }: Replica,
     { isRequested }: { isRequested: boolean },
   ): boolean {
-    const keepsUnsent = device.rows.length === 0 && !isRequested
+    const isLogEmpty = device.rows.length === 0
+    const keepsUnsent = isLogEmpty && !isRequested
     if (keepsUnsent && device.pending.size > 0) {
       return false
     }
@@ -405,30 +409,5 @@ export class OpenDocuments {
       .catch(this.host.report.failure('erasing a deleted document'))
 
     return true
-  }
-}
-
-/** Waits for the edge to admit a client that is new to the document, and rejects if it does not. */
-async function waitForAdmission(
-  document: SyncedDocument,
-  { invitation }: DocumentAccess,
-  limits?: CallOptions,
-): Promise<void> {
-  const isRefused = () =>
-    ACCESS_PROBLEMS.includes(document.problem) || document.problem === 'unverified'
-  await document.until('openDocument', () => document.synced || isRefused(), limits)
-
-  if (document.error && ['deleted', 'refused', 'quota'].includes(document.problem ?? '')) {
-    throw document.error
-  }
-
-  if (document.role === undefined) {
-    const problem = invitation
-      ? 'this invitation is not valid. It may have been used or cancelled, or may have expired'
-      : 'this user is not a member of the document'
-
-    throw new WaypostError('not-allowed', problem, {
-      hint: 'Ask an admin to add or invite the user. Open a password-protected document by its name and password.',
-    })
   }
 }

@@ -14,6 +14,7 @@ import type { DocumentAccess } from './access-types.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
 import type { DocumentSettings } from './arguments.ts'
 import { syncInBackground } from './background-sync.ts'
+import { callLimits } from './call-limits.ts'
 import type { CatalogueNote } from './catalogue-notes.ts'
 import { DOCUMENT_EVENTS, type DocumentApi } from './document-api.ts'
 import { connectHandles, createHandleApi, reportLossOnClose } from './document-handle.ts'
@@ -21,7 +22,7 @@ import type { EarlyDocument } from './early-document.ts'
 import { claimEarlyDocument } from './early-documents.ts'
 import { OpenDocuments } from './open-documents.ts'
 import { ACCESS_PROBLEMS, reportUncaught } from './problems.ts'
-import { callLimits, type SyncedDocument } from './synced-document.ts'
+import type { SyncedDocument } from './synced-document.ts'
 
 export interface FoundDocument {
   readonly access: DocumentAccess

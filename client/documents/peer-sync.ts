@@ -16,16 +16,20 @@
 // the live edits that the edge relays, which proves that its sender has the write key.
 
 import * as Y from 'yjs'
-import { WireError } from '../../protocol/core/base/bytes.ts'
-import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
-import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { type EpochKeys, presenceUse } from '../../protocol/documents/crypto/keys.ts'
 import { encodeLogEntry, type LogEntry, needsSendRight } from '../../protocol/documents/entry.ts'
 import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
 import type { Contact } from '../core/index.ts'
 import type { Membership } from './membership.ts'
+import {
+  decodeSyncMessage,
+  encodeSyncMessage,
+  type Greeting,
+  isGreeting,
+  type SealedMessage,
+} from './peer-messages.ts'
 import type { OwnState, PresenceSync } from './presence-sync.ts'
 
 /** The name of the single peer that stands for all other tabs of this identity. */
@@ -57,22 +61,9 @@ export interface PeerSyncOptions {
   mayShare(): boolean
   /** Returns the current date, which is used to expire invitations. */
   dateMs(): number
+  /** Verifies roster entries from a peer, and adds those that `isAllowed` accepts. */
   addRoster(entries: Uint8Array[], isAllowed: (entry: LogEntry) => boolean): Promise<unknown>
   apply(update: Uint8Array, from: SyncPeer): void
-}
-
-type SyncMessage =
-  /** Says what the sender has. `version` is that of its roster. A `hello` asks for an `answer`. */
-  | { kind: 'hello' | 'answer'; version: number; isOffline: boolean; stateVector: Uint8Array }
-  | SealedMessage
-
-interface SealedMessage {
-  kind: 'update' | 'presence'
-  epoch: number
-  /** The roster entries that the receiver lacks. */
-  roster: Uint8Array[]
-  /** The update or the presence, encrypted with the keys of `epoch`. */
-  sealed: Uint8Array
 }
 
 interface RemoteState {
@@ -83,20 +74,6 @@ interface RemoteState {
   version?: number
   /** True if the peer is disconnected from the edge. */
   isOffline?: boolean
-}
-
-/** Returns false or throws if the message is malformed. */
-function isWellFormed(message: SyncMessage): boolean {
-  if ('stateVector' in message) {
-    Y.decodeStateVector(message.stateVector)
-    return Number.isInteger(message.version)
-  }
-
-  const { epoch, roster, sealed } = message
-  const isBytes = (value: unknown) => value instanceof Uint8Array
-  return (
-    Number.isInteger(epoch) && isBytes(sealed) && Array.isArray(roster) && roster.every(isBytes)
-  )
 }
 
 function hasRight(peer: SyncPeer, right: 'send' | 'presence'): boolean {
@@ -167,6 +144,21 @@ export class PeerSync {
     }
   }
 
+  /**
+   * Sends our state vector. The peer replies to a `hello` with its own, so that both sides catch
+   * up.
+   */
+  greet(peer: SyncPeer, kind: 'hello' | 'answer' = 'hello'): void {
+    const { doc, membership } = this.#options
+    if (this.#findRole(peer) === undefined) {
+      return
+    }
+
+    const { version } = membership.roster
+    const stateVector = Y.encodeStateVector(doc)
+    peer.send(encodeSyncMessage({ kind, version, isOffline: this.#isOffline, stateVector }))
+  }
+
   /** Updates from the edge are not forwarded to other tabs, which have their own sockets. */
   async forwardUpdate(update: Uint8Array, origin?: UpdateSource): Promise<void> {
     const isFromEdge = origin === 'log' || origin === 'live'
@@ -190,38 +182,17 @@ export class PeerSync {
 
   /** Rejects with a WireError if the message is malformed. */
   async receive(peer: SyncPeer, bytes: Uint8Array): Promise<void> {
-    const { doc, presence } = this.#options
     const state = this.#peers.get(peer)
     if (state === undefined || this.#findRole(peer) === undefined) {
       return
     }
 
-    const message = decodeCbor(bytes)[0] as SyncMessage
-    if (!unlessThrown(() => isWellFormed(message))) {
-      throw new WireError('bad-value')
-    }
-
-    // A greeting says what the peer has, and we answer with what it lacks.
-    if ('stateVector' in message) {
+    const message = decodeSyncMessage(bytes)
+    if (isGreeting(message)) {
       state.version = message.version
       state.isOffline = message.isOffline
-
-      if (message.kind === 'hello') {
-        this.greet(peer, 'answer')
-      }
-
-      // Send even an empty update, because it carries the roster entries that the peer lacks.
-      const update = this.#options.mayShare()
-        ? Y.encodeStateAsUpdate(doc, message.stateVector)
-        : EMPTY_UPDATE
-      await this.#sendUpdate(peer, update)
-
-      // If both of us reach the edge again, its presence comes from there instead of the link.
-      if (!this.#receivers.includes(peer)) {
-        presence.routeClosed(peer.name)
-      }
-
-      return presence.announce()
+      await this.#answerGreeting(peer, message)
+      return
     }
 
     if (message.roster.length > 0) {
@@ -233,6 +204,25 @@ export class PeerSync {
     } else {
       await this.#receivePresence(peer, message)
     }
+  }
+
+  /** Sends the peer what it lacks. */
+  async #answerGreeting(peer: SyncPeer, { kind, stateVector }: Greeting): Promise<void> {
+    const { doc, presence } = this.#options
+    if (kind === 'hello') {
+      this.greet(peer, 'answer')
+    }
+
+    // Send even an empty update, because it carries the roster entries that the peer lacks.
+    const update = this.#options.mayShare() ? Y.encodeStateAsUpdate(doc, stateVector) : EMPTY_UPDATE
+    await this.#sendUpdate(peer, update)
+
+    // If both of us reach the edge again, its presence comes from there instead of the link.
+    if (!this.#receivers.includes(peer)) {
+      presence.routeClosed(peer.name)
+    }
+
+    presence.announce()
   }
 
   async #receiveUpdate(peer: SyncPeer, { epoch, sealed }: SealedMessage): Promise<void> {
@@ -346,25 +336,6 @@ export class PeerSync {
   }
 
   /**
-   * Sends our state vector. The peer replies to a `hello` with its own, so that both sides catch
-   * up.
-   */
-  greet(peer: SyncPeer, kind: 'hello' | 'answer' = 'hello'): void {
-    const { doc, membership } = this.#options
-    if (this.#findRole(peer) === undefined) {
-      return
-    }
-
-    const { version } = membership.roster
-    this.#sendMessage(peer, {
-      kind,
-      version,
-      isOffline: this.#isOffline,
-      stateVector: Y.encodeStateVector(doc),
-    })
-  }
-
-  /**
    * Sends content along with the roster entries that the peer lacks, which may contain its next key
    * or a removal.
    */
@@ -381,17 +352,9 @@ export class PeerSync {
     }
 
     const sealed = await seal(keys)
-    this.#sendMessage(peer, {
-      kind,
-      epoch,
-      sealed,
-      roster: roster.entries.slice(state.version).map(encodeLogEntry),
-    })
+    const missingEntries = roster.entries.slice(state.version).map(encodeLogEntry)
+    peer.send(encodeSyncMessage({ kind, epoch, sealed, roster: missingEntries }))
 
     state.version = Math.max(state.version ?? 0, roster.version)
-  }
-
-  #sendMessage(peer: SyncPeer, message: SyncMessage): void {
-    peer.send(encodeCbor([message], 'message'))
   }
 }

@@ -11,57 +11,30 @@
 // them and their author might fail to append them (protocol/documents/append-schedule.ts).
 //
 // A Y.Doc has *diverged* if it has edits that must never be saved, such as a reader's. It is
-// *damaged* if a malicious update has broken it.
+// *damaged* if a malicious update has broken it. doc-binding.ts detects both.
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
-import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
-import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { DOCUMENT_RETRY_MS, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import { IN_NEXT_ENTRY, NOT_SHARED } from '../../protocol/documents/waiting-edit.ts'
-import { type Alarm, oncePerMicrotask, type Storage } from '../core/index.ts'
+import type { Alarm } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import { Coverage } from './coverage.ts'
-import { DeviceLog, TAB_ID_BYTES } from './device-log.ts'
+import type { DeviceLog } from './device-log.ts'
 import { diverged } from './divergence.ts'
-import type { EarlyDocument } from './early-document.ts'
+import { DocBinding } from './doc-binding.ts'
 import { LiveFrames } from './live-frames.ts'
 import { LogSync } from './log-sync.ts'
 import { Membership } from './membership.ts'
 import { OTHER_TABS, PeerSync, type SyncPeer, type UpdateSource } from './peer-sync.ts'
 import { DocumentPresence } from './presence.ts'
-import { type OwnState, type PresencePorts, PresenceSync } from './presence-sync.ts'
+import { type OwnState, PresenceSync } from './presence-sync.ts'
 import { problemError } from './problems.ts'
-import type { SyncPorts } from './sync-types.ts'
-import { applyUpdates, isFormatCleanup } from './updates.ts'
-
-export interface ReplicaPorts extends SyncPorts, Pick<PresencePorts, 'isHidden'> {
-  readonly suite: Suite
-  readonly storage: Storage
-  random(): number
-  freeStorage(): Promise<boolean>
-  dropped(reason: string): void
-}
-
-export interface ReplicaOptions {
-  readonly doc: Y.Doc
-  readonly schema: number
-  /** Set if the page has opened `doc` from storage already. The replica takes it over. */
-  readonly early?: EarlyDocument | undefined
-  /**
-   * Verifies the log without decrypting it, which is enough to change the roster. Only for the
-   * application's server.
-   */
-  readonly isRosterOnly?: boolean
-  /**
-   * Returns the initial content. Called only if this device has no stored content for the document.
-   */
-  initial?(): Promise<Uint8Array>
-}
+import { newDeviceLog, type ReplicaOptions, type ReplicaPorts } from './replica-options.ts'
 
 export class Replica {
   /** The document's id as text. */
@@ -73,19 +46,13 @@ export class Replica {
   readonly presence: DocumentPresence
   readonly presenceSync: PresenceSync
   readonly peers: PeerSync
-  /**
-   * True once a Yjs transaction has failed to finish. Such a Y.Doc stops reporting edits, so they
-   * cannot be saved, and its content is no longer sent to peers.
-   */
-  isDamaged = false
   onChange = () => {}
   readonly #ports: ReplicaPorts
   readonly #appends: AppendSchedule
   readonly #live: LiveFrames
   /** Live frames have their own queues, so that they never wait behind a request to the log. */
   readonly #queues = { in: new SerialQueue(), out: new SerialQueue(), peers: new SerialQueue() }
-  /** Where the updates being applied came from. Undefined outside of `#apply`. */
-  #applyingFrom: UpdateSource | undefined
+  readonly #binding: DocBinding
   #commitAlarm: Alarm | undefined
   #isClosing = false
   #isClosed = false
@@ -143,6 +110,7 @@ export class Replica {
     this.device = device
     this.membership = membership
     this.#ports = ports
+    this.#binding = this.#createBinding()
     this.#appends = new AppendSchedule(device.pending, ports.random())
 
     this.presence = early?.presence ?? new DocumentPresence()
@@ -188,9 +156,23 @@ export class Replica {
       this.#addOwnContent(Y.encodeStateAsUpdate(doc))
     }
 
-    doc.on('afterTransaction', this.#detectReaderEdit)
-    doc.on('beforeTransaction', this.#detectDamageSoon)
-    this.#applyStored(updates)
+    this.#binding.attach()
+    this.#binding.load(updates)
+  }
+
+  #createBinding(): DocBinding {
+    const { doc, membership, device } = this
+    return new DocBinding({
+      doc,
+      membership,
+      device,
+      origin: this,
+      isClosed: () => this.#isClosed,
+      onLocalEdit: (update) => this.#handleLocalEdit(update),
+      onRemoteUpdate: (update, source) => this.#forwardRemoteUpdate(update, source),
+      onProblem: () => this.onChange(),
+      onError: (error) => this.#ports.failed(error),
+    })
   }
 
   #createLiveFrames(): LiveFrames {
@@ -231,6 +213,11 @@ export class Replica {
   get hasUnsavableEdits(): boolean {
     const unfinished = this.isDamaged ? this.doc._transactionCleanups : []
     return this.hasDiverged || unfinished.some(({ local }) => local)
+  }
+
+  /** A damaged Y.Doc stops reporting edits, and its content is no longer sent to peers. */
+  get isDamaged(): boolean {
+    return this.#binding.isDamaged
   }
 
   get hasDiverged(): boolean {
@@ -283,9 +270,7 @@ export class Replica {
    */
   async close(): Promise<void> {
     this.#isClosing = true
-    this.doc.off('update', this.#onDocUpdate)
-    this.doc.off('afterTransaction', this.#detectReaderEdit)
-    this.doc.off('beforeTransaction', this.#detectDamageSoon)
+    this.#binding.detach()
     this.presenceSync.close()
     await this.#queues.out.settled()
 
@@ -312,40 +297,16 @@ export class Replica {
   // ---- local and remote updates -----------------------------------------------------------------
 
   /**
-   * Applies the stored updates, and starts listening for edits.
-   *
-   * If an `update` listener is attached, Yjs encodes everything that was applied for it, which here
-   * is the whole document. So we attach ours afterwards. But an observer may react to the stored
-   * content with an edit of its own, which we must not miss, so `listenIfLocal` then attaches it
-   * early.
-   */
-  #applyStored(updates: readonly Uint8Array[]): void {
-    const { doc } = this
-    const listenIfLocal = ({ origin }: Y.Transaction) => {
-      if (origin !== this) {
-        doc.on('update', this.#onDocUpdate)
-      }
-    }
-
-    doc.on('beforeObserverCalls', listenIfLocal)
-    this.#apply(updates, 'log')
-    doc.off('beforeObserverCalls', listenIfLocal)
-    doc.on('update', this.#onDocUpdate) // Yjs ignores a listener that it already has.
-  }
-
-  /**
    * Applies updates from the edge's log. If the Y.Doc is still empty, they may be the whole
-   * document, so we detach our listener as `#applyStored` explains. That is not possible while
-   * peers are active, because the listener forwards the updates to them.
+   * document, which `load` applies faster. But linked peers need to hear of them.
    */
   #applyLogged(updates: readonly Uint8Array[]): void {
-    if (this.doc.store.clients.size > 0 || this.peers.isActive || this.#isClosing) {
-      this.#apply(updates, 'log')
-      return
+    const isEmpty = this.doc.store.clients.size === 0
+    if (isEmpty && !this.peers.isActive && !this.#isClosing) {
+      this.#binding.load(updates)
+    } else {
+      this.#binding.apply(updates, 'log')
     }
-
-    this.doc.off('update', this.#onDocUpdate)
-    this.#applyStored(updates)
   }
 
   /** Returns what the Y.Doc has beyond the log, as one update. */
@@ -367,69 +328,22 @@ export class Replica {
     }
   }
 
-  /**
-   * Marks the Y.Doc as diverged if a reader edits it. Yjs calls this before it reports the
-   * transaction's update.
-   */
-  readonly #detectReaderEdit = (transaction: Y.Transaction): void => {
-    if (transaction.origin === this || !this.membership.isReader) {
-      return
-    }
-
-    // Yjs tidies up formatting by itself after a remote edit, and such a transaction is no edit.
-    const isAutomatic = this.#applyingFrom !== undefined || transaction.deleteSet.clients.size === 0
-    if (isFormatCleanup(transaction) && isAutomatic) {
-      return
-    }
-
-    diverged.add(this.doc)
-    this.onChange()
-  }
-
-  /**
-   * Called for every change of the Y.Doc. A local edit is sent live and becomes pending. Any update
-   * is forwarded to the linked peers.
-   */
-  readonly #onDocUpdate = (update: Uint8Array, origin: unknown): void => {
-    if (this.hasDiverged) {
-      return
-    }
-
-    const isLocal = origin !== this
-
-    // Yjs cleans up formatting after remote edits. Such a cleanup is not a user's edit, so we
-    // ignore it if this client is not allowed to write.
-    if (isLocal && this.#applyingFrom !== undefined && !this.membership.isWriter) {
-      return
-    }
-
-    const from = isLocal ? undefined : this.#applyingFrom
-    if (isLocal && this.others > 0) {
+  #handleLocalEdit(update: Uint8Array): void {
+    if (this.others > 0) {
       this.#live.sendEdit(update)
     }
 
-    if (this.peers.isActive && (!isLocal || this.log.maySend)) {
-      this.#enqueue('out', () => this.peers.forwardUpdate(update, from))
+    if (this.peers.isActive && this.log.maySend) {
+      this.#enqueue('out', () => this.peers.forwardUpdate(update))
     }
 
-    if (isLocal) {
-      this.#addPending(update, IN_NEXT_ENTRY)
-    }
+    this.#addPending(update, IN_NEXT_ENTRY)
   }
 
-  readonly #detectDamageSoon = oncePerMicrotask(() => this.#detectDamage())
-
-  /**
-   * Yjs empties `_transactionCleanups` at the end of each transaction. This runs between
-   * transactions, so a leftover means that one has thrown midway, and that the Y.Doc is damaged.
-   */
-  #detectDamage(): void {
-    if (this.isDamaged || this.doc._transactionCleanups.length === 0) {
-      return
+  #forwardRemoteUpdate(update: Uint8Array, source: UpdateSource | undefined): void {
+    if (this.peers.isActive) {
+      this.#enqueue('out', () => this.peers.forwardUpdate(update, source))
     }
-
-    this.isDamaged = true
-    this.onChange()
   }
 
   #addPending(update: Uint8Array, dueAtMs: number): void {
@@ -439,33 +353,12 @@ export class Replica {
     this.onChange()
   }
 
-  #apply(updates: readonly Uint8Array[], origin: UpdateSource): void {
-    if (this.#isClosed || this.device.isOpaque || updates.length === 0) {
-      return
-    }
-
-    this.#applyingFrom = origin
-
-    try {
-      applyUpdates(this.doc, updates, this)
-    } catch (error) {
-      this.#ports.failed(error)
-    }
-
-    this.#applyingFrom = undefined
-    this.#detectDamage()
-
-    if (this.isDamaged) {
-      this.device.dropHarmful()
-    }
-  }
-
   /**
    * Applies a live edit or an update from a peer, which may not be in the log yet. A writer also
    * records it as pending, but only if it changes the document or depends on updates that have not
    * arrived yet. Yjs repeats all earlier deletions in a peer's reply, so many bring nothing new.
    */
-  #applyUnlogged(update: Uint8Array, origin: 'live' | SyncPeer): void {
+  #applyUnlogged(update: Uint8Array, source: 'live' | SyncPeer): void {
     const { doc } = this
     if (this.isDamaged) {
       return
@@ -481,8 +374,8 @@ export class Replica {
     // much others can make us append, and edits beyond it are dropped. Edits from our own tabs are
     // exempt. So are those from peers while we are cut off from the edge, because they have no
     // other way to reach us.
-    const isFromOtherMember = origin !== 'live' && origin.name !== OTHER_TABS
-    const isLimited = origin === 'live' || (isFromOtherMember && this.log.isSynced)
+    const isFromOtherMember = source !== 'live' && source.name !== OTHER_TABS
+    const isLimited = source === 'live' || (isFromOtherMember && this.log.isSynced)
     if (!isLimited && !this.log.isSynced) {
       this.#appends.adopt(nowMs)
     }
@@ -497,7 +390,7 @@ export class Replica {
     }
 
     doc.on('update', markAsNew)
-    this.#apply([update], origin)
+    this.#binding.apply([update], source)
     doc.off('update', markAsNew)
 
     const hasMissingDependencies = doc.store.pendingStructs !== null || doc.store.pendingDs !== null
@@ -529,20 +422,4 @@ export class Replica {
       }
     })
   }
-}
-
-function newDeviceLog(ports: ReplicaPorts, access: DocumentAccess, options: ReplicaOptions) {
-  // The '~' tells `signOut()` that pending updates of the catalogue are not the user's work.
-  const mark = access.creation?.salt === CATALOGUE_SALT ? '~' : ''
-  return new DeviceLog({
-    ...ports,
-    name: toBase64url(access.id),
-    tab: mark + toBase64url(ports.suite.random(TAB_ID_BYTES)),
-    // The application's server keeps an *opaque* log, whose content it neither applies nor stores.
-    // A valid update can take minutes to apply, which would block the thread that all rooms share.
-    // The server is also never offline, and a stored copy would not count against any storage
-    // budget.
-    isOpaque: access.isServer ?? false,
-    isRosterOnly: options.isRosterOnly ?? false,
-  })
 }

@@ -97,7 +97,7 @@ async function isErased(documents: OpenDocuments, { id }: RoomKey): Promise<bool
 }
 
 async function readStoredKey({ host }: OpenDocuments, room: string): Promise<RoomKey | undefined> {
-  const stored = await host.storage.get(keyRow(room))
+  const stored = await host.storage.get(storageKeyFor(room))
   return stored && parseKey(new TextDecoder().decode(stored))
 }
 
@@ -135,12 +135,12 @@ async function fetchKey(
 
   // Without the stored key, the next page load has to ask again.
   await host.storage
-    .commit(new Map([[keyRow(room), utf8(text)]]))
+    .commit(new Map([[storageKeyFor(room), utf8(text)]]))
     .catch(host.report.failure("storing a room's key"))
   return key
 }
 
-const keyRow = (room: string) => `${FOLDERS.roomKey}of ${encodeURIComponent(room)}`
+const storageKeyFor = (room: string) => `${FOLDERS.roomKey}of ${encodeURIComponent(room)}`
 
 function parseKey(text: string): RoomKey | undefined {
   const key = parseJson(text) as RoomKey | undefined

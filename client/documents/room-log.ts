@@ -11,9 +11,10 @@ import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import type { CheckpointRequest, DocumentLog } from '../../protocol/documents/room-log.ts'
 import { type FeatureHost, within } from '../core/index.ts'
+import { callLimits } from './call-limits.ts'
 import { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
-import { callLimits, type SyncedDocument } from './synced-document.ts'
+import type { SyncedDocument } from './synced-document.ts'
 import { mergeInHalves } from './updates.ts'
 
 /** The pause before another attempt, for instance while the edge waits for a rotation. */
@@ -147,10 +148,8 @@ export class RoomLog {
     }
   }
 
-  /**
-   * Resolves to true if the edge has stored the updates, and to undefined to make `#retry` go on.
-   */
-  async #tryAppend(updates: Uint8Array[], signal: AbortSignal): Promise<true | undefined> {
+  /** Makes one attempt for `#retry`, so it resolves to undefined if another one is needed. */
+  async #tryAppend(updates: Uint8Array[], signal: AbortSignal): Promise<'stored' | undefined> {
     // From now on, further edits start a new batch.
     if (this.#openBatch?.updates === updates) {
       this.#openBatch = undefined
@@ -159,7 +158,7 @@ export class RoomLog {
     signal.throwIfAborted()
 
     if (await this.#replica.log.tryAppend(mergeInHalves(updates))) {
-      return true
+      return 'stored'
     }
 
     // This waits for the connection, or rejects with the reason why there will be none.

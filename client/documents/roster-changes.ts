@@ -28,7 +28,8 @@ import {
   ROLES,
 } from '../../protocol/documents/entry.ts'
 import { DOCUMENT_MEMBERS_MAX, INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
-import type { DocumentRoster, RosterSlot } from '../../protocol/documents/roster.ts'
+import type { DocumentRoster } from '../../protocol/documents/roster.ts'
+import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import type { DeviceLog } from './device-log.ts'
 
 /**

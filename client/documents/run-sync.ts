@@ -6,41 +6,58 @@ import type { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
+export interface SyncLimits {
+  readonly timeoutMs: number
+  /**
+   * Renews the timeout for as long as content keeps arriving. Otherwise the next attempt would have
+   * to download a large snapshot from its beginning again.
+   */
+  readonly finishesDownload?: boolean
+}
+
 /**
- * Keeps a replica connected until it is fully synced or cannot sync. Calls `finish`, and then
- * closes the replica. With `finishesDownload`, the timeout is renewed while content keeps arriving,
- * since the next attempt would have to download the checkpoint from its beginning.
+ * Keeps a replica connected until it is fully synced or cannot sync. Then calls `finish`, which
+ * gets no document if the replica could not be connected, and closes the replica.
  */
 export async function runSync<Result>(
   documents: OpenDocuments,
   access: DocumentAccess,
   replica: Replica,
-  { timeoutMs, finishesDownload = false }: { timeoutMs: number; finishesDownload?: boolean },
+  limits: SyncLimits,
   finish: (document?: SyncedDocument) => Promise<Result>,
 ): Promise<Result> {
   let document: SyncedDocument | undefined
+
   try {
-    const opened = await documents.connect(access, replica, { timeoutMs })
-    document = opened
-
-    const isDone = () =>
-      opened.syncError !== undefined || (opened.synced && opened.saved === 'edge')
-
-    do {
-      // With `finishesDownload`, a timeout just starts another wait, as long as more of the
-      // document has arrived during this one.
-      const { progress } = replica.log
-      await opened.until('sync', isDone, { timeoutMs }).catch((error) => {
-        const isDownloading = !opened.synced && replica.log.progress > progress
-        if (!finishesDownload || !isDownloading) {
-          throw error
-        }
-      })
-    } while (!isDone())
+    document = await documents.connect(access, replica, { timeoutMs: limits.timeoutMs })
+    await waitUntilDone(document, replica, limits)
   } catch (error) {
     // The next background sync tries again.
     documents.host.report.failure('syncing in the background')(error)
   }
 
   return finish(document).finally(() => document?.close())
+}
+
+async function waitUntilDone(
+  document: SyncedDocument,
+  { log }: Replica,
+  { timeoutMs, finishesDownload = false }: SyncLimits,
+): Promise<void> {
+  const isDone = () =>
+    document.syncError !== undefined || (document.synced && document.saved === 'edge')
+
+  do {
+    const progressBefore = log.progress
+
+    try {
+      await document.until('sync', isDone, { timeoutMs })
+    } catch (error) {
+      const isDownloading = !document.synced && log.progress > progressBefore
+      const keepsWaiting = finishesDownload && isDownloading
+      if (!keepsWaiting) {
+        throw error
+      }
+    }
+  } while (!isDone())
 }

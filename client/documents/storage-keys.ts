@@ -1,6 +1,6 @@
 // The keys under which a device stores its documents.
 //
-// The *roster* is the document's signed list of members and invitations, with a *slot* for each.
+// The *roster* is the document's signed list of members and invitations.
 // The *catalogue* is the private document that lists all of the user's other documents.
 
 /** Key prefixes in this feature's storage. Each prefix is followed by the document's id. */
@@ -44,5 +44,5 @@ export const FOLDERS = {
  */
 export const SUCCESSOR = 'successor/'
 
-/** The value of a row that matters only because it exists. */
+/** The value of a key that matters only because it exists. */
 export const MARK = Uint8Array.of(1)

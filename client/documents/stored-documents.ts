@@ -1,22 +1,21 @@
 // Deletes stored data of documents from this device: to discard unsent edits, to erase a deleted
-// document, or to free space. A *folder* is a prefix of storage keys (storage-keys.ts), and a *row*
-// is one stored entry.
+// document, or to free space. A *folder* is a prefix of storage keys (storage-keys.ts).
 
 import type { Storage } from '../core/index.ts'
 import { shortcutsTo } from './shortcuts.ts'
 import { FOLDERS, MARK } from './storage-keys.ts'
 
-/** Resolves to the changes that delete all of a document's rows in these folders. */
+/** Resolves to the changes that delete all of a document's data in these folders. */
 export async function listDeletions(
   storage: Storage,
   id: string,
   folders: string[],
 ): Promise<Map<string, Uint8Array | undefined>> {
-  const rows = await Promise.all(folders.map((folder) => storage.list(`${folder}${id}/`)))
-  return new Map(rows.flat().map(([key]) => [key, undefined]))
+  const stored = await Promise.all(folders.map((folder) => storage.list(`${folder}${id}/`)))
+  return new Map(stored.flat().map(([key]) => [key, undefined]))
 }
 
-/** Deletes a document's rows in these folders and its small records, and marks it as deleted. */
+/** Deletes a document's data in these folders and its small records, and marks it as deleted. */
 export async function eraseStoredCopy(
   storage: Storage,
   id: string,
@@ -44,8 +43,8 @@ export async function deleteUnusedLogs(
   isInUse: (id: string) => boolean,
 ): Promise<boolean> {
   const listIds = async (folder: string) => {
-    const rows = await storage.list(folder)
-    return new Set(rows.map(([key]) => key.split('/')[1] ?? ''))
+    const stored = await storage.list(folder)
+    return new Set(stored.map(([key]) => key.split('/')[1] ?? ''))
   }
 
   const unsent = await listIds(FOLDERS.pending)
@@ -57,9 +56,9 @@ export async function deleteUnusedLogs(
       continue
     }
 
-    const rows = await listDeletions(storage, id, [FOLDERS.log])
-    await storage.commit(rows)
-    hasDeleted ||= rows.size > 0
+    const deletions = await listDeletions(storage, id, [FOLDERS.log])
+    await storage.commit(deletions)
+    hasDeleted ||= deletions.size > 0
   }
 
   return hasDeleted

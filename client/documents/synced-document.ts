@@ -4,10 +4,9 @@
 // It turns the state of its *replica*, which does the syncing, into a status, errors and events. A
 // *problem* is the code of the reason why it cannot sync or save (problems.ts).
 
-import { applyUpdate, Doc } from 'yjs'
+import type { Doc } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import {
   type CallOptions,
   checkOptions,
@@ -18,14 +17,15 @@ import {
 } from '../core/index.ts'
 import { REAL_TIME } from '../core/internals.ts'
 import type { DocumentMember, DocumentVersion, Role, SharedDocument } from './api.ts'
+import { callLimits } from './call-limits.ts'
 import { formatUrl } from './document-url.ts'
 import { MemberList } from './member-list.ts'
 import type { DocumentPresence } from './presence.ts'
 import { type DocumentProblem, problemError, unsavedEditsError } from './problems.ts'
 import type { Replica } from './replica.ts'
-import { restoringUpdate } from './restore.ts'
+import { findProblem, findSyncError } from './replica-problems.ts'
 import type { RosterTask } from './sync-types.ts'
-import { applyUpdates } from './updates.ts'
+import { downloadVersion, restoreVersion } from './versions.ts'
 
 /** How long `close()` waits for the edge to store edits that are safe on this device. */
 const CLOSE_FLUSH_MS = 1_000
@@ -69,14 +69,14 @@ export class SyncedDocument {
   /** True if the Y.Doc was edited after `close()`. Such edits are not saved. */
   #hasLateEdit = false
 
-  constructor(host: FeatureHost, id: Uint8Array, replica: Replica, closed: () => void) {
+  constructor(host: FeatureHost, id: Uint8Array, replica: Replica, onClosed: () => void) {
     this.id = replica.id
     this.doc = replica.doc
     this.presence = replica.presence
     this.url = formatUrl({ id, room: replica.room })
     this.#host = host
     this.#replica = replica
-    this.#onClosed = closed
+    this.#onClosed = onClosed
     this.members = new MemberList(host, replica, this)
     this.#reportedFingerprints = this.#fingerprints
   }
@@ -105,6 +105,7 @@ export class SyncedDocument {
     return this.problem === 'removed' || this.problem === 'deleted'
   }
 
+  /** True if the document is deleted, and this device has stopped storing it. */
   get isErased(): boolean {
     return this.problem === 'deleted' && this.#replica.device.isFrozen
   }
@@ -132,28 +133,7 @@ export class SyncedDocument {
 
   /** The most serious problem, if there are several. */
   get problem(): DocumentProblem | undefined {
-    const { log, device } = this.#replica
-    const storageProblem = device.hasFailed ? 'storage-failed' : undefined
-    return this.#contentProblem ?? storageProblem ?? log.problem ?? this.#readerProblem
-  }
-
-  /** A problem of this Y.Doc, which reconnecting cannot solve. */
-  get #contentProblem(): DocumentProblem | undefined {
-    const { log, isDamaged, isDiscarded } = this.#replica
-    if (log.problem === 'deleted') {
-      return 'deleted'
-    }
-
-    if (isDiscarded) {
-      return 'discarded'
-    }
-
-    return isDamaged ? 'damaged' : undefined
-  }
-
-  get #readerProblem(): DocumentProblem | undefined {
-    const { membership, hasDiverged } = this.#replica
-    return hasDiverged && membership.isReader ? 'read-only' : undefined
+    return findProblem(this.#replica)
   }
 
   get error(): WaypostError | undefined {
@@ -207,17 +187,7 @@ export class SyncedDocument {
    * because edits can still reach the edge then.
    */
   get syncError(): WaypostError | undefined {
-    const { log } = this.#replica
-    const problem = this.#contentProblem ?? log.confirmedProblem ?? this.#readerProblem
-    if (problem === undefined) {
-      return undefined
-    }
-
-    if (problem === 'refused' || problem === log.refusal?.error.code) {
-      return log.refusal?.error ?? new WaypostError('not-allowed', 'the edge refused this client')
-    }
-
-    return problemError(problem)
+    return findSyncError(this.#replica)
   }
 
   /** True if the document will not sync again unless it is reopened. */
@@ -317,56 +287,12 @@ export class SyncedDocument {
 
   // ---- versions and deletion --------------------------------------------------------------------
 
-  async versionAt(date: Date, options?: CallOptions): Promise<DocumentVersion> {
-    const dateMs = date?.getTime?.()
-    if (!(dateMs >= 0)) {
-      throw new TypeError('versionAt: expected a valid Date')
-    }
-
-    const download = async (limits: CallOptions) => {
-      for (;;) {
-        await this.until('versionAt', () => this.synced, limits)
-
-        // There is no result if the connection is lost, so we wait for the next one.
-        const stored = await this.#replica.log.readVersion(dateMs)
-        if (stored !== undefined) {
-          return stored
-        }
-      }
-    }
-
-    const { updates, savedAtMs } = await this.within('versionAt', download, options)
-
-    const doc = new Doc()
-    applyUpdates(doc, updates)
-    return { doc, savedAt: new Date(savedAtMs) }
+  versionAt(date: Date, options?: CallOptions): Promise<DocumentVersion> {
+    return downloadVersion(this, this.#replica.log, date, options)
   }
 
-  async restore(version: DocumentVersion, options?: CallOptions): Promise<void> {
-    if (!(version?.doc instanceof Doc)) {
-      throw new TypeError('restore: expected a version from `versionAt()`')
-    }
-
-    const replaceContent = async (limits: CallOptions) => {
-      // The edit can delete only the content that this client has read.
-      await this.sync(limits)
-
-      if (this.role !== 'admin') {
-        throw new WaypostError('not-allowed', 'only an admin can restore an earlier version')
-      }
-
-      const update = restoringUpdate(this.doc, version.doc)
-      if (update === undefined) {
-        const problem = 'restore: the content is nested too deeply to replace'
-        const hint = 'Pass `version.doc` as the `doc` of a new document.'
-        throw new WaypostError('too-large', problem, { hint })
-      }
-
-      applyUpdate(this.doc, update)
-      await this.sync(limits)
-    }
-
-    await this.within('restore', replaceContent, options)
+  restore(version: DocumentVersion, options?: CallOptions): Promise<void> {
+    return restoreVersion(this, version, options)
   }
 
   async delete(options?: CallOptions): Promise<void> {
@@ -506,25 +432,4 @@ export class SyncedDocument {
     const limits = callLimits(what, options, this.#host, this.#replica)
     return within(what, limits, (signal) => work({ ...options, signal }))
   }
-}
-
-/**
- * Returns the timeout and abort signals for a call. The timeout error says why the document is not
- * connected, if that is known.
- */
-export function callLimits(
-  what: string,
-  { timeoutMs = DEFAULT_TIMEOUT_MS, signal }: CallOptions = {},
-  host: FeatureHost,
-  { log }: Replica,
-) {
-  const late = () => {
-    const { cause } = log
-    const why = cause instanceof Error ? `: ${cause.message}` : ''
-    const options = cause instanceof WaypostError ? { cause, hint: cause.hint } : { cause }
-
-    return new WaypostError('timeout', `${what} did not finish in ${timeoutMs} ms${why}`, options)
-  }
-
-  return { timeoutMs, signal, closed: host.signal, late }
 }

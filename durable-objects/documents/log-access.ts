@@ -9,7 +9,7 @@ import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Denial } from '../../protocol/documents/frames.ts'
 import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
-import type { RosterSlot } from '../../protocol/documents/roster.ts'
+import { isPasswordSlot, type RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import { type Caller, type KeyStanding, type LogClient, lacksRight } from './log-client.ts'
 import type { LogStore } from './log-store.ts'
 
@@ -78,8 +78,7 @@ export class LogAccess {
    * or an invitation belongs to no user.
    */
   async standingOf(slot: RosterSlot, caller: Caller): Promise<KeyStanding> {
-    const isPassword = slot.number === 0 && slot.role !== 'admin'
-    const isIdentity = !isPassword && !slot.isGroup && slot.invitation === undefined
+    const isIdentity = !isPasswordSlot(slot) && !slot.isGroup && slot.invitation === undefined
     if (!isIdentity || equalBytes(slot.id, caller.peer?.() ?? NO_BYTES)) {
       return 'usable'
     }

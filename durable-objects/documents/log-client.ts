@@ -7,7 +7,7 @@ import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import type { Amount } from '../../protocol/core/edge/budget/machine.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import type { Sender } from '../../protocol/documents/frames.ts'
-import type { RosterSlot } from '../../protocol/documents/roster.ts'
+import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 
 /** The state of a socket that survives hibernation. */
 export interface SocketRecord {

@@ -15,7 +15,7 @@ import {
   type LogEntry,
   parseLogEntry,
 } from '../../protocol/documents/entry.ts'
-import type { RosterChange, RosterSlot } from '../../protocol/documents/roster.ts'
+import type { RosterChange, RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import { type LogStore, storedBytes } from './log-store.ts'
 
 /**

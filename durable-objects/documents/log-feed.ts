@@ -13,7 +13,7 @@ import {
   pageFrame,
   type ReadRequest,
 } from '../../protocol/documents/frames.ts'
-import type { RosterSlot } from '../../protocol/documents/roster.ts'
+import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import type { LiveRelay } from './live-relay.ts'
 import type { LogAccess } from './log-access.ts'
 import type { LogClient } from './log-client.ts'

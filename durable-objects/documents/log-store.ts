@@ -31,7 +31,8 @@ import {
 } from '../../protocol/documents/entry.ts'
 import type { VersionPage } from '../../protocol/documents/frames.ts'
 import { CHUNK_BYTES, UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
-import { DocumentRoster, type RosterChange } from '../../protocol/documents/roster.ts'
+import { DocumentRoster } from '../../protocol/documents/roster.ts'
+import type { RosterChange } from '../../protocol/documents/roster-slot.ts'
 
 /** A Durable Object's synchronous key-value storage, or the simulator's equivalent. */
 export interface Rows {

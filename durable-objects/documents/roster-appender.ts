@@ -20,7 +20,7 @@ import {
   needsSendRight,
 } from '../../protocol/documents/entry.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
-import type { RosterChange } from '../../protocol/documents/roster.ts'
+import type { RosterChange } from '../../protocol/documents/roster-slot.ts'
 import type { WritePauses } from '../../protocol/documents/write-pauses.ts'
 import type { LogAccess } from './log-access.ts'
 import { type LogClient, lacksRight } from './log-client.ts'

@@ -177,14 +177,13 @@ const CHECKPOINT = t.record({ blob: BLOB_NAME, position: POSITION })
 /** Identifies a blob, which holds data that is too large for an entry. */
 export type BlobName = t.Infer<typeof BLOB_NAME>
 
-/**
- * Encodes the body of a checkpoint if a position is given, and the body of a large edit if it is
- * not.
- */
-export function blobBody(blob: BlobName, position?: LogPosition): Uint8Array {
-  return position === undefined
-    ? t.encode(BLOB_NAME, blob)
-    : t.encode(CHECKPOINT, { blob, position })
+export function largeEditBody(blob: BlobName): Uint8Array {
+  return t.encode(BLOB_NAME, blob)
+}
+
+/** `position` is that of the last entry that the checkpoint replaces. */
+export function checkpointBody(blob: BlobName, position: LogPosition): Uint8Array {
+  return t.encode(CHECKPOINT, { blob, position })
 }
 
 export const readBlobName = ({ body }: EntryFields): BlobName =>

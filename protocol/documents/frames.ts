@@ -28,34 +28,54 @@ export const DOCUMENT_HEADERS = {
   connectionId: 'x-waypost-connection',
 } as const
 
+/** The type byte of each frame. Its number is 0 and its payload empty, unless stated here. */
 const TYPES = {
-  // Client to edge. Each comment gives the frame's number field, followed by its payload.
-  read: 0x80, // 0; a ReadRequest. The edge responds with `page` or `denied`.
-  // 0 or the first unread seq; an entry. The edge responds to this and the next two with `result`.
+  // Requests from a client. The edge answers each with `result`, except for `read` and `sweep`.
+
+  /** Payload: a `ReadRequest`. The answer is `page` or `denied`. */
+  read: 0x80,
+  /** Number: 0, or the first seq that the client has not read. Payload: an entry. */
   append: 0x81,
-  upload: 0x82, // The part's index; one part of the next entry's blob.
-  download: 0x83, // The seq of a large edit; the part's index (4 bytes).
-  sweep: 0x84, // 0; no payload. Makes the edge close unresponsive sockets.
-  barrier: 0x8a, // 0; no payload. Its `result` follows the pages of all entries stored so far.
-  // The edge responds to these three with `result` too.
-  downloadCheckpoint: 0x85, // The checkpoint's seq; the part's index (4 bytes).
-  appendRun: 0x86, // 0; a list of roster entries, of which only the last is signed.
-  readVersion: 0x87, // The last seq received, or 0; a date (8 bytes). The result has a VersionPage.
-  // Sent in both directions.
-  edit: 0x88, // The sender's address, or 0 when sent to the edge; an encrypted update.
-  presence: 0x89, // The same number; an encrypted state. The edge relays it as a RELAYED_PRESENCE.
-  // Edge to client.
-  //
-  // 0; a LogPage. After the last page, each new entry arrives in its own page with `isLast` set.
+  /** Number: the part's index. Payload: one part of the next entry's blob. */
+  upload: 0x82,
+  /** Number: the seq of a large edit. Payload: the part's index (4 bytes). */
+  download: 0x83,
+  /** Makes the edge close unresponsive sockets. */
+  sweep: 0x84,
+  /** Number: the checkpoint's seq. Payload: the part's index (4 bytes). */
+  downloadCheckpoint: 0x85,
+  /** Payload: a list of roster entries, of which only the last is signed. */
+  appendRun: 0x86,
+  /** Number: the last seq received, or 0. Payload: a date (8 bytes). Returns a `VersionPage`. */
+  readVersion: 0x87,
+  /** Its `result` follows the pages of all entries that have been stored so far. */
+  barrier: 0x8a,
+
+  // Relayed between clients. The edge sets the number to the address of the sender's socket.
+
+  /** Payload: an encrypted update. */
+  edit: 0x88,
+  /** Payload: an encrypted presence, which the edge wraps in a `RELAYED_PRESENCE`. */
+  presence: 0x89,
+
+  // From the edge.
+
+  /** Payload: a `LogPage`. After the last one, each new entry arrives in a page with `isLast`. */
   page: 0x90,
-  denied: 0x91, // The edge's roster version; one byte, which is an index into DENIALS.
-  result: 0x92, // An index into RESULTS; the requested part, if the request was a download.
-  joined: 0x93, // The number of other sockets; for the new socket itself, its own Sender.
-  left: 0x94, // The address of the socket that closed.
-  checkpointWanted: 0x95, // The seq of the checkpoint to replace, or 0.
-  // 0; a Share (shares.ts). It is sent only on the socket of a user's catalogue, which lists their
-  // documents. The existing shares arrive before the first page with `isLast`, and later each
-  // change.
+  /** Number: the edge's roster version. Payload: an index into `DENIALS` (1 byte). */
+  denied: 0x91,
+  /** Number: an index into `RESULTS`. Payload: the requested data, if any. */
+  result: 0x92,
+  /** Number: how many other sockets there are. Payload: for the new socket, its own `Sender`. */
+  joined: 0x93,
+  /** Number: the address of the socket that has closed. */
+  left: 0x94,
+  /** Number: the seq of the checkpoint to replace, or 0. */
+  checkpointWanted: 0x95,
+  /**
+   * Payload: a `Share` (shares.ts). It is sent only on the socket of a user's list of documents.
+   * The existing shares arrive before the first page with `isLast`, and each change after it.
+   */
   share: 0x96,
 } as const
 

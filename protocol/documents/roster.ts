@@ -1,125 +1,23 @@
-// The members of a document, and the rules for what each may sign.
+// A document's *roster*: the hash chain of signed entries that says who its members are. The edge
+// and the client both use this class, so they reach the same decisions.
 //
-// The roster is a hash chain of signed entries. Every creation, invitation, join and addition adds
-// a *slot*, which holds one member's or invitation's public keys and role. Every removal starts a
-// new *epoch* with new keys. The edge and the client both use this class, so they reach the same
-// decisions.
+// Each member or invitation has a numbered *slot*, which holds its public keys and role. Every
+// removal starts a new *epoch* with new keys. The roster's *version* is its number of entries.
 //
-// An entry is added in two steps: `check` returns the change that it would make, and `apply` makes
-// that change. In between, crypto/signatures.ts verifies the signatures, which this class does not.
-//
-// The roster's *version* is its number of entries. An *envelope* holds an epoch's keys, encrypted
-// for one slot. A *group* is a slot that all users with one role in a room share.
+// An entry is added in two steps: `check` returns the change that it would make (roster-rules.ts),
+// and `apply` makes that change. In between, crypto/signatures.ts verifies the signatures.
 
 import { equalBytes, Reader } from '../core/base/bytes.ts'
 import { toBase64url } from '../core/base/encoding.ts'
-import { SIZES } from '../core/crypto/suite.ts'
-import {
-  type DocumentRole,
-  type EntryFields,
-  type EntryKind,
-  isEdit,
-  isLowerRole,
-  type LogEntry,
-  type MemberRecord,
-  readMemberRecord,
-  readRole,
-  ZERO_HASH,
-} from './entry.ts'
-import { DOCUMENT_MEMBERS_MAX } from './limits.ts'
-
-/**
- * Maximum number of invitations over a document's lifetime, so that roster versions fit in 16 bits.
- * `invite` rejects once the limit is reached.
- */
-const INVITATIONS_MAX = 10_000
-/** An invitation and the member who uses it take one slot each. */
-const SLOTS_MAX = 2 * INVITATIONS_MAX
-
-/**
- * How often a member who is not an admin may replace its key. Each replacement adds an entry and
- * causes a rotation, so without a limit a reader could fill the roster. Beyond it, the edge refuses
- * the entry, and an admin has to add the member's new identity.
- */
-export const REPLACEMENTS_MAX = 8
-
-/** How often a document can be deleted, so that its roster's versions keep fitting in 16 bits. */
-const DELETIONS_MAX = 100
-
-const PREVIOUS_KEY_BYTES = SIZES.nonce + SIZES.aeadKey + SIZES.tag
-
-export interface RosterSlot extends MemberRecord {
-  /** Entries identify their signer by this number, which is never reused. */
-  readonly number: number
-  readonly role: DocumentRole
-  /** The first roster version that includes this slot. */
-  readonly since: number
-  /** The first roster version that no longer includes this slot. */
-  until: number
-  /** Set if the slot is an invitation. `atSeconds` comes from the inviting admin's clock. */
-  readonly invitation?: { readonly by: number; readonly atSeconds: number }
-  /**
-   * True if an admin added this member directly. The admin cannot know the member's keys for this
-   * document, so the slot has the identity's published sealing key, and the edge admits the member
-   * by its pass instead of an access key.
-   */
-  readonly isAdded?: boolean
-  /** True if everyone who has this role in a room's document shares the slot. */
-  readonly isGroup?: boolean
-  /** True if this slot replaced one with a higher role. */
-  readonly isDemoted?: boolean
-  /**
-   * Set if a member moved here from another slot by replacing its key. `count` says how many times
-   * the member has done that.
-   */
-  readonly replaces?: { readonly slot: number; readonly count: number }
-  /**
-   * Where to find the latest keys encrypted for this slot. The creator has none at first, because
-   * it derives the initial keys.
-   */
-  envelope?: EnvelopeLocation
-}
-
-export interface EnvelopeLocation {
-  readonly epoch: number
-  /** The version of the entry that carries the envelope. */
-  readonly version: number
-  /** The position among that entry's envelopes. */
-  readonly index: number
-  /** The signed hash of all of that entry's envelopes. */
-  readonly hash: Uint8Array
-}
+import { type EntryFields, isEdit, type LogEntry, ZERO_HASH } from './entry.ts'
+import { copiesAccessHash, decideChange, isChangeOfKey } from './roster-rules.ts'
+import type { EnvelopeLocation, RosterChange, RosterSlot } from './roster-slot.ts'
 
 interface Epoch {
   readonly since: number
   /** The previous epoch's read key, encrypted with this epoch's key. */
   readonly previousKey?: Uint8Array
 }
-
-/** The effect of a valid roster entry. */
-export interface RosterChange {
-  /** The slot that the entry adds. */
-  readonly added?: Omit<RosterSlot, 'number' | 'since' | 'until'>
-  /** The slots that the entry ends. */
-  readonly ended?: readonly RosterSlot[]
-  /** For `create`, the salt from which the document's id is derived. */
-  readonly salt?: Uint8Array
-  /** For `add`, `join` and `replace`, the new member's signature, which `add` may omit. */
-  readonly proof?: Uint8Array
-  /** Set if the entry starts a new epoch. */
-  readonly rotation?: {
-    readonly previousKey: Uint8Array
-    readonly envelopes: ReadonlyMap<RosterSlot, EnvelopeLocation>
-    /** The hashes of the removed members' edits that stay valid. */
-    readonly retained: readonly Uint8Array[]
-  }
-}
-
-/**
- * True for the entries that even a deleted document accepts. A thief may have deleted the document
- * with a stolen identity, and its owner must be able to move to a new key and still undelete it.
- */
-const isChangeOfKey = (kind: EntryKind) => kind === 'replace' || kind === 'leave'
 
 export class DocumentRoster {
   readonly entries: LogEntry[] = []
@@ -188,12 +86,12 @@ export class DocumentRoster {
     return isExposed || this.entries.slice(since).some(({ kind }) => kind === 'leave')
   }
 
-  // ---- envelopes --------------------------------------------------------------------------------
+  // ---- key envelopes ----------------------------------------------------------------------------
 
   /**
-   * The version up to which no envelope of the current epoch is missing. An entry is valid without
-   * its envelopes, so whoever passes it on can leave them out. Devices and the edge compare this
-   * number to fill each other's gaps.
+   * The version up to which no key envelope of the current epoch is missing. Such an envelope holds
+   * the epoch's keys, encrypted for one slot. An entry is valid without its envelopes, so whoever
+   * passes it on can leave them out. Devices and the edge compare this number to fill their gaps.
    */
   get completeVersion(): number {
     return Math.min(this.version, ...this.missingEnvelopes.map(({ version }) => version))
@@ -307,24 +205,14 @@ export class DocumentRoster {
       return undefined
     }
 
-    const from = new Reader(entry.body)
-    const change = this.#read(entry, from)
+    const body = new Reader(entry.body)
+    const change = decideChange(this, entry, body)
     if (change === undefined) {
       return undefined
     }
 
-    from.end()
-
-    const { added } = change
-    if (added === undefined) {
-      return change
-    }
-
-    // The edge identifies members by their access hash, so a member who copied another member's
-    // hash could take over that member's sockets.
-    const isCopy = ({ id, accessHash }: RosterSlot) =>
-      equalBytes(accessHash, added.accessHash) && !equalBytes(id, added.id)
-    return this.slots.some(isCopy) ? undefined : change
+    body.end()
+    return copiesAccessHash(this, change) ? undefined : change
   }
 
   /**
@@ -393,211 +281,5 @@ export class DocumentRoster {
     }
 
     return true
-  }
-
-  // ---- the rules for each kind of entry ---------------------------------------------------------
-
-  /**
-   * Parses an entry's body. Like the methods below, it returns undefined if the signer may not make
-   * this change.
-   */
-  #read(entry: EntryFields, from: Reader): RosterChange | undefined {
-    const { kind } = entry
-    if (this.version === 0) {
-      return kind === 'create' ? this.#create(from) : undefined
-    }
-
-    const signer = this.signerOf(entry)
-    if (signer === undefined) {
-      return undefined
-    }
-
-    // Apart from changes of key, a deleted document accepts only an admin's `undelete`.
-    if (this.isDeleted && !isChangeOfKey(kind)) {
-      const isAdmin = signer.role === 'admin' && signer.invitation === undefined
-      return kind === 'undelete' && isAdmin ? {} : undefined
-    }
-
-    // An invitation can do nothing but let its holder join.
-    if (signer.invitation !== undefined) {
-      return kind === 'join' ? this.#join(signer, from) : undefined
-    }
-
-    // The roster of a password-protected document never changes, because all its users share a
-    // single slot.
-    const isPasswordSlot = signer.number === 0 && signer.role !== 'admin'
-    if (isPasswordSlot) {
-      return undefined
-    }
-
-    // A group may not change the roster. All of its users share its key, so any one of them could
-    // otherwise lock out the others.
-    if (signer.isGroup) {
-      return undefined
-    }
-
-    // A room's document has no individual members (see `#group`).
-    if (this.hasGroups && (kind === 'invite' || kind === 'add')) {
-      return undefined
-    }
-
-    if (kind === 'leave') {
-      // Without an admin, nobody could rotate the keys or undo a deletion.
-      const hasOtherAdmin = this.members.some((slot) => slot !== signer && slot.role === 'admin')
-      return hasOtherAdmin ? { ended: [signer] } : undefined
-    }
-
-    if (kind === 'replace') {
-      return this.#replace(signer, from)
-    }
-
-    return signer.role === 'admin' ? this.#checkAdminEntry(kind, signer, from) : undefined
-  }
-
-  #checkAdminEntry(kind: EntryKind, signer: RosterSlot, from: Reader): RosterChange | undefined {
-    switch (kind) {
-      case 'delete':
-        return this.deletions < DELETIONS_MAX ? {} : undefined
-      case 'invite':
-        return this.#invite(signer, from)
-      case 'add':
-        return this.#add(signer, from)
-      case 'group':
-        return this.#group(from)
-      case 'remove':
-        return this.#remove(signer, from)
-      default:
-        return undefined
-    }
-  }
-
-  #create(from: Reader): RosterChange {
-    const added = { role: readRole(from), ...readMemberRecord(from) }
-    return { added, salt: from.bytes(SIZES.hash) }
-  }
-
-  #invite(signer: RosterSlot, from: Reader): RosterChange | undefined {
-    const added = {
-      role: readRole(from),
-      ...readMemberRecord(from),
-      invitation: { by: signer.number, atSeconds: from.u32() },
-      envelope: this.#readEnvelopeLocation(from),
-    }
-
-    const isFull = this.active.length >= DOCUMENT_MEMBERS_MAX || this.slots.length >= SLOTS_MAX
-    return isFull || this.find(added.id) ? undefined : { added }
-  }
-
-  /** Adds a member, or changes the role of a member other than the signer. */
-  #add(signer: RosterSlot, from: Reader): RosterChange | undefined {
-    const added = {
-      role: readRole(from),
-      ...readMemberRecord(from),
-      envelope: this.#readEnvelopeLocation(from),
-    }
-
-    const before = this.find(added.id)
-    const changesOwnRole = before === signer
-    const isInvitation = before?.invitation !== undefined
-    if (changesOwnRole || isInvitation || this.slots.length >= SLOTS_MAX) {
-      return undefined
-    }
-
-    if (before === undefined && this.active.length >= DOCUMENT_MEMBERS_MAX) {
-      return undefined
-    }
-
-    const isDemoted = before !== undefined && isLowerRole(added.role, before.role)
-    const proof = from.bytes(from.remaining > 0 ? SIZES.signature : 0)
-    const ended = before ? [before] : []
-
-    return { added: { ...added, isAdded: true, isDemoted }, ended, proof }
-  }
-
-  /**
-   * Adds a group. Nobody but the admin vouches for a group's keys, so in a document with individual
-   * members, an admin could use a group to pass off its own key as another member's. A document
-   * therefore has either groups or individual members, never both.
-   */
-  #group(from: Reader): RosterChange | undefined {
-    const added = {
-      role: readRole(from),
-      ...readMemberRecord(from),
-      envelope: this.#readEnvelopeLocation(from),
-      isGroup: true,
-    }
-
-    const hasMemberList = this.version > 1 && !this.hasGroups
-    const isTaken = this.active.some(({ role }) => role === added.role)
-    const isFull = this.slots.length >= SLOTS_MAX
-
-    return hasMemberList || isTaken || isFull || this.find(added.id) ? undefined : { added }
-  }
-
-  /**
-   * Turns an invitation into a member. Someone who is a member already may use an invitation only
-   * to get a higher role, and their old slot then ends.
-   */
-  #join(invitation: RosterSlot, from: Reader): RosterChange | undefined {
-    const { role } = invitation
-    const added = { role, ...readMemberRecord(from), envelope: this.#readEnvelopeLocation(from) }
-    const before = this.find(added.id)
-    if (before && !isLowerRole(before.role, role)) {
-      return undefined
-    }
-
-    return {
-      added,
-      ended: before ? [invitation, before] : [invitation],
-      proof: from.bytes(SIZES.signature),
-    }
-  }
-
-  /**
-   * Moves the signer's membership to a new key. The entry does not rotate the keys, because whoever
-   * does that learns the write key and could give the others useless envelopes. As after `leave`,
-   * the rotation is left to an admin.
-   */
-  #replace(signer: RosterSlot, from: Reader): RosterChange | undefined {
-    const { number, role, replaces } = signer
-    const count = (replaces?.count ?? 0) + 1
-    const added = {
-      role,
-      ...readMemberRecord(from),
-      envelope: this.#readEnvelopeLocation(from),
-      replaces: { slot: number, count },
-    }
-
-    const isTooOften = role !== 'admin' && count > REPLACEMENTS_MAX
-    const isFull = this.slots.length >= SLOTS_MAX
-    if (isTooOften || isFull || this.find(added.id)) {
-      return undefined
-    }
-
-    return { added, ended: [signer], proof: from.bytes(SIZES.signature) }
-  }
-
-  /** Ends some slots and starts a new epoch. It may end none, if `needsNewKeys` is true. */
-  #remove(signer: RosterSlot, from: Reader): RosterChange | undefined {
-    const numbers = Array.from({ length: from.u16() }, () => from.u16())
-    const ended = this.active.filter(({ number }) => numbers.includes(number))
-    const isPointless = ended.length === 0 && !this.needsNewKeys
-    if (ended.includes(signer) || isPointless) {
-      return undefined
-    }
-
-    const retained = Array.from({ length: from.u16() }, () => from.bytes(SIZES.hash))
-    const previousKey = from.bytes(PREVIOUS_KEY_BYTES)
-
-    // The new epoch has one envelope for each slot that stays.
-    const staying = this.active.filter((slot) => !ended.includes(slot))
-    const location = { ...this.#readEnvelopeLocation(from), epoch: this.epoch + 1 }
-    const envelopes = new Map(staying.map((slot, index) => [slot, { ...location, index }]))
-
-    return { ended, rotation: { previousKey, envelopes, retained } }
-  }
-
-  #readEnvelopeLocation(from: Reader): EnvelopeLocation {
-    return { epoch: this.epoch, version: this.version, index: 0, hash: from.bytes(SIZES.hash) }
   }
 }

@@ -12,7 +12,8 @@ import {
   passwordSeed,
 } from '../../protocol/documents/crypto/keys.ts'
 import { ZERO_HASH } from '../../protocol/documents/entry.ts'
-import { DocumentRoster, type RosterSlot } from '../../protocol/documents/roster.ts'
+import { DocumentRoster } from '../../protocol/documents/roster.ts'
+import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import { oneRoundKey, oneRoundPlatform } from '../core/crypto/one-round.ts'
 import { suiteOf } from '../core/crypto/suites.ts'
 

@@ -5,8 +5,8 @@
 import { expect, it } from 'vitest'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { type EpochKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
-import { blobBody, encodeLogEntry, LOG_START } from '../../protocol/documents/entry.ts'
-import type { RosterSlot } from '../../protocol/documents/roster.ts'
+import { checkpointBody, encodeLogEntry, LOG_START } from '../../protocol/documents/entry.ts'
+import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import { SEALING_KEY_CONTEXT } from '../../protocol/users/directory.ts'
 import { digest } from '../core/crypto/golden.ts'
 import { Members } from './members.ts'
@@ -26,7 +26,7 @@ const name = { hash: await members.suite.hash.sha256(checkpoint), length: checkp
 const contents = {
   edit: encodeLogEntry(await ada.sign('edit', await keys.seal('edit', update))),
   checkpoint,
-  checkpointEntry: encodeLogEntry(await ada.sign('checkpoint', blobBody(name, LOG_START))),
+  checkpointEntry: encodeLogEntry(await ada.sign('checkpoint', checkpointBody(name, LOG_START))),
   liveForWriters: await keys.sealLive(update, false),
   liveForReaders: await keys.sealLive(update, true),
 }

@@ -5,7 +5,7 @@ import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { EpochKeys, memberRecord, openEpochs } from '../../protocol/documents/crypto/keys.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'
-import type { RosterSlot } from '../../protocol/documents/roster.ts'
+import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import { Members } from './members.ts'
 
 const members = new Members('document keys')

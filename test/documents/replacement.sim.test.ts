@@ -20,7 +20,8 @@ import {
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
 import { documentFrame, RESULTS } from '../../protocol/documents/frames.ts'
-import { REPLACEMENTS_MAX, type RosterSlot } from '../../protocol/documents/roster.ts'
+import { REPLACEMENTS_MAX } from '../../protocol/documents/roster-rules.ts'
+import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import { link, SimulatedDevice, type SimulatedTab } from './simulation/device.ts'
 import { SimulatedDocument } from './simulation/document.ts'
 

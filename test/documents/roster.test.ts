@@ -14,11 +14,9 @@ import {
   ZERO_HASH,
 } from '../../protocol/documents/entry.ts'
 import { DOCUMENT_MEMBERS_MAX } from '../../protocol/documents/limits.ts'
-import {
-  DocumentRoster,
-  REPLACEMENTS_MAX,
-  type RosterSlot,
-} from '../../protocol/documents/roster.ts'
+import { DocumentRoster } from '../../protocol/documents/roster.ts'
+import { REPLACEMENTS_MAX } from '../../protocol/documents/roster-rules.ts'
+import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
 
 const idOf = (member: number) => new Writer().u16(member).bytes(new Uint8Array(30)).done()
 const [signingKey, sealingKey] = [

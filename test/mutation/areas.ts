@@ -64,7 +64,14 @@ export const AREAS: Readonly<Record<string, Area>> = {
     tests: ['test/core/admission/{golden,refusals,terms,difficulty}.test.ts'],
   },
   documents: {
-    mutate: within('protocol/documents', 'roster.ts', 'crypto/keys.ts', 'crypto/signatures.ts'),
+    mutate: within(
+      'protocol/documents',
+      'roster.ts',
+      'roster-rules.ts',
+      'roster-slot.ts',
+      'crypto/keys.ts',
+      'crypto/signatures.ts',
+    ),
     tests: ['test/documents/{roster,signatures,epochs,keys,golden}.test.ts'],
   },
   hpke: {

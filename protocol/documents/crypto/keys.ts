@@ -26,7 +26,8 @@ import {
 } from '../../core/crypto/suite.ts'
 import { identityFromSeed } from '../../core/identity/keys.ts'
 import { KEY_ENVELOPE_BYTES, type MemberRecord, ROLES } from '../entry.ts'
-import type { DocumentRoster, RosterSlot } from '../roster.ts'
+import type { DocumentRoster } from '../roster.ts'
+import type { RosterSlot } from '../roster-slot.ts'
 
 const KEY_BYTES = SIZES.aeadKey
 

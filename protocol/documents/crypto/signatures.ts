@@ -24,7 +24,8 @@ import {
   type MemberRecord,
   parseLogEntry,
 } from '../entry.ts'
-import type { DocumentRoster, EnvelopeLocation, RosterChange } from '../roster.ts'
+import type { DocumentRoster } from '../roster.ts'
+import type { EnvelopeLocation, RosterChange } from '../roster-slot.ts'
 
 const ENTRY_CONTEXT = utf8('waypost/1 document entry')
 const proofContext = (kind: EntryKind) => utf8(`waypost/1 document ${kind}`)

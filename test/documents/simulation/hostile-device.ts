@@ -6,7 +6,7 @@ import type { DocumentAccess } from '../../../client/documents/access-types.ts'
 import { LogConnection } from '../../../client/documents/log-connection.ts'
 import type { Replica } from '../../../client/documents/replica.ts'
 import type { LogSocket, SocketListener } from '../../../client/documents/sync-types.ts'
-import { blobBody, type LogEntry } from '../../../protocol/documents/entry.ts'
+import { checkpointBody, type LogEntry } from '../../../protocol/documents/entry.ts'
 import { type Environment, SimulatedDevice, type SimulatedTab } from './device.ts'
 
 /** This marker must never appear in an honest member's document. */
@@ -107,7 +107,7 @@ export class HostileDevice extends SimulatedDevice {
       const sealed = isSealed ? await membership.keys?.seal('checkpoint', content) : undefined
       const blob = sealed ?? content
       const name = { hash: await this.#setting.suite.hash.sha256(blob), length: blob.length }
-      const body = blobBody(name, device.rows.at(row) ?? device.position)
+      const body = checkpointBody(name, device.rows.at(row) ?? device.position)
 
       return [await membership.sign('checkpoint', body), blob]
     })

@@ -1,0 +1,59 @@
+// What a *replica* (replica.ts) is made from: the platform's APIs, the application's options, and
+// this device's stored copy of the document.
+
+import type * as Y from 'yjs'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import type { Suite } from '../../protocol/core/crypto/suite.ts'
+import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
+import type { Storage } from '../core/index.ts'
+import type { DocumentAccess } from './access-types.ts'
+import { DeviceLog, TAB_ID_BYTES } from './device-log.ts'
+import type { EarlyDocument } from './early-document.ts'
+import type { PresencePorts } from './presence-sync.ts'
+import type { SyncPorts } from './sync-types.ts'
+
+export interface ReplicaPorts extends SyncPorts, Pick<PresencePorts, 'isHidden'> {
+  readonly suite: Suite
+  readonly storage: Storage
+  random(): number
+  /** Called when the storage is full. Resolves to true if it has deleted anything. */
+  freeStorage(): Promise<boolean>
+  /** Counts a frame or an update that was ignored. */
+  dropped(reason: string): void
+}
+
+export interface ReplicaOptions {
+  readonly doc: Y.Doc
+  /** The version of the application's data model. */
+  readonly schema: number
+  /** Set if the page has opened `doc` from storage already. The replica takes it over. */
+  readonly early?: EarlyDocument | undefined
+  /**
+   * Verifies the log without decrypting it, which is enough to change the roster. Only for the
+   * application's server.
+   */
+  readonly isRosterOnly?: boolean
+  /**
+   * Returns the initial content. Called only if this device has no stored content for the document.
+   */
+  initial?(): Promise<Uint8Array>
+}
+
+export function newDeviceLog(ports: ReplicaPorts, access: DocumentAccess, options: ReplicaOptions) {
+  // The catalogue is the document that lists the user's other documents. The '~' tells `signOut()`
+  // that its pending updates are not the user's work.
+  const isCatalogue = access.creation?.salt === CATALOGUE_SALT
+  const mark = isCatalogue ? '~' : ''
+
+  return new DeviceLog({
+    ...ports,
+    name: toBase64url(access.id),
+    tab: mark + toBase64url(ports.suite.random(TAB_ID_BYTES)),
+    // The application's server keeps an *opaque* log, whose content it neither applies nor stores.
+    // A valid update can take minutes to apply, which would block the thread that all rooms share.
+    // The server is also never offline, and a stored copy would not count against any storage
+    // budget.
+    isOpaque: access.isServer ?? false,
+    isRosterOnly: options.isRosterOnly ?? false,
+  })
+}

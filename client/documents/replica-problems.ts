@@ -1,0 +1,47 @@
+// Works out why an open document cannot sync or save, for synced-document.ts. A *replica* connects
+// the document's Y.Doc to this device's storage and to the edge, and each of those can fail.
+
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { type DocumentProblem, problemError } from './problems.ts'
+import type { Replica } from './replica.ts'
+
+/** Returns the most serious problem, if there are several. */
+export function findProblem(replica: Replica): DocumentProblem | undefined {
+  const { log, device } = replica
+  const storageProblem = device.hasFailed ? 'storage-failed' : undefined
+
+  return findContentProblem(replica) ?? storageProblem ?? log.problem ?? findReaderProblem(replica)
+}
+
+/** Ignores a failure of the device's storage, because edits can still reach the edge then. */
+export function findSyncError(replica: Replica): WaypostError | undefined {
+  const { log } = replica
+  const problem = findContentProblem(replica) ?? log.confirmedProblem ?? findReaderProblem(replica)
+  if (problem === undefined) {
+    return undefined
+  }
+
+  if (problem === 'refused' || problem === log.refusal?.error.code) {
+    return log.refusal?.error ?? new WaypostError('not-allowed', 'the edge refused this client')
+  }
+
+  return problemError(problem)
+}
+
+/** Returns a problem of the Y.Doc itself, which reconnecting cannot solve. */
+function findContentProblem({ log, isDamaged, isDiscarded }: Replica): DocumentProblem | undefined {
+  if (log.problem === 'deleted') {
+    return 'deleted'
+  }
+
+  if (isDiscarded) {
+    return 'discarded'
+  }
+
+  return isDamaged ? 'damaged' : undefined
+}
+
+/** A reader's Y.Doc has diverged from the others' if the application has edited it anyway. */
+function findReaderProblem({ membership, hasDiverged }: Replica): DocumentProblem | undefined {
+  return hasDiverged && membership.isReader ? 'read-only' : undefined
+}

@@ -1,0 +1,96 @@
+// Chooses the documents for one round of the background sync, which keeps the documents that the
+// application does not have open up to date. background-sync.ts decides when a round starts.
+//
+// A round takes every document with unsent edits, and a batch from the *backlog* of those that this
+// device lacks or that the edge may soon delete. Some rounds also *refresh* a few more documents,
+// in case other members have changed them.
+
+import { DAY_MS } from '../core/base/units.ts'
+import { DOCUMENT_KEEP_ALIVE_MS } from './limits.ts'
+
+/** How many days of usage history are kept for each document. */
+export const HISTORY_DAYS = 90
+const RECENT_DAYS = 7
+const FREQUENT_DOCUMENTS = 50
+
+/** A refresh covers the documents opened last, and those that have gone unchecked the longest. */
+const REFRESHED = { newest: 3, stalest: 2 } as const
+/**
+ * The most documents that a round takes from the backlog. A client may open 100 sockets a minute,
+ * and this leaves most of those to the application.
+ */
+const BATCH_SIZE = 40
+
+export interface ClosedDocument {
+  readonly id: string
+  /** When the user last opened it on any device, and on which days since 1970. */
+  readonly openedAtMs: number
+  readonly days: readonly number[]
+  /** When the edge last answered this device about it. Undefined if it never has. */
+  readonly checkedAtMs: number | undefined
+  readonly hasUnsentEdits: boolean
+  /** True if another device has reported a deletion, which this one has yet to verify. */
+  readonly isReportedDeleted: boolean
+}
+
+export interface RoundOptions {
+  readonly dateMs: number
+  readonly isRefresh: boolean
+  /** In the browser's data saver mode, a new device skips the rarely used documents. */
+  readonly savesData: boolean
+}
+
+/** Returns the documents that a round syncs, in order, and whether more are left for the next. */
+export function planRound(
+  documents: readonly ClosedDocument[],
+  { dateMs, isRefresh, savesData }: RoundOptions,
+): { ids: string[]; hasBacklog: boolean } {
+  // A check dated in the future comes from a clock that was wrong. We take the absolute difference,
+  // so that such a date cannot postpone the next check.
+  const ageMs = ({ checkedAtMs = 0 }: ClosedDocument) => Math.abs(dateMs - checkedAtMs)
+  const stalest = documents
+    .filter(({ checkedAtMs }) => checkedAtMs !== undefined)
+    .sort((a, b) => ageMs(b) - ageMs(a))
+  const expiring = stalest.filter((document) => ageMs(document) >= DOCUMENT_KEEP_ALIVE_MS)
+
+  const isOutdated = ({ checkedAtMs, openedAtMs }: ClosedDocument) => {
+    const wasOpenedSinceCheck = checkedAtMs !== undefined && checkedAtMs < openedAtMs
+    const isDatePlausible = openedAtMs <= dateMs
+    return checkedAtMs === undefined || (wasOpenedSinceCheck && isDatePlausible)
+  }
+  const { recent, frequent, rest } = splitIntoPhases(documents, dateMs)
+  const wanted = savesData ? [...recent, ...frequent] : [...recent, ...frequent, ...rest]
+  const backlog = [...wanted.filter(isOutdated), ...expiring]
+
+  const refreshed = [
+    ...recent.slice(0, REFRESHED.newest),
+    ...stalest.slice(0, REFRESHED.stalest),
+    ...stalest.filter(({ isReportedDeleted }) => isReportedDeleted).slice(0, BATCH_SIZE),
+  ]
+
+  const chosen = new Set([
+    ...documents.filter(({ hasUnsentEdits }) => hasUnsentEdits),
+    ...(isRefresh ? refreshed : []),
+    ...backlog.slice(0, BATCH_SIZE),
+  ])
+
+  return { ids: [...chosen].map(({ id }) => id), hasBacklog: backlog.length > BATCH_SIZE }
+}
+
+/** The phases of a first sync: last week's documents, the most used ones, and the rest. */
+function splitIntoPhases(documents: readonly ClosedDocument[], dateMs: number) {
+  const daysUsed = ({ days }: ClosedDocument, span: number) =>
+    days.filter((day) => day >= dateMs / DAY_MS - span).length
+
+  const recent = documents
+    .filter((document) => daysUsed(document, RECENT_DAYS) > 0)
+    .sort((a, b) => b.openedAtMs - a.openedAtMs)
+  const older = documents
+    .filter((document) => daysUsed(document, RECENT_DAYS) === 0)
+    .sort((a, b) => daysUsed(b, HISTORY_DAYS) - daysUsed(a, HISTORY_DAYS))
+  const frequent = older
+    .filter((document) => daysUsed(document, HISTORY_DAYS) > 0)
+    .slice(0, FREQUENT_DOCUMENTS)
+
+  return { recent, frequent, rest: older.slice(frequent.length) }
+}

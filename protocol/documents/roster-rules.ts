@@ -1,0 +1,299 @@
+// The rules for who may change a document's *roster*, its signed list of members (roster.ts). There
+// is one function for each kind of entry. It parses the entry's body, and returns the change that
+// the entry makes, or undefined if that change is not allowed. Nothing here modifies the roster.
+//
+// A *slot* holds the public keys and the role of one member or invitation. A *group* is a slot that
+// all users with one role in a room share.
+
+import { equalBytes, type Reader } from '../core/base/bytes.ts'
+import { SIZES } from '../core/crypto/suite.ts'
+import {
+  type EntryFields,
+  type EntryKind,
+  isLowerRole,
+  readMemberRecord,
+  readRole,
+} from './entry.ts'
+import { DOCUMENT_MEMBERS_MAX } from './limits.ts'
+import {
+  type EnvelopeLocation,
+  isPasswordSlot,
+  type RosterChange,
+  type RosterSlot,
+} from './roster-slot.ts'
+
+/**
+ * Maximum number of invitations over a document's lifetime, so that roster versions fit in 16 bits.
+ * `invite` rejects once the limit is reached.
+ */
+const INVITATIONS_MAX = 10_000
+/** An invitation and the member who uses it take one slot each. */
+const SLOTS_MAX = 2 * INVITATIONS_MAX
+
+/**
+ * How often a member who is not an admin may replace its key. Each replacement adds an entry and
+ * causes a rotation, so without a limit a reader could fill the roster. Beyond it, the edge refuses
+ * the entry, and an admin has to add the member's new identity.
+ */
+export const REPLACEMENTS_MAX = 8
+
+/** How often a document can be deleted, so that its roster's versions keep fitting in 16 bits. */
+const DELETIONS_MAX = 100
+
+const PREVIOUS_KEY_BYTES = SIZES.nonce + SIZES.aeadKey + SIZES.tag
+
+/** What the rules need to know about the roster before the entry. */
+export interface RosterState {
+  /** The number of entries. */
+  readonly version: number
+  /** How often the keys have been rotated. */
+  readonly epoch: number
+  /** All slots that there have ever been. */
+  readonly slots: readonly RosterSlot[]
+  /** The slots of the current members and of the unused invitations. */
+  readonly active: readonly RosterSlot[]
+  readonly members: readonly RosterSlot[]
+  readonly hasGroups: boolean
+  readonly isDeleted: boolean
+  readonly deletions: number
+  /** True if somebody knows current keys that they must no longer have. */
+  readonly needsNewKeys: boolean
+  /** Returns the active slot with this id. */
+  find(id: Uint8Array): RosterSlot | undefined
+  /** Returns the signer's slot, if it was active at the entry's version. */
+  signerOf(entry: EntryFields): RosterSlot | undefined
+}
+
+/** Applies the rules for the entry's signer and kind. Throws a WireError if `body` is malformed. */
+export function decideChange(
+  roster: RosterState,
+  entry: EntryFields,
+  body: Reader,
+): RosterChange | undefined {
+  const { kind } = entry
+  if (roster.version === 0) {
+    return kind === 'create' ? create(body) : undefined
+  }
+
+  const signer = roster.signerOf(entry)
+  if (signer === undefined) {
+    return undefined
+  }
+
+  // Apart from changes of key, a deleted document accepts only an admin's `undelete`.
+  if (roster.isDeleted && !isChangeOfKey(kind)) {
+    const isAdmin = signer.role === 'admin' && signer.invitation === undefined
+    return kind === 'undelete' && isAdmin ? {} : undefined
+  }
+
+  // An invitation can do nothing but let its holder join.
+  if (signer.invitation !== undefined) {
+    return kind === 'join' ? join(roster, signer, body) : undefined
+  }
+
+  // The roster of a password-protected document never changes, because all its users share a
+  // single slot.
+  if (isPasswordSlot(signer)) {
+    return undefined
+  }
+
+  // A group may not change the roster. All of its users share its key, so any one of them could
+  // otherwise lock out the others.
+  if (signer.isGroup) {
+    return undefined
+  }
+
+  // A room's document has no individual members (see `addGroup`).
+  if (roster.hasGroups && (kind === 'invite' || kind === 'add')) {
+    return undefined
+  }
+
+  if (kind === 'leave') {
+    // Without an admin, nobody could rotate the keys or undo a deletion.
+    const hasOtherAdmin = roster.members.some((slot) => slot !== signer && slot.role === 'admin')
+    return hasOtherAdmin ? { ended: [signer] } : undefined
+  }
+
+  if (kind === 'replace') {
+    return replaceKey(roster, signer, body)
+  }
+
+  return signer.role === 'admin' ? decideAdminChange(roster, kind, signer, body) : undefined
+}
+
+function decideAdminChange(
+  roster: RosterState,
+  kind: EntryKind,
+  signer: RosterSlot,
+  body: Reader,
+): RosterChange | undefined {
+  switch (kind) {
+    case 'delete':
+      return roster.deletions < DELETIONS_MAX ? {} : undefined
+    case 'invite':
+      return invite(roster, signer, body)
+    case 'add':
+      return add(roster, signer, body)
+    case 'group':
+      return addGroup(roster, body)
+    case 'remove':
+      return remove(roster, signer, body)
+    default:
+      return undefined
+  }
+}
+
+function create(body: Reader): RosterChange {
+  const added = { role: readRole(body), ...readMemberRecord(body) }
+  return { added, salt: body.bytes(SIZES.hash) }
+}
+
+function invite(roster: RosterState, signer: RosterSlot, body: Reader): RosterChange | undefined {
+  const added = {
+    role: readRole(body),
+    ...readMemberRecord(body),
+    invitation: { by: signer.number, atSeconds: body.u32() },
+    envelope: readEnvelopeLocation(roster, body),
+  }
+
+  const isFull = roster.active.length >= DOCUMENT_MEMBERS_MAX || roster.slots.length >= SLOTS_MAX
+  return isFull || roster.find(added.id) ? undefined : { added }
+}
+
+/** Adds a member, or changes the role of a member other than the signer. */
+function add(roster: RosterState, signer: RosterSlot, body: Reader): RosterChange | undefined {
+  const added = {
+    role: readRole(body),
+    ...readMemberRecord(body),
+    envelope: readEnvelopeLocation(roster, body),
+  }
+
+  const existing = roster.find(added.id)
+  const changesOwnRole = existing === signer
+  const isInvitation = existing?.invitation !== undefined
+  if (changesOwnRole || isInvitation || roster.slots.length >= SLOTS_MAX) {
+    return undefined
+  }
+
+  if (existing === undefined && roster.active.length >= DOCUMENT_MEMBERS_MAX) {
+    return undefined
+  }
+
+  const isDemoted = existing !== undefined && isLowerRole(added.role, existing.role)
+  const proof = body.bytes(body.remaining > 0 ? SIZES.signature : 0)
+  const ended = existing ? [existing] : []
+
+  return { added: { ...added, isAdded: true, isDemoted }, ended, proof }
+}
+
+/**
+ * Adds a group. Nobody but the admin vouches for a group's keys, so in a document with individual
+ * members, an admin could use a group to pass off its own key as another member's. A document
+ * therefore has either groups or individual members, never both.
+ */
+function addGroup(roster: RosterState, body: Reader): RosterChange | undefined {
+  const added = {
+    role: readRole(body),
+    ...readMemberRecord(body),
+    envelope: readEnvelopeLocation(roster, body),
+    isGroup: true,
+  }
+
+  const hasMemberList = roster.version > 1 && !roster.hasGroups
+  const isTaken = roster.active.some(({ role }) => role === added.role)
+  const isFull = roster.slots.length >= SLOTS_MAX
+
+  return hasMemberList || isTaken || isFull || roster.find(added.id) ? undefined : { added }
+}
+
+/**
+ * Turns an invitation into a member. Someone who is a member already may use an invitation only
+ * to get a higher role, and their old slot then ends.
+ */
+function join(roster: RosterState, invitation: RosterSlot, body: Reader): RosterChange | undefined {
+  const { role } = invitation
+  const added = { role, ...readMemberRecord(body), envelope: readEnvelopeLocation(roster, body) }
+  const existing = roster.find(added.id)
+  if (existing && !isLowerRole(existing.role, role)) {
+    return undefined
+  }
+
+  return {
+    added,
+    ended: existing ? [invitation, existing] : [invitation],
+    proof: body.bytes(SIZES.signature),
+  }
+}
+
+/**
+ * Moves the signer's membership to a new key. The entry does not rotate the keys, because whoever
+ * does that learns the write key and could give the others useless envelopes. As after `leave`,
+ * the rotation is left to an admin.
+ */
+function replaceKey(
+  roster: RosterState,
+  signer: RosterSlot,
+  body: Reader,
+): RosterChange | undefined {
+  const { number, role, replaces } = signer
+  const count = (replaces?.count ?? 0) + 1
+  const added = {
+    role,
+    ...readMemberRecord(body),
+    envelope: readEnvelopeLocation(roster, body),
+    replaces: { slot: number, count },
+  }
+
+  const isTooOften = role !== 'admin' && count > REPLACEMENTS_MAX
+  const isFull = roster.slots.length >= SLOTS_MAX
+  if (isTooOften || isFull || roster.find(added.id)) {
+    return undefined
+  }
+
+  return { added, ended: [signer], proof: body.bytes(SIZES.signature) }
+}
+
+/** Ends some slots and starts a new epoch. It may end none, if `needsNewKeys` is true. */
+function remove(roster: RosterState, signer: RosterSlot, body: Reader): RosterChange | undefined {
+  const numbers = Array.from({ length: body.u16() }, () => body.u16())
+  const ended = roster.active.filter(({ number }) => numbers.includes(number))
+  const isPointless = ended.length === 0 && !roster.needsNewKeys
+  if (ended.includes(signer) || isPointless) {
+    return undefined
+  }
+
+  const retained = Array.from({ length: body.u16() }, () => body.bytes(SIZES.hash))
+  const previousKey = body.bytes(PREVIOUS_KEY_BYTES)
+
+  // The new epoch has one envelope for each slot that stays.
+  const staying = roster.active.filter((slot) => !ended.includes(slot))
+  const location = { ...readEnvelopeLocation(roster, body), epoch: roster.epoch + 1 }
+  const envelopes = new Map(staying.map((slot, index) => [slot, { ...location, index }]))
+
+  return { ended, rotation: { previousKey, envelopes, retained } }
+}
+
+/** The body has only the hash of the key envelopes, which travel beside the signed content. */
+function readEnvelopeLocation(roster: RosterState, body: Reader): EnvelopeLocation {
+  return { epoch: roster.epoch, version: roster.version, index: 0, hash: body.bytes(SIZES.hash) }
+}
+
+/**
+ * True for the entries that even a deleted document accepts. A thief may have deleted the document
+ * with a stolen identity, and its owner must be able to move to a new key and still undelete it.
+ */
+export const isChangeOfKey = (kind: EntryKind) => kind === 'replace' || kind === 'leave'
+
+/**
+ * True if the change adds a slot with the access hash of another member. The edge identifies
+ * members by that hash, so the new one could take over the other's sockets.
+ */
+export function copiesAccessHash({ slots }: RosterState, { added }: RosterChange): boolean {
+  if (added === undefined) {
+    return false
+  }
+
+  return slots.some(
+    ({ id, accessHash }) => equalBytes(accessHash, added.accessHash) && !equalBytes(id, added.id),
+  )
+}
