@@ -97,7 +97,7 @@ function* lostCopy(timeline: Timeline) {
 const receiptsByMessage = (timeline: Timeline) =>
   Map.groupBy(timeline.all('receipt'), ({ client, id }) => `${client} ${id}`)
 
-/** A sender that is still running must learn that its mail was read, on every path. */
+/** A sender that is still running must learn that its mail was handled, on every path. */
 function* lostReceipt(timeline: Timeline) {
   const receipts = receiptsByMessage(timeline)
   for (const call of timeline.successes('mail')) {
@@ -105,8 +105,10 @@ function* lostReceipt(timeline: Timeline) {
       continue
     }
 
-    if (!receipts.get(`${call.client} ${call.outcome.id}`)?.some(({ state }) => state === 'read')) {
-      yield `${timeline.describe(call)} got no 'read' receipt`
+    if (
+      !receipts.get(`${call.client} ${call.outcome.id}`)?.some(({ state }) => state === 'handled')
+    ) {
+      yield `${timeline.describe(call)} got no 'handled' receipt`
     }
   }
 }
@@ -114,7 +116,7 @@ function* lostReceipt(timeline: Timeline) {
 function* receiptOrder(timeline: Timeline) {
   for (const [message, receipts] of receiptsByMessage(timeline)) {
     const states = receipts.map(({ state }) => state).join()
-    if (!/^(delivered(,read)?|failed|expired)$/.test(states)) {
+    if (!/^(delivered(,handled)?|failed|expired)$/.test(states)) {
       yield `${message} got the receipts ${states}`
     }
   }

@@ -20,6 +20,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/core/room/key/crypto/frame-cipher.ts',
     'protocol/dag/crypto/wire.ts#decodeValue',
     'protocol/mail/crypto/decryption.ts',
+    'protocol/mail/crypto/introduction.ts',
     'protocol/mail/crypto/layout.ts',
     'protocol/mail/frames.ts#tryDecodeHello',
     'protocol/mail/mailbox/machine.ts',
@@ -39,7 +40,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   'It reads only what the same device or edge has stored or written.': [
     'client/agreement/member-store.ts',
     'client/core/identity/device-session.ts',
-    'client/core/identity/sqlite.ts',
+    'client/core/identity/identity-row.ts',
     'client/dht/block-store.ts',
     'client/dht/sequence-store.ts',
     'client/mail/mailboxes.ts',
