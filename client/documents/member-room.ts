@@ -3,6 +3,7 @@
 
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import { openHolder } from '../connections/index.ts'
 import {
   type Endpoint,
@@ -95,7 +96,7 @@ class MemberRoom {
   }
 
   /** Resolves to true if the peer is a member of the document. */
-  async #accept(peer: Endpoint): Promise<boolean> {
+  async #accept(peer: KnownMember): Promise<boolean> {
     const { replica, onPeerChange } = this.#options
     const { membership, log } = replica
     await log.idle
