@@ -29,8 +29,8 @@ export interface AgreementOptions<Value = unknown> extends CallOptions {
   readonly validators?: MemberList
   /**
    * Decides whether this client votes for another member's proposal, for example by asking the
-   * user. Any answer other than `true` is a final no. By default, the client approves everything
-   * except changes to a network's `supernodes`.
+   * user. Any answer other than `true` is a final no. By default, the client approves ordinary
+   * values, and refuses changes to the members, the owner, roles, bans and `supernodes`.
    *
    * If several open handles have this option, all must approve. Once the last of them has closed,
    * the client abstains until another one opens.
@@ -90,7 +90,8 @@ export interface Agreement<Value = unknown> extends Handle {
    */
   propose(key: string, value: Value, options?: CallOptions): Promise<Decision<Value>>
   /**
-   * Proposes a complete new list of up to 500 members. The current validators vote on it.
+   * Proposes a complete new list of up to 500 members. The current validators vote on it, and
+   * those without an `approve` function refuse it.
    *
    * @throws {WaypostError} `too-large` if more than 64 members would vote.
    * @example

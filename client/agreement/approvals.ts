@@ -7,7 +7,7 @@ import type { Vertex } from '../../protocol/agreement/types.ts'
 import { Listeners, type OpenHandle, oncePerMicrotask } from '../core/index.ts'
 import type { AgreementOptions } from './api.ts'
 import { toProposal } from './decisions.ts'
-import { isSupernodesKey } from './keys.ts'
+import { isPrivilegedKey } from './keys.ts'
 import type { RunningMember } from './member.ts'
 
 export class ApprovalRequests {
@@ -66,8 +66,8 @@ export class ApprovalRequests {
 
   /**
    * Registers a handle's `approve` function until that handle closes. If no handle has ever had
-   * one, proposals are approved by default. Once a handle has had one, we abstain whenever none is
-   * registered. Otherwise, closing the handle of a confirmation dialog would approve everything.
+   * one, the default answers. Once a handle has had one, we abstain whenever none is registered.
+   * Otherwise, closing the handle of a confirmation dialog would approve every value.
    */
   addHandle(handle: Pick<OpenHandle, 'own'>, approve: AgreementOptions['approve']): void {
     if (approve === undefined) {
@@ -127,10 +127,10 @@ export class ApprovalRequests {
 
   /** Returns each answer, or a promise of it. The list is empty if nobody is there to answer. */
   #collectAnswers(vertex: Vertex, signal: AbortSignal): readonly unknown[] {
-    // By default, we approve everything except a list of supernodes. Otherwise a single member
-    // could change the whole network's topology.
+    // By default, we approve only ordinary values. Otherwise a single member could ban the others,
+    // or make itself the only validator.
     if (this.#answeredBy === 'default') {
-      return [!isSupernodesKey(vertex.key, this.#member.machine.ledger)]
+      return [!isPrivilegedKey(vertex.key, this.#member.machine.ledger)]
     }
 
     return this.#approvers.emit('approve', { ...toProposal(vertex), signal } as never)

@@ -15,6 +15,10 @@ const KEY_BYTES_MAX = 255
 export const isSupernodesKey = (key: string, ledger: Ledger): boolean =>
   key === 'supernodes' && ledger.isNetworkWide
 
+/** Returns true if a decision on this key gives a peer power over others, or takes it away. */
+export const isPrivilegedKey = (key: string, ledger: Ledger): boolean =>
+  key === 'members' || isRuleKey(key) || isSupernodesKey(key, ledger)
+
 export const isPeerList = (value: unknown): value is string[] =>
   Array.isArray(value) && value.every(isPeerId)
 

@@ -83,6 +83,23 @@ it('lets the founder add members who can then make decisions, and lets a new pee
   expect((await openAgreement(room)).get('colour')?.id).toBe(decision.id)
 })
 
+it('does not let one member take over while the others have no `approve` function', async () => {
+  const {
+    members: [eve, ada],
+    agreements: [attacker],
+  } = await agree(3)
+
+  const outcomes = [
+    await codeOf(attacker.propose('owner', eve)),
+    await codeOf(attacker.propose(`role/${eve}`, 'moderator')),
+    await codeOf(attacker.updateMembers([eve])),
+    await codeOf(attacker.propose(`ban/${ada}`, true)),
+  ]
+  expect(outcomes).toEqual(['rejected', 'rejected', 'rejected', 'rejected'])
+
+  expect((await attacker.propose('colour', 'red')).value).toBe('red')
+})
+
 it('accepts only one of two competing proposals for a key, and stops asking about the other', async () => {
   const asked: OpenProposal[] = []
   const approve = (proposal: OpenProposal) => asked.push(proposal) > 0
@@ -250,7 +267,7 @@ it('lifts all bans and emits a problem event for members when an administrator d
     clients: [ada, eve],
     rooms,
     agreements,
-  } = await agree(2)
+  } = await agree(2, () => ({ approve: () => true }))
 
   const problems: string[] = []
   agreements[0].on('problem', ({ code }) => problems.push(code))

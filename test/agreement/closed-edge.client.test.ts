@@ -66,8 +66,10 @@ it("lists members by user id, and gives an absent user's vote to the device that
   await (await openUser(edge.url, bob, 1)).close()
   await (await openUser(edge.url, bob, 2)).close()
   const agreement = await openAgreement(room, { members })
-  const open = async (device: number) =>
-    openAgreement(await (await openUser(edge.url, bob, device)).join(name), { members })
+  const open = async (device: number) => {
+    const client = await openUser(edge.url, bob, device)
+    return openAgreement(await client.join(name), { members, approve: () => true })
+  }
 
   const laptop = await open(1)
   expect([laptop.canVote, laptop.error?.hint]).toEqual([

@@ -55,7 +55,7 @@ it('lets only one device of a member sign for each decision, and moves the vote 
   const laptopRoom = await laptop.join(name)
   const agreement = await openAgreement(await ada.join(name), { members: [ada.id, laptop.id] })
   const onLaptop = await openAgreement(laptopRoom)
-  const onPhone = await openAgreement(await phone.join(name))
+  const onPhone = await openAgreement(await phone.join(name), { approve: () => true })
   await agreement.propose('first', 1)
   await expect.poll(() => onPhone.get('first')).toBeDefined()
   await onPhone.propose('second', 2)

@@ -114,7 +114,7 @@ it('lets two validators decide for members that only append and verify', async (
   const members = clients.map(({ id }) => id)
   const validators = members.slice(0, 2)
   const agreements = (await Promise.all(
-    rooms.map((room) => openAgreement(room, { members, validators })),
+    rooms.map((room) => openAgreement(room, { members, validators, approve: () => true })),
   )) as Four<Agreement>
   const [validator, , , member] = agreements
 
