@@ -4,7 +4,7 @@
 //
 // A message may arrive again after a restart if the peer was killed while the handler ran, or
 // before the handler's completion was stored. The message must not arrive again if the peer has
-// since received a later message from the same sender, or if the sender got a `read` receipt.
+// since received a later message from the same sender, or if the sender got a `handled` receipt.
 
 import type { PersonEvent } from '../support/person.ts'
 
@@ -60,7 +60,7 @@ export class MailRecord {
         this.faults.push(`sending ${event.n} failed: ${event.code}`)
         return
 
-      case 'read':
+      case 'receipt':
         this.#conversation(person, event.peer).read.add(event.id)
         return
 
@@ -174,7 +174,7 @@ export class MailRecord {
     }
 
     if (read.has(id)) {
-      this.faults.push(`${what} had already been reported as read`)
+      this.faults.push(`${what} had already been reported as handled`)
     }
   }
 
