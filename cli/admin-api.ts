@@ -136,6 +136,7 @@ export async function withRetries<Answer>(
   let failures = 0
 
   for (;;) {
+    // A request without a response is retried, and finally reported by `explainFailure`.
     const response = await send().catch(() => undefined)
     const body = response && (await readJson(response))
     if (response?.ok && body !== undefined) {

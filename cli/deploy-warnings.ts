@@ -5,7 +5,7 @@ import { closingDevVar, closingSetting, DEV_VARS, ownDevVars } from './dev-vars.
 import { say } from './output.ts'
 import type { Project } from './project.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'
-import type { WranglerConfig } from './worker-config.ts'
+import type { WranglerConfig } from './wrangler-config.ts'
 
 /**
  * These numbers come from https://developers.cloudflare.com/durable-objects/platform/pricing/ in

@@ -1,9 +1,7 @@
 // `npx waypost deploy` publishes the site, its functions, the edge and the dashboard to the
 // developer's Cloudflare account.
 
-import { spawnSync } from 'node:child_process'
-import { rmSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { CommandError } from './command-error.ts'
 import {
   COST_NOTICE,
@@ -17,12 +15,9 @@ import { addEarlierReleases } from './earlier-releases.ts'
 import { say } from './output.ts'
 import type { Project } from './project.ts'
 import { setUpTurn } from './turn-setup.ts'
-import {
-  addDashboardToOwnWorker,
-  readConfig,
-  type WranglerConfig,
-  writeWorker,
-} from './worker-config.ts'
+import { addDashboardToOwnWorker, writeWorker } from './worker-config.ts'
+import { listSecrets, requireLogin, runDeploy, upload } from './wrangler.ts'
+import { readConfig, type WranglerConfig } from './wrangler-config.ts'
 
 export interface DeployOptions {
   /** Builds the site and the Worker, but does not contact Cloudflare. */
@@ -160,15 +155,7 @@ async function publish(project: Project, target: Target, options: DeployOptions)
     say(turn.notice)
   }
 
-  const secrets = {
-    // The edge could generate this one, but each new isolate would then have to fetch it.
-    PASS_SECRET: existingSecrets.includes('PASS_SECRET') ? undefined : newSecret(),
-    ADMIN_TOKEN: existingSecrets.includes('ADMIN_TOKEN')
-      ? undefined
-      : newAdminToken(commandToSet('ADMIN_TOKEN')),
-    ...turn?.secrets,
-  }
-
+  const secrets = { ...createMissingSecrets(existingSecrets, target), ...turn?.secrets }
   upload(project, [...target.workerFlags, ...target.assetFlags], secrets)
 
   say(COST_NOTICE)
@@ -206,43 +193,14 @@ async function siteToDeploy(
   return site
 }
 
-/** Returns the accounts that the user can deploy to. */
-function requireLogin(project: Project): readonly { readonly id: string }[] {
-  const { status, stdout } = wrangler(project, ['whoami', '--json'], 'pipe')
-  if (status === 0) {
-    return JSON.parse(stdout).accounts
+function createMissingSecrets(existing: readonly string[], { commandToSet }: Target) {
+  return {
+    // The edge could generate this one, but each new isolate would then have to fetch it.
+    PASS_SECRET: existing.includes('PASS_SECRET') ? undefined : newSecret(),
+    ADMIN_TOKEN: existing.includes('ADMIN_TOKEN')
+      ? undefined
+      : newAdminToken(commandToSet('ADMIN_TOKEN')),
   }
-
-  throw new CommandError(
-    'You are not logged in to Cloudflare.',
-    'Run `npx waypost wrangler login`, or set CLOUDFLARE_API_TOKEN. You can start with a free account, or try `--temporary` without one.',
-  )
-}
-
-/**
- * Returns the names of the Worker's secrets. It throws if they cannot be listed, because generating
- * new secrets would overwrite those in use.
- */
-function listSecrets(project: Project, config: readonly string[]): readonly string[] {
-  const { status, stdout, stderr } = wrangler(project, ['secret', 'list', ...config], 'pipe')
-  if (status === 0) {
-    return (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name)
-  }
-
-  // This is the first deploy.
-  if (/Worker .* not found/.test(stderr)) {
-    return []
-  }
-
-  // wrangler cannot prompt the user to choose an account, because we capture its output.
-  if (stderr.includes('More than one account')) {
-    throw new CommandError(
-      `Your login has several Cloudflare accounts:\n${stderr.match(/^.*`[\da-f]{32}`/gm)?.join('\n')}`,
-      'Choose one: put account_id = "…" at the top of wrangler.toml, or set CLOUDFLARE_ACCOUNT_ID.',
-    )
-  }
-
-  throw new CommandError(`Could not list the Worker's secrets, so nothing was deployed.\n${stderr}`)
 }
 
 /**
@@ -264,42 +222,4 @@ function newAdminToken(commandToSet: string): string | undefined {
   )
 
   return token
-}
-
-/** The secrets are uploaded together with the code, so the edge never runs without them. */
-function upload(
-  project: Project,
-  options: readonly string[],
-  secrets: Record<string, string | undefined>,
-): void {
-  const hasNewSecrets = Object.values(secrets).some(Boolean)
-  if (!hasNewSecrets) {
-    return runDeploy(project, options)
-  }
-
-  const file = join(project.workFolder('deploy'), 'secrets.json')
-  writeFileSync(file, JSON.stringify(secrets), { mode: 0o600 })
-
-  try {
-    runDeploy(project, [...options, '--secrets-file', file])
-  } finally {
-    rmSync(file, { force: true })
-  }
-}
-
-function runDeploy(project: Project, flags: readonly string[]): void {
-  const { status } = wrangler(project, ['deploy', ...flags], 'inherit')
-  if (status !== 0) {
-    throw new CommandError('The deploy failed.', 'See the output above for the cause.')
-  }
-}
-
-export function wrangler(project: Project, args: readonly string[], output: 'inherit' | 'pipe') {
-  const folder = dirname(project.resolve('wrangler/package.json'))
-  return spawnSync(process.execPath, [join(folder, 'bin', 'wrangler.js'), ...args], {
-    cwd: project.folder,
-    stdio: ['inherit', output, output],
-    encoding: 'utf8',
-    env: { ...process.env, WRANGLER_HIDE_BANNER: 'true' },
-  })
 }

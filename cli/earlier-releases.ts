@@ -4,7 +4,7 @@
 import { cpSync, existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { DAY_MS } from '../protocol/core/base/units.ts'
-import { hashedFiles, listFiles } from './site.ts'
+import { hashedFiles, listFiles } from './site-files.ts'
 
 /** How long a release's files stay published after the next release has replaced it. */
 export const RELEASE_KEPT_MS = 14 * DAY_MS

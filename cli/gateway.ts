@@ -13,7 +13,7 @@ import {
 } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
 import { SOCKET_HEADER } from '../protocol/testing/controls.ts'
-import { extraLengthBytes, LENGTH_BITS, MASK_BYTES } from './unfinished-messages.ts'
+import { shortTextReader } from './websocket-frames.ts'
 
 /** The default for `request.cf`. */
 const LOCATION = {
@@ -24,10 +24,6 @@ const LOCATION = {
   longitude: '8.7',
   asn: 64_496,
 }
-/** Maximum length of a text message that can be a ping. */
-const PING_BYTES_MAX = 32
-/** The first byte of a WebSocket frame that holds a whole text message. */
-const FINAL_TEXT_FRAME = 0x81
 
 interface Client {
   /** Added to each request. They tell Miniflare the client's IP address and location. */
@@ -189,52 +185,4 @@ export class Gateway {
     const read = shortTextReader((text) => this.#onPing(socketId, text))
     clientSocket.on('data', read)
   }
-}
-
-/**
- * Returns a reader for the bytes that a WebSocket client sends (RFC 6455, section 5.2). The reader
- * calls `onText` for each short text message.
- */
-function shortTextReader(onText: (text: string) => void): (chunk: Buffer) => void {
-  let bytes = Buffer.alloc(0)
-
-  return (chunk) => {
-    bytes = Buffer.concat([bytes, chunk])
-
-    for (let frame = parseFrame(bytes); frame !== undefined; frame = parseFrame(bytes)) {
-      const { mask, payload, length } = frame
-      if (bytes[0] === FINAL_TEXT_FRAME && payload.length <= PING_BYTES_MAX) {
-        const unmasked = payload.map((byte, index) => byte ^ mask.readUInt8(index % MASK_BYTES))
-        onText(new TextDecoder().decode(unmasked))
-      }
-
-      bytes = bytes.subarray(length)
-    }
-  }
-}
-
-/** Returns the first frame in the bytes, or undefined if it has not arrived completely. */
-function parseFrame(bytes: Buffer) {
-  if (bytes.length < 2) {
-    return undefined
-  }
-
-  const shortLength = bytes.readUInt8(1) & LENGTH_BITS
-  const maskStart = 2 + extraLengthBytes(shortLength)
-  const payloadStart = maskStart + MASK_BYTES
-  if (bytes.length < payloadStart) {
-    return undefined
-  }
-
-  // A length of eight bytes always begins with four zeros, because messages are far below 4 GiB.
-  const fieldBytes = Math.min(4, maskStart - 2)
-  const payloadBytes =
-    fieldBytes === 0 ? shortLength : bytes.readUIntBE(maskStart - fieldBytes, fieldBytes)
-  const length = payloadStart + payloadBytes
-  if (bytes.length < length) {
-    return undefined
-  }
-
-  const mask = bytes.subarray(maskStart, payloadStart)
-  return { mask, payload: bytes.subarray(payloadStart, length), length }
 }

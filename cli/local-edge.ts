@@ -4,7 +4,8 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ClassConfig } from './edge-classes.ts'
 import { OWN_PACKAGE } from './tools.ts'
-import { launchWorker, type WorkerConfig, type Workerd, type WorkerOptions } from './workerd.ts'
+import { launchWorker, type Workerd, type WorkerOptions } from './workerd.ts'
+import type { WorkerConfig } from './workerd-config.ts'
 
 export const BUILT_EDGE = join(OWN_PACKAGE, 'dist', 'edge')
 /** The file of BUILT_EDGE that holds the backend's client. Only the backend's object imports it. */

@@ -6,20 +6,18 @@ import { readFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
-import { setTimeout as sleep } from 'node:timers/promises'
 import type { MiniflareOptions } from 'miniflare'
 import {
   type CloudOptions,
   CONTROL_PATH,
   type Controls,
-  type Housekeeping,
   type PlatformOptions,
-  TICK_MS,
   type Vars,
 } from '../protocol/testing/controls.ts'
 import { CommandError } from './command-error.ts'
 import { Gateway } from './gateway.ts'
 import { BUILT_ASSETS, BUILT_EDGE, type EdgeConfig, edgeConfig } from './local-edge.ts'
+import { PlatformClient } from './platform-client.ts'
 import { OWN_PACKAGE } from './tools.ts'
 import { withPrivateYjs } from './yjs-marker.ts'
 
@@ -117,85 +115,6 @@ export async function startMiniflareEdge(options: LaunchOptions): Promise<Minifl
     await miniflare.dispose()
     throw error
   }
-}
-
-const CONTROL_METHODS = [
-  'advance',
-  'meters',
-  'resetMeters',
-  'requests',
-  'evict',
-  'replaceIsolates',
-  'deploy',
-  'setLimits',
-] as const
-
-/** Calls the methods of the simulated platform, which runs inside workerd. */
-class PlatformClient {
-  isClosed = false
-  readonly #origin: URL
-  /** The pings that are still being counted. Controls wait for them, so that meters are exact. */
-  readonly #pendingPings = new Set<Promise<unknown>>()
-
-  constructor(origin: URL) {
-    this.#origin = origin
-  }
-
-  controls(): Controls {
-    const methods = CONTROL_METHODS.map((name) => [
-      name,
-      (...args: unknown[]) => this.#callAfterPings(name, args),
-    ])
-
-    return Object.fromEntries(methods)
-  }
-
-  countPing(socketId: string, text: string): void {
-    const counting = this.#callInBackground('countPing', [socketId, text])
-    this.#pendingPings.add(counting)
-    void counting.then(() => this.#pendingPings.delete(counting))
-  }
-
-  /** Lets the platform do its periodic work until the edge is closed. */
-  async keepTicking(): Promise<void> {
-    while (!this.isClosed) {
-      await sleep(TICK_MS, undefined, { ref: false })
-      await this.#callInBackground('tick', [])
-    }
-  }
-
-  async #callAfterPings(method: keyof Controls, args: readonly unknown[]): Promise<unknown> {
-    await Promise.all(this.#pendingPings)
-
-    // JSON would turn an omitted argument into null.
-    const given = args.filter((argument) => argument !== undefined)
-    return control(this.#origin, method, given)
-  }
-
-  #callInBackground(method: keyof Housekeeping, args: readonly unknown[]): Promise<unknown> {
-    return control(this.#origin, method, args).catch((error: Error) => {
-      if (!this.isClosed) {
-        process.emitWarning(error)
-      }
-    })
-  }
-}
-
-/** Calls one method of the simulated platform over HTTP, and resolves to its result. */
-export async function control(
-  origin: URL,
-  method: string,
-  args: readonly unknown[],
-): Promise<unknown> {
-  const response = await fetch(new URL(CONTROL_PATH, origin), {
-    method: 'POST',
-    body: JSON.stringify([method, ...args]),
-  })
-  if (!response.ok) {
-    throw new Error(`The local edge failed in ${method}(): ${await response.text()}`)
-  }
-
-  return ((await response.json()) as { readonly result: unknown }).result
 }
 
 async function importMiniflare(): Promise<typeof import('miniflare')> {

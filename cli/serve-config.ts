@@ -11,14 +11,9 @@ import { addEarlierReleases } from './earlier-releases.ts'
 import { BUILT_EDGE } from './local-edge.ts'
 import { say } from './output.ts'
 import type { Project } from './project.ts'
-import {
-  builtSettings,
-  importFrom,
-  readConfig,
-  readSettings,
-  type WranglerConfig,
-  writeWorker,
-} from './worker-config.ts'
+import { writeWorker } from './worker-config.ts'
+import { importFrom } from './worker-source.ts'
+import { builtSettings, readConfig, readSettings, type WranglerConfig } from './wrangler-config.ts'
 
 export type Vars = Readonly<Record<string, unknown>>
 
@@ -56,16 +51,22 @@ export async function readOverrides(file: string, isCluster: boolean): Promise<V
   const vars = { ...stored, ...Object.fromEntries(fromEnvironment) }
 
   const missing = GENERATED_SECRETS.filter((name) => vars[name] === undefined)
-  if (missing.length === 0) {
-    for (const name of Object.keys(stored)) {
-      if (stored[name] !== vars[name]) {
-        say(`${name} in ${file} is ignored, because the environment sets it too.`)
-      }
-    }
-
-    return vars
+  if (missing.length > 0) {
+    createSecrets(file, missing, isCluster)
+    return readOverrides(file, isCluster)
   }
 
+  for (const name of Object.keys(stored)) {
+    if (stored[name] !== vars[name]) {
+      say(`${name} in ${file} is ignored, because the environment sets it too.`)
+    }
+  }
+
+  return vars
+}
+
+/** Appends new secrets to the settings file, which happens on a server's first start. */
+function createSecrets(file: string, missing: readonly string[], isCluster: boolean): void {
   if (isCluster) {
     throw new CommandError(
       `All nodes of a cluster need the same ${missing.join(' and ')}, so one node cannot create them.`,
@@ -73,12 +74,9 @@ export async function readOverrides(file: string, isCluster: boolean): Promise<V
     )
   }
 
-  // On the first start, we generate the secrets into the file, and then read it again.
   const lines = missing.map((name) => `${name}=${newSecret()}\n`)
   appendFileSync(file, `\n${lines.join('')}`, { mode: 0o600, flush: true })
   say(`Created ${missing.join(' and ')} in ${file}.`)
-
-  return readOverrides(file, isCluster)
 }
 
 /**

@@ -25,8 +25,8 @@ import { type DataFolder, openDataFolder } from './serve-data.ts'
 import { stopSignal } from './stop-signal.ts'
 import { testedVersion, toolFolder } from './tools.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'
-import { builtSettings } from './worker-config.ts'
 import { spawnWorkerd } from './workerd.ts'
+import { builtSettings } from './wrangler-config.ts'
 
 /** The options of the command, which commands.ts describes. */
 export interface ServeOptions {
@@ -90,13 +90,7 @@ export async function serve(project: Project, folder: string | undefined, option
 
   const host = listen.replace(/^\*/, 'localhost').replace(/:\d+$/, '')
   const hasApp = project.hasWorker || project.hasSiteOrFunctions(site)
-  const lines = [
-    ...(hasApp ? [`your app  http://${host}:${port}/`] : []),
-    `edge      http://${host}:${port}/edge/`,
-    `data      ${cluster ?? data.state}`,
-    `settings  ${data.settingsFile}`,
-  ]
-  say(`Waypost is running.\n  ${lines.join('\n  ')}`)
+  printAddresses(`http://${host}:${port}`, data, { hasApp, cluster })
   printWarnings(config)
 
   if (!isCluster && process.platform === 'linux') {
@@ -167,6 +161,21 @@ async function checkAddresses(listen: string, proxy: string): Promise<void> {
       'For example: --proxy ::1,10.0.0.0/8',
     )
   }
+}
+
+function printAddresses(
+  origin: string,
+  data: DataFolder,
+  { hasApp, cluster }: { readonly hasApp: boolean; readonly cluster: string | undefined },
+): void {
+  const lines = [
+    ...(hasApp ? [`your app  ${origin}/`] : []),
+    `edge      ${origin}/edge/`,
+    `data      ${cluster ?? data.state}`,
+    `settings  ${data.settingsFile}`,
+  ]
+
+  say(`Waypost is running.\n  ${lines.join('\n  ')}`)
 }
 
 function printWarnings(config: { readonly vars: Vars }): void {

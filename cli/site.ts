@@ -2,58 +2,10 @@
 // service worker.
 
 import { createHash } from 'node:crypto'
-import {
-  cpSync,
-  existsSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs'
+import { cpSync, existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join, posix } from 'node:path'
-
-/**
- * Returns the source of sw.js. `hashed` files are served from the cache. The `others`, including
- * the start page, are served from the cache only if the network fails, or if a proxy answers that
- * the server behind it is down (status 502 or above). A new version waits until all tabs of the old
- * one are closed, so that those tabs keep their files.
- */
-function serviceWorker(
-  version: string,
-  hashed: readonly string[],
-  others: readonly string[],
-): string {
-  return `// Made by \`npx waypost deploy\`. Put your own sw.js into the site to replace it.
-const CACHE = 'waypost-site-${version}'
-const HASHED = ${JSON.stringify(hashed)}
-const OTHERS = ${JSON.stringify(others)}
-const BYPASS = /^\\/(api|auth|edge)(\\/|$)/
-
-addEventListener('install', (event) => {
-  event.waitUntil(caches.open(CACHE).then((cache) => cache.addAll([...OTHERS, ...HASHED])))
-})
-
-addEventListener('activate', (event) => {
-  const isOld = (name) => name.startsWith('waypost-site-') && name !== CACHE
-  event.waitUntil(caches.keys().then((names) => Promise.all(names.filter(isOld).map((name) => caches.delete(name)))))
-})
-
-addEventListener('fetch', (event) => {
-  const { request } = event
-  const { origin, pathname } = new URL(request.url)
-  if (request.method !== 'GET' || origin !== location.origin || BYPASS.test(pathname)) return
-  const cached = (path) => caches.match(path, { cacheName: CACHE, ignoreVary: true })
-  const fetchOr = async (path) => {
-    const response = await fetch(request).catch(() => undefined)
-    return response?.status < 502 ? response : ((await cached(path)) ?? response)
-  }
-  if (HASHED.includes(pathname)) event.respondWith(cached(pathname).then((file) => file ?? fetch(request)))
-  else if (OTHERS.includes(pathname)) event.respondWith(fetchOr(pathname))
-  else if (request.mode === 'navigate') event.respondWith(fetchOr('/'))
-})
-`
-}
+import { serviceWorkerSource } from './service-worker.ts'
+import { hashedFiles, hashedFolders, listFiles } from './site-files.ts'
 
 const IMMUTABLE = 'Cache-Control: public, max-age=31536000, immutable'
 /**
@@ -69,19 +21,6 @@ const HINTS_MAX = 10
 const OFFLINE_FILE_BYTES_MAX = 2 * 1024 * 1024
 /** Code has a higher limit, because the page may not start without it. */
 const OFFLINE_CODE_BYTES_MAX = 8 * 1024 * 1024
-
-/**
- * Matches the content hash that bundlers put before a file extension: eight base64url characters,
- * or at least eight hex digits.
- */
-const HASH = /[.-]([\w-]{8}|[\da-f]{8,})(?:\.[a-z\d]+)+$/
-/**
- * Matches text that only looks like a hash, such as facebook, SemiBold, 20260101, 1200x630 and
- * dark-2x.
- */
-const NOT_RANDOM = /^(?:[A-Z]?[a-z]{2,}|[A-Z]{2,}(?![a-z])|\d+x?|[_-])+$/
-/** Files and folders with these names are never published. */
-const PRIVATE = /^(?:node_modules|\.(?!well-known$|assetsignore$).*)$/
 
 /** Copies the site from `source` to `target` and adds the generated files there. */
 export function prepareSite(source: string, target: string): void {
@@ -135,7 +74,7 @@ function writeServiceWorker(site: string, files: readonly string[]): void {
 
   const toPrecache = (list: readonly string[]) =>
     list.filter((file) => isPrecached(site, file)).map(encodeURI)
-  const source = serviceWorker(version, toPrecache(hashed), ['/', ...toPrecache(others)])
+  const source = serviceWorkerSource(version, toPrecache(hashed), ['/', ...toPrecache(others)])
   writeFileSync(join(site, 'sw.js'), source)
 }
 
@@ -147,44 +86,6 @@ function isPrecached(site: string, file: string): boolean {
   const isCode = /\.(m?js|wasm)$/.test(file)
   const bytesMax = isCode ? OFFLINE_CODE_BYTES_MAX : OFFLINE_FILE_BYTES_MAX
   return statSync(join(site, file)).size <= bytesMax
-}
-
-/** Returns the files whose names contain a hash of their content, so that they never change. */
-export function hashedFiles(files: readonly string[]): string[] {
-  const folders = hashedFolders(files)
-  return files.filter((file) => folders.some((folder) => file.startsWith(folder)))
-}
-
-/** Returns the URL paths of all files in the site. */
-export function listFiles(source: string, folder = '/'): string[] {
-  return readdirSync(join(source, folder))
-    .filter((name) => !PRIVATE.test(name))
-    .sort()
-    .flatMap((name) =>
-      statSync(join(source, folder, name)).isDirectory()
-        ? listFiles(source, `${folder}${name}/`)
-        : folder + name,
-    )
-}
-
-/**
- * Returns the topmost folders in which every file name has a content hash. A wrong guess would
- * leave an outdated file in browser caches for a year, so at least half of the hashes must also
- * look random.
- */
-export function hashedFolders(files: readonly string[], folder = '/'): string[] {
-  const inside = files.filter((file) => file.startsWith(folder))
-  const hashes = inside.map((file) => HASH.exec(posix.basename(file))?.[1])
-  const random = hashes.filter((hash) => hash !== undefined && !NOT_RANDOM.test(hash))
-
-  const allHaveHashes = !hashes.includes(undefined)
-  const halfLookRandom = random.length * 2 >= hashes.length
-  if (allHaveHashes && halfLookRandom && folder !== '/') {
-    return [folder]
-  }
-
-  const subfolders = inside.flatMap((file) => /^[^/]+\//.exec(file.slice(folder.length))?.[0] ?? [])
-  return [...new Set(subfolders)].flatMap((name) => hashedFolders(inside, folder + name))
 }
 
 /** Returns the path at which a page is served: `/a/index.html` is `/a/`, and `/b.html` is `/b`. */

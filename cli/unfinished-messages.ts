@@ -7,6 +7,7 @@
 // size alone, small ones that never end could keep out every larger one.
 
 import type { Duplex } from 'node:stream'
+import { MessageScanner } from './websocket-frames.ts'
 
 /** Twice the largest message that workerd accepts. */
 export const POOL_BYTES = 64 * 2 ** 20
@@ -14,96 +15,6 @@ export const POOL_BYTES = 64 * 2 ** 20
 const CHUNK_OVERHEAD_BYTES = 512
 /** Enough for the largest message in fragments of 2 KiB. */
 const FRAMES_MAX = 16_384
-
-// The frame format is in RFC 6455, section 5.2.
-const FINAL = 0x80
-const CONTROL = 0x08
-const MASKED = 0x80
-export const MASK_BYTES = 4
-export const LENGTH_BITS = 0x7f
-const LENGTH_IN_2_BYTES = 126
-const LENGTH_IN_8_BYTES = 127
-
-/** Finds the ends of messages in the bytes that a client sends. */
-export class MessageScanner {
-  /** Our position in a frame's header, and where its length field and the header itself end. */
-  #headerIndex = 0
-  #lengthEnd = 0
-  #headerEnd = 0
-  #payloadLeft = 0
-  /** True from the first fragment of a message until the header of its last one. */
-  #expectsFragment = false
-  #frames = 0
-
-  /** How many frames the unfinished message has so far. */
-  get frames(): number {
-    return this.#frames
-  }
-
-  /** Returns how many leading bytes of the chunk complete a message, which may be none. */
-  scan(chunk: Buffer): number {
-    let end = 0
-
-    for (let index = 0; index < chunk.length; ) {
-      const isInPayload = this.#headerIndex === 0 && this.#payloadLeft > 0
-      if (isInPayload) {
-        const skipped = Math.min(this.#payloadLeft, chunk.length - index)
-        this.#payloadLeft -= skipped
-        index += skipped
-      } else {
-        this.#readHeader(chunk.readUInt8(index))
-        index++
-      }
-
-      const isBetweenFrames = this.#headerIndex === 0 && this.#payloadLeft === 0
-      if (isBetweenFrames && !this.#expectsFragment) {
-        end = index
-        this.#frames = 0
-      }
-    }
-
-    return end
-  }
-
-  /** A stranger can send nothing but headers, so this must not allocate. */
-  #readHeader(byte: number): void {
-    const index = this.#headerIndex++
-
-    if (index === 0) {
-      this.#frames++
-
-      // A control frame may come between two fragments, and does not end their message.
-      if ((byte & CONTROL) === 0) {
-        this.#expectsFragment = (byte & FINAL) === 0
-      }
-
-      return
-    }
-
-    // The second byte holds a short length, or announces a longer one, which follows big-endian.
-    if (index === 1) {
-      const lengthBytes = extraLengthBytes(byte & LENGTH_BITS)
-      this.#payloadLeft = lengthBytes === 0 ? byte & LENGTH_BITS : 0
-      this.#lengthEnd = 2 + lengthBytes
-      this.#headerEnd = this.#lengthEnd + (byte & MASKED ? MASK_BYTES : 0)
-    } else if (index < this.#lengthEnd) {
-      this.#payloadLeft = 256 * this.#payloadLeft + byte
-    }
-
-    if (this.#headerIndex === this.#headerEnd) {
-      this.#headerIndex = 0
-    }
-  }
-}
-
-/** Returns the size of the length field that follows a header's second byte. */
-export function extraLengthBytes(shortLength: number): number {
-  if (shortLength === LENGTH_IN_8_BYTES) {
-    return 8
-  }
-
-  return shortLength === LENGTH_IN_2_BYTES ? 2 : 0
-}
 
 /** The memory that the unfinished messages of all WebSockets share. */
 export class MessagePool {

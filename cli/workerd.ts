@@ -6,30 +6,15 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
-import { networkInterfaces, tmpdir } from 'node:os'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import type { Readable } from 'node:stream'
 import { CommandError } from './command-error.ts'
+import { listSockets, type WorkerSetup, workerdConfig } from './workerd-config.ts'
 
 /** workerd normally listens within seconds, even if it bundles the Worker and joins a cluster. */
 const START_TIMEOUT_MS = 60_000
-
-/** The keys of a wrangler configuration that a local Worker needs. */
-export interface WorkerConfig {
-  /** Objects are stored under this name, as wrangler does it, so that both can use one folder. */
-  readonly name: string
-  readonly compatibility_date: string
-  readonly compatibility_flags: readonly string[]
-  readonly durable_objects: {
-    readonly bindings: readonly { readonly name: string; readonly class_name: string }[]
-  }
-  /** Settings and secrets. Values other than strings reach the Worker as JSON text. */
-  readonly vars: Readonly<Record<string, unknown>>
-}
-
-/** The source of each ES module, by file name. `worker.js` is the entry point. */
-export type Modules = Readonly<Record<string, string> & { 'worker.js': string }>
 
 interface ProcessOptions {
   /** A folder from which workerd can be imported, such as that of wrangler. */
@@ -39,20 +24,7 @@ interface ProcessOptions {
   readonly onLog?: (text: string) => void
 }
 
-export interface WorkerOptions extends ProcessOptions {
-  readonly config: WorkerConfig
-  readonly modules: Modules
-  /** The port on the loopback addresses. With 0, the system chooses one on 127.0.0.1. */
-  readonly port: number
-  /** Where Durable Objects are stored. */
-  readonly stateFolder: string
-  /** Static assets, which the Worker reads through its binding ASSETS. */
-  readonly assetsFolder?: string | undefined
-  /** A request header whose JSON becomes `request.cf`, so that a test can choose its location. */
-  readonly cfHeader?: string
-  /** Additional isolates of the Worker. Each has its own port, and all share the same objects. */
-  readonly spareIsolates?: number
-}
+export interface WorkerOptions extends WorkerSetup, ProcessOptions {}
 
 export interface Workerd {
   readonly child: ChildProcess
@@ -62,13 +34,6 @@ export interface Workerd {
   readonly ended: Promise<void>
   /** Kills workerd. With `graceMs`, it first gets SIGTERM and that much time to exit by itself. */
   stop(graceMs?: number): Promise<void>
-}
-
-/** A listening socket in workerd's configuration. `service` names the isolate that answers. */
-interface Socket {
-  readonly name: string
-  readonly address: string
-  readonly service: string
 }
 
 /** Starts a bundled Worker. Wait for `listening` before you send requests to it. */
@@ -185,93 +150,4 @@ function listeningPorts(child: ChildProcess, socketCount: number): Workerd['list
       }
     })
   })
-}
-
-function listSockets({ port, spareIsolates = 0 }: WorkerOptions): readonly Socket[] {
-  const sockets = [{ name: 'http', address: `127.0.0.1:${port}`, service: 'edge' }]
-
-  // Browsers resolve "localhost" to either loopback address.
-  const addresses = Object.values(networkInterfaces()).flat()
-  const hasIpv6 = addresses.some((entry) => entry?.address === '::1')
-  const isPortFixed = port !== 0
-  if (isPortFixed && hasIpv6) {
-    sockets.push({ name: 'ipv6', address: `[::1]:${port}`, service: 'edge' })
-  }
-
-  for (let index = 0; index < spareIsolates; index++) {
-    sockets.push({ name: `spare${index}`, address: '127.0.0.1:0', service: `spare${index}` })
-  }
-
-  return sockets
-}
-
-const quote = (text: string) => JSON.stringify(text)
-
-/** Returns the configuration in workerd's own format, which is Cap'n Proto text. */
-function workerdConfig(options: WorkerOptions, sockets: readonly Socket[]): string {
-  const { config, stateFolder, assetsFolder, cfHeader } = options
-  const worker = workerFields(options)
-
-  const namespaces = config.durable_objects.bindings.map(({ class_name }) => {
-    const key = `${config.name}-${class_name}`
-    return `(className = ${quote(class_name)}, uniqueKey = ${quote(key)}, enableSql = true)`
-  })
-  const spares = sockets
-    .filter(({ service }) => service !== 'edge')
-    .map(({ service }) => `(name = "${service}", worker = (${worker}))`)
-
-  const date = `compatibilityDate = ${quote(config.compatibility_date)}`
-  const assets = assetsFolder
-    ? [`(name = "assets", assets = (path = ${quote(assetsFolder)}, config = "{}", ${date}))`]
-    : []
-
-  const http = cfHeader === undefined ? '' : `cfBlobHeader = ${quote(cfHeader)}`
-  const listeners = sockets.map(
-    ({ name, address, service }) =>
-      `(name = "${name}", address = "${address}", http = (${http}), service = "${service}")`,
-  )
-
-  // During development, webhooks and trace collectors have local addresses, so we allow those.
-  return `using Workerd = import "/workerd/workerd.capnp";
-const config :Workerd.Config = (
-  services = [
-    (name = "edge", worker = (
-      ${worker},
-      durableObjectNamespaces = [${namespaces}],
-      durableObjectStorage = (localDisk = "objects"),
-    )),
-    (name = "objects", disk = (path = ${quote(stateFolder)}, writable = true)),
-    (name = "internet", network = (
-      allow = ["public", "private", "local"],
-      tlsOptions = (trustBrowserCas = true),
-    )),
-    ${[...assets, ...spares]}
-  ],
-  sockets = [${listeners}],
-);
-`
-}
-
-/** Returns the part of the configuration that all isolates of the Worker have in common. */
-function workerFields({ config, modules, assetsFolder }: WorkerOptions): string {
-  // workerd takes the first module as the entry point.
-  const names = new Set(['worker.js', ...Object.keys(modules)])
-  const files = [...names].map((name) => `(name = ${quote(name)}, esModule = embed ${quote(name)})`)
-
-  const objects = config.durable_objects.bindings.map(({ name, class_name }) => {
-    const namespace = `(className = ${quote(class_name)}, serviceName = "edge")`
-    return `(name = ${quote(name)}, durableObjectNamespace = ${namespace})`
-  })
-  const vars = Object.entries(config.vars).map(([name, value]) => {
-    const text = typeof value === 'object' ? JSON.stringify(value) : String(value)
-    return `(name = ${quote(name)}, text = ${quote(text)})`
-  })
-  const assets = assetsFolder
-    ? ['(name = "ASSETS", service = (name = "assets", entrypoint = "AssetWorker"))']
-    : []
-
-  return `modules = [${files}],
-      compatibilityDate = ${quote(config.compatibility_date)},
-      compatibilityFlags = [${config.compatibility_flags.map(quote)}],
-      bindings = [${[...objects, ...vars, ...assets]}]`
 }

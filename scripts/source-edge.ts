@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { BuildOptions } from 'esbuild'
 import { parse } from 'smol-toml'
-import type { WorkerConfig } from '../cli/workerd.ts'
+import type { WorkerConfig } from '../cli/workerd-config.ts'
 import { root } from './paths.ts'
 
 export interface SourceConfig extends WorkerConfig {

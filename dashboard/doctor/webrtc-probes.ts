@@ -93,6 +93,8 @@ async function negotiate(caller: RTCPeerConnection, callee: RTCPeerConnection): 
  */
 function forwardCandidates(from: RTCPeerConnection, to: RTCPeerConnection): void {
   const early: RTCIceCandidate[] = []
+
+  // Another candidate may work if one is rejected. If none does, the missing echo fails the test.
   const add = (candidate: RTCIceCandidate) => to.addIceCandidate(candidate).catch(() => {})
 
   from.onicecandidate = ({ candidate }) => {

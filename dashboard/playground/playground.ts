@@ -14,7 +14,7 @@ import {
   SEVERAL_OUTAGES,
   WELCOME,
 } from './experiments.ts'
-import { openVisitor, Stage } from './stage.ts'
+import { type Outage, openVisitor, Stage } from './stage.ts'
 import { Story } from './story.ts'
 import { waitForOtherTabs } from './visit.ts'
 
@@ -119,28 +119,40 @@ export class Playground {
     const { stage } = this.state
     this.#finishPreviousSwitch(stage, experiment)
 
-    const { outage, start, stop } = experiment
-    const isTurningOff = stop !== undefined && this.switchedOn.has(experiment)
-    const hasOtherOutage = [...stage.outages].some((other) => other !== outage)
+    if (experiment.stop !== undefined && this.switchedOn.has(experiment)) {
+      this.#stopExperiment(stage, experiment, experiment.stop)
+    } else {
+      this.#startExperiment(stage, experiment)
+    }
+  }
 
-    if (isTurningOff) {
-      this.#switchOff(stage, experiment)
-    } else if (stop !== undefined) {
+  #startExperiment(stage: Stage, experiment: Experiment): void {
+    const { outage } = experiment
+    const isSwitch = experiment.stop !== undefined
+    if (isSwitch) {
       this.switchedOn.add(experiment)
     }
 
     // An outage's own script assumes that everything else works, and makes its cut at the right
     // moment. On top of another outage, we cut at once and play a general story instead.
-    if (outage !== undefined && hasOtherOutage) {
-      if (!isTurningOff) {
-        stage.cut(outage)
-      }
-
+    if (outage !== undefined && hasOtherOutage(stage, outage)) {
+      stage.cut(outage)
       void this.#play(stage, SEVERAL_OUTAGES, SEVERAL_OUTAGES.start)
-    } else if (isTurningOff) {
-      void this.#play(stage, experiment, stop)
+      return
+    }
+
+    const notice = this.#reconnectToEdge(stage)
+    void this.#play(stage, experiment, experiment.start, notice)
+  }
+
+  #stopExperiment(stage: Stage, experiment: Experiment, stopScript: Script): void {
+    const { outage } = experiment
+    this.#switchOff(stage, experiment)
+
+    if (outage !== undefined && hasOtherOutage(stage, outage)) {
+      void this.#play(stage, SEVERAL_OUTAGES, SEVERAL_OUTAGES.start)
     } else {
-      void this.#play(stage, experiment, start, this.#reconnectToEdge(stage))
+      void this.#play(stage, experiment, stopScript)
     }
   }
 
@@ -214,6 +226,10 @@ export class Playground {
       this.#onChange()
     }
   }
+}
+
+function hasOtherOutage({ outages }: Stage, outage: Outage): boolean {
+  return [...outages].some((other) => other !== outage)
 }
 
 function isInEffect(stage: Stage, experiment: Experiment): boolean {

@@ -23,6 +23,7 @@ export const VISITOR = 'Gus'
 const FRAMES_MAX = 500
 
 export class Stage {
+  // `open` sets these two before it hands out the stage.
   ada!: User
   bob!: User
   readonly visit: Visit

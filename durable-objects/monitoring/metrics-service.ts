@@ -11,31 +11,23 @@
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { BUDGET_SCALE } from '../../protocol/core/edge/budget/limits.ts'
-import {
-  addMetrics,
-  type Metrics,
-  type SourceId,
-  type SourceKind,
-  type SourceService,
-  type SourceState,
+import type {
+  Metrics,
+  SourceId,
+  SourceKind,
+  SourceService,
+  SourceState,
 } from '../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
 import type { RaisedAlert } from '../../protocol/monitoring/alerts.ts'
 import type { Attempt } from '../../protocol/monitoring/attempts.ts'
-import {
-  computeBacklog,
-  computeHealth,
-  computeMailStats,
-} from '../../protocol/monitoring/health.ts'
+import { computeHealth } from '../../protocol/monitoring/health.ts'
 import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
+import { distinctPeers, findPeer, roomsOfPeer } from '../../protocol/monitoring/peers.ts'
+import { computeBacklog, computeMailStats } from '../../protocol/monitoring/queue-stats.ts'
 import type { ReportedRoom } from '../../protocol/monitoring/room-detail.ts'
 import type { MetricsApi } from '../../protocol/monitoring/service.ts'
-import {
-  buildTopology,
-  distinctPeers,
-  findPeer,
-  roomsOfPeer,
-} from '../../protocol/monitoring/topology.ts'
+import { buildTopology } from '../../protocol/monitoring/topology.ts'
 import { rangeView } from '../../protocol/monitoring/view.ts'
 import { Tables } from '../core/tables.ts'
 import { Alerting } from './alerting.ts'
@@ -44,6 +36,7 @@ import { Backlog } from './backlog.ts'
 import { HistoryTable, startOfStep } from './history-table.ts'
 import { migrations } from './migrations/index.ts'
 import { SourceTable, sumCacheMs } from './source-table.ts'
+import { NO_NETWORK, WaitingCounts, type WriteCounts } from './waiting-counts.ts'
 
 /** Minimum interval between two checks of the alert thresholds. */
 const ALERT_CHECK_MS = 5_000
@@ -58,20 +51,6 @@ const MANY_ROOMS = 50
  * later.
  */
 const ROWS_PER_ENTRY = 2
-/**
- * Counts in the backlog are normally written when the network's next report arrives from a payer
- * who has allowance left. After this delay, a report from any payer causes the waiting counts to be
- * written.
- */
-const COUNTS_WAIT_MS = 10 * MINUTE_MS
-/**
- * Maximum number of networks with separate counts in the backlog. Counts from further networks only
- * go into the deployment's totals.
- */
-const WAITING_NETWORKS_MAX = 8
-/** Counts under this name go only into the deployment's totals. */
-const NO_NETWORK = ''
-
 interface Settings extends ReportSettings {
   readonly ALERT_URL?: string
   readonly BUDGET_SCALE?: string
@@ -81,6 +60,7 @@ export class MetricsService implements SourceService, MetricsApi {
   readonly #env: Settings
   readonly #tables: Tables
   readonly #backlog: Backlog
+  readonly #waitingCounts: WaitingCounts
   readonly #sources: SourceTable
   readonly #history: HistoryTable
   readonly #alerting: Alerting
@@ -90,6 +70,7 @@ export class MetricsService implements SourceService, MetricsApi {
     this.#env = env
     this.#tables = new Tables(ctx.storage, migrations)
     this.#backlog = new Backlog(ctx.storage.kv, BUDGET_SCALE.read('BUDGET_SCALE', env.BUDGET_SCALE))
+    this.#waitingCounts = new WaitingCounts(this.#backlog)
     this.#sources = new SourceTable(this.#tables, this.#backlog)
     this.#history = new HistoryTable(this.#tables)
     this.#alerting = new Alerting(ctx, this.#backlog, this.#history, env.ALERT_URL)
@@ -106,7 +87,8 @@ export class MetricsService implements SourceService, MetricsApi {
     }
 
     if (state.counts !== undefined) {
-      this.#addCounts(source.network, state.counts, isCharged, source.kind)
+      const isFromRoom = source.kind === 'room'
+      this.#addCounts(source.network, state.counts, { isCharged, isFromRoom })
     } else if (!isCharged) {
       this.#backlog.saveSoon()
     }
@@ -115,7 +97,7 @@ export class MetricsService implements SourceService, MetricsApi {
   reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[] {
     const nowMs = Date.now()
     const isCharged = this.#backlog.tryCharge(payer, ROWS_PER_ENTRY, nowMs)
-    this.#addCounts(NO_NETWORK, counts, isCharged)
+    this.#addCounts(NO_NETWORK, counts, { isCharged, isFromRoom: false })
 
     const allowed = attempts.filter((attempt) =>
       this.#backlog.tryCharge(attempt.payer, ROWS_PER_ENTRY, nowMs),
@@ -195,39 +177,19 @@ export class MetricsService implements SourceService, MetricsApi {
     return this.#sources.all('room', network, nowMs) as Iterable<ReportedRoom>
   }
 
-  /**
-   * Adds counts to those that are waiting in the backlog for this network. If the report's payer
-   * was charged, that network's counts are then written to the history. Otherwise they keep
-   * waiting, except that once per `COUNTS_WAIT_MS` the counts of all networks are written.
-   */
-  #addCounts(network: string, counts: Metrics, isCharged: boolean, kind?: SourceKind): void {
-    const { state } = this.#backlog
-    const waiting = state.counts
+  #addCounts(
+    network: string,
+    counts: Metrics,
+    { isCharged, isFromRoom }: { readonly isCharged: boolean; readonly isFromRoom: boolean },
+  ): void {
+    // The overdue counts of other networks may be written along with these.
+    const write: WriteCounts = (dueNetwork, sum) =>
+      this.#addToHistory(dueNetwork, sum, isFromRoom && dueNetwork === network)
 
-    const hasOwnEntry = isCharged || waiting.has(network) || waiting.size < WAITING_NETWORKS_MAX
-    const key = hasOwnEntry ? network : NO_NETWORK
-
-    // The backlog must be saved again if these counts stay in it, or if they take earlier counts
-    // out of it. Counts that merely pass through leave it as it was.
-    const hasBacklogChanged = !isCharged || waiting.has(key)
-    waiting.set(key, addMetrics(waiting.get(key) ?? {}, counts))
-
-    const isOverdue = hasBacklogChanged && Date.now() - state.countsTakenAtMs >= COUNTS_WAIT_MS
-    if (isOverdue) {
-      state.countsTakenAtMs = Date.now()
-    }
-
-    for (const [waitingNetwork, sum] of waiting) {
-      const isPaidFor = isCharged && waitingNetwork === key
-      if (isOverdue || isPaidFor) {
-        waiting.delete(waitingNetwork)
-        const isFromRoom = waitingNetwork === network && kind === 'room'
-        this.#addToHistory(waitingNetwork, sum, isFromRoom)
-      }
-    }
-
-    if (hasBacklogChanged) {
-      this.#backlog.saveSoon()
+    if (isCharged) {
+      this.#waitingCounts.addPaid(network, counts, write)
+    } else {
+      this.#waitingCounts.addUnpaid(network, counts, write)
     }
   }
 
@@ -246,9 +208,11 @@ export class MetricsService implements SourceService, MetricsApi {
     }
 
     this.#history.add({ stepMs: MINUTE_MS, network }, nowMs, counts, sample)
+    this.#checkAlertsIfDue(counts, nowMs)
+  }
 
-    // A report that contains errors always triggers a check of the alert thresholds, because the
-    // next report may be hours away.
+  /** A report with errors always triggers a check, because the next one may be hours away. */
+  #checkAlertsIfDue(counts: Metrics, nowMs: number): void {
     const hasErrors = Object.keys(counts).some((name) => name.startsWith('errors '))
     if (!hasErrors && nowMs - this.#alertsCheckedAtMs < ALERT_CHECK_MS) {
       return

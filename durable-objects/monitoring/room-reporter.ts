@@ -10,24 +10,20 @@
 
 import type { Access } from '../../protocol/core/access/access.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
-import { toHex } from '../../protocol/core/base/encoding.ts'
 import { addMetric, type SourceState } from '../../protocol/core/edge/metrics.ts'
-import type { Span } from '../../protocol/core/edge/trace/otlp.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import type { RoomEffect } from '../../protocol/core/room/server/host-interface.ts'
 import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
 import { type Condition, tryDecodeCondition } from '../../protocol/monitoring/condition.ts'
-import { encodeNote, type Note, RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
-import {
-  NO_TELEMETRY,
-  type ReportedSpan,
-  tryDecodeTelemetry,
-} from '../../protocol/monitoring/telemetry.ts'
+import { RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
+import { encodeNote, type Note } from '../../protocol/monitoring/room-state.ts'
+import { NO_TELEMETRY, tryDecodeTelemetry } from '../../protocol/monitoring/telemetry.ts'
 import type { ObservedRoom, RoomObserver } from '../core/feature.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { exportSpans, type TraceSettings } from '../core/tracing.ts'
+import { toTraceSpan } from './client-spans.ts'
 
 /** Drop reasons that count as failed deliveries. All other reasons count as refusals. */
 const UNDELIVERED: ReadonlySet<DropReason> = new Set<DropReason>([
@@ -74,7 +70,7 @@ export class RoomReporter implements RoomObserver {
     this.#monitor = new RoomMonitor(this.#reporter.everyMs, source.name.startsWith(GROUP_PREFIX))
 
     for (const member of room.members()) {
-      this.#restore(member)
+      this.#restoreNote(member)
     }
 
     // The room lost its members on waking, without any effect that would trigger a report.
@@ -87,8 +83,8 @@ export class RoomReporter implements RoomObserver {
     return this.#reporter.everyMs === 0
   }
 
-  /** Reads back what `#save` stored in the member's socket. */
-  #restore(member: ConnectedMember): void {
+  /** Reads back what `#saveNotes` stored in the member's socket. */
+  #restoreNote(member: ConnectedMember): void {
     const note: Note = JSON.parse(this.#room.noteOf(member) ?? '{}')
     const { own, condition, room, version = 0 } = note
 
@@ -131,7 +127,7 @@ export class RoomReporter implements RoomObserver {
       return 'rate-limited'
     }
 
-    this.#save(from)
+    this.#saveNotes(from)
 
     const settings = this.#room.env as TraceSettings
     const spans = telemetry.spans.map((span) => toTraceSpan(span, region, nowMs))
@@ -156,7 +152,7 @@ export class RoomReporter implements RoomObserver {
       return outcome
     }
 
-    this.#save(from)
+    this.#saveNotes(from)
 
     if (outcome === 'changed') {
       this.#scheduleReport(from)
@@ -185,22 +181,14 @@ export class RoomReporter implements RoomObserver {
         hasCounted = true
       }
 
-      if (effect.kind === 'accept' || effect.kind === 'remove') {
-        joinedOrLeft = effect.member
-      }
-
-      if (effect.kind === 'remove') {
-        // If this member's close event woke the room, the constructor did not see the member, so
-        // restore it now.
-        this.#restore(effect.member)
-
-        const wasLost = effect.reason === 'lost' || effect.reason === 'vanished'
-        this.#monitor.removed(effect.member, wasLost, nowMs)
-      }
-
-      // A member that resumes has a new socket, which has no note yet.
       if (effect.kind === 'accept') {
-        this.#save(effect.member)
+        joinedOrLeft = effect.member
+
+        // A member that resumes has a new socket, which has no note yet.
+        this.#saveNotes(effect.member)
+      } else if (effect.kind === 'remove') {
+        joinedOrLeft = effect.member
+        this.#recordRemoval(effect, nowMs)
       }
     }
 
@@ -215,6 +203,14 @@ export class RoomReporter implements RoomObserver {
     if (hasCounted || joinedOrLeft !== undefined) {
       this.#saveSoon(nowMs)
     }
+  }
+
+  #recordRemoval({ member, reason }: Extract<RoomEffect, { kind: 'remove' }>, nowMs: number): void {
+    // If this member's close event woke the room, the constructor did not see its note.
+    this.#restoreNote(member)
+
+    const wasLost = reason === 'lost' || reason === 'vanished'
+    this.#monitor.removed(member, wasLost, nowMs)
   }
 
   /** Returns true if the effect changed the counts. */
@@ -257,7 +253,7 @@ export class RoomReporter implements RoomObserver {
     })
 
     const report = this.#monitor.report(members, Date.now())
-    this.#save()
+    this.#saveNotes()
     return report
   }
 
@@ -267,18 +263,18 @@ export class RoomReporter implements RoomObserver {
     }
 
     if (nowMs - this.#savedAtMs >= SAVE_EVERY_MS) {
-      return this.#save()
+      return this.#saveNotes()
     }
 
     this.#isSaveScheduled = true
     setTimeout(() => {
       this.#isSaveScheduled = false
-      this.#save()
+      this.#saveNotes()
     }, SAVE_EVERY_MS)
   }
 
   /** Saves the state of the room, and the last report of `member`. */
-  #save(member?: ConnectedMember): void {
+  #saveNotes(member?: ConnectedMember): void {
     const [first] = this.#room.members()
     const { members, conditions } = this.#monitor
     const write = (to: ConnectedMember, more?: Note) => {
@@ -296,33 +292,5 @@ export class RoomReporter implements RoomObserver {
     }
 
     this.#savedAtMs = Date.now()
-  }
-}
-
-/**
- * Converts a span that a client has reported for one message into a trace span. The sender's span
- * takes its id from the message's id, so that the receivers can name it as their parent. For
- * privacy, spans contain no peer ids.
- */
-function toTraceSpan(span: ReportedSpan, region: string, nowMs: number): Span {
-  const { id, type, isSender, outcome, agoMs } = span
-  const receiving = type === 'task' ? 'run' : 'receive'
-  const senderSpanId = toHex(id.subarray(0, 8))
-
-  return {
-    traceId: toHex(id),
-    spanId: isSender ? senderSpanId : toHex(crypto.getRandomValues(new Uint8Array(8))),
-    parentSpanId: isSender ? undefined : senderSpanId,
-    name: `${isSender ? 'send' : receiving} ${type}`,
-    kind: isSender ? 'client' : 'server',
-    beganAtMs: nowMs - agoMs,
-    endedAtMs: Math.min(nowMs, nowMs - agoMs + span.durationMs),
-    failed: outcome === 'failed',
-    attributes: {
-      'waypost.region': region,
-      'waypost.message.type': type,
-      'waypost.message.size': span.bytes,
-      ...((outcome === 'direct' || outcome === 'relay') && { 'waypost.via': outcome }),
-    },
   }
 }

@@ -1,30 +1,22 @@
-// Computes a network's health status from its metrics, and builds the responses of /network/health
-// and /network/queue/stats. Rooms, mailboxes and DHT shards report to the metrics service once per
-// *period* (`everyMs`). Their *gauges* are current values, such as the number of members, and their
-// *counts* are the events since the previous report.
+// Builds the response of /network/health from a network's metrics. Rooms, mailboxes and DHT shards
+// report to the metrics service once per *period* (`everyMs`). Their *gauges* are current values,
+// such as the number of members, and their *counts* are the events since the previous report.
 
-import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
 import { VERSION } from '../core/base/version.ts'
 import { addMetric, type Metrics, sumMetrics } from '../core/edge/metrics.ts'
-import { MAIL_REFUSALS } from '../mail/frames.ts'
-import { DEGRADED, HEALTHY, SUCCESS_MESSAGES_MIN, totalDepth } from './condition.ts'
+import { evaluateHealth, successRate } from './health-status.ts'
 import { roomLifetimeMs, spanOfReportsMs } from './limits.ts'
-import { fractionOrNull, listCounts, listLabels, readCount, readPercentile } from './metrics.ts'
+import { fractionOrNull, listCounts, readCount, readPercentile } from './metrics.ts'
+import { distinctPeers } from './peers.ts'
+import { computeBacklog } from './queue-stats.ts'
 import type { ReportedRoom } from './room-detail.ts'
-import { distinctPeers } from './topology.ts'
-
-export const STATUSES = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
-export type HealthStatus = (typeof STATUSES)[number]
 
 /**
  * Number of reporting periods over which health is evaluated. The window is at least two minutes
  * and at most an hour.
  */
 const WINDOW_PERIODS = 5
-/** Maximum median and p95 round-trip times of a healthy network. */
-const RTT_MEDIAN_HEALTHY_MS = HEALTHY.roundTripMs
-const RTT_P95_HEALTHY_MS = 1_500
 const REFUSALS_SHOWN = 12
 
 /**
@@ -54,10 +46,6 @@ export type HistoryPoint = Record<'atMs' | 'peers' | 'rooms', number> &
   ReturnType<typeof summarizeTraffic> &
   ReturnType<typeof summarizeLinks>
 export type NetworkHealth = ReturnType<typeof computeHealth>
-export type MailStats = ReturnType<typeof computeMailStats>
-export type QueueStats = ReturnType<typeof computeBacklog> & {
-  readonly mail: MailStats & { readonly staleMsMax: number }
-}
 
 export const healthWindowMs = (everyMs: number) =>
   Math.min(HOUR_MS, Math.max(2 * MINUTE_MS, WINDOW_PERIODS * everyMs))
@@ -205,105 +193,4 @@ function buildHistory(
   }
 
   return points
-}
-
-/** The measurements from which a network's status is derived. */
-export interface Evidence {
-  readonly hasReports: boolean
-  readonly delivered: number
-  readonly failed: number
-  readonly medianRttMs: number | null
-  readonly p95RttMs: number | null
-}
-
-/** Returns the status of a network, with the reasons for it as sentences. */
-export function evaluateHealth(evidence: Evidence): {
-  readonly status: HealthStatus
-  readonly reasons: string[]
-} {
-  const { hasReports, medianRttMs, p95RttMs } = evidence
-  if (!hasReports) {
-    return { status: 'unknown', reasons: ['No room has reported recently.'] }
-  }
-
-  const success = successRate(evidence) ?? 1
-  const isMedianSlow = (medianRttMs ?? 0) > RTT_MEDIAN_HEALTHY_MS
-  const isTailSlow = (p95RttMs ?? 0) > RTT_P95_HEALTHY_MS
-  const isSlow = isMedianSlow || isTailSlow
-  const reasons = [describeDelivery(evidence), describeLatency(evidence, isSlow)]
-
-  if (success < DEGRADED.success) {
-    return { status: 'unhealthy', reasons }
-  }
-
-  const isDegraded = isSlow || success < HEALTHY.success
-  return { status: isDegraded ? 'degraded' : 'healthy', reasons }
-}
-
-function describeDelivery(evidence: Evidence): string {
-  const messages = evidence.delivered + evidence.failed
-  const success = successRate(evidence)
-  if (success === null) {
-    return `Peers reported ${messages} messages, too few to evaluate the delivery rate.`
-  }
-
-  // Rounded down, so that only complete success reads 100 %.
-  const percent = Math.floor(success * 1_000) / 10
-  return `${percent} % of the ${messages} messages that peers reported were delivered.`
-}
-
-function describeLatency({ medianRttMs, p95RttMs }: Evidence, isSlow: boolean): string {
-  if (medianRttMs === null) {
-    return 'No link has reported its round-trip time.'
-  }
-
-  const measured = `median ${medianRttMs} ms, p95 ${p95RttMs} ms`
-  const targets = `targets: ${RTT_MEDIAN_HEALTHY_MS} and ${RTT_P95_HEALTHY_MS} ms`
-  return isSlow ? `Links are slow: ${measured} (${targets}).` : `Links are fast: ${measured}.`
-}
-
-/** Returns null if there are too few messages to tell. */
-function successRate({ delivered, failed }: Pick<Evidence, 'delivered' | 'failed'>): number | null {
-  return delivered + failed < SUCCESS_MESSAGES_MIN ? null : delivered / (delivered + failed)
-}
-
-/** Returns what waits in the priority queues of all clients, from the sum of the rooms' gauges. */
-export function computeBacklog(roomSum: Metrics) {
-  const queueDepth = byKey(PRIORITIES, (priority) => readCount(roomSum, 'queued', priority))
-  const backloggedPeers = readCount(roomSum, 'backlogged')
-  return { depth: totalDepth(queueDepth), queueDepth, backloggedPeers }
-}
-
-function byKey<Key extends string, Value>(keys: readonly Key[], value: (key: Key) => Value) {
-  return Object.fromEntries(keys.map((key) => [key, value(key)])) as Record<Key, Value>
-}
-
-/** `sum` is the total of all mailboxes' gauges (`gauges` in protocol/mail/mailbox/machine.ts). */
-export function computeMailStats(sum: Metrics, nowMs: number) {
-  const countMessages = (priority?: Priority) => ({
-    depth: readCount(sum, 'depth', priority),
-    accepted: readCount(sum, 'accepted', priority),
-    delivered: readCount(sum, 'delivered', priority),
-    acknowledged: readCount(sum, 'acknowledged', priority),
-    expired: readCount(sum, 'expired', priority),
-  })
-
-  const { sources: mailboxes = 0, bytes = 0, known = 0 } = sum
-
-  // Mailboxes report only the hour in which their oldest message arrived, so its age is known only
-  // within an hour.
-  const hours = listLabels(sum, 'oldestHour').map(Number)
-  const ageSince = (hour: number) =>
-    hours.length === 0 ? null : Math.max(0, nowMs - hour * HOUR_MS)
-  const ages = {
-    oldestAgeMs: ageSince(Math.min(...hours) + 1),
-    oldestAgeMsMax: ageSince(Math.min(...hours)),
-  }
-
-  return {
-    mailboxes,
-    total: { ...countMessages(), bytes, ...ages, known, refused: readCount(sum, 'refused') },
-    priorities: byKey(PRIORITIES, countMessages),
-    refused: byKey([...MAIL_REFUSALS], (reason) => readCount(sum, 'refused', reason)),
-  }
 }

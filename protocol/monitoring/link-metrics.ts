@@ -8,12 +8,26 @@ import type { RoomDetail } from './room-detail.ts'
 /** The number of breadth-first searches used to estimate a room's diameter. */
 const DIAMETER_SEARCHES = 8
 
+/** Returns the metrics of a room's links, including whether they connect all members. */
+export function linkMetrics(room: RoomDetail): Metrics {
+  const { metrics, neighbours } = countLinks(room)
+  addShape(metrics, neighbours)
+  return metrics
+}
+
 /**
- * Returns the metrics of a room's links. A link that only one end reported is counted as `oneSided`
- * and left out of all other metrics. If `withShape` is true, the result also says whether the room
- * is partitioned, and if not, what its diameter is.
+ * Like `linkMetrics`, for a *group*, which is one of the rooms that make up a topic's mesh. A gap
+ * in that part of the mesh does not prove a partition, so its shape is left out.
  */
-export function linkMetrics({ members, links }: RoomDetail, withShape = true): Metrics {
+export function groupLinkMetrics(group: RoomDetail): Metrics {
+  return countLinks(group).metrics
+}
+
+/**
+ * Counts the links, and lists each member's neighbours. A link that only one end has reported is
+ * counted as `oneSided`, and otherwise ignored.
+ */
+function countLinks({ members, links }: RoomDetail) {
   const metrics: Metrics = {}
   const neighbours = members.map((): number[] => [])
 
@@ -35,10 +49,15 @@ export function linkMetrics({ members, links }: RoomDetail, withShape = true): M
     }
   }
 
+  return { metrics, neighbours }
+}
+
+/** Records whether the room is partitioned, and if it is not, its diameter. */
+function addShape(metrics: Metrics, neighbours: readonly (readonly number[])[]): void {
   // A member without links may not have reported yet, so it does not prove a partition.
   const isEveryoneLinked = neighbours.length >= 2 && neighbours.every((list) => list.length > 0)
-  if (!withShape || !isEveryoneLinked) {
-    return metrics
+  if (!isEveryoneLinked) {
+    return
   }
 
   const diameter = estimateDiameter(neighbours)
@@ -48,8 +67,6 @@ export function linkMetrics({ members, links }: RoomDetail, withShape = true): M
     addMetric(metrics, 'rooms whole')
     addMetric(metrics, `diameter ${diameter}`)
   }
-
-  return metrics
 }
 
 /**

@@ -3,7 +3,7 @@
 // (room-monitor.ts).
 
 import type { LinkQuality } from '../core/link/link-meter.ts'
-import { type Link, shorterRoundTrip } from './room-detail.ts'
+import { type Link, shorterRoundTrip, unpackLink } from './room-detail.ts'
 
 /**
  * A room lists at most this many links, and the quality of fewer still, so that its report always
@@ -11,6 +11,10 @@ import { type Link, shorterRoundTrip } from './room-detail.ts'
  */
 const LISTED_LINKS_MAX = 24_000
 const LINK_QUALITIES_MAX = 2_000
+
+/** The values of a link's `oneSided` field. */
+const ONE_SIDED = true
+const CONFIRMED = false
 
 /** A link as one end reported it. It is a tuple, because a socket's attachment is small. */
 export type MemberLink = readonly [
@@ -49,15 +53,20 @@ export function mergeLinks(members: readonly ReportingMember[]): Link[] {
       const b = Math.max(from, to)
       const key = a * members.length + b
 
-      // The other end's report of this link, if we have come across it already.
-      const first = merged.get(key)
-      const [, , firstPath = 'direct', firstRttMs = null, , firstQuality] = first ?? []
+      const hasRoomForQuality = merged.size < LINK_QUALITIES_MAX
+      const ownPath = isDirect ? 'direct' : 'relay'
 
-      const path = isDirect ? firstPath : 'relay'
-      const bestMs = shorterRoundTrip(rttMs, firstRttMs)
-      const isOneSided = first === undefined
-      const quality = merged.size < LINK_QUALITIES_MAX ? mergeQuality(ownQuality, firstQuality) : {}
-      merged.set(key, [a, b, path, bestMs, isOneSided, quality])
+      const otherReport = merged.get(key)
+      if (otherReport === undefined) {
+        const quality = hasRoomForQuality ? mergeQuality(ownQuality) : {}
+        merged.set(key, [a, b, ownPath, rttMs, ONE_SIDED, quality])
+        continue
+      }
+
+      const other = unpackLink(otherReport)
+      const path = isDirect ? other.path : 'relay'
+      const quality = hasRoomForQuality ? mergeQuality(ownQuality, other.quality) : {}
+      merged.set(key, [a, b, path, shorterRoundTrip(rttMs, other.rttMs), CONFIRMED, quality])
     }
   }
 

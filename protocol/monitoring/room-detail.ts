@@ -91,6 +91,14 @@ export interface ReportedRoom {
   readonly detail: RoomDetail
 }
 
+export function unpackMember([id, region, sinceMs, native, facts]: ReportedMember) {
+  return { id, region, sinceMs, native, facts }
+}
+
+export function unpackLink([a, b, path, rttMs, oneSided, quality]: Link) {
+  return { a, b, path, rttMs, oneSided, quality }
+}
+
 /** Returns the shorter of two round-trip times, either of which may be unknown. */
 export function shorterRoundTrip(oneMs: number | null, otherMs: number | null): number | null {
   if (oneMs === null || otherMs === null) {

@@ -3,8 +3,8 @@
 //
 // A room reports whenever its members change. If they do not change, it reports at its first event
 // after a reporting period has passed. Counts are attached only once per period and when the room
-// empties, because they make the service write a second row. Rooms hibernate between events, so all
-// state is plain JSON, which the host stores in socket attachments.
+// empties, because they make the service write a second row. room-state.ts describes what is
+// remembered in between.
 //
 // A member's *condition* is its own view of its health and its backlog. A *group* is a hidden room
 // in which some peers of a topic meet, and an *outside link* leads from there to another group.
@@ -14,15 +14,15 @@ import { FULL, take } from '../core/base/token-bucket.ts'
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
-import { NOTE_LENGTH_MAX } from '../core/room/server/limits.ts'
 import { addClientCounts } from './client-counts.ts'
 import { type ClientReport, CONSENSUS_COUNTS, TRAFFIC_COUNTS } from './client-report.ts'
 import { type Condition, conditionRate, EMPTY_QUEUES, NORMAL, totalDepth } from './condition.ts'
 import { healthWindowMs } from './health.ts'
 import { roomLifetimeMs } from './limits.ts'
-import { linkMetrics } from './link-metrics.ts'
+import { groupLinkMetrics, linkMetrics } from './link-metrics.ts'
 import { type MemberLink, mergeLinks } from './merge-links.ts'
 import type { OutsideLink, PeerFacts, RegionName, RoomDetail } from './room-detail.ts'
+import type { MemberCondition, MemberState, RoomState } from './room-state.ts'
 import type { ReportedOutsideLink } from './telemetry.ts'
 
 /**
@@ -31,7 +31,7 @@ import type { ReportedOutsideLink } from './telemetry.ts'
  */
 const REPORT_INTERVAL_MIN_PERIODS = 0.5
 /** A client's links and condition are dropped if it has not repeated them for this many periods. */
-const LINK_LIFETIME_PERIODS = 3
+const STALE_AFTER_PERIODS = 3
 /** A client's queue counts as at most this long, which is the limit of ten links. */
 const QUEUE_DEPTH_MAX = 100_000
 /** Maximum number of links to other groups that a group lists. */
@@ -54,57 +54,6 @@ export interface MonitoredMember {
   readonly joinedAtMs: number
   readonly region: Region | ''
   readonly userId?: string | undefined
-}
-
-/** The last report of a member. */
-export interface MemberState {
-  readonly atMs: number
-  /** True if all of the member's cryptography uses native implementations. */
-  readonly native: boolean
-  /** The sum of all reports since the member joined. */
-  readonly traffic: Metrics
-  readonly links: readonly MemberLink[]
-  readonly outsideLinks?: readonly ReportedOutsideLink[]
-}
-
-/** The last condition of a member, and the state of its rate limit. */
-export interface MemberCondition extends Condition {
-  readonly atMs: number
-  readonly paidUntilMs: number
-}
-
-export interface RoomState {
-  reportedAtMs: number
-  countsSentAtMs: number
-  /** True once there has been a moment at which every member had reported. */
-  wasComplete: boolean
-  /** The events that have not been sent to the metrics service yet. */
-  counts: Metrics
-  /** The peers that recently lost their connection, and until when each counts as disconnected. */
-  lost?: NonNullable<RoomDetail['lost']>
-}
-
-/** What one socket's attachment holds: its member's last report, and perhaps the room's state. */
-export interface Note {
-  readonly own?: MemberState | undefined
-  readonly condition?: MemberCondition | undefined
-  readonly room?: RoomState
-  readonly version?: number
-}
-
-/**
- * Encodes a note for a socket's attachment, which has a size limit. If the note is too long, the
- * member's links are left out. Should the room then hibernate, it loses this member's view of them,
- * and they count as one-sided until the member's next report.
- */
-export function encodeNote(note: Note): string {
-  const text = JSON.stringify(note)
-  if (text.length <= NOTE_LENGTH_MAX) {
-    return text
-  }
-
-  const own = note.own && { ...note.own, links: [], outsideLinks: [] }
-  return JSON.stringify({ ...note, own })
 }
 
 export class RoomMonitor {
@@ -231,15 +180,14 @@ export class RoomMonitor {
   }
 
   /** Returns the room's report, and resets the counts that it contains. */
-  report(all: readonly MonitoredMember[], nowMs: number): SourceState {
+  report(members: readonly MonitoredMember[], nowMs: number): SourceState {
     const { state } = this
-    const detail = this.#buildDetail(all, nowMs)
+    const detail = this.#buildDetail(members, nowMs)
 
-    // A group sees only a part of its mesh, so a gap in that part does not prove a partition.
-    const links = linkMetrics(detail, !this.#isGroup)
+    const links = this.#isGroup ? groupLinkMetrics(detail) : linkMetrics(detail)
 
     // An empty room has no socket in which to keep its counts, so it must send them now.
-    const areCountsDue = all.length === 0 || nowMs - state.countsSentAtMs >= this.#everyMs
+    const areCountsDue = members.length === 0 || nowMs - state.countsSentAtMs >= this.#everyMs
 
     let counts: Metrics | undefined
     if (areCountsDue) {
@@ -249,22 +197,22 @@ export class RoomMonitor {
     }
 
     state.reportedAtMs = nowMs
-    if (all.length < 2) {
+    if (members.length < 2) {
       state.wasComplete = false
     }
 
-    const size = all.length
+    const size = members.length
     const group = this.#isGroup ? { groups: 1, groupMembers: size } : {}
-    const backlog = this.#backlogGauges(all, nowMs)
+    const backlog = this.#backlogGauges(members, nowMs)
     const gauges = size === 0 ? undefined : { ...links, ...group, ...backlog, size }
 
     return { gauges, detail, counts, lifetimeMs: roomLifetimeMs(this.#everyMs) }
   }
 
-  #buildDetail(all: readonly MonitoredMember[], nowMs: number): RoomDetail {
-    const listed = all.slice(0, LISTED_MEMBERS_MAX)
+  #buildDetail(members: readonly MonitoredMember[], nowMs: number): RoomDetail {
+    const listed = members.slice(0, LISTED_MEMBERS_MAX)
     const detail = {
-      size: all.length,
+      size: members.length,
       members: this.#listMembers(listed, nowMs),
       links: mergeLinks(
         listed.map(({ address }) => ({ address, links: this.#currentLinks(address, nowMs) })),
@@ -296,7 +244,7 @@ export class RoomMonitor {
 
   /** Returns true if something that a member sent at this time should have been repeated by now. */
   #isStale(atMs: number, nowMs: number): boolean {
-    return nowMs - atMs > this.#everyMs * LINK_LIFETIME_PERIODS
+    return nowMs - atMs > this.#everyMs * STALE_AFTER_PERIODS
   }
 
   /**

@@ -36,32 +36,40 @@ export function rangeView(
   everyMs: number,
   { nowMs, peers }: { readonly nowMs: number; readonly peers: number },
 ) {
-  const { stepMs } = RANGES[range]
-  const stepCount = RANGES[range].points
+  const { stepMs, points: stepCount } = RANGES[range]
+  const stepCounts = Array.from({ length: stepCount }, (_, step) => {
+    return steps.get(fromMs + step * stepMs) ?? {}
+  })
+  const averageClients = computeAverageClients(stepCounts, stepMs, everyMs)
 
-  // Each client reports how long it has been running (`watchedMs`). The sum of those times, divided
-  // by the length of an interval, is the average number of clients in it. Clients report once per
-  // period, so the interval must be at least that long.
-  const averagedSteps = Math.ceil(spanOfReportsMs(everyMs) / stepMs)
-  const watchedMsByStep = Array.from({ length: stepCount }, (_, step) =>
-    readCount(steps.get(fromMs + step * stepMs) ?? {}, 'watchedMs'),
-  )
-  const points = watchedMsByStep.map((_, step) => {
+  const points = stepCounts.map((counts, step) => {
     const atMs = fromMs + step * stepMs
-    const spanMs = Math.min(averagedSteps, step + 1) * stepMs
-    const watchedMs = watchedMsByStep
-      .slice(Math.max(0, step + 1 - averagedSteps), step + 1)
-      .reduce((sum, ms) => sum + ms)
 
     // Many reports for the current step have yet to arrive, so its average would be too low. We
     // show the number of peers that are in rooms now instead, as the health view does.
     const isCurrentStep = atMs + stepMs > nowMs
-    const clients = isCurrentStep ? peers : watchedMs / spanMs
-    return { atMs, clients, ...summarizeStep(steps.get(atMs) ?? {}) }
+    const clients = isCurrentStep ? peers : (averageClients[step] ?? 0)
+    return { atMs, clients, ...summarizeStep(counts) }
   })
 
   const total = sumMetrics(steps.values())
   return { stepMs, points, goals: evaluateGoals(total), ...summarizeDetails(total) }
+}
+
+/**
+ * Returns the average number of clients in each step. Each client reports how long it has been
+ * running (`watchedMs`), so we divide the sum of those times by the length of a window. Clients
+ * report only every `everyMs`, so that window may have to span several steps.
+ */
+function computeAverageClients(stepCounts: readonly Metrics[], stepMs: number, everyMs: number) {
+  const windowSteps = Math.ceil(spanOfReportsMs(everyMs) / stepMs)
+  const watchedMsByStep = stepCounts.map((counts) => readCount(counts, 'watchedMs'))
+
+  return watchedMsByStep.map((_, step) => {
+    const inWindow = watchedMsByStep.slice(Math.max(0, step + 1 - windowSteps), step + 1)
+    const watchedMs = inWindow.reduce((sum, ms) => sum + ms)
+    return watchedMs / (inWindow.length * stepMs)
+  })
 }
 
 function summarizeStep(metrics: Metrics) {

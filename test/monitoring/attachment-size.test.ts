@@ -20,7 +20,8 @@ import {
   TRAFFIC_COUNTS,
 } from '../../protocol/monitoring/client-report.ts'
 import { REPORT_LINKS_MAX } from '../../protocol/monitoring/limits.ts'
-import { encodeNote, RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
+import { RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
+import { encodeNote } from '../../protocol/monitoring/room-state.ts'
 import { member } from '../core/room/client/fake-room.ts'
 import { idOf } from './summaries.ts'
 

@@ -6,19 +6,15 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { REPORT_MESSAGES_MAX } from '../../protocol/monitoring/client-counts.ts'
 import type { ReportedLink } from '../../protocol/monitoring/client-report.ts'
 import { NORMAL } from '../../protocol/monitoring/condition.ts'
-import { computeBacklog } from '../../protocol/monitoring/health.ts'
+import { distinctPeers, findPeer, roomsOfPeer } from '../../protocol/monitoring/peers.ts'
+import { computeBacklog } from '../../protocol/monitoring/queue-stats.ts'
 import type { RoomDetail } from '../../protocol/monitoring/room-detail.ts'
 import {
   LISTED_MEMBERS_MAX,
   type MonitoredMember,
   RoomMonitor,
 } from '../../protocol/monitoring/room-monitor.ts'
-import {
-  buildTopology,
-  distinctPeers,
-  findPeer,
-  roomsOfPeer,
-} from '../../protocol/monitoring/topology.ts'
+import { buildTopology } from '../../protocol/monitoring/topology.ts'
 import { idOf } from './summaries.ts'
 
 const EVERY_MS = 60_000

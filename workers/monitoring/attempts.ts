@@ -2,28 +2,18 @@
 // skip because they rarely work between two internet providers and types of NAT. As part of its
 // regular report (isolate-report.ts), an isolate sends the attempts to the metrics service and
 // receives the list of attempts to skip. No request therefore waits for the service.
-//
-// Clients could lie about their providers, so the bootstrap response gives each *endpoint* (one
-// running client, such as a tab) a signed *ticket* that names its provider and address prefix. A
-// client passes its ticket to the peer, and the peer includes that ticket when it reports the
-// attempt. As a result, neither end can claim a different provider, or report on behalf of many
-// networks. A ticket is bound to `tab`, the connection id of its endpoint.
+// Both ends' providers are verified, with the signed *tickets* of tickets.ts.
 
-import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { HOUR_MS } from '../../protocol/core/base/units.ts'
-import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
 import type { AttemptInfo } from '../../protocol/core/edge/bootstrap.ts'
 import { ATTEMPT_REPORTS_MAX } from '../../protocol/core/webrtc/paths/limits.ts'
 import { NAT_TYPES } from '../../protocol/core/webrtc/paths/nat.ts'
-import type { AttemptEnd } from '../../protocol/monitoring/attempts.ts'
+import type { Attempt } from '../../protocol/monitoring/attempts.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import { getClientAddress, keyedHash } from '../core/middleware/client-address.ts'
 import { refuse } from '../core/refusal.ts'
-import { getCfProperties } from '../core/region.ts'
 import * as s from '../core/schema.ts'
 import { directAttempts, reportPeriodMs } from './isolate-report.ts'
+import { getOrigin, makeTicket, verifyTicket } from './tickets.ts'
 
 /**
  * Maximum number of attempts that an isolate buffers until its next report. Further attempts are
@@ -32,57 +22,6 @@ import { directAttempts, reportPeriodMs } from './isolate-report.ts'
 const ATTEMPTS_WAITING_MAX = 256
 /** Maximum size of the request body. Real reports are about 150 bytes. */
 const ATTEMPT_REPORT_BYTES_MAX = 512
-/** How long a ticket is accepted in reports. */
-const TICKET_VALID_HOURS = 24
-
-/** Where on the internet an endpoint is: its provider, and a hash of its address prefix. */
-type Origin = Omit<AttemptEnd, 'nat'>
-
-const PREFIX_BYTES = 3
-const MAC_BYTES = 12
-
-/** Returns undefined if the platform provides no location for the request. */
-async function getOrigin(c: EdgeContext): Promise<Origin | undefined> {
-  const provider = getCfProperties(c.req.raw).asn
-  const address = getClientAddress(c.req.raw)
-  if (typeof provider !== 'number' || address === undefined) {
-    return undefined
-  }
-
-  // The first three groups of an address are a /24 in IPv4 and a /48 in IPv6.
-  const hash = await keyedHash(c.env, `prefix ${address.split(/[.:]/, 3).join(' ')}`)
-  return { provider, prefix: toBase64url(hash.subarray(0, PREFIX_BYTES)) }
-}
-
-async function makeTicket(
-  c: EdgeContext,
-  { provider, prefix }: Origin,
-  tab: string,
-  hour = Math.floor(Date.now() / HOUR_MS),
-): Promise<string> {
-  const claims = `${provider}.${prefix}.${hour}`
-  const mac = await keyedHash(c.env, `ticket ${claims} ${tab}`)
-  return `${claims}.${toBase64url(mac.subarray(0, MAC_BYTES))}`
-}
-
-/** Returns undefined if the ticket is forged, has expired, or belongs to another endpoint. */
-async function readTicket(
-  c: EdgeContext,
-  ticket: string,
-  tab: string,
-): Promise<Origin | undefined> {
-  const [, provider, prefix = '', hour] = /^(\d+)\.([\w-]+)\.(\d+)\./.exec(ticket) ?? []
-
-  // If the ticket is malformed, its age is NaN, which fails this comparison too.
-  const isFresh = Date.now() / HOUR_MS - Number(hour) < TICKET_VALID_HOURS
-  if (!isFresh) {
-    return undefined
-  }
-
-  const origin = { provider: Number(provider), prefix }
-  const expected = await makeTicket(c, origin, tab, Number(hour))
-  return equalMacs(utf8(expected), utf8(ticket)) ? origin : undefined
-}
 
 const nat = s.oneOf(NAT_TYPES)
 const Report = s.object({
@@ -143,7 +82,7 @@ export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?:
 
 async function reportAttempt(c: EdgeContext): Promise<Response> {
   const { nat, opened, peer } = c.get('body') as s.TypeOf<typeof Report>
-  const peerOrigin = await readTicket(c, peer.ticket, peer.tab)
+  const peerOrigin = await verifyTicket(c, peer.ticket, peer.tab)
   if (!peerOrigin) {
     return refuse(
       c,
@@ -156,21 +95,23 @@ async function reportAttempt(c: EdgeContext): Promise<Response> {
   const ownOrigin = await getOrigin(c)
   if (ownOrigin !== undefined && reportPeriodMs(c.env) > 0) {
     const payer = await getPayer(c)
-    const { waiting } = directAttempts
-
-    // Reports from a single address prefix must not be able to fill the buffer.
-    const fromSamePrefix = waiting.filter(({ ends }) => ends[0].prefix === ownOrigin.prefix).length
-    if (waiting.length < ATTEMPTS_WAITING_MAX && fromSamePrefix < ATTEMPT_REPORTS_MAX) {
-      waiting.push({
-        ends: [
-          { ...ownOrigin, nat },
-          { ...peerOrigin, nat: peer.nat },
-        ],
-        opened,
-        payer,
-      })
-    }
+    const ownEnd = { ...ownOrigin, nat }
+    const peerEnd = { ...peerOrigin, nat: peer.nat }
+    bufferAttempt({ ends: [ownEnd, peerEnd], opened, payer })
   }
 
   return c.body(null, 204)
+}
+
+/** Drops the attempt if the buffer is full, or holds too many from the reporter's address prefix. */
+function bufferAttempt(attempt: Attempt): void {
+  const { waiting } = directAttempts
+  const reporterPrefix = ({ ends: [reporter] }: Attempt) => reporter.prefix
+  const fromSamePrefix = waiting.filter(
+    (other) => reporterPrefix(other) === reporterPrefix(attempt),
+  )
+
+  if (waiting.length < ATTEMPTS_WAITING_MAX && fromSamePrefix.length < ATTEMPT_REPORTS_MAX) {
+    waiting.push(attempt)
+  }
 }

@@ -2,74 +2,27 @@
 // takes a snapshot every few seconds and sends the differences, so a watcher does not keep any
 // Durable Object awake.
 
-import type { Listing } from '../../protocol/admin/blacklist/machine.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
-import type { NetworkHealth } from '../../protocol/monitoring/health.ts'
 import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
-import { getBlacklist } from '../admin/blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import { limitedAddress } from '../core/middleware/client-address.ts'
-import { connectionWaitMs } from '../core/middleware/rate-limit.ts'
 import { ADMIN_ERRORS } from '../core/openapi.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
+import { SHARED_FOR_MS, sharedForMs } from './shared-reads.ts'
 import {
-  getNetworkStatus,
-  maySeePeers,
-  SHARED_FOR_MS,
-  sharedForMs,
-  WHO_SEES,
-} from './shared-reads.ts'
-import { sharedTopology } from './topology.ts'
-
-interface OpenStream {
-  readonly address: string
-  readonly endAtMs: number
-}
-
-/**
- * The open streams of this isolate, oldest first. Entries expire, because the platform may drop a
- * request without cancelling its stream.
- */
-const streams = new Set<OpenStream>()
-
-/**
- * Counts a new stream against the socket limit of its address. Returns a retry delay if the address
- * is over the limit.
- */
-function countStream(c: EdgeContext): { release(): void } | { readonly retryAfterMs: number } {
-  const address = limitedAddress(c.req.raw, c.env)
-  const max = c.get('settings').SOCKETS_PER_ADDRESS_MAX
-  if (address === undefined || max === 0) {
-    return { release() {} }
-  }
-
-  const nowMs = Date.now()
-  let count = 0
-
-  for (const stream of streams) {
-    if (stream.endAtMs <= nowMs) {
-      streams.delete(stream)
-    } else if (stream.address === address) {
-      count++
-    }
-  }
-
-  const retryAfterMs = count >= max ? WATCH_FOR_MS : connectionWaitMs(c.env, address, nowMs)
-  if (retryAfterMs > 0) {
-    return { retryAfterMs }
-  }
-
-  const stream = { address, endAtMs: nowMs + WATCH_FOR_MS }
-  streams.add(stream)
-  return { release: () => streams.delete(stream) }
-}
+  type Change,
+  listChanges,
+  type Snapshot,
+  takeSnapshot,
+  WATCH_PEERS_MAX,
+  type WatchedNetwork,
+} from './snapshots.ts'
+import { admitStream } from './stream-limit.ts'
+import { findVisibility, WHO_SEES } from './visibility.ts'
 
 const RETRY_MS = 3_000
 /** Minimum interval between two snapshots, even if the reporting period is shorter. */
 const WATCH_EVERY_MIN_MS = 1_000
-/** Maximum number of peers whose joins and leaves a stream reports. */
-const WATCH_PEERS_MAX = 500
 
 const EVENTS_DESCRIPTION = `${WHO_SEES}
 
@@ -96,39 +49,21 @@ export const eventRoutes: Routes = {
 }
 
 async function networkEvents(c: EdgeContext): Promise<Response> {
-  const maySee = await maySeePeers(c)
-  if (maySee instanceof Response) {
-    return maySee
+  const visibility = await findVisibility(c)
+  if (visibility instanceof Response) {
+    return visibility
   }
 
-  const admission = countStream(c)
-  if ('retryAfterMs' in admission) {
-    return refuse(
-      c,
-      429,
-      'rate-limited',
-      'too many event streams from this address; try again later',
-      admission,
-    )
+  const admission = admitStream(c)
+  if (admission.kind === 'refused') {
+    const message = 'too many event streams from this address; try again later'
+    return refuse(c, 429, 'rate-limited', message, { retryAfterMs: admission.retryAfterMs })
   }
 
-  return c.body(createEventStream({ c, maySee }, admission.release), 200, {
+  return c.body(createEventStream({ c, visibility }, admission.release), 200, {
     'Content-Type': 'text/event-stream; charset=utf-8',
     'X-Accel-Buffering': 'no', // A proxy that buffers the stream delays the events.
   })
-}
-
-interface WatchedNetwork {
-  readonly c: EdgeContext
-  /** True if the caller may see individual peers and the blacklist. */
-  readonly maySee: boolean
-}
-
-interface Snapshot {
-  readonly health: Omit<NetworkHealth, 'mail' | 'history'> & { readonly network: string }
-  /** Each peer's region, keyed by PeerId. */
-  readonly peers: ReadonlyMap<string, string>
-  readonly bans: ReadonlyMap<string, Listing>
 }
 
 /** Returns a stream that polls for changes only while the client is reading. */
@@ -153,6 +88,7 @@ function createEventStream(
       async pull(controller) {
         const isFirst = previous === undefined
         if (!isFirst) {
+          // The sleep rejects only if the stream is cancelled, which we check next.
           await sleep(everyMs, cancelled.signal).catch(() => {})
         }
 
@@ -184,69 +120,4 @@ function createEventStream(
     },
     { highWaterMark: 0 },
   )
-}
-
-async function takeSnapshot({ c, maySee }: WatchedNetwork): Promise<Snapshot> {
-  const network = c.get('network')
-  const status = await getNetworkStatus(c, network)
-  const { mail: _mail, history: _history, ...health } = status.health
-
-  const { peers } = maySee ? await sharedTopology(c, WATCH_PEERS_MAX) : { peers: [] }
-  const listings = maySee ? await getBlacklist(c, network).listings() : []
-
-  return {
-    health: { network, ...health },
-    peers: new Map(peers.map(({ id, region }) => [id, region])),
-    bans: new Map(listings.map((listing) => [listing.id as string, listing])),
-  }
-}
-
-interface Change {
-  readonly event: string
-  readonly data: unknown
-}
-
-/** Returns the events that lead from one snapshot to the next. The first yields only `health`. */
-function listChanges(previous: Snapshot | undefined, current: Snapshot): readonly Change[] {
-  if (previous === undefined) {
-    return [{ event: 'health', data: current.health }]
-  }
-
-  const changes: Change[] = []
-
-  const withoutTime = ({ health }: Snapshot) => JSON.stringify({ ...health, atMs: 0 })
-  if (withoutTime(previous) !== withoutTime(current)) {
-    changes.push({ event: 'health', data: current.health })
-  }
-
-  for (const [id, region] of entriesNotIn(current.peers, previous.peers)) {
-    changes.push({ event: 'peer-joined', data: { id, region } })
-  }
-
-  for (const [id, region] of entriesNotIn(previous.peers, current.peers)) {
-    changes.push({ event: 'peer-left', data: { id, region } })
-  }
-
-  for (const [, listing] of entriesNotIn(current.bans, previous.bans)) {
-    changes.push({ event: 'blacklisted', data: listing })
-  }
-
-  for (const [id] of entriesNotIn(previous.bans, current.bans)) {
-    changes.push({ event: 'unblacklisted', data: { id } })
-  }
-
-  // We ignore counts that have decreased, because a decrease only means that old refusals have left
-  // the measurement window.
-  const newRefusals = Object.entries(current.health.refusals)
-    .map(([code, count]) => [code, count - (previous.health.refusals[code] ?? 0)] as const)
-    .filter(([, count]) => count > 0)
-  if (newRefusals.length > 0) {
-    changes.push({ event: 'refusals', data: Object.fromEntries(newRefusals) })
-  }
-
-  return changes
-}
-
-function entriesNotIn<Value>(map: ReadonlyMap<string, Value>, other: ReadonlyMap<string, Value>) {
-  return [...map].filter(([key]) => !other.has(key))
 }

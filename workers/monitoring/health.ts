@@ -2,7 +2,7 @@
 
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/frames.ts'
-import { STATUSES } from '../../protocol/monitoring/health.ts'
+import { STATUSES } from '../../protocol/monitoring/health-status.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 import { getNetworkStatus, sharedForMs } from './shared-reads.ts'

@@ -53,7 +53,12 @@ export function raiseAlert(
 }
 
 /** Counts a response, and schedules a report unless one is pending. */
-export function countExchange({ request, response, env, context }: Exchange): void {
+export function countExchange(exchange: Exchange): void {
+  countResponse(exchange)
+  scheduleReport(exchange)
+}
+
+function countResponse({ request, response }: Exchange): void {
   const { counts } = unreported
   const region = getRequestRegion(request) || 'unknown'
   const failedRoute = getFailedRoute(request)
@@ -74,7 +79,9 @@ export function countExchange({ request, response, env, context }: Exchange): vo
       addRoundTrip(counts, 'edgeRtt', region, rttMs)
     }
   }
+}
 
+function scheduleReport({ request, env, context }: Exchange): void {
   // `flushAtMs` lies in the past if no report is scheduled. The same is true if the platform has
   // ended the request that was to send one, so in both cases we schedule a new report.
   const isFlushPending = Date.now() <= flushAtMs

@@ -1,14 +1,11 @@
-// Decides who may read a network's metrics, and makes sure that many readers cost no more than one.
+// Makes sure that many readers of a network's metrics cost no more than one.
 // A response from the metrics service is shared by all requests of an isolate, including those that
 // arrive while it loads. Through the Cache API it is also shared with the other isolates of a data
 // centre. The Cache API has no effect on workers.dev, where each isolate makes its own call.
 
 import { metricsService, type NetworkStatus } from '../../protocol/monitoring/service.ts'
-import { isAdminToken, isViewOpen, refuseUnlessAdmin } from '../core/admin-token.ts'
-import { recordAdminRequest } from '../core/audit.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { logFailure } from '../core/metrics/log.ts'
-import { readBearer } from '../core/refusal.ts'
 import { type Loaded, SharedLoads } from '../core/shared-loads.ts'
 import { reportPeriodMs } from './isolate-report.ts'
 
@@ -26,47 +23,8 @@ const ANSWERS_MAX = 64
  */
 const CACHED_LOADS_MAX = 20
 
-export const WHO_SEES = `Callers with the ADMIN_TOKEN see everything. If NETWORK_VIEW is \`open\`, others see everything except user ids.
-Otherwise they see only totals, and on a closed edge nothing, and a request with a wrong token is refused.`
-
 const answers = new SharedLoads<unknown>('the metrics service', ANSWERS_MAX)
 const loadsByRequest = new WeakMap<EdgeContext, number>()
-
-/**
- * Returns true if the caller may see individual peers, false if it may see only totals, or a
- * refusal.
- */
-export async function maySeePeers(c: EdgeContext): Promise<boolean | Response> {
-  if (isViewOpen(c)) {
-    return true
-  }
-
-  if (c.req.header('Authorization') === undefined) {
-    return false
-  }
-
-  const refusal = await refuseUnlessAdmin(c)
-  return refusal ?? true
-}
-
-/**
- * User ids are often names or email addresses, so they need the admin token even if NETWORK_VIEW is
- * `open`.
- */
-export async function maySeeUserIds(c: EdgeContext): Promise<boolean> {
-  const token = readBearer(c.req.raw)
-  if (token === undefined || !(await isAdminToken(c, token))) {
-    return false
-  }
-
-  // Each use of the admin token must appear in the audit log. The route's access check normally
-  // records it, but that check ignores the token if NETWORK_VIEW is `open`.
-  if (isViewOpen(c)) {
-    await recordAdminRequest(c)
-  }
-
-  return true
-}
 
 /**
  * Returns the maximum age of a cached response. The maximum is lower if the reporting period is

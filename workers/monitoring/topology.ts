@@ -9,7 +9,8 @@ import { ADMIN_ERRORS } from '../core/openapi.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { region, rttMs } from './health.ts'
-import { maySeePeers, maySeeUserIds, shared, WHO_SEES } from './shared-reads.ts'
+import { shared } from './shared-reads.ts'
+import { findVisibility, maySeeUserIds, WHO_SEES } from './visibility.ts'
 
 /**
  * Maximum `limit` of a topology request. That many peers and their links take 1.2 MB of JSON. A
@@ -152,13 +153,13 @@ async function networkTopology(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
   const atMs = Date.now()
 
-  const maySee = await maySeePeers(c)
-  if (maySee instanceof Response) {
-    return maySee
+  const visibility = await findVisibility(c)
+  if (visibility instanceof Response) {
+    return visibility
   }
 
   const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS_DEFAULT)
-  const topology = maySee ? await sharedTopology(c, limit) : RESTRICTED
+  const topology = visibility === 'peers' ? await sharedTopology(c, limit) : RESTRICTED
   const body: s.TypeOf<typeof Topology> = { network, atMs, ...topology }
 
   const hasUserIds = body.peers.some(({ userId }) => userId !== undefined)

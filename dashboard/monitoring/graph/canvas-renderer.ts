@@ -1,49 +1,13 @@
 // Draws the graph on a canvas. Shapes of one colour are batched into few strokes, so that
 // a thousand peers with six thousand links can be drawn within one animation frame.
 
-import { resolveColor } from '../../ui/canvas-colors.ts'
-import { GROUPS, peerGroup, peerLabel } from '../labels.ts'
+import { peerGroup } from '../labels.ts'
 import type { TopologyLink } from '../responses.ts'
-import { HULL_PADDING, type Hull, type Point, peerPosition, type Scene } from './scene.ts'
+import { drawLabels } from './canvas-labels.ts'
+import type { Palette } from './palette.ts'
+import { type Hull, type Point, peerPosition, type Scene } from './scene.ts'
+import { type Emphasis, radiusAt, type View } from './view.ts'
 
-export type Palette = ReturnType<typeof readPalette>
-
-/** Reads the graph's colours from network.css, because a canvas cannot use CSS variables. */
-export function readPalette(element: Element) {
-  const style = getComputedStyle(element)
-  const groups = new Map(GROUPS.map((name) => [name, resolveColor(`group-${name}`)]))
-  const unknown = resolveColor('group-unknown')
-
-  return {
-    background: resolveColor('surface'),
-    ink: resolveColor('text'),
-    muted: resolveColor('muted'),
-    direct: resolveColor('good'),
-    relay: resolveColor('link-relay'),
-    hull: resolveColor('accent-text', 0.04),
-    hullLine: resolveColor('accent-text', 0.25),
-    halo: resolveColor('halo', 0.55),
-    font: `12px ${style.fontFamily}`,
-    group: (name: string) => groups.get(name) ?? unknown,
-  }
-}
-
-/** The size of the canvas, and how the graph is moved and scaled on it. */
-export interface View {
-  readonly width: number
-  readonly height: number
-  readonly x: number
-  readonly y: number
-  readonly scale: number
-}
-
-/** The highlighted part: a peer and the peers that it has links with, or a whole group. */
-export interface Emphasis {
-  readonly peer: number | undefined
-  readonly group: string | undefined
-}
-
-const NODE_RADIUS = 5.5
 /** The radius of the glow around a highlighted peer, in multiples of the peer's radius. */
 const HALO_RADII = 3.6
 /** Lines are drawn in batches, because one huge path is slower than several smaller ones. */
@@ -52,12 +16,6 @@ const LINES_PER_STROKE = 128
 const FADED_OPACITY = 0.3
 /** How much larger the highlighted peer is drawn. */
 const EMPHASIS_SCALE = 1.4
-const LABELS_MAX = 100
-/** From this zoom level on, peers without a name are labelled too. */
-const LABEL_SCALE_MIN = 1.6
-/** About half the width of a character, in pixels. */
-const LABEL_CHAR_HALF = 3.4
-const LABEL_HEIGHT = 15
 
 export function draw(
   context: CanvasRenderingContext2D,
@@ -280,79 +238,4 @@ function drawEmphasis(
     2 * Math.PI,
   )
   context.stroke()
-}
-
-/** Labels keep the page's font size at every zoom level. */
-function drawLabels(
-  context: CanvasRenderingContext2D,
-  { topology, positions, hulls }: Scene,
-  view: View,
-  emphasis: Emphasis,
-  palette: Palette,
-): void {
-  context.font = palette.font
-  context.textAlign = 'center'
-  context.lineJoin = 'round'
-  context.lineWidth = 3
-  context.strokeStyle = palette.background
-
-  const write = labelWriter(context, view)
-  const writePeer = (index: number) => {
-    const offsetY = radiusAt(view.scale) * view.scale + 18
-    write(peerLabel(topology.peers[index]), peerPosition(positions, index), offsetY, palette.ink)
-  }
-
-  // Earlier labels displace later ones, so the most important come first.
-  if (emphasis.peer !== undefined) {
-    writePeer(emphasis.peer)
-  }
-
-  for (const [index, { name }] of topology.peers.entries()) {
-    if (name !== undefined) {
-      writePeer(index)
-    }
-  }
-
-  for (const { label, x, top } of hulls) {
-    write(label, [x, top - HULL_PADDING], -6, palette.muted)
-  }
-
-  if (view.scale >= LABEL_SCALE_MIN) {
-    for (const index of topology.peers.keys()) {
-      writePeer(index)
-    }
-  }
-}
-
-/** Returns a function that writes a label, unless it is off screen or would overlap another. */
-function labelWriter(context: CanvasRenderingContext2D, view: View) {
-  const written: { x: number; y: number; halfWidth: number }[] = []
-
-  return (text: string, [graphX, graphY]: Point, offsetY: number, color: string) => {
-    const x = graphX * view.scale + view.x
-    const y = graphY * view.scale + view.y + offsetY
-    const isOnScreen = x > -40 && y > -20 && x < view.width + 40 && y < view.height + 20
-    if (!isOnScreen || written.length >= LABELS_MAX) {
-      return
-    }
-
-    const halfWidth = text.length * LABEL_CHAR_HALF
-    const overlaps = written.some(
-      (other) =>
-        Math.abs(other.x - x) < halfWidth + other.halfWidth && Math.abs(other.y - y) < LABEL_HEIGHT,
-    )
-    if (overlaps) {
-      return
-    }
-
-    written.push({ x, y, halfWidth })
-    context.strokeText(text, x, y)
-    context.fillStyle = color
-    context.fillText(text, x, y)
-  }
-}
-
-/** Returns a radius in graph units that keeps a peer clickable at every zoom level. */
-export function radiusAt(scale: number): number {
-  return NODE_RADIUS * Math.min(1.8, Math.max(0.7, scale ** -0.45))
 }

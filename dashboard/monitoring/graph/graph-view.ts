@@ -12,9 +12,11 @@ import {
 } from 'd3-zoom'
 import { watchColorScheme } from '../../ui/canvas-colors.ts'
 import type { Topology } from '../responses.ts'
-import { draw, type Emphasis, type Palette, radiusAt, readPalette } from './canvas-renderer.ts'
+import { draw } from './canvas-renderer.ts'
 import type { LayoutTask, LayoutUpdate } from './layout-worker.ts'
+import { type Palette, readPalette } from './palette.ts'
 import { buildScene, peerPosition, roomHulls, type Scene } from './scene.ts'
+import { type Emphasis, radiusAt } from './view.ts'
 
 type OnSelect = (peer: string | undefined) => void
 
@@ -49,7 +51,7 @@ export class GraphView {
   #selected: string | undefined
   #hovered: string | undefined
   #emphasizedGroup: string | undefined
-  /** The worker numbers its tasks in the same way, so that outdated layouts can be ignored. */
+  /** Layouts that belong to an earlier task are ignored. */
   #latestTaskNumber = 0
   /** The aspect ratio of the canvas when the layout was last computed. */
   #layoutAspectRatio = 1
@@ -163,6 +165,7 @@ export class GraphView {
     this.#layoutAspectRatio = this.#aspectRatio
 
     const task: LayoutTask = {
+      taskNumber: this.#latestTaskNumber,
       ids: peers.map(({ id }) => id),
       rooms: peers.map((peer) => peer.rooms),
       roomIds: rooms.map(({ name }) => name),
@@ -174,27 +177,23 @@ export class GraphView {
     this.#worker.postMessage(task)
   }
 
-  #onLayout({ task, positions, settled }: LayoutUpdate): void {
+  #onLayout({ taskNumber, positions, settled }: LayoutUpdate): void {
     const topology = this.#topology
-    if (task !== this.#latestTaskNumber || topology === undefined) {
+    if (taskNumber !== this.#latestTaskNumber || topology === undefined) {
       return
     }
 
-    const before = this.#scene
-    const isNewTopology = before?.topology !== topology
-    const nowMs = performance.now()
-
-    // Room outlines are expensive, so they are updated less often while peers are moving.
-    const shouldUpdateHulls =
-      isNewTopology || settled || nowMs - this.#hullsUpdatedAtMs > HULLS_EVERY_MS
-    if (shouldUpdateHulls) {
-      this.#hullsUpdatedAtMs = nowMs
+    const scene = this.#scene
+    if (scene?.topology !== topology) {
+      const hulls = this.#computeHulls(topology, positions)
+      this.#scene = { ...buildScene(topology, positions), hulls }
+    } else {
+      // Room outlines are expensive, so they are updated less often while peers are moving.
+      const areHullsDue = settled || performance.now() - this.#hullsUpdatedAtMs > HULLS_EVERY_MS
+      const hulls = areHullsDue ? this.#computeHulls(topology, positions) : scene.hulls
+      this.#scene = { ...scene, positions, hulls }
     }
 
-    const hulls = shouldUpdateHulls ? roomHulls(topology, positions) : before.hulls
-    this.#scene = isNewTopology
-      ? { ...buildScene(topology, positions), hulls }
-      : { ...before, positions, hulls }
     this.#canvas.dataset.settled = String(settled && positions.length > 0)
 
     if (this.#isFitted) {
@@ -202,6 +201,11 @@ export class GraphView {
     }
 
     this.#drawSoon()
+  }
+
+  #computeHulls(topology: Topology, positions: Float32Array): Scene['hulls'] {
+    this.#hullsUpdatedAtMs = performance.now()
+    return roomHulls(topology, positions)
   }
 
   #resize(): void {

@@ -18,6 +18,8 @@ import {
  * in the same order.
  */
 export interface LayoutTask {
+  /** Repeated in each update, so that the page can ignore the results of older tasks. */
+  readonly taskNumber: number
   /** The peer ids. Peers from the previous task keep their positions. */
   readonly ids: readonly string[]
   /** The indexes of each peer's rooms. */
@@ -32,8 +34,7 @@ export interface LayoutTask {
 }
 
 export interface LayoutUpdate {
-  /** Identifies the task, so that the page can ignore results of older ones. */
-  readonly task: number
+  readonly taskNumber: number
   /** The x and y coordinates of each peer, interleaved. */
   readonly positions: Float32Array
   /** True once the layout has stopped changing. */
@@ -62,38 +63,40 @@ const SHOW_EVERY_MS = 16
 const WARM = 0.35
 const COLD = 0.012
 
-let task = 0
-let stretch = 1
-let peers: Body[] = []
-let bodiesByKey = new Map<string, Body>()
+/** The layout of one task while it is being computed. */
+interface Layout {
+  readonly task: LayoutTask
+  readonly peers: readonly Body[]
+  readonly simulation: Simulation<Body, Spring>
+}
 
+/** The bodies of the previous task, whose positions the next one starts from. */
+let bodiesByKey = new Map<string, Body>()
 let nextStep: ReturnType<typeof setTimeout> | undefined
 
 self.addEventListener('message', ({ data }: MessageEvent<LayoutTask>) => startLayout(data))
 
-function startLayout(graph: LayoutTask): void {
-  task++
-  stretch = graph.stretch
+function startLayout(task: LayoutTask): void {
   clearTimeout(nextStep)
 
   const isFirstLayout = bodiesByKey.size === 0
-  const rooms = graph.roomIds.map((id) => findOrCreateBody({ key: `room ${id}`, isRoom: true }))
-  peers = graph.ids.map((id) => findOrCreateBody({ key: `peer ${id}`, isRoom: false }))
-  positionNewPeers(graph, rooms)
+  const rooms = task.roomIds.map((id) => findOrCreateBody({ key: `room ${id}`, isRoom: true }))
+  const peers = task.ids.map((id) => findOrCreateBody({ key: `peer ${id}`, isRoom: false }))
+  positionNewPeers(task, peers, rooms)
 
   const bodies = [...peers, ...rooms]
   bodiesByKey = new Map(bodies.map((body) => [body.key, body]))
 
-  const simulation = createSimulation(bodies, listSprings(graph, rooms))
+  const simulation = createSimulation(bodies, listSprings(task, peers, rooms), peers.length)
   if (!isFirstLayout) {
     simulation.alpha(WARM)
   }
 
-  while (graph.skipAnimation && simulation.alpha() >= COLD) {
+  while (task.skipAnimation && simulation.alpha() >= COLD) {
     simulation.tick()
   }
 
-  step(simulation)
+  step({ task, peers, simulation })
 }
 
 /** A body from the previous task keeps its position. */
@@ -102,9 +105,9 @@ function findOrCreateBody(fresh: Body): Body {
 }
 
 /** Places new peers beside the room that they join. */
-function positionNewPeers(graph: LayoutTask, rooms: readonly Body[]): void {
+function positionNewPeers(task: LayoutTask, peers: readonly Body[], rooms: readonly Body[]): void {
   for (const [index, peer] of peers.entries()) {
-    const [first] = graph.rooms[index] ?? []
+    const [first] = task.rooms[index] ?? []
     const room = first === undefined ? undefined : rooms[first]
     const isPlaced = peer.x !== undefined
     if (isPlaced || room?.x === undefined || room.y === undefined) {
@@ -117,17 +120,17 @@ function positionNewPeers(graph: LayoutTask, rooms: readonly Body[]): void {
   }
 }
 
-function listSprings(graph: LayoutTask, rooms: readonly Body[]): Spring[] {
+function listSprings(task: LayoutTask, peers: readonly Body[], rooms: readonly Body[]): Spring[] {
   const springs: Spring[] = []
-  for (let index = 0; index + 1 < graph.links.length; index += 2) {
-    const source = peers[graph.links[index] ?? 0]
-    const target = peers[graph.links[index + 1] ?? 0]
+  for (let index = 0; index + 1 < task.links.length; index += 2) {
+    const source = peers[task.links[index] ?? 0]
+    const target = peers[task.links[index + 1] ?? 0]
     if (source !== undefined && target !== undefined) {
       springs.push({ source, target, isToRoom: false })
     }
   }
 
-  for (const [index, memberships] of graph.rooms.entries()) {
+  for (const [index, memberships] of task.rooms.entries()) {
     for (const room of memberships) {
       const source = peers[index]
       const target = rooms[room]
@@ -140,13 +143,17 @@ function listSprings(graph: LayoutTask, rooms: readonly Body[]): Spring[] {
   return springs
 }
 
-function createSimulation(bodies: Body[], springs: Spring[]): Simulation<Body, Spring> {
+function createSimulation(
+  bodies: Body[],
+  springs: Spring[],
+  peerCount: number,
+): Simulation<Body, Spring> {
   const link = forceLink<Body, Spring>(springs).distance(({ isToRoom }) =>
     isToRoom ? ROOM_RADIUS : LINK_LENGTH,
   )
 
   // A small network has space to spare, so its peers stay further apart.
-  const spacing = peers.length <= 50 ? 22 : 8
+  const spacing = peerCount <= 50 ? 22 : 8
   const defaultStrength = link.strength()
   link.strength((spring, index, all) =>
     spring.isToRoom ? 0.25 : 0.35 * defaultStrength(spring, index, all),
@@ -172,29 +179,30 @@ function createSimulation(bodies: Body[], springs: Spring[]): Simulation<Body, S
 }
 
 /** Runs the simulation for half a frame, posts the positions, and repeats until it has settled. */
-function step(simulation: Simulation<Body, Spring>): void {
+function step(layout: Layout): void {
+  const { simulation } = layout
   const startedAtMs = performance.now()
   while (simulation.alpha() >= COLD && performance.now() - startedAtMs < SHOW_EVERY_MS / 2) {
     simulation.tick()
   }
 
   const settled = simulation.alpha() < COLD
-  postPositions(settled)
+  postPositions(layout, settled)
 
   if (!settled) {
     const elapsedMs = performance.now() - startedAtMs
-    nextStep = setTimeout(() => step(simulation), Math.max(0, SHOW_EVERY_MS - elapsedMs))
+    nextStep = setTimeout(() => step(layout), Math.max(0, SHOW_EVERY_MS - elapsedMs))
   }
 }
 
-function postPositions(settled: boolean): void {
+function postPositions({ task, peers }: Layout, settled: boolean): void {
   const positions = new Float32Array(peers.length * 2)
   for (const [index, { x = 0, y = 0 }] of peers.entries()) {
-    positions[index * 2] = x * stretch
+    positions[index * 2] = x * task.stretch
     positions[index * 2 + 1] = y
   }
 
-  const update: LayoutUpdate = { task, positions, settled }
+  const update: LayoutUpdate = { taskNumber: task.taskNumber, positions, settled }
 
   // This file is type-checked as part of the page, so it uses the form of `postMessage` that
   // windows and workers share.

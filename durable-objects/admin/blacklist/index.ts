@@ -47,7 +47,7 @@ class BlacklistAdmission implements PeerAdmission {
 
   constructor(object: ConnectedObject) {
     this.#object = object
-    this.#copy = copies.of(object.network)
+    this.#copy = copies.getOrCreate(object.network)
   }
 
   /**

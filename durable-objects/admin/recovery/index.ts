@@ -14,7 +14,8 @@ import {
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import type { ObjectFeature, ObjectPart } from '../../core/feature.ts'
 import { deleteEverything, RESTORE_KEY } from '../../core/storage-events.ts'
-import { BackupCatalog, CatalogEntry } from './catalog.ts'
+import { BackupCatalog } from './catalog.ts'
+import { CatalogEntry } from './catalog-entry.ts'
 import { hasData, readPage } from './reader.ts'
 import { writePage } from './writer.ts'
 

@@ -4,11 +4,11 @@
 // For example, `5n` becomes `{ bigint: '5' }`. Plain objects are wrapped too, as `{ Object: … }`,
 // so that they cannot be mistaken for such a value.
 
-interface NativeBase64 {
-  toBase64(): string
-}
+/** workerd has these methods, but our version of TypeScript's library does not declare them. */
+type Base64Bytes = Uint8Array & { toBase64(): string }
+type Base64Constructor = typeof Uint8Array & { fromBase64(text: unknown): Uint8Array<ArrayBuffer> }
 
-const VIEWS = {
+const TYPED_ARRAYS = {
   Uint8Array,
   Int8Array,
   Uint16Array,
@@ -21,11 +21,14 @@ const VIEWS = {
   BigUint64Array,
 }
 
-const encodeBase64 = (bytes: Uint8Array) => (bytes as Uint8Array & NativeBase64).toBase64()
-const decodeBase64 = (text: unknown) =>
-  (Uint8Array as typeof Uint8Array & { fromBase64(text: unknown): Uint8Array<ArrayBuffer> })
-    .fromBase64(text)
-    .slice().buffer
+function encodeBase64(bytes: Uint8Array): string {
+  return (bytes as Base64Bytes).toBase64()
+}
+
+function decodeBase64(text: unknown): ArrayBuffer {
+  const bytes = (Uint8Array as Base64Constructor).fromBase64(text)
+  return bytes.slice().buffer
+}
 
 const mapFields = (object: object, map: (value: unknown) => unknown) =>
   Object.fromEntries(Object.entries(object).map(([name, value]) => [name, map(value)]))
@@ -71,7 +74,7 @@ export function toJson(value: unknown): unknown {
     return { Date: value.getTime() }
   }
 
-  for (const [name, view] of Object.entries(VIEWS)) {
+  for (const [name, view] of Object.entries(TYPED_ARRAYS)) {
     if (value instanceof view) {
       return {
         [name]: encodeBase64(new Uint8Array(value.buffer, value.byteOffset, value.byteLength)),
@@ -97,8 +100,8 @@ export function fromJson(json: unknown): unknown {
   }
 
   const [type = '', value] = Object.entries(json)[0] ?? []
-  if (Object.hasOwn(VIEWS, type)) {
-    return new VIEWS[type as 'Uint8Array'](decodeBase64(value))
+  if (Object.hasOwn(TYPED_ARRAYS, type)) {
+    return new TYPED_ARRAYS[type as 'Uint8Array'](decodeBase64(value))
   }
 
   switch (type) {

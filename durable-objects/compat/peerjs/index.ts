@@ -12,13 +12,11 @@ import {
   createExpirySignal,
   isRandomPeerjsId,
   PEERJS_HEARTBEAT,
-  PEERJS_HELD_MS,
   PEERJS_ID_HEADER,
   PEERJS_ID_TAKEN,
   PEERJS_OPEN,
   PEERJS_OWNER_HEADER,
   PEERJS_WAIT_MS,
-  PEERJS_WAITING_LENGTH_MAX,
   PEERJS_WAITING_MAX,
   type PeerjsSignal,
   peerjsShardIndex,
@@ -33,6 +31,7 @@ import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
 import { ABNORMAL_CLOSURE, type Closure, type SocketSettings } from '../../core/sockets.ts'
 import type { Upgrade } from '../../core/upgrade.ts'
 import { Reservations } from './reservations.ts'
+import { SignalQueue } from './signal-queue.ts'
 
 type Delivery = 'sent' | 'waiting' | 'dropped'
 
@@ -75,9 +74,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
   readonly #socketById = new Map<string, WebSocket>()
   readonly #reservations = new Reservations(this.ctx.storage.kv, (id) => this.#socketById.has(id))
   readonly #shards = new Shards<Shard>(this.ctx, this.env.PEERJS_SHARDS, this)
-  /** Queued signals for this shard's offline peers, oldest first, each with its expiry time. */
-  readonly #waiting = new Map<PeerjsSignal, number>()
-  #waitingLength = 0
+  readonly #queue = new SignalQueue()
   /**
    * The EXPIRE replies that this shard's clients will get if their queued offers are not delivered.
    * Each reply maps to the time at which it is due, and the oldest comes first.
@@ -119,12 +116,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
       }
 
       this.sockets.send(socket, PEERJS_OPEN)
-
-      // Deliver the signals that were queued for this id. The callback sends each one, and its
-      // result removes the signal from the queue if it was sent.
-      this.#dequeueExpiredOr(
-        (signal) => signal.dst === id && this.sockets.send(socket, signal.text),
-      )
+      this.#queue.flush(id, (text) => this.sockets.send(socket, text))
     })
   }
 
@@ -157,18 +149,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
       return 'dropped'
     }
 
-    // Expired signals must not count towards the limits.
-    this.#dequeueExpiredOr(() => false)
-
-    const isFull =
-      this.#waiting.size >= PEERJS_WAITING_MAX || this.#waitingLength >= PEERJS_WAITING_LENGTH_MAX
-    if (isFull) {
-      return 'dropped'
-    }
-
-    this.#waiting.set(signal, Date.now() + PEERJS_HELD_MS)
-    this.#waitingLength += signal.text.length
-    return 'waiting'
+    return this.#queue.add(signal)
   }
 
   /**
@@ -176,15 +157,11 @@ export class PeerjsShard extends SocketObject<Bindings> {
    * happens if the recipient has connected in the meantime.
    */
   withdraw(src: string, dst: string): boolean {
-    const isBetweenThem = (signal: PeerjsSignal) => signal.src === src && signal.dst === dst
-    const wasWaiting = [...this.#waiting.keys()].some(isBetweenThem)
-    this.#dequeueExpiredOr(isBetweenThem)
-
-    return wasWaiting
+    return this.#queue.withdraw(src, dst)
   }
 
   probe(): { readonly waiting: number } {
-    return { waiting: this.#waiting.size }
+    return { waiting: this.#queue.size }
   }
 
   #findOwner(id: string): string | undefined {
@@ -217,19 +194,6 @@ export class PeerjsShard extends SocketObject<Bindings> {
       this.#reservations.reserveBriefly(id, owner)
     } else {
       this.#reservations.release(id)
-    }
-  }
-
-  /** Removes the queued signals that have expired, and any others that `shouldRemove` selects. */
-  #dequeueExpiredOr(shouldRemove: (signal: PeerjsSignal) => boolean): void {
-    const nowMs = Date.now()
-    for (const [signal, untilMs] of this.#waiting) {
-      if (nowMs < untilMs && !shouldRemove(signal)) {
-        continue
-      }
-
-      this.#waiting.delete(signal)
-      this.#waitingLength -= signal.text.length
     }
   }
 
@@ -297,7 +261,9 @@ export class PeerjsShard extends SocketObject<Bindings> {
   ): Promise<Result> {
     try {
       return await this.#shards.call(peerjsShardIndex(id), call)
-    } catch {
+    } catch (error) {
+      // biome-ignore lint/suspicious/noConsole: the client learns only that its peer is unavailable
+      console.warn(`a PeerJS shard could not be reached: ${error}`)
       return ifFailed
     }
   }

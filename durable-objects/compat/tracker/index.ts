@@ -34,6 +34,7 @@ interface SwarmEntry {
   readonly membership: Membership
 }
 
+/** What shards call on each other. A shard's call to itself may return without a promise. */
 interface Shard {
   handle(from: SocketId, request: SwarmRequest): Promise<void> | undefined
   counts(hashes: readonly string[]): Promise<readonly (readonly [string, SwarmCounts])[]>
@@ -59,26 +60,12 @@ export class Tracker extends SocketObject<Bindings> {
     this.env,
     'TRACKERS',
     TRACKER_LIMITS,
-    (_, { id, joined }) => {
-      this.#socketById.delete(id)
-      for (const hash of joined.keys()) {
-        void this.#passToSwarmOwner(id, { kind: 'leave', hash })
-      }
-    },
+    (_, state) => this.#leaveAllSwarms(state),
   )
   readonly #socketById = new Map<SocketId, WebSocket>()
   readonly #shardCount = TRACKER_SHARDS.read('TRACKER_SHARDS', this.env.TRACKER_SHARDS)
   readonly #shards = new Shards<Shard>(this.ctx, this.env.TRACKERS, this)
-  readonly #send = (to: SocketId, frame: string) => {
-    if (this.#socketById.has(to)) {
-      this.deliver(to, frame)
-    } else {
-      // A socket's id begins with the index of the shard that holds it.
-      const index = Number.parseInt(to, 10)
-      this.#shards.call(index, (shard) => shard.deliver(to, frame))?.catch(ignoreLoss)
-    }
-  }
-  #swarms = new Swarms(this.#send)
+  #swarms = this.#createSwarms()
   #rebuildAtMs = 0
   /** The rebuild in progress, if any. Requests wait for it in the order in which they arrived. */
   #rebuilding: Promise<void> | undefined
@@ -149,12 +136,18 @@ export class Tracker extends SocketObject<Bindings> {
 
   /** Returns the memberships that this object's sockets have in the given shard's swarms. */
   membersFor(shard: number): SwarmEntry[] {
-    return [...this.#socketById].flatMap(([id, socket]) => {
-      const joined = this.sockets.isAlive(socket) ? this.sockets.savedOf(socket)?.joined : undefined
-      return [...(joined ?? [])]
-        .filter(([hash]) => shardIndex(hash, this.#shardCount) === shard)
-        .map(([hash, membership]) => ({ hash, socket: id, membership }))
-    })
+    const entries: SwarmEntry[] = []
+
+    for (const [id, socket] of [...this.#socketById]) {
+      const state = this.sockets.isAlive(socket) ? this.sockets.savedOf(socket) : undefined
+      for (const [hash, membership] of state?.joined ?? []) {
+        if (shardIndex(hash, this.#shardCount) === shard) {
+          entries.push({ hash, socket: id, membership })
+        }
+      }
+    }
+
+    return entries
   }
 
   deliver(to: SocketId, frame: string): undefined {
@@ -168,6 +161,30 @@ export class Tracker extends SocketObject<Bindings> {
     return { swarms: this.#swarms.size }
   }
 
+  #createSwarms(): Swarms {
+    return new Swarms((to, frame) => this.#send(to, frame))
+  }
+
+  /** Sends a frame to a socket, which may be in another shard. */
+  #send(to: SocketId, frame: string): void {
+    if (this.#socketById.has(to)) {
+      this.deliver(to, frame)
+      return
+    }
+
+    // A socket's id begins with the index of the shard that holds it.
+    const index = Number.parseInt(to, 10)
+    this.#shards.call(index, (shard) => shard.deliver(to, frame))?.catch(ignoreLoss)
+  }
+
+  #leaveAllSwarms({ id, joined }: SocketState): void {
+    this.#socketById.delete(id)
+
+    for (const hash of joined.keys()) {
+      void this.#passToSwarmOwner(id, { kind: 'leave', hash })
+    }
+  }
+
   #passToSwarmOwner(from: SocketId, request: SwarmRequest): Promise<void> | undefined {
     const owner = this.#shardCount === 1 ? 0 : shardIndex(request.hash, this.#shardCount)
     return this.#shards.call(owner, (shard) => shard.handle(from, request))?.catch(ignoreLoss)
@@ -176,10 +193,10 @@ export class Tracker extends SocketObject<Bindings> {
   /** Answers a scrape, which asks for the sizes of swarms, by querying the shards that own them. */
   async #scrape(socket: WebSocket, hashes: readonly string[]): Promise<void> {
     const groups = [...Map.groupBy(hashes, (hash) => shardIndex(hash, this.#shardCount))]
-    const found = await Promise.all(
+    const countsByShard = await Promise.all(
       groups.map(([index, group]) => this.#shards.call(index, (shard) => shard.counts(group))),
     )
-    const files = found.flat().map(([hash, counts]) => [hash, { ...counts, downloaded: 0 }])
+    const files = countsByShard.flat().map(([hash, counts]) => [hash, { ...counts, downloaded: 0 }])
     this.sockets.send(
       socket,
       JSON.stringify({ action: 'scrape', files: Object.fromEntries(files) }),
@@ -202,7 +219,7 @@ export class Tracker extends SocketObject<Bindings> {
       return this.#shards.call(index, (shard) => shard.membersFor(this.#shards.index))
     })
     this.#rebuilding = Promise.allSettled(calls).then((results) => {
-      this.#swarms = new Swarms(this.#send)
+      this.#swarms = this.#createSwarms()
 
       for (const result of results) {
         const members = result.status === 'fulfilled' ? result.value : []

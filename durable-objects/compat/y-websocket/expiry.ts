@@ -1,10 +1,9 @@
 // Decides when an idle Yjs document is deleted. Documents expire only on an edge without access
 // control, where those of anonymous users would otherwise accumulate. index.ts calls `start` when a
-// client uses such a document, and `hasExpired` when the object's alarm fires.
+// client uses such a document, and `handleAlarm` when the object's alarm fires.
 
 import { IDLE_DAYS } from '../../../protocol/compat/y-websocket/limits.ts'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
-import { RETENTION_DAYS_MAX } from '../../../protocol/core/edge/budget/limits.ts'
 
 /**
  * The storage key for the time of the document's last use, which is updated once a day. A document
@@ -19,13 +18,6 @@ export class Expiry {
     this.#storage = storage
   }
 
-  /**
-   * Returns the number of days for which the storage budget should count data that is written now.
-   */
-  retentionDays(expires: boolean): number {
-    return expires ? IDLE_DAYS : RETENTION_DAYS_MAX
-  }
-
   /** Makes the document expire, or records another use if the last one was a day ago or more. */
   start(): void {
     const usedAtMs = this.#storage.kv.get<number>(USED_AT)
@@ -38,26 +30,26 @@ export class Expiry {
     this.#storage.kv.delete(USED_AT)
   }
 
-  /** Call this when the alarm fires. If the document may expire later, it sets the next alarm. */
-  hasExpired(hasClients: boolean): boolean {
+  /** Decides whether the document has expired. If it may expire later, this sets the next alarm. */
+  handleAlarm({ hasClients }: { readonly hasClients: boolean }): 'expired' | 'kept' {
     const usedAtMs = this.#storage.kv.get<number>(USED_AT)
     if (usedAtMs === undefined) {
-      return false
+      return 'kept'
+    }
+
+    if (hasClients) {
+      this.#recordUse()
+      return 'kept'
     }
 
     // The last client may have left up to a day after the recorded use.
     const dueAtMs = usedAtMs + (IDLE_DAYS + 1) * DAY_MS
-    if (hasClients) {
-      this.#recordUse()
-      return false
-    }
-
     if (dueAtMs > Date.now()) {
       void this.#storage.setAlarm(dueAtMs)
-      return false
+      return 'kept'
     }
 
-    return true
+    return 'expired'
   }
 
   /** Records a use, and sets an alarm for tomorrow to check whether a client is still connected. */

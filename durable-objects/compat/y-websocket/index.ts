@@ -17,9 +17,10 @@ import {
   parseYjsFrame,
   syncFrame,
 } from '../../../protocol/compat/y-websocket/frames.ts'
-import { Y_WEBSOCKET_LIMITS } from '../../../protocol/compat/y-websocket/limits.ts'
+import { IDLE_DAYS, Y_WEBSOCKET_LIMITS } from '../../../protocol/compat/y-websocket/limits.ts'
 import { KIB, MIB } from '../../../protocol/core/base/units.ts'
 import { Budget, type Payer } from '../../../protocol/core/edge/budget/budget.ts'
+import { RETENTION_DAYS_MAX } from '../../../protocol/core/edge/budget/limits.ts'
 import { type Amount, NOTHING, plus } from '../../../protocol/core/edge/budget/machine.ts'
 import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
@@ -37,7 +38,7 @@ import { StoredYDoc } from './stored-y-doc.ts'
  */
 const WRITE_INTERVAL_MS = 200
 /** Buffered updates are written early once they exceed this size, to limit memory use. */
-const WAITING_BYTES_MAX = MIB
+const BUFFERED_BYTES_MAX = MIB
 /**
  * The first write creates a table, an expiry with its alarm, and an entry in the backup catalog.
  * All of these are deleted when the document expires.
@@ -73,24 +74,17 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   #document = new StoredYDoc(this.ctx.storage)
   readonly #expiry = new Expiry(this.ctx.storage)
   readonly #budget = new Budget(this.env, Date.now)
-  readonly #waiting = new Map<WebSocket, BufferedUpdates>()
-  #waitingBytes = 0
+  readonly #buffered = new Map<WebSocket, BufferedUpdates>()
+  #bufferedBytes = 0
   /** A timer that holds back further writes for `WRITE_INTERVAL_MS` after each write. */
-  #pause: ReturnType<typeof setTimeout> | null = null
+  #writeTimer: ReturnType<typeof setTimeout> | null = null
   readonly #awareness = new AwarenessTable<WebSocket>()
   protected readonly sockets = new CompatSockets<readonly AwarenessClock[]>(
     this.ctx,
     this.env,
     'Y_WEBSOCKET_ROOMS',
     Y_WEBSOCKET_LIMITS,
-    (socket, clocks) => {
-      // A socket has closed, perhaps during hibernation. We tell the others that its clients left.
-      this.#awareness.restore(socket, clocks)
-      const removals = this.#awareness.leave(socket)
-      if (removals.length > 0) {
-        this.#broadcast(awarenessFrame(removals))
-      }
-    },
+    (socket, clocks) => this.#announceDeparture(socket, clocks),
   )
 
   constructor(ctx: DurableObjectState, env: Settings) {
@@ -102,10 +96,8 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
   protected accept(upgrade: Upgrade): AcceptResult {
     return this.sockets.accept(upgrade, (socket) => {
-      // Documents expire only on an open edge, which needs no token. Only sockets on a closed edge
-      // have an `untilMs`. Opening an empty document must not write anything.
-      const isEdgeClosed = this.sockets.tagsOf(socket).untilMs !== undefined
-      if (isEdgeClosed) {
+      // Opening an empty document must not write anything, so its first edit starts the expiry.
+      if (this.#hasToken(socket)) {
         this.#expiry.cancel()
       } else if (!this.#document.isEmpty) {
         this.#expiry.start()
@@ -154,7 +146,8 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   }
 
   override async alarm(): Promise<void> {
-    if (!this.#expiry.hasExpired(this.sockets.all.size > 0)) {
+    const outcome = this.#expiry.handleAlarm({ hasClients: this.sockets.all.size > 0 })
+    if (outcome === 'kept') {
       return
     }
 
@@ -166,39 +159,44 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     return { sockets: this.sockets.all.size }
   }
 
+  /** Only an edge with access control admits a socket until a certain time, that of its token. */
+  #hasToken(socket: WebSocket): boolean {
+    return this.sockets.tagsOf(socket).untilMs !== undefined
+  }
+
   #receiveUpdate(socket: WebSocket, update: Uint8Array, kind: 'difference' | 'update'): void {
-    const { payer, untilMs } = this.sockets.tagsOf(socket)
-    const waiting = this.#waiting.get(socket) ?? {
+    const { payer } = this.sockets.tagsOf(socket)
+    const buffered = this.#buffered.get(socket) ?? {
       payer,
-      expires: untilMs === undefined,
+      expires: !this.#hasToken(socket),
       updates: [],
       hasLiveUpdate: false,
     }
 
-    waiting.updates.push(update)
-    waiting.hasLiveUpdate ||= kind === 'update'
-    this.#waiting.set(socket, waiting)
-    this.#waitingBytes += update.length
+    buffered.updates.push(update)
+    buffered.hasLiveUpdate ||= kind === 'update'
+    this.#buffered.set(socket, buffered)
+    this.#bufferedBytes += update.length
 
-    const mayWriteNow = this.#pause === null
-    if (mayWriteNow || this.#waitingBytes > WAITING_BYTES_MAX) {
-      this.#writeWaiting()
+    const mayWriteNow = this.#writeTimer === null
+    if (mayWriteNow || this.#bufferedBytes > BUFFERED_BYTES_MAX) {
+      this.#writeBuffered()
     }
   }
 
-  #writeWaiting(): void {
-    clearTimeout(this.#pause)
-    this.#pause = null
+  #writeBuffered(): void {
+    clearTimeout(this.#writeTimer)
+    this.#writeTimer = null
 
-    if (this.#waiting.size === 0) {
+    if (this.#buffered.size === 0) {
       return
     }
 
     // While we wait for the budget, the document holds a change that is not yet stored, so other
     // events must be blocked.
     void this.ctx.blockConcurrencyWhile(async () => {
-      for (const [socket, waiting] of this.#waiting) {
-        await this.#write(socket, waiting).catch((error) => {
+      for (const [socket, buffered] of this.#buffered) {
+        await this.#write(socket, buffered).catch((error) => {
           const quota = findQuotaProblem(error)
           if (quota === undefined) {
             throw error
@@ -208,9 +206,9 @@ export class YWebsocketRoom extends SocketObject<Settings> {
         })
       }
 
-      this.#waiting.clear()
-      this.#waitingBytes = 0
-      this.#pause = setTimeout(() => this.#writeWaiting(), WRITE_INTERVAL_MS)
+      this.#buffered.clear()
+      this.#bufferedBytes = 0
+      this.#writeTimer = setTimeout(() => this.#writeBuffered(), WRITE_INTERVAL_MS)
     })
   }
 
@@ -221,7 +219,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   ): Promise<void> {
     const isNew = this.#document.isEmpty
     const creationCost = isNew ? NEW_DOCUMENT_COST : NOTHING
-    const retentionDays = this.#expiry.retentionDays(expires)
+    const retentionDays = expires ? IDLE_DAYS : RETENTION_DAYS_MAX
     const pay = (amount: Amount) =>
       this.#budget.pay(payer, { ...plus(amount, creationCost), retentionDays })
 
@@ -270,9 +268,20 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     }
   }
 
+  /** Tells the others that the clients of a closed socket have left. */
+  #announceDeparture(socket: WebSocket, savedClocks: readonly AwarenessClock[]): void {
+    // If the close event woke the object, the constructor did not see this socket.
+    this.#awareness.restore(socket, savedClocks)
+
+    const removals = this.#awareness.leave(socket)
+    if (removals.length > 0) {
+      this.#broadcast(awarenessFrame(removals))
+    }
+  }
+
   /** Sends our state vector, which the client answers with the edits that we lack. */
   #requestDifference(socket: WebSocket): void {
-    this.#answer(socket, syncFrame('state-vector', this.#document.stateVector()))
+    this.#sendCharged(socket, syncFrame('state-vector', this.#document.stateVector()))
   }
 
   #sendDifference(socket: WebSocket, stateVector: Uint8Array): void {
@@ -280,19 +289,19 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     if (difference === undefined) {
       this.sockets.close(socket, 'malformed')
     } else {
-      this.#answer(socket, syncFrame('difference', difference))
+      this.#sendCharged(socket, syncFrame('difference', difference))
     }
   }
 
   #sendAwareness(socket: WebSocket): void {
-    this.#answer(socket, awarenessFrame(this.#awareness.current(Date.now())))
+    this.#sendCharged(socket, awarenessFrame(this.#awareness.current(Date.now())))
   }
 
   /**
    * Responses count against the socket's rate limit, because a four-byte frame can request the
    * whole document.
    */
-  #answer(socket: WebSocket, frame: Uint8Array): void {
+  #sendCharged(socket: WebSocket, frame: Uint8Array): void {
     if (this.sockets.charge(socket, frame.length)) {
       this.sockets.send(socket, frame)
     }

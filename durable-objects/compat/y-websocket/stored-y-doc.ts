@@ -18,7 +18,7 @@ import { MIB } from '../../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
 import type { Amount } from '../../../protocol/core/edge/budget/machine.ts'
 import { UpdateLog } from './update-log.ts'
-import { estimateWeight } from './weight.ts'
+import { estimateSnapshotWeight, estimateWeight } from './weight.ts'
 
 /**
  * An update is refused if the compacted document's estimated memory would exceed this size. The
@@ -54,7 +54,7 @@ export class StoredYDoc {
   }
 
   get isEmpty(): boolean {
-    return this.#load().log.updates === 0
+    return this.#load().log.updateCount === 0
   }
 
   stateVector(): Uint8Array {
@@ -75,20 +75,9 @@ export class StoredYDoc {
     updates: readonly Uint8Array[],
     pay: (amount: Amount) => Promise<void>,
   ): Promise<Applied | 'malformed' | 'too-large'> {
-    // This check catches most malformed and oversized updates before they are applied, which avoids
-    // reloading the document.
-    let incomingWeight = 0
-    for (const update of updates) {
-      const updateWeight = estimateWeight(update)
-      if (updateWeight === undefined) {
-        return 'malformed'
-      }
-
-      incomingWeight += updateWeight
-    }
-
-    if (incomingWeight > DOCUMENT_WEIGHT_MAX) {
-      return 'too-large'
+    const problem = findProblem(updates)
+    if (problem !== undefined) {
+      return problem
     }
 
     let { doc, log, weight } = this.#load()
@@ -112,18 +101,18 @@ export class StoredYDoc {
 
     // Compaction replaces the log with one snapshot, which no longer has the deleted content. Only
     // then do we know whether the document is really too large.
-    const shouldCompact = weight > DOCUMENT_WEIGHT_MAX || log.updates >= UPDATES_MAX
+    const shouldCompact = weight > DOCUMENT_WEIGHT_MAX || log.updateCount >= UPDATES_MAX
     if (shouldCompact) {
       const snapshot = encodeStateAsUpdate(doc)
-      weight = estimateWeight(snapshot, true) ?? Number.POSITIVE_INFINITY
+      weight = estimateSnapshotWeight(snapshot) ?? Number.POSITIVE_INFINITY
       if (weight > SNAPSHOT_WEIGHT_MAX) {
         return 'too-large'
       }
 
-      await pay({ rows: log.rowsFor(snapshot, { isSnapshot: true }), bytes: change.length })
+      await pay({ rows: log.rowsToInsert(snapshot), bytes: change.length })
       log.replace(snapshot)
     } else {
-      await pay({ rows: log.rowsFor(change, { isSnapshot: false }), bytes: change.length })
+      await pay({ rows: log.rowsToAppend(change), bytes: change.length })
       log.append(change)
     }
 
@@ -137,8 +126,9 @@ export class StoredYDoc {
       let weight = 0
       const log = new UpdateLog(this.#storage, (update) => {
         // The first update is either a snapshot or the edit that began the document.
-        const isSnapshot = weight === 0
-        weight += estimateWeight(update, isSnapshot) ?? 0
+        const isFirst = weight === 0
+        const estimate = isFirst ? estimateSnapshotWeight : estimateWeight
+        weight += estimate(update) ?? 0
         applyUpdate(doc, update)
       })
       this.#loaded = { doc, log, weight }
@@ -146,6 +136,21 @@ export class StoredYDoc {
 
     return this.#loaded
   }
+}
+
+/** Catches most bad updates before they are applied, which avoids reloading the document. */
+function findProblem(updates: readonly Uint8Array[]): 'malformed' | 'too-large' | undefined {
+  let totalWeight = 0
+  for (const update of updates) {
+    const weight = estimateWeight(update)
+    if (weight === undefined) {
+      return 'malformed'
+    }
+
+    totalWeight += weight
+  }
+
+  return totalWeight > DOCUMENT_WEIGHT_MAX ? 'too-large' : undefined
 }
 
 /** Applies the updates to the document, and returns what they changed. */

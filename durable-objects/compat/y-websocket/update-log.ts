@@ -20,8 +20,7 @@ const MERGED_ROW_BYTES_MAX = 4 * KIB
 export class UpdateLog {
   readonly #storage: DurableObjectStorage
   readonly #tables: Tables
-  /** How many updates the log holds. */
-  updates = 0
+  updateCount = 0
   /**
    * The last row, which new changes can be merged into. Nothing is merged into the first update,
    * because that update may be a snapshot, whose memory use is estimated differently.
@@ -54,10 +53,15 @@ export class UpdateLog {
     }
   }
 
-  /** Returns how many row writes this update costs, including those needed to delete it later. */
-  rowsFor(update: Uint8Array, { isSnapshot }: { isSnapshot: boolean }): number {
-    const isMerged = !isSnapshot && this.#rowWithRoomFor(update) !== undefined
-    return isMerged ? 1 : 2 * Math.ceil(update.length / UPDATE_ROW_BYTES_MAX)
+  /** Returns how many row writes `append` costs, including those that delete the update later. */
+  rowsToAppend(update: Uint8Array): number {
+    const isMerged = this.#rowWithRoomFor(update) !== undefined
+    return isMerged ? 1 : this.rowsToInsert(update)
+  }
+
+  /** Returns the cost of storing an update in rows of its own, as `replace` does. */
+  rowsToInsert(update: Uint8Array): number {
+    return 2 * Math.ceil(update.length / UPDATE_ROW_BYTES_MAX)
   }
 
   append(update: Uint8Array): void {
@@ -80,7 +84,7 @@ export class UpdateLog {
   replace(snapshot: Uint8Array): void {
     this.#storage.transactionSync(() => {
       this.#tables.read()?.delete(updates).run()
-      this.updates = 0
+      this.updateCount = 0
       this.#insert(snapshot)
     })
   }
@@ -108,8 +112,8 @@ export class UpdateLog {
   }
 
   #recordAppended(id: number, update: Uint8Array): void {
-    const isMergeable = this.updates > 0 && update.length < MERGED_ROW_BYTES_MAX
+    const isMergeable = this.updateCount > 0 && update.length < MERGED_ROW_BYTES_MAX
     this.#last = isMergeable ? { id, update } : undefined
-    this.updates++
+    this.updateCount++
   }
 }

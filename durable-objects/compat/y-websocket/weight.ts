@@ -24,12 +24,18 @@ const CONTENT = { json: 2, binary: 3, type: 7, subdocument: 9 } as const
 /** The type tags in lib0's value encoding. Values with any other tag are scalars. */
 const TAG = { object: 118, array: 117, bytes: 116 } as const
 
-/**
- * Returns the estimate in bytes, or undefined if the update is malformed. Set `isSnapshot` if the
- * update is a whole document, because the deletions in a snapshot do not split any existing
- * structs.
- */
-export function estimateWeight(update: Uint8Array, isSnapshot = false): number | undefined {
+/** Returns the estimate in bytes, or undefined if the update is malformed. */
+export function estimateWeight(update: Uint8Array): number | undefined {
+  // Deleting a range can split a struct at both of its ends.
+  return weigh(update, 2 * WEIGHT.struct)
+}
+
+/** Like `estimateWeight`, for a whole document, whose deletions split no existing structs. */
+export function estimateSnapshotWeight(snapshot: Uint8Array): number | undefined {
+  return weigh(snapshot, WEIGHT.scalar)
+}
+
+function weigh(update: Uint8Array, deletedRangeWeight: number): number | undefined {
   // Yjs constructs the decoder itself, so we pass it a subclass that hands us the instance.
   const instances: Weigher[] = []
   try {
@@ -44,11 +50,10 @@ export function estimateWeight(update: Uint8Array, isSnapshot = false): number |
     )
 
     const [weigher] = instances as [Weigher]
-
-    // Deleting a range can split a struct at both of its ends.
-    const rangeWeight = isSnapshot ? WEIGHT.scalar : 2 * WEIGHT.struct
-    return update.length * WEIGHT.byte + weigher.weight + weigher.countDeletedRanges() * rangeWeight
+    const deletionsWeight = weigher.countDeletedRanges() * deletedRangeWeight
+    return update.length * WEIGHT.byte + weigher.weight + deletionsWeight
   } catch {
+    // Yjs has no error class for malformed input, and throws whatever its decoder runs into.
     return undefined
   }
 }

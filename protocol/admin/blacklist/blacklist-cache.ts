@@ -74,7 +74,7 @@ export class BlacklistCache {
   readonly #copies = new Map<string, BlacklistCopy>()
 
   /** Returns the network's copy, which is empty if it has not been fetched yet. */
-  of(network: string): BlacklistCopy {
+  getOrCreate(network: string): BlacklistCopy {
     if (this.#copies.size >= COPIES_MAX && !this.#copies.has(network)) {
       this.#copies.clear()
     }

@@ -39,7 +39,9 @@ export interface Pattern {
 
 export interface Attack extends Pattern {
   readonly sinceMs: number
+  /** When the attack is considered over, or when its block ends. */
   untilMs: number
+  /** Until it is blocked, matching clients only have to do the hardest proof of work. */
   isBlocked: boolean
   /**
    * Set if the attack comes from only a few addresses. Per-address rate limits already stop such an
@@ -66,22 +68,6 @@ interface Tally {
   readonly inherited: number
 }
 
-const patternKey = ({ client, route }: Pattern) => `${route} ${client}`
-const tallyWeight = ({ requests, inherited }: Tally) => requests + inherited
-
-function countRefusal(tally: Tally, source: string, perSourceMax: number): void {
-  const before = tally.sources.get(source) ?? 0
-  tally.refused++
-
-  if (before < perSourceMax) {
-    tally.cappedRefusals++
-  }
-
-  if (before > 0 || tally.sources.size < SOURCES_MAX) {
-    tally.sources.set(source, before + 1)
-  }
-}
-
 export class AttackDetector {
   readonly #tallies = new Map<string, Tally>()
   readonly #attacks = new Map<string, Attack>()
@@ -94,6 +80,7 @@ export class AttackDetector {
   /**
    * Counts a request. Returns an attack if the request's pattern has occurred at least
    * `requestsMin` times in this window, and nearly all of those requests were refused.
+   * `source` is the address, or range of addresses, that the request came from.
    */
   count(
     pattern: Pattern,
@@ -124,12 +111,9 @@ export class AttackDetector {
       return { ...pattern, sinceMs: nowMs, untilMs: nowMs, isBlocked: false, isNarrow: true }
     }
 
-    // Each further request prolongs the attack, until it has lasted long enough to be blocked. A
-    // block is never extended.
     const attack = this.#activeAttack(key, nowMs) ?? this.#beginAttack(key, pattern, nowMs)
-    if (attack?.isBlocked === false) {
-      attack.isBlocked = nowMs - attack.sinceMs >= ATTACK_WORK_PHASE_MS
-      attack.untilMs = nowMs + (attack.isBlocked ? ATTACK_BLOCK_MS : ATTACK_QUIET_MS)
+    if (attack !== undefined) {
+      prolong(attack, nowMs)
     }
 
     return attack
@@ -199,4 +183,30 @@ export class AttackDetector {
     this.#tallies.set(key, tally)
     return tally
   }
+}
+
+const patternKey = ({ client, route }: Pattern) => `${route} ${client}`
+const tallyWeight = ({ requests, inherited }: Tally) => requests + inherited
+
+function countRefusal(tally: Tally, source: string, perSourceMax: number): void {
+  const before = tally.sources.get(source) ?? 0
+  tally.refused++
+
+  if (before < perSourceMax) {
+    tally.cappedRefusals++
+  }
+
+  if (before > 0 || tally.sources.size < SOURCES_MAX) {
+    tally.sources.set(source, before + 1)
+  }
+}
+
+/** Prolongs an attack, and blocks it once it has lasted long enough. A block is never extended. */
+function prolong(attack: Attack, nowMs: number): void {
+  if (attack.isBlocked) {
+    return
+  }
+
+  attack.isBlocked = nowMs - attack.sinceMs >= ATTACK_WORK_PHASE_MS
+  attack.untilMs = nowMs + (attack.isBlocked ? ATTACK_BLOCK_MS : ATTACK_QUIET_MS)
 }

@@ -19,7 +19,7 @@ describe('a cached list', () => {
   const list = { version: 'a', peers: [{ id: peerIdText(mallory), untilMs: NOW + 60_000 }] }
 
   it('needs a fetch when it is missing or stale, except during the pause after a failed fetch', () => {
-    const copy = new BlacklistCache().of('n')
+    const copy = new BlacklistCache().getOrCreate('n')
     expect(copy.needsFetch(COPY_FRESH_MS, NOW)).toBe(true)
     copy.pauseFetches(NOW - FETCH_PAUSE_MS)
     expect([NOW - 1, NOW].map((atMs) => copy.needsFetch(COPY_FRESH_MS, atMs))).toEqual([
@@ -34,7 +34,7 @@ describe('a cached list', () => {
   })
 
   it('keeps its bans when a fetch finds no change, and expires a ban on time without another fetch', () => {
-    const copy = new BlacklistCache().of('n')
+    const copy = new BlacklistCache().getOrCreate('n')
     copy.update(list, NOW)
     copy.update(undefined, NOW + 1)
     expect(copy.findBan(alice, NOW)).toBeUndefined()
@@ -46,15 +46,15 @@ describe('a cached list', () => {
 
   it('is evicted when the cache holds too many lists', () => {
     const cache = new BlacklistCache()
-    cache.of('first').update(list, NOW)
+    cache.getOrCreate('first').update(list, NOW)
 
     for (let n = 1; n < COPIES_MAX; n++) {
-      cache.of(`${n}`)
+      cache.getOrCreate(`${n}`)
     }
 
-    expect(cache.of('first').version).toBe('a')
-    cache.of('one more')
-    expect(cache.of('first').version).toBeUndefined()
+    expect(cache.getOrCreate('first').version).toBe('a')
+    cache.getOrCreate('one more')
+    expect(cache.getOrCreate('first').version).toBeUndefined()
   })
 
   it('banRetryAfterMs() converts the end of a ban into a delay that fits the 32-bit field of a refusal', () => {

@@ -3,7 +3,8 @@
 import { PassThrough } from 'node:stream'
 import { setImmediate as settle } from 'node:timers/promises'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { MessagePool, MessageScanner, POOL_BYTES } from '../../../cli/unfinished-messages.ts'
+import { MessagePool, POOL_BYTES } from '../../../cli/unfinished-messages.ts'
+import { MessageScanner } from '../../../cli/websocket-frames.ts'
 
 const hex = (text: string, zeros = 0) =>
   Buffer.concat([Buffer.from(text, 'hex'), Buffer.alloc(zeros)])

@@ -1,153 +1,21 @@
-// The blacklist feature and its admin routes. Peers are banned either automatically or by an
-// administrator. The Worker refuses banned peers using the isolate's copy of the list.
+// The blacklist feature, and the routes with which an administrator lists, bans and unbans peers.
+// enforcement.ts refuses banned peers, and reports the offences that lead to automatic bans.
 // docs/decisions/0003-abuse.md explains the design.
-//
-// Each network's list is stored in a Durable Object. An automatic ban follows from *offences*, such
-// as flooding, which the Worker and the objects report to it. The first half of this file
-// implements the hooks that the core calls, and the second half the routes.
 
-import { routePath } from 'hono/route'
-import {
-  BlacklistCache,
-  banRetryAfterMs,
-  blacklistClient,
-} from '../../../protocol/admin/blacklist/blacklist-cache.ts'
-import {
-  COPY_FRESH_MS,
-  COPY_QUIET_MS,
-  LISTING_UNTIL_MS_MAX,
-} from '../../../protocol/admin/blacklist/limits.ts'
-import { OFFENCES, toOffence } from '../../../protocol/admin/blacklist/offences.ts'
-import { DEFAULT_NETWORK, roomObjectName } from '../../../protocol/core/base/names.ts'
+import { LISTING_UNTIL_MS_MAX } from '../../../protocol/admin/blacklist/limits.ts'
+import { OFFENCES } from '../../../protocol/admin/blacklist/offences.ts'
+import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { compatUserPeer } from '../../core/access/compat-clients.ts'
 import { addAuditDetails } from '../../core/audit.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
-import { logFailure } from '../../core/metrics/log.ts'
-import { type HttpRefusal, isUpgrade, refuse } from '../../core/refusal.ts'
+import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
+import { admit, getBlacklist, notifyRooms, offended, pardon, refreshList } from './enforcement.ts'
 
-/** Stays well below the Free plan's limit of 1,000 Durable Object calls per request. */
-const ROOMS_NOTIFIED_MAX = 500
-
-/** Shared by all requests of this isolate. */
-const copies = new BlacklistCache()
-
-export const getBlacklist = (c: EdgeContext, network: string) => blacklistClient(c.env, network)
-
-// ---- enforcement --------------------------------------------------------------------------------
-
-/** Resolves to a refusal if the peer is banned. */
-async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | undefined> {
-  const network = c.get('network')
-  const copy = copies.of(network)
-
-  // Fetching the list delays the request, so we decide how old our copy may be. If the copy bans
-  // this peer, it must be fresh, because the ban may have been lifted. If it does not, an older
-  // copy will do. Its age does not matter at all if a Durable Object will check the peer again.
-  const isBannedInCopy = copy.findBan(peer, Date.now()) !== undefined
-  const mayUseAnyCopy = !isBannedInCopy && isCheckedByObject(c)
-  const ageMsMax = isBannedInCopy ? COPY_FRESH_MS : COPY_QUIET_MS
-  const mustWait = !mayUseAnyCopy && copy.needsFetch(ageMsMax, Date.now())
-  if (mustWait) {
-    await refreshList(c, network)
-  }
-
-  const ban = copy.findBan(peer, Date.now())
-  if (ban === undefined) {
-    return undefined
-  }
-
-  const { untilMs } = ban
-  const until = untilMs === null ? 'an administrator removes it' : new Date(untilMs).toISOString()
-  const retryAfterMs = banRetryAfterMs(untilMs, Date.now())
-
-  return [
-    403,
-    'blacklisted',
-    `this peer is on the blacklist of this network until ${until}`,
-    { retryAfterMs },
-  ]
-}
-
-/**
- * Returns true if the peer will be checked against the blacklist again later, so that the Worker
- * need not fetch the list. A Durable Object checks the peer when it opens a Waypost socket, or
- * renews that socket's authorization (its *lease*). A request for a pass, the credential that
- * proves a peer's id, needs no check, because each use of the pass gets one.
- */
-function isCheckedByObject(c: EdgeContext): boolean {
-  const path = routePath(c, -1)
-  if (!isUpgrade(c.req.raw)) {
-    return path.endsWith('/lease') || path === '/v1/passes'
-  }
-
-  const opensSocket = 101 in (c.get('route')?.responses ?? {})
-  return path.startsWith('/v1/') && opensSocket
-}
-
-/** Reports an offence in the background. The answer also refreshes this isolate's copy. */
-function offended(c: EdgeContext, peer: Uint8Array, reason: string): void {
-  const offence = toOffence(reason)
-  if (offence === undefined) {
-    return
-  }
-
-  const network = c.get('network')
-  const copy = copies.of(network)
-  const report = getBlacklist(c, network).offended({ peer, counts: { [offence]: 1 } }, copy.version)
-
-  // A failed report is not retried, but the peer's next offence causes a new report.
-  c.executionCtx.waitUntil(
-    report.then((list) => copy.update(list, Date.now())).catch(logFailure('reporting an offence')),
-  )
-}
-
-/** Lifts an automatic ban. A ban that an administrator set remains. */
-async function pardon(c: EdgeContext, peer: Uint8Array): Promise<void> {
-  const network = c.get('network')
-  const listing = await getBlacklist(c, network).listing(peer)
-
-  if (listing?.source === 'automatic') {
-    await getBlacklist(c, network).unban(peer)
-    await refreshList(c, network)
-  }
-}
-
-/**
- * Updates this isolate's copy of the list. If the list cannot be read, the old copy stays in force.
- * Refusing requests instead would let the failure of one object take down the whole network.
- */
-async function refreshList(c: EdgeContext, network: string): Promise<void> {
-  const copy = copies.of(network)
-  try {
-    copy.update(await getBlacklist(c, network).listedSince(copy.version), Date.now())
-  } catch (error) {
-    logFailure('reading the blacklist')(error)
-    copy.pauseFetches(Date.now())
-  }
-}
-
-/**
- * Makes the peer's rooms fetch the blacklist immediately. If we do not know about a room, or the
- * room does not respond, it fetches the blacklist when it handles a later message.
- */
-async function notifyRooms(c: EdgeContext, network: string, peer: Uint8Array): Promise<void> {
-  const findRooms = ({ roomsOf }: EdgeFeature) =>
-    roomsOf?.(c, network, peer).catch(logFailure('finding a banned peer'))
-  const roomsByFeature = await Promise.all(c.get('features').map(findRooms))
-  const rooms = roomsByFeature.flatMap((names) => names ?? []).slice(0, ROOMS_NOTIFIED_MAX)
-
-  const notify = (room: string) =>
-    c.env.ROOMS.getByName(roomObjectName(network, room))
-      .callFeature('blacklist', undefined)
-      .catch(logFailure('notifying a room of a ban'))
-  await Promise.all(rooms.map(notify))
-}
-
-// ---- admin routes -------------------------------------------------------------------------------
+export { getBlacklist }
 
 /** The maximum length of an administrator's note on a ban. */
 const LISTING_NOTE_LENGTH_MAX = 500

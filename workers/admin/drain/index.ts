@@ -7,13 +7,24 @@ import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import * as s from '../../core/schema.ts'
 
-type DrainMethod = 'leaveInMs' | 'drain' | 'undo'
-
 /**
  * The service that stores the drain state. Each method returns the time until clients should leave,
  * or undefined if the edge is not drained.
  */
-type DrainSwitch = Record<DrainMethod, () => number | undefined>
+interface DrainSwitch {
+  leaveInMs(): number | undefined
+  drain(): number | undefined
+  undo(): number | undefined
+}
+
+interface DrainState {
+  readonly fetchedAtMs: number
+  /** Counts from `fetchedAtMs`. Undefined if the edge is not drained. */
+  readonly leaveInMs: number | undefined
+}
+
+/** The state that this isolate last fetched. */
+let cached: DrainState | undefined
 
 const responses = {
   200: s.json(
@@ -38,7 +49,7 @@ export const drain: EdgeFeature = {
       access: 'public',
       priority: 'high',
       responses,
-      handler: (c) => (isCached() ? respondWithState(c) : callSwitch(c, 'leaveInMs')),
+      handler: showState,
     },
     'PUT /v1/drain': {
       summary: 'Send all clients to their next edge',
@@ -57,23 +68,25 @@ export const drain: EdgeFeature = {
   },
 }
 
-/** The drain state that this isolate last fetched. */
-let cached: { readonly atMs: number; readonly leaveInMs: number | undefined } | undefined
+function showState(c: EdgeContext): Response | Promise<Response> {
+  if (cached !== undefined && Date.now() - cached.fetchedAtMs < DRAIN_CACHE_MS) {
+    return respondWithState(c, cached)
+  }
 
-const isCached = () => cached !== undefined && Date.now() - cached.atMs < DRAIN_CACHE_MS
-
-async function callSwitch(c: EdgeContext, method: DrainMethod): Promise<Response> {
-  const leaveInMs = await serviceClient<DrainSwitch>(c.env, 'drain')[method]()
-  cached = { atMs: Date.now(), leaveInMs }
-  return respondWithState(c)
+  return callSwitch(c, 'leaveInMs')
 }
 
-function respondWithState(c: EdgeContext): Response {
-  if (cached?.leaveInMs === undefined) {
+async function callSwitch(c: EdgeContext, method: keyof DrainSwitch): Promise<Response> {
+  const leaveInMs = await serviceClient<DrainSwitch>(c.env, 'drain')[method]()
+  cached = { fetchedAtMs: Date.now(), leaveInMs }
+  return respondWithState(c, cached)
+}
+
+function respondWithState(c: EdgeContext, { fetchedAtMs, leaveInMs }: DrainState): Response {
+  if (leaveInMs === undefined) {
     return c.json({ drained: false })
   }
 
-  // The cached delay counts from the time at which it was fetched.
-  const leaveInMs = Math.max(0, cached.atMs + cached.leaveInMs - Date.now())
-  return c.json({ drained: true, leaveInMs })
+  const leaveAtMs = fetchedAtMs + leaveInMs
+  return c.json({ drained: true, leaveInMs: Math.max(0, leaveAtMs - Date.now()) })
 }

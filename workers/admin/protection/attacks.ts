@@ -44,6 +44,7 @@ const ATTACK_REQUESTS = {
 const FLOOD_FACTOR = 4
 /** How often an isolate repeats the alert for an ongoing attack. */
 const ATTACK_ALERT_EVERY_MS = 30_000
+/** How long an alert stays active after it was last raised. */
 const ATTACK_ALERT_MS = 120_000
 /**
  * Honest users may share an attack's pattern, so during a block each address can still make enough
@@ -71,7 +72,7 @@ const floodDetector = new AttackDetector()
 /** The requests that each address may still make while its pattern is blocked. */
 const allowances = new BucketTable(RATE_BUCKETS_MAX)
 /** Limits how often each alert is repeated. */
-const alerts = new BucketTable(PATTERNS_MAX)
+const alertLimits = new BucketTable(PATTERNS_MAX)
 let attackSeenAtMs = Number.NEGATIVE_INFINITY
 
 /** Counts a finished request, and raises an alert if it is part of an attack or a flood. */
@@ -105,20 +106,25 @@ export function countRequest(exchange: Exchange): void {
   // report a flood only if no attack has been seen recently.
   if (attack !== undefined) {
     attackSeenAtMs = nowMs
-    alertUnlessRecent(exchange, attack, nowMs)
+    alertOfAttack(exchange, attack, nowMs)
   } else if (flood !== undefined && nowMs - attackSeenAtMs >= ATTACK_ALERT_EVERY_MS) {
-    alertUnlessRecent(exchange, 'flood', nowMs)
+    alertOfFlood(exchange, nowMs)
   }
 }
 
-function alertUnlessRecent(exchange: Exchange, cause: Attack | 'flood', nowMs: number): void {
-  const subject = cause === 'flood' ? '' : `${cause.route} ${cause.client}`
-  if (!alerts.take(subject, ALERT_RATE, nowMs).ok) {
-    return
+function alertOfAttack(exchange: Exchange, attack: Attack, nowMs: number): void {
+  const subject = `${attack.route} ${attack.client}`
+  if (alertLimits.take(subject, ALERT_RATE, nowMs).ok) {
+    const text = alertText(attack)
+    raiseAlert(exchange, { name: 'attack', subject, text, forMs: ATTACK_ALERT_MS })
   }
+}
 
-  const text = cause === 'flood' ? FLOOD_TEXT : alertText(cause)
-  raiseAlert(exchange, { name: 'attack', subject, text, forMs: ATTACK_ALERT_MS })
+function alertOfFlood(exchange: Exchange, nowMs: number): void {
+  const subject = ''
+  if (alertLimits.take(subject, ALERT_RATE, nowMs).ok) {
+    raiseAlert(exchange, { name: 'attack', subject, text: FLOOD_TEXT, forMs: ATTACK_ALERT_MS })
+  }
 }
 
 /**

@@ -23,8 +23,8 @@ const CAP_ALERT_MS = 900_000
  * While the metrics service is unreachable, an isolate relies on a cached count up to this age.
  * Once the count is older, the isolate stops issuing new passes.
  */
-const SUM_MAX_AGE_MS = 60_000
-const SUM_TIMEOUT_MS = 2_000
+const COUNT_AGE_MS_MAX = 60_000
+const COUNT_TIMEOUT_MS = 2_000
 /**
  * Maximum number of networks whose connection counts an isolate caches. The oldest entry is evicted
  * first.
@@ -81,7 +81,7 @@ export async function admitNewPeer(c: EdgeContext): Promise<HttpRefusal | undefi
 async function countConnections(c: EdgeContext, cap: number): Promise<number | undefined> {
   const network = c.get('network')
   const cached = cachedCounts.get(network)
-  const isUsable = cached !== undefined && Date.now() - cached.atMs < SUM_MAX_AGE_MS
+  const isUsable = cached !== undefined && Date.now() - cached.atMs < COUNT_AGE_MS_MAX
 
   if (isUsable) {
     if (Date.now() - cached.requestedAtMs < SUM_EVERY_MS) {
@@ -93,7 +93,7 @@ async function countConnections(c: EdgeContext, cap: number): Promise<number | u
   }
 
   const count = async () => metricsService(c.env).connections(network)
-  const connections = await withDeadline(count(), SUM_TIMEOUT_MS).catch(
+  const connections = await withDeadline(count(), COUNT_TIMEOUT_MS).catch(
     logFailure('counting connections'),
   )
   if (connections === undefined) {
@@ -102,13 +102,19 @@ async function countConnections(c: EdgeContext, cap: number): Promise<number | u
 
   cachedCounts.set(network, { connections, atMs: Date.now(), requestedAtMs: Date.now() })
 
-  if (connections >= cap * CAP_ALERT_SHARE) {
-    const text = `The network \`${network}\` has ${connections} of ${cap} connections. At the cap, new users are refused. Raise CONNECTIONS_MAX.`
-    raiseAlert(
-      { env: c.env, context: c.executionCtx },
-      { name: 'cap', subject: network, text, forMs: CAP_ALERT_MS },
-    )
+  alertIfNearlyFull(c, connections, cap)
+  return connections
+}
+
+function alertIfNearlyFull(c: EdgeContext, connections: number, cap: number): void {
+  if (connections < cap * CAP_ALERT_SHARE) {
+    return
   }
 
-  return connections
+  const network = c.get('network')
+  const text = `The network \`${network}\` has ${connections} of ${cap} connections. At the cap, new users are refused. Raise CONNECTIONS_MAX.`
+  raiseAlert(
+    { env: c.env, context: c.executionCtx },
+    { name: 'cap', subject: network, text, forMs: CAP_ALERT_MS },
+  )
 }

@@ -176,21 +176,16 @@ async function writePage(c: EdgeContext, send: SendToObject): Promise<Response> 
     bytes: content,
   }
 
-  const response = await applyChange(
-    c,
-    send,
-    { kind: 'write', ...write },
-    (state) => state === restore,
-  )
+  const isRestored = (state: string | undefined) => state === restore
+  const outcome = await applyChange(send, { kind: 'write', ...write }, isRestored)
 
   // Restored data occupies storage, so we charge it to the budget.
-  const { outcome } = (await response.clone().json()) as { outcome: string }
   const { binding = '', name = '' } = c.req.query()
   if (outcome !== 'skipped' && !SEPARATELY_BUDGETED.includes(storeName({ binding, name }))) {
     await serviceClient<BudgetService>(c.env, 'budget').restored(content.length)
   }
 
-  return response
+  return c.json({ outcome })
 }
 
 async function rewind(c: EdgeContext, send: SendToObject): Promise<Response> {
@@ -206,20 +201,18 @@ async function rewind(c: EdgeContext, send: SendToObject): Promise<Response> {
   const restore = crypto.randomUUID()
   await send({ kind: 'mark', restore })
 
-  return applyChange(c, send, { kind: 'rewind', toMs }, (state) => state !== restore).catch(
-    (error) => {
-      if (!/does not implement point-in-time/i.test(String(error))) {
-        throw error
-      }
+  try {
+    const outcome = await applyChange(send, { kind: 'rewind', toMs }, (state) => state !== restore)
+    return c.json({ outcome })
+  } catch (error) {
+    const isUnsupported = /does not implement point-in-time/i.test(String(error))
+    if (!isUnsupported) {
+      throw error
+    }
 
-      return refuse(
-        c,
-        501,
-        'unsupported',
-        'point-in-time recovery works only on Cloudflare; restore a backup instead',
-      )
-    },
-  )
+    const message = 'point-in-time recovery works only on Cloudflare; restore a backup instead'
+    return refuse(c, 501, 'unsupported', message)
+  }
 }
 
 async function erase(c: EdgeContext, send: SendToObject): Promise<Response> {
@@ -227,21 +220,23 @@ async function erase(c: EdgeContext, send: SendToObject): Promise<Response> {
     return refuse(c, 400, 'malformed', 'only objects in the network of a drill can be erased')
   }
 
-  return applyChange(c, send, { kind: 'erase' }, (state) => state === 'empty')
+  const outcome = await applyChange(send, { kind: 'erase' }, (state) => state === 'empty')
+  return c.json({ outcome })
 }
 
 /**
- * Applies a change that restarts the object. The restart makes the call fail, so we query the new
- * instance to find out whether the change was made. Its state is the id of its last restore, or
- * 'empty'.
+ * Sends a change that may restart the object, and resolves to its outcome. A restart makes the call
+ * fail, so we then ask the new instance for its state: the id of its last restore, or 'empty'.
+ * `wasApplied` tells from that state whether the change was made.
  */
 async function applyChange(
-  c: EdgeContext,
   send: SendToObject,
-  query: RecoveryRequest,
+  change: RecoveryRequest,
   wasApplied: (state: string | undefined) => boolean,
-): Promise<Response> {
-  const outcome = await send(query).catch(async (error) => {
+): Promise<string | undefined> {
+  try {
+    return await send(change)
+  } catch (error) {
     if (isRequestError(error)) {
       throw error
     }
@@ -252,7 +247,5 @@ async function applyChange(
     }
 
     return 'restored'
-  })
-
-  return c.json({ outcome })
+  }
 }

@@ -1,0 +1,84 @@
+// Runs the commands of Cloudflare's wrangler that a deploy needs, and explains their failures.
+
+import { spawnSync } from 'node:child_process'
+import { rmSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { CommandError } from './command-error.ts'
+import type { Project } from './project.ts'
+
+/** Returns the accounts that the user can deploy to. */
+export function requireLogin(project: Project): readonly { readonly id: string }[] {
+  const { status, stdout } = wrangler(project, ['whoami', '--json'], 'pipe')
+  if (status === 0) {
+    return JSON.parse(stdout).accounts
+  }
+
+  throw new CommandError(
+    'You are not logged in to Cloudflare.',
+    'Run `npx waypost wrangler login`, or set CLOUDFLARE_API_TOKEN. You can start with a free account, or try `--temporary` without one.',
+  )
+}
+
+/**
+ * Returns the names of the Worker's secrets. It throws if they cannot be listed, because generating
+ * new secrets would overwrite those in use.
+ */
+export function listSecrets(project: Project, flags: readonly string[]): readonly string[] {
+  const { status, stdout, stderr } = wrangler(project, ['secret', 'list', ...flags], 'pipe')
+  if (status === 0) {
+    return (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name)
+  }
+
+  // This is the first deploy.
+  if (/Worker .* not found/.test(stderr)) {
+    return []
+  }
+
+  // wrangler cannot prompt the user to choose an account, because we capture its output.
+  if (stderr.includes('More than one account')) {
+    throw new CommandError(
+      `Your login has several Cloudflare accounts:\n${stderr.match(/^.*`[\da-f]{32}`/gm)?.join('\n')}`,
+      'Choose one: put account_id = "…" at the top of wrangler.toml, or set CLOUDFLARE_ACCOUNT_ID.',
+    )
+  }
+
+  throw new CommandError(`Could not list the Worker's secrets, so nothing was deployed.\n${stderr}`)
+}
+
+/** The secrets are uploaded together with the code, so the edge never runs without them. */
+export function upload(
+  project: Project,
+  flags: readonly string[],
+  secrets: Record<string, string | undefined>,
+): void {
+  const hasNewSecrets = Object.values(secrets).some(Boolean)
+  if (!hasNewSecrets) {
+    return runDeploy(project, flags)
+  }
+
+  const file = join(project.workFolder('deploy'), 'secrets.json')
+  writeFileSync(file, JSON.stringify(secrets), { mode: 0o600 })
+
+  try {
+    runDeploy(project, [...flags, '--secrets-file', file])
+  } finally {
+    rmSync(file, { force: true })
+  }
+}
+
+export function runDeploy(project: Project, flags: readonly string[]): void {
+  const { status } = wrangler(project, ['deploy', ...flags], 'inherit')
+  if (status !== 0) {
+    throw new CommandError('The deploy failed.', 'See the output above for the cause.')
+  }
+}
+
+export function wrangler(project: Project, args: readonly string[], output: 'inherit' | 'pipe') {
+  const folder = dirname(project.resolve('wrangler/package.json'))
+  return spawnSync(process.execPath, [join(folder, 'bin', 'wrangler.js'), ...args], {
+    cwd: project.folder,
+    stdio: ['inherit', output, output],
+    encoding: 'utf8',
+    env: { ...process.env, WRANGLER_HIDE_BANNER: 'true' },
+  })
+}

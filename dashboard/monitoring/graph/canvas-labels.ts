@@ -1,0 +1,81 @@
+import { peerLabel } from '../labels.ts'
+import type { Palette } from './palette.ts'
+import { HULL_PADDING, type Point, peerPosition, type Scene } from './scene.ts'
+import { type Emphasis, radiusAt, type View } from './view.ts'
+
+const LABELS_MAX = 100
+/** From this zoom level on, peers without a name are labelled too. */
+const LABEL_SCALE_MIN = 1.6
+/** About half the width of a character, in pixels. */
+const LABEL_CHAR_HALF = 3.4
+const LABEL_HEIGHT = 15
+
+/** Labels keep the page's font size at every zoom level. */
+export function drawLabels(
+  context: CanvasRenderingContext2D,
+  { topology, positions, hulls }: Scene,
+  view: View,
+  emphasis: Emphasis,
+  palette: Palette,
+): void {
+  context.font = palette.font
+  context.textAlign = 'center'
+  context.lineJoin = 'round'
+  context.lineWidth = 3
+  context.strokeStyle = palette.background
+
+  const write = labelWriter(context, view)
+  const writePeer = (index: number) => {
+    const offsetY = radiusAt(view.scale) * view.scale + 18
+    write(peerLabel(topology.peers[index]), peerPosition(positions, index), offsetY, palette.ink)
+  }
+
+  // Earlier labels displace later ones, so the most important come first.
+  if (emphasis.peer !== undefined) {
+    writePeer(emphasis.peer)
+  }
+
+  for (const [index, { name }] of topology.peers.entries()) {
+    if (name !== undefined) {
+      writePeer(index)
+    }
+  }
+
+  for (const { label, x, top } of hulls) {
+    write(label, [x, top - HULL_PADDING], -6, palette.muted)
+  }
+
+  if (view.scale >= LABEL_SCALE_MIN) {
+    for (const index of topology.peers.keys()) {
+      writePeer(index)
+    }
+  }
+}
+
+/** Returns a function that writes a label, unless it is off screen or would overlap another. */
+function labelWriter(context: CanvasRenderingContext2D, view: View) {
+  const written: { x: number; y: number; halfWidth: number }[] = []
+
+  return (text: string, [graphX, graphY]: Point, offsetY: number, color: string) => {
+    const x = graphX * view.scale + view.x
+    const y = graphY * view.scale + view.y + offsetY
+    const isOnScreen = x > -40 && y > -20 && x < view.width + 40 && y < view.height + 20
+    if (!isOnScreen || written.length >= LABELS_MAX) {
+      return
+    }
+
+    const halfWidth = text.length * LABEL_CHAR_HALF
+    const overlaps = written.some(
+      (other) =>
+        Math.abs(other.x - x) < halfWidth + other.halfWidth && Math.abs(other.y - y) < LABEL_HEIGHT,
+    )
+    if (overlaps) {
+      return
+    }
+
+    written.push({ x, y, halfWidth })
+    context.strokeText(text, x, y)
+    context.fillStyle = color
+    context.fillText(text, x, y)
+  }
+}

@@ -1,0 +1,117 @@
+// Keeps one object's entry in the *catalog* up to date. The catalog (catalog.ts) is the service
+// from which a backup learns which objects have stored data.
+
+import type { CatalogService, StoredObject } from '../../../protocol/admin/recovery/pages.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { type ServiceEnv, serviceClient } from '../../../protocol/core/edge/service-object.ts'
+import { retryOnce } from '../../core/object-calls.ts'
+import { listenToStorage, type StorageListener } from '../../core/storage-events.ts'
+import { hasData, OWN_PREFIX } from './reader.ts'
+
+/** Set in an object's own storage once the catalog knows of the object. */
+const LISTED_KEY = `${OWN_PREFIX}listed`
+
+/**
+ * Registers an object in the catalog on its first write, and marks the entry as deleted when the
+ * object's data is erased. If the catalog is unreachable, the object retries the registration on
+ * its next write or restart.
+ */
+export class CatalogEntry implements StorageListener {
+  readonly #calls = new SerialQueue()
+  readonly #ctx: DurableObjectState
+  readonly #callCatalog: (entry: { readonly isDeleted: boolean }) => Promise<void>
+  #state: 'unlisted' | 'registering' | 'listed'
+  /**
+   * Counts how often the object's data was erased. A registration compares the count before and
+   * after its call, to notice that the data was erased in between.
+   */
+  #deletions = 0
+
+  constructor(ctx: DurableObjectState, env: ServiceEnv, object: StoredObject) {
+    this.#ctx = ctx
+    this.#callCatalog = ({ isDeleted }) =>
+      retryOnce(() => serviceClient<CatalogService>(env, 'catalog').note(object, isDeleted))
+
+    const { storage } = ctx
+    this.#state = storage.kv.get(LISTED_KEY) === undefined ? 'unlisted' : 'listed'
+
+    if (this.#state === 'unlisted' && hasData(storage)) {
+      this.#register()
+    }
+
+    listenToStorage(storage, this)
+  }
+
+  /**
+   * Registers a restored object again, because the catalog may have it marked as deleted. Resolves
+   * to false if that fails.
+   */
+  async renew(): Promise<boolean> {
+    if (!hasData(this.#ctx.storage)) {
+      return true
+    }
+
+    if (this.#state !== 'registering') {
+      this.#register()
+    }
+
+    await this.settled
+    return this.#state === 'listed'
+  }
+
+  /** Resolves when the catalog has answered all calls so far. */
+  get settled(): Promise<void> {
+    return this.#calls.settled()
+  }
+
+  /** Called when the object writes to its storage. */
+  stored(): void {
+    if (this.#state === 'unlisted') {
+      this.#register()
+    }
+  }
+
+  #register(): void {
+    this.#state = 'registering'
+
+    const deletions = this.#deletions
+    const wasErasedMeanwhile = () => deletions !== this.#deletions
+
+    this.#enqueue(async () => {
+      try {
+        await this.#callCatalog({ isDeleted: false })
+        if (!wasErasedMeanwhile()) {
+          this.#state = 'listed'
+          this.#ctx.storage.kv.put(LISTED_KEY, true)
+        }
+      } catch (error) {
+        logCatalogFailure(error)
+        if (!wasErasedMeanwhile()) {
+          this.#state = 'unlisted'
+        }
+      }
+    })
+  }
+
+  /** Called when the object's data is erased. */
+  deleted(): void {
+    this.#deletions++
+
+    if (this.#state !== 'unlisted') {
+      // If this fails, the object stays listed, and a backup finds it empty.
+      this.#enqueue(() => this.#callCatalog({ isDeleted: true }).catch(logCatalogFailure))
+    }
+
+    this.#state = 'unlisted'
+  }
+
+  /** Calls are queued so that the catalog receives them in order. */
+  #enqueue(call: () => Promise<void>): void {
+    this.#ctx.waitUntil(this.#calls.run(call))
+  }
+}
+
+function logCatalogFailure(error: unknown): void {
+  // biome-ignore lint/suspicious/noConsole: nobody waits for the call, so only the platform's log can show the failure
+  console.warn(`the backup catalog could not be updated: ${error}`)
+}

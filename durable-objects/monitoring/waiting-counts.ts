@@ -1,0 +1,85 @@
+// Decides when reported counts of events are written to the history. A client may cause only so
+// many row writes a day. Counts beyond that allowance wait in the backlog (backlog.ts), summed by
+// network, until a later report pays for their row or they have waited long enough.
+
+import { MINUTE_MS } from '../../protocol/core/base/units.ts'
+import { addMetrics, type Metrics } from '../../protocol/core/edge/metrics.ts'
+import type { Backlog } from './backlog.ts'
+
+/**
+ * Counts in the backlog are normally written when the network's next report arrives from a payer
+ * who has allowance left. After this delay, a report from any payer causes the waiting counts to be
+ * written.
+ */
+const COUNTS_WAIT_MS = 10 * MINUTE_MS
+/**
+ * Maximum number of networks with separate counts in the backlog. Counts from further networks only
+ * go into the deployment's totals.
+ */
+const WAITING_NETWORKS_MAX = 8
+/** Counts under this name go only into the deployment's totals. */
+export const NO_NETWORK = ''
+
+/** Writes one network's counts to the history. */
+export type WriteCounts = (network: string, counts: Metrics) => void
+
+export class WaitingCounts {
+  readonly #backlog: Backlog
+
+  constructor(backlog: Backlog) {
+    this.#backlog = backlog
+  }
+
+  /** Writes counts whose row is paid for, together with any that wait for the same network. */
+  addPaid(network: string, counts: Metrics, write: WriteCounts): void {
+    const hasWaitingCounts = this.#backlog.state.counts.has(network)
+    if (!hasWaitingCounts) {
+      write(network, addMetrics({}, counts))
+      return
+    }
+
+    const sum = this.#add(network, counts)
+    if (this.#isOverdue()) {
+      this.#writeAll(write)
+    } else {
+      this.#backlog.state.counts.delete(network)
+      write(network, sum)
+    }
+
+    this.#backlog.saveSoon()
+  }
+
+  /** Lets counts wait whose client has no allowance left. */
+  addUnpaid(network: string, counts: Metrics, write: WriteCounts): void {
+    const waiting = this.#backlog.state.counts
+    const hasOwnEntry = waiting.has(network) || waiting.size < WAITING_NETWORKS_MAX
+    this.#add(hasOwnEntry ? network : NO_NETWORK, counts)
+
+    if (this.#isOverdue()) {
+      this.#writeAll(write)
+    }
+
+    this.#backlog.saveSoon()
+  }
+
+  #add(network: string, counts: Metrics): Metrics {
+    const waiting = this.#backlog.state.counts
+    const sum = addMetrics(waiting.get(network) ?? {}, counts)
+    waiting.set(network, sum)
+    return sum
+  }
+
+  #isOverdue(): boolean {
+    return Date.now() - this.#backlog.state.countsTakenAtMs >= COUNTS_WAIT_MS
+  }
+
+  #writeAll(write: WriteCounts): void {
+    const { state } = this.#backlog
+    state.countsTakenAtMs = Date.now()
+
+    for (const [network, sum] of state.counts) {
+      state.counts.delete(network)
+      write(network, sum)
+    }
+  }
+}

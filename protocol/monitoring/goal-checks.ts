@@ -1,0 +1,237 @@
+// The goals of a deployment. Each has a check that measures it, a threshold beyond which missing it
+// raises an alert, and advice for the operator. goals.ts runs the checks.
+
+import type { Metrics } from '../core/edge/metrics.ts'
+import {
+  computeRates,
+  fractionOrNull,
+  listCounts,
+  listLabels,
+  listRegions,
+  readCount,
+  readPercentile,
+} from './metrics.ts'
+
+const GOALS = { edgeRttMs: 50, errors: 0.001, availability: 0.9999, linkRttMs: 100, loss: 0.001 }
+const ALERT_THRESHOLDS = {
+  edgeRttMs: 150,
+  errors: 0.01,
+  availability: 0.999,
+  loss: 0.01,
+  split: 0.1,
+}
+/**
+ * Minimum number of events needed to raise an alert. Depending on the alert, the events are failed
+ * requests, reports of lost messages, partitioned rooms, or clients interrupted within one minute.
+ */
+export const ALERT_EVENTS_MIN = 10
+/** Minimum number of samples from a region before a latency alert is raised. */
+const ALERT_SAMPLES_MIN = 100
+
+/** The result of comparing the metrics with one goal. */
+export interface Finding {
+  readonly value: string
+  readonly isMet: boolean
+  readonly isAlarming: boolean
+}
+
+export interface Check {
+  readonly goal: string
+  readonly advice: string
+  readonly needsCloudflare?: boolean
+  /** Returns undefined if there are no samples. */
+  find(metrics: Metrics): Finding | undefined
+}
+
+const percent = (share: number) => `${Number((100 * share).toFixed(3))} %`
+
+export const CHECKS: Readonly<Record<string, Check>> = {
+  errors: {
+    goal: `below ${percent(GOALS.errors)} of requests`,
+    advice:
+      "Check /health and the Worker's logs. If this began with a deploy, undo it (on Cloudflare: `npx wrangler rollback`).",
+    find: checkErrors,
+  },
+  'edge latency': {
+    goal: `p95 below ${GOALS.edgeRttMs} ms in each region`,
+    advice:
+      'This is the latency between users and Cloudflare. If it has increased, check cloudflarestatus.com for that region.',
+    needsCloudflare: true,
+    find: checkEdgeLatency,
+  },
+  availability: {
+    goal: `at least ${percent(GOALS.availability)}`,
+    advice:
+      'To stay online during an outage, pass `connect()` a second edge that runs on another account or server.',
+    find: checkAvailability,
+  },
+  'link latency': {
+    goal: `p95 below ${GOALS.linkRttMs} ms inside each region`,
+    advice:
+      'Relayed links take a detour through their room. Set up TURN, and check that ROOM_REGION is near your users.',
+    find: checkLinkLatency,
+  },
+  loss: {
+    goal: `below ${percent(GOALS.loss)} of messages`,
+    advice:
+      'These messages timed out, were rejected, or were on their way when the recipient disappeared. Some may still have arrived. Check the refusals and client errors.',
+    find: checkLoss,
+  },
+  partitions: {
+    goal: 'no partitioned rooms',
+    advice:
+      'Some members of a room have no links to the others. Check the topology on the Network page.',
+    find: checkPartitions,
+  },
+}
+
+function checkErrors(metrics: Metrics): Finding | undefined {
+  const share = computeRates(metrics).errors
+  if (share === null) {
+    return undefined
+  }
+
+  const mostFrequent = (kind: string) => listCounts(metrics, kind)[0]?.[0]
+  const route = mostFrequent('failedRoute')
+  const region = mostFrequent('errors')
+  const objectClass = mostFrequent('failedClass')
+
+  let value = `${percent(share)} of requests failed`
+  if (route) {
+    value += `, mostly at ${route}`
+  }
+
+  if (region !== undefined && region !== 'unknown') {
+    value += `, mostly in ${region}`
+  }
+
+  if (share > 0 && objectClass) {
+    value += `. Calls to ${objectClass} are failing`
+  }
+
+  return {
+    value,
+    isMet: share < GOALS.errors,
+    isAlarming:
+      share >= ALERT_THRESHOLDS.errors && readCount(metrics, 'errors') >= ALERT_EVENTS_MIN,
+  }
+}
+
+/**
+ * Returns the label with the highest p95. Labels with enough samples take precedence, so that a few
+ * very slow users in one region cannot hide another region that is slow for everyone.
+ */
+function slowest(metrics: Metrics, kind: 'edgeRtt' | 'linkRtt', labels: readonly string[]) {
+  const all = labels.map((label) => {
+    const { ms, samples } = readPercentile(metrics, kind, 0.95, label)
+    return { label, ms: ms ?? 0, hasEnoughSamples: samples >= ALERT_SAMPLES_MIN }
+  })
+
+  all.sort((a, b) => trueFirst(a.hasEnoughSamples, b.hasEnoughSamples) || b.ms - a.ms)
+  return all[0]
+}
+
+function checkEdgeLatency(metrics: Metrics): Finding | undefined {
+  const worst = slowest(metrics, 'edgeRtt', listLabels(metrics, 'edgeRtt'))
+  if (worst === undefined) {
+    return undefined
+  }
+
+  return {
+    value: `The p95 is ${worst.ms} ms${inRegion('slowest', worst.label)}`,
+    isMet: worst.ms < GOALS.edgeRttMs,
+    isAlarming: worst.hasEnoughSamples && worst.ms >= ALERT_THRESHOLDS.edgeRttMs,
+  }
+}
+
+function checkLinkLatency(metrics: Metrics): Finding | undefined {
+  // A link's label names the regions of its two ends.
+  const isWithinOneRegion = (label: string) => new Set(label.split('/')).size === 1
+  const worst = slowest(
+    metrics,
+    'linkRtt',
+    listLabels(metrics, 'linkRtt').filter(isWithinOneRegion),
+  )
+  if (worst === undefined) {
+    return undefined
+  }
+
+  const [region] = worst.label.split('/')
+  return {
+    value: `The p95 is ${worst.ms} ms${inRegion('slowest', region)}`,
+    isMet: worst.ms < GOALS.linkRttMs,
+    isAlarming: false,
+  }
+}
+
+function checkAvailability(metrics: Metrics): Finding | undefined {
+  const share = computeRates(metrics).availability
+  if (share === null) {
+    return undefined
+  }
+
+  return {
+    value: `Clients could reach an edge ${percent(share)} of the time`,
+    isMet: share >= GOALS.availability,
+    isAlarming: share < ALERT_THRESHOLDS.availability,
+  }
+}
+
+/** Judges by the worst region. A region that would raise an alert comes before any other. */
+function checkLoss(metrics: Metrics): Finding | undefined {
+  const regions = listRegions(metrics).flatMap((region) => {
+    const share = computeRates(metrics, region).loss
+    const hasEnoughSamples = readCount(metrics, 'lossy', region) >= ALERT_EVENTS_MIN
+    return share === null
+      ? []
+      : [{ region, share, isAlarming: hasEnoughSamples && share >= ALERT_THRESHOLDS.loss }]
+  })
+
+  const [worst] = regions.sort((a, b) => trueFirst(a.isAlarming, b.isAlarming) || b.share - a.share)
+  if (worst === undefined) {
+    return undefined
+  }
+
+  const failed = readCount(metrics, 'undelivered', worst.region)
+  const all = failed + readCount(metrics, 'delivered', worst.region)
+  const hasRegions = regions.length > 1 || worst.region !== 'unknown'
+  const where = hasRegions ? inRegion('worst', worst.region) : ''
+
+  return {
+    value: `${failed} of ${all} reported messages (${percent(worst.share)}) were not acknowledged by their recipient${where}`,
+    isMet: worst.share < GOALS.loss,
+    isAlarming: worst.isAlarming,
+  }
+}
+
+function checkPartitions(metrics: Metrics): Finding | undefined {
+  const split = readCount(metrics, 'rooms', 'split')
+  const share = fractionOrNull(split, readCount(metrics, 'rooms'))
+  if (share === null) {
+    return undefined
+  }
+
+  const diameter = Math.max(0, ...listLabels(metrics, 'diameter').map(Number))
+  return {
+    value: `${percent(share)} of rooms were partitioned. The largest diameter is ${diameter}`,
+    isMet: split === 0,
+    isAlarming: share >= ALERT_THRESHOLDS.split && split >= ALERT_EVENTS_MIN,
+  }
+}
+
+function inRegion(rank: 'slowest' | 'worst', region = 'unknown'): string {
+  if (region === 'unknown') {
+    return ' among clients whose region is unknown'
+  }
+
+  return ` in the ${rank} region, ${region}`
+}
+
+/** Sorts the items for which a flag is true before those for which it is false. */
+function trueFirst(a: boolean, b: boolean): number {
+  if (a === b) {
+    return 0
+  }
+
+  return a ? -1 : 1
+}

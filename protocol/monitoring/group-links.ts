@@ -1,0 +1,46 @@
+import { type Path, type RoomDetail, shorterRoundTrip } from './room-detail.ts'
+
+/** A link between two groups. `from` and `to` are the ids of its peers. */
+export interface GroupLink {
+  readonly from: string
+  readonly to: string
+  readonly path: Path
+  readonly rttMs: number | null
+  readonly oneSided: boolean
+}
+
+/**
+ * Merges the two reports of each link between groups, which come from two different rooms. It
+ * follows the rules by which a room merges the reports of its own links (merge-links.ts).
+ */
+export class LinksBetweenGroups {
+  readonly #links = new Map<string, GroupLink>()
+
+  /** Adds those of a room's links whose ends pass the test. */
+  add({ members, outsideLinks = [] }: RoomDetail, isWanted: (from: string, to: string) => boolean) {
+    for (const { member, peer: to, path, rttMs } of outsideLinks) {
+      const from = members[member]?.[0]
+      if (from === undefined || from === to || !isWanted(from, to)) {
+        continue
+      }
+
+      const key = [from, to].sort().join()
+      const first = this.#links.get(key)
+      if (first === undefined) {
+        this.#links.set(key, { from, to, path, rttMs, oneSided: true })
+      } else if (first.from === to) {
+        // This is the other end's report, which confirms the link.
+        this.#links.set(key, {
+          ...first,
+          path: path === 'direct' ? first.path : 'relay',
+          rttMs: shorterRoundTrip(first.rttMs, rttMs),
+          oneSided: false,
+        })
+      }
+    }
+  }
+
+  [Symbol.iterator]() {
+    return this.#links.values()
+  }
+}

@@ -1,0 +1,55 @@
+// Builds the response of /network/queue/stats: the messages that wait in the queues of clients, and
+// in mailboxes. Both are read from sums of *gauges*, the current values that objects report.
+
+import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
+import { HOUR_MS } from '../core/base/units.ts'
+import type { Metrics } from '../core/edge/metrics.ts'
+import { MAIL_REFUSALS } from '../mail/frames.ts'
+import { totalDepth } from './condition.ts'
+import { listLabels, readCount } from './metrics.ts'
+
+export type MailStats = ReturnType<typeof computeMailStats>
+export type QueueStats = ReturnType<typeof computeBacklog> & {
+  readonly mail: MailStats & { readonly staleMsMax: number }
+}
+
+/** Returns what waits in the priority queues of all clients, from the sum of the rooms' gauges. */
+export function computeBacklog(roomSum: Metrics) {
+  const queueDepth = byKey(PRIORITIES, (priority) => readCount(roomSum, 'queued', priority))
+  const backloggedPeers = readCount(roomSum, 'backlogged')
+  return { depth: totalDepth(queueDepth), queueDepth, backloggedPeers }
+}
+
+function byKey<Key extends string, Value>(keys: readonly Key[], value: (key: Key) => Value) {
+  return Object.fromEntries(keys.map((key) => [key, value(key)])) as Record<Key, Value>
+}
+
+/** `sum` is the total of all mailboxes' gauges (`gauges` in protocol/mail/mailbox/machine.ts). */
+export function computeMailStats(sum: Metrics, nowMs: number) {
+  const countMessages = (priority?: Priority) => ({
+    depth: readCount(sum, 'depth', priority),
+    accepted: readCount(sum, 'accepted', priority),
+    delivered: readCount(sum, 'delivered', priority),
+    acknowledged: readCount(sum, 'acknowledged', priority),
+    expired: readCount(sum, 'expired', priority),
+  })
+
+  const { sources: mailboxes = 0, bytes = 0, known = 0 } = sum
+
+  // Mailboxes report only the hour in which their oldest message arrived, so its age is known only
+  // within an hour.
+  const hours = listLabels(sum, 'oldestHour').map(Number)
+  const ageSince = (hour: number) =>
+    hours.length === 0 ? null : Math.max(0, nowMs - hour * HOUR_MS)
+  const ages = {
+    oldestAgeMs: ageSince(Math.min(...hours) + 1),
+    oldestAgeMsMax: ageSince(Math.min(...hours)),
+  }
+
+  return {
+    mailboxes,
+    total: { ...countMessages(), bytes, ...ages, known, refused: readCount(sum, 'refused') },
+    priorities: byKey(PRIORITIES, countMessages),
+    refused: byKey([...MAIL_REFUSALS], (reason) => readCount(sum, 'refused', reason)),
+  }
+}

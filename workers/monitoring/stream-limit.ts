@@ -1,0 +1,51 @@
+// Limits the event streams that one address can have open, with the same setting as its sockets.
+
+import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
+import type { EdgeContext } from '../core/feature.ts'
+import { limitedAddress } from '../core/middleware/client-address.ts'
+import { connectionWaitMs } from '../core/middleware/rate-limit.ts'
+
+interface OpenStream {
+  readonly address: string
+  readonly endAtMs: number
+}
+
+/**
+ * The open streams of this isolate, oldest first. Entries expire, because the platform may drop a
+ * request without cancelling its stream.
+ */
+const streams = new Set<OpenStream>()
+
+export type StreamAdmission =
+  /** Call `release` when the client cancels the stream. */
+  | { readonly kind: 'admitted'; release(): void }
+  | { readonly kind: 'refused'; readonly retryAfterMs: number }
+
+/** Counts a new stream, unless its address is over the limit. */
+export function admitStream(c: EdgeContext): StreamAdmission {
+  const address = limitedAddress(c.req.raw, c.env)
+  const max = c.get('settings').SOCKETS_PER_ADDRESS_MAX
+  if (address === undefined || max === 0) {
+    return { kind: 'admitted', release() {} }
+  }
+
+  const nowMs = Date.now()
+  let count = 0
+
+  for (const stream of streams) {
+    if (stream.endAtMs <= nowMs) {
+      streams.delete(stream)
+    } else if (stream.address === address) {
+      count++
+    }
+  }
+
+  const retryAfterMs = count >= max ? WATCH_FOR_MS : connectionWaitMs(c.env, address, nowMs)
+  if (retryAfterMs > 0) {
+    return { kind: 'refused', retryAfterMs }
+  }
+
+  const stream = { address, endAtMs: nowMs + WATCH_FOR_MS }
+  streams.add(stream)
+  return { kind: 'admitted', release: () => streams.delete(stream) }
+}

@@ -1,0 +1,68 @@
+// Signs and verifies the tickets that prove where on the internet a client is.
+//
+// Clients could lie about their providers, so the bootstrap response gives each *endpoint* (one
+// running client, such as a tab) a signed *ticket* that names its provider and address prefix. A
+// client passes its ticket to the peer, and the peer includes that ticket when it reports the
+// attempt. As a result, neither end can claim a different provider, or report on behalf of many
+// networks. A ticket is bound to `tab`, the connection id of its endpoint.
+
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { HOUR_MS } from '../../protocol/core/base/units.ts'
+import { equalMacs } from '../../protocol/core/crypto/equal-macs.ts'
+import type { AttemptEnd } from '../../protocol/monitoring/attempts.ts'
+import type { EdgeContext } from '../core/feature.ts'
+import { getClientAddress, keyedHash } from '../core/middleware/client-address.ts'
+import { getCfProperties } from '../core/region.ts'
+
+/** How long a ticket is accepted in reports. */
+const TICKET_VALID_HOURS = 24
+
+/** Where on the internet an endpoint is: its provider, and a hash of its address prefix. */
+export type Origin = Omit<AttemptEnd, 'nat'>
+
+const PREFIX_BYTES = 3
+const MAC_BYTES = 12
+
+/** Returns undefined if the platform provides no location for the request. */
+export async function getOrigin(c: EdgeContext): Promise<Origin | undefined> {
+  const provider = getCfProperties(c.req.raw).asn
+  const address = getClientAddress(c.req.raw)
+  if (typeof provider !== 'number' || address === undefined) {
+    return undefined
+  }
+
+  // The first three groups of an address are a /24 in IPv4 and a /48 in IPv6.
+  const hash = await keyedHash(c.env, `prefix ${address.split(/[.:]/, 3).join(' ')}`)
+  return { provider, prefix: toBase64url(hash.subarray(0, PREFIX_BYTES)) }
+}
+
+export async function makeTicket(
+  c: EdgeContext,
+  { provider, prefix }: Origin,
+  tab: string,
+  hour = Math.floor(Date.now() / HOUR_MS),
+): Promise<string> {
+  const claims = `${provider}.${prefix}.${hour}`
+  const mac = await keyedHash(c.env, `ticket ${claims} ${tab}`)
+  return `${claims}.${toBase64url(mac.subarray(0, MAC_BYTES))}`
+}
+
+/** Returns undefined if the ticket is forged, has expired, or belongs to another endpoint. */
+export async function verifyTicket(
+  c: EdgeContext,
+  ticket: string,
+  tab: string,
+): Promise<Origin | undefined> {
+  const [, provider, prefix = '', hour] = /^(\d+)\.([\w-]+)\.(\d+)\./.exec(ticket) ?? []
+
+  // If the ticket is malformed, its age is NaN, which fails this comparison too.
+  const isFresh = Date.now() / HOUR_MS - Number(hour) < TICKET_VALID_HOURS
+  if (!isFresh) {
+    return undefined
+  }
+
+  const origin = { provider: Number(provider), prefix }
+  const expected = await makeTicket(c, origin, tab, Number(hour))
+  return equalMacs(utf8(expected), utf8(ticket)) ? origin : undefined
+}

@@ -1,0 +1,45 @@
+// Decides how much of a network a caller may see: only its totals, its peers, or also their users.
+
+import { isAdminToken, isViewOpen, refuseUnlessAdmin } from '../core/admin-token.ts'
+import { recordAdminRequest } from '../core/audit.ts'
+import type { EdgeContext } from '../core/feature.ts'
+import { readBearer } from '../core/refusal.ts'
+
+export const WHO_SEES = `Callers with the ADMIN_TOKEN see everything. If NETWORK_VIEW is \`open\`, others see everything except user ids.
+Otherwise they see only totals, and on a closed edge nothing, and a request with a wrong token is refused.`
+
+/** `peers` includes the individual peers, their rooms and the blacklist. */
+export type Visibility = 'peers' | 'totals'
+
+/** Resolves to what the caller may see, or to a refusal if it has sent a wrong token. */
+export async function findVisibility(c: EdgeContext): Promise<Visibility | Response> {
+  if (isViewOpen(c)) {
+    return 'peers'
+  }
+
+  if (c.req.header('Authorization') === undefined) {
+    return 'totals'
+  }
+
+  const refusal = await refuseUnlessAdmin(c)
+  return refusal ?? 'peers'
+}
+
+/**
+ * User ids are often names or email addresses, so they need the admin token even if NETWORK_VIEW is
+ * `open`.
+ */
+export async function maySeeUserIds(c: EdgeContext): Promise<boolean> {
+  const token = readBearer(c.req.raw)
+  if (token === undefined || !(await isAdminToken(c, token))) {
+    return false
+  }
+
+  // Each use of the admin token must appear in the audit log. The route's access check normally
+  // records it, but that check ignores the token if NETWORK_VIEW is `open`.
+  if (isViewOpen(c)) {
+    await recordAdminRequest(c)
+  }
+
+  return true
+}
