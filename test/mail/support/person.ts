@@ -29,7 +29,7 @@ export type PersonEvent =
       readonly id: string
       readonly atMs: number
     }
-  | { readonly kind: 'read'; readonly peer: string; readonly id: string }
+  | { readonly kind: 'receipt'; readonly peer: string; readonly id: string }
   | { readonly kind: 'status'; readonly outbox: number; readonly inbox: number }
 
 const PAUSE_MS = 30
@@ -74,8 +74,8 @@ mail.on('message', async ({ n }, { from, id }) => {
   print({ kind: 'handled', ...message, atMs: Date.now() })
 })
 mail.on('receipt', ({ to: peer = '', id, state }) => {
-  if (state === 'read') {
-    print({ kind: 'read', peer, id })
+  if (state === 'handled') {
+    print({ kind: 'receipt', peer, id })
   }
 
   if (state === 'failed') {
