@@ -103,7 +103,7 @@ async function reportAttempt(c: EdgeContext): Promise<Response> {
   return c.body(null, 204)
 }
 
-/** Drops the attempt if the buffer is full, or holds too many from the reporter's address prefix. */
+/** Drops the attempt if the buffer is full, or has too many from the same address prefix. */
 function bufferAttempt(attempt: Attempt): void {
   const { waiting } = directAttempts
   const reporterPrefix = ({ ends: [reporter] }: Attempt) => reporter.prefix

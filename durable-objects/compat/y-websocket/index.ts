@@ -97,7 +97,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   protected accept(upgrade: Upgrade): AcceptResult {
     return this.sockets.accept(upgrade, (socket) => {
       // Opening an empty document must not write anything, so its first edit starts the expiry.
-      if (this.#hasToken(socket)) {
+      if (this.#isOnClosedEdge(socket)) {
         this.#expiry.cancel()
       } else if (!this.#document.isEmpty) {
         this.#expiry.start()
@@ -159,8 +159,8 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     return { sockets: this.sockets.all.size }
   }
 
-  /** Only an edge with access control admits a socket until a certain time, that of its token. */
-  #hasToken(socket: WebSocket): boolean {
+  /** A closed edge has access control, and only there does the access of a socket have an end. */
+  #isOnClosedEdge(socket: WebSocket): boolean {
     return this.sockets.tagsOf(socket).untilMs !== undefined
   }
 
@@ -168,7 +168,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     const { payer } = this.sockets.tagsOf(socket)
     const buffered = this.#buffered.get(socket) ?? {
       payer,
-      expires: !this.#hasToken(socket),
+      expires: !this.#isOnClosedEdge(socket),
       updates: [],
       hasLiveUpdate: false,
     }
