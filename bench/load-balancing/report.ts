@@ -1,4 +1,4 @@
-// Prints the load balancing results shown in test/sim/README.md:
+// Prints the results of the load balancing study:
 // `npm run test:long -- core --balancing 100000`.
 
 import { simulateFailover } from '../../test/core/load-balancing/failover-clients.ts'
