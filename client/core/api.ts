@@ -1,5 +1,50 @@
-// The public API, as applications see it.
+// The public API, as applications see it. The files in api/ declare and document it.
 
+<<<<<<< HEAD
+export type { DeclaredPresence, Fields } from '../../protocol/core/base/declarations.ts'
+export type { ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
+export type { Priority } from '../../protocol/core/base/priority-queue.ts'
+export type { Channel, ChannelEvents, ChannelOptions, RoomChannel, Schema } from './api/channels.ts'
+export type {
+  ClientEvents,
+  LoggedInWaypost,
+  SignOutOptions,
+  Status,
+  Waypost,
+} from './api/client.ts'
+export type { Connecting, ConnectOptions, Feature } from './api/connect.ts'
+export type { CallOptions, Closable, Handle, HandleEvents, HandleState, On } from './api/handles.ts'
+export type { Identities, IdentitySecret, PersistentIdentity } from './api/identities.ts'
+export type { MailOptions, MailReceipt, MessageInfo, Receipt, SendOptions } from './api/messages.ts'
+export type {
+  Contact,
+  Peer,
+  PeerId,
+  PeerState,
+  PresenceEvents,
+  PresenceScope,
+  RoomSelf,
+  To,
+  Via,
+} from './api/peers.ts'
+export type {
+  JoinArguments,
+  JoinOptions,
+  MediaBlockedReason,
+  Room,
+  RoomEvents,
+  RoomHost,
+} from './api/rooms.ts'
+export type {
+  ByteStream,
+  FileOptions,
+  FileResult,
+  IncomingFile,
+  RoomFileOptions,
+  StreamOptions,
+  Transfer,
+} from './api/transfers.ts'
+=======
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import type {
@@ -1209,3 +1254,4 @@ export interface MailReceipt {
    */
   readonly state: 'delivered' | 'handled' | 'failed' | 'expired'
 }
+>>>>>>> next

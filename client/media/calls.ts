@@ -3,39 +3,21 @@
 // messages that negotiate a call.
 //
 // `share` registers a stream from `room.addMedia()`, and `receive` routes a signal to its call.
-// Whenever streams, tracks or members change, `membersChanged` brings all calls up to date.
+// Whenever streams, tracks or members change, `updateCalls` brings all calls up to date.
 
-import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
-import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import { EarlySignals } from '../../protocol/media/early-signals.ts'
+import { RestartLimit } from '../../protocol/media/restart-limit.ts'
 import { type Endpoint, type FeatureHost, nowMs, type To } from '../core/index.ts'
 import { belongsTo, getRooms, parseRecipient, watchNetwork } from '../core/internals.ts'
 import { Call, type SharedStream } from './call.ts'
 
 /**
- * A peer may see us join a room before we have its list of members. Its signals wait this long for
- * that list, up to this total size.
- */
-const EARLY_MS_MAX = 30_000
-const EARLY_BYTES_MAX = 256_000
-/** A smaller signal counts as this size, which bounds the number of signals too. */
-const EARLY_COST_MIN = 1_000
-/**
  * How often we look for changed tracks. A `MediaStream` fires no event when a script adds or
  * removes one.
  */
 const TRACK_CHECK_MS = 100
-/** How often a peer can make us begin its call again, which takes a new RTCPeerConnection. */
-const RESTART_RATE = { perSecond: 0.1, burst: 5 }
-const RESTARTING_PEERS_MAX = 256
-
-/** A signal from an endpoint that may not call us yet. */
-interface EarlySignal {
-  readonly from: Endpoint
-  readonly bytes: Uint8Array
-  readonly atMs: number
-}
 
 /** An endpoint, and the streams that are meant for it. */
 interface Receiver {
@@ -48,17 +30,15 @@ export class Calls {
   readonly #sharedStreams = new Set<SharedStream>()
   /** The active calls, keyed by connection id. */
   readonly #calls = new Map<string, Call>()
-  /** Oldest first. */
-  readonly #earlySignals: EarlySignal[] = []
-  /** The state of each peer's token bucket for `RESTART_RATE`. */
-  readonly #restartBuckets = new BoundedMap<string, number>(RESTARTING_PEERS_MAX)
+  readonly #earlySignals = new EarlySignals<Endpoint>()
+  readonly #restartLimit = new RestartLimit()
   readonly #stopWatching: () => void
 
   constructor(host: FeatureHost) {
     this.#host = host
     this.#stopWatching = watchNetwork(() => {
       for (const call of this.#calls.values()) {
-        call.reconnect()
+        call.networkChanged()
       }
     })
 
@@ -81,16 +61,16 @@ export class Calls {
 
       const hasNewTrack = tracks.some((track) => !previousTracks.includes(track))
       if (hasNewTrack || tracks.length !== previousTracks.length) {
-        this.membersChanged()
+        this.updateCalls()
       }
     }, TRACK_CHECK_MS)
 
     this.#sharedStreams.add(shared)
-    this.membersChanged()
+    this.updateCalls()
     return () => {
       clearInterval(timer)
       this.#sharedStreams.delete(shared)
-      this.membersChanged()
+      this.updateCalls()
     }
   }
 
@@ -100,26 +80,13 @@ export class Calls {
 
   receive(from: Endpoint, bytes: Uint8Array): void {
     if (this.#mayCall(from)) {
-      this.#deliver(from, bytes)
-    } else {
-      this.#holdEarlySignal(from, bytes)
-    }
-  }
-
-  /** Keeps a signal in case its sender is about to appear in one of our rooms. */
-  #holdEarlySignal(from: Endpoint, bytes: Uint8Array): void {
-    while (this.#earlySignals[0] !== undefined && !isRecent(this.#earlySignals[0])) {
-      this.#earlySignals.shift()
+      return this.#deliver(from, bytes)
     }
 
-    const heldBytes = this.#earlySignals
-      .filter((signal) => signal.from.id === from.id)
-      .reduce((sum, signal) => sum + Math.max(EARLY_COST_MIN, signal.bytes.length), 0)
-
-    if (heldBytes + bytes.length > EARLY_BYTES_MAX) {
-      this.#host.report.dropped('not-allowed')
-    } else {
-      this.#earlySignals.push({ from, bytes, atMs: performance.now() })
+    // The sender may be about to appear in one of our rooms.
+    const droppedCount = this.#earlySignals.hold(from, bytes, nowMs())
+    for (let count = 0; count < droppedCount; count++) {
+      this.#host.report.dropped('too-much-held')
     }
   }
 
@@ -130,17 +97,13 @@ export class Calls {
     }
 
     // The peer has begun a new call, so we replace ours, within a rate limit.
-    const bucket = this.#restartBuckets.get(from.id) ?? FULL
-    const allowance = take(bucket, RESTART_RATE, 1, nowMs())
-    if (!allowance.ok) {
+    if (!this.#restartLimit.tryRestart(from.id, nowMs())) {
       return this.#host.report.dropped('rate-limited')
     }
 
-    this.#restartBuckets.set(from.id, allowance.paidUntilMs)
-
-    // End the old call, let `membersChanged` add our streams to a new one, and pass it the signal.
+    // End the old call, let `updateCalls` add our streams to a new one, and pass it the signal.
     this.#end(from.connectionId, call)
-    this.membersChanged()
+    this.updateCalls()
     this.receive(from, bytes)
   }
 
@@ -170,7 +133,7 @@ export class Calls {
    * Sends each member the streams that are meant for it, and ends the calls with members who have
    * left.
    */
-  membersChanged(): void {
+  updateCalls(): void {
     const receivers = this.#findReceivers()
     for (const { endpoint, streams } of receivers.values()) {
       this.#getCall(endpoint).send(streams, receivers.size)
@@ -183,10 +146,10 @@ export class Calls {
       }
 
       const isInNoRoom = this.#findMemberships(connectionId).length === 0
-      if (call.hasLeft || isInNoRoom) {
+      if (call.events.hasLeft || isInNoRoom) {
         this.#end(connectionId, call)
       } else {
-        call.announce()
+        call.events.announce()
       }
     }
 
@@ -216,12 +179,9 @@ export class Calls {
   }
 
   #deliverEarlySignals(): void {
-    for (const signal of this.#earlySignals.splice(0).filter(isRecent)) {
-      if (this.#mayCall(signal.from)) {
-        this.#deliver(signal.from, signal.bytes)
-      } else {
-        this.#earlySignals.push(signal)
-      }
+    const released = this.#earlySignals.release((from) => this.#mayCall(from), nowMs())
+    for (const { from, bytes } of released) {
+      this.receive(from, bytes)
     }
   }
 
@@ -242,10 +202,6 @@ export class Calls {
     this.#calls.delete(connectionId)
     call.close()
   }
-}
-
-function isRecent({ atMs }: EarlySignal): boolean {
-  return performance.now() - atMs < EARLY_MS_MAX
 }
 
 /** A recipient without a connection id stands for all endpoints of that peer or user. */

@@ -64,6 +64,41 @@ it('says so if a stream or a user id would reach only our own tab', async () => 
   await expect(sending).rejects.toThrow('but this tab')
 })
 
+it('reaches our own tab once if a list names it beside our user or our id', async () => {
+  const { ada, adas } = await startGame()
+  const received: unknown[] = []
+
+  await ada.run(async () => {
+    const moves = adas.channel('moves')
+    moves.on('message', (move) => {
+      received.push(move)
+    })
+
+    await moves.send('with our user', { to: [adas.self, { userId: 'ada' }, { userId: 'bob' }] })
+    await moves.send('with our id', { to: [adas.self.id, adas.self] })
+  })
+
+  expect(received).toEqual(['with our user', 'with our id'])
+})
+
+it('takes a request that has only options, in a room and outside', async () => {
+  const { ada, bob, adas, bobs } = await startGame()
+  const answer = (message: unknown) => `round 1, asked with ${message}`
+  await ada.run(async (waypost) => {
+    adas.channel('round').on('message', answer)
+    waypost.channel('round').on('message', answer)
+  })
+
+  const replies = await bob.run((waypost) =>
+    Promise.all([
+      bobs.channel('round').request({ to: bobs.host }),
+      waypost.channel('round').request({ to: bobs.host }),
+    ]),
+  )
+
+  expect(replies).toEqual([answer(undefined), answer(undefined)])
+})
+
 it('steps down while it is disconnected, and returns if nobody else is left', async () => {
   const { team, ada, bob, adas, bobs } = await startGame()
   expect([adas.host.userId, bobs.host.userId]).toEqual(['ada', 'ada'])
