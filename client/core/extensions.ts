@@ -48,16 +48,8 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
    * Returns the user for whom this device has stored (pinned) this key, without asking the edge.
    */
   userOfKey?(id: string): string | undefined
-  /**
-   * Implements `room.addMedia`, with the metadata encoded as CBOR. Resolves to a function that
-   * stops sharing the stream.
-   */
-  addMedia?(
-    room: Room<Fields>,
-    stream: MediaStream,
-    to: readonly To[] | undefined,
-    metadata: Uint8Array,
-  ): Promise<() => void>
+  /** Implements `room.addMedia`, including the checks of its arguments. */
+  addMedia?(room: Room<Fields>, ...args: Parameters<Room['addMedia']>): () => void
   /**
    * Returns true while the feature has latency-sensitive traffic that does not pass through the
    * links.
@@ -169,7 +161,7 @@ export interface RouterPort {
   emitReceipt(receipt: MailReceipt, channel: string): void
   /**
    * Like `peers.isBlocked`, but reads the storage, so it also covers peers that were blocked in
-   * other tabs. False if the read fails.
+   * other tabs. Rejects if the read fails, so that the router can try again later.
    */
   isBlocked(peer: PeerId): Promise<boolean>
 }
@@ -223,6 +215,10 @@ export interface ClientFeatures {
   linkChanged(link: PeerLink): void
   /** Applies `isImpostor` to a member's access. This must precede any use of that access. */
   checkUser(room: Relay, member: KnownMember): void
+  /** Checks the members of all rooms again. */
+  checkUsers(): void
+  /** Updates `room.unapproved` after this member has arrived or departed. */
+  checkUnapproved(room: string, member: KnownMember): void
   membersChanged(): void
   /**
    * Called when the client starts closing. `cause` is set unless the application asked for that.

@@ -1,7 +1,6 @@
 // Simulates load balancing with a few thousand clients. The tests compare strategies for choosing a
 // relay, and check how clients fail over to another edge and return.
-// `npm run test:long -- core --balancing` uses many more clients, and its results are in
-// test/sim/README.md.
+// `npm run test:long -- core --balancing` uses many more clients.
 
 import { describe, expect, it } from 'vitest'
 import { Crowd } from '../../../bench/load-balancing/clients.ts'
