@@ -128,15 +128,18 @@ it('lists what is sent on its channel, for as long as it is open', async () => {
   ])
 })
 
-it('skips the sender in a list on the channel too, even if nobody else is left', async () => {
+it('skips the sender in a list on the channel too, and fails if nobody else is left', async () => {
   const [ada, bob] = [await open('ada'), await open('bob')]
   const sendToList = (...to: (string | { userId: string })[]) =>
     ada.tab.run((waypost) => waypost.channel('dm').send('Lunch?', { to }))
 
   const receipts = await sendToList({ userId: 'ada' }, ada.tab.waypost.id, { userId: 'bob' })
   expect(receipts.map(({ to }) => to)).toEqual([{ userId: 'bob' }])
-  expect(await sendToList({ userId: 'ada' })).toEqual([])
-  await ada.tab.run(() => ada.history.send('Alone?', { to: [{ userId: 'ada' }] }))
+
+  const refusal = { code: 'not-allowed' }
+  await expect(sendToList({ userId: 'ada' })).rejects.toMatchObject(refusal)
+  const alone = ada.tab.run(() => ada.history.send('Alone?', { to: [{ userId: 'ada' }] }))
+  await expect(alone).rejects.toMatchObject(refusal)
   await team.advance(MINUTE)
 
   expect(linesOf(bob.history)).toEqual(['from ada: Lunch? (unread)'])

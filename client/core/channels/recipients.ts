@@ -36,14 +36,20 @@ export function distinctRecipients(to: To | readonly To[]): To[] {
 
 /**
  * Starts `send` for all distinct recipients at once, and waits for every outcome. If any of them
- * has failed, it rejects with an error that lists them. It skips those for which `isSelf` is true.
+ * has failed, it rejects with an error that lists them.
+ *
+ * It skips the sender, as `isSelf` identifies it, unless the list names nobody else. The call would
+ * then succeed although the message went nowhere, so we let `send` refuse it.
  */
 export async function sendToEach<Result>(
   list: readonly To[],
   send: (to: To) => Promise<Result>,
   isSelf?: (to: To) => boolean,
 ): Promise<Result[]> {
-  const recipients = distinctRecipients(list).filter((to) => !isSelf?.(to))
+  const listed = distinctRecipients(list)
+  const others = listed.filter((to) => !isSelf?.(to))
+  const recipients = others.length > 0 ? others : listed
+
   const sendings = recipients.map(send)
   const outcomes = await Promise.allSettled(sendings)
 
