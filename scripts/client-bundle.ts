@@ -37,13 +37,15 @@ const CHUNKS = {
  * before every chunk that imports it. test/project/package/imports.build.test.ts and the tests that
  * withhold the core fail if one is missing.
  */
-const { connect: FIRST_SCRIPT, ...LATER_CHUNKS } = CHUNKS
+const { connect: FIRST_SCRIPT, clock: CLOCK, codecs: CODECS, ...LATER_CHUNKS } = CHUNKS
 const PACKAGE_CHUNKS = {
   errors: 'protocol/core/base/errors.ts',
   version: 'protocol/core/base/version.ts',
   // `identities` needs this one, and does not need `connect`.
   loader: 'client/core/base/lazy-code.ts',
   connect: FIRST_SCRIPT,
+  codecs: CODECS,
+  clock: CLOCK,
   cbor: 'protocol/core/base/cbor.ts',
   'read-stream': 'protocol/core/base/read-stream.ts',
   'refusal-error': 'protocol/core/edge/refusal-error.ts',
@@ -63,6 +65,20 @@ const PACKAGE_CHUNKS = {
     'protocol/core/base/timeouts.ts',
   ],
   ...LATER_CHUNKS,
+}
+
+/**
+ * An application's bundler turns our constants into variables before it minifies, and then cannot
+ * inline them. So the package does that itself. Each pass resolves one more level of constants that
+ * are derived from others.
+ */
+const INLINE_CONSTANTS = { inlineConst: { mode: 'all', pass: 3 } } as const
+
+/** Folds the constants within each chunk, and keeps the names and lines that a debugger shows. */
+const FOLD_CONSTANTS = {
+  compress: { joinVars: false, sequences: false, keepNames: { function: true, class: true } },
+  mangle: false,
+  codegen: { removeWhitespace: false },
 }
 
 /**
@@ -184,12 +200,13 @@ export async function bundleClient({
     platform: 'browser',
     external: isPage ? /^node:/ : isLeftToApplication,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
+    ...(!isPage && { optimization: INLINE_CONSTANTS }),
     plugins: [...plugins, pageEntry, ...(isPage ? [keyScheduleCopy, runtimePreload] : [])],
   })
 
   const { output } = await bundle.generate({
     format: 'es',
-    minify: isPage,
+    minify: isPage ? true : FOLD_CONSTANTS,
     ...(isPage && { postBanner: COMPILE_AHEAD }),
     chunkFileNames: chunkNames,
     codeSplitting: { groups },

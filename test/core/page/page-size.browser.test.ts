@@ -19,7 +19,7 @@ const FIRST_BYTES_MAX = 87_000
 const FALLBACK_BYTES_MAX = 20_000
 const TOTAL_BYTES_MAX = 109_600
 
-const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|clock|core|handles|rolldown-runtime)-)/
+const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|clock|core|rolldown-runtime)-)/
 
 const REACT_APP = `import { createElement, StrictMode } from 'react'
 import { createRoot } from 'react-dom/client'
