@@ -404,7 +404,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   reportMissed(connectionId?: string): void {
     if (connectionId === undefined) {
       // A gap can occur before `join()` resolves, when the application cannot have a listener yet.
-      // We then remember it, and `open` reports it again once a listener is added.
+      // We then remember it, and `listenerAdded` reports it again.
       const hasListener = [...this.shared.handles].some(({ listeners }) => listeners.has('missed'))
       this.#hasUnreportedGap = !hasListener
 
