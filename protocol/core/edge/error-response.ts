@@ -89,7 +89,10 @@ export function responseError(
 
   // A response without the edge's error comes from something in front of it, which may go away.
   const isFromEdge = (code ?? message) !== undefined
-  if (!isFromEdge || isTemporaryStatus(status)) {
+
+  // While a new secret is being deployed, the edge may refuse even a pass that it has just issued.
+  const isStalePass = code === 'pass-expired' || code === 'pass-forged'
+  if (!isFromEdge || isStalePass || isTemporaryStatus(status)) {
     return refusalError(routeError?.code ?? 'edge-unreachable', problem, options)
   }
 

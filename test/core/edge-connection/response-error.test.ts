@@ -9,6 +9,8 @@ const refusal = (code: string) =>
   JSON.stringify({ error: { code, message: 'it failed; do this', retryAfterMs: 500 } })
 
 it.each([
+  [401, 'pass-expired', 'edge-unreachable'],
+  [401, 'pass-forged', 'edge-unreachable'],
   [403, 'forbidden', 'not-allowed'],
   [403, 'constructor', 'not-allowed'],
   [404, 'not-found', 'version-mismatch'],
