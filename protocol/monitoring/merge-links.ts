@@ -3,7 +3,7 @@
 // (room-monitor.ts).
 
 import type { LinkQuality } from '../core/link/link-meter.ts'
-import { type Link, shorterRoundTrip, unpackLink } from './room-detail.ts'
+import { type Link, shorterRoundTrip, toLinkFields } from './room-detail.ts'
 
 /**
  * A room lists at most this many links, and the quality of fewer still, so that its report always
@@ -63,7 +63,7 @@ export function mergeLinks(members: readonly ReportingMember[]): Link[] {
         continue
       }
 
-      const other = unpackLink(otherReport)
+      const other = toLinkFields(otherReport)
       const path = isDirect ? other.path : 'relay'
       const quality = hasRoomForQuality ? mergeQuality(ownQuality, other.quality) : {}
       merged.set(key, [a, b, path, shorterRoundTrip(rttMs, other.rttMs), CONFIRMED, quality])

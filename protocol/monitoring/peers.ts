@@ -14,7 +14,7 @@ import {
   type RegionName,
   type ReportedMember,
   type ReportedRoom,
-  unpackMember,
+  toMemberFields,
 } from './room-detail.ts'
 
 const NO_TRAFFIC = { delivered: 0, failed: 0, received: 0, sentBytes: 0, receivedBytes: 0 }
@@ -33,7 +33,7 @@ export function distinctPeers(rooms: Iterable<ReportedRoom>, nowMs = 0) {
     unlisted += detail.size - detail.members.length
 
     for (const member of detail.members) {
-      const { id, region, facts } = unpackMember(member)
+      const { id, region, facts } = toMemberFields(member)
 
       // A known region takes precedence over an unknown one.
       if (region !== 'unknown' || !regions.has(id)) {
@@ -79,7 +79,7 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
 
     const endpoints = detail.members.filter(([memberId]) => memberId === id)
     for (const endpoint of endpoints) {
-      addFacts(facts, unpackMember(endpoint).facts)
+      addFacts(facts, toMemberFields(endpoint).facts)
     }
 
     const [firstEndpoint] = endpoints
@@ -102,7 +102,7 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
 
 /** Adds a room that the peer is in as `member`, and that member's links. */
 function addRoom(peer: PeerDetail, room: ReportedRoom, member: ReportedMember): void {
-  const { region, sinceMs, native } = unpackMember(member)
+  const { region, sinceMs, native } = toMemberFields(member)
   peer.seenAtMs = Math.max(peer.seenAtMs ?? 0, room.reportedAtMs)
   peer.native ??= native ?? null
   peer.rooms.push({ name: room.name, sinceMs })

@@ -91,11 +91,11 @@ export interface ReportedRoom {
   readonly detail: RoomDetail
 }
 
-export function unpackMember([id, region, sinceMs, native, facts]: ReportedMember) {
+export function toMemberFields([id, region, sinceMs, native, facts]: ReportedMember) {
   return { id, region, sinceMs, native, facts }
 }
 
-export function unpackLink([a, b, path, rttMs, oneSided, quality]: Link) {
+export function toLinkFields([a, b, path, rttMs, oneSided, quality]: Link) {
   return { a, b, path, rttMs, oneSided, quality }
 }
 

@@ -11,7 +11,7 @@ import {
   type RegionName,
   type ReportedMember,
   type ReportedRoom,
-  unpackMember,
+  toMemberFields,
 } from './room-detail.ts'
 
 /** Maximum number of links in a topology. Further links are omitted, and `truncated` is set. */
@@ -89,7 +89,7 @@ export function buildTopology(readRooms: () => Iterable<ReportedRoom>, limit: nu
 }
 
 function addMembership(peer: Topology['peers'][number], roomId: number, member: ReportedMember) {
-  const { sinceMs, native, facts } = unpackMember(member)
+  const { sinceMs, native, facts } = toMemberFields(member)
 
   // A peer can be in a room with several endpoints.
   if (peer.rooms.at(-1) !== roomId) {

@@ -11,7 +11,7 @@ it('loses nothing and does not age during five months in a team of five', {
   expect(faults).toEqual([])
 
   for (const event of [
-    'mail read',
+    'mail handled',
     'mail expired',
     'incidents: lost device',
     'incidents: eviction',
