@@ -12,11 +12,11 @@ import { type Storage, withLock } from '../core/index.ts'
 export const CACHE_BYTES_MAX = 64 * MIB
 /** A larger file is not cached, because it would push out too many others. */
 export const CACHED_FILE_BYTES_MAX = CACHE_BYTES_MAX / 4
-/** This bounds the index, which is rewritten for each new chunk. */
+/** This bounds the list of cached chunks, which is rewritten for each new chunk. */
 const CHUNKS_MAX = 1_024
 
-/** The key of the list of cached chunks, newest first, and the name of the lock that guards it. */
-const INDEX = 'cache-index'
+/** The *index* lists the cached chunks, newest first. Its key also names its lock. */
+const INDEX_KEY = 'cache-index'
 
 interface CachedChunk {
   readonly key: string
@@ -25,22 +25,25 @@ interface CachedChunk {
 
 const chunkKey = (hash: Uint8Array) => `cache/${toBase64url(hash)}`
 
-export function cachedChunk(storage: Storage, hash: Uint8Array): Promise<Uint8Array | undefined> {
+export function readCachedChunk(
+  storage: Storage,
+  hash: Uint8Array,
+): Promise<Uint8Array | undefined> {
   return storage.get(chunkKey(hash))
 }
 
 /** Stores a verified chunk, and deletes the oldest ones that no longer fit. */
 export function cacheChunk(storage: Storage, hash: Uint8Array, sealed: Uint8Array): Promise<void> {
-  return withLock(storage, INDEX, async () => {
+  return withLock(storage, INDEX_KEY, async () => {
     const key = chunkKey(hash)
-    const stored = await storage.get(INDEX)
-    const earlier: CachedChunk[] = stored ? JSON.parse(new TextDecoder().decode(stored)) : []
+    const stored = await storage.get(INDEX_KEY)
+    const oldIndex: CachedChunk[] = stored ? JSON.parse(new TextDecoder().decode(stored)) : []
 
     const changes = new Map<string, Uint8Array | undefined>([[key, sealed]])
     const index = [{ key, bytes: sealed.length }]
     let totalBytes = sealed.length
 
-    for (const chunk of earlier.filter((other) => other.key !== key)) {
+    for (const chunk of oldIndex.filter((other) => other.key !== key)) {
       totalBytes += chunk.bytes
       if (totalBytes <= CACHE_BYTES_MAX && index.length < CHUNKS_MAX) {
         index.push(chunk)
@@ -49,7 +52,7 @@ export function cacheChunk(storage: Storage, hash: Uint8Array, sealed: Uint8Arra
       }
     }
 
-    changes.set(INDEX, utf8(JSON.stringify(index)))
+    changes.set(INDEX_KEY, utf8(JSON.stringify(index)))
     await storage.commit(changes)
   })
 }

@@ -11,7 +11,7 @@ import type { ParsedReference } from '../../protocol/attachments/reference.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { AttachmentTransferOptions } from './api.ts'
-import { cacheChunk, cachedChunk } from './chunk-cache.ts'
+import { cacheChunk, readCachedChunk } from './chunk-cache.ts'
 import { request } from './requests.ts'
 
 export interface ChunkReaderOptions {
@@ -26,8 +26,8 @@ export class ChunkReader {
   readonly #cipher: ChunkCipher
   readonly #options: ChunkReaderOptions
   /** The index of the next chunk, and the hash that it must have. */
-  #index = 0
-  #hash: Uint8Array
+  #nextIndex = 0
+  #nextHash: Uint8Array
 
   static async open(host: FeatureHost, reference: ParsedReference, options: ChunkReaderOptions) {
     const cipher = await ChunkCipher.create(host.suite, reference.key, reference.size)
@@ -44,27 +44,29 @@ export class ChunkReader {
     this.#reference = reference
     this.#cipher = cipher
     this.#options = options
-    this.#hash = reference.hash
+    this.#nextHash = reference.hash
   }
 
   get isDone(): boolean {
-    return this.#index === chunkCount(this.#reference.size)
+    return this.#nextIndex === chunkCount(this.#reference.size)
   }
 
-  async next(signal: AbortSignal): Promise<Uint8Array> {
+  async readNext(signal: AbortSignal): Promise<Uint8Array> {
     const { usesCache, onProgress } = this.#options
     const address = this.#reference
     const { size } = address
-    const index = this.#index
+    const index = this.#nextIndex
     const chunk = { index, length: sealedLength(size, index) }
 
     // A cache that fails must not fail the download.
     const { storage } = this.#host
-    const report = this.#host.report.failure('caching an attachment')
-    const cached = usesCache ? await cachedChunk(storage, this.#hash).catch(report) : undefined
+    const reportFailure = this.#host.report.failure('caching an attachment')
+    const cached = usesCache
+      ? await readCachedChunk(storage, this.#nextHash).catch(reportFailure)
+      : undefined
 
     const sealed = cached ?? (await request(this.#host, { method: 'GET', address, chunk, signal }))
-    const opened = await this.#cipher.open(index, { sealed, hash: this.#hash })
+    const opened = await this.#cipher.open(index, { sealed, hash: this.#nextHash })
     if (opened === undefined) {
       const position = `${index + 1} of ${chunkCount(size)}`
       throw new WaypostError('damaged', `chunk ${position} of the attachment is damaged`, {
@@ -73,12 +75,12 @@ export class ChunkReader {
     }
 
     if (usesCache && cached === undefined) {
-      await cacheChunk(storage, this.#hash, sealed).catch(report)
+      await cacheChunk(storage, this.#nextHash, sealed).catch(reportFailure)
     }
 
-    this.#index += 1
-    this.#hash = opened.nextHash
-    onProgress?.(this.isDone ? 1 : (this.#index * CHUNK_BYTES) / size)
+    this.#nextIndex += 1
+    this.#nextHash = opened.nextHash
+    onProgress?.(this.isDone ? 1 : (this.#nextIndex * CHUNK_BYTES) / size)
 
     return opened.bytes
   }

@@ -38,7 +38,7 @@ import type {
 } from './api.ts'
 import { CACHED_FILE_BYTES_MAX } from './chunk-cache.ts'
 import { ChunkReader } from './chunk-reader.ts'
-import { type AttachmentRequest, getAttachmentEdge, getProgress, request } from './requests.ts'
+import { type AttachmentRequest, getAttachmentEdge, getLastSuccess, request } from './requests.ts'
 
 export type {
   Attachment,
@@ -143,7 +143,7 @@ export async function download(
 
     const parts: Blob[] = []
     while (!reader.isDone) {
-      const bytes = await reader.next(signal)
+      const bytes = await reader.readNext(signal)
 
       // A browser can move a Blob to its disk, which it cannot do with an array.
       parts.push(new Blob([bytes as Uint8Array<ArrayBuffer>]))
@@ -171,7 +171,9 @@ export async function stream(
 
   return new ReadableStream({
     async pull(controller) {
-      const bytes = await withinLimits(host, 'stream', limits, (ended) => reader.next(ended))
+      const bytes = await withinLimits(host, 'stream', limits, (chunkSignal) =>
+        reader.readNext(chunkSignal),
+      )
       controller.enqueue(bytes)
 
       if (reader.isDone) {
@@ -281,7 +283,7 @@ function withinLimits<Result>(
     return new WaypostError('timeout', `${callName} ${problem}${reason}`, { cause })
   }
 
-  const progressAtMs = () => getProgress(host).atMs
+  const progressAtMs = () => getLastSuccess(host).atMs
   return within(callName, { timeoutMs, signal, closed: host.signal, progressAtMs, late }, work)
 }
 

@@ -41,13 +41,16 @@ const SMALL_CHUNK_BYTES = CHUNK_BYTES / 8
  * connection, the requests for a whole gallery would otherwise share the bandwidth until all of
  * them time out.
  */
-const getQueues = oncePer((_: FeatureHost) => ({ up: new SerialQueue(), down: new SerialQueue() }))
+const getQueues = oncePer((_: FeatureHost) => ({
+  uploads: new SerialQueue(),
+  downloads: new SerialQueue(),
+}))
 
 /**
  * When any attachment request of this client last succeeded. The default timeout counts from this
  * time, so that a transfer does not time out merely because it is queued behind others.
  */
-export const getProgress = oncePer((_: FeatureHost) => ({ atMs: -Infinity }))
+export const getLastSuccess = oncePer((_: FeatureHost) => ({ atMs: -Infinity }))
 
 export interface AttachmentRequest {
   readonly method: 'GET' | 'PUT' | 'DELETE'
@@ -71,12 +74,12 @@ interface Answer {
  * keeps retrying until the request's signal aborts.
  */
 export async function request(host: FeatureHost, details: AttachmentRequest): Promise<Uint8Array> {
-  let errorAnswers = 0
+  let errorAnswerCount = 0
 
   for (let retry = 0; ; retry++) {
     const answer = await sendQueued(host, details)
     if (answer !== undefined && answer.status < 300) {
-      getProgress(host).atMs = nowMs()
+      getLastSuccess(host).atMs = nowMs()
       return answer.body
     }
 
@@ -84,9 +87,9 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
     let delayMs = backoffMs(retry, RETRY_BASE_MS, RETRY_MAX_MS, Math.random)
     if (answer !== undefined) {
       const { error, retryAfterMs } = parseRefusal(host, answer)
-      errorAnswers += 1
+      errorAnswerCount += 1
 
-      if (error.code !== 'edge-unreachable' || errorAnswers >= ERROR_ANSWERS_MAX) {
+      if (error.code !== 'edge-unreachable' || errorAnswerCount >= ERROR_ANSWERS_MAX) {
         throw error
       }
 
@@ -102,8 +105,8 @@ function sendQueued(host: FeatureHost, details: AttachmentRequest): Promise<Answ
     return send(host, details)
   }
 
-  const { up, down } = getQueues(host)
-  const queue = details.method === 'PUT' ? up : down
+  const { uploads, downloads } = getQueues(host)
+  const queue = details.method === 'PUT' ? uploads : downloads
   return queue.run(() => send(host, details))
 }
 
@@ -146,7 +149,7 @@ export function getAttachmentEdge(host: FeatureHost): EdgeAccess {
 
 function requestPath({ address, chunk, query }: AttachmentRequest): string {
   const { id, document, room } = address
-  const folder = document === undefined ? 'v1' : `v1/documents/${document}`
+  const basePath = document === undefined ? 'v1' : `v1/documents/${document}`
   const chunkPath = chunk === undefined ? '' : `/${chunk.index}`
 
   const search = new URLSearchParams(query)
@@ -154,7 +157,7 @@ function requestPath({ address, chunk, query }: AttachmentRequest): string {
     search.set('room', room)
   }
 
-  return `${folder}/attachments/${id}${chunkPath}?${search}`
+  return `${basePath}/attachments/${id}${chunkPath}?${search}`
 }
 
 function parseRefusal(host: FeatureHost, { status, body }: Answer) {

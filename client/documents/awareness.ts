@@ -37,13 +37,13 @@ class AwarenessAdapter {
   readonly awareness: Awareness
   readonly #document: SharedDocument
   /** The peers that have an editor's state, with its text. */
-  readonly #shown = new Map<string, { readonly clientId: number; readonly text: unknown }>()
+  readonly #shownPeers = new Map<string, { readonly clientId: number; readonly text: unknown }>()
   #nextClientId = FIRST_CLIENT_ID
   /**
    * Our editor's state as it was last written to the presence or read from it. A change on either
    * side is copied to the other, and comparing with this keeps it from being copied back forever.
    */
-  #ownText: unknown
+  #ownStateText: unknown
 
   constructor(document: SharedDocument) {
     this.#document = document
@@ -74,8 +74,8 @@ class AwarenessAdapter {
     const text = JSON.stringify(this.awareness.getLocalState())
 
     // An editor clears its cursor when it is removed, which may be after the document has closed.
-    if (text !== this.#ownText && !this.#document.signal.aborted) {
-      this.#ownText = text
+    if (text !== this.#ownStateText && !this.#document.signal.aborted) {
+      this.#ownStateText = text
       const changes: Fields = { [FIELD]: text }
       this.#document.updatePresence(changes)
     }
@@ -87,8 +87,8 @@ class AwarenessAdapter {
    */
   #readOwnState(): void {
     const text = (this.#document.presence as Fields)[FIELD]
-    if (text !== this.#ownText) {
-      this.#ownText = text
+    if (text !== this.#ownStateText) {
+      this.#ownStateText = text
       this.awareness.setLocalState(parseState(text) ?? null)
     }
   }
@@ -96,8 +96,8 @@ class AwarenessAdapter {
   #show(peer: Peer<Fields>): void {
     const key = toKey(peer)
     const text = peer.presence[FIELD]
-    const known = this.#shown.get(key)
-    if (text === known?.text) {
+    const shown = this.#shownPeers.get(key)
+    if (text === shown?.text) {
       return
     }
 
@@ -107,23 +107,23 @@ class AwarenessAdapter {
       return
     }
 
-    const clientId = known?.clientId ?? this.#nextClientId++
-    this.#shown.set(key, { clientId, text })
+    const clientId = shown?.clientId ?? this.#nextClientId++
+    this.#shownPeers.set(key, { clientId, text })
     this.awareness.states.set(clientId, state)
-    this.#emit(known === undefined ? 'added' : 'updated', clientId)
+    this.#emit(shown === undefined ? 'added' : 'updated', clientId)
   }
 
   #hide(key: string): void {
-    const known = this.#shown.get(key)
-    if (known !== undefined) {
-      this.#shown.delete(key)
-      this.awareness.states.delete(known.clientId)
-      this.#emit('removed', known.clientId)
+    const shown = this.#shownPeers.get(key)
+    if (shown !== undefined) {
+      this.#shownPeers.delete(key)
+      this.awareness.states.delete(shown.clientId)
+      this.#emit('removed', shown.clientId)
     }
   }
 
   #hideAll(): void {
-    for (const key of this.#shown.keys()) {
+    for (const key of this.#shownPeers.keys()) {
       this.#hide(key)
     }
   }

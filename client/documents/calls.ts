@@ -64,7 +64,7 @@ export async function openDocument(
 
   // We store which document id these arguments have led to (shortcuts.ts). The next page load can
   // then show the document before its client has started.
-  const finding = findAccess(host, target, password).then((found) => {
+  const lookup = findAccess(host, target, password).then((found) => {
     if (host.self.isPersistent && !isServer()) {
       const owner = { storage: host.storage, suite: host.suite, identityId: host.self.id }
       saveShortcut(owner, { ...target, password }, toBase64url(found.access.id)).catch(
@@ -75,7 +75,7 @@ export async function openDocument(
     return found
   })
 
-  return openFound(host, finding, settings)
+  return openFound(host, lookup, settings)
 }
 
 export function openJoinedRoom(room: Room, options: DocumentOptions): Promise<SharedDocument> {
@@ -91,8 +91,8 @@ export function openJoinedRoom(room: Room, options: DocumentOptions): Promise<Sh
     throw new WaypostError('closed', `the room '${name}' is closed`)
   }
 
-  const withPassword = password === undefined ? options : { ...options, password }
-  return openDocument(waypost, { room: name }, withPassword)
+  const roomOptions = password === undefined ? options : { ...options, password }
+  return openDocument(waypost, { room: name }, roomOptions)
 }
 
 /**
@@ -105,7 +105,7 @@ async function findAccess(
   password: string | undefined,
 ): Promise<FoundDocument> {
   const documents = OpenDocuments.of(host)
-  await documents.erased
+  await documents.erasures
 
   // A password yields a seed for the keys. A plain URL has no secret, but this device may have
   // stored the seed when it opened that document by its password.
@@ -156,17 +156,17 @@ async function ownAccess(documents: OpenDocuments, name: string): Promise<Docume
   // former keys, from the user directory, or from a mark that the catalogue has left.
   const hasPredecessor =
     getReplacement(host).former.length > 0 || getExtensions(host).hasPredecessor?.()
-  const [own, isSuccessor] = await Promise.all([
+  const [derived, isSuccessor] = await Promise.all([
     privateAccess(host, `name ${name}`),
     hasPredecessor || host.storage.get(SUCCESSOR + host.self.id),
   ])
 
   if (!isSuccessor) {
-    return own
+    return derived
   }
 
   const { inheritedAccess } = await loadReplacement()
-  return inheritedAccess(documents, name, own)
+  return inheritedAccess(documents, name, derived)
 }
 
 export async function listDocuments(

@@ -17,7 +17,7 @@ import { wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { CatalogueNote } from './catalogue-notes.ts'
 import { privateAccess } from './document-access.ts'
-import { inherit, isOwn } from './inheritance.ts'
+import { inherit, isOpenedByName } from './inheritance.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
 import { runSync } from './run-sync.ts'
@@ -44,7 +44,7 @@ export interface CatalogueContents {
   readonly items: Map<string, CatalogueItem>
   readonly unopened: readonly ReceivedShare[]
   /** The names of the documents that the user opens by name, by id. */
-  readonly ownNames: ReadonlyMap<string, string | undefined>
+  readonly namesById: ReadonlyMap<string, string | undefined>
   /** True once a device has copied the catalogue of the identity's predecessor into this one. */
   readonly isInherited: boolean
   /** The state of the catalogue's own sync when it was read. */
@@ -106,7 +106,7 @@ export class Catalogue {
     this.inbox = inbox
   }
 
-  /** Merges this device's records of opened documents into the catalogue. */
+  /** Merges this device's notes about opened documents into the catalogue. */
   async mergeNotes(): Promise<void> {
     const { storage } = this.#documents.host
     const { doc, device } = this.replica
@@ -115,14 +115,14 @@ export class Catalogue {
 
     for (const [key, bytes] of notes) {
       const [, id = '', day] = key.split('/')
-      const before = items.get(id)
-      const days = [...new Set([...(before?.days ?? []), Number(day)])]
+      const oldItem = items.get(id)
+      const days = [...new Set([...(oldItem?.days ?? []), Number(day)])]
         .sort((a, b) => a - b)
         .slice(-HISTORY_DAYS)
-      const item = { ...before, ...(decodeCbor(bytes)[0] as CatalogueNote), days }
+      const item = { ...oldItem, ...(decodeCbor(bytes)[0] as CatalogueNote), days }
 
       // Each attempt to open a deleted document reports the deletion again. We keep the first date.
-      const deletedAtMs = before?.isDeleted ? before.deletedAtMs : undefined
+      const deletedAtMs = oldItem?.isDeleted ? oldItem.deletedAtMs : undefined
       items.set(id, deletedAtMs === undefined ? item : { ...item, deletedAtMs })
     }
 
@@ -144,13 +144,13 @@ export class Catalogue {
     }
 
     const shares = await this.inbox.read({ isSynced: document?.synced ?? false })
-    const all = [...doc.getMap<CatalogueItem>('documents')]
+    const allItems = [...doc.getMap<CatalogueItem>('documents')]
 
     // Another device's report of a deletion is no proof. While this device has a copy, the document
     // stays listed and keeps syncing, until this device has verified the deletion and erased the
     // copy.
     const deleted = new Set<string>()
-    for (const [id, { isDeleted }] of all) {
+    for (const [id, { isDeleted }] of allItems) {
       if (isDeleted && !(await this.#documents.hasCopy(id))) {
         deleted.add(id)
       }
@@ -158,11 +158,11 @@ export class Catalogue {
 
     const isListed = (id: string, item: CatalogueItem) =>
       item.isDeleted ? !deleted.has(id) : !item.isRemoved
-    const items = new Map(all.filter(([id, item]) => isListed(id, item)))
-    const ownNames = new Map(
-      all.filter(([, item]) => isOwn(item)).map(([id, { name }]) => [id, name]),
+    const items = new Map(allItems.filter(([id, item]) => isListed(id, item)))
+    const namesById = new Map(
+      allItems.filter(([, item]) => isOpenedByName(item)).map(([id, { name }]) => [id, name]),
     )
-    const deletedItems = all.filter(([id]) => deleted.has(id))
+    const deletedItems = allItems.filter(([id]) => deleted.has(id))
     const unopened = this.#processShares(shares, items, new Map(deletedItems), document)
 
     for (const [id, item] of items) {
@@ -185,7 +185,7 @@ export class Catalogue {
         deletedItems.filter(([id, item]) => !unopened.has(id) && isRecentlyDeleted(item)),
       ),
       unopened: [...unopened.values()],
-      ownNames,
+      namesById,
       isInherited: doc.getMap('flags').has('isInherited'),
       sync,
     }
@@ -231,9 +231,10 @@ export class Catalogue {
 
       // We delete a share only when the edge has the catalogue entry that replaces it. If that
       // fails, the next sync tries again.
+      const shareId = id + atMs
       const isCatalogueSaved = catalogue?.synced && catalogue.saved === 'edge'
-      if (isCatalogueSaved && !this.#deletedShares.has(id + atMs)) {
-        this.#deletedShares.add(id + atMs)
+      if (isCatalogueSaved && !this.#deletedShares.has(shareId)) {
+        this.#deletedShares.add(shareId)
         deleteShare(this.#documents, id).catch(host.report.failure('deleting a share'))
       }
     }

@@ -5,7 +5,7 @@
 import type { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { CheckpointSchedule } from '../../protocol/documents/checkpoint-schedule.ts'
 import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
-import type { InTurn, LogConnection } from './log-connection.ts'
+import type { LogConnection, RunStep } from './log-connection.ts'
 import type { LogContent, MergedLog } from './log-content.ts'
 import type { LogSyncOptions } from './sync-types.ts'
 
@@ -15,9 +15,9 @@ interface Options extends Pick<LogSyncOptions, 'device' | 'time'> {
   readonly tasks: SerialQueue
   /** True while this client has read the whole log, and may send its content to others. */
   mayWrite(): boolean
-  failed(error: unknown, connection: LogConnection): void
+  onFailure(error: unknown, connection: LogConnection): void
   /** Called after each attempt, whatever its outcome. */
-  finished(): void
+  onFinished(): void
 }
 
 /** Ends the upload of a checkpoint that the edge no longer wants. */
@@ -25,7 +25,7 @@ class UnwantedCheckpoint extends Error {}
 
 export class CheckpointWriter {
   /** Set while a checkpoint is being written. It resolves when that ends, and never rejects. */
-  written: Promise<void> | undefined
+  upload: Promise<void> | undefined
   readonly #options: Options
   readonly #schedule = new CheckpointSchedule()
 
@@ -37,7 +37,7 @@ export class CheckpointWriter {
    * Handles the edge's request. The application's server has an *opaque* log, whose content it
    * never applies. It cannot build a checkpoint here, so the request waits for `takeRequest`.
    */
-  requested(connection: LogConnection, base: number): void {
+  handleRequest(connection: LogConnection, base: number): void {
     if (this.#options.device.isOpaque) {
       this.#schedule.defer(base)
     } else {
@@ -48,14 +48,14 @@ export class CheckpointWriter {
   /** Returns true, once per request, if the caller should build a checkpoint of an opaque log. */
   takeRequest(): boolean {
     const { device, time } = this.#options
-    return this.#schedule.takeDeferred(device.base, time.nowMs()) && this.written === undefined
+    return this.#schedule.takeDeferred(device.base, time.nowMs()) && this.upload === undefined
   }
 
   /** Starts writing a checkpoint. Without `merged`, it is built from this device's copy. */
   start(connection: LogConnection, base: number, merged?: MergedLog): void {
-    this.written ??= this.#write(connection, base, merged).finally(() => {
-      this.written = undefined
-      this.#options.finished()
+    this.upload ??= this.#write(connection, base, merged).finally(() => {
+      this.upload = undefined
+      this.#options.onFinished()
     })
   }
 
@@ -64,7 +64,7 @@ export class CheckpointWriter {
    * single frame would need an upload, and so would discard the checkpoint that we are uploading.
    */
   wouldBeDisplacedBy(edit: Uint8Array): boolean {
-    return this.written !== undefined && edit.length > CHUNK_BYTES / 2
+    return this.upload !== undefined && edit.length > CHUNK_BYTES / 2
   }
 
   /**
@@ -77,7 +77,7 @@ export class CheckpointWriter {
       return
     }
 
-    const inTurn: InTurn = (step) =>
+    const runStep: RunStep = (step) =>
       tasks.run(() => {
         const isWanted = device.base === base && device.position.seq > base
         if (!isWanted || !mayWrite()) {
@@ -88,11 +88,11 @@ export class CheckpointWriter {
       })
 
     try {
-      const result = await content.appendCheckpoint(connection, inTurn, merged)
-      this.#schedule.answered(result, time.nowMs())
+      const result = await content.appendCheckpoint(connection, runStep, merged)
+      this.#schedule.recordResult(result, time.nowMs())
     } catch (error) {
       if (!(error instanceof UnwantedCheckpoint)) {
-        this.#options.failed(error, connection)
+        this.#options.onFailure(error, connection)
       }
     }
   }

@@ -1,6 +1,6 @@
 // Runs one *round* of the background sync whenever background-sync.ts asks for it. A round uploads
 // the unsent edits of closed documents, and keeps this device's copies up to date. `planRound`
-// (protocol/documents/background-sync.ts) chooses the documents from the *catalogue*, which is the
+// (protocol/documents/background-round.ts) chooses the documents from the *catalogue*, which is the
 // user's own list of them.
 
 import * as Y from 'yjs'
@@ -43,8 +43,8 @@ export function syncClosedDocuments(
     }
 
     const { connection } = (globalThis.navigator ?? {}) as { connection?: { saveData?: boolean } }
-    const unsent = await findUnsent(documents)
-    const { ids, hasBacklog } = planRound(await describeClosed(documents, items, unsent), {
+    const unsentIds = await findUnsent(documents)
+    const { ids, hasBacklog } = planRound(await describeClosed(documents, items, unsentIds), {
       dateMs: wallClockMs(),
       isRefresh,
       savesData: connection?.saveData === true,
@@ -54,7 +54,7 @@ export function syncClosedDocuments(
     for (const id of ids) {
       documents.host.signal.throwIfAborted()
 
-      if (documents.isOpen(id) && !unsent.has(id)) {
+      if (documents.isOpen(id) && !unsentIds.has(id)) {
         continue
       }
 
@@ -67,7 +67,7 @@ export function syncClosedDocuments(
 
       // If storage has failed, further downloads could not be stored either, so we stop. No upload
       // is skipped by that, because the documents with unsent edits come first in `ids`.
-      if (result === 'storage-failed' && !unsent.has(id)) {
+      if (result === 'storage-failed' && !unsentIds.has(id)) {
         break
       }
     }
@@ -106,29 +106,29 @@ async function withRoundLock(
  */
 async function findUnsent(documents: OpenDocuments): Promise<Set<string | undefined>> {
   const pending = await documents.host.storage.list(FOLDERS.pending)
-  const unattended = pending.filter(([key]) => !documents.isSending(key))
-  return new Set(unattended.map(([key]) => key.split('/')[1]))
+  const notBeingSent = pending.filter(([key]) => !documents.isSending(key))
+  return new Set(notBeingSent.map(([key]) => key.split('/')[1]))
 }
 
 /** Collects what `planRound` needs to know about each document that it may choose. */
 async function describeClosed(
   documents: OpenDocuments,
   items: CatalogueContents['items'],
-  unsent: ReadonlySet<string | undefined>,
+  unsentIds: ReadonlySet<string | undefined>,
 ): Promise<ClosedDocument[]> {
   const { storage } = documents.host
-  const checked = new Map(await storage.list(FOLDERS.checked))
+  const checkDates = new Map(await storage.list(FOLDERS.checked))
 
   return [...items]
-    .filter(([id, { isUnopened }]) => !isUnopened && (unsent.has(id) || !documents.isOpen(id)))
+    .filter(([id, { isUnopened }]) => !isUnopened && (unsentIds.has(id) || !documents.isOpen(id)))
     .map(([id, { openedAtMs, days, isDeleted }]) => {
-      const date = checked.get(FOLDERS.checked + id)
+      const date = checkDates.get(FOLDERS.checked + id)
       return {
         id,
         openedAtMs,
         days,
         checkedAtMs: date && (decodeCbor(date)[0] as number),
-        hasUnsentEdits: unsent.has(id),
+        hasUnsentEdits: unsentIds.has(id),
         isReportedDeleted: isDeleted === true,
       }
     })
@@ -180,7 +180,7 @@ async function syncDocument(
     problem: replica.log.confirmedProblem,
   })
 
-  const limits = { timeoutMs: SYNC_TIMEOUT_MS, finishesDownload: true }
+  const limits = { timeoutMs: SYNC_TIMEOUT_MS, waitsForDownload: true }
   const { isSaved, problem } = await runSync(documents, access, replica, limits, inspect)
 
   if (replica.device.hasFailed) {
@@ -191,13 +191,13 @@ async function syncDocument(
     return 'done'
   }
 
-  const verdict = judgeFailedSync({ problem, refusal: replica.log.refusal })
-  if (verdict === 'retry') {
+  const outcome = judgeFailedSync({ problem, refusal: replica.log.refusal })
+  if (outcome === 'retry') {
     return 'failed'
   }
 
-  if (verdict === 'deleted') {
-    await documents.erased
+  if (outcome === 'deleted') {
+    await documents.erasures
     return 'done'
   }
 

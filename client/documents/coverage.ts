@@ -22,7 +22,7 @@ export class Coverage {
   readonly #ranges = new Map<number, ClockRange[]>()
 
   /** Returns undefined if the update is malformed. */
-  static of(update: Uint8Array): Coverage | undefined {
+  static fromUpdate(update: Uint8Array): Coverage | undefined {
     const decoded = decodeUpdate(update)
     if (decoded === undefined) {
       return undefined
@@ -74,8 +74,8 @@ export class Coverage {
   /** Returns true if this has every insertion and deletion that `other` has. */
   contains(other: Coverage): boolean {
     return [...other.#ranges].every(([key, ranges]) => {
-      const own = this.#ranges.get(key) ?? []
-      return ranges.every((range) => isCovered(range, own))
+      const ownRanges = this.#ranges.get(key) ?? []
+      return ranges.every((range) => isCovered(range, ownRanges))
     })
   }
 

@@ -26,7 +26,7 @@ export class DepartedPeers {
 
   add(endpoint: Endpoint): void {
     this.#endpoints.set(endpoint.connectionId, endpoint)
-    this.#dropUntrusted()
+    this.#dropUnlessOffline()
   }
 
   delete(connectionId: string): void {
@@ -35,11 +35,11 @@ export class DepartedPeers {
 
   setInterrupted(isInterrupted: boolean): void {
     this.#isInterrupted = isInterrupted
-    this.#dropUntrusted()
+    this.#dropUnlessOffline()
   }
 
   /** Stops counting departed peers as members, unless they are linked and may only be offline. */
-  #dropUntrusted(): void {
+  #dropUnlessOffline(): void {
     for (const endpoint of this.#endpoints.values()) {
       const link = getLinks(this.#host).find(endpoint)
 

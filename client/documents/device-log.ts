@@ -29,7 +29,7 @@ import type { Role } from './api.ts'
 import { Coverage } from './coverage.ts'
 import { mergeBatch, mergeDue, type PendingUpdate } from './pending-updates.ts'
 import { FOLDERS } from './storage-keys.ts'
-import { harmfulUpdates } from './updates.ts'
+import { findHarmfulUpdates } from './updates.ts'
 
 export interface LogRow extends LogPosition {
   /** The log's digest before this entry. Undefined for a checkpoint. */
@@ -88,8 +88,8 @@ export class DeviceLog {
   readonly #commitSoon = oncePerMicrotask(() => void this.commit())
   #coverage: Coverage | undefined
   readonly #commits = new SerialQueue()
-  /** How many pending updates this tab has added. It numbers their keys. */
-  #addedCount = 0
+  /** The number in the storage key of the next pending update that this tab adds. */
+  #nextPendingNumber = 0
   #isFrozen = false
 
   constructor(options: DeviceLogOptions) {
@@ -138,7 +138,7 @@ export class DeviceLog {
     }
 
     this.#coverage ??= this.rows.reduce(
-      (all, { update }) => all.add(Coverage.of(update)),
+      (all, { update }) => all.add(Coverage.fromUpdate(update)),
       new Coverage(),
     )
 
@@ -230,21 +230,21 @@ export class DeviceLog {
       return
     }
 
-    const coverage = Coverage.of(update)
+    const coverage = Coverage.fromUpdate(update)
     if (coverage === undefined || this.coverage.contains(coverage)) {
       return
     }
 
     this.#storePending({ update, coverage, dueAtMs, sharedAtMs, isOwn: dueAtMs === IN_NEXT_ENTRY })
 
-    if (this.#addedCount % MERGE_AT_ROWS === 0) {
+    if (this.#nextPendingNumber % MERGE_AT_ROWS === 0) {
       this.#mergePending()
     }
   }
 
   /** Returns the next update to append, as `mergeDue` describes. */
-  nextEdit(dueByMs: number, difference?: Uint8Array): Uint8Array | undefined {
-    return mergeDue(this.pending.values(), dueByMs, difference)
+  nextEdit(dueByMs: number, unloggedContent?: Uint8Array): Uint8Array | undefined {
+    return mergeDue(this.pending.values(), dueByMs, unloggedContent)
   }
 
   // ---- changing the log -------------------------------------------------------------------------
@@ -253,7 +253,7 @@ export class DeviceLog {
   extend(rows: readonly LogRow[]): void {
     for (const row of rows) {
       this.rows.push(row)
-      this.#coverage?.add(Coverage.of(row.update))
+      this.#coverage?.add(Coverage.fromUpdate(row.update))
       this.#saveRow(row)
     }
 
@@ -270,15 +270,15 @@ export class DeviceLog {
    */
   restart(checkpoint?: LogRow, { keepsLaterRows = false } = {}): void {
     const isRetained = ({ seq }: LogRow) => keepsLaterRows && seq > (checkpoint?.seq ?? 0)
-    const old = this.rows
-    const retained = old.filter(isRetained)
+    const oldRows = this.rows
+    const retained = oldRows.filter(isRetained)
     this.rows = checkpoint ? [checkpoint, ...retained] : retained
     this.#coverage = undefined
 
     // `#deleteRows` makes pending whatever the new log lacks, so the growth in pending bytes is the
     // amount that the checkpoint has left out.
     const bytesBefore = this.#pendingBytes
-    this.#deleteRows(old.filter((row) => !isRetained(row)))
+    this.#deleteRows(oldRows.filter((row) => !isRetained(row)))
     const omittedBytes = this.#pendingBytes - bytesBefore
 
     if (checkpoint) {
@@ -301,7 +301,7 @@ export class DeviceLog {
       return
     }
 
-    const harmful = harmfulUpdates(
+    const harmful = findHarmfulUpdates(
       [...this.rows, ...this.pending.values()].map(({ update }) => update),
     )
 
@@ -398,8 +398,8 @@ export class DeviceLog {
   }
 
   #rowKey({ seq, digest, previous }: LogRow): string {
-    const mark = previous ? '' : 'checkpoint '
-    return `${FOLDERS.log}${this.#options.name}/${seq}/${mark}${toBase64url(digest)}`
+    const kindPrefix = previous ? '' : 'checkpoint '
+    return `${FOLDERS.log}${this.#options.name}/${seq}/${kindPrefix}${toBase64url(digest)}`
   }
 
   /** Deletes rows. Any of their content that is missing from the log becomes pending. */
@@ -411,7 +411,7 @@ export class DeviceLog {
   }
 
   #restorePending([key, update]: StorageEntry): void {
-    const coverage = Coverage.of(update)
+    const coverage = Coverage.fromUpdate(update)
     if (coverage === undefined || this.coverage.contains(coverage)) {
       this.#bufferChange(key, undefined)
     } else {
@@ -427,8 +427,8 @@ export class DeviceLog {
 
   #storePending(pending: PendingUpdate): void {
     const { name, tab } = this.#options
-    const key = `${FOLDERS.pending}${name}/${tab}/${this.#addedCount}`
-    this.#addedCount++
+    const key = `${FOLDERS.pending}${name}/${tab}/${this.#nextPendingNumber}`
+    this.#nextPendingNumber++
 
     this.pending.set(key, pending)
     this.#bufferChange(key, pending.update)
@@ -450,7 +450,7 @@ export class DeviceLog {
 
     const parts = [...small.values()]
     const update = mergeBatch(parts)
-    const coverage = update && Coverage.of(update)
+    const coverage = update && Coverage.fromUpdate(update)
     if (update === undefined || coverage === undefined) {
       return
     }

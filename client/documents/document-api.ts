@@ -72,7 +72,7 @@ export function createDocumentApi(source: DocumentSource, handle: DocumentHandle
       return presence.self
     },
     get presence() {
-      return presence.own
+      return presence.ownPresence
     },
     updatePresence(changes) {
       handle.signal.throwIfAborted()
@@ -154,7 +154,7 @@ function createUnguardedCalls(
       whenOpen('delete', options, async ({ document, documents }) => {
         handle.signal.throwIfAborted()
         await document.delete(options)
-        await documents.erased
+        await documents.erasures
       }),
     discardUnsent: () =>
       whenOpen('discardUnsent', {}, ({ document, documents }) => documents.discardUnsent(document)),
@@ -165,4 +165,4 @@ function createUnguardedCalls(
  * Maps each ordinary handle to the document behind it. early-handle.ts uses this to send its calls
  * to that document, once the client has opened it.
  */
-export const documentsOfHandles = new WeakMap<DocumentApi, ClientDocument>()
+export const documentsByHandle = new WeakMap<DocumentApi, ClientDocument>()

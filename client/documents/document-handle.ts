@@ -15,7 +15,7 @@ import {
   createDocumentApi,
   type DocumentApi,
   type DocumentSource,
-  documentsOfHandles,
+  documentsByHandle,
 } from './document-api.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
@@ -136,7 +136,7 @@ export function createHandleApi(
   }
 
   const api = createDocumentApi(source, handle)
-  documentsOfHandles.set(api, opened)
+  documentsByHandle.set(api, opened)
   handle.own(document.on('status', () => handle.listeners.emit('status', api as SharedDocument)))
   handle.own(document.on('members', (members) => handle.listeners.emit('members', members)))
 

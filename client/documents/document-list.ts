@@ -68,7 +68,7 @@ export async function watchCatalogue(
   const catalogue = await Catalogue.load(documents)
   const document = await documents.connect(catalogue.access, catalogue.replica, { signal })
 
-  const updates = new SerialQueue()
+  const queue = new SerialQueue()
   let isQueued = false
   let lastReported = ''
   let list: ListedDocument[] = []
@@ -99,25 +99,25 @@ export async function watchCatalogue(
   }
 
   // Changes that arrive while an update is waiting share that update.
-  const changed = () => {
+  const queueUpdate = () => {
     if (!isQueued) {
-      updates.run(update).catch(reportUncaught)
+      queue.run(update).catch(reportUncaught)
     }
 
     isQueued = true
   }
 
-  catalogue.inbox.onChange = changed
-  document.doc.on('update', changed)
-  document.on('status', changed)
-  documents.notes.listeners.add(changed)
-  changed()
+  catalogue.inbox.onChange = queueUpdate
+  document.doc.on('update', queueUpdate)
+  document.on('status', queueUpdate)
+  documents.notes.listeners.add(queueUpdate)
+  queueUpdate()
 
   if (!signal.aborted) {
     await new Promise((resolve) => signal.addEventListener('abort', resolve))
   }
 
-  documents.notes.listeners.delete(changed)
+  documents.notes.listeners.delete(queueUpdate)
   await document.close()
 }
 

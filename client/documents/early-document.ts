@@ -3,7 +3,7 @@
 // shows it to the application.
 //
 // It stores the user's edits until the client is ready to take over its Y.Doc, its stored log and
-// its presence. The client calls `hold`, `moveTo` and `handOver`, in that order. If the client is
+// its presence. The client calls `keepOpen`, `moveTo` and `handOver`, in that order. If it is
 // refused or the user signs out first, `end` is called instead.
 //
 // Nothing is verified here, because the device stores only what it has verified.
@@ -75,10 +75,10 @@ export class EarlyDocument {
   readonly #storage: EarlyStorage
   /** Tells us when another tab discards the document's unsent edits. */
   readonly #discardChannel: BroadcastChannel | undefined
-  #holderCount = 0
+  #referenceCount = 0
   /** The client's document that adopts this one. */
-  #document: Shared<DocumentEvents> | undefined
-  /** A handle of our own on that document, which keeps it open (see `hold`). */
+  #clientDocument: Shared<DocumentEvents> | undefined
+  /** A handle of our own on that document, which keeps it open (see `keepOpen`). */
   #placeholder: OpenHandle<DocumentEvents> | undefined
   #error: WaypostError | undefined
 
@@ -91,7 +91,7 @@ export class EarlyDocument {
     this.#storage = storage
 
     doc.on('update', this.#storeEdit)
-    device.onCommit = () => this.#changed()
+    device.onCommit = () => this.#updateStatus()
     void storage.ended.then((error) => this.end(error))
     this.#discardChannel = openDiscardChannel(storage.network, storage.identityId, id)
     this.#discardChannel?.addEventListener('message', () => this.#discard())
@@ -119,29 +119,29 @@ export class EarlyDocument {
 
   /** Set if the client's document, which has adopted this one, has closed by itself. */
   get closedError(): WaypostError | undefined {
-    return this.#document?.state === 'closed' ? this.#document.error : undefined
+    return this.#clientDocument?.state === 'closed' ? this.#clientDocument.error : undefined
   }
 
   /** True if this has been handed over to a document that stores no more edits. */
   get isAbandoned(): boolean {
-    return this.state === 'handed-over' && this.#document?.released !== undefined
+    return this.state === 'handed-over' && this.#clientDocument?.released !== undefined
   }
 
-  /** Registers a holder (a handle, or a replica that is loading), which must call `release()`. */
+  /** Adds a reference, for a handle or a replica that is loading. Call `release()` to drop it. */
   retain(): this {
-    this.#holderCount++
+    this.#referenceCount++
     return this
   }
 
-  /** Unregisters a holder. Rejects if it was the last one, and an edit exists only in memory. */
+  /** Drops a reference. Rejects if it was the last one, and an edit exists only in memory. */
   async release(): Promise<void> {
-    this.#holderCount--
+    this.#referenceCount--
 
-    if (this.#holderCount > 0) {
+    if (this.#referenceCount > 0) {
       return this.device.commit()
     }
 
-    // This was the last holder. After a handover, the client's document looks after the edits.
+    // This was the last one. After a handover, the client's document looks after the edits.
     if (this.state === 'handed-over') {
       return this.#placeholder?.close()
     }
@@ -161,8 +161,8 @@ export class EarlyDocument {
    * early handles attach to that document only later. Without the placeholder, another caller could
    * open and close it in between, which would shut it down while they are still in use.
    */
-  hold(document: Shared<DocumentEvents>): void {
-    this.#document = document
+  keepOpen(document: Shared<DocumentEvents>): void {
+    this.#clientDocument = document
     this.#placeholder = new OpenHandle(document)
   }
 
@@ -209,7 +209,7 @@ export class EarlyDocument {
       this.device.addPending(update, IN_NEXT_ENTRY)
     }
 
-    this.#changed()
+    this.#updateStatus()
   }
 
   #discard(): void {
@@ -218,7 +218,7 @@ export class EarlyDocument {
     void this.end(problemError('discarded'))
   }
 
-  #changed(): void {
+  #updateStatus(): void {
     const problem = this.#problem
     if (this.state === 'open' && problem !== this.#error?.code) {
       this.#error = problem && problemError(problem)

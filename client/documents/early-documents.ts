@@ -18,13 +18,13 @@ import { readShortcut, type Shortcut } from './shortcuts.ts'
 interface EarlyDocuments {
   readonly byId: Map<string, EarlyDocument>
   /** The documents that the client has begun to open. It is too late to open them early. */
-  readonly claimed: Set<string>
+  readonly claimedIds: Set<string>
 }
 
 const earlyDocumentsByClient = new WeakMap<Waypost, EarlyDocuments>()
 
 const getEarlyDocuments = oncePer((connecting: Promise<Waypost>) => {
-  const documents: EarlyDocuments = { byId: new Map(), claimed: new Set() }
+  const documents: EarlyDocuments = { byId: new Map(), claimedIds: new Set() }
   // A failure to connect is ignored here, because the callers of `openDocument()` get that error.
   connecting.then((waypost) => earlyDocumentsByClient.set(waypost, documents)).catch(() => {})
   return documents
@@ -38,7 +38,7 @@ const getEarlyDocuments = oncePer((connecting: Promise<Waypost>) => {
 export function claimEarlyDocument(waypost: Waypost, id: string): EarlyDocument | undefined {
   const documents = earlyDocumentsByClient.get(waypost)
   const early = documents?.byId.get(id)
-  documents?.claimed.add(id)
+  documents?.claimedIds.add(id)
 
   return early?.state === 'open' && early.identityId === waypost.id ? early.retain() : undefined
 }
@@ -48,7 +48,7 @@ export async function openEarlyDocument(
   connecting: Promise<Waypost>,
   shortcut: Shortcut,
 ): Promise<EarlyDocument | undefined> {
-  const { byId, claimed } = getEarlyDocuments(connecting)
+  const { byId, claimedIds } = getEarlyDocuments(connecting)
   const opening = openEarlyStorage(connecting, 'documents')
 
   // A failure can be ignored here, because the client reads the same entries, and then repairs the
@@ -60,16 +60,16 @@ export async function openEarlyDocument(
 
   const content = await readIfAllowed(opening, reading)
   const storage = await opening
-  if (storage === undefined || content === undefined || claimed.has(content.id)) {
+  if (storage === undefined || content === undefined || claimedIds.has(content.id)) {
     void storage?.close()
     return undefined
   }
 
   // Another call has opened this document early too, so both use the same one.
-  const shared = byId.get(content.id)
-  if (shared !== undefined) {
+  const existing = byId.get(content.id)
+  if (existing !== undefined) {
     void storage.close()
-    return shared.retain()
+    return existing.retain()
   }
 
   const early = new EarlyDocument(storage, content)
@@ -104,13 +104,13 @@ async function readIfAllowed(
  */
 async function mayShow(storage: EarlyStorage, { id }: StoredContent): Promise<boolean> {
   let isDiscarded = false
-  const discards = openDiscardChannel(storage.network, storage.identityId, id)
-  discards?.addEventListener('message', () => {
+  const discardChannel = openDiscardChannel(storage.network, storage.identityId, id)
+  discardChannel?.addEventListener('message', () => {
     isDiscarded = true
   })
 
   const isAllowed = await storage.isAllowed
-  discards?.close()
+  discardChannel?.close()
   return isAllowed && !isDiscarded
 }
 

@@ -15,7 +15,7 @@ import {
   createDocumentApi,
   DOCUMENT_EVENTS,
   type DocumentSource,
-  documentsOfHandles,
+  documentsByHandle,
 } from './document-api.ts'
 import { formatUrl, parseId } from './document-url.ts'
 import type { EarlyDocument } from './early-document.ts'
@@ -35,17 +35,18 @@ export async function openWhileConnecting(
 
   // A Y.Doc that the application supplies may already have content and observers, which an early
   // document cannot handle. Such a call waits for the client.
-  const { result: early, rest } = await waitWithin('openDocument', options, async (ended) => {
-    const found = options.doc
+  const openStoredCopy = async (stepSignal: AbortSignal) => {
+    const opened = options.doc
       ? undefined
       : await openEarlyDocument(connecting, { ...target, password })
 
-    if (ended.aborted) {
-      await found?.release()
+    if (stepSignal.aborted) {
+      await opened?.release()
     }
 
-    return found
-  })
+    return opened
+  }
+  const { result: early, remaining } = await waitWithin('openDocument', options, openStoredCopy)
 
   const start = () => Promise.all([connecting, loadCalls()])
   if (early !== undefined) {
@@ -66,9 +67,9 @@ export async function openWhileConnecting(
   }
 
   // This device has nothing to show, so we wait for the client, within the time that is left.
-  const started = await waitWithin('openDocument', rest, start)
+  const started = await waitWithin('openDocument', remaining, start)
   const [waypost, calls] = started.result
-  return calls.openDocument(waypost, document, started.rest)
+  return calls.openDocument(waypost, document, started.remaining)
 }
 
 function otherDocumentError(): WaypostError {
@@ -95,7 +96,7 @@ class EarlyHandle implements DocumentSource {
   #clientHandle: SharedDocument | undefined
   /** True if the Y.Doc was edited after it had stopped being saved. */
   #hasLateEdit = false
-  #reportedStatus: string
+  #reportedFingerprint: string
 
   constructor(
     early: EarlyDocument,
@@ -109,7 +110,7 @@ class EarlyHandle implements DocumentSource {
     this.presence = early.presence
     this.api = this.#handle.expose(createDocumentApi(this, this.#handle))
 
-    this.#reportedStatus = this.#status
+    this.#reportedFingerprint = this.#statusFingerprint
     this.#stopWatchingEarly = early.events.add('change', () => this.#showEarlyState())
     this.#showEarlyState()
     early.doc.once('destroy', () => this.#end())
@@ -139,7 +140,7 @@ class EarlyHandle implements DocumentSource {
       throw this.#early.closedError ?? otherDocumentError()
     }
 
-    const opened = documentsOfHandles.get(document) as ClientDocument
+    const opened = documentsByHandle.get(document) as ClientDocument
     this.opened = opened
     this.#clientHandle = document
     this.#stopWatchingEarly()
@@ -197,14 +198,14 @@ class EarlyHandle implements DocumentSource {
   }
 
   /** A string that changes whenever a `status` event is due. */
-  get #status(): string {
+  get #statusFingerprint(): string {
     const { role, saved, error } = this.api
     return `${role} ${saved} ${error?.code}`
   }
 
   #reportStatus(): void {
-    if (this.#status !== this.#reportedStatus) {
-      this.#reportedStatus = this.#status
+    if (this.#statusFingerprint !== this.#reportedFingerprint) {
+      this.#reportedFingerprint = this.#statusFingerprint
       this.#shared.emit('status', this.api)
     }
   }

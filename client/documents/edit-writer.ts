@@ -14,7 +14,7 @@ import type { LogSyncOptions } from './sync-types.ts'
 interface Options
   extends Pick<
     LogSyncOptions,
-    'membership' | 'device' | 'appends' | 'time' | 'schema' | 'difference'
+    'membership' | 'device' | 'appends' | 'time' | 'schema' | 'findUnloggedContent'
   > {
   readonly state: SyncState
   readonly content: LogContent
@@ -48,7 +48,9 @@ export class EditWriter {
   isSyncWaiting(connection: LogConnection): boolean {
     const { state, syncCalls } = this.#options
     return (
-      connection.hasReadToResult && state.writeProblem === undefined && syncCalls.isWaitingForEdits
+      connection.hasReadEarlierPages &&
+      state.writeProblem === undefined &&
+      syncCalls.isWaitingForEdits
     )
   }
 
@@ -61,7 +63,7 @@ export class EditWriter {
 
     appends.fillEntry(time.nowMs(), { isUrgent })
 
-    const edit = device.nextEdit(IN_NEXT_ENTRY, this.#options.difference())
+    const edit = device.nextEdit(IN_NEXT_ENTRY, this.#options.findUnloggedContent())
     if (edit === undefined) {
       return
     }
@@ -77,8 +79,8 @@ export class EditWriter {
     const result = membership.mustRotate
       ? this.#options.rosterWriter.rotationResult
       : await content.append(connection, edit, schema)
-    state.editsAnswered(result)
-    appends.appended(time.nowMs(), { isRefused: state.writeProblem !== undefined })
+    state.recordAppendResult(result)
+    appends.recordAppend(time.nowMs(), { isRefused: state.writeProblem !== undefined })
 
     for (const call of earlierCalls) {
       call.isAnswered ||= result === 'ok'

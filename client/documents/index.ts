@@ -106,12 +106,12 @@ export async function openDocument(
 
   if (isRoom(source)) {
     const roomOptions = (documentOrOptions ?? {}) as DocumentOptions
-    const { result: calls, rest } = await waitWithin('openDocument', roomOptions, loadCalls)
-    return calls.openJoinedRoom(source, rest)
+    const { result: calls, remaining } = await waitWithin('openDocument', roomOptions, loadCalls)
+    return calls.openJoinedRoom(source, remaining)
   }
 
-  const { result: calls, rest } = await waitWithin('openDocument', options, loadCalls)
-  return calls.openDocument(source as Waypost, documentOrOptions, rest)
+  const { result: calls, remaining } = await waitWithin('openDocument', options, loadCalls)
+  return calls.openDocument(source as Waypost, documentOrOptions, remaining)
 }
 
 function isRoom(source: Waypost | Pick<Room, 'name' | 'state'>): source is Room {
@@ -132,8 +132,8 @@ export async function listDocuments(
   waypost: Waypost,
   options: ListOptions = {},
 ): Promise<ListedDocument[]> {
-  const { result: calls, rest } = await waitWithin('listDocuments', options, loadCalls)
-  return calls.listDocuments(waypost, rest)
+  const { result: calls, remaining } = await waitWithin('listDocuments', options, loadCalls)
+  return calls.listDocuments(waypost, remaining)
 }
 
 /**
@@ -181,8 +181,8 @@ export async function dismissDocument(
   url: string,
   options: CallOptions = {},
 ): Promise<void> {
-  const { result: calls, rest } = await waitWithin('dismissDocument', options, loadCalls)
-  return calls.dismissDocument(waypost, url, rest)
+  const { result: calls, remaining } = await waitWithin('dismissDocument', options, loadCalls)
+  return calls.dismissDocument(waypost, url, remaining)
 }
 
 /**
@@ -200,8 +200,8 @@ export async function undeleteDocument(
   nameOrUrl: string,
   options: CallOptions = {},
 ): Promise<void> {
-  const { result: calls, rest } = await waitWithin('undeleteDocument', options, loadCalls)
-  return calls.undeleteDocument(waypost, nameOrUrl, rest)
+  const { result: calls, remaining } = await waitWithin('undeleteDocument', options, loadCalls)
+  return calls.undeleteDocument(waypost, nameOrUrl, remaining)
 }
 
 /**
@@ -221,6 +221,6 @@ export async function openMailHistory<Content = unknown, Name extends ChannelNam
   name: NameArgument<Name>,
   options: MailHistoryOptions<DeclaredMessage<Name, Content>> = {},
 ): Promise<MailHistory<DeclaredMessage<Name, Content>>> {
-  const { result: calls, rest } = await waitWithin('openMailHistory', options, loadCalls)
-  return calls.openMailHistory(waypost, name, rest)
+  const { result: calls, remaining } = await waitWithin('openMailHistory', options, loadCalls)
+  return calls.openMailHistory(waypost, name, remaining)
 }

@@ -40,10 +40,10 @@ export async function inherit(documents: OpenDocuments, { doc, device }: Replica
   for (const identity of getReplacement(host).former) {
     const id = await documentId(host.suite.hash, identity.bytes, CATALOGUE_SALT)
     const self = await deriveMemberKeys(host, id, identity)
-    const old = await documents.load({ id, self }, { doc: new Y.Doc(), schema: 0 })
-    await old.close()
+    const oldReplica = await documents.load({ id, self }, { doc: new Y.Doc(), schema: 0 })
+    await oldReplica.close()
 
-    copyCatalogue(old.doc, doc)
+    copyCatalogue(oldReplica.doc, doc)
   }
 
   doc.getMap('flags').set('isInherited', true)
@@ -59,7 +59,7 @@ export async function inherit(documents: OpenDocuments, { doc, device }: Replica
 function copyCatalogue(old: Y.Doc, current: Y.Doc): void {
   const items = current.getMap<Partial<CatalogueNote>>('documents')
   const origins = current.getMap('origins')
-  const usedNames = new Set([...items.values()].filter(isOwn).map(({ name }) => name))
+  const usedNames = new Set([...items.values()].filter(isOpenedByName).map(({ name }) => name))
 
   for (const [id, origin] of old.getMap('origins')) {
     if (!origins.has(id)) {
@@ -75,7 +75,7 @@ function copyCatalogue(old: Y.Doc, current: Y.Doc): void {
     // If the name already leads to another document, this one is still listed under it, but opens
     // only by its URL.
     const { name, ...nameless } = item
-    const isNameTaken = isOwn(item) && usedNames.has(name)
+    const isNameTaken = isOpenedByName(item) && usedNames.has(name)
     if (isNameTaken) {
       origins.set(id, { name })
     }
@@ -86,7 +86,13 @@ function copyCatalogue(old: Y.Doc, current: Y.Doc): void {
 }
 
 /** True for a document that the user opens by its name alone. */
-export function isOwn({ name, seed, room, sharedBy, isRemoved }: Partial<CatalogueNote>): boolean {
+export function isOpenedByName({
+  name,
+  seed,
+  room,
+  sharedBy,
+  isRemoved,
+}: Partial<CatalogueNote>): boolean {
   const isShared = seed !== undefined || room !== undefined || sharedBy !== undefined
   return name !== undefined && !isShared && !isRemoved
 }

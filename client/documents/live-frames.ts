@@ -20,7 +20,7 @@ import type { DeviceLog } from './device-log.ts'
 import type { LogSync } from './log-sync.ts'
 import type { Membership } from './membership.ts'
 import type { PeerSync } from './peer-sync.ts'
-import type { OwnState, PresenceSync } from './presence-sync.ts'
+import type { OutgoingState, PresenceSync } from './presence-sync.ts'
 import { throttle } from './throttle.ts'
 import { mergeInHalves } from './updates.ts'
 
@@ -28,24 +28,24 @@ import { mergeInHalves } from './updates.ts'
  * The average interval at which some client of a document asks the edge to *sweep*, which means
  * closing dead sockets (see `#sweepLater`).
  */
-const DOCUMENT_SWEEP_MS = 15_000
+const SWEEP_INTERVAL_MS = 15_000
 
 interface Options {
   readonly time: Time
   readonly membership: Membership
   readonly device: DeviceLog
-  /** It keeps the number of other clients that are connected. */
+  /** We keep its `otherClientCount` up to date. */
   readonly appends: AppendSchedule
   readonly log: Pick<LogSync, 'send' | 'maySend' | 'idle'>
   readonly presenceSync: PresenceSync
   readonly peers: Pick<PeerSync, 'setOffline'>
   random(): number
-  dropped(reason: string): void
+  onDropped(reason: string): void
   /** Runs the tasks that encrypt and send, one at a time. */
   enqueueOutgoing(task: () => Promise<void>): void
   applyEdit(update: Uint8Array): void
   isClosing(): boolean
-  changed(): void
+  onChange(): void
 }
 
 export class LiveFrames {
@@ -77,8 +77,8 @@ export class LiveFrames {
     this.#sendEditsSoon()
   }
 
-  sendPresence(own: OwnState): void {
-    this.#send('presence', async (keys) => keys.seal(presenceUse(own.senderId), own.state))
+  sendPresence({ senderId, state }: OutgoingState): void {
+    this.#send('presence', async (keys) => keys.seal(presenceUse(senderId), state))
   }
 
   #sendEdits(updates: Uint8Array[]): void {
@@ -93,7 +93,7 @@ export class LiveFrames {
     kind: 'edit' | 'presence',
     seal: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
   ): void {
-    if (this.#appends.others === 0) {
+    if (this.#appends.otherClientCount === 0) {
       return
     }
 
@@ -115,22 +115,22 @@ export class LiveFrames {
 
     switch (kind) {
       case 'joined':
-        return this.#clientJoined(number, payload)
+        return this.#handleJoin(number, payload)
       case 'left':
-        return this.#clientLeft(number)
+        return this.#handleLeave(number)
       case 'edit':
         return this.#receiveEdit(payload)
       case 'presence':
         return this.#receivePresence(number, payload)
       default:
-        return this.#options.dropped('malformed')
+        return this.#options.onDropped('malformed')
     }
   }
 
   async #receiveEdit(sealed: Uint8Array): Promise<void> {
     const update = await this.#decrypt((keys) => keys.openLive(sealed))
     if (update === undefined) {
-      this.#options.dropped('malformed')
+      this.#options.onDropped('malformed')
     } else {
       this.#options.applyEdit(update)
     }
@@ -138,19 +138,19 @@ export class LiveFrames {
 
   async #receivePresence(address: number, payload: Uint8Array): Promise<void> {
     const relayed = decode(RELAYED_PRESENCE, payload)
-    const introduced = parseSender(relayed.sender)
-    if (introduced !== undefined) {
-      this.#options.presenceSync.introduced(address, introduced)
+    const newSender = parseSender(relayed.sender)
+    if (newSender !== undefined) {
+      this.#options.presenceSync.setSender(address, newSender)
     }
 
     const sender = this.#options.presenceSync.senderAt(address)
     if (sender === undefined) {
-      return this.#options.dropped('malformed')
+      return this.#options.onDropped('malformed')
     }
 
     const state = await this.#decrypt((keys) => keys.open(presenceUse(sender.id), relayed.sealed))
     if (state === undefined) {
-      this.#options.dropped('malformed')
+      this.#options.onDropped('malformed')
     } else if (!this.#options.isClosing()) {
       this.#options.presenceSync.receive(address, sender, state)
     }
@@ -169,17 +169,17 @@ export class LiveFrames {
 
   // ---- who is connected -------------------------------------------------------------------------
 
-  #clientLeft(address: number): void {
-    this.#appends.others = Math.max(0, this.#appends.others - 1)
-    this.#options.presenceSync.routeClosed(address)
+  #handleLeave(address: number): void {
+    this.#appends.otherClientCount = Math.max(0, this.#appends.otherClientCount - 1)
+    this.#options.presenceSync.closeRoute(address)
   }
 
-  async #clientJoined(others: number, payload: Uint8Array): Promise<void> {
+  async #handleJoin(otherClientCount: number, payload: Uint8Array): Promise<void> {
     if (this.#options.membership.keys === undefined) {
       await this.#options.log.idle
     }
 
-    this.#appends.others = others
+    this.#appends.otherClientCount = otherClientCount
     this.#options.peers.setOffline(false)
 
     // All clients get a `joined` frame when one connects. Only the newcomer's has a payload, which
@@ -188,26 +188,24 @@ export class LiveFrames {
     if (self === undefined) {
       this.#options.presenceSync.announce()
     } else {
-      this.#options.presenceSync.welcomed(self)
+      this.#options.presenceSync.identifySelf(self)
     }
 
     // Send the joining client the edits that are not in the log yet, because later live edits
     // depend on them.
-    const pending =
-      this.#options.device.pending.size > 0
-        ? this.#options.device.nextEdit(Number.POSITIVE_INFINITY)
-        : undefined
+    const { device } = this.#options
+    const pending = device.pending.size > 0 ? device.nextEdit(Number.POSITIVE_INFINITY) : undefined
     if (pending !== undefined) {
       this.#sendEdits([pending])
     }
 
     this.#sweepLater()
-    this.#options.changed()
+    this.#options.onChange()
   }
 
-  edgeLost(): void {
-    this.#appends.others = 0
-    this.#options.presenceSync.edgeLost()
+  handleEdgeLoss(): void {
+    this.#appends.otherClientCount = 0
+    this.#options.presenceSync.closeEdgeRoutes()
     this.#options.peers.setOffline(true)
   }
 
@@ -219,12 +217,12 @@ export class LiveFrames {
     const { time, random } = this.#options
     this.#sweepAlarm?.cancel()
 
-    if (this.#appends.others === 0 || this.#isClosed) {
+    if (this.#appends.otherClientCount === 0 || this.#isClosed) {
       return
     }
 
     // Every client does this, so the delay grows with their number to keep the total rate constant.
-    const delayMs = DOCUMENT_SWEEP_MS * this.#appends.others * (0.5 + random())
+    const delayMs = SWEEP_INTERVAL_MS * this.#appends.otherClientCount * (0.5 + random())
     this.#sweepAlarm = time.setAlarm(time.nowMs() + delayMs, () => {
       this.#options.log.send(documentFrame('sweep'))
       this.#sweepLater()

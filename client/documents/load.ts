@@ -14,12 +14,15 @@ export function preloadCalls(): void {
   setTimeout(() => loadCalls().catch(() => {}), PRELOAD_DELAY_MS)
 }
 
-/** Runs one step of a call within its limits. `rest` has its options, with the time left. */
+/**
+ * Runs one step of a call within its limits. `remaining` holds the call's options, with the
+ * time that the step took deducted from `timeoutMs`.
+ */
 export async function waitWithin<Result, Options extends CallOptions>(
   what: string,
   options: Options,
   work: (ended: AbortSignal) => Promise<Result>,
-): Promise<{ result: Result; rest: Options }> {
+): Promise<{ result: Result; remaining: Options }> {
   const { timeoutMs, signal } = options ?? {}
   const startedAtMs = nowMs()
   const limits = { timeoutMs: timeoutMs ?? Infinity, signal, closed: new AbortController().signal }
@@ -28,7 +31,9 @@ export async function waitWithin<Result, Options extends CallOptions>(
   // The call itself refuses a timeout that is not valid.
   const spentMs = Math.floor(nowMs() - startedAtMs)
   const hasTimeout = typeof timeoutMs === 'number' && timeoutMs > 0
-  const rest = hasTimeout ? { ...options, timeoutMs: Math.max(1, timeoutMs - spentMs) } : options
+  const remaining = hasTimeout
+    ? { ...options, timeoutMs: Math.max(1, timeoutMs - spentMs) }
+    : options
 
-  return { result, rest }
+  return { result, remaining }
 }

@@ -27,7 +27,8 @@ import type { RosterWriter } from './roster-writer.ts'
 import { deniedKeyRefusal, replacedRefusal } from './sync-errors.ts'
 import type { LogSyncOptions } from './sync-types.ts'
 
-interface Options extends Pick<LogSyncOptions, 'membership' | 'device' | 'lost' | 'changed'> {
+interface Options
+  extends Pick<LogSyncOptions, 'membership' | 'device' | 'onEdgeLost' | 'onChange'> {
   readonly state: SyncState
   readonly rosterWriter: RosterWriter
   /** Ends the connection. */
@@ -46,16 +47,16 @@ export class LogAdmission {
     return this.#machine.usesInvitation
   }
 
-  connecting(): void {
-    this.#machine.connecting()
+  startConnection(): void {
+    this.#machine.startConnection()
   }
 
-  admitted(): void {
-    this.#machine.admitted()
+  recordAdmission(): void {
+    this.#machine.recordAdmission()
   }
 
   /** Builds the frame that requests the roster from this version on, and the edits that we lack. */
-  readFrame(version = this.#options.membership.roster.version): Uint8Array {
+  buildReadFrame(version = this.#options.membership.roster.version): Uint8Array {
     const { membership, device } = this.#options
     const { accessKey } = this.#machine.chooseKey(membership)
 
@@ -63,18 +64,18 @@ export class LogAdmission {
   }
 
   /** Handles the edge's `denied` frame, by trying the next key if there is one. */
-  async denied(connection: LogConnection, frame: DocumentFrame): Promise<void> {
+  async handleDenial(connection: LogConnection, frame: DocumentFrame): Promise<void> {
     const { membership, state, rosterWriter, interrupt } = this.#options
     const edgeVersion = frame.number
     const denial = DENIALS[frame.payload[0] ?? 0]
-    state.fellBehind()
+    state.markBehind()
 
     if (membership.group !== undefined) {
       return this.renewGroup(connection, membership.group, { edgeVersion, denial })
     }
 
     const versions = { edge: edgeVersion, own: membership.roster.version }
-    const next = this.#machine.denied(denial, versions, membership)
+    const next = this.#machine.handleDenial(denial, versions, membership)
 
     switch (next) {
       case 'removed':
@@ -93,7 +94,7 @@ export class LogAdmission {
         break
     }
 
-    connection.send(this.readFrame())
+    connection.send(this.buildReadFrame())
   }
 
   /** Uses the invitation with which we have read the roster, and then reads as a member. */
@@ -104,7 +105,7 @@ export class LogAdmission {
     const entry = await membership.changes.join()
     const result = entry && (await connection.append(entry))
 
-    const next = this.#machine.joinAnswered(result)
+    const next = this.#machine.handleJoinResult(result)
     if (next === 'quota') {
       throw new SyncFailure('quota')
     }
@@ -113,7 +114,7 @@ export class LogAdmission {
       membership.invitation = undefined
     }
 
-    connection.send(this.readFrame())
+    connection.send(this.buildReadFrame())
   }
 
   /**
@@ -136,18 +137,18 @@ export class LogAdmission {
    * place, so that the new identity can undelete the document later. Then we undelete it if that
    * was requested, and otherwise stop syncing.
    */
-  async deleted(connection: LogConnection, edgeVersion: number): Promise<void> {
+  async handleDeletion(connection: LogConnection, edgeVersion: number): Promise<void> {
     const { membership, interrupt } = this.#options
 
-    const takeOver = membership.lacksEnvelope ? undefined : await membership.changes.takeOver()
-    if (takeOver !== undefined) {
-      return this.takeOver(connection, edgeVersion, takeOver)
+    const takeOverEntry = membership.lacksEnvelope ? undefined : await membership.changes.takeOver()
+    if (takeOverEntry !== undefined) {
+      return this.takeOver(connection, edgeVersion, takeOverEntry)
     }
 
     const undeletion = await membership.changes.undelete()
     const result = undeletion && (await connection.append(undeletion))
     if (result === 'ok' || result === 'stale') {
-      return connection.send(this.readFrame())
+      return connection.send(this.buildReadFrame())
     }
 
     if (result === 'quota') {
@@ -168,15 +169,18 @@ export class LogAdmission {
     { edgeVersion, denial }: { edgeVersion: number; denial?: Denial | undefined },
   ): Promise<void> {
     const { membership, state, rosterWriter, interrupt } = this.#options
-    state.lost()
-    this.#options.lost()
-    this.#options.changed()
+    state.markUnsynced()
+    this.#options.onEdgeLost()
+    this.#options.onChange()
 
     const versions = { edge: edgeVersion, own: membership.roster.version }
-    const next = this.#machine.roomKeyOutdated(versions, { isWriter: membership.isWriter, denial })
+    const next = this.#machine.handleOutdatedRoomKey(versions, {
+      isWriter: membership.isWriter,
+      denial,
+    })
     if (next === 'upload-roster') {
       await rosterWriter.upload(connection, edgeVersion)
-      return connection.send(this.readFrame())
+      return connection.send(this.buildReadFrame())
     }
 
     const deniedId = membership.self.id
@@ -188,18 +192,18 @@ export class LogAdmission {
         throw error
       }
 
-      connection.check()
-      const { isPermanent, waitMs } = this.#machine.roomKeyFailed(error)
+      connection.throwIfClosed()
+      const { isPermanent, waitMs } = this.#machine.handleRoomKeyFailure(error)
       return interrupt({ problem: 'refused', refusal: { error, isPermanent }, waitMs })
     }
 
-    connection.check()
+    connection.throwIfClosed()
 
     const isNew = !equalBytes(membership.self.id, deniedId)
-    if (this.#machine.roomKeyReceived({ isNew }) === 'pause') {
+    if (this.#machine.handleRoomKey({ isNew }) === 'pause') {
       return interrupt({ problem: 'refused', refusal: deniedKeyRefusal() })
     }
 
-    connection.send(this.readFrame())
+    connection.send(this.buildReadFrame())
   }
 }

@@ -36,7 +36,7 @@ export class SyncFailure extends Error {
 }
 
 /** Runs one step of a longer exchange, once the connection is free for it. */
-export type InTurn = <Result>(step: () => Promise<Result>) => Promise<Result>
+export type RunStep = <Result>(step: () => Promise<Result>) => Promise<Result>
 
 /** The requests whose response can be as large as a part of a blob. */
 const DOWNLOADS: readonly DocumentFrame['kind'][] = [
@@ -52,13 +52,13 @@ interface AppendOptions {
   /** The first seq that we have not read. The edge refuses a removal if its log has that entry. */
   readonly unreadSeq?: number
   /** Lets other requests run between the steps of an upload. */
-  readonly inTurn?: InTurn
+  readonly runStep?: RunStep
 }
 
 /** Matches requests to responses on one socket. A request rejects if the socket is lost. */
 export class LogConnection {
   isOpen = true
-  downloadedParts = 0
+  downloadedPartCount = 0
   /**
    * A response is handled as soon as it arrives, but pages wait in a queue until log-reader.ts
    * reads them. These counts tell whether it has read all pages that arrived before a response. The
@@ -88,7 +88,7 @@ export class LogConnection {
   }
 
   /** True once the client has read the pages that arrived before the edge's latest response. */
-  get hasReadToResult(): boolean {
+  get hasReadEarlierPages(): boolean {
     return this.pages.read >= this.pages.beforeResult
   }
 
@@ -96,7 +96,7 @@ export class LogConnection {
    * Throws if the socket has been lost, which stops this connection's tasks from making further
    * changes.
    */
-  check(): void {
+  throwIfClosed(): void {
     if (!this.isOpen) {
       throw new SyncFailure()
     }
@@ -136,10 +136,10 @@ export class LogConnection {
   /** Appends an entry to the edge's log. Its blob is only uploaded if the edge requests it. */
   async append(
     entry: LogEntry,
-    { blob, unreadSeq = 0, inTurn = (step) => step() }: AppendOptions = {},
+    { blob, unreadSeq = 0, runStep = (step) => step() }: AppendOptions = {},
   ): Promise<RequestResult | undefined> {
     const request = async (kind: DocumentFrame['kind'], number: number, payload: Uint8Array) => {
-      const response = await inTurn(() => this.#request(kind, number, payload))
+      const response = await runStep(() => this.#request(kind, number, payload))
       return RESULTS[response.number]
     }
     const append = () => request('append', unreadSeq, encodeLogEntry(entry))
@@ -151,9 +151,9 @@ export class LogConnection {
 
     for (let index = 0; index * CHUNK_BYTES < blob.length; index++) {
       const part = blob.subarray(index * CHUNK_BYTES, (index + 1) * CHUNK_BYTES)
-      const uploaded = await request('upload', index, part)
-      if (uploaded !== 'ok') {
-        return uploaded
+      const partResult = await request('upload', index, part)
+      if (partResult !== 'ok') {
+        return partResult
       }
     }
 
@@ -197,7 +197,7 @@ export class LogConnection {
       }
 
       parts.push(payload)
-      this.downloadedParts += 1
+      this.downloadedPartCount += 1
     }
 
     return concat(parts)
@@ -208,7 +208,7 @@ export class LogConnection {
     number: number,
     payload: Uint8Array,
   ): Promise<DocumentFrame> {
-    this.check()
+    this.throwIfClosed()
     this.#response = Promise.withResolvers()
 
     const responseBytes = DOWNLOADS.includes(kind) ? CHUNK_BYTES : 0

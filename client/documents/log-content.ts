@@ -22,7 +22,7 @@ import {
 import type { LogPage, RequestResult } from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import type { DeviceLog, LogRow } from './device-log.ts'
-import { type InTurn, type LogConnection, SyncFailure } from './log-connection.ts'
+import { type LogConnection, type RunStep, SyncFailure } from './log-connection.ts'
 import type { Membership } from './membership.ts'
 import { decodeUpdate, mergeLog, withoutHarmful } from './updates.ts'
 
@@ -48,7 +48,7 @@ export class LogContent {
    * The plaintext of the last large edit or checkpoint that we uploaded. When its entry comes back
    * in a page, we use this instead of downloading it again.
    */
-  #uploaded: { readonly entryHash: Uint8Array; readonly update: Uint8Array } | undefined
+  #lastUpload: { readonly entryHash: Uint8Array; readonly update: Uint8Array } | undefined
 
   constructor(hash: Hash, membership: Membership, device: DeviceLog) {
     this.#hash = hash
@@ -107,7 +107,7 @@ export class LogContent {
       rows.push({ ...position, previous, source: toSource(entry), update })
     }
 
-    connection.check()
+    connection.throwIfClosed()
 
     if (page.isRestart || checkpoint) {
       device.restart(checkpoint, { keepsLaterRows: !page.isRestart })
@@ -139,7 +139,7 @@ export class LogContent {
     const hash = await this.#hash.sha256(sealed)
     const body = largeEditBody({ hash, length: sealed.length })
     const entry = await membership.sign('largeEdit', body, { schema })
-    this.#uploaded = { entryHash: entry.hash, update }
+    this.#lastUpload = { entryHash: entry.hash, update }
 
     return connection.append(entry, { blob: sealed })
   }
@@ -147,18 +147,18 @@ export class LogContent {
   /** A checkpoint can take long to upload, so other requests get a turn between its parts. */
   async appendCheckpoint(
     connection: LogConnection,
-    inTurn: InTurn,
+    runStep: RunStep,
     merged?: MergedLog,
   ): Promise<RequestResult | undefined> {
-    const checkpoint = await inTurn(() => this.#buildCheckpoint(merged ?? this.#mergeRows()))
+    const checkpoint = await runStep(() => this.#buildCheckpoint(merged ?? this.#mergeRows()))
     if (checkpoint === undefined) {
       return undefined
     }
 
     const { entry, sealed, update } = checkpoint
-    const result = await connection.append(entry, { blob: sealed, inTurn })
+    const result = await connection.append(entry, { blob: sealed, runStep })
     if (result === 'ok') {
-      this.#uploaded = { entryHash: entry.hash, update }
+      this.#lastUpload = { entryHash: entry.hash, update }
     }
 
     return result
@@ -255,7 +255,7 @@ export class LogContent {
     // Accepting a checkpoint deletes the rows and pending updates that it contains. If it turned
     // out to be harmful only afterwards, that content would be lost. So we first test it on a
     // scratch Y.Doc, unless we made it ourselves or have nothing to lose.
-    const ownUpdate = this.#uploaded?.update
+    const ownUpdate = this.#lastUpload?.update
     const update = await this.#decrypt(connection, seq, entry)
     const hasContentToLose = rows.length + pending.size > 0
     const mustTestUpdate = !isOpaque && update !== ownUpdate && hasContentToLose
@@ -293,10 +293,10 @@ export class LogContent {
       return NO_BYTES
     }
 
-    const uploaded = this.#uploaded
-    if (uploaded !== undefined && equalBytes(uploaded.entryHash, entry.hash)) {
-      this.#uploaded = undefined
-      return uploaded.update
+    const lastUpload = this.#lastUpload
+    if (lastUpload !== undefined && equalBytes(lastUpload.entryHash, entry.hash)) {
+      this.#lastUpload = undefined
+      return lastUpload.update
     }
 
     const { epochs, roster } = this.#membership

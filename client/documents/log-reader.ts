@@ -28,7 +28,7 @@ interface Options extends Pick<LogSyncOptions, 'membership' | 'device' | 'append
   /** Ends the connection. */
   interrupt(interruption: Interruption): void
   /** Called whenever the log has been read to its end, so that the client can write. */
-  caughtUp(connection: LogConnection): Promise<void>
+  onCaughtUp(connection: LogConnection): Promise<void>
 }
 
 export class LogReader {
@@ -46,7 +46,7 @@ export class LogReader {
     connection.pages.read++
 
     if (!page.isLast) {
-      state.fellBehind()
+      state.markBehind()
     }
 
     // First catch up with the edge's roster, asking for more pages if necessary. Then check that
@@ -56,7 +56,7 @@ export class LogReader {
     }
 
     if (page.version > roster.version) {
-      return connection.requestPage(admission.readFrame())
+      return connection.requestPage(admission.buildReadFrame())
     }
 
     if (!equalBytes(roster.hashAt(page.version), page.rosterHash)) {
@@ -68,7 +68,7 @@ export class LogReader {
 
     if (roster.isDeleted) {
       this.isDeletedForGood = page.isFinal === true
-      return admission.deleted(connection, page.version)
+      return admission.handleDeletion(connection, page.version)
     }
 
     await this.#readWithKeys(connection, page)
@@ -84,7 +84,7 @@ export class LogReader {
     const hasEdgeMoreEnvelopes =
       page.version === roster.version && page.completeVersion > roster.completeVersion
     if (hasEdgeMoreEnvelopes) {
-      return connection.send(admission.readFrame(roster.completeVersion))
+      return connection.send(admission.buildReadFrame(roster.completeVersion))
     }
 
     if (membership.lacksEnvelope) {
@@ -96,9 +96,9 @@ export class LogReader {
     }
 
     // If a former identity of this user is still a member, we take its place first.
-    const takeOver = await membership.changes.takeOver()
-    if (takeOver !== undefined) {
-      return admission.takeOver(connection, page.version, takeOver)
+    const takeOverEntry = await membership.changes.takeOver()
+    if (takeOverEntry !== undefined) {
+      return admission.takeOver(connection, page.version, takeOverEntry)
     }
 
     // Without the current keys, a room's user asks the application's server for them, and anybody
@@ -111,7 +111,7 @@ export class LogReader {
       throw new SyncFailure('removed')
     }
 
-    admission.admitted()
+    admission.recordAdmission()
     await this.#readEdits(connection, page)
   }
 
@@ -129,12 +129,12 @@ export class LogReader {
     }
 
     const updates = await content.read(connection, page)
-    state.pageRead()
+    state.clearReadProblem()
     this.#reviewPendingEdits(page)
     this.#options.apply(updates)
 
     if (!page.isLast) {
-      return connection.requestPage(admission.readFrame())
+      return connection.requestPage(admission.buildReadFrame())
     }
 
     if (membership.group !== undefined) {
@@ -150,10 +150,10 @@ export class LogReader {
       await connection.append(roster.entries[page.completeVersion] as LogEntry)
     }
 
-    connection.check()
-    state.caughtUp()
+    connection.throwIfClosed()
+    state.markCaughtUp()
     rosterWriter.setConflict(false)
-    await this.#options.caughtUp(connection)
+    await this.#options.onCaughtUp(connection)
   }
 
   /** An edit is *pending* until we see it in the log, so each page can change which ones are. */
@@ -161,7 +161,7 @@ export class LogReader {
     const { device, appends, state, syncCalls } = this.#options
     const hasCheckpoint = page.checkpoint.length > 0
     if (hasCheckpoint) {
-      appends.compacted()
+      appends.endPause()
     }
 
     // The log has been replaced, and whatever the new one lacks has become pending again.
@@ -170,7 +170,7 @@ export class LogReader {
     }
 
     if ([...device.pending.values()].every(({ dueAtMs }) => dueAtMs !== IN_NEXT_ENTRY)) {
-      state.nothingLeftToAppend()
+      state.clearWriteProblem()
     }
   }
 }

@@ -8,10 +8,10 @@ import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/docu
 import type { EdgeAccess } from '../core/index.ts'
 import type { LogSocket, SocketListener } from './sync-types.ts'
 
-const DOCUMENT_PING_MS = 10_000
+const PING_INTERVAL_MS = 10_000
 
 /** If the socket ends for one of these reasons, the client tries again later. */
-const TEMPORARY: readonly SocketEnd[] = ['room-full', 'superseded', 'pass-refused']
+const TEMPORARY_ENDS: readonly SocketEnd[] = ['room-full', 'superseded', 'pass-refused']
 
 /** `scope` is the room or document that the token must allow, if any. */
 export function openLogSocket(
@@ -23,24 +23,25 @@ export function openLogSocket(
   const socket = edge.createSocket({
     path,
     scope,
-    subprotocols: (_pass, forJoin) => [
-      ...forJoin,
-      READ_SUBPROTOCOL_PREFIX + toBase64url(listener.connecting()),
-    ],
+    subprotocols: (_pass, joinSubprotocols) => {
+      const firstFrame = listener.beginAttempt()
+      return [...joinSubprotocols, READ_SUBPROTOCOL_PREFIX + toBase64url(firstFrame)]
+    },
     received: (bytes) => {
       const frame = parseDocumentFrame(bytes)
       if (frame === undefined) {
         return
       }
 
-      socket.accepted(DOCUMENT_PING_MS)
-      listener.received(frame)
+      // The edge sends no welcome, so any valid frame shows that it has accepted the socket.
+      socket.accepted(PING_INTERVAL_MS)
+      listener.onFrame(frame)
     },
-    lost: () => listener.lost(),
+    lost: () => listener.onLost(),
     ended: (error, reason) =>
-      listener.lost({
+      listener.onLost({
         error,
-        isPermanent: !TEMPORARY.includes(reason),
+        isPermanent: !TEMPORARY_ENDS.includes(reason),
         isBan: reason === 'blacklisted',
       }),
   })

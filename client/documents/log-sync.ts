@@ -74,66 +74,65 @@ export class LogSync {
       ...shared,
       admission: this.#admission,
       schemaGuard: this.#schemaGuard,
-      caughtUp: (connection) => this.#sendDueChanges(connection),
+      onCaughtUp: (connection) => this.#sendDueChanges(connection),
     })
     this.#checkpoints = new CheckpointWriter({
       ...shared,
       tasks: this.#tasks,
       mayWrite: () => state.isCurrent && this.maySend,
-      failed: (error, connection) => this.#taskFailed(error, connection),
-      finished: () => void this.sendDue(),
+      onFailure: (error, connection) => this.#handleTaskFailure(error, connection),
+      onFinished: () => void this.sendDue(),
     })
     this.#editWriter = new EditWriter({ ...shared, checkpoints: this.#checkpoints })
 
-    this.#tasks.run(() => options.membership.openKeys()).catch(options.failed)
+    this.#tasks.run(() => options.membership.openKeys()).catch(options.onError)
   }
 
   // ---- connecting and reading -------------------------------------------------------------------
 
   connect(): void {
     this.#socket = this.#options.connect({
-      connecting: () => {
-        this.#admission.connecting()
+      beginAttempt: () => {
+        this.#admission.startConnection()
         this.#connection = new LogConnection((frame, responseBytes) =>
           this.#socket?.send(frame, responseBytes),
         )
 
         return this.readFrame
       },
-      received: (frame) => this.#receive(frame),
-      lost: (refusal) =>
-        refusal ? this.#interrupt({ problem: 'refused', refusal }) : this.#lost(),
+      onFrame: (frame) => this.#receive(frame),
+      onLost: (refusal) =>
+        refusal ? this.#interrupt({ problem: 'refused', refusal }) : this.#handleConnectionLoss(),
     })
   }
 
   /** The `read` frame that requests everything this device is missing. */
   get readFrame(): Uint8Array {
-    return this.#admission.readFrame()
+    return this.#admission.buildReadFrame()
   }
 
   #receive(frame: DocumentFrame): void {
     const connection = this.#connection
-    const { kind, number, payload } = frame
 
     if (!connection?.isOpen) {
       return
     }
 
-    switch (kind) {
+    switch (frame.kind) {
       case 'result':
         connection.receiveResult(frame)
         break
       case 'page':
-        this.#receivePage(connection, payload)
+        this.#receivePage(connection, frame.payload)
         break
       case 'denied':
-        void this.enqueue(() => this.#admission.denied(connection, frame), connection)
+        void this.enqueue(() => this.#admission.handleDenial(connection, frame), connection)
         break
       case 'checkpointWanted':
-        this.#checkpoints.requested(connection, number)
+        this.#checkpoints.handleRequest(connection, frame.number)
         break
       default:
-        this.#options.live(frame)
+        this.#options.onLiveFrame(frame)
     }
   }
 
@@ -142,7 +141,7 @@ export class LogSync {
     connection.pages.received++
 
     if (this.#state.isCurrent) {
-      appends.logGrew(time.nowMs())
+      appends.recordNewEntry(time.nowMs())
     }
 
     void this.enqueue(() => this.#reader.read(connection, parsePage(payload)), connection)
@@ -214,12 +213,12 @@ export class LogSync {
       await this.#editWriter.append(connection, { isUrgent: mustNotWait })
     }
 
-    this.schedule()
+    this.scheduleAppend()
     await this.#syncCalls.resolveFinished(connection)
   }
 
   /** Sets the alarm for the next append. */
-  schedule(): void {
+  scheduleAppend(): void {
     const { device, time } = this.#options
     if (!this.#state.isCurrent || !this.mayAppend) {
       return
@@ -309,7 +308,7 @@ export class LogSync {
       this.#checkpoints.start(this.#connection, base, merged)
     }
 
-    await this.checkpointWritten
+    await this.checkpointUpload
   }
 
   // ---- status -----------------------------------------------------------------------------------
@@ -351,7 +350,7 @@ export class LogSync {
   /** How many pages and parts of blobs have arrived on the current connection. */
   get progress(): number {
     const connection = this.#connection
-    return connection ? connection.pages.received + connection.downloadedParts : 0
+    return connection ? connection.pages.received + connection.downloadedPartCount : 0
   }
 
   /** Resolves when all currently queued tasks have finished. */
@@ -378,8 +377,8 @@ export class LogSync {
   }
 
   /** Set while this client writes a checkpoint. It resolves when that ends, and never rejects. */
-  get checkpointWritten(): Promise<void> | undefined {
-    return this.#checkpoints.written
+  get checkpointUpload(): Promise<void> | undefined {
+    return this.#checkpoints.upload
   }
 
   get mayAppend(): boolean {
@@ -402,17 +401,17 @@ export class LogSync {
           await task()
         }
       } catch (error) {
-        this.#taskFailed(error, connection)
+        this.#handleTaskFailure(error, connection)
       }
 
-      this.#options.changed()
+      this.#options.onChange()
     })
   }
 
-  #taskFailed(error: unknown, connection: LogConnection | undefined): void {
+  #handleTaskFailure(error: unknown, connection: LogConnection | undefined): void {
     const problem = toProblem(error)
     if (problem === 'internal') {
-      this.#options.failed(error)
+      this.#options.onError(error)
     }
 
     if (connection?.isOpen) {
@@ -423,7 +422,7 @@ export class LogSync {
   /** Disconnects, and connects again later unless the problem is permanent. */
   #interrupt(interruption: Interruption): void {
     const { refusal } = interruption
-    const next = this.#state.interrupted(interruption)
+    const next = this.#state.recordInterruption(interruption)
     this.#disconnect()
 
     if (refusal?.isPermanent) {
@@ -446,14 +445,14 @@ export class LogSync {
     this.#alarm = undefined
     this.#socket?.close()
     this.#socket = undefined
-    this.#lost()
+    this.#handleConnectionLoss()
   }
 
-  #lost(): void {
-    this.#state.lost()
+  #handleConnectionLoss(): void {
+    this.#state.markUnsynced()
     this.#connection?.close()
-    this.#options.lost()
-    this.#options.changed()
+    this.#options.onEdgeLost()
+    this.#options.onChange()
   }
 
   #setAlarm(atMs: number, run: () => void): void {

@@ -119,7 +119,7 @@ interface StoredMessage {
   readonly sentAtMs: number
 }
 
-const ownKey = (messageId: string) => `sent ${messageId}`
+const sentKey = (messageId: string) => `sent ${messageId}`
 
 /** After a timeout the message stays in the outbox, and its receipt comes later. */
 const isStillQueued = (error: unknown) => (error as WaypostError).messageId !== undefined
@@ -156,21 +156,21 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     signal.throwIfAborted()
 
     // A device that did not know of a deletion may have stored the message again.
-    const revived = [...this.#storedMessages.keys()].filter((key) => this.#deletedKeys.has(key))
-    for (const key of revived) {
+    const staleKeys = [...this.#storedMessages.keys()].filter((key) => this.#deletedKeys.has(key))
+    for (const key of staleKeys) {
       this.delete(key)
     }
 
-    const changed = () => {
+    const reportChange = () => {
       this.#cachedList = undefined
       this.#listeners.emit('change')
     }
-    doc.on('update', changed)
-    document.on('state', changed)
+    doc.on('update', reportChange)
+    document.on('state', reportChange)
 
     const stopListening = this.#listen(name)
     signal.addEventListener('abort', () => {
-      doc.off('update', changed)
+      doc.off('update', reportChange)
       stopListening()
     })
   }
@@ -257,7 +257,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     const stopMessages = this.#channel.on('message', async (content, { id, from, to, sentAt }) => {
       // Only a copy of what the user has sent from another device names a recipient.
       const isOwn = to !== undefined
-      const key = isOwn ? ownKey(id) : `received ${from.userId ?? from.id} ${id}`
+      const key = isOwn ? sentKey(id) : `received ${from.userId ?? from.id} ${id}`
       const { userId } = to ?? from
       const encodedContent = encodeCbor([content], 'message')
       this.#store(key, { userId, isOwn, encodedContent, sentAtMs: sentAt.getTime() })
@@ -269,8 +269,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     const stopReceipts = this.#channel.on('receipt', ({ id, state }) => {
       // `delivered` is final. A `handled` receipt adds nothing, because it only means that the
       // recipient's history has stored the message.
-      if (this.#states.get(ownKey(id)) !== 'delivered') {
-        this.#states.set(ownKey(id), state === 'handled' ? 'delivered' : state)
+      if (this.#states.get(sentKey(id)) !== 'delivered') {
+        this.#states.set(sentKey(id), state === 'handled' ? 'delivered' : state)
       }
     })
 
@@ -299,7 +299,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       return
     }
 
-    const key = ownKey(sending.id)
+    const key = sentKey(sending.id)
     const userId = recipient.userId ?? getExtensions(this.#host).userOfKey?.(recipient.id as string)
     this.#store(key, { userId, isOwn: true, encodedContent, sentAtMs: Date.now() })
 

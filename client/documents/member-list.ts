@@ -26,7 +26,7 @@ interface ListOwner {
   readonly id: string
   readonly isClosing: boolean
   readonly hasLostAccess: boolean
-  report(): void
+  reportChanges(): void
   changeRoster(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void>
   within<Result>(
     what: string,
@@ -39,10 +39,10 @@ const INVITATION_SEED_BYTES = 32
 
 /** Looks up users, and tells them about this document (sharing.ts). */
 export interface Sharing {
-  userIdOf(id: PeerId): Promise<string | undefined>
+  findUserId(id: PeerId): Promise<string | undefined>
   find(userId: string): Promise<UserRecord>
   /** Resolves to every key that the user has or had, whether or not it is trusted. */
-  keysOf(userId: string): Promise<string[]>
+  listKeys(userId: string): Promise<string[]>
   /** Throws if the key belongs to a user whose new key awaits approval. */
   checkKey(id: PeerId): void
   /**
@@ -59,16 +59,16 @@ export interface Sharing {
 type UserOrPeer = Parameters<DocumentMembers['add']>[0]
 
 export class MemberList implements DocumentMembers {
-  /** Resolves to the name that invite URLs carry. */
+  /** Resolves to the name that invite URLs carry. opening.ts sets it. */
   findName = async () => ''
   /** The members' user ids after the last lookup, for detecting a change. */
   userIdsSnapshot = ''
   readonly #host: FeatureHost
   readonly #replica: Replica
   readonly #document: ListOwner
-  #sharing: (() => Promise<Sharing>) | undefined
+  #loadSharing: (() => Promise<Sharing>) | undefined
   /** The members about whom we have asked the directory since the document was opened. */
-  readonly #lookedUp = new Set<string>()
+  readonly #lookedUpIds = new Set<string>()
   /** Lookups run one at a time, so that a large document stays within the client's rate limit. */
   readonly #lookups = new SerialQueue()
 
@@ -83,7 +83,7 @@ export class MemberList implements DocumentMembers {
    * does without them.
    */
   enableSharing(load: () => Promise<Sharing>): void {
-    this.#sharing = load
+    this.#loadSharing = load
     this.identifyMembers()
   }
 
@@ -112,7 +112,7 @@ export class MemberList implements DocumentMembers {
   /** Access to the user directory, or undefined if this client has no logins. */
   get #directory(): Promise<Sharing> | undefined {
     const hasUsers = this.#host.edge.checksAccess || this.#host.waypost.userId !== undefined
-    return hasUsers ? this.#sharing?.() : undefined
+    return hasUsers ? this.#loadSharing?.() : undefined
   }
 
   /**
@@ -122,7 +122,7 @@ export class MemberList implements DocumentMembers {
   identifyMembers(): void {
     const identify = async () => {
       for (const { id, userId } of this.list()) {
-        const isKnown = userId !== undefined && this.#lookedUp.has(id)
+        const isKnown = userId !== undefined && this.#lookedUpIds.has(id)
         if (isKnown || this.#document.isClosing) {
           continue
         }
@@ -132,12 +132,12 @@ export class MemberList implements DocumentMembers {
           continue
         }
 
-        const found = await directory.userIdOf(id as PeerId)
-        this.#lookedUp.add(id)
+        const foundUserId = await directory.findUserId(id as PeerId)
+        this.#lookedUpIds.add(id)
 
-        if (found !== userId) {
+        if (foundUserId !== userId) {
           this.userIdsSnapshot = JSON.stringify(this.list().map((member) => member.userId))
-          this.#document.report()
+          this.#document.reportChanges()
         }
       }
     }
@@ -148,12 +148,12 @@ export class MemberList implements DocumentMembers {
   /** Resolves to undefined if a peer id belongs to no user that we can find. */
   async #findUser(who: UserOrPeer): Promise<UserRecord | undefined> {
     if (typeof who !== 'string') {
-      const sharing = await this.#sharing?.()
+      const sharing = await this.#loadSharing?.()
       return sharing?.find(who.userId)
     }
 
     const directory = await this.#directory
-    const userId = await directory?.userIdOf(who as PeerId)
+    const userId = await directory?.findUserId(who as PeerId)
     directory?.checkKey(who as PeerId)
 
     return userId === undefined ? undefined : directory?.find(userId)
@@ -184,7 +184,7 @@ export class MemberList implements DocumentMembers {
     // A peer id stands for its user only if it is that user's current identity.
     const namesCurrentIdentity = typeof who !== 'string' || user?.id === who
     if (user !== undefined && namesCurrentIdentity) {
-      const sharing = await this.#sharing?.()
+      const sharing = await this.#loadSharing?.()
       return sharing?.share(user, (identity) => add(identity, user.previousIds))
     }
 
@@ -233,8 +233,8 @@ export class MemberList implements DocumentMembers {
     // stolen.
     let peers: string[] = peer === undefined ? [] : [peer]
     if (userId !== undefined) {
-      const sharing = await this.#sharing?.()
-      peers = (await sharing?.keysOf(userId)) ?? []
+      const sharing = await this.#loadSharing?.()
+      peers = (await sharing?.listKeys(userId)) ?? []
     }
 
     // Removing oneself is leaving, which needs no admin.

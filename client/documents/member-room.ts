@@ -77,7 +77,7 @@ class MemberRoom {
         this.#departed.add(endpoint)
       },
       interrupted: (isInterrupted) => this.#departed.setInterrupted(isInterrupted),
-      closed: () => this.#distrustAll(),
+      closed: () => this.#reportAllGone(),
     })
   }
 
@@ -130,7 +130,7 @@ class MemberRoom {
   }
 
   /** Without the room we would not learn about revoked members. Updates still reach the edge. */
-  #distrustAll(): void {
+  #reportAllGone(): void {
     for (const endpoint of [...this.#members.values(), ...this.#departed.values()]) {
       this.#options.onPeerChange(endpoint, false)
     }

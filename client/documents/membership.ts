@@ -45,9 +45,9 @@ export class Membership {
   readonly room: DocumentAccess['room']
   readonly isServer: boolean
   readonly former: readonly MemberKeys[]
-  /** The invitation that this client can join with. Cleared once the edge has refused it. */
+  /** The invitation that this client can join with. It is cleared once the edge refuses it. */
   invitation: MemberKeys | undefined
-  /** True if this client undoes a deletion, instead of erasing its copy. */
+  /** True if this client undoes a deletion, instead of erasing its copy. undelete.ts sets it. */
   wantsUndelete = false
   /** The keys of each epoch, indexed by epoch number. */
   epochs: EpochKeys[] = []
@@ -156,13 +156,13 @@ export class Membership {
 
   /**
    * Loads the stored roster entries, which were verified when they arrived. Creates the document if
-   * there are no entries and `creation` is set. `confirmed` is the hash of the newest entry that
+   * there are no entries and `creation` is set. `confirmedHash` is that of the newest entry that
    * the edge has confirmed.
    */
   async load(
     stored: readonly Uint8Array[],
     creation: DocumentAccess['creation'],
-    confirmed: Uint8Array = ZERO_HASH,
+    confirmedHash: Uint8Array = ZERO_HASH,
   ): Promise<void> {
     const entries = await Promise.all(stored.map((bytes) => this.signatures.parse(bytes)))
     for (const entry of entries) {
@@ -173,7 +173,7 @@ export class Membership {
     }
 
     this.#confirmedVersion =
-      this.roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmed)) + 1
+      this.roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmedHash)) + 1
 
     if (this.roster.version > 0 || creation === undefined) {
       return

@@ -60,8 +60,8 @@ export class OpenDocuments {
   readonly unreportedLosses = new Map<string, WaypostError>()
   onClosedWithUnsentEdits = () => {}
   /** Resolves when the erasures that have begun so far are over. */
-  erased: Promise<unknown> = Promise.resolve()
-  readonly #open = new Map<SyncedDocument, OpenDocument>()
+  erasures: Promise<unknown> = Promise.resolve()
+  readonly #documents = new Map<SyncedDocument, OpenDocument>()
   readonly #linkedPeers = new Set<Endpoint>()
 
   static readonly of = oncePer((host: FeatureHost): OpenDocuments => new OpenDocuments(host))
@@ -92,26 +92,26 @@ export class OpenDocuments {
         this.#linkedPeers.delete(endpoint)
       }
 
-      for (const { links } of this.#open.values()) {
-        links?.peerChanged(endpoint, isConnected)
+      for (const { links } of this.#documents.values()) {
+        links?.updatePeer(endpoint, isConnected)
       }
     })
 
     host.peers.onMessage((from, bytes) => {
-      for (const { links } of this.#open.values()) {
+      for (const { links } of this.#documents.values()) {
         links?.receive(from, bytes)
       }
     })
 
     getRooms(host).onMembersChange(() => {
-      for (const { links } of this.#open.values()) {
-        links?.roomMembersChanged()
+      for (const { links } of this.#documents.values()) {
+        links?.updateRoomMembers()
       }
     })
 
     extendCore(host, {
       blockedPeersChanged: () => {
-        for (const { replica } of this.#open.values()) {
+        for (const { replica } of this.#documents.values()) {
           replica.presenceSync.refilter()
         }
       },
@@ -138,7 +138,6 @@ export class OpenDocuments {
     intercept = (listener: SocketListener) => listener,
   ): Promise<Replica> {
     const { suite, storage } = this.host
-    const { dropped } = this.host.report
     const id = toBase64url(access.id)
     const room = access.room?.name
 
@@ -150,7 +149,7 @@ export class OpenDocuments {
     const ports = {
       suite,
       storage: { ...storage, commit: (changes: Changes) => this.notes.commitWithNotes(changes) },
-      dropped,
+      onDropped: this.host.report.dropped,
       time: REAL_TIME,
       dateMs: wallClockMs,
       random: Math.random,
@@ -158,7 +157,7 @@ export class OpenDocuments {
         deleteUnusedLogs(this.host.storage, (other) => other === id || this.isOpen(other)),
       connect: (listener: SocketListener) =>
         openLogSocket(this.edge, `v1/documents/${id}${query}`, scope, intercept(listener)),
-      failed: reportUncaught,
+      onError: reportUncaught,
       isHidden: (contact: Contact) => this.#isHidden(contact),
     }
 
@@ -176,17 +175,17 @@ export class OpenDocuments {
     onClosed?: () => void,
   ): Promise<SyncedDocument> {
     const opened: OpenDocument = { id: toBase64url(access.id), replica }
-    const discards = this.#openDiscardChannel(opened.id)
-    discards?.addEventListener('message', () => void replica.discard())
+    const discardChannel = this.#openDiscardChannel(opened.id)
+    discardChannel?.addEventListener('message', () => void replica.discard())
 
     const document = new SyncedDocument(this.host, access.id, replica, () => {
       opened.links?.close()
-      discards?.close()
-      this.#documentClosed(document)
+      discardChannel?.close()
+      this.#handleClosed(document)
       onClosed?.()
     })
 
-    this.#open.set(document, opened)
+    this.#documents.set(document, opened)
 
     if (!this.host.self.isPersistent && replica.hasUnsentEdits) {
       // A temporary identity's storage lives in memory, so edits that were unsent when the document
@@ -215,20 +214,20 @@ export class OpenDocuments {
 
   /** Starts syncing an open document with other tabs and with peers. */
   async syncWithPeers(document: SyncedDocument): Promise<void> {
-    const opened = this.#open.get(document)
+    const opened = this.#documents.get(document)
     if (opened === undefined) {
       return
     }
 
     opened.links = await PeerLinks.open(this.host, opened.replica)
 
-    const hasClosedMeanwhile = !this.#open.has(document)
+    const hasClosedMeanwhile = !this.#documents.has(document)
     if (hasClosedMeanwhile) {
       return opened.links?.close()
     }
 
     for (const endpoint of this.#linkedPeers) {
-      opened.links?.peerChanged(endpoint, true)
+      opened.links?.updatePeer(endpoint, true)
     }
 
     opened.links?.joinRoomIfShared()
@@ -262,7 +261,7 @@ export class OpenDocuments {
       }
 
       opened.links?.joinRoomIfShared()
-      document.report()
+      document.reportChanges()
     }
   }
 
@@ -280,7 +279,7 @@ export class OpenDocuments {
    * document.
    */
   async releaseDoc(doc: unknown): Promise<void> {
-    for (const document of this.#open.keys()) {
+    for (const document of this.#documents.keys()) {
       if (document.doc === doc && document.hasEnded) {
         await document.close()
       }
@@ -290,25 +289,25 @@ export class OpenDocuments {
   /** Appends the pending edits of all open documents without the usual delay. */
   sendNow(): Promise<unknown> {
     return Promise.all(
-      [...this.#open.values()].map(({ replica }) => replica.log.sendDue({ isUrgent: true })),
+      [...this.#documents.values()].map(({ replica }) => replica.log.sendDue({ isUrgent: true })),
     )
   }
 
   isOpen(id: string): boolean {
-    return [...this.#open.values()].some((opened) => opened.id === id)
+    return [...this.#documents.values()].some((opened) => opened.id === id)
   }
 
   /** True if an open document is responsible for the pending update with this storage key. */
   isSending(key: string): boolean {
-    return [...this.#open.values()].some(({ replica }) => replica.device.pending.has(key))
+    return [...this.#documents.values()].some(({ replica }) => replica.device.pending.has(key))
   }
 
   // ---- closing ----------------------------------------------------------------------------------
 
   /** Closes all documents with the client, and reports the first one that has lost edits. */
   async #closeAll(): Promise<void> {
-    await Promise.all([...this.#open.keys()].map((document) => document.close()))
-    await this.erased
+    await Promise.all([...this.#documents.keys()].map((document) => document.close()))
+    await this.erasures
 
     const [loss] = this.unreportedLosses.values()
     const { cause } = this.host.signal.reason
@@ -329,8 +328,8 @@ export class OpenDocuments {
     reportUncaught(loss)
   }
 
-  #documentClosed(document: SyncedDocument): void {
-    this.#open.delete(document)
+  #handleClosed(document: SyncedDocument): void {
+    this.#documents.delete(document)
 
     const { lossError } = document
     if (lossError !== undefined) {
@@ -344,7 +343,7 @@ export class OpenDocuments {
 
   /** Drops a document's unsent edits, in all tabs. */
   async discardUnsent(document: SyncedDocument): Promise<void> {
-    const opened = this.#open.get(document)
+    const opened = this.#documents.get(document)
     if (opened === undefined) {
       throw new WaypostError('closed', 'the document is closed')
     }
@@ -353,9 +352,9 @@ export class OpenDocuments {
       await this.host.storage.commit(
         await listDeletions(this.host.storage, opened.id, [FOLDERS.pending]),
       )
-      const discards = this.#openDiscardChannel(opened.id)
-      discards?.postMessage('')
-      discards?.close()
+      const discardChannel = this.#openDiscardChannel(opened.id)
+      discardChannel?.postMessage('')
+      discardChannel?.close()
     })
   }
 
@@ -401,7 +400,7 @@ export class OpenDocuments {
       folders.push(FOLDERS.pending)
     }
 
-    this.erased = Promise.all([this.erased, device.freeze()])
+    this.erasures = Promise.all([this.erasures, device.freeze()])
       .then(async () => {
         await eraseStoredCopy(this.host.storage, id, folders)
         this.notes.add(access, { isDeleted: true, deletedAtMs: wallClockMs() })

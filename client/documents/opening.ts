@@ -42,7 +42,7 @@ export async function openFound(
   settings: DocumentSettings,
 ): Promise<SharedDocument> {
   const { options } = settings
-  const opened = await openHandle<DocumentEvents, SyncedDocument, DocumentApi>(host, {
+  const newHandle = await openHandle<DocumentEvents, SyncedDocument, DocumentApi>(host, {
     title: 'the document',
     key: found.then(({ access }) => toBase64url(access.id)),
     events: DOCUMENT_EVENTS,
@@ -56,13 +56,12 @@ export async function openFound(
       resource.closed.throwIfAborted()
 
       const early = claimEarlyDocument(host.waypost, toBase64url(access.id))
-      early?.hold(resource)
+      early?.keepOpen(resource)
 
-      const { replica, recordInCatalogue } = await load(host, settings, await found, early).finally(
-        () => {
-          early?.release().catch(reportUncaught)
-        },
-      )
+      const loading = loadReplica(host, settings, await found, early)
+      const { replica, recordInCatalogue } = await loading.finally(() => {
+        early?.release().catch(reportUncaught)
+      })
       resource.timeoutError = (timeoutMs) =>
         callLimits('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).late()
 
@@ -110,7 +109,7 @@ export async function openFound(
     },
   })
 
-  return reportLossOnClose(OpenDocuments.of(host), opened)
+  return reportLossOnClose(OpenDocuments.of(host), newHandle)
 }
 
 /**
@@ -138,7 +137,7 @@ function enableSharing(documents: OpenDocuments, document: SyncedDocument, name?
  * Loads a document from this device's storage. The caller runs the returned `recordInCatalogue`
  * when the document opens and again when it closes, to update its item in the catalogue.
  */
-async function load(
+async function loadReplica(
   host: FeatureHost,
   settings: DocumentSettings,
   { access, origin, wasDeleted }: FoundDocument,

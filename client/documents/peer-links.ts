@@ -82,7 +82,7 @@ export class PeerLinks {
     const peer = {
       name: OTHER_TABS,
       id: host.self.bytes,
-      denied: () => ALL_RIGHTS,
+      deniedRights: () => ALL_RIGHTS,
       send: (message: Uint8Array) => this.#tabs?.postMessage(message),
     }
 
@@ -91,7 +91,7 @@ export class PeerLinks {
     replica.peers.add(peer)
   }
 
-  peerChanged(endpoint: Endpoint, isConnected: boolean): void {
+  updatePeer(endpoint: Endpoint, isConnected: boolean): void {
     const known = this.#peers.get(endpoint.connectionId)
     if (known !== undefined) {
       this.#replica.peers.remove(known)
@@ -111,18 +111,18 @@ export class PeerLinks {
     const peer = {
       name: endpoint.connectionId,
       id: parsePeerId(endpoint.id),
-      denied: () => this.#findDeniedRights(endpoint),
-      contact: () => this.#describe(endpoint),
+      deniedRights: () => this.#findDeniedRights(endpoint),
+      contact: () => this.#describePeer(endpoint),
       send,
     }
 
     this.#peers.set(endpoint.connectionId, peer)
     this.#replica.peers.add(peer)
-    this.roomMembersChanged()
+    this.updateRoomMembers()
   }
 
   /** Follows the linked members of the application's room, if this is that room's document. */
-  roomMembersChanged(): void {
+  updateRoomMembers(): void {
     if (this.#replica.membership.room === undefined) {
       return
     }
@@ -130,13 +130,13 @@ export class PeerLinks {
     const linked = this.#roomMembers.filter(({ connectionId }) => this.#peers.has(connectionId))
     for (const member of this.#members.values()) {
       if (!linked.some(({ connectionId }) => connectionId === member.connectionId)) {
-        this.#memberChanged(member, { isMember: false })
+        this.#updateMember(member, { isMember: false })
       }
     }
 
     for (const member of linked) {
       if (!this.#members.has(member.connectionId)) {
-        this.#memberChanged(member, { isMember: true })
+        this.#updateMember(member, { isMember: true })
       }
     }
   }
@@ -155,7 +155,7 @@ export class PeerLinks {
    * Describes a peer for the application. The application's room knows the peer's user id. The
    * members' room does not, so we then use what this device has looked up, if anything.
    */
-  #describe({ id, connectionId }: Endpoint): Contact {
+  #describePeer({ id, connectionId }: Endpoint): Contact {
     const member = this.#roomMembers.find((other) => other.connectionId === connectionId)
     return member?.id === id
       ? toContact(member)
@@ -185,11 +185,11 @@ export class PeerLinks {
    * Called when a peer enters the members' room, its rights change, or it stops counting as a
    * member.
    */
-  #memberChanged(endpoint: Endpoint, { isMember }: { isMember: boolean }): void {
+  #updateMember(endpoint: Endpoint, { isMember }: { isMember: boolean }): void {
     const { connectionId } = endpoint
     if (!isMember) {
       this.#members.delete(connectionId)
-      this.#replica.presenceSync.routeClosed(connectionId)
+      this.#replica.presenceSync.closeRoute(connectionId)
       return
     }
 
@@ -211,8 +211,9 @@ export class PeerLinks {
 
   /** Joins the members' room once another client has the document open. */
   joinRoomIfShared(): void {
-    const { others, membership } = this.#replica
-    if (others === 0 || membership.room !== undefined || !getConnectivity(this.#host).canConnect) {
+    const { otherClientCount, membership } = this.#replica
+    const isAlone = otherClientCount === 0
+    if (isAlone || membership.room !== undefined || !getConnectivity(this.#host).canConnect) {
       return
     }
 
@@ -222,7 +223,7 @@ export class PeerLinks {
           this.#host,
           this.#replica,
           toBase64url(this.#tag).slice(0, ROOM_NAME_LENGTH),
-          (endpoint, isMember) => this.#memberChanged(endpoint, { isMember }),
+          (endpoint, isMember) => this.#updateMember(endpoint, { isMember }),
         ),
       )
       // The module failed to load. Updates still go through the edge, and the next change retries

@@ -30,7 +30,7 @@ import {
   isGreeting,
   type SealedMessage,
 } from './peer-messages.ts'
-import type { OwnState, PresenceSync } from './presence-sync.ts'
+import type { OutgoingState, PresenceSync } from './presence-sync.ts'
 
 /** The name of the single peer that stands for all other tabs of this identity. */
 export const OTHER_TABS = ''
@@ -44,7 +44,7 @@ export interface SyncPeer {
    * Returns the rights that the peer lacks, as bits of `DENIED`, or undefined while its rights are
    * not known.
    */
-  denied(): number | undefined
+  deniedRights(): number | undefined
   /** The peer as the application sees it. This identity's other tabs have none. */
   contact?(): Contact
   send(message: Uint8Array): void
@@ -76,8 +76,12 @@ interface RemoteState {
   isOffline?: boolean
 }
 
+function isOtherTabs(peer: SyncPeer): boolean {
+  return peer.name === OTHER_TABS
+}
+
 function hasRight(peer: SyncPeer, right: 'send' | 'presence'): boolean {
-  const denied = peer.denied()
+  const denied = peer.deniedRights()
   return denied !== undefined && (denied & DENIED[right]) === 0
 }
 
@@ -100,21 +104,21 @@ export class PeerSync {
 
   add(peer: SyncPeer): void {
     this.#peers.set(peer, {})
-    if (this.#isOffline || peer.name === OTHER_TABS) {
+    if (this.#isOffline || isOtherTabs(peer)) {
       this.greet(peer)
     }
   }
 
   remove(peer: SyncPeer): void {
     this.#peers.delete(peer)
-    this.#options.presence.routeClosed(peer.name)
+    this.#options.presence.closeRoute(peer.name)
   }
 
   /** A removed member's link stays open, but its presence must not outlast its membership. */
   hideFormerMembers(): void {
     for (const peer of this.#peers.keys()) {
       if (this.#findRole(peer) === undefined) {
-        this.#options.presence.routeClosed(peer.name)
+        this.#options.presence.closeRoute(peer.name)
       }
     }
   }
@@ -138,7 +142,7 @@ export class PeerSync {
     this.#isOffline = isOffline
 
     for (const peer of this.#peers.keys()) {
-      if (peer.name !== OTHER_TABS) {
+      if (!isOtherTabs(peer)) {
         this.greet(peer)
       }
     }
@@ -160,11 +164,11 @@ export class PeerSync {
   }
 
   /** Updates from the edge are not forwarded to other tabs, which have their own sockets. */
-  async forwardUpdate(update: Uint8Array, origin?: UpdateSource): Promise<void> {
-    const isFromEdge = origin === 'log' || origin === 'live'
+  async forwardUpdate(update: Uint8Array, source?: UpdateSource): Promise<void> {
+    const isFromEdge = source === 'log' || source === 'live'
 
     for (const peer of this.#receivers) {
-      const hasOwnCopy = peer === origin || (peer.name === OTHER_TABS && isFromEdge)
+      const hasOwnCopy = peer === source || (isOtherTabs(peer) && isFromEdge)
       if (!hasOwnCopy) {
         await this.#sendUpdate(peer, update)
       }
@@ -172,9 +176,9 @@ export class PeerSync {
   }
 
   /** Other tabs get our presence only from the edge, because they could not tell if we crashed. */
-  async forwardPresence({ senderId, state }: OwnState): Promise<void> {
+  async forwardPresence({ senderId, state }: OutgoingState): Promise<void> {
     for (const peer of this.#receivers) {
-      if (peer.name !== OTHER_TABS) {
+      if (!isOtherTabs(peer)) {
         await this.#sendSealed(peer, 'presence', (keys) => keys.seal(presenceUse(senderId), state))
       }
     }
@@ -182,15 +186,15 @@ export class PeerSync {
 
   /** Rejects with a WireError if the message is malformed. */
   async receive(peer: SyncPeer, bytes: Uint8Array): Promise<void> {
-    const state = this.#peers.get(peer)
-    if (state === undefined || this.#findRole(peer) === undefined) {
+    const remote = this.#peers.get(peer)
+    if (remote === undefined || this.#findRole(peer) === undefined) {
       return
     }
 
     const message = decodeSyncMessage(bytes)
     if (isGreeting(message)) {
-      state.version = message.version
-      state.isOffline = message.isOffline
+      remote.version = message.version
+      remote.isOffline = message.isOffline
       await this.#answerGreeting(peer, message)
       return
     }
@@ -219,7 +223,7 @@ export class PeerSync {
 
     // If both of us reach the edge again, its presence comes from there instead of the link.
     if (!this.#receivers.includes(peer)) {
-      presence.routeClosed(peer.name)
+      presence.closeRoute(peer.name)
     }
 
     presence.announce()
@@ -282,7 +286,7 @@ export class PeerSync {
     // because the edge refuses those of a device that the admin has removed. Such a device could
     // otherwise send us a removal of members, which is final as soon as we accept it.
     if (needsSendRight(entry)) {
-      const isOnlySource = this.#isOffline || peer.name === OTHER_TABS
+      const isOnlySource = this.#isOffline || isOtherTabs(peer)
       return isOnlySource && hasRight(peer, 'send')
     }
 
@@ -304,7 +308,7 @@ export class PeerSync {
   get #receivers(): SyncPeer[] {
     const receivers: SyncPeer[] = []
     for (const [peer, { version, isOffline }] of this.#peers) {
-      const needsLink = peer.name === OTHER_TABS || isOffline || this.#isOffline
+      const needsLink = isOtherTabs(peer) || isOffline || this.#isOffline
       if (version !== undefined && needsLink) {
         receivers.push(peer)
       }
@@ -321,8 +325,8 @@ export class PeerSync {
    * Otherwise its holder could connect with the invitation's key, and take part without being
    * listed as a member, even after the invitation has expired.
    */
-  #findRole({ name, id, denied }: SyncPeer) {
-    if (denied() === undefined || (this.#isSuspended && name !== OTHER_TABS)) {
+  #findRole({ name, id, deniedRights }: SyncPeer) {
+    if (deniedRights() === undefined || (this.#isSuspended && name !== OTHER_TABS)) {
       return undefined
     }
 
@@ -346,15 +350,15 @@ export class PeerSync {
   ): Promise<void> {
     const { keys, roster } = this.#options.membership
     const { epoch } = roster
-    const state = this.#peers.get(peer)
-    if (keys === undefined || state === undefined || this.#findRole(peer) === undefined) {
+    const remote = this.#peers.get(peer)
+    if (keys === undefined || remote === undefined || this.#findRole(peer) === undefined) {
       return
     }
 
     const sealed = await seal(keys)
-    const missingEntries = roster.entries.slice(state.version).map(encodeLogEntry)
+    const missingEntries = roster.entries.slice(remote.version).map(encodeLogEntry)
     peer.send(encodeSyncMessage({ kind, epoch, sealed, roster: missingEntries }))
 
-    state.version = Math.max(state.version ?? 0, roster.version)
+    remote.version = Math.max(remote.version ?? 0, roster.version)
   }
 }

@@ -16,20 +16,20 @@ export interface PendingUpdate extends WaitingEdit {
 
 /**
  * Returns the next update to append, by merging the oldest pending updates that are due by
- * `dueByMs`. `difference` is Yjs's own encoding of what the Y.Doc has beyond the log. It is
+ * `dueByMs`. `unloggedContent` is Yjs's own encoding of what the Y.Doc has beyond the log. It is
  * returned instead if it contains those updates and is smaller.
  */
 export function mergeDue(
   pending: Iterable<PendingUpdate>,
   dueByMs: number,
-  difference?: Uint8Array,
+  unloggedContent?: Uint8Array,
 ): Uint8Array | undefined {
   const batch = selectBatch(pending, dueByMs)
   const merged = mergeBatch(batch)
-  const isDifferenceEnough = difference !== undefined && containsAll(difference, batch)
+  const containsBatch = unloggedContent !== undefined && containsAll(unloggedContent, batch)
 
-  if (isDifferenceEnough && (merged === undefined || difference.length < merged.length)) {
-    return difference
+  if (containsBatch && (merged === undefined || unloggedContent.length < merged.length)) {
+    return unloggedContent
   }
 
   return merged ?? batch[0]?.update
@@ -55,7 +55,7 @@ function selectBatch(all: Iterable<PendingUpdate>, dueByMs: number): PendingUpda
 }
 
 function containsAll(update: Uint8Array, batch: readonly PendingUpdate[]): boolean {
-  const coverage = Coverage.of(update)
+  const coverage = Coverage.fromUpdate(update)
   return batch.every((pending) => coverage?.contains(pending.coverage))
 }
 

@@ -35,7 +35,7 @@ export interface PresencePorts {
 }
 
 /** A presence before its encryption. */
-export interface OwnState {
+export interface OutgoingState {
   readonly senderId: string
   readonly state: Uint8Array
 }
@@ -45,7 +45,7 @@ export class PresenceSync {
   readonly announce: () => void
   readonly #presence: DocumentPresence
   readonly #ports: PresencePorts
-  readonly #send: (own: OwnState) => void
+  readonly #send: (state: OutgoingState) => void
   readonly #stopListening: () => void
   /** Who is behind each socket at the edge, by its address. */
   readonly #senders = new Map<number, Sender>()
@@ -54,7 +54,11 @@ export class PresenceSync {
   /** What the edge last said about each peer id. It names a linked peer's user during an outage. */
   readonly #lastContacts = new BoundedMap<string, Contact>(DOCUMENT_MEMBERS_MAX)
 
-  constructor(presence: DocumentPresence, ports: PresencePorts, send: (own: OwnState) => void) {
+  constructor(
+    presence: DocumentPresence,
+    ports: PresencePorts,
+    send: (state: OutgoingState) => void,
+  ) {
     this.#presence = presence
     this.#ports = ports
     this.#send = send
@@ -62,8 +66,8 @@ export class PresenceSync {
     this.#stopListening = presence.events.add('presence', this.announce)
   }
 
-  /** The edge has told us how it introduces this client to the others. */
-  welcomed({ id, userId, claims }: Sender): void {
+  /** Adopts the user and the claims with which the edge introduces this client to the others. */
+  identifySelf({ id, userId, claims }: Sender): void {
     const { self } = this.#presence
     if (self?.id === id) {
       // This announces our presence too.
@@ -73,8 +77,8 @@ export class PresenceSync {
     }
   }
 
-  /** The edge has told us who is behind another socket. */
-  introduced(address: number, sender: Sender): void {
+  /** Records who, according to the edge, is behind another socket. */
+  setSender(address: number, sender: Sender): void {
     this.#senders.set(address, sender)
     this.#lastContacts.set(sender.id, sender)
   }
@@ -116,7 +120,7 @@ export class PresenceSync {
     }
   }
 
-  routeClosed(route: Route): void {
+  closeRoute(route: Route): void {
     if (isEdgeRoute(route)) {
       this.#senders.delete(route)
     }
@@ -129,9 +133,9 @@ export class PresenceSync {
     this.#presence.removeRoute(route)
   }
 
-  edgeLost(): void {
+  closeEdgeRoutes(): void {
     for (const address of this.#senders.keys()) {
-      this.routeClosed(address)
+      this.closeRoute(address)
     }
   }
 

@@ -50,15 +50,15 @@ interface ListedPeer {
 
 export class DocumentPresence {
   readonly events = new Listeners<PresenceEvents<Presence>>('presence', PRESENCE_EVENTS)
-  #own: Presence = {}
+  #ownPresence: Presence = {}
   #self: RoomSelf<Presence> | undefined
   readonly #byKey = new Map<string, ListedPeer>()
   readonly #byRoute = new Map<Route, ListedPeer>()
   /** The cached list, which is dropped at each change. */
   #peers: readonly Peer<Presence>[] | undefined
 
-  get own(): Presence {
-    return this.#own
+  get ownPresence(): Presence {
+    return this.#ownPresence
   }
 
   /** Undefined until `identify()`, so a document that syncs in the background stays invisible. */
@@ -73,19 +73,19 @@ export class DocumentPresence {
 
   /** Our state, as we send it to the others. An empty state means that its sender has left. */
   get state(): Uint8Array {
-    return this.#self ? encodeCbor([this.#own], 'presence') : NO_BYTES
+    return this.#self ? encodeCbor([this.#ownPresence], 'presence') : NO_BYTES
   }
 
   /** Says who this client is, which makes it visible to the others. */
   identify(self: Omit<RoomSelf<Presence>, 'presence'>): void {
-    this.#self = { ...self, presence: this.#own }
-    this.events.emit('presence', this.#own)
+    this.#self = { ...self, presence: this.#ownPresence }
+    this.events.emit('presence', this.#ownPresence)
   }
 
   update(changes: Presence): void {
-    this.#own = mergePresence(this.#own, changes, DOCUMENT_PRESENCE_BYTES_MAX)
-    this.#self &&= { ...this.#self, presence: this.#own }
-    this.events.emit('presence', this.#own)
+    this.#ownPresence = mergePresence(this.#ownPresence, changes, DOCUMENT_PRESENCE_BYTES_MAX)
+    this.#self &&= { ...this.#self, presence: this.#ownPresence }
+    this.events.emit('presence', this.#ownPresence)
   }
 
   receive(route: Route, { sender, state, presence }: ReceivedPresence): void {

@@ -56,10 +56,10 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   // The caller runs this with a client of the new identity. Its first read of the catalogue copies
   // the old one (inheritance.ts), and the second uploads the result to the edge.
   const finish = async (successor: Waypost) => {
-    const inheriting = OpenDocuments.of(getFeatureHost(successor, 'documents'))
-    await readCatalogue(inheriting, STEP_TIMEOUT_MS)
+    const newDocuments = OpenDocuments.of(getFeatureHost(successor, 'documents'))
+    await readCatalogue(newDocuments, STEP_TIMEOUT_MS)
 
-    const { sync, isInherited } = await readCatalogue(inheriting, STEP_TIMEOUT_MS)
+    const { sync, isInherited } = await readCatalogue(newDocuments, STEP_TIMEOUT_MS)
     if (!isInherited || sync?.saved !== 'edge') {
       throw notSyncedError(sync?.error)
     }
@@ -188,13 +188,13 @@ async function move(
     const { problem, refusal } = log
     const progress = { hasMoved: hasMoved(), needsNewKeys, isDeleted, willRotate, problem, refusal }
 
-    const verdict = judgeMove(progress)
-    if (verdict === 'banned') {
+    const outcome = judgeMove(progress)
+    if (outcome === 'banned') {
       reject(refusal?.error)
-    } else if (verdict === 'quota') {
+    } else if (outcome === 'quota') {
       reject(new WaypostError('quota', 'a quota of the edge is used up'))
-    } else if (verdict !== 'waiting') {
-      resolve(verdict)
+    } else if (outcome !== 'waiting') {
+      resolve(outcome)
     }
   }
 
@@ -226,27 +226,27 @@ async function move(
   }
 }
 
-/** Returns the document that a predecessor of this identity had under this name, or else `own`. */
+/** Returns the document that a predecessor of this identity had by this name, or else `derived`. */
 export async function inheritedAccess(
   documents: OpenDocuments,
   name: string,
-  own: DocumentAccess,
+  derived: DocumentAccess,
 ): Promise<DocumentAccess> {
   const { host } = documents
   const syncedNamesKey = `names/${host.self.id}`
   const hasSyncedNames = (await host.storage.get(syncedNamesKey)) !== undefined
-  const { ownNames, sync, isInherited } = await readCatalogue(
+  const { namesById, sync, isInherited } = await readCatalogue(
     documents,
     hasSyncedNames ? LOCAL_COPY_ONLY : NAMES_WAIT_MS,
   )
 
   if (!hasSyncedNames) {
     // Until this device has synced the inherited names once, we fail rather than guess. Falling
-    // back on `own` would show the user an empty document in place of the real one. If the user's
-    // record in the directory has a `note`, a replacement has moved documents, and the catalogue
-    // must already contain the inherited ones.
-    const isExpected = (await getUsers(host.waypost).enrolment())?.note !== undefined
-    if (!sync?.synced || (isExpected && !isInherited)) {
+    // back on `derived` would show an empty document in place of the real one. If the user's record
+    // in the directory has a `note`, a replacement has moved documents, and the catalogue must
+    // already contain the inherited ones.
+    const mustBeInherited = (await getUsers(host.waypost).enrolment())?.note !== undefined
+    if (!sync?.synced || (mustBeInherited && !isInherited)) {
       throw notSyncedError(sync?.error)
     }
 
@@ -254,8 +254,8 @@ export async function inheritedAccess(
   }
 
   // If several inherited documents have this name, every device chooses the same one.
-  const [id] = [...ownNames.keys()]
-    .filter((id) => ownNames.get(id) === name && id !== toBase64url(own.id))
+  const [id] = [...namesById.keys()]
+    .filter((id) => namesById.get(id) === name && id !== toBase64url(derived.id))
     .sort()
-  return id === undefined ? own : urlAccess(host, { id: parseId(id) })
+  return id === undefined ? derived : urlAccess(host, { id: parseId(id) })
 }

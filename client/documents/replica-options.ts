@@ -19,7 +19,7 @@ export interface ReplicaPorts extends SyncPorts, Pick<PresencePorts, 'isHidden'>
   /** Called when the storage is full. Resolves to true if it has deleted anything. */
   freeStorage(): Promise<boolean>
   /** Counts a frame or an update that was ignored. */
-  dropped(reason: string): void
+  onDropped(reason: string): void
 }
 
 export interface ReplicaOptions {
@@ -43,12 +43,12 @@ export function newDeviceLog(ports: ReplicaPorts, access: DocumentAccess, option
   // The catalogue is the document that lists the user's other documents. The '~' tells `signOut()`
   // that its pending updates are not the user's work.
   const isCatalogue = access.creation?.salt === CATALOGUE_SALT
-  const mark = isCatalogue ? '~' : ''
+  const tabPrefix = isCatalogue ? '~' : ''
 
   return new DeviceLog({
     ...ports,
     name: toBase64url(access.id),
-    tab: mark + toBase64url(ports.suite.random(TAB_ID_BYTES)),
+    tab: tabPrefix + toBase64url(ports.suite.random(TAB_ID_BYTES)),
     // The application's server keeps an *opaque* log, whose content it neither applies nor stores.
     // A valid update can take minutes to apply, which would block the thread that all rooms share.
     // The server is also never offline, and a stored copy would not count against any storage

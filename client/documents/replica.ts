@@ -32,7 +32,7 @@ import { LogSync } from './log-sync.ts'
 import { Membership } from './membership.ts'
 import { OTHER_TABS, PeerSync, type SyncPeer, type UpdateSource } from './peer-sync.ts'
 import { DocumentPresence } from './presence.ts'
-import { type OwnState, PresenceSync } from './presence-sync.ts'
+import { type OutgoingState, PresenceSync } from './presence-sync.ts'
 import { problemError } from './problems.ts'
 import { newDeviceLog, type ReplicaOptions, type ReplicaPorts } from './replica-options.ts'
 
@@ -114,19 +114,19 @@ export class Replica {
     this.#appends = new AppendSchedule(device.pending, ports.random())
 
     this.presence = early?.presence ?? new DocumentPresence()
-    this.presenceSync = new PresenceSync(this.presence, ports, (own) => this.#sendPresence(own))
+    this.presenceSync = new PresenceSync(this.presence, ports, (state) => this.#sendPresence(state))
     this.log = new LogSync({
       ...ports,
       schema,
       membership,
       device,
       appends: this.#appends,
-      difference: () => this.#findUnloggedContent(),
+      findUnloggedContent: () => this.#findUnloggedContent(),
       apply: (logged) => this.#applyLogged(logged),
-      live: (frame) => this.#enqueue('in', () => this.#live.receive(frame)),
-      lost: () => this.#enqueue('in', async () => this.#live.edgeLost()),
-      conflictChanged: (hasConflict) => this.peers.setSuspended(hasConflict),
-      changed: () => this.onChange(),
+      onLiveFrame: (frame) => this.#enqueue('in', () => this.#live.receive(frame)),
+      onEdgeLost: () => this.#enqueue('in', async () => this.#live.handleEdgeLoss()),
+      onConflictChange: (hasConflict) => this.peers.setSuspended(hasConflict),
+      onChange: () => this.onChange(),
     })
 
     this.peers = new PeerSync({
@@ -141,8 +141,8 @@ export class Replica {
 
     this.#live = this.#createLiveFrames()
 
-    device.onCommit = () => this.#committed()
-    device.onOmission = (bytes) => this.#appends.contentOmitted(bytes, time.nowMs())
+    device.onCommit = () => this.#handleCommit()
+    device.onOmission = (bytes) => this.#appends.recordOmission(bytes, time.nowMs())
 
     membership.onChange = () => {
       this.peers.hideFormerMembers()
@@ -171,7 +171,7 @@ export class Replica {
       onLocalEdit: (update) => this.#handleLocalEdit(update),
       onRemoteUpdate: (update, source) => this.#forwardRemoteUpdate(update, source),
       onProblem: () => this.onChange(),
-      onError: (error) => this.#ports.failed(error),
+      onError: (error) => this.#ports.onError(error),
     })
   }
 
@@ -188,7 +188,7 @@ export class Replica {
       enqueueOutgoing: (task) => this.#enqueue('out', task),
       applyEdit: (update) => this.#applyUnlogged(update, 'live'),
       isClosing: () => this.#isClosing,
-      changed: () => this.onChange(),
+      onChange: () => this.onChange(),
     })
   }
 
@@ -200,8 +200,8 @@ export class Replica {
   }
 
   /** The number of other clients that are connected to this document at the edge. */
-  get others(): number {
-    return this.#appends.others
+  get otherClientCount(): number {
+    return this.#appends.otherClientCount
   }
 
   /** True if the edge lacks edits that were made on this device. */
@@ -282,7 +282,7 @@ export class Replica {
   }
 
   /** Nothing tells us when a full disk has space again, so a failed commit is repeated. */
-  #committed(): void {
+  #handleCommit(): void {
     const { time } = this.#ports
     this.#commitAlarm?.cancel()
 
@@ -323,13 +323,17 @@ export class Replica {
     // A reader cannot save that content, so it diverges unless the log already has all of it.
     if (!this.membership.isReader) {
       this.device.addPending(update, IN_NEXT_ENTRY)
-    } else if (!this.device.coverage.contains(new Coverage().add(Coverage.of(update)))) {
+      return
+    }
+
+    const content = Coverage.fromUpdate(update) ?? new Coverage()
+    if (!this.device.coverage.contains(content)) {
       diverged.add(this.doc)
     }
   }
 
   #handleLocalEdit(update: Uint8Array): void {
-    if (this.others > 0) {
+    if (this.otherClientCount > 0) {
       this.#live.sendEdit(update)
     }
 
@@ -347,9 +351,9 @@ export class Replica {
   }
 
   #addPending(update: Uint8Array, dueAtMs: number): void {
-    const isShared = this.others > 0 && update.length <= LIVE_BYTES_MAX
+    const isShared = this.otherClientCount > 0 && update.length <= LIVE_BYTES_MAX
     this.device.addPending(update, dueAtMs, isShared ? this.#ports.time.nowMs() : NOT_SHARED)
-    this.log.schedule()
+    this.log.scheduleAppend()
     this.onChange()
   }
 
@@ -364,8 +368,8 @@ export class Replica {
       return
     }
 
-    if (Coverage.of(update) === undefined) {
-      return this.#ports.dropped('malformed')
+    if (Coverage.fromUpdate(update) === undefined) {
+      return this.#ports.onDropped('malformed')
     }
 
     const nowMs = this.#ports.time.nowMs()
@@ -381,7 +385,7 @@ export class Replica {
     }
 
     if (isLimited && !this.#appends.canAfford(update, nowMs)) {
-      return this.#ports.dropped('over-window')
+      return this.#ports.onDropped('over-window')
     }
 
     let isNew = false
@@ -401,11 +405,11 @@ export class Replica {
 
   // ---- sending and receiving --------------------------------------------------------------------
 
-  #sendPresence(own: OwnState): void {
-    this.#live.sendPresence(own)
+  #sendPresence(state: OutgoingState): void {
+    this.#live.sendPresence(state)
 
     if (this.peers.isActive) {
-      this.#enqueue('out', () => this.peers.forwardPresence(own))
+      this.#enqueue('out', () => this.peers.forwardPresence(state))
     }
   }
 
@@ -416,9 +420,9 @@ export class Replica {
 
     this.#queues[queue].run(task).catch((error) => {
       if (error instanceof WireError) {
-        this.#ports.dropped('malformed')
+        this.#ports.onDropped('malformed')
       } else {
-        this.#ports.failed(error)
+        this.#ports.onError(error)
       }
     })
   }

@@ -108,7 +108,7 @@ export async function undeleteRoomDocument(waypost: Waypost, room: string): Prom
   const host = getFeatureHost(waypost, 'documents')
   const { access, document } = await connectCurrent(host, room, { isRosterOnly: true })
   await document.close()
-  await OpenDocuments.of(host).erased
+  await OpenDocuments.of(host).erasures
   await undeleteAtEdge(OpenDocuments.of(host), access, {})
 }
 
@@ -136,9 +136,9 @@ async function connectCurrent(
   const stored = await host.storage.get(key)
   const deletedCount = stored === undefined ? 0 : decode(u64, stored)
 
-  for (let number = deletedCount; ; number++) {
-    const isSuccessor = number > 0
-    const label = isSuccessor ? `successor ${number} of room ${room}` : `room ${room}`
+  for (let index = deletedCount; ; index++) {
+    const isSuccessor = index > 0
+    const label = isSuccessor ? `successor ${index} of room ${room}` : `room ${room}`
     const derived = await privateAccess(host, label)
     const access = { ...derived, room: { name: room }, isServer: true }
 
@@ -159,7 +159,7 @@ async function connectCurrent(
     }
 
     await document.close()
-    await host.storage.commit(new Map([[key, encode(u64, number + 1)]]))
+    await host.storage.commit(new Map([[key, encode(u64, index + 1)]]))
   }
 }
 

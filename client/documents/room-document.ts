@@ -25,7 +25,7 @@ import { problemError } from './problems.ts'
 import { FOLDERS } from './storage-keys.ts'
 
 /** What the caller already knows about the document. */
-interface DocumentHints {
+interface KnownDetails {
   /** The id in the document's URL. */
   readonly id?: Uint8Array | undefined
   /** The seed of the room's password. */
@@ -39,7 +39,7 @@ const parseJson = (text: string): unknown => unlessThrown(() => JSON.parse(text)
 export async function roomAccess(
   documents: OpenDocuments,
   room: NonNullable<DocumentAccess['room']>,
-  { id, seed }: DocumentHints,
+  { id, seed }: KnownDetails,
 ): Promise<DocumentAccess> {
   if (seed !== undefined) {
     const access = await sharedAccess(documents.host, seed)

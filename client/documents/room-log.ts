@@ -33,7 +33,7 @@ export class RoomLog {
   readonly #replica: Replica
   readonly #document: SyncedDocument
   readonly #isSuccessor: boolean
-  readonly #appends = new SerialQueue()
+  readonly #appendQueue = new SerialQueue()
   /** The edits that wait for an earlier append. Further edits can still join them. */
   #openBatch: Batch | undefined
 
@@ -92,16 +92,16 @@ export class RoomLog {
 
   /** Resolves once the edge has stored the update, which must be the server's own. */
   append(update: Uint8Array): Promise<void> {
-    const waiting = this.#openBatch
-    if (waiting !== undefined && waiting.bytes + update.length <= BATCH_BYTES) {
-      waiting.updates.push(update)
-      waiting.bytes += update.length
-      return waiting.stored
+    const batch = this.#openBatch
+    if (batch !== undefined && batch.bytes + update.length <= BATCH_BYTES) {
+      batch.updates.push(update)
+      batch.bytes += update.length
+      return batch.stored
     }
 
     const updates = [update]
     const stored = this.#retry('editDocument', (signal) =>
-      this.#appends.run(() => this.#tryAppend(updates, signal)),
+      this.#appendQueue.run(() => this.#tryAppend(updates, signal)),
     ).then(() => {})
     this.#openBatch = { updates, stored, bytes: update.length }
 
@@ -124,7 +124,7 @@ export class RoomLog {
   async delete(): Promise<void> {
     await this.#document.sync()
     await this.#document.delete()
-    await OpenDocuments.of(this.#host).erased
+    await OpenDocuments.of(this.#host).erasures
   }
 
   close(): Promise<void> {

@@ -115,16 +115,16 @@ export class RosterChanges {
     previousIds: readonly Uint8Array[] = [],
   ): Promise<LogEntry | undefined> {
     const keys = this.#requireAdminKeys()
-    const own = this.#roster.follow(identity.id)
-    const previous = previousIds.flatMap((id) => this.#roster.follow(id))
+    const currentSlots = this.#roster.follow(identity.id)
+    const previousSlots = previousIds.flatMap((id) => this.#roster.follow(id))
     const slotToChange =
-      own.find((slot) => slot.role !== role) ??
-      previous.find((slot) => isLowerRole(role, slot.role))
+      currentSlots.find((slot) => slot.role !== role) ??
+      previousSlots.find((slot) => isLowerRole(role, slot.role))
 
     // The member already has this role. But a demotion is complete only after a rotation, because
     // until then the member still has the write key.
-    if (slotToChange === undefined && own.length > 0) {
-      const wasDemoted = [...own, ...previous].some(({ isDemoted }) => isDemoted)
+    if (slotToChange === undefined && currentSlots.length > 0) {
+      const wasDemoted = [...currentSlots, ...previousSlots].some(({ isDemoted }) => isDemoted)
       return wasDemoted ? this.rotateIfDue(nowMs) : undefined
     }
 
@@ -189,17 +189,17 @@ export class RosterChanges {
   async takeOver(): Promise<LogEntry | undefined> {
     const { roster, slot, self } = this.#member
     const signer = this.#member.former.find(({ id }) => roster.find(id))
-    const old = signer && roster.find(signer.id)
-    if (signer === undefined || old === undefined) {
+    const formerSlot = signer && roster.find(signer.id)
+    if (signer === undefined || formerSlot === undefined) {
       return undefined
     }
 
     if (slot !== undefined) {
-      const leaver = isLowerRole(slot.role, old.role) ? self : signer
+      const leaver = isLowerRole(slot.role, formerSlot.role) ? self : signer
       return this.#member.sign('leave', NO_BYTES, { signer: leaver })
     }
 
-    return this.#takePlace('replace', old, signer)
+    return this.#takePlace('replace', formerSlot, signer)
   }
 
   /**
@@ -266,7 +266,9 @@ export class RosterChanges {
   async #rotate(removed: readonly RosterSlot[], nowMs: number): Promise<LogEntry> {
     const oldKeys = this.#requireAdminKeys()
     const { active, members } = this.#roster
-    const remaining = members.filter((slot) => !removed.includes(slot)).map(({ number }) => number)
+    const remainingNumbers = members
+      .filter((slot) => !removed.includes(slot))
+      .map(({ number }) => number)
 
     // An admin knows the keys of the invitations that it created, so removing the admin also
     // cancels those invitations.
@@ -276,11 +278,11 @@ export class RosterChanges {
       }
 
       const expiresAtMs = invitation.atSeconds * SECOND_MS + INVITATION_LIFETIME_MS
-      return remaining.includes(invitation.by) && nowMs < expiresAtMs
+      return remainingNumbers.includes(invitation.by) && nowMs < expiresAtMs
     }
     const staying = active.filter((slot) => !removed.includes(slot) && isValid(slot))
     const ended = active.filter((slot) => !staying.includes(slot))
-    const retained = this.#findRetainedHashes(remaining)
+    const retained = this.#findRetainedHashes(remainingNumbers)
 
     const keys = await EpochKeys.from(this.#suite, this.#suite.random(2 * SIZES.aeadKey), true)
     const previousKey = await keys.seal('previous key', oldKeys.readKey)
@@ -306,12 +308,12 @@ export class RosterChanges {
    * that join later ignore them too. A roster-only log has no content to test, so it lists all
    * entries, and each device has to detect the harmful ones itself.
    */
-  #findRetainedHashes(remainingSlots: readonly number[]): Uint8Array[] {
+  #findRetainedHashes(remainingNumbers: readonly number[]): Uint8Array[] {
     const device = this.#device
     device.dropHarmful()
 
     const isDeparting = (signer: number) =>
-      !remainingSlots.includes(signer) && !this.#roster.isRotatedOut(signer)
+      !remainingNumbers.includes(signer) && !this.#roster.isRotatedOut(signer)
 
     return device.rows
       .filter(({ update }) => update.length > 0 || device.isRosterOnly)

@@ -9,7 +9,7 @@ import { type LogConnection, SyncFailure } from './log-connection.ts'
 import { refusedChangeError } from './sync-errors.ts'
 import type { LogSyncOptions, RosterTask } from './sync-types.ts'
 
-type Options = Pick<LogSyncOptions, 'membership' | 'device' | 'dateMs' | 'conflictChanged'>
+type Options = Pick<LogSyncOptions, 'membership' | 'device' | 'dateMs' | 'onConflictChange'>
 
 export class RosterWriter {
   /** The changes that the application is waiting for. */
@@ -35,17 +35,17 @@ export class RosterWriter {
       connection.append(entry, { unreadSeq: device.position.seq + 1 })
 
     // Joining and rotating the keys happen without a call from the application.
-    const automatic =
+    const automaticEntry =
       (await membership.changes.join()) ?? (await membership.changes.rotateIfDue(dateMs()))
-    const automaticResult = automatic && (await append(automatic))
-    this.rotationResult = automatic?.kind === 'remove' ? automaticResult : undefined
+    const automaticResult = automaticEntry && (await append(automaticEntry))
+    this.rotationResult = automaticEntry?.kind === 'remove' ? automaticResult : undefined
 
     if (hasLogChanged(automaticResult)) {
       return 'changed'
     }
 
     // The edge has refused the invitation for good, so we stop trying it.
-    if (automatic?.kind === 'join' && automaticResult !== 'quota') {
+    if (automaticEntry?.kind === 'join' && automaticResult !== 'quota') {
       membership.invitation = undefined
     }
 
@@ -130,7 +130,7 @@ export class RosterWriter {
     }
 
     this.#hasConflict = hasConflict
-    this.#options.conflictChanged(hasConflict)
+    this.#options.onConflictChange(hasConflict)
   }
 }
 

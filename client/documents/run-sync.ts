@@ -12,7 +12,7 @@ export interface SyncLimits {
    * Renews the timeout for as long as content keeps arriving. Otherwise the next attempt would have
    * to download a large snapshot from its beginning again.
    */
-  readonly finishesDownload?: boolean
+  readonly waitsForDownload?: boolean
 }
 
 /**
@@ -42,7 +42,7 @@ export async function runSync<Result>(
 async function waitUntilDone(
   document: SyncedDocument,
   { log }: Replica,
-  { timeoutMs, finishesDownload = false }: SyncLimits,
+  { timeoutMs, waitsForDownload = false }: SyncLimits,
 ): Promise<void> {
   const isDone = () =>
     document.syncError !== undefined || (document.synced && document.saved === 'edge')
@@ -54,7 +54,7 @@ async function waitUntilDone(
       await document.until('sync', isDone, { timeoutMs })
     } catch (error) {
       const isDownloading = !document.synced && log.progress > progressBefore
-      const keepsWaiting = finishesDownload && isDownloading
+      const keepsWaiting = waitsForDownload && isDownloading
       if (!keepsWaiting) {
         throw error
       }

@@ -64,7 +64,7 @@ export async function deleteShare(
 export class ShareInbox {
   onChange = () => {}
   readonly #host: OpenDocuments['host']
-  readonly #received = new Map<string, Share>()
+  readonly #sharesByKey = new Map<string, Share>()
 
   constructor({ host }: OpenDocuments) {
     this.#host = host
@@ -73,21 +73,21 @@ export class ShareInbox {
   /** Wraps the listener of the catalogue's socket, and takes the shares out of its frames. */
   readonly intercept = (listener: SocketListener): SocketListener => ({
     ...listener,
-    connecting: () => {
-      this.#received.clear()
-      return listener.connecting()
+    beginAttempt: () => {
+      this.#sharesByKey.clear()
+      return listener.beginAttempt()
     },
-    received: (frame) => {
+    onFrame: (frame) => {
       const share = frame.kind === 'share' ? tryDecode(SHARE, frame.payload) : undefined
       if (share === undefined) {
-        return listener.received(frame)
+        return listener.onFrame(frame)
       }
 
       // The edge announces a deletion as a share without content.
       if (share.sealed.length > 0) {
-        this.#received.set(shareKey(share), share)
+        this.#sharesByKey.set(shareKey(share), share)
       } else {
-        this.#received.delete(shareKey(share))
+        this.#sharesByKey.delete(shareKey(share))
       }
 
       this.onChange()
@@ -100,7 +100,7 @@ export class ShareInbox {
    */
   async read({ isSynced }: { isSynced: boolean }): Promise<ReceivedShare[]> {
     const { storage, suite } = this.#host
-    const received = [...this.#received.values()].sort((a, b) => a.atMs - b.atMs)
+    const received = [...this.#sharesByKey.values()].sort((a, b) => a.atMs - b.atMs)
     const bytes = await storage.get('shares')
     const stored = bytes ? (decodeCbor(bytes) as ReceivedShare[]) : []
 

@@ -19,14 +19,14 @@ const NAME_WAIT_MS = 3_000
 export function createSharing(
   documents: OpenDocuments,
   document: string,
-  ownName?: string,
+  knownName?: string,
 ): Sharing {
   const { host, edge } = documents
   const users = getUsers(host.waypost)
   return {
-    userIdOf: (id) => users.userIdOf(id),
+    findUserId: (id) => users.userIdOf(id),
     find: (userId) => users.find(userId, { isFresh: true }),
-    async keysOf(userId) {
+    async listKeys(userId) {
       const pin = await users.findPin(userId, { isFresh: true })
 
       // A new key that still awaits the application's approval counts too.
@@ -37,7 +37,7 @@ export function createSharing(
     withdraw: (id) => deleteShare(documents, document, id),
     async share(user, addMember) {
       const keys = await fetchKeys(host, edge, user)
-      const name = ownName ?? (await listedName(documents, document, NAME_WAIT_MS))
+      const name = knownName ?? (await listedName(documents, document, NAME_WAIT_MS))
       const isMember = await addMember({ ...keys, id: parsePeerId(user.id) })
       if (isMember && user.id !== host.self.id) {
         await putShare(documents, document, name, keys)

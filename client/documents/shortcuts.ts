@@ -33,7 +33,7 @@ export async function saveShortcut(
 }
 
 /** Resolves to the storage keys of all shortcuts to a document. */
-export async function shortcutsTo(
+export async function listShortcutKeys(
   storage: ShortcutStore['storage'],
   id: string,
 ): Promise<string[]> {

@@ -2,7 +2,7 @@
 // document, or to free space. A *folder* is a prefix of storage keys (storage-keys.ts).
 
 import type { Storage } from '../core/index.ts'
-import { shortcutsTo } from './shortcuts.ts'
+import { listShortcutKeys } from './shortcuts.ts'
 import { FOLDERS, MARK } from './storage-keys.ts'
 
 /** Resolves to the changes that delete all of a document's data in these folders. */
@@ -26,7 +26,7 @@ export async function eraseStoredCopy(
     changes.set(folder + id, undefined)
   }
 
-  for (const key of await shortcutsTo(storage, id)) {
+  for (const key of await listShortcutKeys(storage, id)) {
     changes.set(key, undefined)
   }
 

@@ -66,7 +66,7 @@ export class SyncCalls {
 
     for (const call of calls) {
       call.isAnswered = true
-      if (connection.hasReadToResult) {
+      if (connection.hasReadEarlierPages) {
         call.resolve()
       }
     }

@@ -11,11 +11,11 @@ import type { DeviceLog } from './device-log.ts'
 import type { Membership } from './membership.ts'
 
 export interface SocketListener {
-  /** Called on every connection attempt. Returns the first frame to send. */
-  connecting(): Uint8Array
-  received(frame: DocumentFrame): void
+  /** Prepares for a connection attempt, and returns the first frame to send. */
+  beginAttempt(): Uint8Array
+  onFrame(frame: DocumentFrame): void
   /** Called when the connection is lost. After a refusal, the socket does not reconnect. */
-  lost(refusal?: Refusal): void
+  onLost(refusal?: Refusal): void
 }
 
 /** A socket to the log that reconnects automatically. */
@@ -34,7 +34,7 @@ export interface SyncPorts {
   dateMs(): number
   connect(listener: SocketListener): LogSocket
   /** Called when one of the application's observers throws, or on an internal error. */
-  failed(error: unknown): void
+  onError(error: unknown): void
 }
 
 export interface LogSyncOptions extends SyncPorts {
@@ -43,18 +43,19 @@ export interface LogSyncOptions extends SyncPorts {
   readonly device: DeviceLog
   readonly appends: AppendSchedule
   /** Returns the content of the Y.Doc that is not in the log yet. */
-  difference(): Uint8Array | undefined
+  findUnloggedContent(): Uint8Array | undefined
   apply(updates: Uint8Array[]): void
   /** Receives the live frames: edits, presence, and other clients joining or leaving. */
-  live(frame: DocumentFrame): void
+  onLiveFrame(frame: DocumentFrame): void
   /** Called when the edge becomes unreachable or refuses this client. */
-  lost(): void
+  onEdgeLost(): void
   /**
    * Called when peers turn out to have sent false roster entries, and again when the edge's roster
    * has been read.
    */
-  conflictChanged(hasConflict: boolean): void
-  changed(): void
+  onConflictChange(hasConflict: boolean): void
+  /** Called when the status may have changed. */
+  onChange(): void
 }
 
 /** A membership change that the application is waiting for. */

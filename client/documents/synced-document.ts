@@ -33,7 +33,7 @@ const CLOSE_FLUSH_MS = 1_000
  * How much longer `close()` waits for edits that exist only in memory, or for the upload of a
  * checkpoint (a snapshot of the document).
  */
-const CLOSE_RESCUE_MS = 9_000
+const CLOSE_UPLOADS_MS = 9_000
 /** How long `close()` waits for the device's storage. */
 const CLOSE_STORAGE_MS = 9_000
 /**
@@ -52,7 +52,7 @@ export class SyncedDocument {
   readonly members: MemberList
   /** True while `delete()` waits for the edge. */
   isDeleting = false
-  /** False for the catalogue and for the background sync, which hold no new work of the user. */
+  /** Set by document-handle.ts. A document without handles holds no new work of the user. */
   hasHandles = false
   /**
    * Aborted once the document has closed. Syncing uses this instead of the client's signal, which
@@ -209,7 +209,7 @@ export class SyncedDocument {
   }
 
   /** Emits `members` and `status` events if anything has changed since the last call. */
-  report(): void {
+  reportChanges(): void {
     const before = this.#reportedFingerprints
     this.#reportedFingerprints = this.#fingerprints
 
@@ -227,7 +227,7 @@ export class SyncedDocument {
   }
 
   /**
-   * Summaries of the state, which `report()` compares with their previous values to decide which
+   * Summaries of the state. `reportChanges()` compares them with their last values to decide which
    * events to emit and whether to look the members up again.
    */
   get #fingerprints() {
@@ -251,8 +251,8 @@ export class SyncedDocument {
     const stopChecking = this.on('status', check)
     check()
 
-    const ownLimits = callLimits(what, limits, this.#host, this.#replica)
-    await within(what, ownLimits, () => promise).finally(stopChecking)
+    const allLimits = callLimits(what, limits, this.#host, this.#replica)
+    await within(what, allLimits, () => promise).finally(stopChecking)
   }
 
   async sync(options: CallOptions = {}): Promise<void> {
@@ -326,16 +326,15 @@ export class SyncedDocument {
   // ---- closing ----------------------------------------------------------------------------------
 
   /**
-   * Tries to save the remaining edits, and closes the document. `detached` is called at the moment
-   * from which further edits are no longer saved. This never rejects, so read `lossError`
-   * afterwards.
+   * Tries to save the remaining edits, and closes the document. Edits made after the call of
+   * `onDetached` are no longer saved. This never rejects, so read `lossError` afterwards.
    */
-  close(detached?: () => unknown): Promise<void> {
-    this.#closing ??= this.#close(detached)
+  close(onDetached?: () => unknown): Promise<void> {
+    this.#closing ??= this.#close(onDetached)
     return this.#closing
   }
 
-  async #close(detached?: () => unknown): Promise<void> {
+  async #close(onDetached?: () => unknown): Promise<void> {
     const { log, device } = this.#replica
 
     // We wait for the edge only if it is connected, or if the user has the document open and no
@@ -355,7 +354,7 @@ export class SyncedDocument {
     this.doc.once('update', () => {
       this.#hasLateEdit = true
     })
-    detached?.()
+    onDetached?.()
 
     // If the device's storage hangs, `saved` stays `memory`.
     await withDeadline(this.#replica.close(), CLOSE_STORAGE_MS, () => {})
@@ -369,11 +368,11 @@ export class SyncedDocument {
    * compacted.
    */
   async #finishUploads(): Promise<void> {
-    const { checkpointWritten } = this.#replica.log
-    const deadlineMs = REAL_TIME.nowMs() + CLOSE_RESCUE_MS
+    const { checkpointUpload } = this.#replica.log
+    const deadlineMs = REAL_TIME.nowMs() + CLOSE_UPLOADS_MS
 
-    if (checkpointWritten !== undefined) {
-      await withDeadline(checkpointWritten, CLOSE_RESCUE_MS, () => {})
+    if (checkpointUpload !== undefined) {
+      await withDeadline(checkpointUpload, CLOSE_UPLOADS_MS, () => {})
     }
 
     if (this.#hasOnlyCopy) {

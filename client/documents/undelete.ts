@@ -27,7 +27,7 @@ export async function undelete(
   const note = { isDeleted: false, isRemoved: false, openedAtMs: wallClockMs() }
   documents.notes.add(access, name ? { ...note, name } : note)
 
-  if (membership.role === 'admin' && membership.roster.deletions > 0) {
+  if (membership.role === 'admin' && membership.roster.deletionCount > 0) {
     await notifyMembers(documents, replica.id, membership, name)
   }
 }
@@ -98,7 +98,7 @@ async function notifyMembers(
 
   for (const member of roster.members) {
     try {
-      const userId = await sharing.userIdOf(peerIdText(member.id))
+      const userId = await sharing.findUserId(peerIdText(member.id))
       if (userId !== undefined) {
         const user = await sharing.find(userId)
         const isAlreadyMember = async () => true

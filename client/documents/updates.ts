@@ -88,22 +88,22 @@ export function isFormatCleanup(transaction: Y.Transaction): boolean {
 }
 
 /** Finds the updates that damage a Y.Doc when applied after the harmless updates before them. */
-export function harmfulUpdates(updates: readonly Uint8Array[]): Uint8Array[] {
-  const rest = [...updates]
+export function findHarmfulUpdates(updates: readonly Uint8Array[]): Uint8Array[] {
+  const remaining = [...updates]
   const harmful: Uint8Array[] = []
-  const isHarmedAt = (last: number) => !mergeLog(rest.slice(0, last + 1))
+  const failsUpTo = (last: number) => !mergeLog(remaining.slice(0, last + 1))
 
   // A binary search finds the first update at which merging fails. We drop it, and try again.
-  while (rest.length > 0 && !mergeLog(rest)) {
-    const index = firstIndex(rest.length - 1, isHarmedAt)
-    harmful.push(...rest.splice(index, 1))
+  while (remaining.length > 0 && !mergeLog(remaining)) {
+    const index = firstIndex(remaining.length - 1, failsUpTo)
+    harmful.push(...remaining.splice(index, 1))
   }
 
   return harmful
 }
 
 export function withoutHarmful(updates: readonly Uint8Array[]): Uint8Array[] {
-  const harmful = harmfulUpdates(updates)
+  const harmful = findHarmfulUpdates(updates)
   return updates.filter((update) => !harmful.includes(update))
 }
 

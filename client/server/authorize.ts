@@ -25,13 +25,13 @@ import type { Transport } from './transport.ts'
 
 /** How often one login may ask the handler in this process. A page load asks once. */
 const LOGIN_RATE = { perSecond: 2, burst: 60 }
-const LIMITED_LOGINS_MAX = 10_000
+const RATE_BUCKETS_MAX = 10_000
 /**
  * The lower rate limit for requests to replace the identity. Each one revokes the user's other
  * logins again, in case the previous attempt was interrupted.
  */
 const REPLACEMENT_RATE = { perSecond: 1 / 60, burst: 5 }
-const requestsByLogin = /* @__PURE__ */ new BucketTable(LIMITED_LOGINS_MAX)
+const requestsByLogin = /* @__PURE__ */ new BucketTable(RATE_BUCKETS_MAX)
 
 export async function authorize(
   transport: Transport,
@@ -75,9 +75,9 @@ export async function authorize(
 
   // Each action has its own rate limit. A thief with the same cookie thus cannot prevent signing
   // out by flooding us with other requests.
-  const bucket = JSON.stringify([transport.network, userId, loggedInAtMs, action])
+  const bucketKey = JSON.stringify([transport.network, userId, loggedInAtMs, action])
   const rate = action === 'replace' ? REPLACEMENT_RATE : LOGIN_RATE
-  const waitMs = requestsByLogin.takeOrWaitMs(bucket, rate, nowMs)
+  const waitMs = requestsByLogin.takeOrWaitMs(bucketKey, rate, nowMs)
   if (waitMs > 0) {
     return tooManyRequests(waitMs)
   }

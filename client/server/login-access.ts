@@ -32,7 +32,7 @@ export interface Secrets {
 const CLOCK_SKEW_MS = MINUTE_MS
 
 /** The fields of `Access` that the handler sets by itself. */
-const OWN_FIELDS = ['networks', 'issuedAt', 'mayReplaceIdentity']
+const RESERVED_FIELDS = ['networks', 'issuedAt', 'mayReplaceIdentity']
 
 export function checkAccess(access: LoginAccess): void {
   const problem = accessProblem(access)
@@ -40,9 +40,11 @@ export function checkAccess(access: LoginAccess): void {
     throw new TypeError(`authorize: ${problem}`)
   }
 
-  const ownField = OWN_FIELDS.find((name) => name in access)
-  if (ownField !== undefined) {
-    throw new TypeError(`authorize: leave out \`${ownField}\`, which the handler sets by itself`)
+  const reservedField = RESERVED_FIELDS.find((name) => name in access)
+  if (reservedField !== undefined) {
+    throw new TypeError(
+      `authorize: leave out \`${reservedField}\`, which the handler sets by itself`,
+    )
   }
 
   checkUserId('authorize', access.userId)

@@ -251,10 +251,10 @@ export async function addUsers(server: Server, userIds: readonly string[]): Prom
   const distinct = [...new Set(userIds)]
   for (let start = 0; start < distinct.length; start += USERS_PER_JOB_MAX) {
     const batch = distinct.slice(start, start + USERS_PER_JOB_MAX)
-    const answer = await server.transport.run('findUnknownUsers', { userIds: batch })
-    const unknown = batch.filter((userId) => answer.includes(userId))
-    if (unknown.length > 0) {
-      await enrol(server, unknown)
+    const unknownIds = await server.transport.run('findUnknownUsers', { userIds: batch })
+    const newUserIds = batch.filter((userId) => unknownIds.includes(userId))
+    if (newUserIds.length > 0) {
+      await enrol(server, newUserIds)
     }
   }
 }

@@ -116,7 +116,7 @@ export class Transport {
   }
 
   async #sendRemotely(request: Request): Promise<Response> {
-    request.headers.set('Authorization', `Bearer ${await this.#credential()}`)
+    request.headers.set('Authorization', `Bearer ${await this.#createCredential()}`)
 
     try {
       return await fetch(request, { signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) })
@@ -129,7 +129,7 @@ export class Transport {
    * Signs the current time with TOKEN_SECRET, which proves that the caller is the application's
    * server.
    */
-  async #credential(): Promise<string> {
+  async #createCredential(): Promise<string> {
     const secret: unknown = Reflect.get(this.#env, 'TOKEN_SECRET')
     if (typeof secret !== 'string' || secret.length < TOKEN_SECRET_LENGTH_MIN) {
       throw new TypeError('createBackend: to call an edge by its URL, `env` needs its TOKEN_SECRET')

@@ -25,9 +25,9 @@ import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
 import { markStored } from '../core/storage-events.ts'
 
-const TOTALS = 'totals'
+const TOTALS_KEY = 'totals'
 
-const CHARGES = 'charged/'
+const CHARGES_PREFIX = 'charged/'
 /** The records that one call of `list` reads. */
 const PAGE_ROWS = 1_000
 
@@ -59,8 +59,8 @@ export class AttachmentBudget implements AttachmentBudgetService {
   chargeChunk(attachment: string, { index, size, userId, payer }: ChunkCharge): string | undefined {
     const { kv } = this.#storage
     const nowMs = Date.now()
-    const unpaid = { payer, userId, size, uploadedAtMs: nowMs, charged: NOTHING }
-    const record = kv.get<ChargeRecord>(CHARGES + attachment) ?? unpaid
+    const newRecord = { payer, userId, size, uploadedAtMs: nowMs, charged: NOTHING }
+    const record = kv.get<ChargeRecord>(CHARGES_PREFIX + attachment) ?? newRecord
 
     // Chunks arrive from the last to the first, so the total grows as the index falls. If it has
     // not grown, this chunk is a repeat and has been charged already.
@@ -77,8 +77,8 @@ export class AttachmentBudget implements AttachmentBudgetService {
       return result.problem
     }
 
-    kv.put(TOTALS, result.totals)
-    kv.put(CHARGES + attachment, { ...record, charged })
+    kv.put(TOTALS_KEY, result.totals)
+    kv.put(CHARGES_PREFIX + attachment, { ...record, charged })
     markStored(this.#storage)
 
     return undefined
@@ -86,20 +86,20 @@ export class AttachmentBudget implements AttachmentBudgetService {
 
   release(attachment: string): void {
     const { kv } = this.#storage
-    const record = kv.get<ChargeRecord>(CHARGES + attachment)
+    const record = kv.get<ChargeRecord>(CHARGES_PREFIX + attachment)
     if (record !== undefined) {
-      kv.put(TOTALS, addStored(this.#totals, record.payer, -record.charged.bytes))
-      kv.delete(CHARGES + attachment)
+      kv.put(TOTALS_KEY, addStored(this.#totals, record.payer, -record.charged.bytes))
+      kv.delete(CHARGES_PREFIX + attachment)
     }
   }
 
   list(network: string, search: AttachmentSearch): AttachmentPage {
-    const prefix = `${CHARGES}${network}/`
+    const prefix = `${CHARGES_PREFIX}${network}/`
     const startAfter = prefix + (search.after ?? '')
     const rows = [...this.#storage.kv.list<ChargeRecord>({ prefix, startAfter, limit: PAGE_ROWS })]
 
     const entries = rows.map(([key, { userId, size, uploadedAtMs }]): AttachmentEntry => {
-      return { ...parseObjectName(key.slice(CHARGES.length)), userId, size, uploadedAtMs }
+      return { ...parseObjectName(key.slice(CHARGES_PREFIX.length)), userId, size, uploadedAtMs }
     })
     const attachments = entries.filter((entry) => matchesSearch(entry, search))
 
@@ -113,7 +113,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
   }
 
   get #totals(): UploadTotals {
-    return this.#storage.kv.get<UploadTotals>(TOTALS) ?? NO_UPLOADS
+    return this.#storage.kv.get<UploadTotals>(TOTALS_KEY) ?? NO_UPLOADS
   }
 }
 

@@ -19,7 +19,7 @@ import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 
-const HEADER = 'header'
+const HEADER_KEY = 'header'
 /** A deletion that has failed is repeated after this time, until it succeeds. */
 const DELETE_RETRY_MS = HOUR_MS
 
@@ -117,14 +117,14 @@ export class StoredAttachment implements AttachmentService {
   }
 
   get #header(): Header | undefined {
-    return this.#storage.kv.get(HEADER)
+    return this.#storage.kv.get(HEADER_KEY)
   }
 
   async #put(upload: ChunkUpload): Promise<PutResult> {
     const { index, sealed, size, ttlMs, uploader, userId, payer } = upload
-    const known = this.#header
+    const storedHeader = this.#header
     const expiresAtMs = Date.now() + UPLOAD_LIFETIME_MS
-    const header: Header = known ?? { state: 'uploading', size, uploader, expiresAtMs }
+    const header: Header = storedHeader ?? { state: 'uploading', size, uploader, expiresAtMs }
 
     const isSameUpload = header.uploader === uploader && header.size === size
     if (!isSameUpload || header.state === 'deleting') {
@@ -136,8 +136,8 @@ export class StoredAttachment implements AttachmentService {
     }
 
     // Chunks must arrive in order, from the last to the first.
-    const isStart = index === chunkCount(size) - 1
-    if (!isStart && !this.#hasChunk(index + 1)) {
+    const isFirstToArrive = index === chunkCount(size) - 1
+    if (!isFirstToArrive && !this.#hasChunk(index + 1)) {
       return { kind: 'unexpected' }
     }
 
@@ -151,7 +151,7 @@ export class StoredAttachment implements AttachmentService {
     // Chunk 0 completes the file, whose lifetime begins now.
     if (index === 0) {
       this.#save({ ...header, state: 'complete', expiresAtMs: Date.now() + ttlMs })
-    } else if (known === undefined) {
+    } else if (storedHeader === undefined) {
       this.#save(header)
     }
 
@@ -165,7 +165,7 @@ export class StoredAttachment implements AttachmentService {
   /** Stores the header, and sets the alarm to its expiry. */
   #save(header: Header): void {
     const { expiresAtMs } = header
-    this.#storage.kv.put(HEADER, header)
+    this.#storage.kv.put(HEADER_KEY, header)
     markStored(this.#storage)
 
     // The alarm is committed together with the header, so there is nothing to wait for.

@@ -57,7 +57,7 @@ import {
   DOCUMENT_RATE,
   DOCUMENT_SILENCE_MS,
   DOCUMENT_SOCKETS_MAX,
-  DOCUMENT_UNREAD_MAX,
+  DOCUMENT_UNREAD_BYTES_MAX,
 } from './socket-limits.ts'
 
 /** If attachments cannot be deleted with their document, we try again after this time. */
@@ -78,7 +78,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly sockets: LeasedSockets<LogClient> = new LeasedSockets(this.ctx, this.env, {
     binding: 'DOCUMENT_LOGS',
     version: 1,
-    unreadMax: DOCUMENT_UNREAD_MAX,
+    unreadMax: DOCUMENT_UNREAD_BYTES_MAX,
     silenceMs: DOCUMENT_SILENCE_MS,
     restore: (record, socket) => this.#createClient(socket, record as StoredRecord),
     onClose: (_, client) => this.#server.remove(client),
@@ -87,13 +87,13 @@ export class DocumentLog extends SocketObject<LogSettings> {
   readonly #budget = new Budget(this.env, Date.now)
   readonly #attachments = new AttachmentList(this.ctx, this.env)
   readonly #shares = new ShareList(this.ctx, this.#budget, (frame) => this.#sendToPresent(frame))
-  readonly #expiry = new IdleExpiry(this.ctx, this.env, this.#alarm, this.#budget)
+  readonly #idleExpiry = new IdleExpiry(this.ctx, this.env, this.#alarm, this.#budget)
   #server = this.#createServer()
 
   constructor(ctx: DurableObjectState, env: LogSettings) {
     super(ctx, env)
     for (const socket of this.sockets.all.keys()) {
-      this.#expiry.isOpenEdge = this.sockets.leaseOf(socket) === undefined
+      this.#idleExpiry.isOpenEdge = this.sockets.leaseOf(socket) === undefined
     }
   }
 
@@ -106,14 +106,14 @@ export class DocumentLog extends SocketObject<LogSettings> {
       bytesMax: settings.DOCUMENT_BYTES_MAX,
       checkpointEntries: limits.DOCUMENT_CHECKPOINT_ENTRIES,
       nowMs: () => Date.now(),
-      welcome: (client) => {
+      onFirstCatchUp: (client) => {
         for (const frame of this.#shares.frames()) {
           client.send(frame)
         }
       },
-      used: ({ payer }) => {
+      onUse: ({ payer }) => {
         markStored(this.ctx.storage)
-        this.#expiry.recordUse(payer?.())
+        this.#idleExpiry.recordUse(payer?.())
         this.#scheduleErasure()
       },
     })
@@ -142,17 +142,18 @@ export class DocumentLog extends SocketObject<LogSettings> {
       return BUSY
     }
 
-    const bytesIn = (header: string) => fromBase64url(upgrade.headers.get(header) ?? '') ?? NO_BYTES
+    const readHeaderBytes = (header: string) =>
+      fromBase64url(upgrade.headers.get(header) ?? '') ?? NO_BYTES
     const record = {
-      id: bytesIn(DOCUMENT_HEADERS.id),
+      id: readHeaderBytes(DOCUMENT_HEADERS.id),
       address: randomU32(Math.random),
       connectionId: upgrade.headers.get(DOCUMENT_HEADERS.connectionId) ?? '',
     }
-    this.#expiry.isOpenEdge = upgrade.lease === undefined
+    this.#idleExpiry.isOpenEdge = upgrade.lease === undefined
     sockets.add(upgrade, this.#createClient(upgrade.socket, record), {}, record)
 
     // The first frame travels with the upgrade, which saves a round trip.
-    await this.#receive(upgrade.socket, bytesIn(DOCUMENT_HEADERS.read))
+    await this.#receive(upgrade.socket, readHeaderBytes(DOCUMENT_HEADERS.read))
 
     return undefined
   }
@@ -234,7 +235,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
         return this.#budget.pay(account, { ...amount, retentionDays: RETENTION_DAYS_MAX })
       },
       confirmAccess: () => this.sockets.confirmAccess(socket),
-      standingOf: (id) => this.#standingOf(id, this.sockets.leaseOf(socket)),
+      checkKeyStanding: (id) => this.#checkKeyStanding(id, this.sockets.leaseOf(socket)),
       release: (bytes) => this.ctx.waitUntil(this.#budget.release(bytes)),
       save: () => this.sockets.save(socket, record),
       close: (refusal) => this.sockets.close(socket, refusal),
@@ -261,7 +262,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
    * that user or to nobody. Another user's key is `exposed` if that user has replaced it or has
    * removed a device that holds it, so that a thief may have it, and `foreign` otherwise.
    */
-  async #standingOf(key: Uint8Array, lease: Lease | undefined): Promise<KeyStanding> {
+  async #checkKeyStanding(key: Uint8Array, lease: Lease | undefined): Promise<KeyStanding> {
     if (lease === undefined) {
       return 'usable'
     }
@@ -305,7 +306,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
   }
 
   isWriter(accessKey: Uint8Array, peer: Uint8Array, lease: Lease | undefined): Promise<boolean> {
-    const caller = { peer: () => peer, standingOf: (id: Uint8Array) => this.#standingOf(id, lease) }
+    const caller = {
+      peer: () => peer,
+      checkKeyStanding: (id: Uint8Array) => this.#checkKeyStanding(id, lease),
+    }
     return this.#server.isWriter(accessKey, caller)
   }
 
@@ -381,11 +385,11 @@ export class DocumentLog extends SocketObject<LogSettings> {
   /** Deletes the whole object if it has expired, or sets the alarm for its expiry. */
   async #deleteIfIdle(): Promise<void> {
     const isInUse = [...this.sockets.all.values()].some(({ record }) => record.isPresent)
-    if (this.#expiry.isDisabled || isInUse) {
-      this.#expiry.postpone()
+    if (this.#idleExpiry.isDisabled || isInUse) {
+      this.#idleExpiry.postpone()
     }
 
-    const { expiresAtMs } = this.#expiry
+    const { expiresAtMs } = this.#idleExpiry
     if (expiresAtMs === undefined || Date.now() < expiresAtMs) {
       return this.#alarm.noLaterThan(expiresAtMs)
     }

@@ -10,11 +10,12 @@ import type { Alarm } from '../core/alarm.ts'
 const EXPIRY_KEY = 'expiresAtMs'
 /** The value of DOCUMENT_IDLE_MS that disables the deletion of idle documents. */
 const NO_EXPIRY = 0
+const MARGIN_FACTOR = 1.01
 
 type ExpiryEnv = RawValuesOf<{ DOCUMENT_IDLE_MS: typeof DOCUMENT_IDLE_MS }>
 
 export class IdleExpiry {
-  /** Whether the last caller came without a token. It is undefined until there has been one. */
+  /** Whether the last caller had no token. document-log.ts sets it once there has been one. */
   isOpenEdge: boolean | undefined
   readonly #ctx: DurableObjectState
   readonly #env: ExpiryEnv
@@ -82,7 +83,7 @@ export class IdleExpiry {
       return
     }
 
-    const expiresAtMs = Date.now() + Math.ceil(idleMs * 1.01)
+    const expiresAtMs = Date.now() + Math.ceil(idleMs * MARGIN_FACTOR)
     kv.put(EXPIRY_KEY, expiresAtMs)
     this.#alarm.noLaterThan(expiresAtMs)
   }

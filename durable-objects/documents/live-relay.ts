@@ -18,7 +18,7 @@ import { type LogClient, lacksRight } from './log-client.ts'
 /**
  * Encryption overhead allowed for in a live frame: the nonce, the tag, the MAC and the signature.
  */
-const SEAL_BYTES = 128
+const SEAL_OVERHEAD_BYTES = 128
 
 export class LiveRelay {
   readonly #clients: ReadonlySet<LogClient>
@@ -42,7 +42,7 @@ export class LiveRelay {
   }
 
   relay(client: LogClient, { kind, payload }: DocumentFrame): void {
-    if (payload.length > LIVE_BYTES_MAX + SEAL_BYTES) {
+    if (payload.length > LIVE_BYTES_MAX + SEAL_OVERHEAD_BYTES) {
       return client.close('too-large')
     }
 
@@ -73,9 +73,9 @@ export class LiveRelay {
     client.record.isPresent = true
     this.#introduced.clear()
 
-    const others = [...this.#clients].filter(({ record }) => record.isPresent).length - 1
-    client.send(documentFrame('joined', others, encodeSender(client.sender())))
-    this.#broadcast(documentFrame('joined', others), client)
+    const otherCount = [...this.#clients].filter(({ record }) => record.isPresent).length - 1
+    client.send(documentFrame('joined', otherCount, encodeSender(client.sender())))
+    this.#broadcast(documentFrame('joined', otherCount), client)
   }
 
   endPresence({ record }: LogClient): void {
@@ -87,9 +87,9 @@ export class LiveRelay {
     this.#broadcast(documentFrame('left', record.address))
   }
 
-  #broadcast(frame: Uint8Array, sender?: LogClient): void {
+  #broadcast(frame: Uint8Array, except?: LogClient): void {
     for (const client of this.#clients) {
-      if (client.record.isPresent && client !== sender) {
+      if (client.record.isPresent && client !== except) {
         client.send(frame)
       }
     }

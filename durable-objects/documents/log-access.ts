@@ -38,18 +38,18 @@ export class LogAccess {
   async findSlot(accessKey: Uint8Array, peer: Uint8Array = NO_BYTES): Promise<RosterSlot | Denial> {
     const hash = await this.#options.suite.hash.sha256(accessKey)
     const { slots, version } = this.#log.roster
-    const own = slots.filter(
+    const callerSlots = slots.filter(
       (slot) => equalBytes(slot.accessHash, hash) || (slot.isAdded && equalBytes(slot.id, peer)),
     )
 
-    const current = own.findLast((slot) => slot.until > version && !this.hasExpired(slot))
-    return current ?? this.explainDenial(own.at(-1))
+    const current = callerSlots.findLast((slot) => slot.until > version && !this.hasExpired(slot))
+    return current ?? this.explainDenial(callerSlots.at(-1))
   }
 
   /** Checks write access for a request that has no socket, such as an attachment's upload. */
   async isWriter(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
     const slot = await this.authenticate(accessKey, caller)
-    return !isDenial(slot) && this.hasContentFor(slot) && slot.role !== 'read'
+    return !isDenial(slot) && this.maySeeContent(slot) && slot.role !== 'read'
   }
 
   /**
@@ -68,7 +68,7 @@ export class LogAccess {
       return slot
     }
 
-    const standing = await this.standingOf(slot, caller)
+    const standing = await this.checkKeyStanding(slot, caller)
     return standing === 'usable' ? slot : 'unknown'
   }
 
@@ -77,13 +77,13 @@ export class LogAccess {
    * cases need no lookup: the caller's own key is always usable, and the key of a password, a group
    * or an invitation belongs to no user.
    */
-  async standingOf(slot: RosterSlot, caller: Caller): Promise<KeyStanding> {
+  async checkKeyStanding(slot: RosterSlot, caller: Caller): Promise<KeyStanding> {
     const isIdentity = !isPasswordSlot(slot) && !slot.isGroup && slot.invitation === undefined
     if (!isIdentity || equalBytes(slot.id, caller.peer?.() ?? NO_BYTES)) {
       return 'usable'
     }
 
-    const standing = await caller.standingOf?.(slot.id)
+    const standing = await caller.checkKeyStanding?.(slot.id)
     return standing ?? 'usable'
   }
 
@@ -99,11 +99,11 @@ export class LogAccess {
   /** Returns the socket's slot, if it may see the content. */
   findMember({ record }: LogClient): RosterSlot | undefined {
     const slot = record.slot === undefined ? undefined : this.#log.roster.slots[record.slot]
-    return slot && this.hasContentFor(slot) ? slot : undefined
+    return slot && this.maySeeContent(slot) ? slot : undefined
   }
 
   /** The holder of an invitation sees no content, and nobody sees that of a deleted document. */
-  hasContentFor({ invitation }: RosterSlot): boolean {
+  maySeeContent({ invitation }: RosterSlot): boolean {
     return invitation === undefined && !this.#log.roster.isDeleted
   }
 

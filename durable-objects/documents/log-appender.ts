@@ -16,7 +16,7 @@ import type { LogClient } from './log-client.ts'
 import { storageCost } from './log-costs.ts'
 import type { LogFeed } from './log-feed.ts'
 import { type LogStore, storedBytes } from './log-store.ts'
-import { isBlobOf } from './uploads.ts'
+import { matchesBlobName } from './uploads.ts'
 
 export interface ReceivedEntry {
   readonly entry: LogEntry
@@ -37,7 +37,7 @@ interface Options {
   readonly checkpointEntries: number
   nowMs(): number
   /** Called after each change that a client has made. */
-  used(client: LogClient): void
+  onUse(client: LogClient): void
 }
 
 export class LogAppender {
@@ -63,8 +63,9 @@ export class LogAppender {
       return 'stale'
     }
 
-    const isOwn = entry.signer === client.record.slot && (await signatures.verify([entry]))
-    if (!isOwn || !this.#access.mayWrite(client) || entry.body.length > CHUNK_BYTES) {
+    const isSignedByCaller =
+      entry.signer === client.record.slot && (await signatures.verify([entry]))
+    if (!isSignedByCaller || !this.#access.mayWrite(client) || entry.body.length > CHUNK_BYTES) {
       return 'not-allowed'
     }
 
@@ -86,7 +87,7 @@ export class LogAppender {
     }
 
     const isLarge = entry.kind === 'largeEdit'
-    if (isLarge && !(await isBlobOf(this.#options.suite, entry, parts))) {
+    if (isLarge && !(await matchesBlobName(this.#options.suite, entry, parts))) {
       return 'needs-blob'
     }
 
@@ -99,7 +100,7 @@ export class LogAppender {
     feed.push(frame)
 
     this.requestCheckpointIfDue(client)
-    this.#options.used(client)
+    this.#options.onUse(client)
     return 'ok'
   }
 
@@ -122,7 +123,7 @@ export class LogAppender {
       return 'over-quota'
     }
 
-    if (!(await isBlobOf(this.#options.suite, entry, parts))) {
+    if (!(await matchesBlobName(this.#options.suite, entry, parts))) {
       return 'needs-blob'
     }
 
@@ -134,7 +135,7 @@ export class LogAppender {
     }
 
     this.#options.feed.announceChange()
-    this.#options.used(client)
+    this.#options.onUse(client)
     return 'ok'
   }
 

@@ -45,7 +45,7 @@ export interface LogClient {
   pay?(amount: Amount, options?: { readonly mayUseReserve: boolean }): Promise<void>
   /** Resolves to false, and closes the socket, if its user may have lost access. */
   confirmAccess?(): Promise<boolean>
-  standingOf?(id: Uint8Array): Promise<KeyStanding>
+  checkKeyStanding?(id: Uint8Array): Promise<KeyStanding>
   /** The account whose storage budget this socket's writes count against. */
   payer?(): Payer
   /** The peer id that the socket's pass proves. */
@@ -57,7 +57,7 @@ export interface LogClient {
 }
 
 /** What we know about a request that may not have come over a socket. */
-export type Caller = Pick<LogClient, 'peer' | 'standingOf'>
+export type Caller = Pick<LogClient, 'peer' | 'checkKeyStanding'>
 
 export function lacksRight(client: LogClient, right: 'send' | 'presence'): boolean {
   return (client.denied() & DENIED[right]) !== 0

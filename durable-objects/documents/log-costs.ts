@@ -46,8 +46,8 @@ export function storageCost(
 
 /** Returns what a run of roster entries pays in advance for removing the slots that it adds. */
 export function prepaymentFor(run: readonly LogEntry[]): Amount {
-  const slots = run.filter(({ kind }) => PREPAYING_KINDS.includes(kind)).length
-  return { rows: 2 * slots, bytes: slots * (REMOVAL_BYTES + KEY_ENVELOPE_BYTES) }
+  const slotCount = run.filter(({ kind }) => PREPAYING_KINDS.includes(kind)).length
+  return { rows: 2 * slotCount, bytes: slotCount * (REMOVAL_BYTES + KEY_ENVELOPE_BYTES) }
 }
 
 export function envelopeBytes({ envelopes }: LogEntry): number {

@@ -44,8 +44,8 @@ export class LogFeed {
     const { log } = this.#options
     const roster = log.rosterAfter(request.version)
     const hasMoreRoster = request.version + roster.length < log.roster.version
-    if (hasMoreRoster || !this.#options.access.hasContentFor(slot)) {
-      return this.#pageWith({ roster, after: request.seq })
+    if (hasMoreRoster || !this.#options.access.maySeeContent(slot)) {
+      return this.#buildPage({ roster, after: request.seq })
     }
 
     // A client whose position is not in this log has to start again from the checkpoint.
@@ -56,17 +56,17 @@ export class LogFeed {
     const entries = log.entriesAfter(after)
     const isLast = after + entries.length === log.head.seq
 
-    return this.#pageWith({ roster, checkpoint, entries, after, isRestart, isLast })
+    return this.#buildPage({ roster, checkpoint, entries, after, isRestart, isLast })
   }
 
   /** Builds the page that announces a new entry. Call this before the entry is stored. */
   newEntryFrame(entry: Uint8Array): Uint8Array {
-    return pageFrame(this.#pageWith({ isLast: true, entries: [entry] }))
+    return pageFrame(this.#buildPage({ isLast: true, entries: [entry] }))
   }
 
-  #pageWith(fields: Partial<LogPage>): LogPage {
+  #buildPage(fields: Partial<LogPage>): LogPage {
     const { roster, head } = this.#options.log
-    const empty = {
+    const defaults = {
       isLast: false,
       isRestart: false,
       ...(this.#options.isPastUndeleting() && { isFinal: true }),
@@ -77,7 +77,7 @@ export class LogFeed {
     }
 
     return {
-      ...empty,
+      ...defaults,
       version: roster.version,
       rosterHash: roster.hashAt(roster.version),
       completeVersion: roster.completeVersion,
@@ -98,7 +98,7 @@ export class LogFeed {
 
   /** Makes clients read again, by sending them an empty page that is not marked as the last one. */
   announceChange(): void {
-    const frame = pageFrame(this.#pageWith({}))
+    const frame = pageFrame(this.#buildPage({}))
     for (const client of this.#options.clients) {
       if (!client.record.isCurrent) {
         continue

@@ -42,9 +42,9 @@ export interface LogServerOptions {
   readonly checkpointEntries: number
   nowMs(): number
   /** Called whenever a member reads or changes the document. */
-  used(client: LogClient): void
+  onUse(client: LogClient): void
   /** Called when a member's socket first catches up, just before it is sent the last page. */
-  welcome?(client: LogClient): void
+  onFirstCatchUp?(client: LogClient): void
 }
 
 export class LogServer {
@@ -214,12 +214,12 @@ export class LogServer {
     }
 
     const page = this.#feed.nextPage(request, slot)
-    const isMember = this.#access.hasContentFor(slot)
+    const isMember = this.#access.maySeeContent(slot)
     record.slot = slot.number
     record.isCurrent = isMember && page.isLast
 
     if (record.isCurrent && !record.isPresent) {
-      this.#options.welcome?.(client)
+      this.#options.onFirstCatchUp?.(client)
     }
 
     client.send(pageFrame(page))
@@ -234,13 +234,13 @@ export class LogServer {
     client.save()
 
     if (isMember) {
-      this.#options.used(client)
+      this.#options.onUse(client)
     }
 
     if (this.#access.isAdmin(client)) {
       this.log.recordAdminVisit(this.#options.nowMs())
       if (page.checkpoint.length > 0 || !page.isLast) {
-        this.#pauses.adminRead(this.#options.nowMs())
+        this.#pauses.recordAdminRead(this.#options.nowMs())
       }
     }
   }
@@ -248,7 +248,7 @@ export class LogServer {
   #download(client: LogClient, kind: BlobKind, seq: number, index: number): Uint8Array | undefined {
     const { log } = this
     if (this.#access.isAdmin(client)) {
-      this.#pauses.adminRead(this.#options.nowMs())
+      this.#pauses.recordAdminRead(this.#options.nowMs())
       return log.blobPart(kind, seq, index)
     }
 

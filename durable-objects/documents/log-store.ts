@@ -49,7 +49,7 @@ interface StoredEntry {
   readonly hash: Uint8Array
 }
 
-interface Head extends LogPosition {
+interface CountedPosition extends LogPosition {
   /**
    * The total size of all log entries up to this position, including those that a checkpoint has
    * replaced.
@@ -57,7 +57,7 @@ interface Head extends LogPosition {
   readonly total: number
 }
 
-interface Checkpoint extends Head {
+interface Checkpoint extends CountedPosition {
   /** The signed entry. It is empty until the log is first compacted. */
   readonly entry: Uint8Array
   /** The size of the blob. */
@@ -66,7 +66,7 @@ interface Checkpoint extends Head {
 }
 
 /** A checkpoint, and the entries after it up to `lastSeq`. */
-interface LogVersion {
+interface LogSpan {
   readonly checkpoint: Checkpoint
   readonly lastSeq: number
 }
@@ -98,11 +98,11 @@ export function storedBytes(entries: readonly LogEntry[]): number {
 export class LogStore {
   readonly roster = new DocumentRoster()
   /** The position of the last entry, or that of the checkpoint if none follows it. */
-  head: Head
+  head: CountedPosition
   checkpoint: Checkpoint
   rosterBytes: number
   readonly #rows: Rows
-  #backups: Backups<LogVersion>
+  #backups: Backups<LogSpan>
 
   constructor(rows: Rows) {
     this.#rows = rows
@@ -111,7 +111,11 @@ export class LogStore {
 
     this.head = this.checkpoint
 
-    for (const [, last] of rows.list<Head>({ prefix: 'entry/', reverse: true, limit: 1 })) {
+    for (const [, last] of rows.list<CountedPosition>({
+      prefix: 'entry/',
+      reverse: true,
+      limit: 1,
+    })) {
       // The last entry may belong to a backup.
       if (last.seq > this.checkpoint.seq) {
         this.head = last
@@ -186,8 +190,8 @@ export class LogStore {
 
     return entries.map((entry, index) => {
       const next = entries[index + 1]
-      const isCovered = next?.envelopes.length === 0 && isCoveredBy(entry, next)
-      return encodeLogEntry(isCovered ? { ...entry, signature: NO_BYTES } : entry)
+      const isSignedByNext = next?.envelopes.length === 0 && isCoveredBy(entry, next)
+      return encodeLogEntry(isSignedByNext ? { ...entry, signature: NO_BYTES } : entry)
     })
   }
 
@@ -327,7 +331,7 @@ export class LogStore {
     return this.#deleteUnusedRows(logsBefore)
   }
 
-  get #currentLog(): LogVersion {
+  get #currentLog(): LogSpan {
     return { checkpoint: this.checkpoint, lastSeq: this.head.seq }
   }
 
@@ -335,12 +339,12 @@ export class LogStore {
    * The backups and the current log, oldest first. Two of them share entries if the later one's
    * checkpoint ends before the earlier one's last entry.
    */
-  get #logs(): LogVersion[] {
+  get #logs(): LogSpan[] {
     return [...this.#backups.logs, this.#currentLog]
   }
 
   /** Deletes the rows of these logs that no remaining log needs, and returns their size. */
-  #deleteUnusedRows(logsBefore: readonly LogVersion[]): number {
+  #deleteUnusedRows(logsBefore: readonly LogSpan[]): number {
     const remaining = this.#logs
     const dropped = logsBefore.filter((log) =>
       remaining.every(({ checkpoint }) => checkpoint.seq !== log.checkpoint.seq),
@@ -366,8 +370,8 @@ export class LogStore {
 
   // ---- rows -------------------------------------------------------------------------------------
 
-  #entryRow(seq: number): StoredEntry & Head {
-    return this.#rows.get(entryKey(seq)) as StoredEntry & Head
+  #entryRow(seq: number): StoredEntry & CountedPosition {
+    return this.#rows.get(entryKey(seq)) as StoredEntry & CountedPosition
   }
 
   #rosterRow(index: number): StoredEntry | undefined {
@@ -383,7 +387,7 @@ export class LogStore {
     this.rosterBytes = storedBytes(this.roster.entries)
   }
 
-  #saveBackups(backups: Backups<LogVersion>): void {
+  #saveBackups(backups: Backups<LogSpan>): void {
     if (backups !== this.#backups) {
       this.#backups = backups
       this.#rows.put('backups', backups)
@@ -404,6 +408,6 @@ export class LogStore {
   }
 }
 
-function entrySeqs({ checkpoint, lastSeq }: LogVersion): number[] {
+function entrySeqs({ checkpoint, lastSeq }: LogSpan): number[] {
   return Array.from({ length: lastSeq - checkpoint.seq }, (_, index) => checkpoint.seq + index + 1)
 }

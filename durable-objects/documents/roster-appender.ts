@@ -56,7 +56,7 @@ interface Options {
   isPastUndeleting(): boolean
   nowMs(): number
   /** Called after each change that a client has made. */
-  used(client: LogClient): void
+  onUse(client: LogClient): void
 }
 
 export class RosterAppender {
@@ -105,15 +105,15 @@ export class RosterAppender {
     const hasUnreadChanges = unreadSeq <= log.head.seq || !client.record.isCurrent
     const isBehind = unreadSeq !== NO_READ_CHECK && hasUnreadChanges
     if (kind === 'remove' && isBehind) {
-      this.#options.pauses.removalFellBehind(nowMs())
+      this.#options.pauses.pauseForRemoval(nowMs())
       return 'stale'
     }
 
     // A writer must not be able to block its own removal by filling the log. So only `create`,
     // `invite` and `add` count the whole log against the limit. Other entries count half the
     // roster's size, which lets the roster grow to about twice the limit. `undelete` is exempt.
-    const isOptional = kind === 'create' || kind === 'invite' || kind === 'add'
-    const usedBytes = isOptional ? log.bytes : log.rosterBytes / 2
+    const countsWholeLog = kind === 'create' || kind === 'invite' || kind === 'add'
+    const usedBytes = countsWholeLog ? log.bytes : log.rosterBytes / 2
     if (kind !== 'undelete' && usedBytes + storedBytes(run) > bytesMax) {
       return 'over-quota'
     }
@@ -187,7 +187,7 @@ export class RosterAppender {
       return true
     }
 
-    const standing = await this.#access.standingOf(signer, client)
+    const standing = await this.#access.checkKeyStanding(signer, client)
     return standing !== 'exposed'
   }
 
@@ -235,9 +235,9 @@ export class RosterAppender {
       client.release?.(freedBytes)
     }
 
-    this.#options.pauses.rosterChanged()
+    this.#options.pauses.resumeAppending()
     this.#options.feed.reassignSockets(change.ended ?? [])
     this.#options.feed.announceChange()
-    this.#options.used(client)
+    this.#options.onUse(client)
   }
 }

@@ -39,7 +39,7 @@ export class ShareList {
     { isNewObject }: { isNewObject: boolean },
   ): Promise<boolean> {
     const { storage } = this.#ctx
-    const hasRoom = () => {
+    const hasSpace = () => {
       const all = this.#list()
       const fromSender = all.filter(({ sender }) => sender === share.sender)
       return mayAddShare(fromSender.length, all.length)
@@ -49,7 +49,7 @@ export class ShareList {
       return true
     }
 
-    if (!hasRoom()) {
+    if (!hasSpace()) {
       return false
     }
 
@@ -61,7 +61,7 @@ export class ShareList {
     })
 
     // Other shares may have arrived while the payment was pending.
-    if (!hasRoom()) {
+    if (!hasSpace()) {
       return false
     }
 

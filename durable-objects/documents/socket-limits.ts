@@ -22,7 +22,7 @@ export const DOCUMENT_SOCKETS_MAX = 1_024
  * The object restarts if its sockets have this many unread bytes in total. An individual slow
  * socket is closed much earlier.
  */
-export const DOCUMENT_UNREAD_MAX = 32 * MIB
+export const DOCUMENT_UNREAD_BYTES_MAX = 32 * MIB
 
 /**
  * The rate limit of one socket, in tokens. A socket that exceeds it is closed with `rate-limited`,

@@ -47,7 +47,7 @@ export function dropUpload(client: LogClient): void {
 }
 
 /** Resolves to true if the parts make up exactly the blob that the entry names. */
-export async function isBlobOf(
+export async function matchesBlobName(
   suite: PlatformSuite,
   entry: LogEntry,
   parts: readonly Uint8Array[],

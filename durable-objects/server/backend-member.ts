@@ -21,7 +21,7 @@ export class BackendMember extends EdgeObject<MemberHost['env'] & ServiceEnv> {
       network: this.#network,
       env: this.env,
       store: new ObjectStore(this.ctx.storage),
-      safeguard: this.#safeguard(),
+      safeguard: this.#createSafeguard(),
       restoreId: this.ctx.storage.kv.get<string>(RESTORE_KEY) ?? '',
       setAlarm: (atMs) => this.#setAlarm(atMs),
     }),
@@ -45,7 +45,7 @@ export class BackendMember extends EdgeObject<MemberHost['env'] & ServiceEnv> {
    * Keeps the backend's secret and its list of rooms in the user directory, where they survive a
    * loss of this object. No route offers these calls, so not even TOKEN_SECRET reveals the secret.
    */
-  #safeguard(): Safeguard {
+  #createSafeguard(): Safeguard {
     const shard = () => directoryShard(this.env, this.#network, SERVER_USER_ID)
     return {
       keepSecret: (secret) => shard().keepServerSecret(secret),

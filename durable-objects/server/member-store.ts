@@ -13,7 +13,7 @@ const ENTRY_PREFIX = 'entry/'
 const partKey = (key: string, index: number) => `part/${index}/${key}`
 
 /** The row under a value's own key. Any further parts have rows of their own. */
-interface Head {
+interface FirstRow {
   readonly first: Uint8Array
   readonly partCount: number
 }
@@ -35,9 +35,9 @@ export class ObjectStore implements MemberStore {
 
     // A missing or infinite limit means all entries.
     const options = Number.isFinite(limit) ? { ...range, limit: Number(limit) } : range
-    const heads = [...kv.list<Head>(options)]
+    const firstRows = [...kv.list<FirstRow>(options)]
 
-    return heads.map(([storedKey, { first, partCount }]) => {
+    return firstRows.map(([storedKey, { first, partCount }]) => {
       const key = storedKey.slice(ENTRY_PREFIX.length)
       const parts = [first]
 
@@ -71,7 +71,7 @@ export class ObjectStore implements MemberStore {
     // A view would be stored together with the whole buffer behind it, so each part is a copy.
     const partAt = (index: number) => bytes.slice(index * PART_BYTES, (index + 1) * PART_BYTES)
 
-    kv.put<Head>(ENTRY_PREFIX + key, { first: partAt(0), partCount })
+    kv.put<FirstRow>(ENTRY_PREFIX + key, { first: partAt(0), partCount })
 
     for (let index = 1; index < partCount; index++) {
       kv.put(partKey(key, index), partAt(index))

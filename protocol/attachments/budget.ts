@@ -34,8 +34,8 @@ export const PAYER_STORED_BYTES_MAX = 250 * MB
  * The last fifth of the deployment's day and of its storage is kept for payers who have used at
  * most a tenth of their own allowance, so that a few heavy ones cannot block everyone.
  */
-const SHARE_FOR_ALL = 0.8
-const LIGHT_USE = 0.1
+const HEAVY_USERS_SHARE = 0.8
+const LIGHT_USE_SHARE = 0.1
 
 /**
  * The cost of an attachment apart from its chunks: its object and alarm, and its entries in this
@@ -147,9 +147,9 @@ function findShortfall(totals: UploadTotals, payer: number, cost: Amount, scale:
     return 'the storage for the attachments of this address or user is full'
   }
 
-  // A payer who stays within `LIGHT_USE` of its own allowance may use all of the shared storage,
-  // and others only `SHARE_FOR_ALL` of it. The same rule applies to the daily budget below.
-  const storageShare = payerBytes <= LIGHT_USE * payerBytesMax ? 1 : SHARE_FOR_ALL
+  // A payer who stays within `LIGHT_USE_SHARE` of its own allowance may use all of the shared
+  // storage, and others only `HEAVY_USERS_SHARE` of it. The daily budget below works the same way.
+  const storageShare = payerBytes <= LIGHT_USE_SHARE * payerBytesMax ? 1 : HEAVY_USERS_SHARE
   if (totals.storedBytes + cost.bytes > ATTACHMENTS_STORED_BYTES_MAX * scale * storageShare) {
     return "the edge's storage for attachments is full"
   }
@@ -159,7 +159,7 @@ function findShortfall(totals: UploadTotals, payer: number, cost: Amount, scale:
     return 'the daily attachment budget of this address or user is used up'
   }
 
-  const dayShare = fits(spent, PAYER_UPLOADS, LIGHT_USE) ? 1 : SHARE_FOR_ALL
+  const dayShare = fits(spent, PAYER_UPLOADS, LIGHT_USE_SHARE) ? 1 : HEAVY_USERS_SHARE
   if (!fits(plus(totals.today, cost), DEPLOYMENT_UPLOADS, dayShare)) {
     return "the edge's daily attachment budget is used up"
   }

@@ -68,8 +68,8 @@ export function parseReference(value: unknown): ParsedReference | undefined {
 
 function inertType(type: string): string {
   // Parameters are dropped, because a browser reads `image/png;,text/html` as HTML.
-  const [essence = ''] = type.slice(0, LABEL_LENGTH_MAX).toLowerCase().split(';')
-  return INERT_TYPE.test(essence) ? essence : 'application/octet-stream'
+  const [mediaType = ''] = type.slice(0, LABEL_LENGTH_MAX).toLowerCase().split(';')
+  return INERT_TYPE.test(mediaType) ? mediaType : 'application/octet-stream'
 }
 
 function isSize(size: unknown): size is number {

@@ -75,9 +75,9 @@ export interface AttachmentBudgetService {
   storedBytes(): number
 }
 
-/** `place` is the network, or the name of the document's object, which starts with the network. */
-export function getAttachment(env: ServiceEnv, place: string, id: string) {
-  return serviceClient<AttachmentService>(env, 'attachment', `${place}/${id}`)
+/** `owner` is the network, or the name of the document's object, which starts with the network. */
+export function getAttachment(env: ServiceEnv, owner: string, id: string) {
+  return serviceClient<AttachmentService>(env, 'attachment', `${owner}/${id}`)
 }
 
 /** Reads the name `network/id`, `network/document/id` or `network/document/room/id`. */

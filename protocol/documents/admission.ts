@@ -56,7 +56,7 @@ export class Admission {
   }
 
   /** Each connection tries the identities' keys from the beginning. */
-  connecting(): void {
+  startConnection(): void {
     this.#denials = []
   }
 
@@ -74,7 +74,7 @@ export class Admission {
   }
 
   /** The edge has denied the chosen key. `denial` is undefined if we do not know its reason. */
-  denied(
+  handleDenial(
     denial: Denial | undefined,
     versions: RosterVersions,
     { invitation, former }: HeldKeys<unknown>,
@@ -93,6 +93,7 @@ export class Admission {
 
     this.#denials.push(denial)
 
+    // One try for each former identity, with our own key before and after them.
     const triesMax = former.length === 0 ? 1 : former.length + 2
     if (this.#denials.length < triesMax) {
       return 'try-next-key'
@@ -110,7 +111,9 @@ export class Admission {
    * The edge has answered the entry with which we use our invitation. `result` is undefined if the
    * roster no longer offers the invitation.
    */
-  joinAnswered(result: RequestResult | undefined): 'read-again' | 'discard-invitation' | 'quota' {
+  handleJoinResult(
+    result: RequestResult | undefined,
+  ): 'read-again' | 'discard-invitation' | 'quota' {
     if (result === 'quota') {
       return 'quota'
     }
@@ -130,7 +133,7 @@ export class Admission {
    * Our key for a room's document is denied or outdated. If the edge's roster is older than ours,
    * the edge is out of date rather than our key, and a writer can repair that.
    */
-  roomKeyOutdated(
+  handleOutdatedRoomKey(
     versions: RosterVersions,
     { isWriter, denial }: { isWriter: boolean; denial: Denial | undefined },
   ): 'upload-roster' | 'request-key' {
@@ -143,7 +146,7 @@ export class Admission {
   }
 
   /** The server has returned a key. A new one is always tried, as rotations may come in bursts. */
-  roomKeyReceived({ isNew }: { isNew: boolean }): 'try-key' | 'pause' {
+  handleRoomKey({ isNew }: { isNew: boolean }): 'try-key' | 'pause' {
     if (isNew) {
       this.#keyRequestCount = 0
       return 'try-key'
@@ -153,7 +156,7 @@ export class Admission {
   }
 
   /** The request for a key has failed. Unless that is permanent, ask again after `waitMs`. */
-  roomKeyFailed(error: WaypostError): { isPermanent: boolean; waitMs: number } {
+  handleRoomKeyFailure(error: WaypostError): { isPermanent: boolean; waitMs: number } {
     // Right after a revocation, even a new token of a user who is still admitted can be too old. So
     // `token-expired` is worth another attempt.
     const isRefused = error.code === 'not-allowed' && error.cause !== 'token-expired'
@@ -166,7 +169,7 @@ export class Admission {
   }
 
   /** The edge has accepted our key, and we can decrypt the document. */
-  admitted(): void {
+  recordAdmission(): void {
     this.#keyRequestCount = 0
   }
 }

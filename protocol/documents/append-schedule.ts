@@ -42,19 +42,19 @@ const CARRIED_BYTES_PER_DAY = 4 * MIB
 const REPAIRED_BYTES_PER_DAY = 4 * MIB
 
 export class AppendSchedule {
-  /** The number of other clients that are connected to the document. */
-  others = 0
+  /** The number of other clients that are connected. live-frames.ts keeps it up to date. */
+  otherClientCount = 0
   readonly #edits: ReadonlyMap<string, WaitingEdit>
   readonly #jitter: number
   /** How much of the daily allowances has been used. */
   #today = newDay(0)
   #isLeader = false
   /** Until this time, the newest entry counts as a sign that others are writing. */
-  #busyUntilMs = 0
+  #othersWriteUntilMs = 0
   /** No entry is due before this time, because of our last append. */
   #pausedUntilMs = 0
   /** No entry is due before this time, because today's allowance for repairs is used up. */
-  #repairAtMs = 0
+  #repairsPausedUntilMs = 0
   /** The number of key rotations that we have seen. */
   #epoch = 0
 
@@ -82,7 +82,7 @@ export class AppendSchedule {
       }
     }
 
-    const areOthersWriting = adoptAtMs !== NEVER || nowMs < this.#busyUntilMs
+    const areOthersWriting = adoptAtMs !== NEVER || nowMs < this.#othersWriteUntilMs
     const isFollower = this.#isCrowded && areOthersWriting && !this.#isLeader && !needsOwnEntry
 
     // A follower gives the leader time to carry its edits. One that may carry nothing more today
@@ -91,7 +91,7 @@ export class AppendSchedule {
     const waitMs = isFollower ? LEADER_WAIT_MS + jitter * LEADER_JITTER_MS : 0
 
     const dueAtMs = Math.min(oldestOwnAtMs + waitMs, adoptAtMs)
-    return Math.max(this.#pausedUntilMs, this.#repairAtMs, dueAtMs)
+    return Math.max(this.#pausedUntilMs, this.#repairsPausedUntilMs, dueAtMs)
   }
 
   /** Marks the edits of other writers that belong in the entry that is about to be appended. */
@@ -112,15 +112,15 @@ export class AppendSchedule {
 
   /**
    * Called for each new entry in the log. Its author is now the leader, so we give up the lead. If
-   * the entry is our own, `appended` is called next and takes the lead again.
+   * the entry is our own, `recordAppend` is called next and takes the lead again.
    */
-  logGrew(nowMs: number): void {
+  recordNewEntry(nowMs: number): void {
     this.#isLeader = false
-    this.#busyUntilMs = nowMs + APPEND_PERIOD_MS
+    this.#othersWriteUntilMs = nowMs + APPEND_PERIOD_MS
   }
 
   /** The edge has answered our append. */
-  appended(nowMs: number, { isRefused }: { isRefused: boolean }): void {
+  recordAppend(nowMs: number, { isRefused }: { isRefused: boolean }): void {
     this.#isLeader = !isRefused && this.#mayCarry
     this.#pausedUntilMs = nowMs + (isRefused ? DOCUMENT_RETRY_MS : APPEND_PERIOD_MS)
   }
@@ -130,17 +130,17 @@ export class AppendSchedule {
     this.#pausedUntilMs = nowMs + APPEND_PERIOD_MS
   }
 
-  /** A checkpoint may have freed the space for an entry that the edge has refused. */
-  compacted(): void {
+  /** Call this after a checkpoint, which may have freed the space for a refused entry. */
+  endPause(): void {
     this.#pausedUntilMs = 0
   }
 
   /** Called when a checkpoint lacks `bytes` of content that the log had before it. */
-  contentOmitted(bytes: number, nowMs: number): void {
+  recordOmission(bytes: number, nowMs: number): void {
     this.#startDayIfDue(nowMs)
 
     if (this.#today.repairedBytes >= REPAIRED_BYTES_PER_DAY) {
-      this.#repairAtMs = this.#today.sinceMs + DAY_MS
+      this.#repairsPausedUntilMs = this.#today.sinceMs + DAY_MS
     }
 
     this.#today.repairedBytes += bytes
@@ -151,7 +151,7 @@ export class AppendSchedule {
    * because their entry would also contain the repair.
    */
   isRepairPaused(nowMs: number): boolean {
-    return nowMs < this.#repairAtMs
+    return nowMs < this.#repairsPausedUntilMs
   }
 
   /**
@@ -161,7 +161,7 @@ export class AppendSchedule {
   setEpoch(epoch: number): void {
     if (epoch > this.#epoch) {
       this.#epoch = epoch
-      this.#repairAtMs = 0
+      this.#repairsPausedUntilMs = 0
       this.#today.repairedBytes = 0
     }
   }
@@ -219,7 +219,7 @@ export class AppendSchedule {
   }
 
   get #isCrowded(): boolean {
-    return this.others + 1 >= CROWD_CLIENTS_MIN
+    return this.otherClientCount + 1 >= CROWD_CLIENTS_MIN
   }
 
   get #mayCarry(): boolean {

@@ -14,7 +14,7 @@ const RECENT_DAYS = 7
 const FREQUENT_DOCUMENTS = 50
 
 /** A refresh covers the documents opened last, and those that have gone unchecked the longest. */
-const REFRESHED = { newest: 3, stalest: 2 } as const
+const REFRESH_COUNTS = { newest: 3, stalest: 2 } as const
 /**
  * The most documents that a round takes from the backlog. A client may open 100 sockets a minute,
  * and this leaves most of those to the application.
@@ -58,13 +58,13 @@ export function planRound(
     const isDatePlausible = openedAtMs <= dateMs
     return checkedAtMs === undefined || (wasOpenedSinceCheck && isDatePlausible)
   }
-  const { recent, frequent, rest } = splitIntoPhases(documents, dateMs)
-  const wanted = savesData ? [...recent, ...frequent] : [...recent, ...frequent, ...rest]
+  const { recent, frequent, rare } = splitIntoPhases(documents, dateMs)
+  const wanted = savesData ? [...recent, ...frequent] : [...recent, ...frequent, ...rare]
   const backlog = [...wanted.filter(isOutdated), ...expiring]
 
   const refreshed = [
-    ...recent.slice(0, REFRESHED.newest),
-    ...stalest.slice(0, REFRESHED.stalest),
+    ...recent.slice(0, REFRESH_COUNTS.newest),
+    ...stalest.slice(0, REFRESH_COUNTS.stalest),
     ...stalest.filter(({ isReportedDeleted }) => isReportedDeleted).slice(0, BATCH_SIZE),
   ]
 
@@ -79,8 +79,8 @@ export function planRound(
 
 /** The phases of a first sync: last week's documents, the most used ones, and the rest. */
 function splitIntoPhases(documents: readonly ClosedDocument[], dateMs: number) {
-  const daysUsed = ({ days }: ClosedDocument, span: number) =>
-    days.filter((day) => day >= dateMs / DAY_MS - span).length
+  const daysUsed = ({ days }: ClosedDocument, spanDays: number) =>
+    days.filter((day) => day >= dateMs / DAY_MS - spanDays).length
 
   const recent = documents
     .filter((document) => daysUsed(document, RECENT_DAYS) > 0)
@@ -92,5 +92,5 @@ function splitIntoPhases(documents: readonly ClosedDocument[], dateMs: number) {
     .filter((document) => daysUsed(document, HISTORY_DAYS) > 0)
     .slice(0, FREQUENT_DOCUMENTS)
 
-  return { recent, frequent, rest: older.slice(frequent.length) }
+  return { recent, frequent, rare: older.slice(frequent.length) }
 }

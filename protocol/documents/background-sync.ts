@@ -49,7 +49,7 @@ export class BackgroundSchedule implements Machine<BackgroundInput, StartRound> 
   /** The first round from this time on is a refresh. */
   #refreshAtMs = 0
   /** How many rounds in a row have failed. */
-  #failures = 0
+  #failureCount = 0
 
   get wakeAtMs(): number | undefined {
     return this.#state === 'waiting' ? this.#roundAtMs : undefined
@@ -76,13 +76,13 @@ export class BackgroundSchedule implements Machine<BackgroundInput, StartRound> 
         break
 
       case 'online':
-        if (this.#failures > 0 && this.#state === 'waiting') {
+        if (this.#failureCount > 0 && this.#state === 'waiting') {
           this.#startBy(nowMs + START_DELAY_MS)
         }
         break
 
       case 'roundEnded':
-        this.#roundEnded(input.outcome, nowMs)
+        this.#endRound(input.outcome, nowMs)
     }
 
     return []
@@ -100,17 +100,17 @@ export class BackgroundSchedule implements Machine<BackgroundInput, StartRound> 
     return [{ kind: 'startRound', isRefresh }]
   }
 
-  #roundEnded(outcome: RoundOutcome, nowMs: number): void {
+  #endRound(outcome: RoundOutcome, nowMs: number): void {
     const wasRefresh = this.#state === 'refreshing'
     this.#state = outcome === 'refused' ? 'stopped' : 'waiting'
 
     if (outcome === 'failed' || outcome === 'refused') {
-      this.#startBy(nowMs + backoffMs(this.#failures, DOCUMENT_RETRY_MS, WORK_DELAY_MAX_MS))
-      this.#failures += 1
+      this.#startBy(nowMs + backoffMs(this.#failureCount, DOCUMENT_RETRY_MS, WORK_DELAY_MAX_MS))
+      this.#failureCount += 1
       return
     }
 
-    this.#failures = 0
+    this.#failureCount = 0
 
     if (wasRefresh) {
       this.#refreshAtMs = nowMs + REFRESH_PERIOD_MS

@@ -19,7 +19,7 @@ export class CheckpointSchedule {
   }
 
   /** The edge has answered our checkpoint. `stale` only means that the log has moved on. */
-  answered(result: RequestResult | undefined, nowMs: number): void {
+  recordResult(result: RequestResult | undefined, nowMs: number): void {
     if (result !== 'ok' && result !== 'stale') {
       this.#retryAtMs = nowMs + CHECKPOINT_RETRY_MS
     }

@@ -9,8 +9,8 @@
 // signs checkpoints, and how many there are. They depend only on the edge's clock and on the visits
 // of admins, neither of which a writer controls.
 //
-// Invariant: whenever a shared document is damaged, the edge has a log that began before the
-// damage, until RESTORE_WINDOW_MS after an admin's device first reads the damaged document.
+// Invariant: if a shared document is damaged, the edge keeps a log that began before the damage. An
+// admin has RESTORE_WINDOW_MS to restore it, counted from when an admin first reads the damage.
 
 import { DAY_MS, KIB } from '../core/base/units.ts'
 
@@ -24,7 +24,7 @@ export const RESTORE_WINDOW_MS = 7 * DAY_MS
  * The entries after a checkpoint may take this many bytes, plus a share of the checkpoint's size.
  * The log and its two backups then stay below four times the content plus 256 kB.
  */
-const TAIL_BYTES = 64 * KIB
+const TAIL_BASE_BYTES = 64 * KIB
 const TAIL_SHARE = 1 / 4
 
 export interface LogSize {
@@ -34,7 +34,7 @@ export interface LogSize {
 }
 
 export function isCheckpointDue(size: LogSize, entriesMax: number): boolean {
-  const tailBytesMax = TAIL_BYTES + size.checkpointBytes * TAIL_SHARE
+  const tailBytesMax = TAIL_BASE_BYTES + size.checkpointBytes * TAIL_SHARE
   return size.tailEntries >= entriesMax || size.tailBytes >= tailBytesMax
 }
 

@@ -48,7 +48,7 @@ export interface MoveProgress extends SyncObstacle {
   readonly willRotate: boolean
 }
 
-export type MoveVerdict =
+export type MoveStatus =
   | 'moved'
   /** The document has moved, but keeps keys that the old identity knows. */
   | 'unrotated'
@@ -59,7 +59,7 @@ export type MoveVerdict =
   | 'quota'
   | 'waiting'
 
-export function judgeMove(progress: MoveProgress): MoveVerdict {
+export function judgeMove(progress: MoveProgress): MoveStatus {
   const { hasMoved, needsNewKeys, isDeleted, willRotate, problem, refusal } = progress
 
   // A deleted document gets new keys when it is undeleted.

@@ -55,7 +55,7 @@ export interface RosterState {
   readonly members: readonly RosterSlot[]
   readonly hasGroups: boolean
   readonly isDeleted: boolean
-  readonly deletions: number
+  readonly deletionCount: number
   /** True if somebody knows current keys that they must no longer have. */
   readonly needsNewKeys: boolean
   /** Returns the active slot with this id. */
@@ -129,7 +129,7 @@ function decideAdminChange(
 ): RosterChange | undefined {
   switch (kind) {
     case 'delete':
-      return roster.deletions < DELETIONS_MAX ? {} : undefined
+      return roster.deletionCount < DELETIONS_MAX ? {} : undefined
     case 'invite':
       return invite(roster, signer, body)
     case 'add':
@@ -200,10 +200,10 @@ function addGroup(roster: RosterState, body: Reader): RosterChange | undefined {
   }
 
   const hasMemberList = roster.version > 1 && !roster.hasGroups
-  const isTaken = roster.active.some(({ role }) => role === added.role)
+  const hasGroupForRole = roster.active.some(({ role }) => role === added.role)
   const isFull = roster.slots.length >= SLOTS_MAX
 
-  return hasMemberList || isTaken || isFull || roster.find(added.id) ? undefined : { added }
+  return hasMemberList || hasGroupForRole || isFull || roster.find(added.id) ? undefined : { added }
 }
 
 /**

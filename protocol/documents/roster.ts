@@ -55,7 +55,7 @@ export class DocumentRoster {
     return last?.kind === 'delete' ? last : undefined
   }
 
-  get deletions(): number {
+  get deletionCount(): number {
     return this.entries.filter(({ kind }) => kind === 'delete').length
   }
 
@@ -187,8 +187,8 @@ export class DocumentRoster {
    * True if the slot had ended by the last key rotation. That rotation's entry has then listed
    * which of the slot's edits stay valid.
    */
-  isRotatedOut(slot: number): boolean {
-    const until = this.slots[slot]?.until ?? Number.POSITIVE_INFINITY
+  isRotatedOut(slotNumber: number): boolean {
+    const until = this.slots[slotNumber]?.until ?? Number.POSITIVE_INFINITY
     return until <= this.epochSince
   }
 

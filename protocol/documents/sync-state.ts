@@ -7,7 +7,7 @@ import type { RequestResult } from './frames.ts'
 import { DOCUMENT_RETRY_MS } from './limits.ts'
 
 /** The pause before reconnecting, after a connection has been ended without a problem. */
-const RESTART_MS = 1_000
+const RECONNECT_DELAY_MS = 1_000
 
 /** Why the edge has refused an entry. */
 export type WriteProblem = 'too-large' | 'quota' | 'read-only'
@@ -89,30 +89,30 @@ export class SyncState {
 
   // ---- reading ----------------------------------------------------------------------------------
 
-  /** A part of the log has been verified and decrypted, so the connection works. */
-  pageRead(): void {
+  /** Call this once a part of the log has been verified and decrypted, so the connection works. */
+  clearReadProblem(): void {
     this.#readProblem = undefined
     this.#refusal = undefined
   }
 
-  caughtUp(): void {
+  markCaughtUp(): void {
     this.#phase = 'current'
   }
 
-  /** The edge has more for us than it has sent so far. */
-  fellBehind(): void {
+  /** Call this when the edge has more for us than it has sent so far. */
+  markBehind(): void {
     if (this.#phase === 'current') {
       this.#phase = 'catching-up'
     }
   }
 
-  /** The connection is lost, or the key with which it was reading is no longer valid. */
-  lost(): void {
+  /** Call this when the connection is lost, or its key is no longer valid. */
+  markUnsynced(): void {
     this.#phase = 'unsynced'
   }
 
   /** Records why the client is about to end its connection, and returns what follows. */
-  interrupted({ problem, refusal, waitMs }: Interruption): AfterInterruption {
+  recordInterruption({ problem, refusal, waitMs }: Interruption): AfterInterruption {
     this.#readProblem = refusal?.error.code === 'quota' ? 'quota' : problem
     this.#refusal = refusal
 
@@ -120,19 +120,19 @@ export class SyncState {
       return { kind: 'give-up' }
     }
 
-    const usualWaitMs = problem === undefined ? RESTART_MS : DOCUMENT_RETRY_MS
+    const usualWaitMs = problem === undefined ? RECONNECT_DELAY_MS : DOCUMENT_RETRY_MS
     return { kind: 'reconnect', waitMs: waitMs ?? usualWaitMs }
   }
 
   // ---- writing ----------------------------------------------------------------------------------
 
   /** The edge has answered our edits. `result` is undefined if we do not know its answer. */
-  editsAnswered(result: RequestResult | undefined): void {
+  recordAppendResult(result: RequestResult | undefined): void {
     this.#writeProblem = result && PROBLEM_BY_RESULT[result]
   }
 
-  /** No edit waits for our next entry. Another writer may have appended the refused ones. */
-  nothingLeftToAppend(): void {
+  /** Call this when no edit is left to append. Another writer may have stored the refused ones. */
+  clearWriteProblem(): void {
     this.#writeProblem = undefined
   }
 }

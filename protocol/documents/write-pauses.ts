@@ -19,16 +19,16 @@ export class WritePauses {
   }
 
   /** An admin has been sent a part of the log, and has more to read. */
-  adminRead(nowMs: number): void {
+  recordAdminRead(nowMs: number): void {
     this.#adminReadsUntilMs = nowMs + REMOVAL_PAUSE_MS
   }
 
   /** A removal was refused, because the log has grown since its author read it. */
-  removalFellBehind(nowMs: number): void {
+  pauseForRemoval(nowMs: number): void {
     this.#allPausedUntilMs = nowMs + REMOVAL_PAUSE_MS
   }
 
-  rosterChanged(): void {
+  resumeAppending(): void {
     this.#allPausedUntilMs = 0
   }
 }

@@ -41,7 +41,7 @@ function sendByLink(
   const peer: SyncPeer = {
     name: from.name,
     id: from.access.self.id,
-    denied: () => denied,
+    deniedRights: () => denied,
     send: () => {},
   }
 

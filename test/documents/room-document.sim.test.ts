@@ -159,7 +159,7 @@ it("takes a writer's edit over a link, but not a reader's, whatever rights the e
   const attempts = [await keys?.seal('peer', update), await keys?.sealLive(update, true)]
 
   for (const victim of [bob, reader].map(replicaOf)) {
-    const peer = { name: 'mallory', id: self.id, denied: () => 0, send: () => {} }
+    const peer = { name: 'mallory', id: self.id, deniedRights: () => 0, send: () => {} }
     victim.peers.add(peer)
 
     for (const sealed of attempts) {

@@ -362,7 +362,7 @@ it('refuses an oversized presence that arrives over a link', async () => {
 
   // This gets around the sender's own check, as a modified client would.
   const sendUnchecked = async (text: string) => {
-    Object.assign(replicaOf(bob).presence.own, { text })
+    Object.assign(replicaOf(bob).presence.ownPresence, { text })
     replicaOf(bob).presenceSync.announce()
     await document.pass(1_000)
   }

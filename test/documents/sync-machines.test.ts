@@ -19,7 +19,7 @@ const WRITER = { isWriter: true, denial: undefined }
 function deny(admission: Admission, keys: HeldKeys<string>, reasons: Denial[]): string[] {
   return reasons.map((reason) => {
     const key = admission.chooseKey(keys)
-    return `${key}: ${admission.denied(reason, SAME_ROSTER, keys)}`
+    return `${key}: ${admission.handleDenial(reason, SAME_ROSTER, keys)}`
   })
 }
 
@@ -48,7 +48,7 @@ describe('admission to a document with a member list', () => {
     const keys = { ...OWN_KEY, former: ['first'] }
 
     deny(admission, keys, ['unknown'])
-    admission.connecting()
+    admission.startConnection()
 
     expect(admission.chooseKey(keys)).toBe('own')
   })
@@ -56,7 +56,7 @@ describe('admission to a document with a member list', () => {
   it('does not count a denial by an edge whose roster is older', () => {
     const admission = new Admission()
 
-    expect(admission.denied('unknown', EDGE_BEHIND, OWN_KEY)).toBe('upload-roster')
+    expect(admission.handleDenial('unknown', EDGE_BEHIND, OWN_KEY)).toBe('upload-roster')
     expect(deny(admission, OWN_KEY, ['unknown'])).toEqual(['own: refused'])
   })
 
@@ -80,7 +80,7 @@ describe('admission to a document with a member list', () => {
     const admission = new Admission()
     deny(admission, INVITED, ['unknown'])
 
-    expect(admission.joinAnswered(result)).toBe(next)
+    expect(admission.handleJoinResult(result)).toBe(next)
     expect(admission.chooseKey(INVITED)).toBe(key)
   })
 })
@@ -88,7 +88,7 @@ describe('admission to a document with a member list', () => {
 describe("admission to a room's document", () => {
   it("lets only a writer with the right role repair the edge's roster", () => {
     const next = (isWriter: boolean, denial: Denial) =>
-      new Admission().roomKeyOutdated(EDGE_BEHIND, { isWriter, denial })
+      new Admission().handleOutdatedRoomKey(EDGE_BEHIND, { isWriter, denial })
 
     expect(next(true, 'unknown')).toBe('upload-roster')
     expect(next(false, 'unknown')).toBe('request-key')
@@ -98,8 +98,8 @@ describe("admission to a room's document", () => {
   it('pauses when it gets the denied key four times in a row', () => {
     const admission = new Admission()
     const steps = [false, false, false, true, false, false, false, false].map((isNew) => {
-      admission.roomKeyOutdated(SAME_ROSTER, WRITER)
-      return admission.roomKeyReceived({ isNew })
+      admission.handleOutdatedRoomKey(SAME_ROSTER, WRITER)
+      return admission.handleRoomKey({ isNew })
     })
 
     expect(steps).toEqual([...Array(7).fill('try-key'), 'pause'])
@@ -108,21 +108,22 @@ describe("admission to a room's document", () => {
   it('backs off while requests for the key fail, until it is admitted', () => {
     const admission = new Admission()
     const fail = () => {
-      admission.roomKeyOutdated(SAME_ROSTER, WRITER)
-      return admission.roomKeyFailed(new WaypostError('edge-unreachable', 'offline')).waitMs
+      admission.handleOutdatedRoomKey(SAME_ROSTER, WRITER)
+      return admission.handleRoomKeyFailure(new WaypostError('edge-unreachable', 'offline')).waitMs
     }
 
     const waitsMs = Array.from({ length: 12 }, fail)
     expect(waitsMs.slice(0, 3)).toEqual([1_000, 2_000, 4_000])
     expect(waitsMs.at(-1)).toBe(DOCUMENT_RETRY_MS)
 
-    admission.admitted()
+    admission.recordAdmission()
     expect(fail()).toBe(1_000)
   })
 
   it('gives up after a refusal, unless the token was only too old', () => {
     const isPermanent = (cause?: string) =>
-      new Admission().roomKeyFailed(new WaypostError('not-allowed', 'no', { cause })).isPermanent
+      new Admission().handleRoomKeyFailure(new WaypostError('not-allowed', 'no', { cause }))
+        .isPermanent
 
     expect(isPermanent()).toBe(true)
     expect(isPermanent('token-expired')).toBe(false)
@@ -132,16 +133,16 @@ describe("admission to a room's document", () => {
 describe('the state of syncing', () => {
   it('stays synced while it catches up, but not after a loss', () => {
     const state = new SyncState()
-    state.fellBehind()
+    state.markBehind()
     expect(state).toMatchObject({ isSynced: false, isCurrent: false })
 
-    state.caughtUp()
+    state.markCaughtUp()
     expect(state).toMatchObject({ isSynced: true, isCurrent: true })
 
-    state.fellBehind()
+    state.markBehind()
     expect(state).toMatchObject({ isSynced: true, isCurrent: false })
 
-    state.lost()
+    state.markUnsynced()
     expect(state).toMatchObject({ isSynced: false, isCurrent: false })
   })
 
@@ -150,33 +151,35 @@ describe('the state of syncing', () => {
     const reconnect = (waitMs: number) => ({ kind: 'reconnect', waitMs })
     const refusal = { error: new WaypostError('not-allowed', 'no'), isPermanent: true }
 
-    expect(state.interrupted({})).toEqual(reconnect(1_000))
-    expect(state.interrupted({ problem: 'unverified' })).toEqual(reconnect(DOCUMENT_RETRY_MS))
-    expect(state.interrupted({ problem: 'refused', waitMs: 7 })).toEqual(reconnect(7))
-    expect(state.interrupted({ problem: 'removed' })).toEqual({ kind: 'give-up' })
-    expect(state.interrupted({ problem: 'refused', refusal })).toEqual({ kind: 'give-up' })
+    expect(state.recordInterruption({})).toEqual(reconnect(1_000))
+    expect(state.recordInterruption({ problem: 'unverified' })).toEqual(
+      reconnect(DOCUMENT_RETRY_MS),
+    )
+    expect(state.recordInterruption({ problem: 'refused', waitMs: 7 })).toEqual(reconnect(7))
+    expect(state.recordInterruption({ problem: 'removed' })).toEqual({ kind: 'give-up' })
+    expect(state.recordInterruption({ problem: 'refused', refusal })).toEqual({ kind: 'give-up' })
   })
 
   it('reports a refusal for a used-up quota as such, until it reads again', () => {
     const state = new SyncState()
     const refusal = { error: new WaypostError('quota', 'used up'), isPermanent: false }
 
-    state.interrupted({ problem: 'refused', refusal })
-    state.lost()
+    state.recordInterruption({ problem: 'refused', refusal })
+    state.markUnsynced()
     expect(state).toMatchObject({ readProblem: 'quota', refusal })
 
-    state.pageRead()
+    state.clearReadProblem()
     expect(state).toMatchObject({ readProblem: undefined, refusal: undefined })
   })
 
   it('reports refused edits until none is left to append', () => {
     const state = new SyncState()
 
-    state.editsAnswered('over-quota')
-    state.pageRead()
+    state.recordAppendResult('over-quota')
+    state.clearReadProblem()
     expect(state.writeProblem).toBe('too-large')
 
-    state.nothingLeftToAppend()
+    state.clearWriteProblem()
     expect(state.writeProblem).toBeUndefined()
   })
 })
@@ -185,10 +188,10 @@ describe('the schedule of checkpoints', () => {
   it('waits five minutes after a refusal, but not after a lost race', () => {
     const schedule = new CheckpointSchedule()
 
-    schedule.answered('stale', 0)
+    schedule.recordResult('stale', 0)
     expect(schedule.mayBuild(0)).toBe(true)
 
-    schedule.answered('over-quota', 0)
+    schedule.recordResult('over-quota', 0)
     expect(schedule.mayBuild(299_999)).toBe(false)
     expect(schedule.mayBuild(300_000)).toBe(true)
   })

@@ -25,7 +25,7 @@ function newPool() {
       await new Promise((resolve) => setTimeout(resolve, 100))
       log.push('closed')
     },
-    onCloseFailed: (error) => log.push(String(error)),
+    onCloseError: (error) => log.push(String(error)),
   })
 
   return { pool, log }

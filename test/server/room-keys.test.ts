@@ -45,7 +45,7 @@ class Backend {
         this.alarmAtMs = Math.min(this.alarmAtMs, atMs)
       },
       withRoster: (room, work) => this.#connect(room, work),
-      seedOf: async ({ generation }, role) => utf8(`${generation} ${role}`),
+      deriveSeed: async ({ generation }, role) => utf8(`${generation} ${role}`),
     })
   }
 

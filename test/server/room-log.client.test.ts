@@ -45,7 +45,7 @@ async function localMember(): Promise<MemberAccess> {
     open: (room) => openRoomLog(waypost, room),
     isUsable: () => true,
     close: (log) => log.close(),
-    onCloseFailed: (error) => expect.unreachable(String(error)),
+    onCloseError: (error) => expect.unreachable(String(error)),
   })
 
   onTestFinished(() => documents.closeAll())

@@ -41,7 +41,7 @@ const chunkPath = {
   ...attachmentPath,
   index: s.integer({ minimum: 0, maximum: chunkCount(ATTACHMENT_BYTES_MAX) - 1 }),
 }
-const done = { 204: { description: 'Done' } }
+const NO_CONTENT_RESPONSE = { 204: { description: 'Done' } }
 
 /** The parts that the routes of both kinds of attachment have in common. */
 export const ATTACHMENT_ROUTES = {
@@ -59,7 +59,7 @@ export const ATTACHMENT_ROUTES = {
     },
     body: s.bytes('The encrypted chunk'),
     bytesMax: CHUNK_BYTES + CHUNK_OVERHEAD_BYTES,
-    responses: done,
+    responses: NO_CONTENT_RESPONSE,
     errors: { 404: ['not-found'], 409: ['quota'] },
   },
   get: {
@@ -68,7 +68,11 @@ export const ATTACHMENT_ROUTES = {
     responses: { 200: s.bytes('The encrypted chunk') },
     errors: { 404: ['not-found'] },
   },
-  delete: { path: attachmentPath, query: { network: s.networkName }, responses: done },
+  delete: {
+    path: attachmentPath,
+    query: { network: s.networkName },
+    responses: NO_CONTENT_RESPONSE,
+  },
 } as const
 
 export const attachments: EdgeFeature = {

@@ -186,18 +186,18 @@ async function deriveConnectionId(c: EdgeContext): Promise<string> {
  * subprotocol, which saves a round trip.
  */
 async function openLog(c: EdgeContext): Promise<Response> {
-  const offered = (c.req.header('Sec-WebSocket-Protocol') ?? '').split(',')
-  const read = offered
+  const subprotocols = (c.req.header('Sec-WebSocket-Protocol') ?? '').split(',')
+  const readSubprotocol = subprotocols
     .map((subprotocol) => subprotocol.trim())
     .find((subprotocol) => subprotocol.startsWith(READ_SUBPROTOCOL_PREFIX))
-  if (read === undefined) {
+  if (readSubprotocol === undefined) {
     return refuseUpgrade(c.req.raw, 'bad-request')
   }
 
   const headers = {
     [DOCUMENT_HEADERS.id]: c.req.param('id') ?? '',
     [DOCUMENT_HEADERS.connectionId]: await deriveConnectionId(c),
-    [DOCUMENT_HEADERS.read]: read.slice(READ_SUBPROTOCOL_PREFIX.length),
+    [DOCUMENT_HEADERS.read]: readSubprotocol.slice(READ_SUBPROTOCOL_PREFIX.length),
   }
 
   return getLog(c).fetch(await socketRequest(c, headers))
@@ -224,9 +224,9 @@ async function putShare(c: EdgeContext): Promise<Response> {
     return refuse(c, 403, 'not-allowed', message)
   }
 
-  const inbox = getLog(c, await deriveCatalogueId(recipient))
+  const catalogue = getLog(c, await deriveCatalogueId(recipient))
   const share = { document: c.req.param('id') ?? '', sender, sealed, atMs: Date.now() }
-  const isStored = await inbox.putShare(share, await getPayer(c))
+  const isStored = await catalogue.putShare(share, await getPayer(c))
   if (!isStored) {
     const message = 'this user has too many shared documents that they have not opened'
     return refuse(c, 409, 'mailbox-full', message)
@@ -242,8 +242,8 @@ async function deleteShare(c: EdgeContext): Promise<Response> {
   // The recipient deletes the shares of all senders. Anyone else can delete only their own.
   const sender = isRecipient ? undefined : c.get('userId')
   if (isRecipient || sender !== undefined) {
-    const inbox = getLog(c, await deriveCatalogueId(recipient))
-    await inbox.deleteShares(c.req.param('id') ?? '', sender)
+    const catalogue = getLog(c, await deriveCatalogueId(recipient))
+    await catalogue.deleteShares(c.req.param('id') ?? '', sender)
   }
 
   return c.json({})

@@ -6,7 +6,7 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { EdgeContext, Route } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 
-const Question = s.object({ room: s.roomName })
+const OnlineBody = s.object({ room: s.roomName })
 const OnlineUser = s.object({
   id: s.peerId,
   userId: s.optional(s.text()),
@@ -18,13 +18,13 @@ export const onlineRoute: Route = {
   summary: 'List the users who are connected to a room',
   access: 'server',
   query: { network: s.networkName },
-  body: s.json('The room', Question),
+  body: s.json('The room', OnlineBody),
   responses: { 200: s.json('Each user once, in the order of joining', s.list(OnlineUser)) },
   handler: listOnline,
 }
 
 async function listOnline(c: EdgeContext): Promise<Response> {
-  const { room } = c.get('body') as s.TypeOf<typeof Question>
+  const { room } = c.get('body') as s.TypeOf<typeof OnlineBody>
   const members = await c.env.ROOMS.getByName(roomObjectName(c.get('network'), room)).connected()
 
   // A user with several tabs or devices is listed once, and so is a guest's peer id. The

@@ -127,7 +127,7 @@ async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']) {
  */
 async function checkAccessAgain(
   c: EdgeContext,
-  deniedBefore: number,
+  deniedRightsBefore: number,
 ): Promise<Response | undefined> {
   const userId = c.get('userId')
   if (userId !== undefined) {
@@ -135,7 +135,7 @@ async function checkAccessAgain(
   }
 
   const refusal = await checkAccess(c, roomKeyRoute)
-  const haveRightsChanged = c.get('lease')?.denied !== deniedBefore
+  const haveRightsChanged = c.get('lease')?.denied !== deniedRightsBefore
   if (refusal === undefined && haveRightsChanged) {
     return refuse(c, 503, 'edge-busy', "the user's rights changed during the request")
   }

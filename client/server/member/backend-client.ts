@@ -47,10 +47,10 @@ export class BackendClient implements HostedMember {
 
     const sessions = new IdlePool<Session>({
       idleMs: SESSION_IDLE_MS,
-      open: () => this.#open(),
+      open: () => this.#openSession(),
       isUsable: (session) => !session.isClosed,
-      close: (session) => this.#close(session),
-      onCloseFailed: logFailure('closing its client'),
+      close: (session) => this.#closeSession(session),
+      onCloseError: logFailure('closing its client'),
     })
 
     this.#access = {
@@ -81,7 +81,7 @@ export class BackendClient implements HostedMember {
 
     if (isMailDue) {
       await this.#access
-        .withSession((session) => this.#settleMail(session))
+        .withSession((session) => this.#waitForOutbox(session))
         .catch(logFailure('sending its stored mail'))
     }
 
@@ -99,22 +99,22 @@ export class BackendClient implements HostedMember {
 
   /**
    * Waits for the outbox to empty, and then resets the count of attempts that determines the
-   * backoff. We cannot leave that to `#close`, because a busy client may never close, and would
-   * look like one that keeps failing.
+   * backoff. We cannot leave that to `#closeSession`, because a busy client may never close, and
+   * would look like one that keeps failing.
    */
-  async #settleMail(session: Session): Promise<void> {
-    await session.settleMail()
+  async #waitForOutbox(session: Session): Promise<void> {
+    await session.waitForOutbox()
     if (session.backlog !== 'unsent') {
       this.#reschedule(scheduleWhileOpen(NO_MAIL, wallClockMs()))
     }
   }
 
-  #open(): Promise<Session> {
+  #openSession(): Promise<Session> {
     this.#reschedule(scheduleWhileOpen(this.#mailSchedule, wallClockMs()))
     return Session.open(this.#host)
   }
 
-  async #close(session: Session): Promise<void> {
+  async #closeSession(session: Session): Promise<void> {
     const { backlog } = session
     await session.close()
     this.#reschedule(scheduleAfterClosing(this.#mailSchedule, backlog, wallClockMs()))

@@ -15,7 +15,7 @@ export interface PoolOptions<Resource> {
   /** False for a resource that has ended by itself, and has to be opened again. */
   isUsable(resource: Resource): boolean
   close(resource: Resource): Promise<void>
-  onCloseFailed(error: unknown): void
+  onCloseError(error: unknown): void
 }
 
 export class IdlePool<Resource> {
@@ -93,7 +93,7 @@ export class IdlePool<Resource> {
 
     const closing: Promise<void> = entry.opening
       .then(this.#options.close)
-      .catch(this.#options.onCloseFailed)
+      .catch(this.#options.onCloseError)
       .finally(() => {
         if (this.#closing.get(key) === closing) {
           this.#closing.delete(key)

@@ -49,10 +49,10 @@ class LocalSocket {
         if (webSocket) {
           this.#attachSocket(webSocket)
         } else {
-          this.#closed(ABNORMAL_CLOSURE, `status ${status}`)
+          this.#handleClose(ABNORMAL_CLOSURE, `status ${status}`)
         }
       },
-      (error) => this.#closed(ABNORMAL_CLOSURE, String(error)),
+      (error) => this.#handleClose(ABNORMAL_CLOSURE, String(error)),
     )
   }
 
@@ -74,8 +74,8 @@ class LocalSocket {
     this.#socket = socket
     socket.binaryType = 'arraybuffer'
     socket.addEventListener('message', (event) => this.onmessage?.(event))
-    socket.addEventListener('close', ({ code, reason }) => this.#closed(code, reason))
-    socket.addEventListener('error', () => this.#closed(ABNORMAL_CLOSURE, ''))
+    socket.addEventListener('close', ({ code, reason }) => this.#handleClose(code, reason))
+    socket.addEventListener('error', () => this.#handleClose(ABNORMAL_CLOSURE, ''))
     socket.accept()
 
     // The client may have closed this socket while it was connecting.
@@ -86,7 +86,7 @@ class LocalSocket {
     }
   }
 
-  #closed(code: number, reason: string): void {
+  #handleClose(code: number, reason: string): void {
     if (this.readyState !== WebSocket.CLOSED) {
       this.readyState = WebSocket.CLOSED
       this.onclose?.({ code, reason })

@@ -85,11 +85,11 @@ class ObjectDatabase implements Database {
   async lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
     const earlier = this.#locks.get(name) ?? Promise.resolve()
     const { promise: released, resolve: release } = Promise.withResolvers<void>()
-    const done = earlier.then(() => released)
-    this.#locks.set(name, done)
+    const queueEnd = earlier.then(() => released)
+    this.#locks.set(name, queueEnd)
 
-    void done.then(() => {
-      if (this.#locks.get(name) === done) {
+    void queueEnd.then(() => {
+      if (this.#locks.get(name) === queueEnd) {
         this.#locks.delete(name)
       }
     })

@@ -21,7 +21,8 @@ export const getRoomKeys = oncePer(
       wakeAt: (atMs) => member.runLater({ name: 'rotateRoomKeys', input: {} }, atMs),
       withRoster: (room, work) =>
         member.withSession(({ waypost }) => withRoomRoster(waypost, room, work)),
-      seedOf: (epoch, role) => member.withSession(({ waypost }) => groupSeed(waypost, epoch, role)),
+      deriveSeed: (epoch, role) =>
+        member.withSession(({ waypost }) => groupSeed(waypost, epoch, role)),
     }),
 )
 

@@ -31,7 +31,7 @@ export interface Intent {
  * Records the restore from a backup that we have last dealt with. If the storage's `restoreId`
  * differs, our records of holders may be incomplete.
  */
-interface Completeness {
+interface LastRestore {
   readonly restoreId: string
 }
 
@@ -46,8 +46,8 @@ interface Sweep {
  */
 const SWEPT_PER_HOLDER = 8
 
-export const COMPLETENESS = 'room-keys/completeness'
-const SWEEP = 'room-keys/sweep'
+export const LAST_RESTORE_KEY = 'room-keys/completeness'
+const SWEEP_KEY = 'room-keys/sweep'
 const HOLDERS = 'room-keys/holders/'
 const ROOMS = 'room-keys/rooms/'
 const INTENTS = 'room-keys/intents/'
@@ -72,7 +72,7 @@ export class RoomKeyRecords {
 
   /** The restore from a backup that we have last dealt with. */
   get restoreId(): string | undefined {
-    return this.#readRow<Completeness>(COMPLETENESS)?.restoreId
+    return this.#readRow<LastRestore>(LAST_RESTORE_KEY)?.restoreId
   }
 
   room(room: string): RoomRow | undefined {
@@ -107,7 +107,7 @@ export class RoomKeyRecords {
 
   /** Returns the changes that delete the obsolete ones among the next few records of holders. */
   planSweep(nowMs: number): Changes {
-    const { fromKey } = this.#readRow<Sweep>(SWEEP) ?? { fromKey: HOLDERS }
+    const { fromKey } = this.#readRow<Sweep>(SWEEP_KEY) ?? { fromKey: HOLDERS }
     const entries = this.#store.read(fromKey, folderEnd(HOLDERS), SWEPT_PER_HOLDER + 1)
 
     const changes: Changes = new Map()
@@ -120,7 +120,7 @@ export class RoomKeyRecords {
 
     const nextKey = entries[SWEPT_PER_HOLDER]?.key ?? HOLDERS
     if (nextKey !== fromKey) {
-      changes.set(SWEEP, encodeRow({ fromKey: nextKey }))
+      changes.set(SWEEP_KEY, encodeRow({ fromKey: nextKey }))
     }
 
     return changes

@@ -30,12 +30,12 @@ import type { MemberStore, Safeguard } from '../../../protocol/server/member.ts'
 import type { RoomEpoch, RoomRoster } from '../../documents/room-admin.ts'
 import {
   type Changes,
-  COMPLETENESS,
   encodeRow,
   type HolderRow,
   holderKey,
   type Intent,
   intentKey,
+  LAST_RESTORE_KEY,
   RoomKeyRecords,
   roomRowKey,
 } from './room-key-records.ts'
@@ -63,7 +63,7 @@ export interface RoomKeyPorts {
   /** Durably schedules a call of `rotateDue`, unless an earlier one is scheduled. */
   wakeAt(atMs: number): void
   withRoster<Result>(room: string, work: (roster: RoomRoster) => Promise<Result>): Promise<Result>
-  seedOf(epoch: RoomEpoch, role: GroupRole): Promise<Uint8Array>
+  deriveSeed(epoch: RoomEpoch, role: GroupRole): Promise<Uint8Array>
 }
 
 export class RoomKeys {
@@ -113,7 +113,7 @@ export class RoomKeys {
         this.#recordGrant(userId, room, holder, name)
       }
 
-      const seed = await this.#ports.seedOf(epoch, role)
+      const seed = await this.#ports.deriveSeed(epoch, role)
       return { ...name, id: epoch.id, seed: toBase64url(seed) }
     })
   }
@@ -126,9 +126,9 @@ export class RoomKeys {
     await this.#invalidateKeysIfRestored()
 
     // The user may also have the key of any room whose holders we do not know.
-    const uncertain = this.#records.intents().filter((intent) => intent.hasUnknownHolders)
+    const withUnknownHolders = this.#records.intents().filter((intent) => intent.hasUnknownHolders)
     const dueRooms = this.#recordChange(userId, end)
-    const rooms = [...new Set([...dueRooms, ...uncertain.map(({ room }) => room)])]
+    const rooms = [...new Set([...dueRooms, ...withUnknownHolders.map(({ room }) => room)])]
 
     await this.#rotateAll(rooms.slice(0, ROTATIONS_PER_JOB))
     return { isDone: rooms.length <= ROTATIONS_PER_JOB }
@@ -146,9 +146,9 @@ export class RoomKeys {
    */
   retire(room: string, remove: () => Promise<void>): Promise<void> {
     return this.#runExclusively(room, async () => {
-      const known = this.#records.room(room)
-      if (known !== undefined) {
-        this.#ports.store.write(new Map([[roomRowKey(room), encodeRow({ ...known, roles: [] })]]))
+      const roomRow = this.#records.room(room)
+      if (roomRow !== undefined) {
+        this.#ports.store.write(new Map([[roomRowKey(room), encodeRow({ ...roomRow, roles: [] })]]))
       }
 
       await remove()
@@ -184,27 +184,27 @@ export class RoomKeys {
   /** Makes a rotation of every room due, if the records are new or come from a backup. */
   async #invalidateKeysIfRestored(): Promise<void> {
     const { store, safeguard, restoreId } = this.#ports
-    const isComplete = () => this.#records.restoreId === restoreId
-    if (isComplete()) {
+    const isRestoreHandled = () => this.#records.restoreId === restoreId
+    if (isRestoreHandled()) {
       return
     }
 
     // Another job may do this work while we wait for the user directory's list of rooms.
-    const safeguarded = await safeguard.rooms()
-    if (isComplete()) {
+    const directoryRooms = await safeguard.rooms()
+    if (isRestoreHandled()) {
       return
     }
 
-    const known = this.#records.roomNames()
+    const recordedRooms = this.#records.roomNames()
     const atMs = this.#ports.nowMs()
-    const intents = [...safeguarded, ...known].map((room) => ({
+    const intents = [...directoryRooms, ...recordedRooms].map((room) => ({
       room,
       atMs,
       hasUnknownHolders: true,
     }))
 
     const changes = new Map(intents.map((intent) => [intentKey(intent.room), encodeRow(intent)]))
-    changes.set(COMPLETENESS, encodeRow({ restoreId }))
+    changes.set(LAST_RESTORE_KEY, encodeRow({ restoreId }))
 
     this.#scheduleWakeUp(intents)
     store.write(changes)
@@ -332,29 +332,29 @@ export class RoomKeys {
    * members of a room can fetch the next key without our opening a socket to the document.
    */
   async #findEpoch({ room, role, denied }: JobInput<'grantRoomKey'>): Promise<RoomEpoch> {
-    const known = this.#records.room(room)
-    if (known === undefined || !known.roles.includes(role) || this.#isDue(room)) {
+    const roomRow = this.#records.room(room)
+    if (roomRow === undefined || !roomRow.roles.includes(role) || this.#isDue(room)) {
       return this.#syncRoster(room, role)
     }
 
     // If the client reports that the edge has denied the very key that we have on record, either
     // the edge or we have lost data. The roster then shows what is current.
-    const isDenied = denied?.generation === known.generation && denied.role === role
-    const mayReread = this.#ports.nowMs() >= known.readAtMs + REREAD_INTERVAL_MS
-    return isDenied && mayReread ? this.#syncRoster(room, role) : known
+    const isDenied = denied?.generation === roomRow.generation && denied.role === role
+    const mayReread = this.#ports.nowMs() >= roomRow.readAtMs + REREAD_INTERVAL_MS
+    return isDenied && mayReread ? this.#syncRoster(room, role) : roomRow
   }
 
   /** Reads the roster, rotates the keys if necessary, and then adds the role's group. */
   #syncRoster(room: string, role?: GroupRole): Promise<RoomEpoch> {
     return this.#ports.withRoster(room, async (roster) => {
-      const known = this.#records.room(room)
+      const roomRow = this.#records.room(room)
 
-      if (known === undefined) {
+      if (roomRow === undefined) {
         await this.#ports.safeguard.addRoom(room)
       }
 
       // Without a record of this generation, we cannot know who has its keys.
-      const mustRotate = known?.generation !== roster.epoch.generation || this.#isDue(room)
+      const mustRotate = roomRow?.generation !== roster.epoch.generation || this.#isDue(room)
       if (mustRotate) {
         await roster.rotate()
       }

@@ -66,7 +66,7 @@ export class Session {
       open: (name) => waypost.join(name),
       isUsable: (room) => room.state !== 'closed',
       close: (room) => room.close(),
-      onCloseFailed: report.failure('leaving a room'),
+      onCloseError: report.failure('leaving a room'),
     })
 
     this.documents = new IdlePool<RoomLog>({
@@ -74,7 +74,7 @@ export class Session {
       open: (room) => openRoomLog(waypost, room),
       isUsable: (log) => !log.hasEnded,
       close: (log) => log.close(),
-      onCloseFailed: report.failure('closing a document'),
+      onCloseError: report.failure('closing a document'),
     })
 
     waypost.on('close', () => {
@@ -97,7 +97,7 @@ export class Session {
   }
 
   /** Waits, for a limited time, until the mailbox is open and the outbox is empty. */
-  async settleMail(): Promise<void> {
+  async waitForOutbox(): Promise<void> {
     const endMs = nowMs() + MAIL_WAIT_MS
     while (this.backlog === 'unsent' && !this.isClosed && nowMs() < endMs) {
       await sleep(MAIL_POLL_MS)

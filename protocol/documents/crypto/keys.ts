@@ -140,11 +140,11 @@ export class EpochKeys {
    */
   readonly #isWriter: boolean
   readonly #cipher: AeadKey
-  readonly #mac = lazy(async () => {
+  readonly #macKey = lazy(async () => {
     const key = await deriveDocumentKey(this.#suite, this.#roleKey, 'live mac')
     return this.#suite.aead.key(key)
   })
-  readonly #signer = lazy(async () => {
+  readonly #signingKey = lazy(async () => {
     const seed = await deriveDocumentKey(this.#suite, this.#roleKey, 'live signing')
     // WebKitGTK refuses a seed that begins with a zero byte (2026-12, https://webkit.org/b/307095).
     return this.#suite.ed25519.signingKey(seed.fill(1, 0, 1))
@@ -198,12 +198,12 @@ export class EpochKeys {
     const nonce = this.#suite.random(SIZES.nonce)
     const [sealed, mac] = await Promise.all([
       this.seal('live', update, nonce),
-      this.#mac().then((key) => key.seal(nonce, update, NO_BYTES)),
+      this.#macKey().then((key) => key.seal(nonce, update, NO_BYTES)),
     ])
 
     let signature: Uint8Array = NO_BYTES
     if (hasReaders) {
-      const signer = await this.#signer()
+      const signer = await this.#signingKey()
       signature = await signer.sign(sealed)
     }
 
@@ -225,7 +225,7 @@ export class EpochKeys {
     // A writer checks the MAC. That is an AEAD tag over an empty plaintext, with the edit as its
     // associated data.
     if (this.#isWriter) {
-      const macKey = await this.#mac()
+      const macKey = await this.#macKey()
       const opened = await macKey.open(sealed.slice(0, SIZES.nonce), update, mac)
       return opened === undefined ? undefined : update
     }
@@ -246,7 +246,7 @@ export class EpochKeys {
 
     // A reader must not get the write key, only the public key that verifies live edits.
     const needsPublicKey = role === 'read' && this.#isWriter
-    const roleKey = needsPublicKey ? (await this.#signer()).publicKey : this.#roleKey
+    const roleKey = needsPublicKey ? (await this.#signingKey()).publicKey : this.#roleKey
     const secret = concat([this.readKey, roleKey])
 
     const context = envelopeContext(recipient, previous)
@@ -290,8 +290,10 @@ async function openSecret(
 ) {
   const { envelope, sealingKey } = slot
   if (envelope === undefined) {
-    const deriving = ['read', 'write'].map((label) => deriveDocumentKey(suite, member.seed, label))
-    return concat(await Promise.all(deriving))
+    const derivations = ['read', 'write'].map((label) =>
+      deriveDocumentKey(suite, member.seed, label),
+    )
+    return concat(await Promise.all(derivations))
   }
 
   const sealed = roster.envelopeAt(envelope)
@@ -302,8 +304,8 @@ async function openSecret(
   // Normally the envelope is encrypted for the key that we derive for this document. An admin who
   // adds us directly cannot know that key, and uses the one that our identity has published
   // instead.
-  const own = await deriveSealingKeys(suite, member)
-  const keys = equalBytes(own.publicKey, sealingKey) ? own : await member.published?.()
+  const derived = await deriveSealingKeys(suite, member)
+  const keys = equalBytes(derived.publicKey, sealingKey) ? derived : await member.published?.()
   if (keys === undefined) {
     return undefined
   }

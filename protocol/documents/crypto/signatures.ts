@@ -112,11 +112,11 @@ export class EntrySignatures {
    * hash is the `previous` field of a later entry by the same signer.
    */
   async verify(entries: readonly LogEntry[]): Promise<boolean> {
-    // We go backwards, so that each entry is seen after the one that may cover it.
-    const covered = new Set<string>()
+    // We go backwards, so that each entry is seen after the one that may prove it.
+    const provenEntries = new Set<string>()
     const checks = entries.toReversed().map((entry) => {
-      const isCovered = covered.has(`${entry.signer} ${toBase64url(entry.hash)}`)
-      covered.add(`${entry.signer} ${toBase64url(entry.previous)}`)
+      const isProven = provenEntries.has(`${entry.signer} ${toBase64url(entry.hash)}`)
+      provenEntries.add(`${entry.signer} ${toBase64url(entry.previous)}`)
 
       const slot = this.#roster.signerOf(entry)
       const isAllowed = this.#roster.allows(entry) && entry.envelopes.length === 0
@@ -124,7 +124,7 @@ export class EntrySignatures {
         return false
       }
 
-      return isCovered || this.#isSignedBy(slot, entry)
+      return isProven || this.#isSignedBy(slot, entry)
     })
 
     const results = await Promise.all(checks)

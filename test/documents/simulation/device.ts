@@ -75,9 +75,9 @@ export class SimulatedDevice {
 
         return { ...socket, close }
       },
-      failed: (error: unknown) =>
+      onError: (error: unknown) =>
         tab.replica?.doc._transactionCleanups.length === 0 && edge.errors.push(error),
-      dropped: () => {},
+      onDropped: () => {},
       isHidden: () => false,
       dateMs: () => world.nowMs,
     }
@@ -197,7 +197,7 @@ export function link(
     return {
       name: isOneDevice ? '' : String(tab.replica.doc.clientID),
       id: tab.replica.membership.self.id,
-      denied: () => 0,
+      deniedRights: () => 0,
       contact: () => ({ id: tab.replica.doc.guid }),
       send: (message) =>
         delay(() => isOpen && tab.replica.receiveFromPeer(peers[1 - side] as SyncPeer, message)),

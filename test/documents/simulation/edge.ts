@@ -106,7 +106,7 @@ export class SimulatedEdge {
       }
 
       socket = undefined
-      listener.lost()
+      listener.onLost()
       this.#world.after(500 + this.#random.exponential(2_000), attempt)
     }
 
@@ -119,8 +119,8 @@ export class SimulatedEdge {
         return lost()
       }
 
-      socket = this.#open(device, (frame) => !isClosed && listener.received(frame), lost)
-      socket.send(listener.connecting())
+      socket = this.#open(device, (frame) => !isClosed && listener.onFrame(frame), lost)
+      socket.send(listener.beginAttempt())
     }
 
     this.#world.after(10, attempt)
@@ -134,7 +134,7 @@ export class SimulatedEdge {
   }
 
   /** Frames in flight are lost when the socket is cut. */
-  #open(device: string, received: SocketListener['received'], lost: () => void) {
+  #open(device: string, received: SocketListener['onFrame'], lost: () => void) {
     const [up, down] = [
       orderedDelay(this.#world, this.#random),
       orderedDelay(this.#world, this.#random),
@@ -148,7 +148,7 @@ export class SimulatedEdge {
       down(lost)
     }
 
-    const deliver = (bytes: Uint8Array | undefined, to: SocketListener['received']) => {
+    const deliver = (bytes: Uint8Array | undefined, to: SocketListener['onFrame']) => {
       const frame = bytes && this.#cuts.has(cut) ? parseDocumentFrame(bytes) : undefined
       if (frame !== undefined) {
         to(frame)
@@ -167,7 +167,7 @@ export class SimulatedEdge {
     this.#cuts.set(cut, device)
     this.server.clients.add(client)
 
-    const serve: SocketListener['received'] = (frame) => {
+    const serve: SocketListener['onFrame'] = (frame) => {
       if (frame.kind !== 'sweep') {
         this.server.receive(client, frame)?.catch((error) => this.errors.push(error))
       }
@@ -207,7 +207,7 @@ export class SimulatedEdge {
       rows: this.rows,
       suite: this.#suite,
       nowMs: () => this.#world.nowMs,
-      used: () => {},
+      onUse: () => {},
     })
   }
 }

@@ -76,12 +76,12 @@ export class HostileDevice extends SimulatedDevice {
 
   protected override connect(tab: SimulatedTab, listener: SocketListener): LogSocket {
     return super.connect(tab, {
-      connecting: listener.connecting,
-      lost: (refusal) => {
+      beginAttempt: listener.beginAttempt,
+      onLost: (refusal) => {
         this.#connection?.close()
-        listener.lost(refusal)
+        listener.onLost(refusal)
       },
-      received: (frame) => {
+      onFrame: (frame) => {
         if (frame.kind === 'checkpointWanted') {
           return
         }
@@ -89,7 +89,7 @@ export class HostileDevice extends SimulatedDevice {
         if (frame.kind === 'result' && this.#connection?.isOpen) {
           this.#connection.receiveResult(frame)
         } else {
-          listener.received(frame)
+          listener.onFrame(frame)
         }
       },
     })
