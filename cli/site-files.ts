@@ -1,3 +1,5 @@
+// Lists the files of a built site, and finds those whose names contain a content hash.
+
 import { readdirSync, statSync } from 'node:fs'
 import { join, posix } from 'node:path'
 

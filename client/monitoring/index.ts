@@ -1,3 +1,11 @@
+// Sends the edge periodic reports, which provide the data for the dashboard and the health API. In
+// each room, the client reports its links to that room's members. In each period, one of these
+// reports also carries the client's message counts, offline time and errors.
+//
+// `startReports` schedules the reports at the period that the edge sets, `Reports` builds them, and
+// `ClientCounters` counts in between. telemetry.ts is loaded only when needed. It adds traces, and
+// reports a change in the client's health or backlog without waiting for the next period.
+
 import type { Waypost } from '../core/index.ts'
 import { createReportSource } from '../core/internals.ts'
 import { Reports } from './reports.ts'

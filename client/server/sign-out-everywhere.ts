@@ -1,3 +1,5 @@
+// Ends all of a user's logins from the application's server.
+
 import { NEEDS_LOGIN_TIME } from '../../protocol/core/access/login.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'

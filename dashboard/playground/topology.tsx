@@ -1,3 +1,5 @@
+// The playground's diagram, which shows how Ada, Bob and their guests are connected.
+
 import { latency } from '../format.ts'
 import type { User } from './device/user.ts'
 import type { Stage } from './stage.ts'

@@ -1,3 +1,5 @@
+// Collects the links between peers that are in different rooms, for the network view.
+
 import { type Path, type RoomDetail, shorterRoundTrip } from './room-detail.ts'
 
 /** A link between two groups. `from` and `to` are the ids of its peers. */

@@ -1,3 +1,5 @@
+// What a room remembers about its members' reports, and the note in which it stores them.
+
 import type { Metrics } from '../core/edge/metrics.ts'
 import { NOTE_LENGTH_MAX } from '../core/room/server/limits.ts'
 import type { Condition } from './condition.ts'

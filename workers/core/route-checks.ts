@@ -1,3 +1,5 @@
+// The checks that a request must pass before it reaches the handler of its route.
+
 import { DEFAULT_NETWORK } from '../../protocol/core/base/names.ts'
 import { checkAccess } from './access/route-access.ts'
 import type { EdgeContext, Route } from './feature.ts'

@@ -1,3 +1,5 @@
+// Sends a plain HTTP request to one edge, and reads the error with which it fails.
+
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   type EdgeError,

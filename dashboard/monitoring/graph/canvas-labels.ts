@@ -1,3 +1,5 @@
+// Draws the labels of the network graph onto its canvas.
+
 import { peerLabel } from '../labels.ts'
 import type { Palette } from './palette.ts'
 import { HULL_PADDING, type Point, peerPosition, type Scene } from './scene.ts'

@@ -1,3 +1,6 @@
+// The receiving half of a link. It accepts the data frames of each lane, and decides when to
+// acknowledge them.
+
 import type { PathName } from '../base/traffic.ts'
 import { LANE, type Rejection } from '../wire/frame-registry.ts'
 import type { FrameOf, Lane, LinkDataFrame } from '../wire/frames.ts'
