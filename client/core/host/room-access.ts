@@ -44,7 +44,7 @@ export interface ApplicationRoom {
  * @example
  * const { waypost, members } = getApplicationRoom(room, 'openPoll')
  * const { peers } = getFeatureHost(waypost, 'poll')
- * await Promise.all(members.map((member) => peers.send(member, question)))
+ * await Promise.all(members.map((member) => peers.send(member, question, { mayHandshake: true })))
  */
 export function getApplicationRoom(
   room: Pick<Room, 'name' | 'state'>,
