@@ -37,12 +37,12 @@ export class AnnouncementReader {
     isThorough = false,
   ): Promise<Omit<KnownPeer, 'peer'>> {
     const found = await this.#names.find('announcement', peer, NO_BYTES, signal, isThorough)
-    const about = tryDecodeAnnouncement(found.value)
-    if (about === undefined) {
+    const announcement = tryDecodeAnnouncement(found.value)
+    if (announcement === undefined) {
       throw new WaypostError('unverified', 'the announcement is malformed')
     }
 
-    const { addresses, capabilities, rooms, mailbox, region, edges = [] } = about
+    const { addresses, capabilities, rooms, mailbox, region, edges = [] } = announcement
     const { sequence, expiresAt } = found
     return { addresses, capabilities, rooms, mailbox, region, edges, sequence, expiresAt }
   }
@@ -55,24 +55,24 @@ export class AnnouncementReader {
     { capability, key, limit }: CapabilitySearch,
     signal: AbortSignal,
   ): Promise<readonly KnownPeer[]> {
-    const providers = await this.#queries.providers(key, DHT_PROVIDERS_ANSWERED_MAX, signal)
+    const providers = await this.#queries.findProviders(key, DHT_PROVIDERS_ANSWERED_MAX, signal)
     const candidates = providers.filter(({ peer }) => peer !== this.#ownId)
 
-    const found: KnownPeer[] = []
+    const capable: KnownPeer[] = []
     const addIfCapable = async ({ peer }: Provider) => {
-      const about = await this.find(parsePeerId(peer), signal).catch(skipMissingOrInvalid)
-      if (about?.capabilities.includes(capability)) {
-        found.push({ peer, ...about })
+      const announcement = await this.find(parsePeerId(peer), signal).catch(skipMissingOrInvalid)
+      if (announcement?.capabilities.includes(capability)) {
+        capable.push({ peer, ...announcement })
       }
     }
 
     // Look up only as many candidates at a time as are still needed.
-    while (found.length < limit && candidates.length > 0) {
-      const batch = candidates.splice(0, limit - found.length)
+    while (capable.length < limit && candidates.length > 0) {
+      const batch = candidates.splice(0, limit - capable.length)
       await Promise.all(batch.map(addIfCapable))
     }
 
-    return found
+    return capable
   }
 }
 

@@ -42,7 +42,7 @@ interface LocalAnnouncement extends Published {
 
 export class Announcer {
   readonly #parts: AnnouncerParts
-  #announced: LocalAnnouncement | undefined
+  #latest: LocalAnnouncement | undefined
 
   constructor(parts: AnnouncerParts) {
     this.#parts = parts
@@ -50,7 +50,7 @@ export class Announcer {
 
   /** This client's latest announcement, or undefined once it has expired. */
   get current(): Verified<SignedRecord> | undefined {
-    const { record, expiresAt = 0 } = this.#announced ?? {}
+    const { record, expiresAt = 0 } = this.#latest ?? {}
     return this.#parts.host.edge.clock.dateMs() < expiresAt ? record : undefined
   }
 
@@ -60,18 +60,20 @@ export class Announcer {
     const { host } = this.#parts
     const encodedFields = encode(await this.#detectRegion())
 
-    const last = this.#announced
+    const latest = this.#latest
     const isSame =
-      last !== undefined && equalBytes(last.encodedFields, encodedFields) && last.ttlMs === ttlMs
-    if (isSame && host.edge.clock.dateMs() < renewAtMs(last.startMs, last.expiresAt)) {
-      return toPublished(last)
+      latest !== undefined &&
+      equalBytes(latest.encodedFields, encodedFields) &&
+      latest.ttlMs === ttlMs
+    if (isSame && host.edge.clock.dateMs() < renewAtMs(latest.startMs, latest.expiresAt)) {
+      return toPublished(latest)
     }
 
     const capabilityAddresses = await Promise.all(
       [...new Set(capabilities)].map((name) => capabilityAddress(host, name)),
     )
-    const announced = await this.#publish(encode, capabilityAddresses, ttlMs, signal)
-    return toPublished(announced)
+    const published = await this.#publish(encode, capabilityAddresses, ttlMs, signal)
+    return toPublished(published)
   }
 
   /**
@@ -86,7 +88,7 @@ export class Announcer {
   ): Promise<LocalAnnouncement> {
     const { host, mesh, names, contents, republisher } = this.#parts
 
-    const clientFields = { node: await mesh.nodeClaim(), edges: ownEdges(host) }
+    const clientFields = { node: await mesh.waitForNodeClaim(), edges: ownEdges(host) }
     const detectedRegion = await this.#detectRegion()
     const encodedFields = encode(detectedRegion)
     const value = encode(detectedRegion, clientFields)
@@ -101,8 +103,8 @@ export class Announcer {
       signal,
     )
 
-    const announced = { encodedFields, startMs, ttlMs, ...published }
-    this.#announced = announced
+    const latest = { encodedFields, startMs, ttlMs, ...published }
+    this.#latest = latest
 
     // Our entries under the capabilities can expire before the announcement does, because the edge
     // does not extend an entry that is renewed early. We renew in time for whichever expires first.
@@ -112,7 +114,7 @@ export class Announcer {
       return undefined // The call above has already scheduled the next renewal.
     })
 
-    return announced
+    return latest
   }
 
   /** Resolves to this client's region as the edge sees it, or to '' if that is unknown. */

@@ -44,7 +44,7 @@ interface BalancerSetup {
   readonly host: FeatureHost
   readonly dht: DhtCalls
   /** The room's members and the state of their connections. */
-  readonly access: ApplicationRoom
+  readonly roomAccess: ApplicationRoom
   readonly capability: string
   readonly strategy: BalancerStrategy
   /** Aborted when the balancer closes. */
@@ -80,7 +80,7 @@ export class RoomBalancer {
     return this.#candidates().map(({ id }) => id as PeerId)
   }
 
-  memberJoined(): void {
+  onMemberJoined(): void {
     this.#hasNewMembers = true
   }
 
@@ -115,7 +115,7 @@ export class RoomBalancer {
     }
 
     // A request that cannot be repeated gains nothing from giving up on its peer early.
-    const attemptMs = attemptTimeoutMs ?? (idempotent ? ATTEMPT_TIMEOUT_MS : TIMER_MAX_MS)
+    const peerTimeoutMs = attemptTimeoutMs ?? (idempotent ? ATTEMPT_TIMEOUT_MS : TIMER_MAX_MS)
     const request = { key: key ?? '', isIdempotent: idempotent, tried: new Set<string>() }
 
     return within('request', { timeoutMs, signal, closed }, async (requestSignal) => {
@@ -123,7 +123,7 @@ export class RoomBalancer {
 
       const channel = room.channel<unknown>(capability)
       const send = (to: PeerId) =>
-        channel.request(message, { to, timeoutMs: attemptMs, signal: requestSignal })
+        channel.request(message, { to, timeoutMs: peerTimeoutMs, signal: requestSignal })
       return this.#tryPeers({ ...request, region: this.#ownRegion }, send, requestSignal)
     })
   }
@@ -179,11 +179,11 @@ export class RoomBalancer {
   }
 
   async #findCapable(): Promise<void> {
-    const { host, dht, access, capability, closed } = this.#setup
+    const { host, dht, roomAccess, capability, closed } = this.#setup
     this.#hasNewMembers = false
 
-    const members = [...new Set(access.members.map(({ id }) => id))]
-    const announced =
+    const members = [...new Set(roomAccess.members.map(({ id }) => id))]
+    const announcements =
       members.length > LOOKUPS_MAX
         ? await dht.peers({ capability, limit: LOOKUPS_MAX, signal: closed })
         : await Promise.all(members.map((peer) => this.#findAnnouncement(peer)))
@@ -192,9 +192,9 @@ export class RoomBalancer {
     this.#ownRegion = parseRegion(edgeInfo?.region)
 
     this.#regionByCapablePeer = new Map()
-    for (const about of announced) {
-      if (about?.capabilities.includes(capability)) {
-        this.#regionByCapablePeer.set(about.peer, about.region)
+    for (const announcement of announcements) {
+      if (announcement?.capabilities.includes(capability)) {
+        this.#regionByCapablePeer.set(announcement.peer, announcement.region)
       }
     }
   }
@@ -216,17 +216,17 @@ export class RoomBalancer {
 
   /** Returns the capable members. A peer with several tabs in the room counts once. */
   #candidates(): Candidate[] {
-    const { access } = this.#setup
+    const { roomAccess } = this.#setup
     const candidates = new Map<string, Candidate>()
 
-    for (const member of access.members) {
+    for (const member of roomAccess.members) {
       const { id } = member
       const region = this.#regionByCapablePeer.get(id)
       if (region !== undefined) {
         candidates.set(id, {
           id,
           region: parseRegion(region),
-          isConnected: !access.isCutOff(member),
+          isConnected: !roomAccess.isCutOff(member),
         })
       }
     }

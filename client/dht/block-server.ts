@@ -34,17 +34,17 @@ export class BlockServer {
   readonly #streams = new Map<WaypostStream, StreamState>()
 
   constructor(
-    find: (name: BlockName) => Promise<Uint8Array | undefined>,
-    dropped: (reason: DhtDrop) => void,
+    findBlock: (name: BlockName) => Promise<Uint8Array | undefined>,
+    reportDrop: (reason: DhtDrop) => void,
   ) {
-    this.#findBlock = find
-    this.#reportDrop = dropped
+    this.#findBlock = findBlock
+    this.#reportDrop = reportDrop
   }
 
   /** Answers the requests on a new stream, or resets the stream if it exceeds a limit. */
   accept(stream: WaypostStream): void {
-    const streamsOfPeer = [...this.#streams.values()].filter(({ peer }) => peer === stream.peer)
-    if (streamsOfPeer.length >= STREAMS_PER_PEER_MAX || !this.#freeStreamSlot()) {
+    const peerStreams = [...this.#streams.values()].filter(({ peer }) => peer === stream.peer)
+    if (peerStreams.length >= STREAMS_PER_PEER_MAX || !this.#freeStreamSlot()) {
       this.#reportDrop('rate-limited')
       return stream.reset()
     }

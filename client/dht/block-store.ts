@@ -68,13 +68,14 @@ export interface StoredContent {
 type Changes = Map<string, Uint8Array | undefined>
 
 export class BlockStore {
+  /** dht.ts overrides this if another feature has set a different limit. */
   bytesMax = STORED_BYTES_MAX
   readonly #storage: Storage
   readonly #nowMs: () => number
   readonly #contents = new Map<string, StoredContent>()
   /** Reference count of each block. */
   readonly #referenceCounts = new Map<string, number>()
-  #bytes = 0
+  #storedBytes = 0
 
   private constructor(storage: Storage, nowMs: () => number) {
     this.#storage = storage
@@ -96,7 +97,7 @@ export class BlockStore {
   }
 
   hasRoom(bytes: number): boolean {
-    return this.#bytes + bytes <= this.bytesMax
+    return this.#storedBytes + bytes <= this.bytesMax
   }
 
   get(name: BlockName): Promise<Uint8Array | undefined> {
@@ -112,7 +113,7 @@ export class BlockStore {
    * Stores the content until at least `untilMs`. If it does not fit, rejects with `too-large`
    * before writing anything.
    */
-  keep(tree: FileTree, untilMs: number, signal: AbortSignal): Promise<void> {
+  add(tree: FileTree, untilMs: number, signal: AbortSignal): Promise<void> {
     return this.#withLock(async () => {
       signal.throwIfAborted()
 
@@ -160,20 +161,20 @@ export class BlockStore {
   /** Writes the blocks in commits of about `COMMIT_BYTES` each. */
   async #writeBlocks(newBlocks: ReadonlyMap<string, Block>, signal: AbortSignal): Promise<void> {
     let changes: Changes = new Map()
-    let bytes = 0
+    let batchBytes = 0
 
     for (const [id, block] of newBlocks) {
       signal.throwIfAborted()
       changes.set(blockKey(id), block.bytes)
-      bytes += block.bytes.length
+      batchBytes += block.bytes.length
 
-      if (bytes < COMMIT_BYTES) {
+      if (batchBytes < COMMIT_BYTES) {
         continue
       }
 
       await this.#storage.commit(changes)
       changes = new Map()
-      bytes = 0
+      batchBytes = 0
     }
 
     await this.#storage.commit(changes)
@@ -205,7 +206,7 @@ export class BlockStore {
       if (remaining > 0) {
         this.#referenceCounts.set(id, remaining)
       } else if (this.#referenceCounts.delete(id)) {
-        this.#bytes -= length
+        this.#storedBytes -= length
       }
     }
   }
@@ -216,7 +217,7 @@ export class BlockStore {
       const id = blockId(name)
       const references = this.#referenceCounts.get(id) ?? 0
       if (references === 0) {
-        this.#bytes += length
+        this.#storedBytes += length
       }
 
       this.#referenceCounts.set(id, references + 1)
@@ -250,7 +251,7 @@ export class BlockStore {
   async #load(): Promise<void> {
     this.#contents.clear()
     this.#referenceCounts.clear()
-    this.#bytes = 0
+    this.#storedBytes = 0
 
     const obsolete: StoredContent[] = []
     for (const [, bytes] of await this.#storage.list(CONTENT_PREFIX)) {

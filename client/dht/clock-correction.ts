@@ -7,11 +7,11 @@ import type { EdgeClock } from '../core/internals.ts'
 
 const CLOCK_HINT = 'Set the date and time of this device.'
 /** A clock correction smaller than this cannot explain why a record looked expired. */
-const CLOCK_MOVED_MS = 5_000
+const CORRECTION_MIN_MS = 5_000
 
 /**
  * Runs `action`. If it fails because a record appears to have expired, this resynchronizes the
- * clock, and retries once if that changed the clock by at least `CLOCK_MOVED_MS`.
+ * clock, and retries once if that changed the clock by at least `CORRECTION_MIN_MS`.
  */
 export async function withClockCorrection<T>(
   clock: EdgeClock,
@@ -38,7 +38,7 @@ export async function withClockCorrection<T>(
     }
 
     const correctionMs = Math.abs(clock.dateMs(0) - offsetMs)
-    if (correctionMs < CLOCK_MOVED_MS) {
+    if (correctionMs < CORRECTION_MIN_MS) {
       throw error
     }
 

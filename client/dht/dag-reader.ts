@@ -6,7 +6,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
 import { blockId } from '../../protocol/dht/block-exchange/frames.ts'
 import { type ContentAddress, RAW, unreadableBlockError } from './cids.ts'
-import type { Block, ReadNode } from './unixfs.ts'
+import type { Block, FileNode } from './unixfs.ts'
 
 /**
  * Maximum size of a download, which has to fit in a single array. Larger content fails with
@@ -28,18 +28,18 @@ const CONTENT_BLOCKS_MAX = 16 * 1_024
  * Maximum number of blocks that a download requests concurrently. That is enough to keep four
  * providers busy, and needs at most 32 MiB of memory.
  */
-const EXCHANGE_WANTS_MAX = 32
+const PARALLEL_READS_MAX = 32
 
 /** Supplies the blocks of a tree (which IPFS calls a DAG), and is told of the progress. */
 export interface DagSource {
   /** Resolves to the verified block. */
   readonly block: (address: ContentAddress) => Promise<Uint8Array>
-  readonly readNode: (bytes: Uint8Array) => ReadNode
-  readonly progressed: (bytes: number, total: number) => void
+  readonly readNode: (bytes: Uint8Array) => FileNode
+  readonly onProgress: (bytes: number, total: number) => void
   /**
    * Called once for each block. The bytes of a leaf block are a view into the assembled content.
    */
-  readonly received: (block: Block) => void
+  readonly onBlock: (block: Block) => void
 }
 
 /** A block, and the range of the content that it covers together with its descendants. */
@@ -50,13 +50,13 @@ interface FilePart {
    * The expected length, or undefined for the root block, because the root itself declares the
    * length of the content.
    */
-  readonly bytes: number | undefined
+  readonly length: number | undefined
   readonly depth: number
 }
 
 interface LeafPosition {
   readonly offset: number
-  readonly bytes: number
+  readonly length: number
 }
 
 export async function readDag(
@@ -65,7 +65,7 @@ export async function readDag(
   signal: AbortSignal,
 ): Promise<Uint8Array<ArrayBuffer>> {
   const reader = new DagReader(source)
-  await reader.readPart({ address: root, offset: 0, bytes: undefined, depth: 0 })
+  await reader.readPart({ address: root, offset: 0, length: undefined, depth: 0 })
   await reader.readRemaining(signal)
 
   return reader.content
@@ -103,7 +103,7 @@ class DagReader {
           return fail(signal.reason)
         }
 
-        while (!hasFailed && readsInFlight < EXCHANGE_WANTS_MAX) {
+        while (!hasFailed && readsInFlight < PARALLEL_READS_MAX) {
           const part = this.#parts.pop()
           if (part === undefined) {
             break
@@ -127,7 +127,7 @@ class DagReader {
 
   /** Reads one block, copies its data into the content, and queues its children. */
   async readPart(part: FilePart): Promise<void> {
-    const { address, offset, bytes, depth } = part
+    const { address, offset, length, depth } = part
 
     this.#blockCount++
     if (this.#blockCount > CONTENT_BLOCKS_MAX) {
@@ -141,28 +141,28 @@ class DagReader {
     // Identical chunks of a file, such as runs of zeros, are the same block. Fetch it only once.
     const isLeaf = address.codec === RAW
     const earlier = this.#leaves.get(blockId(address.block))
-    if (isLeaf && earlier !== undefined && earlier.bytes === bytes) {
-      this.content.copyWithin(offset, earlier.offset, earlier.offset + earlier.bytes)
-      return this.#reportProgress(earlier.bytes)
+    if (isLeaf && earlier !== undefined && earlier.length === length) {
+      this.content.copyWithin(offset, earlier.offset, earlier.offset + earlier.length)
+      return this.#reportProgress(earlier.length)
     }
 
     const block = await this.#source.block(address)
     const node = isLeaf ? toLeafNode(block) : this.#source.readNode(block)
 
-    const isRoot = bytes === undefined
+    const isRoot = length === undefined
     if (isRoot) {
       this.#allocate(node.bytes)
-    } else if (node.bytes !== bytes) {
+    } else if (node.bytes !== length) {
       throw unreadableBlockError('not the size that its parent declares')
     }
 
     this.content.set(node.data, offset)
     if (isLeaf) {
-      this.#leaves.set(blockId(address.block), { offset, bytes: node.bytes })
+      this.#leaves.set(blockId(address.block), { offset, length: node.bytes })
     }
 
     const blockBytes = isLeaf ? this.content.subarray(offset, offset + node.bytes) : block
-    this.#source.received({ address, bytes: blockBytes })
+    this.#source.onBlock({ address, bytes: blockBytes })
 
     this.#queueChildren(node, offset + node.data.length, depth + 1)
     this.#reportProgress(node.data.length)
@@ -176,13 +176,13 @@ class DagReader {
     this.content = new Uint8Array(bytes)
   }
 
-  #queueChildren({ children }: ReadNode, startOffset: number, depth: number): void {
+  #queueChildren({ children }: FileNode, startOffset: number, depth: number): void {
     const parts: FilePart[] = []
     let offset = startOffset
 
-    for (const { address, bytes } of children) {
-      parts.push({ address, offset, bytes, depth })
-      offset += bytes
+    for (const { address, bytes: length } of children) {
+      parts.push({ address, offset, length, depth })
+      offset += length
     }
 
     this.#parts.push(...parts.reverse())
@@ -191,12 +191,12 @@ class DagReader {
   #reportProgress(bytes: number): void {
     this.#bytesRead += bytes
     if (bytes > 0) {
-      this.#source.progressed(this.#bytesRead, this.content.length)
+      this.#source.onProgress(this.#bytesRead, this.content.length)
     }
   }
 }
 
-function toLeafNode(data: Uint8Array): ReadNode {
+function toLeafNode(data: Uint8Array): FileNode {
   return { data, children: [], bytes: data.length }
 }
 

@@ -13,19 +13,19 @@ import type { DhtQueries } from './queries.ts'
 import { type FindRooms, Rendezvous } from './rendezvous.ts'
 
 /** Maximum number of concurrent downloads. Further downloads wait in a queue. */
-const EXCHANGE_CONTENTS_MAX = 4
+const PARALLEL_DOWNLOADS_MAX = 4
 
 interface DownloadParts {
   readonly host: FeatureHost
   readonly queries: DhtQueries
   readonly findRooms: FindRooms
   /** Called whenever bytes arrive for any download. */
-  readonly progressed: () => void
+  readonly onProgress: () => void
 }
 
 export interface Download {
   /** Resolves to the verified block. The first call starts the download. */
-  block(name: BlockName): Promise<Uint8Array>
+  fetchBlock(name: BlockName): Promise<Uint8Array>
   /** Rejects the outstanding blocks with the reason, and lets the next download start. */
   end(reason: unknown): void
 }
@@ -33,7 +33,7 @@ export interface Download {
 export class Downloads {
   readonly #parts: DownloadParts
   /** Number of downloads that are running or queued. */
-  #count = 0
+  #unfinishedCount = 0
   readonly #queued = new Queue<() => void>()
 
   constructor(parts: DownloadParts) {
@@ -45,9 +45,9 @@ export class Downloads {
     let openingFetcher: Promise<BlockFetcher> | undefined
 
     return {
-      block: (name) => {
+      fetchBlock: (name) => {
         openingFetcher ??= this.#openFetcher(root, signal)
-        const downloading = openingFetcher.then((fetcher) => fetcher.block(name))
+        const downloading = openingFetcher.then((fetcher) => fetcher.fetchBlock(name))
         return orAborted(downloading, signal)
       },
       end: (reason) => {
@@ -55,7 +55,7 @@ export class Downloads {
         void openingFetcher
           ?.then(
             (fetcher) => fetcher.close(reason),
-            () => {}, // `block` has already rejected with this error.
+            () => {}, // `fetchBlock` has already rejected with this error.
           )
           .finally(() => this.#startNext())
       },
@@ -64,15 +64,15 @@ export class Downloads {
 
   /** Waits for a free slot, and then looks up the providers of the content. */
   async #openFetcher(root: ContentAddress, signal: AbortSignal): Promise<BlockFetcher> {
-    this.#count++
-    if (this.#count > EXCHANGE_CONTENTS_MAX) {
+    this.#unfinishedCount++
+    if (this.#unfinishedCount > PARALLEL_DOWNLOADS_MAX) {
       await new Promise<void>((resolve) => this.#queued.push(resolve))
     }
 
     signal.throwIfAborted()
 
-    const { host, queries, findRooms, progressed } = this.#parts
-    const providers = await queries.providers(root.block.digest, EXCHANGE_PEERS_MAX, signal)
+    const { host, queries, findRooms, onProgress } = this.#parts
+    const providers = await queries.findProviders(root.block.digest, EXCHANGE_PEERS_MAX, signal)
     const others = providers.map(({ peer }) => peer).filter((peer) => peer !== host.self.id)
     if (others.length === 0) {
       const hint = 'It may not exist yet, or its peers may be offline.'
@@ -83,17 +83,17 @@ export class Downloads {
     // we reach the others, by joining the rooms that they have announced.
     const rendezvous = new Rendezvous(host, findRooms)
     const reachable = others.filter((peer) => rendezvous.isReachable(peer))
-    const findMore = () => {
+    const findMoreProviders = () => {
       const unreachable = others.filter((peer) => !rendezvous.isReachable(peer))
       return rendezvous.meet(unreachable, signal)
     }
 
-    const options = { host, findMore, progressed, closed: () => rendezvous.end() }
+    const options = { host, findMoreProviders, onProgress, onClose: () => rendezvous.end() }
     return new BlockFetcher(options, reachable)
   }
 
   #startNext(): void {
-    this.#count--
+    this.#unfinishedCount--
     this.#queued.shift()?.()
   }
 }

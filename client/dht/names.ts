@@ -86,7 +86,7 @@ export class Names {
     signal.throwIfAborted()
 
     // If this device has never published the name, another device with the same identity may have.
-    let lastSequence = await this.#sequences.sequence('own', key)
+    let lastSequence = await this.#sequences.getSequence('own', key)
     if (lastSequence === undefined) {
       const existing = await this.#findRecord(key, name.kind, signal)
       lastSequence = existing?.record.sequence ?? 0n
@@ -150,7 +150,7 @@ export class Names {
     // We store the highest sequence number that we have seen, but keep the record itself only in
     // memory. If an earlier session saw a newer version, we therefore know that this one is
     // outdated, but have nothing better to return, so the lookup fails.
-    const highestSeen = await this.#sequences.sequence('seen', key)
+    const highestSeen = await this.#sequences.getSequence('seen', key)
     if (highestSeen !== undefined && highestSeen > record.sequence) {
       this.#host.report.dropped('stale')
       throw new WaypostError('unverified', 'the record is older than one seen before', {
@@ -176,10 +176,10 @@ export class Names {
     isThorough = false,
   ): Promise<(FoundRecord & Pick<PublishedRecord, 'record'>) | undefined> {
     const cached =
-      kind === 'name' ? this.#sequences.cached(key, this.#host.edge.clock.dateMs()) : undefined
+      kind === 'name' ? this.#sequences.getCached(key, this.#host.edge.clock.dateMs()) : undefined
     const fallback = cached && { record: cached, expiresAtMs: recordExpiryMs(cached) }
 
-    const found = await this.#queries.record(key, 'signed', signal, isThorough, fallback)
+    const found = await this.#queries.findRecord(key, 'signed', signal, isThorough, fallback)
     if (found === undefined) {
       return undefined
     }

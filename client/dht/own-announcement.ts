@@ -22,12 +22,12 @@ export function encodeOwnAnnouncement(
 
   // The application's fields come first. The node id and then the edges get the remaining space.
   let bytesLeft = DHT_ANNOUNCEMENT_BYTES_MAX - bytes.length
-  const tryReserve = (size: number) => {
-    if (size > bytesLeft) {
+  const tryReserve = (byteCount: number) => {
+    if (byteCount > bytesLeft) {
       return false
     }
 
-    bytesLeft -= size
+    bytesLeft -= byteCount
     return true
   }
 

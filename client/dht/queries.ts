@@ -100,7 +100,7 @@ export class DhtQueries {
    * the caller has seen before. It is returned if the mesh finds nothing while the edge is
    * unreachable, because the mesh can lose records.
    */
-  async record(
+  async findRecord(
     key: Key,
     type: 'signed' | 'value',
     signal: AbortSignal,
@@ -129,8 +129,8 @@ export class DhtQueries {
   }
 
   /** Stores a provider list, and resolves to its expiry time. */
-  async provide(announcement: Uint8Array, signal: AbortSignal): Promise<number> {
-    const stored = await this.#write({ kind: 'provide', announcement }, signal)
+  async provide(list: Uint8Array, signal: AbortSignal): Promise<number> {
+    const stored = await this.#write({ kind: 'provide', list }, signal)
     return unwrapVerdict(stored) as number
   }
 
@@ -138,7 +138,7 @@ export class DhtQueries {
    * Returns the providers whose signatures cover the key. Invalid entries are skipped, and cause an
    * error only if there are no valid ones.
    */
-  async providers(
+  async findProviders(
     key: Key,
     limit: number,
     signal: AbortSignal,
@@ -162,7 +162,7 @@ export class DhtQueries {
       return this.#dropInvalid(record)
     }
 
-    const expiresAtMs = Math.min(answer.expiresAtMs, recordExpiresAtMs(record))
+    const expiresAtMs = Math.min(answer.expiresAtMs, signedExpiryMs(record))
     return { kind: 'found', value: { record, expiresAtMs } }
   }
 
@@ -331,23 +331,24 @@ export class DhtQueries {
     }
   }
 
-  #dropInvalid(why: DhtRefusal): Verdict<never> {
-    this.#host.report.dropped(toDropReason(why))
+  #dropInvalid(reason: DhtRefusal): Verdict<never> {
+    this.#host.report.dropped(toDropReason(reason))
 
-    const options = why === 'expired' ? { cause: why, hint: EXPIRED_HINT } : { cause: why }
+    const options = reason === 'expired' ? { cause: reason, hint: EXPIRED_HINT } : { cause: reason }
     return {
       kind: 'invalid',
-      error: new WaypostError('unverified', `the answer failed verification: ${why}`, options),
+      error: new WaypostError('unverified', `the answer failed verification: ${reason}`, options),
     }
   }
 }
 
-function toDropReason(why: DhtRefusal): DhtDrop {
+function toDropReason(reason: DhtRefusal): DhtDrop {
   const dropReasons = ['wrong-key', 'wrong-signature', 'too-large', 'expired'] as const
-  return dropReasons.find((known) => known === why) ?? 'malformed'
+  return dropReasons.find((known) => known === reason) ?? 'malformed'
 }
 
-function recordExpiresAtMs(record: StoredRecord): number {
+/** Returns the expiry time that the record's signer has set. A value is unsigned and has none. */
+function signedExpiryMs(record: StoredRecord): number {
   if (record.kind === 'ipns') {
     return record.expiresAtMs
   }

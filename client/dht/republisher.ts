@@ -48,9 +48,9 @@ export class Republisher {
     this.#alarm?.cancel()
 
     const atMs = Math.min(...[...this.#renewals.values()].map((renewal) => renewal.atMs))
-    const inMs = atMs - this.#clock.dateMs()
-    const hasRenewals = Number.isFinite(inMs) // The minimum of an empty list is Infinity.
-    this.#alarm = hasRenewals ? setAlarm(nowMs() + inMs, () => void this.#renewDue()) : undefined
+    const delayMs = atMs - this.#clock.dateMs()
+    const hasRenewals = Number.isFinite(delayMs) // The minimum of an empty list is Infinity.
+    this.#alarm = hasRenewals ? setAlarm(nowMs() + delayMs, () => void this.#renewDue()) : undefined
   }
 
   async #renewDue(): Promise<void> {

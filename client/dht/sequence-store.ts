@@ -46,7 +46,7 @@ export class SequenceStore {
     this.#storage = storage
   }
 
-  async sequence(origin: SequenceOrigin, key: Uint8Array): Promise<bigint | undefined> {
+  async getSequence(origin: SequenceOrigin, key: Uint8Array): Promise<bigint | undefined> {
     const page = await this.#loadPage(origin, key)
     return page.get(toBase64url(key))?.sequence
   }
@@ -57,12 +57,12 @@ export class SequenceStore {
    */
   async remember(origin: SequenceOrigin, key: Uint8Array, sequence: bigint): Promise<void> {
     const page = await this.#loadPage(origin, key)
-    const name = toBase64url(key)
-    const known = page.get(name)
+    const keyText = toBase64url(key)
+    const known = page.get(keyText)
     const isNewer = known === undefined || sequence > known.sequence
 
     // Setting an unchanged entry still marks it as recently used.
-    page.set(name, { key: key.slice(), sequence: isNewer ? sequence : known.sequence })
+    page.set(keyText, { key: key.slice(), sequence: isNewer ? sequence : known.sequence })
     if (!isNewer) {
       return
     }
@@ -71,14 +71,14 @@ export class SequenceStore {
   }
 
   /** Returns the cached record of this key, unless it has expired. */
-  cached(key: Uint8Array, nowMs: number): Verified<SignedRecord> | undefined {
+  getCached(key: Uint8Array, nowMs: number): Verified<SignedRecord> | undefined {
     const known = this.#recentRecords.get(toBase64url(key))
     return known !== undefined && recordExpiryMs(known) > nowMs ? known : undefined
   }
 
   /** Caches the record, unless a newer version is cached. Returns whichever is cached now. */
   cacheIfNewer(record: Verified<SignedRecord>, nowMs: number): Verified<SignedRecord> {
-    const known = this.cached(record.key, nowMs)
+    const known = this.getCached(record.key, nowMs)
     const newest = known !== undefined && compareRecords(known, record) > 0 ? known : record
     this.#recentRecords.set(toBase64url(record.key), newest)
 
@@ -116,12 +116,12 @@ export class SequenceStore {
   async #save(pageKey: string, page: Page): Promise<void> {
     await withLock(this.#storage, pageKey, async () => {
       const storedPage = await this.#readPage(pageKey)
-      for (const [name, stored] of storedPage) {
-        const known = page.get(name)
+      for (const [keyText, stored] of storedPage) {
+        const known = page.get(keyText)
         const fitsAsNew = known === undefined && page.size < SEQUENCES_PER_PAGE_MAX
         const isNewer = known !== undefined && stored.sequence > known.sequence
         if (fitsAsNew || isNewer) {
-          page.set(name, stored)
+          page.set(keyText, stored)
         }
       }
 

@@ -49,7 +49,7 @@ export interface FileTree {
 }
 
 /** A finished subtree, as its parent will link to it. */
-interface Branch {
+interface Subtree {
   readonly address: ContentAddress
   readonly contentBytes: number
   /** Total size of the subtree, including its inner nodes. */
@@ -57,18 +57,18 @@ interface Branch {
 }
 
 /**
- * Splits bytes into blocks. Calls `progressed` with the number of bytes processed. The leaf blocks
+ * Splits bytes into blocks. Calls `onProgress` with the number of bytes processed. The leaf blocks
  * are views into `bytes`, not copies.
  */
 export async function buildTree(
   hash: Hash,
   bytes: Uint8Array,
-  progressed: (bytes: number) => void,
+  onProgress: (bytes: number) => void,
   signal: AbortSignal,
   code: HashCode = SHA2_256,
 ): Promise<FileTree> {
   const blocks: Block[] = []
-  const addBlock = async (codec: number, content: Uint8Array): Promise<Branch> => {
+  const addBlock = async (codec: number, content: Uint8Array): Promise<Subtree> => {
     const digest = await computeDigest(hash, code, content)
     const address = toContentAddress(createCid(codec, digest, code)) as ContentAddress
     blocks.push({ address, bytes: content })
@@ -77,18 +77,18 @@ export async function buildTree(
   }
 
   // Empty content still gets one leaf.
-  let level: Branch[] = []
+  let level: Subtree[] = []
   for (let offset = 0; offset === 0 || offset < bytes.length; offset += BLOCK_CHUNK_BYTES) {
     signal.throwIfAborted()
 
     const end = Math.min(bytes.length, offset + BLOCK_CHUNK_BYTES)
     level.push(await addBlock(RAW, bytes.subarray(offset, end)))
-    progressed(end)
+    onProgress(end)
   }
 
   // Group each level under a level of inner nodes, until only the root is left.
   while (level.length > 1) {
-    const parents: Branch[] = []
+    const parents: Subtree[] = []
     for (let start = 0; start < level.length; start += NODE_LINKS) {
       const children = level.slice(start, start + NODE_LINKS)
       const { address, treeBytes } = await addBlock(DAG_PB, encodeInnerNode(children))
@@ -102,10 +102,10 @@ export async function buildTree(
     level = parents
   }
 
-  return { root: (level[0] as Branch).address, blocks }
+  return { root: (level[0] as Subtree).address, blocks }
 }
 
-function encodeInnerNode(children: readonly Branch[]): Uint8Array {
+function encodeInnerNode(children: readonly Subtree[]): Uint8Array {
   const blockSizes = children.map(({ contentBytes }) => BigInt(contentBytes))
   const links = children.map(({ address, treeBytes }) => createLink('', treeBytes, address.cid))
   return encode(createNode(new UnixFS({ type: 'file', blockSizes }).marshal(), links))
@@ -122,7 +122,7 @@ export interface Child {
 }
 
 /** The content of a node is its own bytes, followed by those of its children. */
-export interface ReadNode {
+export interface FileNode {
   readonly data: Uint8Array
   readonly children: readonly Child[]
   /** The length of the node's whole content, including that of its children. */
@@ -130,28 +130,28 @@ export interface ReadNode {
 }
 
 /** Parses a verified block. Throws `unsupported` if the block is not part of a UnixFS file. */
-export function readNode(block: Uint8Array): ReadNode {
-  const { fs, links } = decodeNode(block)
-  if (fs.type !== 'file' && fs.type !== 'raw') {
-    throw unreadableBlockError(`a ${fs.type}, not a file`)
+export function readNode(block: Uint8Array): FileNode {
+  const { metadata, links } = decodeNode(block)
+  if (metadata.type !== 'file' && metadata.type !== 'raw') {
+    throw unreadableBlockError(`a ${metadata.type}, not a file`)
   }
 
   if (links.length > NODE_LINKS_MAX) {
     throw unreadableBlockError(`a node with too many links (${links.length})`)
   }
 
-  if (links.length !== fs.blockSizes.length) {
+  if (links.length !== metadata.blockSizes.length) {
     throw unreadableBlockError('a node whose block sizes do not match its links')
   }
 
-  const data = fs.data ?? new Uint8Array()
+  const data = metadata.data ?? new Uint8Array()
   const children = links.map(({ Hash }, i) => {
     const address = toContentAddress(Hash)
     if (address === undefined) {
       throw unreadableBlockError('a node whose links use an unsupported hash function')
     }
 
-    const bytes = Number(fs.blockSizes[i])
+    const bytes = Number(metadata.blockSizes[i])
 
     // Empty parts are never needed, and they would let a hostile tree have many blocks without
     // exceeding the size limit.
@@ -169,7 +169,7 @@ function decodeNode(block: Uint8Array) {
   try {
     const { Data, Links } = decode(block)
     if (Data !== undefined) {
-      return { fs: UnixFS.unmarshal(Data), links: Links }
+      return { metadata: UnixFS.unmarshal(Data), links: Links }
     }
   } catch (cause) {
     throw unreadableBlockError('not a UnixFS node', cause)

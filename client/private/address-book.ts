@@ -27,7 +27,7 @@ interface StoredPrekey {
   readonly madeAtMs: number
 }
 
-interface OwnState {
+interface LocalState {
   /** Together with our peer id, this determines the id of our mailbox. */
   readonly salt: Uint8Array
   readonly accessKey: Uint8Array
@@ -47,7 +47,7 @@ interface AddressChanges {
   readonly renew?: boolean
 }
 
-const OWN_KEY = 'own'
+const STATE_KEY = 'own'
 const CONTACT_PREFIX = 'contact/'
 /**
  * A prekey is retained until every address that contains it has expired, and so has all mail sent
@@ -60,24 +60,24 @@ const CONTACTS_MAX = 1_000
 export class AddressBook {
   /** Our own address. It is undefined until this user has a delivery hop. */
   address: PrivateAddress | undefined
-  /** The key pairs of `own.prekeys`, with which we open messages. */
+  /** The key pairs of `state.prekeys`, with which we open messages. */
   prekeys: readonly KemKeyPair[] = []
-  own: OwnState
+  state: LocalState
   readonly contacts = new BoundedMap<PeerId, PrivateAddress>(CONTACTS_MAX, (_, id) =>
     this.forget(id),
   )
   readonly #host: FeatureHost
   readonly #updating = new SerialQueue()
 
-  private constructor(host: FeatureHost, own: OwnState) {
+  private constructor(host: FeatureHost, state: LocalState) {
     this.#host = host
-    this.own = own
+    this.state = state
   }
 
   static async open(host: FeatureHost): Promise<AddressBook> {
     const { storage, suite } = host
-    const stored = await storage.get(OWN_KEY)
-    const fresh = {
+    const stored = await storage.get(STATE_KEY)
+    const initialState = {
       salt: suite.random(MAILBOX_SALT_BYTES),
       accessKey: suite.random(SIZES.hash),
       prekeys: [],
@@ -85,8 +85,8 @@ export class AddressBook {
       endSeconds: 0,
     }
 
-    const own = stored === undefined ? fresh : (decodeCbor(stored)[0] as OwnState)
-    const book = new AddressBook(host, own)
+    const state = stored === undefined ? initialState : (decodeCbor(stored)[0] as LocalState)
+    const book = new AddressBook(host, state)
 
     for (const [, bytes] of await storage.list(CONTACT_PREFIX)) {
       const contact = tryDecodeAddress(bytes)
@@ -109,17 +109,17 @@ export class AddressBook {
 
   async #update(nowMs: number, changes: AddressChanges): Promise<void> {
     const { suite } = this.#host
-    const { delivery = this.address?.delivery, ranking = this.own.ranking, renew } = changes
+    const { delivery = this.address?.delivery, ranking = this.state.ranking, renew } = changes
 
     const endSeconds = Math.floor((nowMs + ADDRESS_DAYS * DAY_MS) / 1_000)
     const isFirstUpdate = this.prekeys.length === 0
-    const isADayOld = endSeconds - this.own.endSeconds > DAY_MS / 1_000
+    const isADayOld = endSeconds - this.state.endSeconds > DAY_MS / 1_000
     const isDue = isFirstUpdate || isADayOld
 
     const needsAddress = isDue || renew || delivery !== this.address?.delivery
     if (!needsAddress) {
-      if (ranking !== this.own.ranking) {
-        await this.#saveOwn({ ...this.own, prekeys: this.#retainedPrekeys(nowMs), ranking })
+      if (ranking !== this.state.ranking) {
+        await this.#saveState({ ...this.state, prekeys: this.#retainedPrekeys(nowMs), ranking })
       }
       return
     }
@@ -130,14 +130,14 @@ export class AddressBook {
       prekeys.unshift({ seed: suite.random(SIZES.kemSeed), madeAtMs: nowMs })
     }
 
-    await this.#saveOwn({
-      salt: this.own.salt,
-      accessKey: renew ? suite.random(SIZES.hash) : this.own.accessKey,
+    await this.#saveState({
+      salt: this.state.salt,
+      accessKey: renew ? suite.random(SIZES.hash) : this.state.accessKey,
       prekeys,
       ranking,
       // Contacts recognize the newer of two addresses by its later expiry, so the expiry must
       // increase even if we issue two addresses within a second.
-      endSeconds: Math.max(endSeconds, this.own.endSeconds + 1),
+      endSeconds: Math.max(endSeconds, this.state.endSeconds + 1),
     })
 
     if (isDue) {
@@ -151,17 +151,17 @@ export class AddressBook {
 
   /** Leaves out the prekeys that nobody can use any more. */
   #retainedPrekeys(nowMs: number): StoredPrekey[] {
-    return this.own.prekeys.filter(({ madeAtMs }) => nowMs - madeAtMs < PREKEY_RETENTION_MS)
+    return this.state.prekeys.filter(({ madeAtMs }) => nowMs - madeAtMs < PREKEY_RETENTION_MS)
   }
 
-  async #saveOwn(own: OwnState): Promise<void> {
-    await this.#host.storage.commit(new Map([[OWN_KEY, encodeCbor([own], 'state')]]))
-    this.own = own
+  async #saveState(state: LocalState): Promise<void> {
+    await this.#host.storage.commit(new Map([[STATE_KEY, encodeCbor([state], 'state')]]))
+    this.state = state
   }
 
   async #createAddress(delivery: PeerId): Promise<PrivateAddress> {
     const { suite, self } = this.#host
-    const { salt, accessKey, endSeconds } = this.own
+    const { salt, accessKey, endSeconds } = this.state
     const mailbox = await privateMailboxId(suite.hash, self.bytes, salt)
     const prekey = (this.prekeys[0] as KemKeyPair).publicKey
 

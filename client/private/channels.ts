@@ -9,7 +9,7 @@ import { decodeMessage } from '../../protocol/core/channels/messages.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
 import { BODY_ID_BYTES, type EnvelopeBody } from '../../protocol/private/crypto/envelope.ts'
-import { PRIVATE_MESSAGE_BYTES_MAX, SEND_TICKS } from '../../protocol/private/limits.ts'
+import { PRIVATE_MESSAGE_BYTES_MAX, SEND_TIMEOUT_TICKS } from '../../protocol/private/limits.ts'
 import {
   type ChannelOptions,
   type Contact,
@@ -46,7 +46,7 @@ export class PrivateChannels {
   readonly #context: RoutesContext
   readonly #user: RunningUser
   readonly #channels: Channels<Contact>
-  readonly #opened = new WeakMap<object, PrivateChannel>()
+  readonly #wrappers = new WeakMap<object, PrivateChannel>()
 
   constructor(context: RoutesContext, user: RunningUser) {
     this.#context = context
@@ -74,7 +74,7 @@ export class PrivateChannels {
     // Opening a name twice returns the same ordinary channel, and so the same wrapper.
     const ordinary = this.#channels.open(name, options, handle)
     const { send, request, on } = ordinary
-    const channel = this.#opened.get(ordinary) ?? {
+    const channel = this.#wrappers.get(ordinary) ?? {
       send: async (message, sendOptions) => send(message, this.#readOptions('send', sendOptions)),
       request: async (message, sendOptions) =>
         request(message, this.#readOptions('request', sendOptions)).catch((error: unknown) => {
@@ -88,7 +88,7 @@ export class PrivateChannels {
           : refuseUnknown('channel.on: unknown event', event, ['message']),
     }
 
-    this.#opened.set(ordinary, channel)
+    this.#wrappers.set(ordinary, channel)
     return channel
   }
 
@@ -112,14 +112,14 @@ export class PrivateChannels {
   }
 
   /** Validates the options of `send` or `request`, and fills in the default timeout. */
-  #readOptions(what: string, options: PrivateSendOptions) {
-    checkOptions(what, options, ['to', 'timeoutMs', 'signal'])
+  #readOptions(method: string, options: PrivateSendOptions) {
+    checkOptions(method, options, ['to', 'timeoutMs', 'signal'])
 
     if (options?.to === undefined) {
-      throw new TypeError(`${what}: \`to\` is missing; pass the address of the recipient`)
+      throw new TypeError(`${method}: \`to\` is missing; pass the address of the recipient`)
     }
 
-    const timeoutMs = options.timeoutMs ?? SEND_TICKS * this.#context.clock.tickMs
+    const timeoutMs = options.timeoutMs ?? SEND_TIMEOUT_TICKS * this.#context.clock.tickMs
     return { ...options, timeoutMs }
   }
 
@@ -157,8 +157,8 @@ export class PrivateChannels {
       throw new TypeError('`to` must be an address, a peer or its id')
     }
 
-    const given = isPeerId(text) ? this.#findContact(text) : toAddress(text)
-    const address = this.#context.book.newest(given)
+    const givenAddress = isPeerId(text) ? this.#findContact(text) : toAddress(text)
+    const address = this.#context.book.newest(givenAddress)
     if (address.endSeconds * 1_000 < this.#context.clock.time.nowMs()) {
       throw new WaypostError('not-found', `the address of ${address.id} has expired`, {
         hint: 'Ask for a new address.',

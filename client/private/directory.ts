@@ -46,7 +46,7 @@ export class Directory {
   keyTicks = 0
   /** The newest list. Hops use it to set up their links before users start routing by it. */
   hops: readonly KeyedHop[] = []
-  /** Called after each response, with the ids of the envelopes that mailboxes have just stored. */
+  /** Set by user.ts. Each response calls it with the ids of the newly stored envelopes. */
   onStored: (ids: readonly string[]) => void = () => {}
   readonly #host: FeatureHost
   readonly #closed: AbortSignal
@@ -70,7 +70,7 @@ export class Directory {
   static async open(host: FeatureHost, closed: AbortSignal): Promise<Directory> {
     const directory = new Directory(host, closed)
     while (!directory.#isLoaded) {
-      await directory.#read().catch((error: unknown) => {
+      await directory.#poll().catch((error: unknown) => {
         const isRefusal =
           error instanceof WaypostError && !['edge-unreachable', 'quota'].includes(error.code)
         if (closed.aborted || isRefusal) {
@@ -81,12 +81,12 @@ export class Directory {
       })
     }
 
-    directory.clock.every(POLL_TICKS, () => directory.#read(), { afterTicks: POLL_TICKS })
+    directory.clock.every(POLL_TICKS, () => directory.#poll(), { afterTicks: POLL_TICKS })
 
     // Read the edge's time again, because the monotonic clock may have stopped while the device
     // slept. If this read fails, the next poll corrects the clock.
     const stopWatching = watchClock(
-      () => void directory.#read().catch(host.report.failure('reading the directory')),
+      () => void directory.#poll().catch(host.report.failure('reading the directory')),
     )
 
     if (closed.aborted) {
@@ -114,7 +114,7 @@ export class Directory {
   }
 
   /** Returns the hops that every user's copy of the directory lists in this tick. */
-  usable(tick = this.clock.tick): readonly KeyedHop[] {
+  usableHops(tick = this.clock.tick): readonly KeyedHop[] {
     return this.#versionAt(tick).hops.filter(({ id }) => this.findKey(id, tick) !== undefined)
   }
 
@@ -130,7 +130,7 @@ export class Directory {
     )
   }
 
-  async #read(): Promise<void> {
+  async #poll(): Promise<void> {
     const requestedAtMs = nowMs()
     const list = await requestEdge<HopList>(this.#host, `hops?since=${this.#sinceMs}`, this.#closed)
 
@@ -147,7 +147,7 @@ export class Directory {
     const lacksRecords = listed.some((hop) => hop.records.length === 0 && !this.#findKnown(hop))
     this.#sinceMs = lacksRecords ? 0 : list.frozenAtMs
 
-    this.hops = await Promise.all(listed.map((hop) => this.#addKeys(hop)))
+    this.hops = await Promise.all(listed.map((hop) => this.#resolveKeys(hop)))
 
     const { hops } = this
     const digest = await this.#host.suite.hash.sha256(...digestInput(hops, list.keyTicks))
@@ -174,7 +174,7 @@ export class Directory {
   }
 
   /** Verifies a hop's records, or reuses the keys that we have if the edge has omitted them. */
-  async #addKeys({ records, ...hop }: ListedHop): Promise<KeyedHop> {
+  async #resolveKeys({ records, ...hop }: ListedHop): Promise<KeyedHop> {
     if (records.length === 0) {
       const known = this.#findKnown(hop)
       return {
@@ -185,9 +185,9 @@ export class Directory {
       }
     }
 
-    const read = (record: string) =>
+    const readKey = (record: string) =>
       readHopRecord(this.#host.suite, hop.id, fromBase64url(record) ?? new Uint8Array())
-    const keys = await Promise.all(records.slice(0, RECORDS_MAX).map(read))
+    const keys = await Promise.all(records.slice(0, RECORDS_MAX).map(readKey))
     return { ...hop, records: [], keys: keys.filter((key) => key !== undefined) }
   }
 }

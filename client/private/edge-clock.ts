@@ -6,7 +6,7 @@ import { type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
 import type { Time } from '../core/internals.ts'
 
 export class EdgeClock {
-  /** The length of a tick. It is 0 until the edge has reported it. */
+  /** The length of a tick. It is 0 until directory.ts sets it from the edge's response. */
   tickMs = 0
   readonly #host: FeatureHost
   readonly #closed: AbortSignal

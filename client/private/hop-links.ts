@@ -4,7 +4,7 @@
 //
 // *Hops* are the peers that forward private messages, and *users* are the peers that send and
 // receive them. A route has one hop from each of three layers: entry, middle and delivery. A client
-// can have both roles, so user.ts and hop.ts each say with `want` which hops they need.
+// can have both roles, so user.ts and hop.ts each call `setWantedHops`.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeRouteFrame, type RouteFrame } from '../../protocol/private/frames.ts'
@@ -23,12 +23,12 @@ interface HopRoom {
 }
 
 export class HopLinks {
-  /** Called when a hop has left its room. */
+  /** Set by user.ts, and called when a hop has left its room. */
   onHopLeft: (hop: PeerId) => void = () => {}
   readonly #host: FeatureHost
   readonly #closed: AbortSignal
   readonly #rooms = new Map<PeerId, HopRoom>()
-  readonly #wanted = { user: [] as readonly PeerId[], hop: [] as readonly PeerId[] }
+  readonly #hopsByRole = { user: [] as readonly PeerId[], hop: [] as readonly PeerId[] }
 
   constructor(host: FeatureHost, closed: AbortSignal) {
     this.#host = host
@@ -47,20 +47,20 @@ export class HopLinks {
    * Sets the hops that this client needs to reach in one of its roles. Each call also repairs any
    * broken links to them.
    */
-  want(role: 'user' | 'hop', hops: readonly PeerId[]): void {
+  setWantedHops(role: 'user' | 'hop', hops: readonly PeerId[]): void {
     if (this.#closed.aborted) {
       return
     }
 
-    this.#wanted[role] = hops
-    this.#leaveAllExcept([...this.#wanted.user, ...this.#wanted.hop])
+    this.#hopsByRole[role] = hops
+    this.#leaveAllExcept([...this.#hopsByRole.user, ...this.#hopsByRole.hop])
 
     for (const hop of hops) {
       this.#connect(this.#rooms.get(hop) ?? this.#join(hop))
     }
   }
 
-  reaches(hop: PeerId): boolean {
+  canReach(hop: PeerId): boolean {
     const endpoint = this.#rooms.get(hop)?.endpoint
     return endpoint !== undefined && getLinks(this.#host).find(endpoint)?.isReachable === true
   }

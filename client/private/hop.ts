@@ -32,16 +32,16 @@ export class RunningHop {
   #machine: HopMachine | undefined
   #runner: MachineRunner<HopInput, HopEffect> | undefined
 
-  constructor(context: RoutesContext, wanted: Layer | undefined) {
+  constructor(context: RoutesContext, wantedLayer: Layer | undefined) {
     this.#context = context
-    this.#wantedLayer = wanted
+    this.#wantedLayer = wantedLayer
 
     const { clock, links, host, closed } = context
     clock.every(POLL_TICKS, () => this.#renew())
     // In each tick, make sure that we are in our own room and have links to the next layer.
     clock.every(1, () => {
       const hops = this.layer === undefined ? [] : [host.self.id, ...this.#nextHops()]
-      links.want('hop', hops)
+      links.setWantedHops('hop', hops)
       return undefined
     })
 
@@ -67,13 +67,13 @@ export class RunningHop {
   async #renew(): Promise<void> {
     const { host, closed } = this.#context
     const records = await this.#rotateKeys()
-    const application = {
+    const registration = {
       layer: this.#wantedLayer ?? this.layer,
       users: this.#machine?.users ?? 0,
       records,
     }
 
-    const { layer } = await requestEdge<{ layer?: Layer }>(host, 'hops', closed, application)
+    const { layer } = await requestEdge<{ layer?: Layer }>(host, 'hops', closed, registration)
     if (layer !== this.layer && !closed.aborted) {
       this.#switchLayer(LAYERS.find((known) => known === layer))
     }
@@ -139,7 +139,7 @@ export class RunningHop {
       random: secureRandom,
       layerOf: (peer) => directory.hops.find(({ id }) => id === peer)?.layer,
       listDigest: (tick) => directory.digestAt(tick),
-      nextHops: () => this.#nextHops().filter((hop) => links.reaches(hop)),
+      nextHops: () => this.#nextHops().filter((hop) => links.canReach(hop)),
     })
 
     const perform = (effect: HopEffect) => void this.#perform(effect)

@@ -17,10 +17,10 @@ import { requestEdge } from './requests.ts'
 
 export interface InboxListener {
   /** Returns a promise if the application handles the message asynchronously. */
-  message(body: EnvelopeBody, via: Via): Promise<unknown> | undefined
-  /** A message has arrived, possibly again, and its sender is waiting for our receipt. */
-  needsReceipt(body: EnvelopeBody): void
-  receipt(body: EnvelopeBody): void
+  deliver(body: EnvelopeBody, via: Via): Promise<unknown> | undefined
+  /** Confirms a message to its sender. It is called again for each copy that the sender resends. */
+  sendReceipt(body: EnvelopeBody): void
+  onReceipt(body: EnvelopeBody): void
 }
 
 /** When the latest copy of each message was sent, keyed by sender and message id. */
@@ -46,7 +46,7 @@ export class Inbox {
   readonly #context: RoutesContext
   readonly #received: ReceivedMessages
   readonly #listener: InboxListener
-  /** The deliveries that the application has not finished yet, with the keys of `#received`. */
+  /** The deliveries that the application has not finished yet, keyed like `#received`. */
   readonly #deliveries = new Map<string, Promise<unknown>>()
   /** The envelopes that we are done with, and that the next request deletes from the mailbox. */
   readonly #deletableIds: string[] = []
@@ -104,7 +104,7 @@ export class Inbox {
     this.#context.book.remember(body.from)
 
     if (body.kind === 'receipt') {
-      return this.#listener.receipt(body)
+      return this.#listener.onReceipt(body)
     }
 
     const key = `${RECEIVED_PREFIX}${body.from.id}.${toBase64url(body.id)}`
@@ -119,7 +119,7 @@ export class Inbox {
       // A later copy means that the sender has missed our receipt. It gets another one, but only
       // the first copy reaches the application.
       this.#received.set(key, body.sentAtMs)
-      this.#listener.needsReceipt(body)
+      this.#listener.sendReceipt(body)
 
       if (lastSentAtMs === undefined) {
         this.#deliveries.set(key, this.#deliver(key, body, via))
@@ -130,7 +130,7 @@ export class Inbox {
   }
 
   async #deliver(key: string, body: EnvelopeBody, via: Via): Promise<void> {
-    await this.#listener.message(body, via)
+    await this.#listener.deliver(body, via)
 
     const changes = new Map<string, Uint8Array | undefined>()
     changes.set(key, new Writer().u64(body.sentAtMs).done())
@@ -151,7 +151,7 @@ export class Inbox {
    */
   async syncMailbox(): Promise<void> {
     const { host, closed } = this.#context
-    const { salt, accessKey } = this.#context.book.own
+    const { salt, accessKey } = this.#context.book.state
     const handled = this.#deletableIds.slice(0, MAILBOX_DELETES_MAX)
     const newKey = accessKey === this.accessKey ? undefined : toBase64url(accessKey)
     const request = { salt: toBase64url(salt), accessKey: newKey, cursor: this.#cursor, handled }
@@ -172,7 +172,7 @@ export class Inbox {
   }
 
   /** Called when the client switches to another edge, which has a separate mailbox. */
-  edgeMoved(): void {
+  onEdgeMoved(): void {
     this.accessKey = undefined
     this.#cursor = undefined
   }

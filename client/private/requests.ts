@@ -18,11 +18,12 @@ export async function requestEdge<Answer>(
   signal: AbortSignal,
   body?: object,
 ): Promise<Answer> {
-  const sent = body instanceof Uint8Array ? (body as Uint8Array<ArrayBuffer>) : JSON.stringify(body)
+  const encodedBody =
+    body instanceof Uint8Array ? (body as Uint8Array<ArrayBuffer>) : JSON.stringify(body)
   const response = await host.edge.fetch(`v1/private/${path}`, {
     signal,
     isBackground: true,
-    ...(body && { method: 'POST', body: sent }),
+    ...(body && { method: 'POST', body: encodedBody }),
   })
 
   const { status } = response

@@ -22,7 +22,7 @@ import {
   PRIVATE_ENVELOPE_BYTES,
   tryDecodeRouteFrame,
 } from '../../protocol/private/frames.ts'
-import { POLL_TICKS, SEND_TICKS } from '../../protocol/private/limits.ts'
+import { POLL_TICKS, SEND_TIMEOUT_TICKS } from '../../protocol/private/limits.ts'
 import { checkOptions, within } from '../core/index.ts'
 import { getEdges, listRoomLinks } from '../core/internals.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
@@ -50,7 +50,7 @@ export class Routes {
   /** Members of the application's rooms that have our address. */
   #sharedWith = new Set<string>()
   /** The address that our correspondents were last notified of. */
-  #announced: PrivateAddress | undefined
+  #notifiedAddress: PrivateAddress | undefined
   /** Resolves after the next periodic update of our address. */
   #nextAddressUpdate = Promise.withResolvers<void>()
 
@@ -67,12 +67,12 @@ export class Routes {
     this.#user = new RunningUser(context, [...trustedHops] as PeerId[])
     this.channels = new PrivateChannels(context, this.#user)
     this.#inbox = new Inbox(context, received, {
-      message: (body, via) => this.channels.receive(body, via),
-      needsReceipt: ({ from, id }) => {
+      deliver: (body, via) => this.channels.receive(body, via),
+      sendReceipt: ({ from, id }) => {
         this.#noteCorrespondent(from.id)
         this.#user.sendReceipt(from, id)
       },
-      receipt: (body) => {
+      onReceipt: (body) => {
         this.#noteCorrespondent(body.from.id)
         this.#user.onReceipt(body)
       },
@@ -84,14 +84,14 @@ export class Routes {
       }
     })
 
-    getEdges(host).on('moved', () => this.#inbox.edgeMoved())
+    getEdges(host).on('moved', () => this.#inbox.onEdgeMoved())
     clock.every(POLL_TICKS, () => this.#inbox.syncMailbox())
     clock.every(1, () => this.#updateAddress())
   }
 
   status: PrivateRoutes['status'] = () => {
     const { directory, closed } = this.#context
-    const hops = directory.usable()
+    const hops = directory.usableHops()
     const isReady = this.#user.machine.isReady && !closed.aborted
 
     return { isReady, hops: hops.length, users: takeCensus(hops).users, layer: this.#hop?.layer }
@@ -100,7 +100,7 @@ export class Routes {
   address: PrivateRoutes['address'] = async (options = {}) => {
     checkOptions('address', options, ['renew', 'timeoutMs', 'signal'])
     const { clock, closed, book } = this.#context
-    const { renew = false, timeoutMs = SEND_TICKS * clock.tickMs, signal } = options
+    const { renew = false, timeoutMs = SEND_TIMEOUT_TICKS * clock.tickMs, signal } = options
 
     const waitForAddress = async () => {
       if (renew) {
@@ -233,17 +233,17 @@ export class Routes {
     this.#nextAddressUpdate = Promise.withResolvers()
 
     if (book.address !== undefined) {
-      this.#announce(book.address)
+      this.#distributeAddress(book.address)
     }
   }
 
   /** Sends our address to the recent correspondents and room members that do not have it yet. */
-  #announce(address: PrivateAddress): void {
+  #distributeAddress(address: PrivateAddress): void {
     const { links, book } = this.#context
     const { contacts } = book
 
-    if (address !== this.#announced) {
-      this.#announced = address
+    if (address !== this.#notifiedAddress) {
+      this.#notifiedAddress = address
       this.#sharedWith.clear()
 
       for (const contact of this.#correspondents.map((peer) => contacts.get(peer))) {

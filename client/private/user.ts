@@ -1,7 +1,7 @@
 // The sending side of private routes, which carry each message through three other peers: an entry,
 // a middle and a delivery *hop*. The sender machine (protocol/private/sender) chooses the hops, and
 // decides what to send in each *tick* of a few seconds. This file runs it, encrypts the cells that
-// it orders, and tracks each message until the recipient or a mailbox has it.
+// it plans, and tracks each message until the recipient or a mailbox has it.
 //
 // A *cell* is the fixed-size packet that a user sends in every tick. It carries an *envelope* (an
 // encrypted message or receipt), a *loop* (an envelope to ourselves that tests the route), or
@@ -33,7 +33,7 @@ import { MAILBOX_SALT_BYTES } from '../../protocol/private/frames.ts'
 import {
   PRIVATE_OUTBOX_MAX,
   RETRY_TICKS,
-  SEND_TICKS,
+  SEND_TIMEOUT_TICKS,
   USERS_MIN,
 } from '../../protocol/private/limits.ts'
 import { ENDS, SenderMachine } from '../../protocol/private/sender/machine.ts'
@@ -56,7 +56,7 @@ interface OutboxItem extends Outgoing {
   readonly data: Uint8Array
   /** The ids under which the directory will confirm the copies that we sent to the mailbox. */
   readonly storedIds: string[]
-  /** Completes the call of `send`. A receipt has no such call. */
+  /** Resolves the call of `send`. A receipt has no such call. */
   readonly resolve?: (via: Via) => void
 }
 
@@ -69,22 +69,22 @@ export class RunningUser {
    */
   readonly loopId: Uint8Array
   readonly #context: RoutesContext
-  readonly #trusted: readonly PeerId[]
+  readonly #trustedHops: readonly PeerId[]
   readonly #messages = new Set<OutboxItem>()
   readonly #receipts = new Set<OutboxItem>()
 
   constructor(context: RoutesContext, trusted: readonly PeerId[]) {
     const { host, clock, directory, links, closed, book } = context
     this.#context = context
-    this.#trusted = trusted
+    this.#trustedHops = trusted
     this.loopId = host.suite.random(BODY_ID_BYTES)
     this.machine = new SenderMachine({
       self: host.self.id,
       tickMs: clock.tickMs,
       random: secureRandom,
       trusted,
-      ranking: book.own.ranking,
-      hops: (tick) => directory.usable(tick),
+      ranking: book.state.ranking,
+      hops: (tick) => directory.usableHops(tick),
       listDigest: (tick) => directory.digestAt(tick),
       isOnline: (hop) => directory.isFresh && !links.isInterrupted(hop),
     })
@@ -110,7 +110,7 @@ export class RunningUser {
     limits: CallOptions,
   ): Promise<Via> {
     const { clock, closed } = this.#context
-    const { timeoutMs = SEND_TICKS * clock.tickMs, signal } = limits
+    const { timeoutMs = SEND_TIMEOUT_TICKS * clock.tickMs, signal } = limits
 
     if (this.#messages.size >= PRIVATE_OUTBOX_MAX) {
       throw new WaypostError(
@@ -154,12 +154,12 @@ export class RunningUser {
   }
 
   /** Returns an error that explains why a call timed out. */
-  timeoutError(what: string): WaypostError {
+  timeoutError(method: string): WaypostError {
     const { directory } = this.#context
-    const { hops, users, isEnough } = takeCensus(directory.usable())
+    const { hops, users, isEnough } = takeCensus(directory.usableHops())
 
     if (!directory.isFresh) {
-      const problem = `${what}: the edge is not returning the list of hops`
+      const problem = `${method}: the edge is not returning the list of hops`
       return new WaypostError('edge-unreachable', problem)
     }
 
@@ -169,25 +169,28 @@ export class RunningUser {
       return new WaypostError('too-few-peers', problem, { hint })
     }
 
-    if (this.#trusted.length > 0 && this.machine.hopAt('entry') === undefined) {
-      const problem = `${what}: none of \`trustedHops\` is currently an entry hop`
+    if (this.#trustedHops.length > 0 && this.machine.hopAt('entry') === undefined) {
+      const problem = `${method}: none of \`trustedHops\` is currently an entry hop`
       const hint = "Start one of them with `hop: 'entry'`."
       return new WaypostError('too-few-peers', problem, { hint })
     }
 
-    const problem = `${what}: no response arrived in time; the message may still arrive`
+    const problem = `${method}: no response arrived in time; the message may still arrive`
     const hint = 'Try again with a longer `timeoutMs`, or ask the peer for a new address.'
     return new WaypostError('timeout', problem, { hint })
   }
 
-  #add(parts: Omit<OutboxItem, 'storedIds' | 'delivery'>, list: Set<OutboxItem>): OutboxItem {
+  #add(
+    fields: Omit<OutboxItem, 'storedIds' | 'delivery'>,
+    pendingItems: Set<OutboxItem>,
+  ): OutboxItem {
     const item = {
-      ...parts,
+      ...fields,
       storedIds: [],
-      delivery: () => this.#context.book.newest(parts.to).delivery,
+      delivery: () => this.#context.book.newest(fields.to).delivery,
     }
 
-    list.add(item)
+    pendingItems.add(item)
     this.runner.dispatch({ kind: 'add', item })
     return item
   }
@@ -197,9 +200,10 @@ export class RunningUser {
       case 'hello': {
         const { links, book } = this.#context
         // The salt reveals our mailbox, which only the delivery hop needs to know.
-        const salt = effect.end === 'delivery' ? book.own.salt : new Uint8Array(MAILBOX_SALT_BYTES)
+        const salt =
+          effect.end === 'delivery' ? book.state.salt : new Uint8Array(MAILBOX_SALT_BYTES)
         const hops = ENDS.flatMap((end) => this.machine.hopAt(end) ?? [])
-        links.want('user', hops)
+        links.setWantedHops('user', hops)
 
         return links.send(effect.to, { kind: 'hello', salt })
       }
@@ -247,15 +251,21 @@ export class RunningUser {
 
   async #sealLoop(sentAtMs: number): Promise<Payload> {
     const { suite, self } = this.#context.host
-    const own = this.#context.book.address
-    if (own === undefined) {
+    const ownAddress = this.#context.book.address
+    if (ownAddress === undefined) {
       return COVER
     }
 
-    const body = { kind: 'loop', id: this.loopId, sentAtMs, from: own, data: NO_BYTES } as const
-    const envelope = await sealPrivateEnvelope(suite, self.key, own, body)
+    const body = {
+      kind: 'loop',
+      id: this.loopId,
+      sentAtMs,
+      from: ownAddress,
+      data: NO_BYTES,
+    } as const
+    const envelope = await sealPrivateEnvelope(suite, self.key, ownAddress, body)
 
-    return envelope === undefined ? COVER : { kind: 'user', mailbox: own.mailbox, envelope }
+    return envelope === undefined ? COVER : { kind: 'user', mailbox: ownAddress.mailbox, envelope }
   }
 
   async #sealItem(

@@ -93,7 +93,7 @@ export class DhtShard extends EdgeObject<Settings> {
     this.#quotaError = undefined
 
     return new Promise((resolve, reject) => {
-      const answered = (answers: readonly ShardAnswer[]) => {
+      const onAnswers = (answers: readonly ShardAnswer[]) => {
         this.#recordAnswers(requests, answers)
         if (this.#quotaError === undefined) {
           resolve(answers)
@@ -102,7 +102,7 @@ export class DhtShard extends EdgeObject<Settings> {
         }
       }
 
-      this.#receive({ kind: 'requests', origin: answered, requests }, payer)
+      this.#dispatch({ kind: 'requests', origin: onAnswers, requests }, payer)
     })
   }
 
@@ -112,20 +112,20 @@ export class DhtShard extends EdgeObject<Settings> {
    */
   lookUp(lookups: readonly ShardLookup[]): Promise<ParentAnswer | undefined> {
     return new Promise((resolve) =>
-      this.#receive({ kind: 'childLookups', child: resolve, lookups }),
+      this.#dispatch({ kind: 'childLookups', child: resolve, lookups }),
     )
   }
 
   /** Called by a child shard to report that it or its descendants have split. */
   childSplit(prefixes: readonly string[]): void {
-    this.#receive({ kind: 'childSplit', prefixes })
+    this.#dispatch({ kind: 'childSplit', prefixes })
   }
 
   /** Sweeps expired rows a page at a time, and repeats any split report that is due. */
   override async alarm(): Promise<void> {
     this.#alarm.fired()
     for (let page = 0; page < SHARD_SWEEP_PAGES; page++) {
-      this.#receive({ kind: 'wake' })
+      this.#dispatch({ kind: 'wake' })
 
       const { wakeAtMs } = this.#loadOnce().machine
       const isMoreDue = wakeAtMs !== undefined && wakeAtMs <= Date.now()
@@ -177,7 +177,7 @@ export class DhtShard extends EdgeObject<Settings> {
    * charged for the resulting metrics report. A sweep of expired rows has no payer, because its
    * report was paid for when the records were stored.
    */
-  #receive(input: ShardInput<AnswerCallback, ChildCallback>, payer?: Payer): void {
+  #dispatch(input: ShardInput<AnswerCallback, ChildCallback>, payer?: Payer): void {
     const { machine, monitor } = this.#loadOnce()
     for (const effect of machine.receive(input, Date.now())) {
       this.#perform(effect)
@@ -192,7 +192,7 @@ export class DhtShard extends EdgeObject<Settings> {
 
   /** Counts the answers in the metrics, and reports each refused write against its sender. */
   #recordAnswers(requests: readonly ShardRequest[], answers: readonly ShardAnswer[]): void {
-    this.#loadOnce().monitor.answered(requests, answers)
+    this.#loadOnce().monitor.recordAnswers(requests, answers)
 
     for (const [index, answer] of answers.entries()) {
       if (answer.kind !== 'refused') {
@@ -242,7 +242,7 @@ export class DhtShard extends EdgeObject<Settings> {
     const lookUp = async () => await this.#getShard(parent).lookUp(lookups)
     const answer = await retryOnce(lookUp).catch(() => undefined)
 
-    this.#receive({ kind: 'parentAnswered', token, answer })
+    this.#dispatch({ kind: 'parentAnswered', token, answer })
   }
 
   async #reportSplit(parent: string, prefixes: readonly string[]): Promise<void> {
@@ -253,7 +253,7 @@ export class DhtShard extends EdgeObject<Settings> {
       ok = false // The machine repeats the report after a backoff.
     }
 
-    this.#receive({ kind: 'splitReported', prefixes, ok })
+    this.#dispatch({ kind: 'splitReported', prefixes, ok })
   }
 
   #getShard(prefix: string): ParentShard {

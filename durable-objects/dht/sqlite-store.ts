@@ -25,7 +25,7 @@ import type {
   Slot,
   Split,
   SweepCursor,
-  Swept,
+  SweptRows,
 } from '../../protocol/dht/shard/types.ts'
 import { SLOTS } from '../../protocol/dht/shard/types.ts'
 import type { Key } from '../../protocol/dht/types.ts'
@@ -48,7 +48,7 @@ interface PrimaryKey<First> {
 }
 
 interface SweptPage<First> {
-  readonly outcome: Omit<Swept, 'next'>
+  readonly outcome: Omit<SweptRows, 'next'>
   /** Undefined if the page extends to the end of the table. */
   readonly lastRow: PrimaryKey<First> | undefined
 }
@@ -190,22 +190,22 @@ export class SqliteShardStore implements ShardStore {
   }
 
   /**
-   * Looks at the next `rows` rows after the cursor, and deletes those whose `endsAtMs` has passed.
+   * Looks at up to `rowsMax` rows after the cursor, and deletes those whose `endsAtMs` has passed.
    * That can be later than a row's expiry. A whole sweep goes through the records, and then through
    * the providers.
    */
-  sweep({ table, after }: SweepCursor, rows: number, nowMs: number): Swept {
+  sweep({ table, after }: SweepCursor, rowsMax: number, nowMs: number): SweptRows {
     return table === 'records'
-      ? this.#sweepRecords(after, rows, nowMs)
-      : this.#sweepProviders(after, rows, nowMs)
+      ? this.#sweepRecords(after, rowsMax, nowMs)
+      : this.#sweepProviders(after, rowsMax, nowMs)
   }
 
-  #sweepRecords(after: RecordId | undefined, rows: number, nowMs: number): Swept {
+  #sweepRecords(after: RecordId | undefined, rowsMax: number, nowMs: number): SweptRows {
     const from = {
       first: after === undefined ? BEFORE_FIRST_SLOT : SLOTS.indexOf(after.slot),
       second: after?.key ?? NO_BYTES,
     }
-    const { outcome, lastRow } = this.#sweepPage('records', from, rows, nowMs)
+    const { outcome, lastRow } = this.#sweepPage('records', from, rowsMax, nowMs)
     if (lastRow === undefined) {
       return { ...outcome, next: { table: 'providers', after: undefined } }
     }
@@ -214,9 +214,9 @@ export class SqliteShardStore implements ShardStore {
     return { ...outcome, next: { table: 'records', after: lastRecord } }
   }
 
-  #sweepProviders(after: ProviderId | undefined, rows: number, nowMs: number): Swept {
+  #sweepProviders(after: ProviderId | undefined, rowsMax: number, nowMs: number): SweptRows {
     const from = { first: after?.key ?? NO_BYTES, second: after?.peer ?? NO_BYTES }
-    const { outcome, lastRow } = this.#sweepPage('providers', from, rows, nowMs)
+    const { outcome, lastRow } = this.#sweepPage('providers', from, rowsMax, nowMs)
     if (lastRow === undefined) {
       return { ...outcome, next: undefined }
     }
@@ -225,11 +225,11 @@ export class SqliteShardStore implements ShardStore {
     return { ...outcome, next: { table: 'providers', after: lastProvider } }
   }
 
-  /** Sweeps the `rows` rows that follow the primary key `from`. */
+  /** Sweeps the `rowsMax` rows that follow the primary key `from`. */
   #sweepPage<First>(
     table: SweepCursor['table'],
     from: PrimaryKey<First>,
-    rows: number,
+    rowsMax: number,
     nowMs: number,
   ): SweptPage<First> {
     const statements = this.#tables.read()?.sweep[table]
@@ -238,7 +238,7 @@ export class SqliteShardStore implements ShardStore {
     }
 
     // Both tables share the code of their statements, so the rows come back without column types.
-    const pageEnd = statements.lastRowOfPage.get({ ...from, skipped: rows - 1 })
+    const pageEnd = statements.lastRowOfPage.get({ ...from, skipped: rowsMax - 1 })
     const lastRow = pageEnd as PrimaryKey<First> | undefined
     const range = {
       ...from,

@@ -5,7 +5,7 @@
 import { and, asc, count, desc, eq, gt, gte, lt, lte, min, sql } from 'drizzle-orm'
 import type { SQLiteColumn } from 'drizzle-orm/sqlite-core'
 import { SHARD_ROW_BYTES } from '../../protocol/dht/shard/quota.ts'
-import { type LookupKind, SLOTS, SLOTS_OF } from '../../protocol/dht/shard/types.ts'
+import { type LookupKind, SLOTS, SLOTS_BY_KIND } from '../../protocol/dht/shard/types.ts'
 import { type Database, placeholders, upsert } from '../core/tables.ts'
 import { heads, providers, records, states, usages } from './schema.ts'
 
@@ -45,7 +45,7 @@ function recordStatements(db: Database) {
   const { slot, key, expiresAtMs } = records
   // Scans the keys of unexpired announcements from a starting key. Only the upward scan includes
   // that key, so that the two scans never return the same one.
-  const announced = (direction: 'up' | 'down') =>
+  const scanAnnounced = (direction: 'up' | 'down') =>
     db
       .select({ key })
       .from(records)
@@ -64,8 +64,8 @@ function recordStatements(db: Database) {
   // Finds the records for a key in all the slots that this kind of lookup accepts. The slot numbers
   // are written into the SQL as constants. The caller filters out expired rows, because SQLite
   // would re-plan the statement for every bound timestamp.
-  const lookup = (kind: LookupKind) => {
-    const slotNumbers = SLOTS_OF[kind].map((name) => SLOTS.indexOf(name))
+  const prepareLookup = (kind: LookupKind) => {
+    const slotNumbers = SLOTS_BY_KIND[kind].map((name) => SLOTS.indexOf(name))
     const slots = sql.raw(slotNumbers.join(', '))
 
     return db
@@ -82,10 +82,14 @@ function recordStatements(db: Database) {
       .from(records)
       .where(and(eq(slot, placeholder('slot')), eq(key, placeholder('key'))))
       .prepare(),
-    lookups: { any: lookup('any'), signed: lookup('signed'), value: lookup('value') },
+    lookups: {
+      any: prepareLookup('any'),
+      signed: prepareLookup('signed'),
+      value: prepareLookup('value'),
+    },
     putRecord: upsert(db, records, slot, key),
-    announcedUp: announced('up'),
-    announcedDown: announced('down'),
+    announcedUp: scanAnnounced('up'),
+    announcedDown: scanAnnounced('down'),
   }
 }
 

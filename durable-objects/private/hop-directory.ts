@@ -10,14 +10,14 @@ import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
+  chooseLayer,
   type Hop,
   type HopApplication,
   type HopDirectoryService,
   type HopList,
   type Layer,
-  layerFor,
 } from '../../protocol/private/directory.ts'
-import { LISTED_TICKS, POLL_TICKS, TICK_PUTS_MAX } from '../../protocol/private/limits.ts'
+import { HOP_LIFETIME_TICKS, POLL_TICKS, TICK_PUTS_MAX } from '../../protocol/private/limits.ts'
 import {
   PRIVATE_KEY_TICKS,
   PRIVATE_SETTINGS,
@@ -46,7 +46,7 @@ export class HopDirectory implements HopDirectoryService {
       ...readSettings(PRIVATE_SETTINGS, env),
       ...fixedLimits({ PRIVATE_KEY_TICKS }, env),
     }
-    this.#entryLifetimeMs = LISTED_TICKS * this.#settings.PRIVATE_TICK_MS
+    this.#entryLifetimeMs = HOP_LIFETIME_TICKS * this.#settings.PRIVATE_TICK_MS
     this.#tables = new Tables(ctx.storage, migrations)
 
     const db = this.#tables.read()
@@ -90,8 +90,8 @@ export class HopDirectory implements HopDirectoryService {
     const { users, records } = application
 
     // An empty setting allows anyone to be a hop.
-    const allowed = this.#settings.PRIVATE_HOPS
-    if (allowed.length > 0 && !allowed.includes(peer.id)) {
+    const allowedHops = this.#settings.PRIVATE_HOPS
+    if (allowedHops.length > 0 && !allowedHops.includes(peer.id)) {
       return undefined
     }
 
@@ -106,7 +106,7 @@ export class HopDirectory implements HopDirectoryService {
     // system (ASN), whose share of each layer is limited.
     const wantsOtherLayer = application.layer != null && application.layer !== known?.layer
     const keepsSlot = known?.asn === peer.asn && !wantsOtherLayer
-    const layer = keepsSlot ? known.layer : layerFor(others, peer.asn, application.layer)
+    const layer = keepsSlot ? known.layer : chooseLayer(others, peer.asn, application.layer)
     if (layer === undefined) {
       return undefined
     }
@@ -135,7 +135,7 @@ export class HopDirectory implements HopDirectoryService {
       return
     }
 
-    const idsMax = LISTED_TICKS * TICK_PUTS_MAX
+    const idsMax = HOP_LIFETIME_TICKS * TICK_PUTS_MAX
     const stored = [...row.stored, { id, atMs: Date.now() }].slice(-idsMax)
     this.#save({ ...row, stored })
   }

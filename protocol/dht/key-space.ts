@@ -82,10 +82,10 @@ export function bitAt(key: Key, index: number): 0 | 1 {
   return (((key[index >>> 3] ?? 0) >>> (7 - (index & 7))) & 1) as 0 | 1
 }
 
-/** Returns the first `bits` bits of a key as a string of zeros and ones. */
-export function leadingBits(key: Key, bits: number): string {
+/** Returns the first `bitCount` bits of a key as a string of zeros and ones. */
+export function leadingBits(key: Key, bitCount: number): string {
   let text = ''
-  for (let index = 0; index < bits; index++) {
+  for (let index = 0; index < bitCount; index++) {
     text += bitAt(key, index)
   }
 
@@ -120,21 +120,21 @@ export function sharedBits(a: Key, b: Key): number {
 }
 
 /**
- * Returns a key that begins with the first `bits` bits of `first`. The remaining bits are all 0,
- * all 1, or copied from the key `rest`.
+ * Returns a key that begins with the first `bitCount` bits of `prefixKey`. The remaining bits are
+ * all 0, all 1, or copied from the key `rest`.
  */
-export function keyWithPrefix(first: Key, bits: number, rest: 0 | 1 | Key): Uint8Array {
+export function keyWithPrefix(prefixKey: Key, bitCount: number, rest: 0 | 1 | Key): Uint8Array {
   const fillByte = rest === 0 ? 0 : 0xff
   const key = typeof rest === 'number' ? new Uint8Array(KEY_BYTES).fill(fillByte) : rest.slice()
 
-  const wholeBytes = bits >>> 3
-  key.set(first.subarray(0, wholeBytes))
+  const wholeBytes = bitCount >>> 3
+  key.set(prefixKey.subarray(0, wholeBytes))
 
-  // If the prefix ends inside a byte, only that byte's upper bits come from `first`.
-  const extraBits = bits & 7
+  // If the prefix ends inside a byte, only that byte's upper bits come from `prefixKey`.
+  const extraBits = bitCount & 7
   if (extraBits > 0) {
     const mask = 0xff << (8 - extraBits)
-    key[wholeBytes] = ((first[wholeBytes] ?? 0) & mask) | ((key[wholeBytes] ?? 0) & ~mask)
+    key[wholeBytes] = ((prefixKey[wholeBytes] ?? 0) & mask) | ((key[wholeBytes] ?? 0) & ~mask)
   }
 
   return key

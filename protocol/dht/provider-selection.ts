@@ -36,7 +36,10 @@ export class ProviderSelection {
    * random but fixed order. If the choice were drawn afresh each time, an attacker could keep
    * writing until every honest provider had been evicted.
    */
-  toEvict(byPeer: ReadonlyMap<string, { readonly expiresAtMs: number }>, nowMs: number): string {
+  chooseEviction(
+    byPeer: ReadonlyMap<string, { readonly expiresAtMs: number }>,
+    nowMs: number,
+  ): string {
     for (const [peer, { expiresAtMs }] of byPeer) {
       if (expiresAtMs <= nowMs) {
         return peer

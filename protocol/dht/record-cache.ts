@@ -17,14 +17,14 @@ const RECORD_TYPES = [undefined, 'signed', 'value'] as const
  */
 export function toCacheKey(
   network: string,
-  { key, of }: { readonly key: Key; readonly of?: 'signed' | 'value' | undefined },
+  { key, of: type }: { readonly key: Key; readonly of?: 'signed' | 'value' | undefined },
 ): string {
-  return `${network}/${of ?? ''}/${keyText(key)}`
+  return `${network}/${type ?? ''}/${keyText(key)}`
 }
 
 /** Returns all cache keys of a DHT key. */
 export function allCacheKeys(network: string, key: Key): readonly string[] {
-  return RECORD_TYPES.map((of) => toCacheKey(network, { key, of }))
+  return RECORD_TYPES.map((type) => toCacheKey(network, { key, of: type }))
 }
 
 interface CacheEntry {
@@ -34,16 +34,16 @@ interface CacheEntry {
 
 export class RecordCache {
   readonly #bytesMax: number
-  readonly #freshMs: number
+  readonly #signedTtlMs: number
   /** Ordered from least to most recently used. */
   readonly #entries = new Map<string, CacheEntry>()
   #bytes = 0
   #mostRecent: CacheEntry | undefined
 
-  /** `freshMs` is how long signed records stay in the cache. */
-  constructor(bytesMax: number, freshMs: number) {
+  /** `signedTtlMs` is how long signed records stay in the cache. */
+  constructor(bytesMax: number, signedTtlMs: number) {
     this.#bytesMax = bytesMax
-    this.#freshMs = freshMs
+    this.#signedTtlMs = signedTtlMs
   }
 
   /** Looks up a record by the cache key that `toCacheKey()` returned. */
@@ -70,13 +70,13 @@ export class RecordCache {
   }
 
   /** Caches a record, and evicts the least recently used ones until the cache fits its limit. */
-  keep(cacheKey: string, record: CacheableRecord, nowMs: number): void {
+  set(cacheKey: string, record: CacheableRecord, nowMs: number): void {
     this.#delete(cacheKey)
 
     const isValue = record.bytes[0] === VALUE_TAG
     const freshUntilMs = isValue
       ? record.expiresAtMs
-      : Math.min(record.expiresAtMs, nowMs + this.#freshMs)
+      : Math.min(record.expiresAtMs, nowMs + this.#signedTtlMs)
 
     this.#mostRecent = { record, freshUntilMs }
     this.#entries.set(cacheKey, this.#mostRecent)

@@ -6,7 +6,7 @@
 //
 // A "site" is one region's copy of the DHT, identified by its index in the order of distance.
 // Within a site, a `ShardQuery` routes the requests. The caller makes the calls from
-// `takeCalls()`, reports each with `answered()`, and repeats that until `answers()` has a result.
+// `takeCalls()`, reports each with `recordOutcome()`, and repeats until `answers()` has a result.
 
 import { type ShardCall, ShardQuery } from './shard-query.ts'
 import type { ShardTreeCache } from './shard-tree.ts'
@@ -22,14 +22,14 @@ export class RegionQuery {
   readonly #trees: readonly ShardTreeCache[]
   readonly #requests: readonly ShardRequest[]
   readonly #answers: ShardAnswer[] = []
-  /** The region that stored each write. */
+  /** The site that stored each write. */
   readonly #siteByWrite = new Map<ShardRequest, number>()
   #site = 0
   #query: ShardQuery
-  /** Indexes of the requests that are being sent to the current region. */
+  /** Indexes of the requests that are being sent to the current site. */
   #unsettled: readonly number[]
 
-  /** `trees` holds each region's cached shard tree, nearest region first. */
+  /** `trees` holds each site's cached shard tree, nearest site first. */
   constructor(
     trees: readonly [ShardTreeCache, ...ShardTreeCache[]],
     requests: readonly ShardRequest[],
@@ -41,7 +41,7 @@ export class RegionQuery {
     this.#advance()
   }
 
-  /** Index of the region to call now. */
+  /** Index of the site to call now. */
   get site(): number {
     return this.#site
   }
@@ -51,8 +51,8 @@ export class RegionQuery {
   }
 
   /** Records the outcome of a call. `answers` is undefined if the call failed. */
-  answered(call: ShardCall, answers: readonly ShardAnswer[] | undefined): void {
-    this.#query.answered(call, answers)
+  recordOutcome(call: ShardCall, answers: readonly ShardAnswer[] | undefined): void {
+    this.#query.recordOutcome(call, answers)
     this.#advance()
   }
 
@@ -62,7 +62,7 @@ export class RegionQuery {
   }
 
   /**
-   * Returns the writes that still have to be copied to other regions. Call this once `answers()`
+   * Returns the writes that still have to be copied to other sites. Call this once `answers()`
    * has returned a result.
    */
   pendingCopies(): readonly PendingCopies[] {
@@ -79,17 +79,17 @@ export class RegionQuery {
     return copies
   }
 
-  /** Once the current region has answered everything, passes the unsettled requests to the next. */
+  /** Once the current site has answered everything, passes the unsettled requests to the next. */
   #advance(): void {
-    const regionAnswers = this.#query.answers()
-    if (regionAnswers === undefined) {
+    const siteAnswers = this.#query.answers()
+    if (siteAnswers === undefined) {
       return
     }
 
     const unsettled: number[] = []
     for (const [position, index] of this.#unsettled.entries()) {
       const request = this.#requests[index] as ShardRequest
-      const answer = regionAnswers[position] as ShardAnswer
+      const answer = siteAnswers[position] as ShardAnswer
       this.#recordAnswer(index, request, answer)
 
       if (!isSettled(request, answer)) {
@@ -113,8 +113,8 @@ export class RegionQuery {
   }
 
   #recordAnswer(index: number, request: ShardRequest, answer: ShardAnswer): void {
-    // Keep the first answer that is not a refusal, even if it is `nothing`. A later region's answer
-    // replaces it only if that region finds or stores the record.
+    // Keep the first answer that is not a refusal, even if it is `nothing`. A later site's answer
+    // replaces it only if that site finds or stores the record.
     const previous = this.#answers[index]
     if (previous === undefined || previous.kind === 'refused' || isSuccess(answer)) {
       this.#answers[index] = answer
@@ -127,8 +127,8 @@ export class RegionQuery {
 }
 
 /**
- * Returns true if no further region has to be asked. A read that found nothing moves on, because
- * this region's copy may lag. A write moves on only if the shard failed.
+ * Returns true if no further site has to be asked. A read that found nothing moves on, because
+ * this site's copy may lag. A write moves on only if the shard failed.
  */
 function isSettled(request: ShardRequest, answer: ShardAnswer): boolean {
   return isWrite(request) ? !isFailure(answer) : isSuccess(answer)
@@ -140,7 +140,7 @@ function isSuccess(answer: ShardAnswer): boolean {
 
 /**
  * Returns true if the shard itself failed, as opposed to refusing the request for a reason that any
- * region would give.
+ * site would give.
  */
 function isFailure(answer: ShardAnswer): boolean {
   return answer.kind === 'refused' && (answer.reason === 'internal' || answer.reason === 'busy')

@@ -2,7 +2,7 @@
 // Durable Object that stores the keys with one prefix, and it splits in two when it grows. This
 // class picks each request's shard, follows redirects after splits, retries failed calls, and
 // merges answers from several shards. The caller makes the calls from `takeCalls()`, reports each
-// with `answered()`, and repeats that until `answers()` returns a result.
+// with `recordOutcome()`, and repeats that until `answers()` returns a result.
 //
 // A "leaf" is a shard that has not split. A `closest` request, which asks for the announcements
 // nearest to a key, spreads over more and more leaves until it has enough.
@@ -29,15 +29,15 @@ const RETRY_AFTER_MS = 1_000
  * Number of additional leaf shards that a `closest` request queries in each round, until it has
  * enough records.
  */
-const CLOSEST_ROUNDS = [1, 3, 12, 48] as const
+const LEAVES_PER_ROUND = [1, 3, 12, 48] as const
 
 /** The share of a request that goes to one shard. */
 interface RequestPart {
   readonly pending: PendingRequest
   readonly request: ShardRequest
   readonly shard: string
-  /** Number of earlier attempts, which failed or were redirected. */
-  tries: number
+  /** Counts the attempts that failed or were redirected. */
+  earlierAttempts: number
 }
 
 interface PendingRequest {
@@ -45,8 +45,8 @@ interface PendingRequest {
   readonly answers: ShardAnswer[]
   unansweredParts: number
   /** For `closest`, the leaves that have been asked or are about to be. */
-  readonly queried: Set<string>
-  /** For `closest`, the index of the next entry in `CLOSEST_ROUNDS`. */
+  readonly queriedLeaves: Set<string>
+  /** For `closest`, the index of the next entry in `LEAVES_PER_ROUND`. */
   round: number
 }
 
@@ -62,7 +62,7 @@ export class ShardQuery {
       request,
       answers: [],
       unansweredParts: 0,
-      queried: new Set(),
+      queriedLeaves: new Set(),
       round: 0,
     }))
 
@@ -86,7 +86,7 @@ export class ShardQuery {
   }
 
   /** Records the outcome of a call. `answers` is undefined if the call failed. */
-  answered(call: ShardCall, answers: readonly ShardAnswer[] | undefined): void {
+  recordOutcome(call: ShardCall, answers: readonly ShardAnswer[] | undefined): void {
     const parts = this.#callsInFlight.get(call) ?? []
     this.#callsInFlight.delete(call)
 
@@ -105,46 +105,51 @@ export class ShardQuery {
   }
 
   /** Sends a request to the shards that hold its keys, according to the cached shard tree. */
-  #route(pending: PendingRequest, request: ShardRequest, tries: number): void {
+  #route(pending: PendingRequest, request: ShardRequest, earlierAttempts: number): void {
     if (request.kind === 'closest') {
       return this.#queryNearest(pending)
     }
 
     if (request.kind === 'provide') {
-      const byShard = Map.groupBy(request.keys, ({ key }) => this.#tree.leafOf(key))
+      const byShard = Map.groupBy(request.keys, ({ key }) => this.#tree.findLeaf(key))
       for (const [shard, keys] of byShard) {
-        this.#enqueue(pending, { ...request, keys }, shard, tries)
+        this.#enqueue(pending, { ...request, keys }, shard, earlierAttempts)
       }
     } else {
       const key = request.kind === 'put' ? request.record.key : request.key
-      this.#enqueue(pending, request, this.#tree.leafOf(key), tries)
+      this.#enqueue(pending, request, this.#tree.findLeaf(key), earlierAttempts)
     }
   }
 
   /** Starts the next round of a `closest` request, with the nearest leaves not yet asked. */
   #queryNearest(pending: PendingRequest): void {
-    const { request, queried, round } = pending
+    const { request, queriedLeaves, round } = pending
     if (request.kind !== 'closest') {
       return
     }
 
-    const leafCount = CLOSEST_ROUNDS[round]
+    const leafCount = LEAVES_PER_ROUND[round]
     if (leafCount === undefined) {
       return
     }
 
     pending.round++
 
-    const leaves = this.#tree.nearest(request.target).filter((leaf) => !queried.has(leaf))
+    const leaves = this.#tree.nearest(request.target).filter((leaf) => !queriedLeaves.has(leaf))
     for (const leaf of leaves.slice(0, leafCount)) {
       this.#enqueue(pending, request, leaf)
     }
   }
 
-  #enqueue(pending: PendingRequest, request: ShardRequest, shard: string, tries = 0): void {
+  #enqueue(
+    pending: PendingRequest,
+    request: ShardRequest,
+    shard: string,
+    earlierAttempts = 0,
+  ): void {
     pending.unansweredParts++
-    pending.queried.add(shard)
-    this.#unsent.push({ pending, request, shard, tries })
+    pending.queriedLeaves.add(shard)
+    this.#unsent.push({ pending, request, shard, earlierAttempts })
   }
 
   /** Handles one shard's answer, which is undefined if the call failed. */
@@ -166,30 +171,30 @@ export class ShardQuery {
   }
 
   /** A failed call is repeated only if it was the first attempt. */
-  #onPartFailed({ pending, request, shard, tries }: RequestPart): void {
-    if (tries === 0) {
-      this.#enqueue(pending, request, shard, tries + 1)
+  #onPartFailed({ pending, request, shard, earlierAttempts }: RequestPart): void {
+    if (earlierAttempts === 0) {
+      this.#enqueue(pending, request, shard, earlierAttempts + 1)
     } else {
       pending.answers.push(FAILED)
     }
   }
 
   /** Follows a redirect, unless the part has used up its attempts. */
-  #onPartMoved({ pending, request, tries }: RequestPart, moved: Moved): void {
+  #onPartMoved({ pending, request, earlierAttempts }: RequestPart, moved: Moved): void {
     this.#tree.learn(moved)
 
-    if (tries + 1 >= DHT_SHARD_ATTEMPTS_MAX) {
+    if (earlierAttempts + 1 >= DHT_SHARD_ATTEMPTS_MAX) {
       pending.answers.push(refusal('busy', RETRY_AFTER_MS))
       return
     }
 
     if (request.kind !== 'closest') {
-      return this.#route(pending, request, tries + 1)
+      return this.#route(pending, request, earlierAttempts + 1)
     }
 
     for (const leaf of moved.leaves) {
-      if (!pending.queried.has(leaf)) {
-        this.#enqueue(pending, request, leaf, tries + 1)
+      if (!pending.queriedLeaves.has(leaf)) {
+        this.#enqueue(pending, request, leaf, earlierAttempts + 1)
       }
     }
   }

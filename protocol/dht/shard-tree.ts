@@ -38,7 +38,7 @@ export function leavesBelow(prefix: string, splits: ReadonlySet<string>): string
 }
 
 /** Builds the redirect that a shard returns for keys that have moved to its descendants. */
-export function movedTo(prefix: string, splits: ReadonlySet<string>): Moved {
+export function createRedirect(prefix: string, splits: ReadonlySet<string>): Moved {
   // The version is the number of splits in this subtree, which only grows.
   let version = 0
   for (const split of splits) {
@@ -87,7 +87,7 @@ export class ShardTreeCache {
   readonly #splits = new Set<string>()
 
   /** Returns the prefix of the shard that holds the key, as far as this cache knows. */
-  leafOf(key: Key): string {
+  findLeaf(key: Key): string {
     let prefix = rootPrefix(key)
     while (this.#splits.has(prefix)) {
       prefix = leadingBits(key, prefix.length + 1)

@@ -37,8 +37,8 @@ export type DhtDrop =
 export type DhtRequest =
   | { readonly kind: 'get'; readonly key: Key; readonly of?: 'signed' | 'value' }
   | { readonly kind: 'put'; readonly key: Key; readonly record: Uint8Array }
-  /** `announcement` is an encoded provider list. */
-  | { readonly kind: 'provide'; readonly announcement: Uint8Array }
+  /** `list` is an encoded provider list. */
+  | { readonly kind: 'provide'; readonly list: Uint8Array }
   /** `near` is the region to prefer, or an empty string for none. */
   | { readonly kind: 'providers'; readonly key: Key; readonly limit: number; readonly near: string }
   | { readonly kind: 'closest'; readonly target: Key; readonly limit: number }

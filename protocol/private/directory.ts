@@ -70,17 +70,17 @@ export function hopsIn<SomeHop extends Hop>(hops: readonly SomeHop[], layer: Lay
  * Returns the smallest layer with a free slot for a new hop. One autonomous system may hold up to a
  * third of a layer, but its first hop in a layer is exempt from that limit.
  */
-export function layerFor(hops: readonly Hop[], asn: number, wanted?: Layer): Layer | undefined {
+export function chooseLayer(hops: readonly Hop[], asn: number, wanted?: Layer): Layer | undefined {
   const hasSlot = (layer: Layer) => {
     const listed = hopsIn(hops, layer)
-    const sameAsn = listed.filter((hop) => asn !== UNKNOWN_ASN && hop.asn === asn).length
-    const isWithinShare = sameAsn === 0 || 3 * (sameAsn + 1) <= listed.length + 1
+    const sameAsnCount = listed.filter((hop) => asn !== UNKNOWN_ASN && hop.asn === asn).length
+    const isWithinShare = sameAsnCount === 0 || 3 * (sameAsnCount + 1) <= listed.length + 1
 
     return listed.length < LAYER_HOPS_MAX && isWithinShare
   }
 
-  const open = (wanted === undefined ? LAYERS : [wanted]).filter(hasSlot)
-  return open.sort((a, b) => hopsIn(hops, a).length - hopsIn(hops, b).length)[0]
+  const layersWithSlot = (wanted === undefined ? LAYERS : [wanted]).filter(hasSlot)
+  return layersWithSlot.sort((a, b) => hopsIn(hops, a).length - hopsIn(hops, b).length)[0]
 }
 
 export interface Census {
@@ -97,8 +97,8 @@ export const HOPS_MIN = LAYERS.length * LAYER_HOPS_MIN
 
 /** Counts the hops and users, and says whether they are enough to hide who writes to whom. */
 export function takeCensus(listed: readonly Hop[]): Census {
-  const countedIn = (layer: Layer) => Math.min(LAYER_HOPS_MIN, hopsIn(listed, layer).length)
-  const hops = LAYERS.reduce((sum, layer) => sum + countedIn(layer), 0)
+  const countHops = (layer: Layer) => Math.min(LAYER_HOPS_MIN, hopsIn(listed, layer).length)
+  const hops = LAYERS.reduce((sum, layer) => sum + countHops(layer), 0)
   const users = hopsIn(listed, 'entry').reduce((sum, hop) => sum + hop.users, 0)
 
   return { hops, users, isEnough: hops === HOPS_MIN && users >= USERS_MIN }

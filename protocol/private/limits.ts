@@ -24,7 +24,7 @@ export const HOP_USERS_MAX = { browser: 50, server: 250 } as const
 /** Interval at which every peer reads the directory and every hop renews its entry. */
 export const POLL_TICKS = 6
 /** The directory removes a hop that has missed three renewals. */
-export const LISTED_TICKS = 3 * POLL_TICKS
+export const HOP_LIFETIME_TICKS = 3 * POLL_TICKS
 /**
  * The edge freezes the hop list for `POLL_TICKS` at a time. Users wait this long after the start of
  * a list's period before they use the list, so that its hops can connect to each other. All users
@@ -63,8 +63,8 @@ export const TICK_PUTS_MAX = 16
  * allows for encryption, which takes longer for a message than for cover traffic. The margin at the
  * end allows for slow links.
  */
-export const SEND_FROM = 0.05
-export const SEND_UNTIL = 0.7
+export const SEND_FRACTION_MIN = 0.05
+export const SEND_FRACTION_MAX = 0.7
 /**
  * Number of cells that a user sends to each delivery hop in one cycle of its schedule (see
  * sender/outbox.ts). Further messages through that hop wait for the next cycle.
@@ -79,7 +79,7 @@ export const RETRY_TICKS = 12
  * The default timeout of `send`. It leaves time for a second attempt to store the message in the
  * recipient's mailbox.
  */
-export const SEND_TICKS = 4 * RETRY_TICKS
+export const SEND_TIMEOUT_TICKS = 4 * RETRY_TICKS
 /** A user replaces an entry or delivery hop that has sent nothing for more than this many ticks. */
 export const SILENT_TICKS = 3
 /**

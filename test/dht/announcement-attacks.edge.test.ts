@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import type { Identity } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
+import { signProviderList } from '../../protocol/dht/crypto/provider-list.ts'
 import { rootPrefix } from '../../protocol/dht/key-space.ts'
 import { newAddress, requestRoute } from '../core/admission/gate-requests.edge.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
@@ -82,7 +82,7 @@ it('ranks providers by the region that the edge observed, not the one they claim
     [liar, 'weur', APAC],
     [honest, '', WEUR],
   ] as const) {
-    const body = (await signProvided(peer, [key], {
+    const body = (await signProviderList(peer, [key], {
       ttlSeconds: 600,
       region,
       createdMs: Date.now(),

@@ -43,7 +43,7 @@ describe('block store', () => {
     const storage = memoryStorage()
     const kept = await BlockStore.open(storage, () => NOW_MS)
     const content = await tree(1, 2, 3)
-    await kept.keep(content, LATER_MS, never)
+    await kept.add(content, LATER_MS, never)
 
     for (const { address, bytes } of content.blocks) {
       expect(await kept.get(address.block)).toEqual(bytes)
@@ -60,8 +60,8 @@ describe('block store', () => {
     const storage = memoryStorage()
     const kept = await BlockStore.open(storage, () => NOW_MS)
     const [one, two] = [await tree(1, 2, 3), await tree(2, 3, 4)]
-    await kept.keep(one, LATER_MS, never)
-    await kept.keep(two, LATER_MS, never)
+    await kept.add(one, LATER_MS, never)
+    await kept.add(two, LATER_MS, never)
     expect(await namesIn(storage, 'block/')).toHaveLength(4)
     await kept.forget(one.root)
     expect(await Promise.all(one.blocks.map((each) => has(kept, each)))).toEqual([
@@ -78,9 +78,9 @@ describe('block store', () => {
   it('extends the lifetime of content that is stored again, without duplicating it', async () => {
     const kept = await BlockStore.open(memoryStorage(), () => NOW_MS)
     const content = await tree(1, 2)
-    await kept.keep(content, LATER_MS, never)
-    await kept.keep(content, LATER_MS + 5, never)
-    await kept.keep(content, LATER_MS - 5, never)
+    await kept.add(content, LATER_MS, never)
+    await kept.add(content, LATER_MS + 5, never)
+    await kept.add(content, LATER_MS - 5, never)
     expect(kept.contents.map(({ untilMs }) => untilMs)).toEqual([LATER_MS + 5])
   })
 
@@ -95,13 +95,13 @@ describe('block store', () => {
     }
 
     const half = await large(0, STORED_BYTES_MAX / 2 ** 21)
-    await kept.keep(half, LATER_MS, never)
+    await kept.add(half, LATER_MS, never)
     const more = await large(1_000, STORED_BYTES_MAX / 2 ** 21 + 1)
-    await expect(kept.keep(more, LATER_MS, never)).rejects.toMatchObject({ code: 'too-large' })
+    await expect(kept.add(more, LATER_MS, never)).rejects.toMatchObject({ code: 'too-large' })
     expect(kept.contents).toHaveLength(1)
     expect(await namesIn(storage, 'block/')).toHaveLength(half.blocks.length)
     await kept.forget(half.root)
-    await kept.keep(more, LATER_MS, never)
+    await kept.add(more, LATER_MS, never)
   })
 
   it('deletes partly written content, either immediately or when the store is reopened', async () => {
@@ -122,7 +122,7 @@ describe('block store', () => {
       }
 
       const kept = await BlockStore.open(failing, () => NOW_MS)
-      await expect(kept.keep(content, LATER_MS, never)).rejects.toThrow('the disk is full')
+      await expect(kept.add(content, LATER_MS, never)).rejects.toThrow('the disk is full')
       const left = await namesIn(storage, 'block/')
       expect(left).toHaveLength(isDead ? COMMIT_BYTES / 2 ** 20 : 0)
       expect((await BlockStore.open(storage, () => NOW_MS)).contents).toEqual([])
@@ -137,7 +137,7 @@ describe('two tabs of one identity', () => {
     const [one, other] = [await BlockStore.open(storage), await BlockStore.open(storage)]
     const [first, second] = [await tree(1, 2), await tree(2, 3)]
     const untilMs = Date.now() + 60_000
-    await Promise.all([one.keep(first, untilMs, never), other.keep(second, untilMs, never)])
+    await Promise.all([one.add(first, untilMs, never), other.add(second, untilMs, never)])
     await other.forget(second.root)
     expect(await Promise.all(first.blocks.map((each) => has(one, each)))).toEqual([true, true])
     expect(other.contents.map(({ root }) => root.cid.toString())).toEqual([
@@ -150,13 +150,13 @@ describe('two tabs of one identity', () => {
     const [one, other] = [new SequenceStore(storage), new SequenceStore(storage)]
     const key = new Uint8Array(32)
     const beside = new Uint8Array(32).fill(1, 31)
-    expect(await other.sequence('seen', key)).toBeUndefined()
+    expect(await other.getSequence('seen', key)).toBeUndefined()
     await one.remember('seen', key, 7n)
     await other.remember('seen', beside, 1n)
     await other.remember('seen', key, 5n)
     const later = new SequenceStore(storage)
-    expect(await later.sequence('seen', key)).toBe(7n)
-    expect(await later.sequence('seen', beside)).toBe(1n)
+    expect(await later.getSequence('seen', key)).toBe(7n)
+    expect(await later.getSequence('seen', beside)).toBe(1n)
   })
 })
 
@@ -173,9 +173,9 @@ describe('sequence store', () => {
     await Promise.all([5n, 9n, 7n].map((sequence) => seen.remember('seen', key(1), sequence)))
     await seen.remember('own', key(1), 2n ** 64n - 1n)
     const again = new SequenceStore(storage)
-    expect(await again.sequence('seen', key(1))).toBe(9n)
-    expect(await again.sequence('own', key(1))).toBe(2n ** 64n - 1n)
-    expect(await again.sequence('seen', key(2))).toBeUndefined()
+    expect(await again.getSequence('seen', key(1))).toBe(9n)
+    expect(await again.getSequence('own', key(1))).toBe(2n ** 64n - 1n)
+    expect(await again.getSequence('seen', key(2))).toBeUndefined()
   })
 
   it('evicts the least recently used entry when it is full', async () => {
@@ -188,7 +188,7 @@ describe('sequence store', () => {
 
     await seen.remember('seen', key(0), 1n)
     await seen.remember('seen', key(SEQUENCES_PER_PAGE_MAX), 1n)
-    expect(await seen.sequence('seen', key(0))).toBe(1n)
-    expect(await seen.sequence('seen', key(1))).toBeUndefined()
+    expect(await seen.getSequence('seen', key(0))).toBe(1n)
+    expect(await seen.getSequence('seen', key(1))).toBeUndefined()
   })
 })

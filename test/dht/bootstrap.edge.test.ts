@@ -3,7 +3,7 @@
 import { describe, expect, it, vi } from 'vitest'
 import { DhtShard } from '../../durable-objects/dht/dht-shard.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { BOOTSTRAP_PEERS_AGE_MS } from '../../protocol/dht/limits.ts'
+import { BOOTSTRAP_PEERS_CACHE_MS } from '../../protocol/dht/limits.ts'
 import { pickAcrossRegions } from '../../workers/dht/peer-sample.ts'
 import { fetchEdge } from '../support/edge/request.ts'
 import { newPeer, putRecord, signAnnouncement } from './http.edge.ts'
@@ -40,7 +40,7 @@ describe('bootstrap', () => {
       }
 
       expect(asked).toHaveBeenCalledTimes(once)
-      clock.mockReturnValue(nowMs + BOOTSTRAP_PEERS_AGE_MS + 1)
+      clock.mockReturnValue(nowMs + BOOTSTRAP_PEERS_CACHE_MS + 1)
       await Promise.all([1, 2, 3].map(() => bootstrap(network)))
       expect(asked).toHaveBeenCalledTimes(2 * once)
     } finally {

@@ -29,7 +29,7 @@ import {
 } from '../../protocol/dht/records/record.ts'
 import {
   SIGNED_RECORD_BYTES_MAX,
-  type SignedTerms,
+  type SignedFields,
 } from '../../protocol/dht/records/signed-record.ts'
 import { SHA2_256 } from '../../protocol/dht/types.ts'
 import { hex } from '../core/crypto/golden.ts'
@@ -77,7 +77,7 @@ describe('record limits', () => {
     expect(recordBytesMax(new Uint8Array())).toBe(0)
   })
 
-  it.each<readonly [string, Partial<SignedTerms>]>([
+  it.each<readonly [string, Partial<SignedFields>]>([
     ['a salt of 65 bytes', { salt: filled(65, 0) }],
     ['a value of 4,097 bytes', { value: filled(DHT_NAME_BYTES_MAX + 1, 0) }],
     ['a 65-bit sequence number', { sequence: 2n ** 64n }],

@@ -44,7 +44,7 @@ class Shelf {
   read(
     root: ContentAddress,
     signal = never,
-    progressed: (bytes: number, total: number) => void = () => {},
+    onProgress: (bytes: number, total: number) => void = () => {},
   ) {
     const block = async ({ block }: ContentAddress) => {
       this.asked++
@@ -56,7 +56,7 @@ class Shelf {
       return bytes
     }
 
-    return readDag(root, { block, readNode, progressed, received: () => {} }, signal)
+    return readDag(root, { block, readNode, onProgress, onBlock: () => {} }, signal)
   }
 }
 

@@ -43,7 +43,7 @@ class Filling {
       }
 
       const calls: { readonly leaf: string; readonly seeds: string[] }[] = []
-      for (const [leaf, seeds] of Map.groupBy(left, (seed) => this.leaves.leafOf(keyOf(seed)))) {
+      for (const [leaf, seeds] of Map.groupBy(left, (seed) => this.leaves.findLeaf(keyOf(seed)))) {
         for (let at = 0; at < seeds.length; at += TOGETHER) {
           calls.push({ leaf, seeds: seeds.slice(at, at + TOGETHER) })
         }

@@ -243,9 +243,9 @@ describe('DHT providers over HTTP', () => {
 
   it("cannot submit another peer's list, or a list whose keys do not match its root", async () => {
     const [peer, other] = [await newPeer(), await newPeer()]
-    const { signProvided } = await import('../../protocol/dht/crypto/provider-list.ts')
+    const { signProviderList } = await import('../../protocol/dht/crypto/provider-list.ts')
     const key = randomBytes(32)
-    const body = (await signProvided(peer, [key], {
+    const body = (await signProviderList(peer, [key], {
       ttlSeconds: 600,
       region: '',
       createdMs: Date.now(),

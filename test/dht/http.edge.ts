@@ -9,7 +9,7 @@ import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { type Identity, identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { signProvided } from '../../protocol/dht/crypto/provider-list.ts'
+import { signProviderList } from '../../protocol/dht/crypto/provider-list.ts'
 import { type NewRecord, signRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import { encodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import { fetchDescribed } from '../support/edge/openapi-response.ts'
@@ -94,6 +94,6 @@ export async function postProviderList(
   region = 'weur',
 ): Promise<Response> {
   const terms = { ttlSeconds: 3_600, region, createdMs: Date.now() }
-  const body = (await signProvided(peer, keys, terms)) as Uint8Array<ArrayBuffer>
+  const body = (await signProviderList(peer, keys, terms)) as Uint8Array<ArrayBuffer>
   return fetchEdge('/v1/dht/providers', { as: peer, method: 'POST', body })
 }

@@ -79,7 +79,7 @@ class Shards {
   async ask(leaves: ShardTreeCache, order: Order): Promise<Outcome | undefined> {
     const key = keyOf(order.seed, order.prefix)
     for (let moves = 0; moves < MOVES_MAX; moves++) {
-      const [outcome] = (await this.post(leaves.leafOf(key), [order])) ?? []
+      const [outcome] = (await this.post(leaves.findLeaf(key), [order])) ?? []
       if (outcome?.kind !== 'moved') {
         return outcome
       }
@@ -175,7 +175,7 @@ class Shards {
         return
       }
 
-      const byLeaf = Map.groupBy(left, ({ name }) => leaves.leafOf(keyOf(name.seed, name.prefix)))
+      const byLeaf = Map.groupBy(left, ({ name }) => leaves.findLeaf(keyOf(name.seed, name.prefix)))
       left = []
 
       for (const [leaf, all] of byLeaf) {

@@ -4,12 +4,12 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../protocol/dht/records/layout.ts'
 import {
   encodeHead,
-  type ProvidedTerms,
+  type HeadFields,
   signedBytesOfList,
 } from '../../protocol/dht/records/provider-list.ts'
 import {
   encodeSigned,
-  type SignedTerms,
+  type SignedFields,
   signedBytesOfRecord,
 } from '../../protocol/dht/records/signed-record.ts'
 
@@ -18,7 +18,7 @@ export const PUBLIC_KEY = filled(PUBLIC_KEY_BYTES, 0xaa)
 export const SIGNATURE = filled(SIGNATURE_BYTES, 0xbb)
 
 export function signedOf(
-  terms: SignedTerms,
+  terms: SignedFields,
   publicKey: Uint8Array = PUBLIC_KEY,
   signature: Uint8Array = SIGNATURE,
 ) {
@@ -26,7 +26,7 @@ export function signedOf(
 }
 
 export function headOf(
-  terms: ProvidedTerms,
+  terms: HeadFields,
   publicKey: Uint8Array = PUBLIC_KEY,
   signature: Uint8Array = SIGNATURE,
 ) {

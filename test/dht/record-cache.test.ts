@@ -11,9 +11,9 @@ const record = (bytes: number, expiresAtMs: number, tag = VALUE_TAG) =>
 describe('record cache', () => {
   it('caches values until they expire, but caches signed records only briefly', () => {
     const hot = new RecordCache(10_000, 10)
-    hot.keep('value', record(1, 1_000), 0)
-    hot.keep('name', record(1, 1_000, NAME), 0)
-    hot.keep('short', record(1, 5, NAME), 0)
+    hot.set('value', record(1, 1_000), 0)
+    hot.set('name', record(1, 1_000, NAME), 0)
+    hot.set('short', record(1, 5, NAME), 0)
     expect([hot.get('name', 9), hot.get('short', 4), hot.get('value', 999)]).not.toContain(
       undefined,
     )
@@ -27,11 +27,11 @@ describe('record cache', () => {
   it('evicts the least recently read record when it is full', () => {
     const hot = new RecordCache(3_500, 10)
     for (const name of ['a', 'b', 'c']) {
-      hot.keep(name, record(1_000, 100), 0)
+      hot.set(name, record(1_000, 100), 0)
     }
 
     expect(hot.get('a', 1)).toBeDefined()
-    hot.keep('d', record(1_000, 100), 1)
+    hot.set('d', record(1_000, 100), 1)
     expect(['a', 'b', 'c', 'd'].filter((name) => hot.get(name, 2) !== undefined)).toEqual([
       'a',
       'c',
@@ -46,10 +46,10 @@ describe('record cache', () => {
     ) as [string, string]
 
     for (let i = 0; i < 10; i++) {
-      hot.keep(a, record(1_000, 100), 0)
+      hot.set(a, record(1_000, 100), 0)
     }
 
-    hot.keep(b, record(1_000, 100), 0)
+    hot.set(b, record(1_000, 100), 0)
     expect(hot.get(a, 1)).toBeDefined()
     hot.forget('net', Uint8Array.of(1))
     expect(hot.get(a, 1)).toBeUndefined()
@@ -64,7 +64,7 @@ describe('record cache', () => {
     expect(new Set([...names, toCacheKey('other', { key })]).size).toBe(4)
 
     for (const name of names) {
-      hot.keep(name, record(10, 100), 0)
+      hot.set(name, record(10, 100), 0)
     }
 
     hot.forget('net', key)
@@ -73,7 +73,7 @@ describe('record cache', () => {
 
   it('does not store a record that is larger than the whole cache', () => {
     const hot = new RecordCache(500, 10)
-    hot.keep('a', record(1_000, 100), 0)
+    hot.set('a', record(1_000, 100), 0)
     expect(hot.get('a', 1)).toBeUndefined()
   })
 })

@@ -8,7 +8,7 @@ import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../protocol/dht/records/la
 import {
   encodeList,
   encodeProvidedKey,
-  type ProvidedTerms,
+  type HeadFields,
   readProvidedHead,
   readProvidedKey,
   readProvidedList,
@@ -102,7 +102,7 @@ const SIGNED = fc
 const NONEMPTY = fc.uint8Array({ minLength: 1, maxLength: 40 })
 const IPNS = fc.record({ name: NONEMPTY, record: NONEMPTY })
 
-type Head = ProvidedTerms & { readonly publicKey: Uint8Array; readonly signature: Uint8Array }
+type Head = HeadFields & { readonly publicKey: Uint8Array; readonly signature: Uint8Array }
 const HEADS: fc.Arbitrary<Head> = fc.record({
   createdMs: time,
   ttlSeconds: u32,

@@ -96,7 +96,10 @@ describe('requests to several regions', () => {
       const answer = says[inquiry.site]
 
       for (const call of inquiry.takeCalls()) {
-        inquiry.answered(call, answer === undefined ? undefined : call.requests.map(() => answer))
+        inquiry.recordOutcome(
+          call,
+          answer === undefined ? undefined : call.requests.map(() => answer),
+        )
       }
     }
   }

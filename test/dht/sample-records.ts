@@ -66,7 +66,7 @@ export function valueRecord(
   return verified<StoredRecord>(record)
 }
 
-export interface SignedTerms {
+export interface SignedFields {
   readonly kind?: 'name' | 'announcement'
   readonly peer?: Uint8Array
   readonly sequence?: bigint | number
@@ -77,7 +77,7 @@ export interface SignedTerms {
 }
 
 /** Builds a signed record in the layout that protocol/dht/README.md documents. */
-export function signedOf(key: Key, terms: SignedTerms) {
+export function signedOf(key: Key, terms: SignedFields) {
   const {
     kind = 'name',
     peer = peerOf('somebody'),

@@ -47,7 +47,7 @@ class Trie {
     return [...this.leavesBelow(`${prefix}0`), ...this.leavesBelow(`${prefix}1`)]
   }
 
-  leafOf(at: Key): string {
+  findLeaf(at: Key): string {
     return ROOTS.flatMap((root) => this.leavesBelow(root)).find((leaf) =>
       leadingBits(at).startsWith(leaf),
     ) as string
@@ -96,7 +96,7 @@ function askAll(
     expect(calls.length).toBeGreaterThan(0)
 
     for (const call of calls) {
-      inquiry.answered(call, trie.answers(call))
+      inquiry.recordOutcome(call, trie.answers(call))
     }
   }
 }
@@ -110,7 +110,7 @@ const anySplits = fc.array(fc.nat({ max: 2 ** 8 - 1 }), { maxLength: 12 })
 /** Splits the leaves that contain these keys. */
 function grow(trie: Trie, splits: readonly number[]): void {
   for (const at of splits) {
-    trie.split(trie.leafOf(key(at)))
+    trie.split(trie.findLeaf(key(at)))
   }
 }
 
@@ -127,7 +127,7 @@ describe('shard query', () => {
           askAll(trie, leaves, keys.map(get))
           grow(trie, after)
           expect(askAll(trie, leaves, keys.map(get)).map(textOf)).toEqual(
-            keys.map((at) => trie.leafOf(at)),
+            keys.map((at) => trie.findLeaf(at)),
           )
         },
       ),
@@ -165,7 +165,7 @@ describe('shard query', () => {
 
       for (let calls = inquiry.takeCalls(); calls.length > 0; calls = inquiry.takeCalls()) {
         for (const call of calls) {
-          inquiry.answered(call, left-- > 0 ? undefined : trie.answers(call))
+          inquiry.recordOutcome(call, left-- > 0 ? undefined : trie.answers(call))
         }
       }
 
@@ -185,7 +185,7 @@ describe('shard query', () => {
       const leaves = ['00000', '00001']
 
       for (const call of calls) {
-        inquiry.answered(call, [{ kind: 'moved', prefix: '0000', version, leaves }])
+        inquiry.recordOutcome(call, [{ kind: 'moved', prefix: '0000', version, leaves }])
       }
     }
 

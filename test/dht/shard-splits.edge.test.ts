@@ -28,7 +28,7 @@ class EdgeCaller {
 
   async execute(request: ShardRequest): Promise<ShardAnswer> {
     for (let moves = 0; moves < 16; moves++) {
-      const leaf = this.leaves.leafOf(requestKey(request))
+      const leaf = this.leaves.findLeaf(requestKey(request))
       this.asked.add(leaf)
       const [answer] = await askShard(this.#network, leaf, request)
       if (answer === undefined) {

@@ -30,7 +30,7 @@ describe('a shard', () => {
 
   it('reports reads after it has been awake for a while', () => {
     const watch = new ShardMonitor(EVERY_MS, { records: 0, isSplit: false }, 0)
-    watch.answered([get], [nothing])
+    watch.recordAnswers([get], [nothing])
     const asItWas = { records: 0, isSplit: false }
     expect(watch.takeDue(asItWas, READS_REPORTED_AFTER_MS - 1)).toBe(false)
     expect(watch.takeDue(asItWas, READS_REPORTED_AFTER_MS)).toBe(true)
@@ -47,7 +47,7 @@ describe('a shard', () => {
     }
 
     const one = { peer: peerOf(1), head: 0, index: 0, path: new Uint8Array(), expiresAtMs: 1 }
-    watch.answered(
+    watch.recordAnswers(
       [get, get, get, providers, closest, put, put, provide, get],
       [
         { kind: 'record', bytes: new Uint8Array(), expiresAtMs: 1 },

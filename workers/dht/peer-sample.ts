@@ -10,7 +10,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { shuffled } from '../../protocol/core/base/random.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
-  BOOTSTRAP_PEERS_AGE_MS,
+  BOOTSTRAP_PEERS_CACHE_MS,
   BOOTSTRAP_PEERS_MAX,
   DHT_CLOSEST_MAX,
 } from '../../protocol/dht/limits.ts'
@@ -26,7 +26,7 @@ import { queryShards } from './shard-client.ts'
  * Maximum number of networks whose peer samples are cached. A sample holds up to twenty
  * announcements.
  */
-const BOOTSTRAP_PEERS_NETWORKS = 256
+const CACHED_NETWORKS_MAX = 256
 
 const Peer = s.object({ id: s.peerId, region: s.text(), record: s.base64url })
 type SampledPeer = s.TypeOf<typeof Peer>
@@ -40,7 +40,7 @@ interface CachedSample {
  * Cached samples by network, so that the load on the shards does not grow with the number of
  * clients.
  */
-const samples = new BoundedMap<string, CachedSample>(BOOTSTRAP_PEERS_NETWORKS)
+const samples = new BoundedMap<string, CachedSample>(CACHED_NETWORKS_MAX)
 
 export const peerSample: NonNullable<EdgeFeature['bootstrap']> = {
   query: { peers: s.described('Set to 1 to include a sample of announced peers', s.only('1')) },
@@ -63,7 +63,7 @@ async function samplePeers(c: EdgeContext): Promise<SampledPeer[]> {
   const nowMs = Date.now()
 
   let sample = samples.get(network)
-  if (sample === undefined || nowMs - sample.atMs > BOOTSTRAP_PEERS_AGE_MS) {
+  if (sample === undefined || nowMs - sample.atMs > BOOTSTRAP_PEERS_CACHE_MS) {
     // Let concurrent requests use the old sample while this one refreshes it.
     if (sample !== undefined) {
       samples.set(network, { ...sample, atMs: nowMs })

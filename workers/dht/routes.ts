@@ -140,7 +140,7 @@ export const dhtRoutes: Routes = {
     query: { network, limit: limit(DHT_CLOSEST_MAX) },
     responses: { 200: s.json('Peers, closest first', ClosestPeers) },
     errors: READ_ERRORS,
-    handler: withKey(closestPeers, 'target'),
+    handler: withKey(findClosestPeers, 'target'),
   },
   'POST /v1/dht/providers': {
     ...WRITE_ROUTE,
@@ -232,7 +232,7 @@ async function putRecord(c: EdgeContext, parsed: ParsedKey): Promise<Response> {
     return refuse(c, 413, 'too-large', ERRORS['too-large'].message)
   }
 
-  return store(c, { kind: 'put', key: parsed.key, record })
+  return storeAndRespond(c, { kind: 'put', key: parsed.key, record })
 }
 
 /** Returns undefined if the value is too large. */
@@ -264,7 +264,7 @@ async function getRecord(c: EdgeContext, { key }: ParsedKey): Promise<Response> 
   const { bytes, expiresAtMs } = answer
   const value = readValue(bytes)?.value
   if (value !== undefined) {
-    const cacheControl = immutableUntil(c, expiresAtMs)
+    const cacheControl = immutableCacheControl(c, expiresAtMs)
     return serveRecord(c, { body: value, type: s.OCTETS, version: key, cacheControl, expiresAtMs })
   }
 
@@ -300,7 +300,7 @@ function serveRecord(c: EdgeContext, record: ServedRecord): Response {
 }
 
 /** A value is stored under its own digest, so it never changes. */
-function immutableUntil(c: EdgeContext, expiresAtMs: number): string {
+function immutableCacheControl(c: EdgeContext, expiresAtMs: number): string {
   const secondsLeft = Math.max(0, Math.floor((expiresAtMs - Date.now()) / 1_000))
   return `${cacheScope(c)}, max-age=${secondsLeft}, immutable`
 }
@@ -311,7 +311,7 @@ function matchesEtag(tag: string, header: string | undefined): boolean {
   return tags.includes(tag) || tags.includes('*')
 }
 
-async function closestPeers(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
+async function findClosestPeers(c: EdgeContext, { key }: ParsedKey): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? DHT_CLOSEST_MAX)
   const answer = await queryShard(c, { kind: 'closest', target: key, limit })
   if (answer.kind !== 'closest') {
@@ -327,7 +327,7 @@ async function closestPeers(c: EdgeContext, { key }: ParsedKey): Promise<Respons
 }
 
 function provide(c: EdgeContext): Promise<Response> {
-  return store(c, { kind: 'provide', announcement: c.get('bytes') })
+  return storeAndRespond(c, { kind: 'provide', list: c.get('bytes') })
 }
 
 /** Stores a provider list, which must contain the key in the path. */
@@ -364,9 +364,9 @@ async function findProviders(c: EdgeContext, { key }: ParsedKey): Promise<Respon
 }
 
 /** Sends a write on behalf of the peer that the request's pass was issued to. */
-async function store(c: EdgeContext, query: WriteRequest): Promise<Response> {
+async function storeAndRespond(c: EdgeContext, request: WriteRequest): Promise<Response> {
   const { subject } = c.get('pass')
-  const answer = await handleWrite(c, query, subject)
+  const answer = await handleWrite(c, request, subject)
 
   // Only forged records are reported to the blacklist here. The shards report all other offences.
   if (answer.kind === 'refused' && answer.reason.startsWith('wrong-')) {

@@ -46,7 +46,7 @@ const trees = new ShardTreeCaches()
  * Maximum delay before a peer that announced itself through another isolate appears in the result
  * of `closest`.
  */
-const PEER_LISTS_SHARED_MS = 60_000
+const PEER_LIST_CACHE_MS = 60_000
 /** Each shard's last response to `closest`, keyed by the shard's object name. */
 const peerLists = new SharedLoads<ShardAnswer | undefined>('a shard of the DHT', 64)
 
@@ -127,7 +127,7 @@ async function runRound(
   })
 
   for (const { call, answers } of await Promise.all(calls)) {
-    query.answered(call, answers)
+    query.recordOutcome(call, answers)
   }
 }
 
@@ -152,7 +152,7 @@ async function callShard(
     }
 
     const answers = await execute(requests)
-    // The write may be a new announcement, which the shared list of peers would lack.
+    // The write may be a new announcement, which the cached list of peers would lack.
     if (requests.some(({ kind }) => kind === 'put')) {
       peerLists.delete(name)
     }
@@ -184,7 +184,7 @@ async function queryClosest(
     return { atMs: Date.now(), value: freshAnswers[0] }
   }
 
-  const shared = await peerLists.get(name, PEER_LISTS_SHARED_MS, load).catch((error: unknown) => {
+  const cached = await peerLists.get(name, PEER_LIST_CACHE_MS, load).catch((error: unknown) => {
     peerLists.delete(name) // The query retries a failed call, which must then reach the shard.
     throw error
   })
@@ -195,6 +195,6 @@ async function queryClosest(
     return freshAnswers
   }
 
-  const isComplete = shared?.kind === 'closest' && shared.records.length < DHT_CLOSEST_MAX
-  return isComplete ? [shared] : execute([request])
+  const isComplete = cached?.kind === 'closest' && cached.records.length < DHT_CLOSEST_MAX
+  return isComplete ? [cached] : execute([request])
 }

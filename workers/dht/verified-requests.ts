@@ -24,9 +24,9 @@ import { cacheValue, readCachedValue } from './value-cache.ts'
  */
 const RECENT_BYTES_MAX = 8 * MIB
 /** How long names and announcements stay in the isolate's cache. */
-const RECENT_SIGNED_MS = 5_000
+const RECENT_SIGNED_TTL_MS = 5_000
 /** Shared by all requests of this isolate. */
-const recentRecords = new RecordCache(RECENT_BYTES_MAX, RECENT_SIGNED_MS)
+const recentRecords = new RecordCache(RECENT_BYTES_MAX, RECENT_SIGNED_TTL_MS)
 
 const FAILED: DhtAnswer = refusal('internal', 1_000)
 
@@ -34,9 +34,9 @@ type GetRequest = Extract<DhtRequest, { kind: 'get' }>
 export type WriteRequest = Extract<DhtRequest, { kind: 'put' | 'provide' }>
 
 /** Looks up a record in the caches, and then in its shard. */
-export async function handleGet(c: EdgeContext, query: GetRequest): Promise<DhtAnswer> {
+export async function handleGet(c: EdgeContext, request: GetRequest): Promise<DhtAnswer> {
   const network = c.get('network')
-  const cacheKey = toCacheKey(network, query)
+  const cacheKey = toCacheKey(network, request)
   const nowMs = Date.now()
 
   const recent = recentRecords.get(cacheKey, nowMs)
@@ -47,20 +47,21 @@ export async function handleGet(c: EdgeContext, query: GetRequest): Promise<DhtA
   // Only a request that explicitly asks for a value can use the data centre's cache. For any other
   // request a signed record would take precedence, and signed records are never stored in that
   // cache.
-  const cached = query.of === 'value' ? await readCachedValue(network, query.key, nowMs) : undefined
+  const cached =
+    request.of === 'value' ? await readCachedValue(network, request.key, nowMs) : undefined
   if (cached !== undefined) {
-    recentRecords.keep(cacheKey, cached, Date.now())
+    recentRecords.set(cacheKey, cached, Date.now())
     return cached
   }
 
-  const answer = await queryShard(c, query)
+  const answer = await queryShard(c, request)
   if (answer.kind !== 'record') {
     return answer
   }
 
-  recentRecords.keep(cacheKey, answer, Date.now())
+  recentRecords.set(cacheKey, answer, Date.now())
 
-  const caching = cacheValue(network, query.key, answer, Date.now())
+  const caching = cacheValue(network, request.key, answer, Date.now())
   if (caching !== undefined) {
     c.executionCtx.waitUntil(caching)
   }
@@ -71,18 +72,18 @@ export async function handleGet(c: EdgeContext, query: GetRequest): Promise<DhtA
 /** Verifies a write from the authenticated peer `sender`, and stores it. */
 export async function handleWrite(
   c: EdgeContext,
-  query: WriteRequest,
+  request: WriteRequest,
   sender: Uint8Array,
 ): Promise<DhtAnswer> {
   const context = await admissionContext(c.env)
-  const request = await verifyWrite(context, query, sender, Date.now())
-  if (typeof request === 'string') {
-    return refusal(request)
+  const shardRequest = await verifyWrite(context, request, sender, Date.now())
+  if (typeof shardRequest === 'string') {
+    return refusal(shardRequest)
   }
 
-  const answer = await queryShard(c, await withSource(c, request))
-  if (query.kind === 'put') {
-    recentRecords.forget(c.get('network'), query.key)
+  const answer = await queryShard(c, await withSource(c, shardRequest))
+  if (request.kind === 'put') {
+    recentRecords.forget(c.get('network'), request.key)
   }
 
   return answer
@@ -92,29 +93,32 @@ export async function handleWrite(
  * Attaches the writer's hashed address and region, as observed by the edge. The address is used for
  * the quota, and the region overrides the region that the writer claims.
  */
-export async function withSource(c: EdgeContext, request: ShardRequest): Promise<ShardRequest> {
+export async function withSource(
+  c: EdgeContext,
+  shardRequest: ShardRequest,
+): Promise<ShardRequest> {
   const region = getRequestRegion(c.req.raw)
-  if (request.kind === 'provide' && region !== '') {
-    return { ...request, head: { ...request.head, region } }
+  if (shardRequest.kind === 'provide' && region !== '') {
+    return { ...shardRequest, head: { ...shardRequest.head, region } }
   }
 
-  if (request.kind !== 'put') {
-    return request
+  if (shardRequest.kind !== 'put') {
+    return shardRequest
   }
 
   // Only these two kinds count against the writer's address. The others count against its peer.
-  const { kind } = request.record
+  const { kind } = shardRequest.record
   if (kind !== 'announcement' && kind !== 'ipns') {
-    return request
+    return shardRequest
   }
 
   const addressHash = await hashAddress(c.req.raw, c.env, `${kind} in ${c.get('network')}`)
-  return { ...request, source: addressHash && encodeSource(addressHash, region) }
+  return { ...shardRequest, source: addressHash && encodeSource(addressHash, region) }
 }
 
 /** Sends one request to the shards, past all caches. */
-export async function queryShard(c: EdgeContext, request: ShardRequest): Promise<DhtAnswer> {
-  const [answer] = await queryShards(c, [request])
+export async function queryShard(c: EdgeContext, shardRequest: ShardRequest): Promise<DhtAnswer> {
+  const [answer] = await queryShards(c, [shardRequest])
   // Redirects are followed by `queryShards`, so `moved` never reaches a route.
   return answer === undefined || answer.kind === 'moved' ? FAILED : answer
 }

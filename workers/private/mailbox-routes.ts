@@ -81,11 +81,11 @@ export const mailboxRoutes: Routes = {
       ),
     },
     errors: { 400: ['malformed'] },
-    handler: putForUser,
+    handler: storeForwardedEnvelope,
   },
 }
 
-function mailboxAt(c: EdgeContext, id: string): MailboxStub {
+function getMailbox(c: EdgeContext, id: string): MailboxStub {
   const name = mailboxObjectName(c.get('network'), parsePeerId(id))
   return (c.env as Bindings).MAILBOXES.getByName(name)
 }
@@ -95,7 +95,7 @@ function mailboxAt(c: EdgeContext, id: string): MailboxStub {
  * itself by asking the edge whether its envelope has arrived. We therefore confirm the delivery by
  * adding an id to the directory, which everyone reads.
  */
-async function putForUser(c: EdgeContext): Promise<Response> {
+async function storeForwardedEnvelope(c: EdgeContext): Promise<Response> {
   const put = c.get('bytes')
   if (put.length !== PUT_BYTES) {
     return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
@@ -105,7 +105,7 @@ async function putForUser(c: EdgeContext): Promise<Response> {
 
   // The first argument, the audience, is needed only to check a proof of work. A body of this size
   // cannot contain such a proof, so we pass zeros.
-  const result = await mailboxAt(c, mailbox).put(
+  const result = await getMailbox(c, mailbox).put(
     new Uint8Array(SIZES.hash),
     joinPutBatch([put]),
     undefined,
@@ -134,13 +134,13 @@ async function putForUser(c: EdgeContext): Promise<Response> {
 /** Applies the owner's changes to its mailbox, and returns the next page of envelopes. */
 async function syncMailbox(c: EdgeContext): Promise<Response> {
   const request = c.get('body') as s.TypeOf<typeof SyncRequest>
-  const decoded = (text = '') => fromBase64url(text) ?? new Uint8Array()
-  const salt = decoded(request.salt)
-  const accessKey = decoded(request.accessKey)
-  const handled = request.handled.map(decoded)
+  const decodeBytes = (text = '') => fromBase64url(text) ?? new Uint8Array()
+  const salt = decodeBytes(request.salt)
+  const accessKey = decodeBytes(request.accessKey)
+  const handled = request.handled.map(decodeBytes)
 
   const { hash } = await getPassKeys(c.env)
-  const mailbox = mailboxAt(c, await privateMailboxId(hash, c.get('pass').subject, salt))
+  const mailbox = getMailbox(c, await privateMailboxId(hash, c.get('pass').subject, salt))
 
   if (request.accessKey !== undefined) {
     await mailbox.setAccess({ keys: [accessKey], strangers: false }, await getPayer(c))
@@ -150,7 +150,7 @@ async function syncMailbox(c: EdgeContext): Promise<Response> {
     await mailbox.deleteEnvelopes(handled)
   }
 
-  const cursor = request.cursor === undefined ? undefined : decoded(request.cursor)
+  const cursor = request.cursor === undefined ? undefined : decodeBytes(request.cursor)
   const page = await mailbox.page(cursor, MAILBOX_PAGE_ENVELOPES_MAX, await getPayer(c))
   if (page === undefined) {
     const problem = 'invalid cursor; pass the cursor of the previous response, or none'

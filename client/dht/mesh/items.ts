@@ -9,11 +9,7 @@ import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { verifyProvidedKey } from '../../../protocol/dht/crypto/provider-list.ts'
 import { type VerifyingSuite, verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'
-import type {
-  LookupResult,
-  PublicationKind,
-  VerifiedItem,
-} from '../../../protocol/dht/mesh/types.ts'
+import type { ItemKind, LookupResult, VerifiedItem } from '../../../protocol/dht/mesh/types.ts'
 import { encodeProvidedKey, readProvidedKey } from '../../../protocol/dht/records/provider-list.ts'
 import {
   type DhtAnswer,
@@ -29,7 +25,7 @@ import {
 /** Returns undefined if the bytes are invalid, or belong to another key. */
 export async function verifyItem(
   suite: VerifyingSuite,
-  itemKind: PublicationKind,
+  itemKind: ItemKind,
   key: Key,
   bytes: Uint8Array,
   nowMs: number,
@@ -53,12 +49,19 @@ export function recordToItem(record: Verified<StoredRecord>, nowMs: number): Ver
   const { bytes } = record
   if (record.kind === 'value') {
     const expiresAtMs = nowMs + record.ttlSeconds * 1_000
-    return { bytes, expiresAtMs, final: true, sequence: 0n, digest: NO_BYTES, peer: undefined }
+    return {
+      bytes,
+      expiresAtMs,
+      isImmutable: true,
+      sequence: 0n,
+      digest: NO_BYTES,
+      peer: undefined,
+    }
   }
 
   const expiresAtMs = record.kind === 'ipns' ? record.expiresAtMs : recordExpiryMs(record)
   const { sequence, digest } = record
-  return { bytes, expiresAtMs, final: false, sequence, digest, peer: undefined }
+  return { bytes, expiresAtMs, isImmutable: false, sequence, digest, peer: undefined }
 }
 
 /** Converts one key of a provider list, together with the signed head that vouches for it. */
@@ -69,7 +72,7 @@ export function providedKeyToItem(
   return {
     bytes: encodeProvidedKey(head.bytes, provided),
     expiresAtMs: recordExpiryMs(head),
-    final: false,
+    isImmutable: false,
     // For each key, the entry from a peer's newest provider list wins.
     sequence: BigInt(head.createdMs),
     digest: head.id,

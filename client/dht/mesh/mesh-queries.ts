@@ -4,14 +4,14 @@
 // An *item* is a record, or an entry which says that a peer provides some content.
 
 import { orAborted } from '../../../protocol/core/base/promises.ts'
-import { verifyProvided } from '../../../protocol/dht/crypto/provider-list.ts'
+import { verifyProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'
 import { MESH_LOOKUPS_MAX } from '../../../protocol/dht/mesh/limits.ts'
 import type {
+  ItemKind,
   LookupResult,
   LookupTarget,
   MeshInput,
-  PublicationKind,
   VerifiedItem,
 } from '../../../protocol/dht/mesh/types.ts'
 import { type DhtAnswer, recordExpiryMs, refusal } from '../../../protocol/dht/types.ts'
@@ -60,7 +60,7 @@ export class MeshQueries {
         return this.#put(request.key, request.record, signal)
 
       case 'provide':
-        return this.#provide(request.announcement, signal)
+        return this.#provide(request.list, signal)
     }
   }
 
@@ -134,9 +134,9 @@ export class MeshQueries {
    * Publishes a provider list. Each key is sent with the whole signed head, so long lists are
    * refused here and stored only at the edge.
    */
-  async #provide(announcement: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
+  async #provide(encodedList: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
     const dateMs = this.#host.edge.clock.dateMs()
-    const list = await verifyProvided(this.#host.suite, announcement, dateMs)
+    const list = await verifyProviderList(this.#host.suite, encodedList, dateMs)
     if (typeof list === 'string') {
       return refusal(list)
     }
@@ -169,7 +169,7 @@ export class MeshQueries {
    * item is stored once and never republished.
    */
   async #storeAndRepublish(
-    itemKind: PublicationKind,
+    itemKind: ItemKind,
     key: Uint8Array,
     item: VerifiedItem,
     signal: AbortSignal,

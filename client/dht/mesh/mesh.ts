@@ -92,7 +92,7 @@ export class Mesh implements DhtSource {
     this.#openHolder = openHolder
     this.#queries = new MeshQueries(host, (input) => this.#runner?.dispatch(input))
 
-    host.peers.onChange(perPeer((peer, isConnected) => this.peerChanged(peer, isConnected)))
+    host.peers.onChange(perPeer((peer, isConnected) => this.onPeerChange(peer, isConnected)))
     host.peers.onMessage((from, bytes) => this.onMessage(from.id, bytes))
     host.report.status(() => this.status)
     host.signal.addEventListener('abort', () => this.#close(), { once: true })
@@ -126,7 +126,7 @@ export class Mesh implements DhtSource {
       discovery?.begin(holder)
     }
 
-    // These peers connected before we had a node id to greet them with.
+    // These peers connected before we had a node id to put in a hello.
     for (const peer of this.#connectedPeers) {
       this.#sendHello(peer, { wantsAnswer: true })
     }
@@ -136,7 +136,7 @@ export class Mesh implements DhtSource {
    * Resolves to the proof of this client's node id, or to undefined if generating it takes too
    * long.
    */
-  async nodeClaim(): Promise<NodeClaim | undefined> {
+  async waitForNodeClaim(): Promise<NodeClaim | undefined> {
     // After a timeout we go on without the proof. Any other failure is reported by `openMesh`.
     await withDeadline(this.#starting, MESH_NODE_ID_WAIT_MS).catch(() => {})
     return this.#node?.claim
@@ -155,7 +155,7 @@ export class Mesh implements DhtSource {
 
   // ---- neighbours -------------------------------------------------------------------------------
 
-  peerChanged(peer: PeerId, isConnected: boolean): void {
+  onPeerChange(peer: PeerId, isConnected: boolean): void {
     if (isConnected) {
       this.#connectedPeers.add(peer)
       if (!this.#neighbourByPeer.has(peer)) {
@@ -190,7 +190,7 @@ export class Mesh implements DhtSource {
     this.#neighbourByPeer.delete(peer)
     this.#peerByNeighbour.delete(neighbour)
     this.#runner?.dispatch({ kind: 'unlinked', neighbour })
-    this.#discovery?.unlinked(peer)
+    this.#discovery?.onUnlinked(peer)
   }
 
   #sendHello(peer: PeerId, { wantsAnswer }: { readonly wantsAnswer: boolean }): void {
@@ -234,7 +234,7 @@ export class Mesh implements DhtSource {
       this.#sendHello(peer, { wantsAnswer: false })
     }
 
-    // A second greeting means that the peer restarted, or has a new node id.
+    // A second hello means that the peer restarted, or has a new node id.
     this.#removeNeighbour(peer)
 
     const neighbour = ++this.#lastNeighbour
@@ -242,7 +242,7 @@ export class Mesh implements DhtSource {
     this.#peerByNeighbour.set(neighbour, peer)
 
     this.#runner.dispatch({ kind: 'linked', neighbour, node, roundTripMs: undefined })
-    this.#discovery?.linked(peer, node)
+    this.#discovery?.onLinked(peer, node)
   }
 
   // ---- queries ----------------------------------------------------------------------------------
@@ -283,7 +283,7 @@ export class Mesh implements DhtSource {
         return this.#host.report.dropped(effect.reason)
 
       case 'wanted':
-        return this.#discovery?.wanted(effect.buckets)
+        return this.#discovery?.fillBuckets(effect.buckets)
 
       case 'spare': {
         const peer = this.#peerByNeighbour.get(effect.neighbour)

@@ -27,9 +27,9 @@ import { getLinks } from '../../core/internals.ts'
 import { type LocalNode, PRESENCE } from './node-id.ts'
 
 /** A new link is released if the peer has not sent its mesh hello within this time. */
-const DISCOVERY_GREETING_MS = 5_000
+const HELLO_TIMEOUT_MS = 5_000
 /** Timeout for joining a room, after which the join is treated as if the edge were unreachable. */
-const DISCOVERY_ENTER_MS = 15_000
+const JOIN_TIMEOUT_MS = 15_000
 
 export class PeerDiscovery implements HolderListener {
   readonly #host: FeatureHost
@@ -67,8 +67,8 @@ export class PeerDiscovery implements HolderListener {
     return this.#machine.neighbourhood
   }
 
-  /** Called when the mesh needs neighbours in these empty buckets of its routing table. */
-  wanted(buckets: readonly number[]): void {
+  /** Looks for neighbours that belong in these empty buckets of the mesh's routing table. */
+  fillBuckets(buckets: readonly number[]): void {
     this.#runner.dispatch({ kind: 'wanted', buckets })
   }
 
@@ -76,7 +76,7 @@ export class PeerDiscovery implements HolderListener {
    * Called when a peer becomes a neighbour. The mesh keeps the link open if that link has a direct
    * connection or is establishing one.
    */
-  linked(peer: PeerId, node: Uint8Array): void {
+  onLinked(peer: PeerId, node: Uint8Array): void {
     const link = getLinks(this.#host).find(this.#heldLinks.get(peer)?.endpoint ?? peer)
     if (link?.isConnecting === true) {
       this.#heldLinks.set(peer, { endpoint: link.endpoint, hasSentHello: true })
@@ -86,7 +86,7 @@ export class PeerDiscovery implements HolderListener {
     this.#runner.dispatch({ kind: 'linked', peer, node })
   }
 
-  unlinked(peer: PeerId): void {
+  onUnlinked(peer: PeerId): void {
     this.#runner.dispatch({ kind: 'unlinked', peer })
   }
 
@@ -109,9 +109,9 @@ export class PeerDiscovery implements HolderListener {
       this.#heldLinks.delete(id)
       this.#runner.dispatch({ kind: 'failed', peer: id })
     } else if (heldLink?.hasSentHello === false) {
-      // The link works, but the peer has yet to send its hello. When it does, `linked` replaces the
-      // entry.
-      setAlarm(nowMs() + DISCOVERY_GREETING_MS, () => {
+      // The link works, but the peer has yet to send its hello. When it does, `onLinked` replaces
+      // the entry.
+      setAlarm(nowMs() + HELLO_TIMEOUT_MS, () => {
         const isStillWaiting = this.#heldLinks.get(id) === heldLink
         if (isStillWaiting) {
           this.release(id)
@@ -169,7 +169,7 @@ export class PeerDiscovery implements HolderListener {
   #join(bits: Bits): void {
     const room: Meeting = meet(this.#host, neighbourhoodRoom(bits), {
       metadata: this.#encodePresence(false),
-      joinTimeoutMs: DISCOVERY_ENTER_MS,
+      joinTimeoutMs: JOIN_TIMEOUT_MS,
       accept: (member) => this.#accept(bits, room, member),
       joined: () => this.#runner.dispatch({ kind: 'entered', room: bits }),
       memberLeft: ({ id }) => {

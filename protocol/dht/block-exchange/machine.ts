@@ -66,7 +66,7 @@ export const EXCHANGE_WINDOW = 8
  * A block that has not arrived within this time is also requested from an idle peer. The delay
  * equals about thirty slow round trips.
  */
-export const EXCHANGE_STEAL_MS = 3_000
+export const EXCHANGE_OVERDUE_MS = 3_000
 /**
  * A stream is closed if the peer has outstanding requests and sends nothing for this long. This is
  * twice the time that a device needs to switch networks.
@@ -119,7 +119,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
       this.#assignRequests(nowMs)
     }
 
-    this.#wakeAtMs = this.#nextWake()
+    this.#wakeAtMs = this.#computeWakeAtMs()
     return this.#effects
   }
 
@@ -289,8 +289,8 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
 
       // A block that is already requested from one peer is requested a second time only from an
       // idle peer.
-      const [sinceMs = NEVER] = requestTimes
-      const isOverdue = requestTimes.length === 1 && nowMs >= sinceMs + EXCHANGE_STEAL_MS
+      const [requestedAtMs = NEVER] = requestTimes
+      const isOverdue = requestTimes.length === 1 && nowMs >= requestedAtMs + EXCHANGE_OVERDUE_MS
       if (isOverdue && isIdle(provider)) {
         overdue ??= block
       }
@@ -327,7 +327,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
     }
   }
 
-  #nextWake(): number {
+  #computeWakeAtMs(): number {
     if (this.#wanted.size === 0) {
       return NEVER
     }
@@ -343,7 +343,7 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
       atMs = Math.min(atMs, stalledAtMs(provider))
 
       if (hasIdleProvider && provider.requested.size > 0) {
-        atMs = Math.min(atMs, this.#secondRequestAtMs(provider))
+        atMs = Math.min(atMs, this.#overdueAtMs(provider))
       }
     }
 
@@ -354,13 +354,13 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
    * Returns the time at which this peer's oldest outstanding block may also be requested from an
    * idle peer.
    */
-  #secondRequestAtMs({ requested }: Provider): number {
-    for (const [block, sinceMs] of requested) {
+  #overdueAtMs({ requested }: Provider): number {
+    for (const [block, requestedAtMs] of requested) {
       const canIdlePeerHelp = [...this.#providers.values()].some(
         (other) => isIdle(other) && !other.missing.has(block),
       )
       if (canIdlePeerHelp && this.#wanted.has(block) && this.#requestTimes(block).length === 1) {
-        return sinceMs + EXCHANGE_STEAL_MS
+        return requestedAtMs + EXCHANGE_OVERDUE_MS
       }
     }
 

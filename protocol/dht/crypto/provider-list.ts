@@ -40,7 +40,7 @@ export interface ProviderListOptions {
  * if there are no keys or too many, if a key is repeated or has the wrong length, or if the TTL is
  * out of range.
  */
-export async function signProvided(
+export async function signProviderList(
   { key }: Identity,
   keys: readonly Uint8Array[],
   options: ProviderListOptions,
@@ -68,9 +68,9 @@ export async function signProvided(
   }
 
   const { root } = buildMerkleTree(sorted)
-  const covered = signedBytesOfList({ ...options, count: sorted.length, root }, key.publicKey)
-  const signature = await key.sign(SIGN_LIST, covered)
-  const head = encodeHead(covered, signature)
+  const signedBytes = signedBytesOfList({ ...options, count: sorted.length, root }, key.publicKey)
+  const signature = await key.sign(SIGN_LIST, signedBytes)
+  const head = encodeHead(signedBytes, signature)
 
   return encodeList(head, sorted)
 }
@@ -85,7 +85,7 @@ export interface VerifiedList {
  * Verifies a list that a peer sent to the edge. The signature is checked before the Merkle tree is
  * built, because checking it with WebCrypto is ten times cheaper than building the tree.
  */
-export async function verifyProvided(
+export async function verifyProviderList(
   suite: VerifyingSuite,
   bytes: Uint8Array,
   nowMs: number,
@@ -155,14 +155,24 @@ export async function verifyProvidedKey(
 /** Checks the head's lifetime and signature, and derives its signer's PeerId. */
 async function verifyParsedHead(
   { hash, signatures }: VerifyingSuite,
-  { publicKey, covered, signature, createdMs, ttlSeconds, region, count, root, bytes }: ParsedHead,
+  {
+    publicKey,
+    signedBytes,
+    signature,
+    createdMs,
+    ttlSeconds,
+    region,
+    count,
+    root,
+    bytes,
+  }: ParsedHead,
   nowMs: number,
 ): Promise<Verified<ProvidedTree> | DhtRefusal> {
   if (!isCurrent('provided', { createdMs, ttlSeconds }, nowMs)) {
     return 'expired'
   }
 
-  if (!(await signatures.verify(publicKey, SIGN_LIST, covered, signature))) {
+  if (!(await signatures.verify(publicKey, SIGN_LIST, signedBytes, signature))) {
     return 'wrong-signature'
   }
 

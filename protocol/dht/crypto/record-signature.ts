@@ -8,13 +8,13 @@ import { equalBytes } from '../../core/base/bytes.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import { type Hash, SIZES, type Signatures } from '../../core/crypto/suite.ts'
 import { derivePeerId, type Identity } from '../../core/identity/keys.ts'
-import { DHT_AHEAD_MS, DHT_TTL_SECONDS_MAX, DHT_TTL_SECONDS_MIN } from '../limits.ts'
+import { DHT_CLOCK_SKEW_MS, DHT_TTL_SECONDS_MAX, DHT_TTL_SECONDS_MIN } from '../limits.ts'
 import { tryDecodeAnnouncement } from '../records/announcement.ts'
 import { type ParsedValue, readRecord, recordBytesMax } from '../records/record.ts'
 import {
   encodeSigned,
   type ParsedSignedRecord,
-  type SignedTerms,
+  type SignedFields,
   signedBytesOfRecord,
 } from '../records/signed-record.ts'
 import type { DhtRefusal, SignedRecord, StoredRecord, Verified } from '../types.ts'
@@ -60,7 +60,7 @@ export function isCurrent(kind: TtlKind, { createdMs, ttlSeconds }: Times, nowMs
     return false
   }
 
-  return createdMs <= nowMs + DHT_AHEAD_MS && createdMs + ttlSeconds * 1_000 > nowMs
+  return createdMs <= nowMs + DHT_CLOCK_SKEW_MS && createdMs + ttlSeconds * 1_000 > nowMs
 }
 
 // ---- signing and verifying
@@ -70,7 +70,7 @@ export type VerifyingSuite = {
   readonly signatures: Pick<Signatures, 'verify'>
 }
 
-export type NewRecord = Omit<SignedTerms, 'salt'> & { readonly salt?: Uint8Array }
+export type NewRecord = Omit<SignedFields, 'salt'> & { readonly salt?: Uint8Array }
 
 /** Signs a name or an announcement. Throws a RangeError if the record could never be accepted. */
 export async function signRecord(
@@ -78,20 +78,20 @@ export async function signRecord(
   { key, id }: Identity,
   record: NewRecord,
 ): Promise<Verified<SignedRecord>> {
-  const terms = { ...record, salt: record.salt ?? NO_BYTES }
-  if (!isValidTtl(terms.kind, terms.ttlSeconds)) {
-    throw new RangeError(`the lifetime of the ${terms.kind} is out of range`)
+  const fields = { ...record, salt: record.salt ?? NO_BYTES }
+  if (!isValidTtl(fields.kind, fields.ttlSeconds)) {
+    throw new RangeError(`the lifetime of the ${fields.kind} is out of range`)
   }
 
-  if (terms.kind === 'announcement' && tryDecodeAnnouncement(terms.value) === undefined) {
+  if (fields.kind === 'announcement' && tryDecodeAnnouncement(fields.value) === undefined) {
     throw new RangeError('invalid announcement; make it with encodeAnnouncement()')
   }
 
-  const covered = signedBytesOfRecord(terms, key.publicKey)
-  const signature = await key.sign(SIGN_RECORD, covered)
-  const bytes = encodeSigned(covered, signature)
+  const signedBytes = signedBytesOfRecord(fields, key.publicKey)
+  const signature = await key.sign(SIGN_RECORD, signedBytes)
+  const bytes = encodeSigned(signedBytes, signature)
 
-  return (await toSignedRecord(hash, id, terms, bytes)) as Verified<SignedRecord>
+  return (await toSignedRecord(hash, id, fields, bytes)) as Verified<SignedRecord>
 }
 
 /** Fully verifies a record that is claimed to belong to `key`. */
@@ -173,7 +173,7 @@ async function verifySigned(
   const isSigned = await signatures.verify(
     parsed.publicKey,
     SIGN_RECORD,
-    parsed.covered,
+    parsed.signedBytes,
     parsed.signature,
   )
 
@@ -183,7 +183,7 @@ async function verifySigned(
 async function toSignedRecord(
   hash: Hash,
   peer: Uint8Array,
-  { kind, sequence, createdMs, ttlSeconds, salt }: SignedTerms,
+  { kind, sequence, createdMs, ttlSeconds, salt }: SignedFields,
   bytes: Uint8Array,
 ): Promise<SignedRecord> {
   const key = kind === 'name' ? await nameKey(hash, peer, salt) : peer

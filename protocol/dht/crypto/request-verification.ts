@@ -4,7 +4,7 @@
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { DhtRefusal, DhtRequest, ShardRequest } from '../types.ts'
-import { verifyProvided } from './provider-list.ts'
+import { verifyProviderList } from './provider-list.ts'
 import { type VerifyingSuite, verifyRecord } from './record-signature.ts'
 
 /**
@@ -33,7 +33,7 @@ export async function verifyWrite(
     }
 
     case 'provide': {
-      const verified = await verifyProvided(suite, request.announcement, nowMs)
+      const verified = await verifyProviderList(suite, request.list, nowMs)
       if (typeof verified === 'string') {
         return verified
       }

@@ -15,12 +15,12 @@ export const MESH_HOPS_MAX = 10
  */
 export const MESH_DETOURS = 1
 /** Timeout for one lookup path. It is long enough for eight intercontinental round trips. */
-export const MESH_PATH_MS = 3_000
+export const MESH_PATH_TIMEOUT_MS = 3_000
 /**
  * When a node forwards a record, it also stores a copy if fewer than this many of its neighbours
  * are nearer to the key than it is.
  */
-export const MESH_NEAR = 8
+export const MESH_STORING_NODES = 8
 /**
  * Maximum number of lookups that the host may run at once. Starting another throws a RangeError.
  */
@@ -67,12 +67,12 @@ export const MESH_STORE_PATHS = 4
  * Maximum number of copies credited to one path: one at its end and one per detour. The cap is
  * needed because malicious nodes can claim any number.
  */
-export const MESH_COPIES_OF_PATH = 5
+export const MESH_PATH_COPIES_MAX = 5
 /**
  * Maximum number of records that are republished at the same time, so that the node has capacity
  * left for other work.
  */
-export const MESH_PUBLISHING_MAX = 4
+export const MESH_REPUBLISHING_MAX = 4
 
 // ---- forwarding requests
 
@@ -80,12 +80,12 @@ export const MESH_PUBLISHING_MAX = 4
  * Each node subtracts this margin from the timeout that it passes on, to leave time for its own
  * answer to travel back.
  */
-export const MESH_HOP_MS = 250
+export const MESH_HOP_MARGIN_MS = 250
 /**
  * A request that has less than this time left is not forwarded, because no answer could come back
  * in time.
  */
-export const MESH_HOP_MS_MIN = 50
+export const MESH_TIME_LEFT_MIN_MS = 50
 /**
  * If a neighbour does not answer, a node waits for this time multiplied by the request's remaining
  * hops, and then tries a second neighbour. As a result, nodes near the end of the path retry first,
@@ -98,7 +98,7 @@ export const MESH_SILENCE_MS = 150
  */
 export const MESH_TRIES_MAX = 4
 /** Number of lookup ids that a node remembers, so that it forwards each lookup only once. */
-export const MESH_SEEN_MAX = 1_024
+export const MESH_LOOKUP_IDS_MAX = 1_024
 /**
  * Maximum number of records that a node verifies for its neighbours at the same time. A
  * verification takes about 2 ms. Beyond this, writes are refused as `busy` and records in answers

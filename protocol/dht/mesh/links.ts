@@ -14,7 +14,7 @@ import type { MeshEffect, Neighbour, NodeId } from './types.ts'
  * Ping timeout. A neighbour that does not answer in time is used only as a last resort until it
  * sends another message.
  */
-export const MESH_PONG_MS = 3_000
+export const MESH_PING_TIMEOUT_MS = 3_000
 /**
  * How often empty buckets are reported to the host. To fill a bucket, the host may have to join a
  * room temporarily.
@@ -58,10 +58,10 @@ export class MeshLinks {
 
   get wakeAtMs(): number {
     const [oldest] = this.#pings.values()
-    return Math.min((oldest?.sentAtMs ?? NEVER) + MESH_PONG_MS, this.#refreshAtMs)
+    return Math.min((oldest?.sentAtMs ?? NEVER) + MESH_PING_TIMEOUT_MS, this.#refreshAtMs)
   }
 
-  linked(candidate: Candidate, nowMs: number): void {
+  onLinked(candidate: Candidate, nowMs: number): void {
     if (this.neighbours.get(candidate.neighbour) !== undefined) {
       throw new RangeError(`${candidate.neighbour} is already linked`)
     }
@@ -70,7 +70,7 @@ export class MeshLinks {
     this.#scheduleRefresh(nowMs)
   }
 
-  unlinked(neighbour: Neighbour, nowMs: number): void {
+  onUnlinked(neighbour: Neighbour, nowMs: number): void {
     // The peer may have been waiting to replace a neighbour.
     const pings = [...this.#pings]
     for (const [, ping] of pings) {
@@ -100,7 +100,7 @@ export class MeshLinks {
   }
 
   /** Returns false if the pong answers no ping that we sent to this neighbour. */
-  pong(entry: RoutingEntry, token: number, nowMs: number): boolean {
+  acceptPong(entry: RoutingEntry, token: number, nowMs: number): boolean {
     const ping = this.#pings.get(token)
     if (ping?.entry.neighbour !== entry.neighbour) {
       return false
@@ -125,7 +125,7 @@ export class MeshLinks {
    * Called when a neighbour leaves a request unanswered. A ping then shows whether the neighbour
    * itself is offline or the failure lies further along the path.
    */
-  timedOut(entry: RoutingEntry, nowMs: number): void {
+  onRequestTimeout(entry: RoutingEntry, nowMs: number): void {
     this.neighbours.addFault(entry)
     if (!this.#isPinged(entry)) {
       this.#ping(entry, undefined, nowMs)
@@ -141,7 +141,9 @@ export class MeshLinks {
    * Marks neighbours that did not answer as silent, and replaces those for which a peer is waiting.
    */
   #expirePings(nowMs: number): void {
-    const overdue = [...this.#pings].filter(([, { sentAtMs }]) => sentAtMs + MESH_PONG_MS <= nowMs)
+    const overdue = [...this.#pings].filter(
+      ([, { sentAtMs }]) => sentAtMs + MESH_PING_TIMEOUT_MS <= nowMs,
+    )
     for (const [token] of overdue) {
       this.#pings.delete(token)
     }
@@ -152,7 +154,7 @@ export class MeshLinks {
         continue
       }
 
-      entry.silent = true
+      entry.isSilent = true
 
       if (candidate === undefined) {
         continue
@@ -178,17 +180,17 @@ export class MeshLinks {
   /** Adds the peer. If its bucket is full, the peer waits while the oldest member is pinged. */
   #addOrWait(candidate: Candidate, nowMs: number): void {
     const { neighbour, node, roundTripMs } = candidate
-    const added = this.neighbours.add(neighbour, node, roundTripMs, nowMs)
-    if (added.kind === 'added') {
+    const outcome = this.neighbours.add(neighbour, node, roundTripMs, nowMs)
+    if (outcome.kind === 'added') {
       return
     }
 
     // Only one new peer at a time can wait to replace a given neighbour.
-    const cannotReplace = added.oldest === undefined || this.#isPinged(added.oldest)
+    const cannotReplace = outcome.oldest === undefined || this.#isPinged(outcome.oldest)
     if (cannotReplace) {
       this.#emit({ kind: 'spare', neighbour })
     } else {
-      this.#ping(added.oldest, candidate, nowMs)
+      this.#ping(outcome.oldest, candidate, nowMs)
     }
   }
 

@@ -30,7 +30,7 @@ const MESH_PATHS_AFTER_NOTHING = 2
 /**
  * A lookup that stores a record starts no further paths once this many copies exist (Kademlia's k).
  */
-const MESH_COPIES = 20
+const MESH_COPIES_WANTED = 20
 /**
  * After storing a record, a lookup reads it back. If the record is not found, this number is
  * subtracted from the count of reported copies, so that the lookup stores the record along about
@@ -43,7 +43,7 @@ const MESH_COPIES_DISCOUNTED = 10
  */
 const MESH_QUORUM = 3
 /** Timeout for a whole lookup. */
-export const MESH_LOOKUP_MS = 10_000
+export const MESH_LOOKUP_TIMEOUT_MS = 10_000
 
 export interface LookupPlan {
   /**
@@ -68,13 +68,13 @@ export interface LookupPlan {
 export class Lookup {
   readonly plan: LookupPlan
   readonly deadlineMs: number
-  /** Neighbours that have already been the first hop of a path. Each is used only once. */
+  /** Neighbours that have already been the first hop of a path. The router adds to them. */
   readonly firstHops = new Set<Neighbour>()
   /** True once every neighbour has been used as a first hop. */
   #hasUsedAllNeighbours = false
   /** The paths that await an answer, including the read-back. */
   readonly openPaths = new Set<OwnPath>()
-  /** Number of results that are being verified. */
+  /** Number of results that are being verified. lookups.ts updates this and `copies`. */
   verifyingCount = 0
   /** Number of copies that have been reported as stored. */
   copies = 0
@@ -103,7 +103,7 @@ export class Lookup {
 
   constructor(plan: LookupPlan, nowMs: number, hedgeAfterMs: number) {
     this.plan = plan
-    this.deadlineMs = nowMs + MESH_LOOKUP_MS
+    this.deadlineMs = nowMs + MESH_LOOKUP_TIMEOUT_MS
     this.#parallelPathsMax = plan.parallelPaths
     this.#hedgeAtMs = nowMs + hedgeAfterMs
   }
@@ -146,7 +146,7 @@ export class Lookup {
   /** The record was not found, so we discount the reported copies, which starts more paths. */
   failReadBack(): void {
     this.#readBack = 'pending'
-    this.copies = Math.min(this.copies, MESH_COPIES) - MESH_COPIES_DISCOUNTED
+    this.copies = Math.min(this.copies, MESH_COPIES_WANTED) - MESH_COPIES_DISCOUNTED
   }
 
   get #canStartPath(): boolean {
@@ -204,11 +204,11 @@ export class Lookup {
     }
 
     if (isPut(this.plan.kind)) {
-      return this.copies >= MESH_COPIES
+      return this.copies >= MESH_COPIES_WANTED
     }
 
     // An immutable value cannot have a newer version, so one result is enough.
-    return this.#best?.final === true || this.#resultCount >= MESH_QUORUM
+    return this.#best?.isImmutable === true || this.#resultCount >= MESH_QUORUM
   }
 
   /** Returns true if this exact item has already been verified and added to the result. */
@@ -242,12 +242,12 @@ export class Lookup {
    */
   addItem(item: VerifiedItem): boolean {
     if (this.plan.kind === 'getProviders') {
-      const name = toBase64url(item.peer ?? item.digest)
-      if (this.#providers.has(name)) {
+      const providerId = toBase64url(item.peer ?? item.digest)
+      if (this.#providers.has(providerId)) {
         return false
       }
 
-      this.#providers.set(name, item)
+      this.#providers.set(providerId, item)
       return true
     }
 

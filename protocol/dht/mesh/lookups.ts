@@ -12,19 +12,19 @@ import { randomU32 } from '../../core/base/machine-interface.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import type { Key } from '../types.ts'
 import {
-  MESH_COPIES_OF_PATH,
   MESH_DETOURS,
   MESH_DETOURS_THOROUGH,
   MESH_HOPS_MAX,
   MESH_LOOKUPS_MAX,
-  MESH_NEAR,
   MESH_NODES_MAX,
-  MESH_PATH_MS,
+  MESH_PATH_COPIES_MAX,
+  MESH_PATH_TIMEOUT_MS,
   MESH_PATHS,
   MESH_PATHS_MAX,
-  MESH_PUBLISHING_MAX,
+  MESH_REPUBLISHING_MAX,
   MESH_STORE_DETOURS,
   MESH_STORE_PATHS,
+  MESH_STORING_NODES,
 } from './limits.ts'
 import { Lookup, type LookupPlan } from './lookup.ts'
 import type { RequestKind } from './messages.ts'
@@ -35,7 +35,7 @@ import { incrementHops, toItemKind } from './request-kinds.ts'
 import type { OwnPath, PathAnswer } from './request-table.ts'
 import type { RequestRouter } from './router.ts'
 import type { RoutingEntry } from './routing-table.ts'
-import { type MeshConfig, NODE_BYTES, type PublicationKind, type VerifiedItem } from './types.ts'
+import { type ItemKind, type MeshConfig, NODE_BYTES, type VerifiedItem } from './types.ts'
 
 /**
  * The result of one path. It may contain several items to verify, but counts only once towards the
@@ -49,11 +49,11 @@ interface PathResult {
 type PathRequest = Pick<LookupPlan, 'kind' | 'wireId' | 'bytes' | 'detours'>
 
 /** Exactly one of the methods is called, unless the lookup ends first. */
-interface PathListener extends Pick<OwnPath, 'answered'> {
+interface PathListener extends Pick<OwnPath, 'onAnswer'> {
   /** The request was sent, but no answer came back. */
-  unanswered(): void
+  onUnanswered(): void
   /** The request was never sent, for example because no unused neighbour was left. */
-  unsent(): void
+  onUnsent(): void
 }
 
 /** Returns the records or provider entries in an answer. */
@@ -134,7 +134,7 @@ export class Lookups {
   }
 
   /** Stores an item at the nodes nearest to its key, including this node if it is one of them. */
-  put(hostId: number | undefined, itemKind: PublicationKind, key: Key, item: VerifiedItem): void {
+  put(hostId: number | undefined, itemKind: ItemKind, key: Key, item: VerifiedItem): void {
     const lookup = this.#begin({
       hostId,
       kind: STORE_REQUESTS[itemKind],
@@ -146,13 +146,13 @@ export class Lookups {
     })
 
     const { store, links, dateMs } = this.#state
-    const isNear = links.neighbours.nearerThanUs(key) < MESH_NEAR
+    const isNear = links.neighbours.countNearerThanUs(key) < MESH_STORING_NODES
     if (isNear && store.put(itemKind, key, item, dateMs)) {
       lookup.copies++
     }
   }
 
-  publish(itemKind: PublicationKind, key: Key, item: VerifiedItem): void {
+  publish(itemKind: ItemKind, key: Key, item: VerifiedItem): void {
     this.#republisher.add({ itemKind, key: key.slice(), item }, this.#state.nowMs)
   }
 
@@ -167,7 +167,7 @@ export class Lookups {
   /** Republishes the records that are due. Those beyond the limit are postponed. */
   onWake(): void {
     const { nowMs, dateMs, random } = this.#state
-    while (this.#republishingCount < MESH_PUBLISHING_MAX) {
+    while (this.#republishingCount < MESH_REPUBLISHING_MAX) {
       const due = this.#republisher.takeDue(nowMs, dateMs, random())
       if (due === undefined) {
         return
@@ -243,12 +243,12 @@ export class Lookups {
     const beganAtMs = this.#state.nowMs
     lookup.onPathStarted()
     this.#sendRequest(lookup, lookup.plan, {
-      answered: (answer, from) => {
-        this.#pathTimeout.measured(this.#state.nowMs - beganAtMs)
+      onAnswer: (answer, from) => {
+        this.#pathTimeout.recordDuration(this.#state.nowMs - beganAtMs)
         this.#onPathAnswer(lookup, from, answer)
       },
-      unanswered: () => lookup.onPathEnded(0),
-      unsent: () => lookup.onPathUnavailable(),
+      onUnanswered: () => lookup.onPathEnded(0),
+      onUnsent: () => lookup.onPathUnavailable(),
     })
   }
 
@@ -267,7 +267,7 @@ export class Lookups {
 
     lookup.startReadBack()
     this.#sendRequest(lookup, search, {
-      answered: (answer) => {
+      onAnswer: (answer) => {
         const wasFound = itemsIn(answer).some((item) => equalBytes(item, lookup.plan.bytes))
         if (wasFound) {
           lookup.finishReadBack()
@@ -275,8 +275,8 @@ export class Lookups {
           lookup.failReadBack()
         }
       },
-      unanswered: () => lookup.failReadBack(),
-      unsent: () => lookup.finishReadBack(),
+      onUnanswered: () => lookup.failReadBack(),
+      onUnsent: () => lookup.finishReadBack(),
     })
   }
 
@@ -292,26 +292,26 @@ export class Lookups {
     const firstHopsBefore = firstHops.size
     const path: OwnPath = {
       firstHops,
-      answered: (answer, from) => {
+      onAnswer: (answer, from) => {
         openPaths.delete(path)
-        listener.answered(answer, from)
+        listener.onAnswer(answer, from)
       },
-      ended: () => {
+      onUnanswered: () => {
         openPaths.delete(path)
 
         // The router adds each neighbour that it sends to.
         const wasSent = firstHops.size > firstHopsBefore
         if (wasSent) {
-          listener.unanswered()
+          listener.onUnanswered()
         } else {
-          listener.unsent()
+          listener.onUnsent()
         }
       },
     }
 
     openPaths.add(path)
 
-    const withinMs = Math.min(MESH_PATH_MS, lookup.deadlineMs - this.#state.nowMs)
+    const withinMs = Math.min(MESH_PATH_TIMEOUT_MS, lookup.deadlineMs - this.#state.nowMs)
     this.#router.begin(
       {
         kind,
@@ -334,7 +334,7 @@ export class Lookups {
   #newLookupId(): bigint {
     const { random } = this.#state
     const wireId = (BigInt(randomU32(random)) << 32n) | BigInt(randomU32(random))
-    this.#router.markAsOurs(wireId)
+    this.#router.registerOwnLookup(wireId)
 
     return wireId
   }
@@ -347,7 +347,7 @@ export class Lookups {
     lookup.onPathEnded(hops)
 
     if (answer.kind === 'stored') {
-      lookup.copies += Math.min(answer.copies, MESH_COPIES_OF_PATH)
+      lookup.copies += Math.min(answer.copies, MESH_PATH_COPIES_MAX)
     }
 
     // A search for nodes wants this answer. For any other search, it means that nothing was found.
@@ -424,6 +424,6 @@ export class Lookups {
 
   /** How long a path may take before another is started beside it. */
   get #hedgeAfterMs(): number {
-    return this.#pathTimeout.ms(this.#state.links.neighbours.medianRoundTripMs)
+    return this.#pathTimeout.estimateMs(this.#state.links.neighbours.medianRoundTripMs)
   }
 }

@@ -36,7 +36,7 @@ export class MeshNode implements MeshMachine {
   readonly #state: NodeState
   readonly #router: RequestRouter
   readonly #lookups: Lookups
-  readonly #dateOf: ToWallClock | undefined
+  readonly #toWallClock: ToWallClock | undefined
 
   constructor(config: MeshConfig) {
     const { self, random } = config
@@ -44,7 +44,7 @@ export class MeshNode implements MeshMachine {
       throw new RangeError(`self has ${self.length} bytes, not ${NODE_BYTES}`)
     }
 
-    this.#dateOf = config.dateOf
+    this.#toWallClock = config.dateOf
     this.#state = new NodeState(self, random)
     this.#router = new RequestRouter(this.#state)
     this.#lookups = new Lookups(this.#state, this.#router, config)
@@ -66,7 +66,7 @@ export class MeshNode implements MeshMachine {
 
   receive(input: MeshInput, nowMs: number): readonly MeshEffect[] {
     this.#state.nowMs = nowMs
-    this.#state.dateMs = this.#dateOf?.(nowMs) ?? nowMs
+    this.#state.dateMs = this.#toWallClock?.(nowMs) ?? nowMs
     this.#state.effects = []
 
     this.#applyInput(input)
@@ -79,11 +79,11 @@ export class MeshNode implements MeshMachine {
     const { links, nowMs } = this.#state
     switch (input.kind) {
       case 'linked':
-        return links.linked(input, nowMs)
+        return links.onLinked(input, nowMs)
 
       case 'unlinked':
-        links.unlinked(input.neighbour, nowMs)
-        return this.#router.unlinked(input.neighbour)
+        links.onUnlinked(input.neighbour, nowMs)
+        return this.#router.onUnlinked(input.neighbour)
 
       case 'message':
         return this.#onMessage(input.neighbour, input.bytes)
@@ -106,7 +106,7 @@ export class MeshNode implements MeshMachine {
         return this.#lookups.publish(input.itemKind, input.key, input.item)
 
       case 'verified':
-        return this.#state.verified(input.task, input.item)
+        return this.#state.finishVerification(input.task, input.item)
 
       case 'wake':
         links.onWake(nowMs)
@@ -141,7 +141,7 @@ export class MeshNode implements MeshMachine {
         return this.#state.send(entry, { kind: 'pong', token: message.token })
 
       case 'pong':
-        if (!links.pong(entry, message.token, nowMs)) {
+        if (!links.acceptPong(entry, message.token, nowMs)) {
           this.#state.drop('stale', neighbour)
         }
         return

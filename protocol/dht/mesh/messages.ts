@@ -7,7 +7,12 @@ import * as t from '../../core/base/codec.ts'
 import { KIB } from '../../core/base/units.ts'
 import { bigU64 } from '../records/layout.ts'
 import type { Key } from '../types.ts'
-import { MESH_HOPS_MAX, MESH_NODES_MAX, MESH_PATH_MS, MESH_PROVIDERS_MAX } from './limits.ts'
+import {
+  MESH_HOPS_MAX,
+  MESH_NODES_MAX,
+  MESH_PATH_TIMEOUT_MS,
+  MESH_PROVIDERS_MAX,
+} from './limits.ts'
 import { NODE_BYTES } from './types.ts'
 
 /** Maximum number of detours that a request may specify. */
@@ -98,7 +103,7 @@ const request = {
   lookup: bigU64,
   hops,
   detours: t.atMost(t.u8, MESH_DETOURS_MAX),
-  withinMs: t.atMost(t.u16, MESH_PATH_MS),
+  withinMs: t.atMost(t.u16, MESH_PATH_TIMEOUT_MS),
   key: t.bytes(NODE_BYTES),
 }
 const search = { ...request, bytes: t.bytes(0) }

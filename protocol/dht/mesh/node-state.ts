@@ -1,7 +1,7 @@
 // The state that the parts of a mesh node (machine.ts, router.ts and lookups.ts) share: its id, its
 // links, the records that it stores, and the effects of the current input. The *host* is the code
 // that runs the machine. It verifies records asynchronously, and this class routes each result back
-// to the part that asked.
+// to the part that asked. machine.ts sets `nowMs`, `dateMs` and `effects` before each input.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Key } from '../types.ts'
@@ -9,14 +9,7 @@ import { MeshLinks } from './links.ts'
 import { encodeMesh, type MeshMessage } from './messages.ts'
 import { RecordStore } from './record-store.ts'
 import type { RoutingEntry } from './routing-table.ts'
-import type {
-  MeshDrop,
-  MeshEffect,
-  Neighbour,
-  NodeId,
-  PublicationKind,
-  VerifiedItem,
-} from './types.ts'
+import type { ItemKind, MeshDrop, MeshEffect, Neighbour, NodeId, VerifiedItem } from './types.ts'
 
 type OnVerified = (item: VerifiedItem | undefined) => void
 
@@ -68,13 +61,13 @@ export class NodeState {
   }
 
   /** Asks the host to verify an item. Its `verified` input calls `onVerified` later. */
-  verify(itemKind: PublicationKind, key: Key, bytes: Uint8Array, onVerified: OnVerified): void {
+  verify(itemKind: ItemKind, key: Key, bytes: Uint8Array, onVerified: OnVerified): void {
     const task = this.#nextTask++
     this.#tasks.set(task, onVerified)
     this.emit({ kind: 'verify', task, itemKind, key, bytes })
   }
 
-  verified(task: number, item: VerifiedItem | undefined): void {
+  finishVerification(task: number, item: VerifiedItem | undefined): void {
     const onVerified = this.#tasks.get(task)
     if (onVerified === undefined) {
       throw new RangeError(`no task ${task} is in progress`)

@@ -13,24 +13,24 @@ const UNKNOWN_ROUND_TRIP_MS = 200
 
 export class PathTimeout {
   #meanMs: number | undefined
-  #spreadMs = 0
+  #deviationMs = 0
 
-  measured(ms: number): void {
+  recordDuration(ms: number): void {
     if (this.#meanMs === undefined) {
       this.#meanMs = ms
-      this.#spreadMs = ms / 2
+      this.#deviationMs = ms / 2
       return
     }
 
-    this.#spreadMs += (Math.abs(ms - this.#meanMs) - this.#spreadMs) / 4
+    this.#deviationMs += (Math.abs(ms - this.#meanMs) - this.#deviationMs) / 4
     this.#meanMs += (ms - this.#meanMs) / 8
   }
 
-  ms(roundTripMs: number | undefined): number {
+  estimateMs(roundTripMs: number | undefined): number {
     const ms =
       this.#meanMs === undefined
         ? (roundTripMs ?? UNKNOWN_ROUND_TRIP_MS) * MESH_HEDGE_ROUND_TRIPS
-        : this.#meanMs + 4 * this.#spreadMs
+        : this.#meanMs + 4 * this.#deviationMs
 
     return Math.min(MESH_HEDGE_MS_MAX, Math.max(MESH_HEDGE_MS_MIN, ms))
   }

@@ -11,7 +11,7 @@ import { ProviderSelection } from '../provider-selection.ts'
 import { compareVersions } from '../records/precedence.ts'
 import type { Key } from '../types.ts'
 import { MESH_PROVIDERS_MAX } from './limits.ts'
-import type { NodeId, PublicationKind, VerifiedItem } from './types.ts'
+import type { ItemKind, NodeId, VerifiedItem } from './types.ts'
 
 /**
  * How much a node stores for others, sized for a browser tab. Beyond either limit, the keys
@@ -29,6 +29,7 @@ interface KeySlot {
   readonly items: Map<string, VerifiedItem>
 }
 
+/** No provider has an empty id, so the record cannot collide with one. */
 const RECORD_ID = ''
 
 export class RecordStore {
@@ -48,21 +49,21 @@ export class RecordStore {
    * Stores a copy of the item. Returns false if the item has expired or is too large, if a newer
    * version is stored, or if the store is full of keys that are closer to this node.
    */
-  put(itemKind: PublicationKind, key: Key, item: VerifiedItem, nowMs: number): boolean {
+  put(itemKind: ItemKind, key: Key, item: VerifiedItem, nowMs: number): boolean {
     if (item.expiresAtMs <= nowMs || item.bytes.length > MESH_HELD_BYTES_MAX) {
       return false
     }
 
-    const name = toBase64url(key)
-    const slot: KeySlot = this.#slots.get(name) ?? { key: key.slice(), items: new Map() }
-    const id = itemKind === 'record' ? RECORD_ID : toBase64url(item.peer ?? item.digest)
+    const slotId = toBase64url(key)
+    const slot: KeySlot = this.#slots.get(slotId) ?? { key: key.slice(), items: new Map() }
+    const itemId = itemKind === 'record' ? RECORD_ID : toBase64url(item.peer ?? item.digest)
 
-    const known = slot.items.get(id)
-    if (known !== undefined && known.expiresAtMs > nowMs && outranks(known, item, id)) {
+    const known = slot.items.get(itemId)
+    if (known !== undefined && known.expiresAtMs > nowMs && outranks(known, item, itemId)) {
       return false
     }
 
-    const isNewProvider = known === undefined && id !== RECORD_ID
+    const isNewProvider = known === undefined && itemId !== RECORD_ID
     if (isNewProvider) {
       this.#makeRoomForProvider(slot, nowMs)
     }
@@ -72,15 +73,15 @@ export class RecordStore {
     }
 
     this.bytes += item.bytes.length - (known?.bytes.length ?? 0)
-    slot.items.set(id, { ...item, bytes: item.bytes.slice() })
-    this.#slots.set(name, slot)
+    slot.items.set(itemId, { ...item, bytes: item.bytes.slice() })
+    this.#slots.set(slotId, slot)
 
     if (this.#isFull) {
       this.#evict(nowMs)
     }
 
     // The eviction may have removed the very key that was just added.
-    return this.#slots.has(name)
+    return this.#slots.has(slotId)
   }
 
   record(key: Key, nowMs: number): VerifiedItem | undefined {
@@ -91,14 +92,14 @@ export class RecordStore {
   providers(key: Key, nowMs: number): VerifiedItem[] {
     const items = [...(this.#slots.get(toBase64url(key))?.items ?? [])]
     return items
-      .filter(([id, item]) => id !== RECORD_ID && item.expiresAtMs > nowMs)
+      .filter(([itemId, item]) => itemId !== RECORD_ID && item.expiresAtMs > nowMs)
       .map(([, item]) => item)
   }
 
   #makeRoomForProvider(slot: KeySlot, nowMs: number): void {
-    const providers = new Map([...slot.items].filter(([id]) => id !== RECORD_ID))
+    const providers = new Map([...slot.items].filter(([itemId]) => itemId !== RECORD_ID))
     if (providers.size >= MESH_PROVIDERS_MAX) {
-      this.#remove(slot, this.#selection.toEvict(providers, nowMs))
+      this.#remove(slot, this.#selection.chooseEviction(providers, nowMs))
     }
   }
 
@@ -109,9 +110,9 @@ export class RecordStore {
   /** Deletes all expired items, and then the farthest keys until the store is within its limits. */
   #evict(nowMs: number): void {
     for (const slot of this.#slots.values()) {
-      for (const [id, { expiresAtMs }] of slot.items) {
+      for (const [itemId, { expiresAtMs }] of slot.items) {
         if (expiresAtMs <= nowMs) {
-          this.#remove(slot, id)
+          this.#remove(slot, itemId)
         }
       }
     }
@@ -120,16 +121,16 @@ export class RecordStore {
       const farthest = [...this.#slots.values()].reduce((a, b) =>
         compareDistance(a.key, b.key, this.#self) < 0 ? b : a,
       )
-      for (const id of farthest.items.keys()) {
-        this.#remove(farthest, id)
+      for (const itemId of farthest.items.keys()) {
+        this.#remove(farthest, itemId)
       }
     }
   }
 
-  #remove({ key, items }: KeySlot, id: string): void {
+  #remove({ key, items }: KeySlot, itemId: string): void {
     this.records--
-    this.bytes -= items.get(id)?.bytes.length ?? 0
-    items.delete(id)
+    this.bytes -= items.get(itemId)?.bytes.length ?? 0
+    items.delete(itemId)
 
     if (items.size === 0) {
       this.#slots.delete(toBase64url(key))
@@ -138,6 +139,8 @@ export class RecordStore {
 }
 
 /** Records are compared by version. Of one provider's entries, the longer-lived one wins. */
-function outranks(item: VerifiedItem, other: VerifiedItem, id: string): boolean {
-  return id === RECORD_ID ? compareVersions(item, other) > 0 : item.expiresAtMs > other.expiresAtMs
+function outranks(item: VerifiedItem, other: VerifiedItem, itemId: string): boolean {
+  return itemId === RECORD_ID
+    ? compareVersions(item, other) > 0
+    : item.expiresAtMs > other.expiresAtMs
 }

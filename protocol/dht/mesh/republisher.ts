@@ -7,7 +7,7 @@
 import { toBase64url } from '../../core/base/encoding.ts'
 import { NEVER } from '../../core/base/units.ts'
 import type { Key } from '../types.ts'
-import type { PublicationKind, VerifiedItem } from './types.ts'
+import type { ItemKind, VerifiedItem } from './types.ts'
 
 /**
  * Interval at which our own records are republished, with 25% jitter. After this interval, 15 of
@@ -16,16 +16,16 @@ import type { PublicationKind, VerifiedItem } from './types.ts'
  */
 export const MESH_REPUBLISH_MS = 600_000
 /** Maximum number of records that a node republishes. Adding another throws a RangeError. */
-const MESH_PUBLISHED_MAX = 256
+const PUBLICATIONS_MAX = 256
 
 interface MeshPublication {
-  readonly itemKind: PublicationKind
+  readonly itemKind: ItemKind
   readonly key: Key
   readonly item: VerifiedItem
 }
 
 /** How long a record that is due waits while too many others are being republished. */
-const POSTPONED_MS = 1_000
+const POSTPONEMENT_MS = 1_000
 
 export class MeshRepublisher {
   readonly #publications = new Map<string, MeshPublication & { dueAtMs: number }>()
@@ -43,18 +43,18 @@ export class MeshRepublisher {
   add(publication: MeshPublication, nowMs: number): void {
     // A key can have both a record and a provider entry, for example when a peer publishes a value
     // and also provides it.
-    const name = publication.itemKind + toBase64url(publication.key)
-    if (!this.#publications.has(name) && this.#publications.size >= MESH_PUBLISHED_MAX) {
-      throw new RangeError(`more than ${MESH_PUBLISHED_MAX} records are published`)
+    const publicationId = publication.itemKind + toBase64url(publication.key)
+    if (!this.#publications.has(publicationId) && this.#publications.size >= PUBLICATIONS_MAX) {
+      throw new RangeError(`more than ${PUBLICATIONS_MAX} records are published`)
     }
 
-    this.#publications.set(name, { ...publication, dueAtMs: nowMs })
+    this.#publications.set(publicationId, { ...publication, dueAtMs: nowMs })
   }
 
   /** Delays the records that are due, because too many are already being republished. */
   postpone(nowMs: number): void {
     for (const publication of this.#publications.values()) {
-      publication.dueAtMs = Math.max(publication.dueAtMs, nowMs + POSTPONED_MS)
+      publication.dueAtMs = Math.max(publication.dueAtMs, nowMs + POSTPONEMENT_MS)
     }
   }
 
@@ -64,9 +64,9 @@ export class MeshRepublisher {
    * wall-clock time, by which expired records are discarded.
    */
   takeDue(nowMs: number, dateMs: number, jitter: number): MeshPublication | undefined {
-    for (const [name, publication] of this.#publications) {
+    for (const [publicationId, publication] of this.#publications) {
       if (publication.item.expiresAtMs <= dateMs) {
-        this.#publications.delete(name)
+        this.#publications.delete(publicationId)
       } else if (publication.dueAtMs <= nowMs) {
         publication.dueAtMs = nowMs + MESH_REPUBLISH_MS * (0.75 + jitter / 2)
         return publication

@@ -2,7 +2,7 @@
 
 import { MESH_HOPS_MAX } from './limits.ts'
 import type { MeshAnswer, RequestKind } from './messages.ts'
-import type { PublicationKind } from './types.ts'
+import type { ItemKind } from './types.ts'
 
 /** The answers that a neighbour may give to each kind of request. */
 export const EXPECTED_ANSWERS: Readonly<Record<RequestKind, readonly MeshAnswer['kind'][]>> = {
@@ -17,7 +17,7 @@ export function isPut(kind: RequestKind): boolean {
   return kind === 'store' || kind === 'addProvider'
 }
 
-export function toItemKind(kind: RequestKind): PublicationKind {
+export function toItemKind(kind: RequestKind): ItemKind {
   return kind === 'store' || kind === 'findValue' ? 'record' : 'provided'
 }
 

@@ -28,11 +28,11 @@ export type PathAnswer = Exclude<MeshAnswer, { kind: 'refused' }>
 export interface OwnPath {
   /** Neighbours that have already been the first hop of a path in this lookup. */
   readonly firstHops: Set<Neighbour>
-  answered(answer: PathAnswer, from: RoutingEntry): void
+  onAnswer(answer: PathAnswer, from: RoutingEntry): void
   /**
    * The path ended without an answer. This is called synchronously if no unused neighbour was left.
    */
-  ended(): void
+  onUnanswered(): void
 }
 
 /** The neighbour for which we forward a request, and the token that its answer must carry. */
@@ -61,9 +61,9 @@ export interface ForwardedRequest {
   /** Number of copies that this node has stored itself. */
   copies: 0 | 1
   /** Number of neighbours that may still answer. */
-  inFlight: number
+  inFlightCount: number
   /** Number of answers that are being verified. */
-  verifying: number
+  verifyingCount: number
   /** True once the request has been answered or abandoned. */
   isOver: boolean
 }
@@ -104,7 +104,8 @@ export class RequestTable {
 
   canForward(entry: RoutingEntry): boolean {
     return (
-      this.#sent.size < MESH_FORWARDED_MAX && entry.forwarded < MESH_FORWARDED_PER_NEIGHBOUR_MAX
+      this.#sent.size < MESH_FORWARDED_MAX &&
+      entry.forwardedCount < MESH_FORWARDED_PER_NEIGHBOUR_MAX
     )
   }
 
@@ -123,11 +124,11 @@ export class RequestTable {
     this.#sent.set(token, sent)
 
     // A request counts once against its sender's limit, even if it goes to several neighbours.
-    if (!isOwnPath(request.origin) && request.inFlight === 0) {
-      request.origin.entry.forwarded++
+    if (!isOwnPath(request.origin) && request.inFlightCount === 0) {
+      request.origin.entry.forwardedCount++
     }
 
-    request.inFlight++
+    request.inFlightCount++
     this.#schedule(sent)
   }
 
@@ -165,17 +166,17 @@ export class RequestTable {
 
   /** Removes and returns the requests that were sent to a disconnected neighbour. */
   takeSentTo(neighbour: Neighbour): ForwardedRequest[] {
-    const taken: ForwardedRequest[] = []
+    const requests: ForwardedRequest[] = []
     for (const [token, sent] of this.#sent) {
       if (sent.to.neighbour !== neighbour) {
         continue
       }
 
       this.#remove(token, sent)
-      taken.push(sent.request)
+      requests.push(sent.request)
     }
 
-    return taken
+    return requests
   }
 
   /** Returns the timers that are due, and removes the requests that have expired. */
@@ -213,10 +214,10 @@ export class RequestTable {
 
   #remove(token: number, { request }: SentRequest): void {
     this.#sent.delete(token)
-    request.inFlight--
+    request.inFlightCount--
 
-    if (!isOwnPath(request.origin) && request.inFlight === 0) {
-      request.origin.entry.forwarded--
+    if (!isOwnPath(request.origin) && request.inFlightCount === 0) {
+      request.origin.entry.forwardedCount--
     }
 
     if (this.#sent.size === 0) {

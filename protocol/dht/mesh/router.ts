@@ -11,12 +11,12 @@ import { randomU32 } from '../../core/base/machine-interface.ts'
 import { compareDistance } from '../key-space.ts'
 import {
   MESH_DETOURS,
-  MESH_HOP_MS,
-  MESH_HOP_MS_MIN,
-  MESH_NEAR,
+  MESH_HOP_MARGIN_MS,
+  MESH_LOOKUP_IDS_MAX,
   MESH_NODES_MAX,
-  MESH_SEEN_MAX,
   MESH_SILENCE_MS,
+  MESH_STORING_NODES,
+  MESH_TIME_LEFT_MIN_MS,
   MESH_TRIES_MAX,
   MESH_VERIFYING_MAX,
 } from './limits.ts'
@@ -39,7 +39,7 @@ export class RequestRouter {
    * The most recent lookups that this node has forwarded. Forwarding each only once prevents
    * routing loops.
    */
-  readonly #forwardedLookups = new BoundedMap<bigint, true>(MESH_SEEN_MAX)
+  readonly #forwardedLookups = new BoundedMap<bigint, true>(MESH_LOOKUP_IDS_MAX)
   readonly #pending = new RequestTable()
   /** Number of verifications in progress, for records to store and for records in answers. */
   #verifyingCount = 0
@@ -57,7 +57,7 @@ export class RequestRouter {
   // ---- paths of our own lookups -----------------------------------------------------------------
 
   /** Registers a lookup of our own, so that this node does not forward it for others. */
-  markAsOurs(lookup: bigint): void {
+  registerOwnLookup(lookup: bigint): void {
     this.#forwardedLookups.set(lookup, true)
   }
 
@@ -103,7 +103,7 @@ export class RequestRouter {
     const request = this.#newRequest(message, { entry, token: message.token })
     // A node that is near the key keeps a copy of a write. Any other just passes it on.
     const shouldStore =
-      isPut(message.kind) && links.neighbours.nearerThanUs(message.key) < MESH_NEAR
+      isPut(message.kind) && links.neighbours.countNearerThanUs(message.key) < MESH_STORING_NODES
     if (!shouldStore) {
       return this.#forward(request)
     }
@@ -167,8 +167,8 @@ export class RequestRouter {
     const { message, origin, tried } = request
     const { links, nowMs } = this.#state
 
-    const withinMs = Math.floor(request.deadlineMs - nowMs - MESH_HOP_MS)
-    if (withinMs < MESH_HOP_MS_MIN) {
+    const withinMs = Math.floor(request.deadlineMs - nowMs - MESH_HOP_MARGIN_MS)
+    if (withinMs < MESH_TIME_LEFT_MIN_MS) {
       return this.#endPath(request, 'out-of-time')
     }
 
@@ -256,7 +256,7 @@ export class RequestRouter {
 
     if (isOwnPath(request.origin)) {
       this.#markAnswered(request)
-      return request.origin.answered(answer, entry)
+      return request.origin.onAnswer(answer, entry)
     }
 
     // Only a thorough lookup has enough detours to try another neighbour after an empty answer.
@@ -292,18 +292,18 @@ export class RequestRouter {
     }
 
     this.#verifyingCount++
-    request.verifying++
+    request.verifyingCount++
     this.#state.verify('record', key, answer.bytes, (item) => {
       this.#verifyingCount--
-      request.verifying--
+      request.verifyingCount--
 
       if (item === undefined) {
         this.#state.reject(entry, 'unverified')
         return this.#reroute(request)
       }
 
-      const isNear = links.neighbours.nearerThanUs(key) < MESH_NEAR
-      if (isNear && item.final) {
+      const isNear = links.neighbours.countNearerThanUs(key) < MESH_STORING_NODES
+      if (isNear && item.isImmutable) {
         store.put('record', key, item, this.#state.dateMs)
       }
 
@@ -335,14 +335,14 @@ export class RequestRouter {
    */
   #markAnswered(request: ForwardedRequest): void {
     request.isOver = true
-    if (request.inFlight > 0) {
+    if (request.inFlightCount > 0) {
       this.#pending.forget((other) => other === request)
     }
   }
 
   /** Ends the path here and answers the request, unless another neighbour may still answer. */
   #endPath(request: ForwardedRequest, cause: 'dead-end' | 'out-of-time'): void {
-    const mayStillBeAnswered = request.inFlight > 0 || request.verifying > 0
+    const mayStillBeAnswered = request.inFlightCount > 0 || request.verifyingCount > 0
     if (request.isOver || mayStillBeAnswered) {
       return
     }
@@ -351,7 +351,7 @@ export class RequestRouter {
 
     const { message, origin } = request
     if (isOwnPath(origin)) {
-      return origin.ended()
+      return origin.onUnanswered()
     }
 
     const { entry, token } = origin
@@ -376,7 +376,7 @@ export class RequestRouter {
   onWake(): void {
     const { links, nowMs } = this.#state
     for (const { kind, request, to } of this.#pending.takeDue(nowMs)) {
-      links.timedOut(to, nowMs)
+      links.onRequestTimeout(to, nowMs)
       if (kind === 'expired') {
         this.#endPath(request, 'out-of-time')
       } else {
@@ -386,7 +386,7 @@ export class RequestRouter {
   }
 
   /** Abandons the requests that came from this neighbour, and resends those that went to it. */
-  unlinked(neighbour: Neighbour): void {
+  onUnlinked(neighbour: Neighbour): void {
     this.#pending.forget(({ origin }) => !isOwnPath(origin) && origin.entry.neighbour === neighbour)
 
     for (const request of this.#pending.takeSentTo(neighbour)) {
@@ -402,8 +402,8 @@ export class RequestRouter {
       tried: [],
       reroutes: 0,
       copies: 0,
-      inFlight: 0,
-      verifying: 0,
+      inFlightCount: 0,
+      verifyingCount: 0,
       isOver: false,
     }
   }

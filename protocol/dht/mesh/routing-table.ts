@@ -47,16 +47,16 @@ export interface RoutingEntry {
   readonly bucket: number
   lastSeenAtMs: number
   roundTripMs: number | undefined
-  /** True if the neighbour did not answer a ping, and has sent nothing since. */
-  silent: boolean
+  /** Set by links.ts if the neighbour did not answer a ping. Its next message clears it. */
+  isSilent: boolean
   /** Counts unanswered requests and invalid messages. Each valid answer cancels one fault. */
   faults: number
-  /** Number of this neighbour's requests that we have forwarded and that await an answer. */
-  forwarded: number
-  /** The states of the three token buckets. */
-  requestsUntilMs: number
-  messagesUntilMs: number
-  bytesUntilMs: number
+  /** This neighbour's forwarded requests that await an answer, as counted by request-table.ts. */
+  forwardedCount: number
+  /** The states of the three rate limits (see token-bucket.ts). */
+  requestsPaidUntilMs: number
+  messagesPaidUntilMs: number
+  bytesPaidUntilMs: number
 }
 
 export type AddResult =
@@ -106,12 +106,12 @@ export class RoutingTable {
       bucket,
       lastSeenAtMs: nowMs,
       roundTripMs,
-      silent: false,
+      isSilent: false,
       faults: 0,
-      forwarded: 0,
-      requestsUntilMs: FULL,
-      messagesUntilMs: FULL,
-      bytesUntilMs: FULL,
+      forwardedCount: 0,
+      requestsPaidUntilMs: FULL,
+      messagesPaidUntilMs: FULL,
+      bytesPaidUntilMs: FULL,
     })
 
     return { kind: 'added' }
@@ -126,20 +126,20 @@ export class RoutingTable {
    * Charges a message to the neighbour's rate limits. Returns false if the message exceeds a limit.
    */
   admitMessage(entry: RoutingEntry, bytes: number, nowMs: number): boolean {
-    const messages = take(entry.messagesUntilMs, MESSAGE_RATE, 1, nowMs)
-    if (!messages.ok) {
+    const messageCharge = take(entry.messagesPaidUntilMs, MESSAGE_RATE, 1, nowMs)
+    if (!messageCharge.ok) {
       return false
     }
 
-    const size = take(entry.bytesUntilMs, BYTE_RATE, bytes, nowMs)
-    if (!size.ok) {
+    const byteCharge = take(entry.bytesPaidUntilMs, BYTE_RATE, bytes, nowMs)
+    if (!byteCharge.ok) {
       return false
     }
 
-    entry.messagesUntilMs = messages.paidUntilMs
-    entry.bytesUntilMs = size.paidUntilMs
+    entry.messagesPaidUntilMs = messageCharge.paidUntilMs
+    entry.bytesPaidUntilMs = byteCharge.paidUntilMs
     entry.lastSeenAtMs = nowMs
-    entry.silent = false
+    entry.isSilent = false
 
     return true
   }
@@ -149,12 +149,12 @@ export class RoutingTable {
    * limit.
    */
   admitRequest(entry: RoutingEntry, nowMs: number): boolean {
-    const requests = take(entry.requestsUntilMs, MESH_REQUEST_RATE, 1, nowMs)
-    if (requests.ok) {
-      entry.requestsUntilMs = requests.paidUntilMs
+    const requestCharge = take(entry.requestsPaidUntilMs, MESH_REQUEST_RATE, 1, nowMs)
+    if (requestCharge.ok) {
+      entry.requestsPaidUntilMs = requestCharge.paidUntilMs
     }
 
-    return requests.ok
+    return requestCharge.ok
   }
 
   addFault(entry: RoutingEntry): void {
@@ -181,7 +181,7 @@ export class RoutingTable {
   }
 
   /** Counts the neighbours that are nearer to the key than this node is. */
-  nearerThanUs(key: Uint8Array): number {
+  countNearerThanUs(key: Uint8Array): number {
     let count = 0
     for (const { node } of this.#entries.values()) {
       if (compareDistance(node, this.#self, key) < 0) {
@@ -230,5 +230,5 @@ function isBetterHop(entry: RoutingEntry, other: RoutingEntry, key: Uint8Array):
 }
 
 function isSuspect(entry: RoutingEntry): boolean {
-  return entry.silent || entry.faults >= FAULTS_SUSPECT
+  return entry.isSilent || entry.faults >= FAULTS_SUSPECT
 }

@@ -49,7 +49,7 @@ export interface VerifiedItem {
   readonly bytes: Uint8Array
   readonly expiresAtMs: number
   /** True for values, which are immutable because their key is their hash. */
-  readonly final: boolean
+  readonly isImmutable: boolean
   /**
    * The higher sequence number wins, and the greater digest breaks ties. Both fields are irrelevant
    * for immutable records.
@@ -62,7 +62,7 @@ export interface VerifiedItem {
 
 export type LookupTarget = 'nodes' | 'value' | 'providers'
 /** `provided` is one key of a peer's provider list, which says that the peer has that content. */
-export type PublicationKind = 'record' | 'provided'
+export type ItemKind = 'record' | 'provided'
 
 export type MeshInput =
   /**
@@ -95,7 +95,7 @@ export type MeshInput =
   | {
       readonly kind: 'put'
       readonly lookup: number
-      readonly itemKind: PublicationKind
+      readonly itemKind: ItemKind
       readonly key: Key
       readonly item: VerifiedItem
     }
@@ -106,7 +106,7 @@ export type MeshInput =
    */
   | {
       readonly kind: 'publish'
-      readonly itemKind: PublicationKind
+      readonly itemKind: ItemKind
       readonly key: Key
       readonly item: VerifiedItem
     }
@@ -123,7 +123,7 @@ export type MeshEffect =
   | {
       readonly kind: 'verify'
       readonly task: number
-      readonly itemKind: PublicationKind
+      readonly itemKind: ItemKind
       readonly key: Key
       readonly bytes: Uint8Array
     }

@@ -10,7 +10,7 @@ import {
   type ParsedSignedRecord,
   readSigned,
   SIGNED_KIND,
-  SIGNED_KIND_AT,
+  SIGNED_KIND_OFFSET,
   SIGNED_RECORD_BYTES_MAX,
   SIGNED_TAG,
 } from './signed-record.ts'
@@ -124,7 +124,7 @@ export function recordBytesMax(bytes: Uint8Array): number {
     case VALUE_TAG:
       return VALUE_RECORD_BYTES_MAX
     case SIGNED_TAG: {
-      const isAnnouncement = bytes[SIGNED_KIND_AT] === SIGNED_KIND.announcement
+      const isAnnouncement = bytes[SIGNED_KIND_OFFSET] === SIGNED_KIND.announcement
       return isAnnouncement ? SIGNED_RECORD_BYTES_MAX.announcement : SIGNED_RECORD_BYTES_MAX.name
     }
     case IPNS_TAG:

@@ -29,9 +29,9 @@ export type SignedKind = keyof typeof SIGNED_KIND
 
 const MAGIC = 'WPM1'
 /** Offset of the kind in a record. `recordBytesMax` reads it before the record is parsed. */
-export const SIGNED_KIND_AT = 1 + MAGIC.length
+export const SIGNED_KIND_OFFSET = 1 + MAGIC.length
 /** The size of a record without its salt and value, which is 5,325 bytes. */
-const FIXED_BYTES = SIGNED_KIND_AT + 3 + 8 + 8 + 4 + 1 + 2 + PUBLIC_KEY_BYTES + SIGNATURE_BYTES
+const FIXED_BYTES = SIGNED_KIND_OFFSET + 3 + 8 + 8 + 4 + 1 + 2 + PUBLIC_KEY_BYTES + SIGNATURE_BYTES
 const VALUE_BYTES_MAX = {
   name: DHT_NAME_BYTES_MAX,
   announcement: DHT_ANNOUNCEMENT_BYTES_MAX,
@@ -43,7 +43,7 @@ export const SIGNED_RECORD_BYTES_MAX = {
 } as const
 
 /** The signed fields, except the signer's key. */
-export interface SignedTerms {
+export interface SignedFields {
   readonly kind: SignedKind
   readonly sequence: bigint
   readonly createdMs: number
@@ -53,10 +53,9 @@ export interface SignedTerms {
   readonly value: Uint8Array
 }
 
-export interface ParsedSignedRecord extends SignedTerms {
+export interface ParsedSignedRecord extends SignedFields {
   readonly publicKey: Uint8Array
-  /** The signed bytes. */
-  readonly covered: Uint8Array
+  readonly signedBytes: Uint8Array
   readonly signature: Uint8Array
 }
 
@@ -80,10 +79,10 @@ const SIGNED_PART = withMagic(
 
 /** Returns the bytes to sign. */
 export function signedBytesOfRecord(
-  terms: SignedTerms,
+  fields: SignedFields,
   publicKey: Uint8Array,
 ): Uint8Array<ArrayBuffer> {
-  const { kind, sequence, createdMs, ttlSeconds, salt, value } = terms
+  const { kind, sequence, createdMs, ttlSeconds, salt, value } = fields
   checkArgument(isU64(sequence), 'the sequence number must fit in 64 bits')
   checkArgument(isMs(createdMs), 'the creation time must be a whole number of milliseconds')
   checkArgument(isTtl(ttlSeconds), 'the TTL must be a whole number of seconds')
@@ -100,16 +99,19 @@ export function signedBytesOfRecord(
     `the public key must be ${PUBLIC_KEY_BYTES} bytes`,
   )
 
-  return t.encode(SIGNED_PART, { ...terms, publicKey }, FIXED_BYTES + salt.length + value.length)
+  return t.encode(SIGNED_PART, { ...fields, publicKey }, FIXED_BYTES + salt.length + value.length)
 }
 
-export function encodeSigned(covered: Uint8Array, signature: Uint8Array): Uint8Array<ArrayBuffer> {
+export function encodeSigned(
+  signedBytes: Uint8Array,
+  signature: Uint8Array,
+): Uint8Array<ArrayBuffer> {
   checkArgument(
     signature.length === SIGNATURE_BYTES,
     `the signature must be ${SIGNATURE_BYTES} bytes`,
   )
 
-  return concat([Uint8Array.of(SIGNED_TAG), covered, signature])
+  return concat([Uint8Array.of(SIGNED_TAG), signedBytes, signature])
 }
 
 /** Parses a record without verifying its signature. Returns undefined if it is malformed. */
@@ -118,9 +120,9 @@ export function readSigned(bytes: Uint8Array): ParsedSignedRecord | undefined {
     return undefined
   }
 
-  const covered = bytes.subarray(1, -SIGNATURE_BYTES)
+  const signedBytes = bytes.subarray(1, -SIGNATURE_BYTES)
   const signature = bytes.subarray(-SIGNATURE_BYTES)
-  const terms = t.tryDecode(SIGNED_PART, covered)
+  const fields = t.tryDecode(SIGNED_PART, signedBytes)
 
-  return terms && { ...terms, covered, signature }
+  return fields && { ...fields, signedBytes, signature }
 }

@@ -16,9 +16,9 @@ const SHARD_SWEEP_ROWS = 1_000
 /**
  * Minimum time between sweeps. Expired records are never served, so deleting them is not urgent.
  */
-export const SHARD_SWEEP_REST_MS = 900_000
+export const SHARD_SWEEP_PAUSE_MS = 900_000
 
-const START: SweepCursor = { table: 'records', after: undefined }
+const FIRST_PAGE: SweepCursor = { table: 'records', after: undefined }
 
 export interface SweepResult {
   /** Number of rows that this page deleted. */
@@ -53,7 +53,7 @@ export class ExpirySweeper {
   }
 
   /** When the next page should be swept. */
-  get atMs(): number {
+  get dueAtMs(): number {
     const isSweeping = this.#cursor !== undefined
     const notBeforeMs = this.#notBeforeMs ?? 0
     return isSweeping ? notBeforeMs : Math.max(this.#earliestEndMs, notBeforeMs)
@@ -61,18 +61,18 @@ export class ExpirySweeper {
 
   /** Records that a new row may be deleted at `endsAtMs`. */
   onRowAdded(endsAtMs: number, nowMs: number): void {
-    this.#notBeforeMs ??= nowMs + SHARD_SWEEP_REST_MS
+    this.#notBeforeMs ??= nowMs + SHARD_SWEEP_PAUSE_MS
     this.#earliestEndMs = Math.min(this.#earliestEndMs, endsAtMs)
   }
 
   isDue(nowMs: number): boolean {
-    return this.#hasNeverSwept || this.atMs <= nowMs
+    return this.#hasNeverSwept || this.dueAtMs <= nowMs
   }
 
   /** Sweeps one page. Throws if the store throws. */
   sweepPage(nowMs: number): SweepResult {
-    const cursor = this.#cursor ?? START
-    if (cursor === START) {
+    const cursor = this.#cursor ?? FIRST_PAGE
+    if (cursor === FIRST_PAGE) {
       this.#remainingRows = 0
       this.#earliestEndMs = NEVER
     }
@@ -99,7 +99,7 @@ export class ExpirySweeper {
     this.#cursor = swept.next
 
     const isComplete = swept.next === undefined
-    this.#notBeforeMs = isComplete ? nowMs + SHARD_SWEEP_REST_MS : nowMs
+    this.#notBeforeMs = isComplete ? nowMs + SHARD_SWEEP_PAUSE_MS : nowMs
     return {
       deleted: swept.deleted.length,
       remaining: isComplete ? this.#remainingRows : undefined,
@@ -107,10 +107,10 @@ export class ExpirySweeper {
   }
 
   /**
-   * Abandons any sweep in progress, and schedules a new one to start after `SHARD_SWEEP_REST_MS`.
+   * Abandons any sweep in progress, and schedules a new one to start after `SHARD_SWEEP_PAUSE_MS`.
    */
   restart(nowMs: number): void {
-    this.#cursor = START
-    this.#notBeforeMs = nowMs + SHARD_SWEEP_REST_MS
+    this.#cursor = FIRST_PAGE
+    this.#notBeforeMs = nowMs + SHARD_SWEEP_PAUSE_MS
   }
 }

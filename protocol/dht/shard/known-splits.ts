@@ -5,7 +5,7 @@
 import { NEVER } from '../../core/base/units.ts'
 import { isRoot } from '../key-space.ts'
 import { DHT_TTL_MS_MAX } from '../limits.ts'
-import { movedTo } from '../shard-tree.ts'
+import { createRedirect } from '../shard-tree.ts'
 import type { Moved } from '../types.ts'
 import { SplitNotifier } from './split-notifier.ts'
 import type { TrackedState } from './tracked-state.ts'
@@ -43,7 +43,7 @@ export class KnownSplits {
 
   /** Returns the redirect to the shards that now accept writes for this shard's keys. */
   redirect(): Moved {
-    return movedTo(this.#prefix, this.#prefixes)
+    return createRedirect(this.#prefix, this.#prefixes)
   }
 
   /** Stores the splits that are new to us. If the store throws, nothing changes. */
@@ -71,7 +71,7 @@ export class KnownSplits {
 
   /** Records the parent's confirmation. If the store throws, a restart repeats the report. */
   markReported(prefixes: readonly string[]): void {
-    this.notifier.acknowledged(prefixes)
+    this.notifier.recordConfirmation(prefixes)
 
     this.#store.atomically(() => {
       for (const split of this.#store.splits()) {

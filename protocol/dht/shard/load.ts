@@ -8,7 +8,7 @@ import type { ShardRequest } from '../types.ts'
  * The request rate is averaged over this period. Splits are permanent, so a short burst should not
  * cause one.
  */
-const SHARD_RATE_MS = 60_000
+const AVERAGING_WINDOW_MS = 60_000
 
 /**
  * For rate limiting, this many keys in a provider list count as one extra request. Each key writes
@@ -43,18 +43,19 @@ export class ShardLoad {
       cost += request.kind === 'provide' ? 1 + request.keys.length / KEYS_PER_REQUEST : 1
     }
 
-    const taken = take(this.#paidUntilMs, this.#rate, cost, nowMs)
+    const charge = take(this.#paidUntilMs, this.#rate, cost, nowMs)
 
     // Refused requests also count towards the measured load, because they are a sign that the shard
     // should split.
-    this.#averagePerSecond = this.perSecond(nowMs) + cost / (SHARD_RATE_MS / 1_000)
+    const windowSeconds = AVERAGING_WINDOW_MS / 1_000
+    this.#averagePerSecond = this.perSecond(nowMs) + cost / windowSeconds
     this.#averagedAtMs = nowMs
 
-    if (!taken.ok) {
-      return { kind: 'refused', retryAfterMs: taken.retryAfterMs }
+    if (!charge.ok) {
+      return { kind: 'refused', retryAfterMs: charge.retryAfterMs }
     }
 
-    this.#paidUntilMs = taken.paidUntilMs
+    this.#paidUntilMs = charge.paidUntilMs
     return ADMITTED
   }
 
@@ -63,8 +64,8 @@ export class ShardLoad {
    * the clock jumps backwards.
    */
   perSecond(nowMs: number): number {
-    return (
-      this.#averagePerSecond * Math.exp(Math.min(0, this.#averagedAtMs - nowMs) / SHARD_RATE_MS)
-    )
+    const elapsedMs = Math.max(0, nowMs - this.#averagedAtMs)
+    const decay = Math.exp(-elapsedMs / AVERAGING_WINDOW_MS)
+    return this.#averagePerSecond * decay
   }
 }

@@ -57,7 +57,7 @@ export const SHARD_CALL_REQUESTS_MAX = 256
  * Maximum number of requests that may wait for an answer from the parent shard. Each takes a few
  * KiB of memory. Further requests get `busy`.
  */
-export const SHARD_HELD_MAX = 1_024
+export const SHARD_HELD_REQUESTS_MAX = 1_024
 /**
  * Maximum number of round trips to the parent for one call. A second round trip is needed only if a
  * record expired during the first.
@@ -100,7 +100,7 @@ export class ShardMachine<Origin, Child>
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = Math.min(this.#sweeper.atMs, this.#splits.notifier.atMs)
+    const atMs = Math.min(this.#sweeper.dueAtMs, this.#splits.notifier.dueAtMs)
     return atMs === NEVER ? undefined : atMs
   }
 
@@ -218,7 +218,7 @@ export class ShardMachine<Origin, Child>
 
     // A shard may answer only once its parent has split, but a caller can reach it before that. So
     // we ask the parent once, even if we need no rows from it.
-    const missing = view.missingFor(call.requests)
+    const missing = view.listMissingLookups(call.requests)
     if (missing.length > 0 || this.#state.parent === 'unknown') {
       return this.#queryParent(pending, missing)
     }
@@ -317,8 +317,11 @@ export class ShardMachine<Origin, Child>
 
   /** Holds the call until the parent has answered these lookups. */
   #queryParent(pending: PendingCall<Origin, Child>, lookups: readonly ShardLookup[]): void {
-    const size = countRequests(pending.call)
-    if (pending.rounds >= SHARD_ROUNDS_MAX || this.#heldRequests + size > SHARD_HELD_MAX) {
+    const requestCount = countRequests(pending.call)
+    if (
+      pending.rounds >= SHARD_ROUNDS_MAX ||
+      this.#heldRequests + requestCount > SHARD_HELD_REQUESTS_MAX
+    ) {
       return this.#refuseAsBusy(pending.call)
     }
 
@@ -327,7 +330,7 @@ export class ShardMachine<Origin, Child>
 
     const token = this.#nextToken++
     this.#pendingCalls.set(token, pending)
-    this.#heldRequests += size
+    this.#heldRequests += requestCount
     this.#effects.push({ kind: 'queryParent', token, parent: this.#parentPrefix, lookups })
   }
 

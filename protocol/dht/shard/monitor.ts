@@ -26,7 +26,7 @@ export interface ShardGauges {
 type Contents = Pick<ShardGauges, 'records' | 'isSplit'>
 
 export class ShardMonitor {
-  readonly #everyMs: number
+  readonly #intervalMs: number
   #countsDueAtMs: number
   #reportedContents: Contents
   /** Requests since the last report, or undefined if there were none. */
@@ -36,13 +36,13 @@ export class ShardMonitor {
    * `contents` is what the shard held when it woke up, which is assumed to have been reported
    * already.
    */
-  constructor(everyMs: number, { records, isSplit }: Contents, nowMs: number) {
-    this.#everyMs = everyMs
+  constructor(intervalMs: number, { records, isSplit }: Contents, nowMs: number) {
+    this.#intervalMs = intervalMs
     this.#reportedContents = { records, isSplit }
-    this.#countsDueAtMs = nowMs + Math.min(everyMs, READS_REPORTED_AFTER_MS)
+    this.#countsDueAtMs = nowMs + Math.min(intervalMs, READS_REPORTED_AFTER_MS)
   }
 
-  answered(requests: readonly ShardRequest[], answers: readonly ShardAnswer[]): void {
+  recordAnswers(requests: readonly ShardRequest[], answers: readonly ShardAnswer[]): void {
     for (const [index, request] of requests.entries()) {
       const answer = answers[index]
 
@@ -75,7 +75,7 @@ export class ShardMonitor {
     }
 
     this.#reportedContents = { records, isSplit }
-    this.#countsDueAtMs = nowMs + this.#everyMs
+    this.#countsDueAtMs = nowMs + this.#intervalMs
     return true
   }
 

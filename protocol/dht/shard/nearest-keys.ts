@@ -19,36 +19,38 @@ export function nearestKeys(prefix: string, target: Key, limit: number, scan: Sc
   let depth = prefix.length
   // The scans start at `pivot`, and stay among the keys that share its first `depth` bits.
   let pivot = keyWithPrefix(lowestKey(prefix), depth, target)
-  let wanted = limit
+  let missingCount = limit
 
-  while (wanted > 0) {
+  while (missingCount > 0) {
     // We scan in both directions from the pivot. That finds the keys that share the longest
     // prefixes with it, but among keys that share equally many bits, the sort order is not the
     // order of distance. One round may therefore not find all of the nearest keys.
-    const above = scan(pivot, keyWithPrefix(pivot, depth, 1), 'up', wanted)
-    const below = scan(pivot, keyWithPrefix(pivot, depth, 0), 'down', wanted)
+    const above = scan(pivot, keyWithPrefix(pivot, depth, 1), 'up', missingCount)
+    const below = scan(pivot, keyWithPrefix(pivot, depth, 0), 'down', missingCount)
     const candidates = [...above, ...below].sort((a, b) => compareDistance(a, b, pivot))
 
-    const hasScannedAll = above.length < wanted && below.length < wanted
-    const farthestWanted = candidates[wanted - 1]
-    const shared = farthestWanted === undefined ? KEY_BITS : sharedBits(farthestWanted, pivot)
-    const needsOnlyExactMatch = shared === KEY_BITS
+    const hasScannedAll = above.length < missingCount && below.length < missingCount
+    const farthestWanted = candidates[missingCount - 1]
+    const sharedBitCount =
+      farthestWanted === undefined ? KEY_BITS : sharedBits(farthestWanted, pivot)
+    const needsOnlyExactMatch = sharedBitCount === KEY_BITS
     if (hasScannedAll || needsOnlyExactMatch) {
-      found.push(...candidates.slice(0, wanted))
+      found.push(...candidates.slice(0, missingCount))
       break
     }
 
-    // Keys that share more than `shared` bits with `pivot` are all in this scan, and are closer
-    // than any others.
-    const nearer = candidates.filter((key) => sharedBits(key, pivot) > shared)
+    // Keys that share more than `sharedBitCount` bits with `pivot` are all in this scan, and are
+    // closer than any others.
+    const nearer = candidates.filter((key) => sharedBits(key, pivot) > sharedBitCount)
     found.push(...nearer)
-    wanted -= nearer.length
+    missingCount -= nearer.length
 
     // The remaining keys differ from `pivot` in the next bit. Flipping that bit in `pivot` does not
     // change their order by distance, and moves the next scan into their range.
     pivot = pivot.slice()
-    pivot[shared >>> 3] = (pivot[shared >>> 3] ?? 0) ^ (0x80 >>> (shared & 7))
-    depth = shared + 1
+    pivot[sharedBitCount >>> 3] =
+      (pivot[sharedBitCount >>> 3] ?? 0) ^ (0x80 >>> (sharedBitCount & 7))
+    depth = sharedBitCount + 1
   }
 
   return found

@@ -29,7 +29,7 @@ export interface PendingCall<Origin, Child> {
   rounds: number
 }
 
-/** Returns how many requests a call counts as, towards `SHARD_HELD_MAX`. */
+/** Returns how many requests a call counts as, towards `SHARD_HELD_REQUESTS_MAX`. */
 export function countRequests(call: Call<unknown, unknown>): number {
   return call.kind === 'worker' ? call.requests.length : 1
 }

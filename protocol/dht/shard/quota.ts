@@ -23,14 +23,14 @@ export const SHARD_ROW_BYTES = 160
 /** An owner's usage, as it is stored and as this call has changed it. */
 interface Account {
   readonly owner: Uint8Array
-  readonly before: ShardUsage
+  readonly stored: ShardUsage
   usage: ShardUsage
 }
 
 /** How many provider rows refer to a head, as stored and as this call has changed it. */
 interface HeadReferences {
   readonly head: HeadRow
-  readonly before: number
+  readonly stored: number
   current: number
 }
 
@@ -80,11 +80,11 @@ export class Quota {
 
   /** Adds references to a head. With the first, its size starts to count against its signer. */
   chargeHead(head: HeadRow, rows: number): void {
-    const references = this.#findReferences(head.id) ?? { head, before: 0, current: 0 }
+    const references = this.#findReferences(head.id) ?? { head, stored: 0, current: 0 }
     this.#heads.set(keyText(head.id), references)
 
     if (references.current === 0) {
-      this.#addToAccount(head.peer, 0, bytesOfRecord(head))
+      this.#addToAccount(head.peer, 0, chargedRecordBytes(head))
     }
 
     references.current += rows
@@ -100,23 +100,23 @@ export class Quota {
     references.current -= rows
 
     if (references.current === 0) {
-      this.#addToAccount(references.head.peer, 0, -bytesOfRecord(references.head))
+      this.#addToAccount(references.head.peer, 0, -chargedRecordBytes(references.head))
     }
   }
 
   /** Writes the rows that have changed. */
   flush(): void {
-    for (const { owner, before, usage } of this.#accounts.values()) {
-      if (usage.records !== before.records || usage.bytes !== before.bytes) {
+    for (const { owner, stored, usage } of this.#accounts.values()) {
+      if (usage.records !== stored.records || usage.bytes !== stored.bytes) {
         this.#store.setUsage(owner, usage)
       }
     }
 
-    for (const { head, before, current } of this.#heads.values()) {
-      const isNewHead = before === 0 && current > 0
+    for (const { head, stored, current } of this.#heads.values()) {
+      const isNewHead = stored === 0 && current > 0
       if (isNewHead) {
         this.#store.putHead(head, current)
-      } else if (before !== current) {
+      } else if (stored !== current) {
         this.#store.setUses(head.id, current)
       }
     }
@@ -130,7 +130,7 @@ export class Quota {
     }
 
     const usage = this.#store.usage(owner)
-    const account = { owner, before: usage, usage }
+    const account = { owner, stored: usage, usage }
     this.#accounts.set(key, account)
 
     return account
@@ -154,7 +154,7 @@ export class Quota {
       return undefined
     }
 
-    const references = { head, before: head.uses, current: head.uses }
+    const references = { head, stored: head.uses, current: head.uses }
     this.#heads.set(key, references)
     return references
   }
@@ -162,10 +162,10 @@ export class Quota {
 
 type Sized = { readonly length: number }
 
-export function bytesOfRecord({ bytes }: { readonly bytes: Sized }): number {
+export function chargedRecordBytes({ bytes }: { readonly bytes: Sized }): number {
   return bytes.length + SHARD_ROW_BYTES
 }
 
-export function bytesOfProvider({ path }: { readonly path: Sized }): number {
+export function chargedProviderBytes({ path }: { readonly path: Sized }): number {
   return path.length + SHARD_ROW_BYTES
 }

@@ -3,8 +3,8 @@
 // must therefore overlay its own rows on the parent's. Even an expired row of its own hides the
 // parent's row, because it was written to replace that row.
 //
-// The shard's machine (machine.ts) first calls `missingFor`, and sends those "lookups" to the
-// parent, which replies with "findings". After that, the view can answer every read synchronously.
+// The shard's machine (machine.ts) first calls `listMissingLookups`, and sends those to the parent,
+// which replies with "findings". After that, the view can answer every read synchronously.
 
 import { NO_BYTES } from '../../core/base/units.ts'
 import { compareDistance, keyText } from '../key-space.ts'
@@ -18,7 +18,7 @@ import {
   type RecordRow,
   type ShardLookup,
   type ShardStore,
-  SLOTS_OF,
+  SLOTS_BY_KIND,
   type Slot,
 } from './types.ts'
 
@@ -80,7 +80,7 @@ export class RecordView {
   // ---- what must be asked of the parent ---------------------------------------------------------
 
   /** Returns the distinct lookups that these requests need and the parent has not answered yet. */
-  missingFor(requests: readonly ShardRequest[]): ShardLookup[] {
+  listMissingLookups(requests: readonly ShardRequest[]): ShardLookup[] {
     if (!this.#mayParentHaveRows) {
       return []
     }
@@ -104,11 +104,11 @@ export class RecordView {
     }
 
     if (lookup.kind === 'record') {
-      return this.ownRecord(lookup.slot, lookup.key) === undefined
+      return this.localRecord(lookup.slot, lookup.key) === undefined
     }
 
     if (lookup.kind === 'provider') {
-      return this.ownProvider(lookup.key, lookup.peer) === undefined
+      return this.localProvider(lookup.key, lookup.peer) === undefined
     }
 
     return true
@@ -120,8 +120,8 @@ export class RecordView {
       case 'get':
         // A key can hold one record of each kind, each in its own slot. The slots are in order of
         // preference, so once we have a live row of our own, the later ones do not matter.
-        for (const slot of SLOTS_OF[request.of ?? 'any']) {
-          if (isLive(this.ownRecord(slot, request.key), this.#nowMs)) {
+        for (const slot of SLOTS_BY_KIND[request.of ?? 'any']) {
+          if (isLive(this.localRecord(slot, request.key), this.#nowMs)) {
             return
           }
 
@@ -153,7 +153,7 @@ export class RecordView {
   // ---- this shard's own rows --------------------------------------------------------------------
 
   /** Returns this shard's own row for the key, even if the row has expired. */
-  ownRecord(slot: Slot, key: Key): RecordRow | undefined {
+  localRecord(slot: Slot, key: Key): RecordRow | undefined {
     const cacheKey = slot + keyText(key)
     if (!this.#records.has(cacheKey)) {
       this.#records.set(cacheKey, this.#store.record(slot, key))
@@ -162,7 +162,7 @@ export class RecordView {
     return this.#records.get(cacheKey)
   }
 
-  ownProvider(key: Key, peer: Uint8Array): ProviderRow | undefined {
+  localProvider(key: Key, peer: Uint8Array): ProviderRow | undefined {
     const cacheKey = keyText(key) + keyText(peer)
     if (!this.#providerRows.has(cacheKey)) {
       this.#providerRows.set(cacheKey, this.#store.provider(key, peer))
@@ -192,7 +192,7 @@ export class RecordView {
   find(lookup: ShardLookup): Finding {
     switch (lookup.kind) {
       case 'record': {
-        const row = this.#record(lookup)
+        const row = this.#findRecord(lookup)
         if (row === undefined) {
           return NOTHING
         }
@@ -201,7 +201,7 @@ export class RecordView {
       }
 
       case 'providers':
-        return this.#providers(lookup)
+        return this.#findProviders(lookup)
 
       case 'provider': {
         const row = this.provider(lookup.key, lookup.peer)
@@ -209,7 +209,7 @@ export class RecordView {
       }
 
       case 'nearest':
-        return { ...NOTHING, records: this.#nearest(lookup) }
+        return { ...NOTHING, records: this.#findNearest(lookup) }
     }
   }
 
@@ -217,7 +217,7 @@ export class RecordView {
    * Returns the record from this shard or its parent, or undefined if it is missing or has expired.
    */
   record(slot: Slot, key: Key): RecordRow | undefined {
-    return this.#record({ kind: 'record', slot, key, withBytes: true })
+    return this.#findRecord({ kind: 'record', slot, key, withBytes: true })
   }
 
   /** Returns the first record in the wanted slots that has not expired. */
@@ -232,7 +232,7 @@ export class RecordView {
       return this.#store.firstLiveRecord(key, kind, this.#nowMs)
     }
 
-    for (const slot of SLOTS_OF[kind]) {
+    for (const slot of SLOTS_BY_KIND[kind]) {
       const row = this.record(slot, key)
       if (row !== undefined) {
         return row
@@ -244,17 +244,17 @@ export class RecordView {
 
   /** Returns the record that a `put` is compared with. */
   recordToReplace(slot: Slot, key: Key): RecordRow | undefined {
-    return this.#record(recordLookup(slot, key))
+    return this.#findRecord(recordLookup(slot, key))
   }
 
   /**
    * Returns the time until which a new row must be retained. Deleting it earlier would expose an
    * older record in the parent.
    */
-  recordHidesUntilMs(slot: Slot, key: Key): number {
-    const own = this.ownRecord(slot, key)
-    if (own !== undefined) {
-      return own.endsAtMs
+  retainRecordUntilMs(slot: Slot, key: Key): number {
+    const localRow = this.localRecord(slot, key)
+    if (localRow !== undefined) {
+      return localRow.endsAtMs
     }
 
     const inherited = this.#findings.get(recordLookup(slot, key))?.records[0]
@@ -262,61 +262,61 @@ export class RecordView {
   }
 
   provider(key: Key, peer: Uint8Array): ProviderRow | undefined {
-    const own = this.ownProvider(key, peer)
-    if (own !== undefined) {
-      return isLive(own, this.#nowMs) ? own : undefined
+    const localRow = this.localProvider(key, peer)
+    if (localRow !== undefined) {
+      return isLive(localRow, this.#nowMs) ? localRow : undefined
     }
 
     const inherited = this.#findings.get({ kind: 'provider', key, peer })?.providers[0]
     return isLive(inherited, this.#nowMs) ? inherited : undefined
   }
 
-  /** Like `recordHidesUntilMs`, for a provider. */
-  providerHidesUntilMs(key: Key, peer: Uint8Array): number {
-    const own = this.ownProvider(key, peer)
-    if (own !== undefined) {
-      return own.endsAtMs
+  /** Like `retainRecordUntilMs`, for a provider. */
+  retainProviderUntilMs(key: Key, peer: Uint8Array): number {
+    const localRow = this.localProvider(key, peer)
+    if (localRow !== undefined) {
+      return localRow.endsAtMs
     }
 
     const inherited = this.#findings.get({ kind: 'provider', key, peer })?.providers[0]
     return inherited?.expiresAtMs ?? 0
   }
 
-  #record(lookup: ShardLookup & { readonly kind: 'record' }): RecordRow | undefined {
-    const own = this.ownRecord(lookup.slot, lookup.key)
-    if (own !== undefined) {
-      return isLive(own, this.#nowMs) ? own : undefined
+  #findRecord(lookup: ShardLookup & { readonly kind: 'record' }): RecordRow | undefined {
+    const localRow = this.localRecord(lookup.slot, lookup.key)
+    if (localRow !== undefined) {
+      return isLive(localRow, this.#nowMs) ? localRow : undefined
     }
 
     const inherited = this.#findings.get(lookup)?.records[0]
     return isLive(inherited, this.#nowMs) ? inherited : undefined
   }
 
-  #providers(lookup: ShardLookup & { readonly kind: 'providers' }): Finding {
-    const own = this.#store.providers(lookup.key)
-    const peers = new Set(own.map(({ peer }) => keyText(peer)))
+  #findProviders(lookup: ShardLookup & { readonly kind: 'providers' }): Finding {
+    const localRows = this.#store.providers(lookup.key)
+    const peers = new Set(localRows.map(({ peer }) => keyText(peer)))
     const inherited = this.#findings.get(lookup) ?? NOTHING
     const notOverridden = inherited.providers.filter(({ peer }) => !peers.has(keyText(peer)))
-    const providers = [...own, ...notOverridden].filter((row) => isLive(row, this.#nowMs))
+    const providers = [...localRows, ...notOverridden].filter((row) => isLive(row, this.#nowMs))
 
     // Collect the signed heads of these providers, from the parent's answer or from our own store.
     const heads = new Map<string, HeadRow>(inherited.heads.map((head) => [keyText(head.id), head]))
-    for (const { head } of own) {
+    for (const { head } of localRows) {
       const stored = heads.has(keyText(head)) ? undefined : this.#store.head(head)
       if (stored !== undefined) {
         heads.set(keyText(head), { id: stored.id, peer: stored.peer, bytes: stored.bytes })
       }
     }
 
-    const needed = new Set(providers.map(({ head }) => keyText(head)))
+    const neededHeadIds = new Set(providers.map(({ head }) => keyText(head)))
     return {
       ...NOTHING,
       providers,
-      heads: [...heads].filter(([id]) => needed.has(id)).map(([, head]) => head),
+      heads: [...heads].filter(([id]) => neededHeadIds.has(id)).map(([, head]) => head),
     }
   }
 
-  #nearest(lookup: ShardLookup & { readonly kind: 'nearest' }): RecordRow[] {
+  #findNearest(lookup: ShardLookup & { readonly kind: 'nearest' }): RecordRow[] {
     const { target, prefix } = lookup
     const scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) =>
       this.#store.announcedKeys(from, to, direction, limit, this.#nowMs)

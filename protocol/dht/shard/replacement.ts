@@ -13,7 +13,7 @@ import { recordExpiryMs } from '../types.ts'
 import type { RecordRow } from './types.ts'
 
 // The byte range of the creation time and TTL in a signed record (see records/signed-record.ts).
-const TIMES_AT = 16
+const TIMES_START = 16
 const TIMES_END = 28
 
 /** Returns the row of a new record. The caller may set a later `endsAtMs`. */
@@ -54,17 +54,18 @@ function cappedExpiryMs(record: StoredRecord, nowMs: number): number {
 type WriteVerdict = 'write' | 'unchanged' | 'stale'
 
 /** Compares a new row with the stored one. The stored row must not have expired. */
-export function compareRows(next: RecordRow, existing: RecordRow, nowMs: number): WriteVerdict {
-  if (next.sequence !== existing.sequence) {
-    return next.sequence > existing.sequence ? 'write' : 'stale'
+export function compareRows(incoming: RecordRow, existing: RecordRow, nowMs: number): WriteVerdict {
+  if (incoming.sequence !== existing.sequence) {
+    return incoming.sequence > existing.sequence ? 'write' : 'stale'
   }
 
   // The sequence numbers are equal. A refresh has the same content and only a different lifetime.
-  const digestOrder = compareBytes(next.digest, existing.digest)
+  const digestOrder = compareBytes(incoming.digest, existing.digest)
   const isRefresh =
-    next.slot === 'value' || (next.slot !== 'ipns' && hasSameContent(next.bytes, existing.bytes))
+    incoming.slot === 'value' ||
+    (incoming.slot !== 'ipns' && hasSameContent(incoming.bytes, existing.bytes))
   if (isRefresh) {
-    return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'unchanged'
+    return isWorthWriting(incoming.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'unchanged'
   }
 
   const isIdentical = digestOrder === 0
@@ -73,11 +74,11 @@ export function compareRows(next: RecordRow, existing: RecordRow, nowMs: number)
   }
 
   // IPNS republishes a record with the same sequence number and a later expiry.
-  if (next.slot === 'ipns' && next.expiresAtMs > existing.expiresAtMs) {
-    return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'unchanged'
+  if (incoming.slot === 'ipns' && incoming.expiresAtMs > existing.expiresAtMs) {
+    return isWorthWriting(incoming.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'unchanged'
   }
 
-  if (next.slot === 'ipns' && next.expiresAtMs < existing.expiresAtMs) {
+  if (incoming.slot === 'ipns' && incoming.expiresAtMs < existing.expiresAtMs) {
     return 'stale'
   }
 
@@ -89,8 +90,14 @@ export function compareRows(next: RecordRow, existing: RecordRow, nowMs: number)
  * Returns true if a refresh extends the record, and the stored record has at most a quarter of the
  * new lifetime left.
  */
-export function isWorthWriting(nextEndMs: number, existingEndMs: number, nowMs: number): boolean {
-  return nextEndMs > existingEndMs && (existingEndMs - nowMs) * 4 <= nextEndMs - nowMs
+export function isWorthWriting(
+  incomingExpiryMs: number,
+  existingExpiryMs: number,
+  nowMs: number,
+): boolean {
+  const remainingMs = existingExpiryMs - nowMs
+  const newLifetimeMs = incomingExpiryMs - nowMs
+  return incomingExpiryMs > existingExpiryMs && remainingMs * 4 <= newLifetimeMs
 }
 
 /** Returns true if two records differ at most in their creation time, TTL and signature. */
@@ -101,7 +108,7 @@ function hasSameContent(a: Uint8Array, b: Uint8Array): boolean {
 
   const end = a.length - SIGNATURE_BYTES
   for (let index = 0; index < end; index++) {
-    const isTimeField = index >= TIMES_AT && index < TIMES_END
+    const isTimeField = index >= TIMES_START && index < TIMES_END
     if (!isTimeField && a[index] !== b[index]) {
       return false
     }

@@ -20,7 +20,7 @@ import type {
   ShardRequest,
 } from '../types.ts'
 import { recordExpiryMs, refusal } from '../types.ts'
-import { bytesOfProvider, bytesOfRecord, type Quota } from './quota.ts'
+import { chargedProviderBytes, chargedRecordBytes, type Quota } from './quota.ts'
 import type { RecordView } from './record-view.ts'
 import { compareRows, isWorthWriting, toRecordRow } from './replacement.ts'
 import type { ProviderRow, RecordRow, ShardStore } from './types.ts'
@@ -126,13 +126,13 @@ function put(
   { record, owner, source }: ShardRequest & { readonly kind: 'put' },
 ): ShardAnswer {
   const { quota, view, nowMs } = context
-  const next = toRecordRow(record, source ?? owner, nowMs)
-  if (next.expiresAtMs <= nowMs) {
+  const newRow = toRecordRow(record, source ?? owner, nowMs)
+  if (newRow.expiresAtMs <= nowMs) {
     return refusal('expired')
   }
 
-  const existing = view.recordToReplace(next.slot, next.key)
-  const verdict = existing === undefined ? 'write' : compareRows(next, existing, nowMs)
+  const existing = view.recordToReplace(newRow.slot, newRow.key)
+  const verdict = existing === undefined ? 'write' : compareRows(newRow, existing, nowMs)
   if (verdict === 'stale') {
     return refusal('stale')
   }
@@ -143,30 +143,30 @@ function put(
 
   // `existing` may be the parent's row. Only a row of our own, even an expired one, is overwritten
   // and frees its space.
-  const replaced = view.ownRecord(next.slot, next.key)
+  const replaced = view.localRecord(newRow.slot, newRow.key)
   if (replaced === undefined && context.isFull) {
     return refusal('busy', SHARD_FULL_RETRY_MS)
   }
 
   // Replacing one's own row costs only the difference in size.
-  const isSameOwner = replaced !== undefined && equalBytes(replaced.owner, next.owner)
+  const isSameOwner = replaced !== undefined && equalBytes(replaced.owner, newRow.owner)
   const addedRows = isSameOwner ? 0 : 1
-  const addedBytes = bytesOfRecord(next) - (isSameOwner ? bytesOfRecord(replaced) : 0)
-  if (!quota.canStore(next.owner, addedRows, addedBytes)) {
+  const addedBytes = chargedRecordBytes(newRow) - (isSameOwner ? chargedRecordBytes(replaced) : 0)
+  if (!quota.canStore(newRow.owner, addedRows, addedBytes)) {
     return refusal('over-quota')
   }
 
   if (replaced !== undefined) {
-    quota.addUsage(replaced.owner, -1, -bytesOfRecord(replaced))
+    quota.addUsage(replaced.owner, -1, -chargedRecordBytes(replaced))
   }
 
-  quota.addUsage(next.owner, 1, bytesOfRecord(next))
+  quota.addUsage(newRow.owner, 1, chargedRecordBytes(newRow))
 
   // The row must outlive any older record in the parent, which would otherwise reappear.
-  const endsAtMs = Math.max(next.expiresAtMs, view.recordHidesUntilMs(next.slot, next.key))
-  view.putRecord({ ...next, endsAtMs })
+  const endsAtMs = Math.max(newRow.expiresAtMs, view.retainRecordUntilMs(newRow.slot, newRow.key))
+  view.putRecord({ ...newRow, endsAtMs })
 
-  return { kind: 'stored', expiresAtMs: next.expiresAtMs, isNew: true }
+  return { kind: 'stored', expiresAtMs: newRow.expiresAtMs, isNew: true }
 }
 
 function findProviders(
@@ -277,7 +277,7 @@ function planWrite(
   { key, index, path }: ProvidedKey,
   expiresAtMs: number,
 ): PlannedWrite {
-  const replaced = view.ownProvider(key, head.peer)
+  const replaced = view.localProvider(key, head.peer)
   let evicted: ProviderRow | undefined
 
   if (replaced === undefined) {
@@ -285,12 +285,12 @@ function planWrite(
     if (others.length >= SHARD_PROVIDERS_MAX) {
       // An expired row is evicted even though it may still be hiding an older row in the parent.
       const byPeer = new Map(others.map((row) => [keyText(row.peer), row]))
-      evicted = byPeer.get(selection.toEvict(byPeer, nowMs))
+      evicted = byPeer.get(selection.chooseEviction(byPeer, nowMs))
     }
   }
 
   const { peer, id, region, createdMs } = head
-  const endsAtMs = Math.max(expiresAtMs, view.providerHidesUntilMs(key, peer))
+  const endsAtMs = Math.max(expiresAtMs, view.retainProviderUntilMs(key, peer))
   return {
     row: { key, peer, head: id, index, path, region, createdMs, expiresAtMs, endsAtMs },
     replaced,
@@ -301,14 +301,14 @@ function planWrite(
 /** Returns how many rows and bytes the planned writes would add to the provider's usage. */
 function measureGrowth(quota: Quota, head: ProvidedHead, planned: readonly PlannedWrite[]) {
   let rows = 0
-  let bytes = quota.hasHead(head.id) ? 0 : bytesOfRecord(head)
+  let bytes = quota.hasHead(head.id) ? 0 : chargedRecordBytes(head)
 
   for (const { row, replaced } of planned) {
     if (replaced === undefined) {
       rows++
-      bytes += bytesOfProvider(row)
+      bytes += chargedProviderBytes(row)
     } else {
-      bytes += bytesOfProvider(row) - bytesOfProvider(replaced)
+      bytes += chargedProviderBytes(row) - chargedProviderBytes(replaced)
     }
   }
 
@@ -328,7 +328,7 @@ function writeProviders(
         continue
       }
 
-      quota.addUsage(removed.peer, -1, -bytesOfProvider(removed))
+      quota.addUsage(removed.peer, -1, -chargedProviderBytes(removed))
       quota.releaseHead(removed.head, 1)
     }
 
@@ -336,7 +336,7 @@ function writeProviders(
       view.removeProvider(evicted)
     }
 
-    quota.addUsage(row.peer, 1, bytesOfProvider(row))
+    quota.addUsage(row.peer, 1, chargedProviderBytes(row))
     view.putProvider(row)
   }
 }

@@ -18,7 +18,7 @@ export class SplitNotifier {
   #nextReportAtMs = IMMEDIATELY
   #tries = 0
 
-  get atMs(): number {
+  get dueAtMs(): number {
     return this.#unreported.size === 0 ? NEVER : this.#nextReportAtMs
   }
 
@@ -30,7 +30,7 @@ export class SplitNotifier {
 
   /** Returns the splits to report now, and schedules the next report. */
   takeDue(nowMs: number): string[] {
-    if (this.atMs > nowMs) {
+    if (this.dueAtMs > nowMs) {
       return []
     }
 
@@ -38,7 +38,7 @@ export class SplitNotifier {
     return [...this.#unreported]
   }
 
-  acknowledged(prefixes: readonly string[]): void {
+  recordConfirmation(prefixes: readonly string[]): void {
     for (const prefix of prefixes) {
       this.#unreported.delete(prefix)
     }

@@ -14,6 +14,8 @@ type ParentState = 'unknown' | 'split' | 'drained'
 
 /** Every method propagates the store's errors. */
 export class TrackedState {
+  // The machine updates these three fields, and decides when to save them.
+
   /** Approximate number of records and providers. */
   rowCount: number
   parent: ParentState

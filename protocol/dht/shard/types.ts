@@ -16,7 +16,7 @@ export type Slot = (typeof SLOTS)[number]
 /** Which records a `get` looks for. `any` prefers a signed record and falls back to a value. */
 export type LookupKind = 'any' | 'signed' | 'value'
 /** The slots to look at, in order of preference. */
-export const SLOTS_OF: Readonly<Record<LookupKind, readonly Slot[]>> = {
+export const SLOTS_BY_KIND: Readonly<Record<LookupKind, readonly Slot[]>> = {
   any: SLOTS,
   signed: SLOTS.filter((slot) => slot !== 'value'),
   value: ['value'],
@@ -108,7 +108,7 @@ export interface DeletedRow {
 }
 
 /** The outcome of sweeping one page of a table. */
-export interface Swept {
+export interface SweptRows {
   readonly deleted: readonly DeletedRow[]
   /** Number of the page's rows that stay. */
   readonly keptCount: number
@@ -162,9 +162,9 @@ export interface ShardStore {
   countRows(): number
 
   /**
-   * Examines the next `rows` rows after the cursor, and deletes those that are due for deletion.
+   * Examines up to `rowsMax` rows after the cursor, and deletes those that are due for deletion.
    */
-  sweep(cursor: SweepCursor, rows: number, nowMs: number): Swept
+  sweep(cursor: SweepCursor, rowsMax: number, nowMs: number): SweptRows
 
   state(): ShardState
   setState(state: ShardState): void

@@ -60,10 +60,10 @@ function hpkeOptions(layer: Layer, tick: number) {
  */
 export async function sealBoxes(suite: Suite, route: CellRoute, payload: Payload) {
   const { tick, middleKey, delivery, deliveryKey } = route
-  const plain = new Uint8Array(DELIVERY_BOX_BYTES - SEAL_BYTES)
-  PAYLOAD.write(payload, new Writer(plain))
+  const plaintext = new Uint8Array(DELIVERY_BOX_BYTES - SEAL_BYTES)
+  PAYLOAD.write(payload, new Writer(plaintext))
 
-  const deliveryBox = await seal(suite, deliveryKey, plain, hpkeOptions('delivery', tick))
+  const deliveryBox = await seal(suite, deliveryKey, plaintext, hpkeOptions('delivery', tick))
   if (deliveryBox === undefined) {
     return undefined
   }
@@ -84,14 +84,14 @@ export async function openBox(
 ): Promise<BoxContent | undefined> {
   // All cells are padded to the same size, so we cut the box to the size of this layer.
   const sealed = box.subarray(0, layer === 'middle' ? MIDDLE_BOX_BYTES : DELIVERY_BOX_BYTES)
-  const plain = await open(suite, key, sealed, hpkeOptions(layer, tick))
-  if (plain === undefined) {
+  const plaintext = await open(suite, key, sealed, hpkeOptions(layer, tick))
+  if (plaintext === undefined) {
     return undefined
   }
 
   if (layer === 'middle') {
-    return { kind: 'forward', ...t.decode(FORWARD, plain) }
+    return { kind: 'forward', ...t.decode(FORWARD, plaintext) }
   }
 
-  return t.tryDecode(t.extensible(PAYLOAD), plain)
+  return t.tryDecode(t.extensible(PAYLOAD), plaintext)
 }

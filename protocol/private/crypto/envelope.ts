@@ -46,15 +46,15 @@ export async function sealPrivateEnvelope(
   content: EnvelopeBody,
 ): Promise<Uint8Array | undefined> {
   const body = t.encode(BODY, content)
-  const plain = new Uint8Array(PRIVATE_ENVELOPE_BYTES - SEAL_BYTES)
-  plain.set(body, BODY_OFFSET)
+  const plaintext = new Uint8Array(PRIVATE_ENVELOPE_BYTES - SEAL_BYTES)
+  plaintext.set(body, BODY_OFFSET)
 
   if (content.kind !== 'loop') {
     const signature = await identity.sign(CONTEXT, concat([parsePeerId(to.id), body]))
-    plain.set(concat([identity.publicKey, signature]))
+    plaintext.set(concat([identity.publicKey, signature]))
   }
 
-  return seal(suite, to.prekey, plain, INFO)
+  return seal(suite, to.prekey, plaintext, INFO)
 }
 
 /**
@@ -72,9 +72,9 @@ export async function openPrivateEnvelope(
   }
 
   for (const prekey of prekeys) {
-    const plain = await open(suite, prekey, envelope, INFO)
-    if (plain !== undefined) {
-      return readBody(suite, self, plain)
+    const plaintext = await open(suite, prekey, envelope, INFO)
+    if (plaintext !== undefined) {
+      return readBody(suite, self, plaintext)
     }
   }
 
@@ -84,21 +84,21 @@ export async function openPrivateEnvelope(
 async function readBody(
   suite: Suite,
   self: PeerId,
-  plain: Uint8Array,
+  plaintext: Uint8Array,
 ): Promise<EnvelopeBody | undefined> {
-  const body = t.tryDecode(t.extensible(BODY), plain.subarray(BODY_OFFSET))
+  const body = t.tryDecode(t.extensible(BODY), plaintext.subarray(BODY_OFFSET))
   if (body === undefined || body.kind === 'loop') {
     return body
   }
 
   // A body has only one encoding, so encoding it again yields the signed bytes without the padding.
-  const signed = concat([parsePeerId(self), t.encode(BODY, body)])
-  const identity = plain.subarray(0, SIZES.signaturePublicKey)
-  const signature = plain.subarray(identity.length, BODY_OFFSET)
+  const signedBytes = concat([parsePeerId(self), t.encode(BODY, body)])
+  const identity = plaintext.subarray(0, SIZES.signaturePublicKey)
+  const signature = plaintext.subarray(identity.length, BODY_OFFSET)
 
   const isSigned =
     (await isKeyOf(suite.hash, parsePeerId(body.from.id), identity)) &&
-    (await suite.signatures.verify(identity, CONTEXT, signed, signature))
+    (await suite.signatures.verify(identity, CONTEXT, signedBytes, signature))
 
   return isSigned ? body : undefined
 }

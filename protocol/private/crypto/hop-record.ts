@@ -31,8 +31,8 @@ const SIGNED_BYTES = SIZES.kemPublicKey + 4
 export const HOP_RECORD_BYTES = SIGNED_BYTES + SIZES.signaturePublicKey + SIZES.signature
 
 export async function signHopRecord(identity: SigningKey, hopKey: HopKey): Promise<Uint8Array> {
-  const signed = t.encode(HOP_KEY, hopKey)
-  return concat([signed, identity.publicKey, await identity.sign(CONTEXT, signed)])
+  const signedBytes = t.encode(HOP_KEY, hopKey)
+  return concat([signedBytes, identity.publicKey, await identity.sign(CONTEXT, signedBytes)])
 }
 
 /**
@@ -49,11 +49,11 @@ export async function readHopRecord(
   }
 
   const { hopKey, identity, signature } = t.decode(RECORD, record)
-  const signed = record.subarray(0, SIGNED_BYTES)
+  const signedBytes = record.subarray(0, SIGNED_BYTES)
 
   const isSigned =
     (await isKeyOf(suite.hash, parsePeerId(hop), identity)) &&
-    (await suite.signatures.verify(identity, CONTEXT, signed, signature))
+    (await suite.signatures.verify(identity, CONTEXT, signedBytes, signature))
   if (!isSigned) {
     return undefined
   }

@@ -126,11 +126,11 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
         return this.#acceptCell(input.from, input.cell)
 
       case 'end':
-        if (!this.#isSender(input.from)) {
+        if (!this.#maySendCells(input.from)) {
           return drop('unexpected')
         }
 
-        this.#openBatch(input.tick)?.finishedEntries.add(input.from)
+        this.#getOrCreateBatch(input.tick)?.finishedEntries.add(input.from)
         return []
 
       case 'opened':
@@ -170,7 +170,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
   }
 
   /** An entry hop accepts cells from its users, and any other hop from the previous layer. */
-  #isSender(peer: PeerId): boolean {
+  #maySendCells(peer: PeerId): boolean {
     if (this.#ports.layer === 'entry') {
       return this.#users.has(peer)
     }
@@ -183,9 +183,9 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
    * Returns the batch that collects the cells of this tick, and creates it if necessary. Returns
    * undefined if the tick is over or too far ahead. A sender's clock may be one tick ahead of ours.
    */
-  #openBatch(tick: number): Batch | undefined {
-    const due = this.#tick + 1 - this.#delayTicks
-    if (tick !== due && tick !== due + 1) {
+  #getOrCreateBatch(tick: number): Batch | undefined {
+    const dueTick = this.#tick + 1 - this.#delayTicks
+    if (tick !== dueTick && tick !== dueTick + 1) {
       return undefined
     }
 
@@ -201,11 +201,11 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
   }
 
   #acceptCell(from: PeerId, cell: Cell): HopEffect[] {
-    if (!this.#isSender(from)) {
+    if (!this.#maySendCells(from)) {
       return drop('unexpected')
     }
 
-    const batch = this.#openBatch(cell.tick)
+    const batch = this.#getOrCreateBatch(cell.tick)
     if (batch === undefined) {
       return drop('stale')
     }
@@ -240,12 +240,12 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
   /** Starts a tick, and passes on the batch that is due in it. */
   #beginTick(tick: number): HopEffect[] {
     this.#tick = tick
-    const due = tick - this.#delayTicks
-    const batch = this.#batches.get(due)
+    const dueTick = tick - this.#delayTicks
+    const batch = this.#batches.get(dueTick)
 
-    for (const old of this.#batches.keys()) {
-      if (old <= due) {
-        this.#batches.delete(old)
+    for (const batchTick of this.#batches.keys()) {
+      if (batchTick <= dueTick) {
+        this.#batches.delete(batchTick)
       }
     }
 
@@ -258,7 +258,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     const contents = shuffled(batch?.contents ?? [], this.#ports.random)
     switch (this.#ports.layer) {
       case 'entry':
-        return this.#forwardAsEntry(due, contents)
+        return this.#forwardAsEntry(dueTick, contents)
 
       case 'middle': {
         // If all cells came from a single entry hop, nothing else would be mixed in, and that hop
@@ -266,12 +266,12 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
         // contributed.
         const hasEnoughSenders = (batch?.finishedEntries.size ?? 0) >= TICK_ENTRIES_MIN
         return hasEnoughSenders
-          ? this.#forward(due, contents)
+          ? this.#forward(dueTick, contents)
           : contents.flatMap(() => drop('too-few-peers'))
       }
 
       case 'delivery':
-        return this.#deliver(due, contents)
+        return this.#deliver(dueTick, contents)
     }
   }
 
@@ -308,20 +308,20 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
   /** Queues or stores the envelopes of a tick, and sends each user one envelope or else cover. */
   #deliver(tick: number, contents: readonly BoxContent[]): HopEffect[] {
     const queues = new Map([...this.#users.values()].map(({ mailbox, queue }) => [mailbox, queue]))
-    const others: HopEffect[] = []
-    let puts = 0
+    const putsAndDrops: HopEffect[] = []
+    let putCount = 0
 
     for (const content of contents) {
       if (content.kind === 'mailbox') {
-        puts++
+        putCount++
 
-        if (puts > TICK_PUTS_MAX) {
-          others.push(...drop('rate-limited'))
+        if (putCount > TICK_PUTS_MAX) {
+          putsAndDrops.push(...drop('rate-limited'))
         } else {
-          others.push({ ...content, kind: 'put' })
+          putsAndDrops.push({ ...content, kind: 'put' })
         }
       } else if (content.kind === 'user') {
-        others.push(...enqueue(queues.get(content.mailbox), content.envelope))
+        putsAndDrops.push(...enqueue(queues.get(content.mailbox), content.envelope))
       }
     }
 
@@ -333,7 +333,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
       }),
     )
 
-    return [...cells, ...others]
+    return [...cells, ...putsAndDrops]
   }
 }
 

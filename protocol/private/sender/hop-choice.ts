@@ -35,7 +35,7 @@ export class HopChoice {
   ranking: readonly PeerId[]
   readonly #ports: ChoicePorts
   /** Avoided hops, each with the tick at which it may be used again. */
-  readonly #avoided = new Map<PeerId, number>()
+  readonly #avoidedUntilTick = new Map<PeerId, number>()
 
   constructor(ports: ChoicePorts) {
     this.#ports = ports
@@ -44,9 +44,9 @@ export class HopChoice {
 
   /** Adds newly listed hops to the ranking, and stops avoiding those whose time is up. */
   update(hops: readonly Hop[], tick: number): void {
-    for (const [hop, untilTick] of this.#avoided) {
+    for (const [hop, untilTick] of this.#avoidedUntilTick) {
       if (untilTick <= tick) {
-        this.#avoided.delete(hop)
+        this.#avoidedUntilTick.delete(hop)
       }
     }
 
@@ -54,22 +54,22 @@ export class HopChoice {
 
     // Rank only the hops of layers that have reached their minimum size. Without this rule, the
     // first hop of a new network would top everyone's ranking and attract all users.
-    const ofFullLayers = hops.filter(({ layer }) => hopsIn(hops, layer).length >= LAYER_HOPS_MIN)
-    const added = ofFullLayers.map(({ id }) => id).filter((id) => !this.ranking.includes(id))
-    if (added.length === 0) {
+    const rankable = hops.filter(({ layer }) => hopsIn(hops, layer).length >= LAYER_HOPS_MIN)
+    const unranked = rankable.map(({ id }) => id).filter((id) => !this.ranking.includes(id))
+    if (unranked.length === 0) {
       return
     }
 
     const retained = this.ranking.filter((id, rank) => rank < RANKING_MAX || ids.includes(id))
-    this.ranking = [...retained, ...shuffled(added, this.#ports.random)]
+    this.ranking = [...retained, ...shuffled(unranked, this.#ports.random)]
   }
 
   avoid(hop: PeerId, untilTick: number): void {
-    this.#avoided.set(hop, untilTick)
+    this.#avoidedUntilTick.set(hop, untilTick)
   }
 
   isAvoided(hop: PeerId): boolean {
-    return this.#avoided.has(hop)
+    return this.#avoidedUntilTick.has(hop)
   }
 
   /**
@@ -86,7 +86,7 @@ export class HopChoice {
     // Each criterion gives a hop a cost. A later one matters only if the earlier ones are tied.
     const criteria: ((hop: Hop) => number)[] = [
       // Prefer a hop that we are not avoiding, or else the one that we may use again soonest.
-      ({ id }) => this.#avoided.get(id) ?? 0,
+      ({ id }) => this.#avoidedUntilTick.get(id) ?? 0,
       // Prefer a trusted hop, and then one in another country than the hop at the other end.
       ({ id }) => (trusted.includes(id) ? 0 : 1),
       ({ country }) => (country !== '' && country === other?.country ? 1 : 0),
@@ -95,8 +95,8 @@ export class HopChoice {
       ({ id }) => this.ranking.indexOf(id),
     ]
     const cheapestFirst = (a: Hop, b: Hop) => {
-      const deciding = criteria.find((cost) => cost(a) !== cost(b))
-      return deciding === undefined ? 0 : deciding(a) - deciding(b)
+      const decidingCost = criteria.find((cost) => cost(a) !== cost(b))
+      return decidingCost === undefined ? 0 : decidingCost(a) - decidingCost(b)
     }
 
     const [best] = allowed.sort(cheapestFirst)

@@ -28,7 +28,7 @@ interface Loop {
    * Number of envelopes that the user received while this loop was in transit. Each may delay the
    * loop by one tick.
    */
-  others: number
+  otherEnvelopes: number
 }
 
 /** Where lost loops were probably dropped. */
@@ -41,12 +41,12 @@ export class Loops {
   readonly #inTransit = new Map<number, Loop>()
   #finished: Loop[] = []
 
-  sent(tick: number, middle: PeerId): void {
-    this.#inTransit.set(tick, { middle, hasReturned: false, others: 0 })
+  recordSent(tick: number, middle: PeerId): void {
+    this.#inTransit.set(tick, { middle, hasReturned: false, otherEnvelopes: 0 })
   }
 
   /** Records that the loop which we sent in this tick has come back. */
-  returned(sentTick: number): void {
+  recordReturn(sentTick: number): void {
     const loop = this.#inTransit.get(sentTick)
     if (loop !== undefined) {
       loop.hasReturned = true
@@ -54,9 +54,9 @@ export class Loops {
   }
 
   /** Records that we have received an envelope that is not one of our loops. */
-  receivedOther(): void {
+  recordOtherEnvelope(): void {
     for (const loop of this.#inTransit.values()) {
-      loop.others++
+      loop.otherEnvelopes++
     }
   }
 
@@ -65,8 +65,9 @@ export class Loops {
     for (const [sentTick, loop] of this.#inTransit) {
       // The delivery hop also drops loops when the user's queue is full. We ignore those losses, so
       // that an attacker cannot force the user to switch hops by flooding that queue.
-      const isConclusive = loop.hasReturned || loop.others < USER_QUEUE_MAX
-      const mayStillReturn = !loop.hasReturned && tick - sentTick <= LOOP_TICKS + loop.others
+      const isConclusive = loop.hasReturned || loop.otherEnvelopes < USER_QUEUE_MAX
+      const mayStillReturn =
+        !loop.hasReturned && tick - sentTick <= LOOP_TICKS + loop.otherEnvelopes
       if (isConclusive && mayStillReturn) {
         break
       }

@@ -18,8 +18,8 @@ import {
   AVOID_TICKS,
   LAYER_HOPS_MIN,
   POLL_TICKS,
-  SEND_FROM,
-  SEND_UNTIL,
+  SEND_FRACTION_MAX,
+  SEND_FRACTION_MIN,
   SILENT_TICKS,
   TICK_ENTRIES_MIN,
   TICK_USERS_MIN,
@@ -44,7 +44,7 @@ interface ChosenHop {
 
 export const ENDS = ['entry', 'delivery'] as const
 /** The probability per tick that a user abandons an entry hop that cannot forward its cells. */
-const LEAVE_CHANCE = 1 / (2 * POLL_TICKS)
+const ABANDON_CHANCE = 1 / (2 * POLL_TICKS)
 /** With fewer middle hops to choose from, the entry hop would dictate the route. */
 const MIDDLES_MIN = 2
 
@@ -65,7 +65,7 @@ export class SenderMachine<Item extends Outgoing>
    * The last tick in which we replaced the entry hop, but not the delivery hop, because of lost
    * loops.
    */
-  #triedEntryTick: number | undefined
+  #entryReplacedTick: number | undefined
   #tick = 0
 
   constructor(ports: SenderPorts) {
@@ -100,20 +100,20 @@ export class SenderMachine<Item extends Outgoing>
 
       case 'cell':
         if (this.#noteActivity('delivery', input.from) && input.content === 'envelope') {
-          this.#loops.receivedOther()
+          this.#loops.recordOtherEnvelope()
         }
         return []
 
       case 'loop':
         if (this.#noteActivity('delivery', input.from)) {
-          this.#loops.returned(input.sentTick)
+          this.#loops.recordReturn(input.sentTick)
         }
         return []
 
       case 'hopLeft':
         for (const end of ENDS) {
           if (this.hopAt(end) === input.hop) {
-            this.#leave(end, 'absent')
+            this.#abandonHop(end, 'absent')
           }
         }
 
@@ -148,9 +148,9 @@ export class SenderMachine<Item extends Outgoing>
     this.choice.update(hops, tick)
     this.#evaluateLoops()
 
-    // We leave a useless entry hop at a random moment, so that its users do not all move at once.
-    if (this.#isEntryUseless(hops) && this.#ports.random() < LEAVE_CHANCE) {
-      this.#leave('entry', 'absent')
+    // We abandon a useless entry hop at a random moment, so that its users do not all move at once.
+    if (this.#isEntryUseless(hops) && this.#ports.random() < ABANDON_CHANCE) {
+      this.#abandonHop('entry', 'absent')
     }
 
     const effects: SenderEffect<Item>[] = []
@@ -199,13 +199,14 @@ export class SenderMachine<Item extends Outgoing>
 
     // Loops do not reveal which end drops cells. We replace the entry hop first and both hops the
     // second time, so that a hostile delivery hop cannot make its user try every entry hop in turn.
-    const triedTick = this.#triedEntryTick
-    const isBoth = triedTick !== undefined && this.#tick - triedTick < AVOID_TICKS.lossy
-    this.#triedEntryTick = isBoth ? undefined : this.#tick
-    this.#leave('entry', 'lossy')
+    const replacedTick = this.#entryReplacedTick
+    const replacesBothEnds =
+      replacedTick !== undefined && this.#tick - replacedTick < AVOID_TICKS.lossy
+    this.#entryReplacedTick = replacesBothEnds ? undefined : this.#tick
+    this.#abandonHop('entry', 'lossy')
 
-    if (isBoth) {
-      this.#leave('delivery', 'lossy')
+    if (replacesBothEnds) {
+      this.#abandonHop('delivery', 'lossy')
     }
   }
 
@@ -224,14 +225,14 @@ export class SenderMachine<Item extends Outgoing>
       }
 
       if (isUnlisted(chosen, hopsIn(hops, end)) || isSilent(chosen, other)) {
-        this.#leave(end, 'absent')
+        this.#abandonHop(end, 'absent')
       }
     }
 
     // We may have chosen this hop while its layer was too small to be ranked. If it is in the
     // ranking now, the layer has grown, so we choose again among all its hops.
     if (chosen?.isProvisional && this.choice.ranking.includes(chosen.hop.id)) {
-      this.#leave(end, 'provisional')
+      this.#abandonHop(end, 'provisional')
     }
 
     if (this.#chosen[end] === undefined) {
@@ -247,14 +248,14 @@ export class SenderMachine<Item extends Outgoing>
   }
 
   /** Gives up the hop at this end, and has the messages that it may have lost sent again. */
-  #leave(end: End, why: keyof typeof AVOID_TICKS | 'provisional'): void {
+  #abandonHop(end: End, reason: keyof typeof AVOID_TICKS | 'provisional'): void {
     const chosen = this.#chosen[end]
     if (chosen === undefined) {
       return
     }
 
-    if (why !== 'provisional') {
-      this.choice.avoid(chosen.hop.id, this.#tick + AVOID_TICKS[why])
+    if (reason !== 'provisional') {
+      this.choice.avoid(chosen.hop.id, this.#tick + AVOID_TICKS[reason])
     }
 
     this.#chosen[end] = undefined
@@ -264,16 +265,16 @@ export class SenderMachine<Item extends Outgoing>
       this.#status = undefined
     }
 
-    if (why === 'lossy') {
+    if (reason === 'lossy') {
       // Any cell that we have ever sent through this hop may have been lost.
-      return this.#outbox.lostSince(0)
+      return this.#outbox.markLostSince(0)
     }
 
     // If the entry hop failed, our latest cells were lost. If the delivery hop failed, the receipts
     // for them were lost.
     const lastSeenTick = this.#tick - (chosen.silentTicks ?? 0)
     const inTransitTicks = end === 'entry' ? 1 : 2 * SILENT_TICKS
-    this.#outbox.lostSince(lastSeenTick - inTransitTicks)
+    this.#outbox.markLostSince(lastSeenTick - inTransitTicks)
   }
 
   /**
@@ -281,9 +282,9 @@ export class SenderMachine<Item extends Outgoing>
    * offers too few middle hops.
    */
   #canMix(hops: readonly Hop[]): boolean {
-    const busy = hopsIn(hops, 'entry').filter(({ users }) => users >= TICK_USERS_MIN)
+    const busyEntries = hopsIn(hops, 'entry').filter(({ users }) => users >= TICK_USERS_MIN)
     const hasEnoughTraffic =
-      (this.#status?.users ?? 0) >= TICK_USERS_MIN && busy.length >= TICK_ENTRIES_MIN
+      (this.#status?.users ?? 0) >= TICK_USERS_MIN && busyEntries.length >= TICK_ENTRIES_MIN
     const middlesNeeded = Math.max(MIDDLES_MIN, hopsIn(hops, 'middle').length / 2)
 
     return hasEnoughTraffic && this.#reachableMiddles(hops).length >= middlesNeeded
@@ -294,8 +295,8 @@ export class SenderMachine<Item extends Outgoing>
    * everyone else could recognize our cells.
    */
   #hasCommonList(): boolean {
-    const own = this.#ports.listDigest(this.#tick)
-    return this.#status?.digests.some((digest) => equalBytes(digest, own)) === true
+    const ownDigest = this.#ports.listDigest(this.#tick)
+    return this.#status?.digests.some((digest) => equalBytes(digest, ownDigest)) === true
   }
 
   /** Returns the listed middle hops that the entry hop reports as reachable. */
@@ -312,9 +313,9 @@ export class SenderMachine<Item extends Outgoing>
       return idsIn(hops, 'middle')
     }
 
-    const reached = this.#reachableMiddles(hops)
-    const good = reached.filter((id) => !this.choice.isAvoided(id))
-    return good.length >= MIDDLES_MIN ? good : reached
+    const reachable = this.#reachableMiddles(hops)
+    const preferred = reachable.filter((id) => !this.choice.isAvoided(id))
+    return preferred.length >= MIDDLES_MIN ? preferred : reachable
   }
 
   /** Chooses the route, the content and the moment of this tick's cell, if we can send one. */
@@ -323,7 +324,7 @@ export class SenderMachine<Item extends Outgoing>
     const entry = this.hopAt('entry')
     const middles = this.#usableMiddles(hops)
     const deliveries = idsIn(hops, 'delivery')
-    const isLate = nowMs > (tick + SEND_UNTIL) * tickMs
+    const isLate = nowMs > (tick + SEND_FRACTION_MAX) * tickMs
     if (isLate || entry === undefined || middles.length === 0 || deliveries.length === 0) {
       return undefined
     }
@@ -338,15 +339,16 @@ export class SenderMachine<Item extends Outgoing>
       ? this.#outbox.beginAttempt(tick, slots, deliveries, pickMiddle)
       : undefined
     const { delivery, middle } = attempt ?? { delivery: slots[0] as PeerId, middle: pickMiddle() }
-    this.#schedule.take(delivery)
+    this.#schedule.consumeSlot(delivery)
 
     // A cell without a message becomes a loop if it happens to go to our own delivery hop.
     const isLoop = attempt === undefined && this.isReady && delivery === this.hopAt('delivery')
     if (isLoop) {
-      this.#loops.sent(tick, middle)
+      this.#loops.recordSent(tick, middle)
     }
 
-    const sendAtMs = (tick + SEND_FROM + random() * (SEND_UNTIL - SEND_FROM)) * tickMs
+    const sendAtMs =
+      (tick + SEND_FRACTION_MIN + random() * (SEND_FRACTION_MAX - SEND_FRACTION_MIN)) * tickMs
     const filler = isLoop ? 'loop' : 'cover'
 
     return { kind: 'cell', tick, sendAtMs, entry, middle, delivery, cargo: attempt ?? filler }

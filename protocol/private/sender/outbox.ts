@@ -49,7 +49,7 @@ export class DeliverySchedule {
     return this.#slots
   }
 
-  take(hop: PeerId): void {
+  consumeSlot(hop: PeerId): void {
     this.#slots.splice(this.#slots.indexOf(hop), 1)
   }
 
@@ -81,9 +81,9 @@ export interface Attempt<Item> extends ItemCargo<Item> {
 
 interface Progress<Item> {
   /** The latest attempt, unless we know that it was lost. */
-  last?: Attempt<Item> | undefined
+  lastAttempt?: Attempt<Item> | undefined
   /** From this tick on, the message goes to the mailbox. */
-  mailTick?: number
+  mailboxFromTick?: number
 }
 
 /**
@@ -116,10 +116,10 @@ export class PrivateOutbox<Item extends Outgoing> {
   }
 
   /** Marks the cells sent in or after this tick as lost, so that their items are sent again. */
-  lostSince(tick: number): void {
+  markLostSince(tick: number): void {
     for (const progress of this.#items.values()) {
-      if (progress.last !== undefined && progress.last.tick >= tick) {
-        progress.last = undefined
+      if (progress.lastAttempt !== undefined && progress.lastAttempt.tick >= tick) {
+        progress.lastAttempt = undefined
       }
     }
   }
@@ -135,40 +135,50 @@ export class PrivateOutbox<Item extends Outgoing> {
     pickMiddle: (other?: PeerId) => PeerId,
   ): Attempt<Item> | undefined {
     for (const [item, progress] of this.#items) {
-      const { last } = progress
+      const { lastAttempt } = progress
       const hop = item.delivery()
 
       // If the recipient's delivery hop is not listed, the message goes to its mailbox sooner.
       if (!deliveries.includes(hop)) {
-        progress.mailTick ??= tick + RETRY_TICKS
+        progress.mailboxFromTick ??= tick + RETRY_TICKS
       }
 
-      const isMailDue = progress.mailTick !== undefined && tick >= progress.mailTick
-      const isMail = item.kind === 'message' && isMailDue
-      const destination = isMail ? 'mailbox' : 'user'
+      const isMailboxDue =
+        progress.mailboxFromTick !== undefined && tick >= progress.mailboxFromTick
+      const goesToMailbox = item.kind === 'message' && isMailboxDue
+      const destination = goesToMailbox ? 'mailbox' : 'user'
 
       // An attempt that would go the same way as the last one has to wait for the retry interval.
       // If the recipient has a new delivery hop, or we have switched to its mailbox, we send at
       // once.
-      const isRepeat = last?.destination === destination && (isMail || last.delivery === hop)
-      if (isRepeat && tick < last.tick + RETRY_TICKS) {
+      const isRepeat =
+        lastAttempt?.destination === destination && (goesToMailbox || lastAttempt.delivery === hop)
+      if (isRepeat && tick < lastAttempt.tick + RETRY_TICKS) {
         continue
       }
 
       // Any delivery hop can store an envelope, so a second attempt uses another one.
-      const delivery = slots.find((slot) => (isMail ? slot !== last?.delivery : slot === hop))
+      const delivery = slots.find((slot) =>
+        goesToMailbox ? slot !== lastAttempt?.delivery : slot === hop,
+      )
       if (delivery === undefined) {
         continue
       }
 
-      progress.mailTick ??= tick + 2 * RETRY_TICKS
-      progress.last = { item, destination, tick, delivery, middle: pickMiddle(last?.middle) }
+      progress.mailboxFromTick ??= tick + 2 * RETRY_TICKS
+      progress.lastAttempt = {
+        item,
+        destination,
+        tick,
+        delivery,
+        middle: pickMiddle(lastAttempt?.middle),
+      }
 
       if (item.kind === 'receipt') {
         this.remove(item)
       }
 
-      return progress.last
+      return progress.lastAttempt
     }
 
     return undefined

@@ -4,9 +4,9 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import {
+  EXCHANGE_OVERDUE_MS,
   EXCHANGE_RETRY_MS,
   EXCHANGE_STALL_MS,
-  EXCHANGE_STEAL_MS,
   EXCHANGE_TRIES_MAX,
   EXCHANGE_WINDOW,
   type ExchangeInput,
@@ -259,7 +259,7 @@ describe('block scheduling with misbehaving and slow providers', () => {
   it('also requests overdue blocks from an idle peer, and uses whichever answer comes first', () => {
     const scenario = new Scenario('a', 'b').want('x', 'y')
     scenario.deliver('b', 'y')
-    scenario.after(EXCHANGE_STEAL_MS - 1)
+    scenario.after(EXCHANGE_OVERDUE_MS - 1)
     expect(scenario.of('b')).toEqual([])
     scenario.after(1)
     expect(scenario.of('b')).toEqual(['x'])

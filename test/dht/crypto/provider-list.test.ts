@@ -12,14 +12,14 @@ import { buildMerkleTree } from '../../../protocol/dht/crypto/merkle-tree.ts'
 import {
   isProvided,
   type ProviderListOptions,
-  signProvided,
+  signProviderList,
   type VerifiedList,
-  verifyProvided,
   verifyProvidedHead,
   verifyProvidedKey,
+  verifyProviderList,
 } from '../../../protocol/dht/crypto/provider-list.ts'
 import { compareBytes } from '../../../protocol/dht/key-space.ts'
-import { DHT_AHEAD_MS } from '../../../protocol/dht/limits.ts'
+import { DHT_CLOCK_SKEW_MS } from '../../../protocol/dht/limits.ts'
 import {
   encodeHead,
   encodeList,
@@ -47,10 +47,10 @@ beforeAll(async () => {
 })
 
 const signed = (count: number, how: Partial<ProviderListOptions> = {}) =>
-  signProvided(ann, keys.slice(0, count), { ...HOW, ...how })
+  signProviderList(ann, keys.slice(0, count), { ...HOW, ...how })
 
 async function verified(bytes: Uint8Array, nowMs = NOW): Promise<VerifiedList> {
-  const list = await verifyProvided(suite, bytes, nowMs)
+  const list = await verifyProviderList(suite, bytes, nowMs)
   if (typeof list === 'string') {
     throw new Error(list)
   }
@@ -59,7 +59,7 @@ async function verified(bytes: Uint8Array, nowMs = NOW): Promise<VerifiedList> {
 }
 
 const verdictFor = async (bytes: Uint8Array, nowMs = NOW) => {
-  const list = await verifyProvided(suite, bytes, nowMs)
+  const list = await verifyProviderList(suite, bytes, nowMs)
   return typeof list === 'string' ? list : 'provided'
 }
 
@@ -102,7 +102,7 @@ describe.each([1, 2, 3, 5, 1_023, 1_024])('provider list of %i keys', (count) =>
 describe('provider list', () => {
   it('encodes to the golden bytes', async () => {
     const fixed = fixedSuite('dht provided')
-    const three = await signProvided(await identityNo(fixed, 1), keys.slice(0, 3), HOW)
+    const three = await signProviderList(await identityNo(fixed, 1), keys.slice(0, 3), HOW)
     expect(digest(three)).toMatchInlineSnapshot(
       `"5447 e289a1c2f01eae1706c35a21fc74f09633822ea03a89fffefead8d33f0e309be 57504b310001000001a3185c50000001..0ac11174d6e068bd"`,
     )
@@ -115,8 +115,8 @@ describe('provider list', () => {
     await expect(signed(0)).rejects.toThrow(RangeError)
     await expect(signed(1_025)).rejects.toThrow(RangeError)
     const [one, two] = keys.slice(0, 2) as [Uint8Array, Uint8Array]
-    await expect(signProvided(ann, [one, two, one], HOW)).rejects.toThrow(RangeError)
-    await expect(signProvided(ann, [one, two.subarray(1)], HOW)).rejects.toThrow(RangeError)
+    await expect(signProviderList(ann, [one, two, one], HOW)).rejects.toThrow(RangeError)
+    await expect(signProviderList(ann, [one, two.subarray(1)], HOW)).rejects.toThrow(RangeError)
 
     for (const ttlSeconds of [59, 86_401]) {
       await expect(signed(2, { ttlSeconds })).rejects.toThrow(RangeError)
@@ -127,8 +127,8 @@ describe('provider list', () => {
 
   it('is valid from ten minutes before its creation until it expires, at most a day later', async () => {
     const bytes = await signed(2, { ttlSeconds: 3_600 })
-    expect(await verdictFor(bytes, NOW - DHT_AHEAD_MS)).toBe('provided')
-    expect(await verdictFor(bytes, NOW - DHT_AHEAD_MS - 1)).toBe('expired')
+    expect(await verdictFor(bytes, NOW - DHT_CLOCK_SKEW_MS)).toBe('provided')
+    expect(await verdictFor(bytes, NOW - DHT_CLOCK_SKEW_MS - 1)).toBe('expired')
     expect(await verdictFor(bytes, NOW + 3_599_999)).toBe('provided')
     expect(await verdictFor(bytes, NOW + 3_600_000)).toBe('expired')
     expect(await verdictFor(await forged({ ttlSeconds: 86_401 }))).toBe('expired')
@@ -225,12 +225,14 @@ describe('provider list', () => {
   it('can be verified by every crypto implementation, whichever implementation signed it', async () => {
     for (const one of BACKENDS) {
       const signing = await suiteOf(one)
-      const bytes = await signProvided(await identityNo(signing, 1), keys.slice(0, 3), HOW)
+      const bytes = await signProviderList(await identityNo(signing, 1), keys.slice(0, 3), HOW)
 
       for (const other of BACKENDS) {
         const checking = await suiteOf(other)
-        expect(typeof (await verifyProvided(checking, bytes, NOW))).toBe('object')
-        expect(await verifyProvided(checking, flipped(bytes, 8 * 25), NOW)).toBe('wrong-signature')
+        expect(typeof (await verifyProviderList(checking, bytes, NOW))).toBe('object')
+        expect(await verifyProviderList(checking, flipped(bytes, 8 * 25), NOW)).toBe(
+          'wrong-signature',
+        )
       }
     }
   })

@@ -15,13 +15,13 @@ import {
   signRecord,
   verifyRecord,
 } from '../../../protocol/dht/crypto/record-signature.ts'
-import { DHT_AHEAD_MS } from '../../../protocol/dht/limits.ts'
+import { DHT_CLOCK_SKEW_MS } from '../../../protocol/dht/limits.ts'
 import { encodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
 import { PUBLIC_KEY_BYTES, SIGNATURE_BYTES } from '../../../protocol/dht/records/layout.ts'
 import { encodeIpns, encodeValue, RECORD_BYTES_MAX } from '../../../protocol/dht/records/record.ts'
 import {
   encodeSigned,
-  type SignedTerms,
+  type SignedFields,
   signedBytesOfRecord,
 } from '../../../protocol/dht/records/signed-record.ts'
 import { BLAKE3, SHA2_256, type SignedRecord } from '../../../protocol/dht/types.ts'
@@ -74,7 +74,7 @@ const verdictFor = async (bytes: Uint8Array, key: Uint8Array, nowMs = NOW) => {
 
 /** Returns a record with a valid signature, even if its fields are invalid. */
 async function forged(
-  terms: Partial<SignedTerms>,
+  terms: Partial<SignedFields>,
   context = SIGN_RECORD,
   by = ann,
 ): Promise<Uint8Array> {
@@ -112,8 +112,8 @@ describe('signed record', () => {
 
   it('is valid from ten minutes before its creation until it expires', async () => {
     const end = NOW + 3_600_000
-    expect(await verdictFor(name.bytes, name.key, NOW - DHT_AHEAD_MS)).toBe('name')
-    expect(await verdictFor(name.bytes, name.key, NOW - DHT_AHEAD_MS - 1)).toBe('expired')
+    expect(await verdictFor(name.bytes, name.key, NOW - DHT_CLOCK_SKEW_MS)).toBe('name')
+    expect(await verdictFor(name.bytes, name.key, NOW - DHT_CLOCK_SKEW_MS - 1)).toBe('expired')
     expect(await verdictFor(name.bytes, name.key, end - 1)).toBe('name')
     expect(await verdictFor(name.bytes, name.key, end)).toBe('expired')
   })
@@ -193,7 +193,7 @@ describe('signed record', () => {
 
   it('has a signature that is not valid for another kind, salt or sequence number', async () => {
     const signature = name.bytes.subarray(-SIGNATURE_BYTES)
-    const moved = (terms: Partial<SignedTerms>) =>
+    const moved = (terms: Partial<SignedFields>) =>
       encodeSigned(
         signedBytesOfRecord({ ...NAME, salt: SALT, ...terms }, ann.key.publicKey),
         signature,
@@ -224,7 +224,7 @@ describe('signed record', () => {
   })
 
   it('is checked in the documented order, starting with the cheapest check', async () => {
-    const wrong = await forged({ createdMs: NOW + DHT_AHEAD_MS + 1 }, SIGN_LIST, bob)
+    const wrong = await forged({ createdMs: NOW + DHT_CLOCK_SKEW_MS + 1 }, SIGN_LIST, bob)
     expect(await verdictFor(wrong, name.key)).toBe('expired')
     expect(await verdictFor(wrong, name.key, NOW + 1)).toBe('wrong-key')
     expect(await verdictFor(wrong, await nameKey(suite.hash, bob.id, SALT), NOW + 1)).toBe(

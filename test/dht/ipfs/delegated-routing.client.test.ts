@@ -17,7 +17,7 @@ import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
 import { type Identity, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { signProvided } from '../../../protocol/dht/crypto/provider-list.ts'
+import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { signRecord } from '../../../protocol/dht/crypto/record-signature.ts'
 import { encodeAnnouncement } from '../../../protocol/dht/records/announcement.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
@@ -103,7 +103,7 @@ async function newPeer(
 }
 
 async function provides(peer: Identity, key: Uint8Array): Promise<void> {
-  const list = await signProvided(peer, [key], {
+  const list = await signProviderList(peer, [key], {
     ttlSeconds: 600,
     region: '',
     createdMs: Date.now(),

@@ -2,7 +2,7 @@
 // topology.
 
 import { describe, expect, it } from 'vitest'
-import { MESH_PATH_MS } from '../../../protocol/dht/mesh/limits.ts'
+import { MESH_PATH_TIMEOUT_MS } from '../../../protocol/dht/mesh/limits.ts'
 import { MESH_REQUEST_RATE } from '../../../protocol/dht/mesh/routing-table.ts'
 import { fakeRecord, forgedRecord } from './simulation/records.ts'
 import {
@@ -181,7 +181,7 @@ describe('a mesh with dishonest neighbours', () => {
     }
 
     const { net, node, last } = storedBy('record')
-    net.advance(MESH_PATH_MS + 10 * LINK_MS)
+    net.advance(MESH_PATH_TIMEOUT_MS + 10 * LINK_MS)
     expect([last.machine?.held, net.result(node)?.copies]).toEqual([1, 11])
   })
 
@@ -277,7 +277,7 @@ describe('a mesh with dishonest neighbours', () => {
     net.find(a, KEY)
     net.advance(2 * LINK_MS)
     const { token } = net.requestsTo(liar)[0]!.request
-    net.advance(MESH_PATH_MS + 100)
+    net.advance(MESH_PATH_TIMEOUT_MS + 100)
     net.send(liar, net.requestsTo(liar)[0]!.from, { kind: 'nodes', token, hops: 0, nodes: [] })
     net.advance(LINK_MS)
     expect([net.drops.of('stale'), net.drops.of('unexpected')]).toEqual([1, 0])

@@ -3,7 +3,7 @@
 // go quiet, it must have no timers left.
 
 import { describe, expect, it } from 'vitest'
-import { MESH_LOOKUP_MS } from '../../../protocol/dht/mesh/lookup.ts'
+import { MESH_LOOKUP_TIMEOUT_MS } from '../../../protocol/dht/mesh/lookup.ts'
 import { MeshNode } from '../../../protocol/dht/mesh/machine.ts'
 import { encodeMesh, type MeshMessage, tryDecodeMesh } from '../../../protocol/dht/mesh/messages.ts'
 import { MESH_NEIGHBOURS_MAX } from '../../../protocol/dht/mesh/routing-table.ts'
@@ -223,13 +223,13 @@ describe('mesh node among hostile neighbours', () => {
           fuzzer.startVerification()
         }
 
-        fuzzer.advance(MESH_LOOKUP_MS + 1)
+        fuzzer.advance(MESH_LOOKUP_TIMEOUT_MS + 1)
 
         while (fuzzer.tasks.length > 0) {
           fuzzer.startVerification()
         }
 
-        fuzzer.advance(MESH_LOOKUP_MS + 1)
+        fuzzer.advance(MESH_LOOKUP_TIMEOUT_MS + 1)
         expect(fuzzer.done).toEqual(fuzzer.begun)
         forwarded += fuzzer.tokens.length
 

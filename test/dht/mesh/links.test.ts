@@ -2,7 +2,7 @@
 // which are pinged, and which new links the node requests from its host.
 
 import { beforeEach, describe, expect, it } from 'vitest'
-import { MESH_PONG_MS, MESH_REFRESH_MS } from '../../../protocol/dht/mesh/links.ts'
+import { MESH_PING_TIMEOUT_MS, MESH_REFRESH_MS } from '../../../protocol/dht/mesh/links.ts'
 import { MeshNode } from '../../../protocol/dht/mesh/machine.ts'
 import { encodeMesh, tryDecodeMesh } from '../../../protocol/dht/mesh/messages.ts'
 import { MESH_BUCKET_MAX } from '../../../protocol/dht/mesh/routing-table.ts'
@@ -61,8 +61,8 @@ describe('a full bucket', () => {
 
   it('replaces its least recently seen neighbour if that neighbour does not answer a ping', () => {
     pingIn(links(NEWCOMER, 0, 1_000))
-    expect(dispatch({ kind: 'wake' }, 999 + MESH_PONG_MS)).toEqual([])
-    expect(dispatch({ kind: 'wake' }, 1_000 + MESH_PONG_MS)).toEqual([
+    expect(dispatch({ kind: 'wake' }, 999 + MESH_PING_TIMEOUT_MS)).toEqual([])
+    expect(dispatch({ kind: 'wake' }, 1_000 + MESH_PING_TIMEOUT_MS)).toEqual([
       { kind: 'spare', neighbour: 4 },
     ])
     expect(node.neighbours).toBe(MESH_BUCKET_MAX)
@@ -85,7 +85,7 @@ describe('a full bucket', () => {
     links(NEWCOMER, 0, 1_000)
     expect(links(NEWCOMER + 1, 0, 1_001)).toEqual([{ kind: 'spare', neighbour: NEWCOMER + 1 }])
     dispatch({ kind: 'unlinked', neighbour: NEWCOMER }, 1_500)
-    expect(dispatch({ kind: 'wake' }, 1_000 + MESH_PONG_MS)).toEqual([])
+    expect(dispatch({ kind: 'wake' }, 1_000 + MESH_PING_TIMEOUT_MS)).toEqual([])
     expect(node.neighbours).toBe(MESH_BUCKET_MAX)
   })
 })

@@ -151,7 +151,7 @@ describe('DHT search without a result', () => {
     }
     const queries = new DhtQueries(host, sources.edge, sources.mesh)
     await queries
-      .record(new Uint8Array(32), 'signed', new AbortController().signal, isThorough)
+      .findRecord(new Uint8Array(32), 'signed', new AbortController().signal, isThorough)
       .catch(() => {})
 
     return asked

@@ -8,7 +8,7 @@ import { getConnectivity } from '../../../client/core/internals.ts'
 import { Mesh } from '../../../client/dht/mesh/mesh.ts'
 import { HELLO, loadLocalNode } from '../../../client/dht/mesh/node-id.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
-import { signProvided } from '../../../protocol/dht/crypto/provider-list.ts'
+import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { deviceClock } from '../../support/device-clock.ts'
 import { stubHost } from '../../support/stub-host.ts'
 
@@ -46,7 +46,7 @@ async function neighbour() {
     identity,
     said,
     linked(isReached: boolean) {
-      mesh.peerChanged(peer.id, isReached)
+      mesh.onPeerChange(peer.id, isReached)
       said.length = 0 // Discards the mesh's own hello, since only replies matter here.
     },
     /**
@@ -92,13 +92,17 @@ it('the mesh still answers queries after a burst of writes has exceeded its limi
   await greets()
   const keys = Array.from({ length: 16 }, () => crypto.getRandomValues(new Uint8Array(32)))
   const terms = { ttlSeconds: 3_600, region: '', createdMs: Date.now() }
-  const announcement = await signProvided({ id: identity.bytes, key: identity.key }, keys, terms)
+  const announcement = await signProviderList(
+    { id: identity.bytes, key: identity.key },
+    keys,
+    terms,
+  )
 
   // Each key needs a lookup, so this burst needs twice as many concurrent lookups as the mesh
   // allows.
   const burst = new AbortController()
   const writes = Array.from({ length: 8 }, () =>
-    mesh.query({ kind: 'provide', announcement }, burst.signal),
+    mesh.query({ kind: 'provide', list: announcement }, burst.signal),
   )
   const failed = writes.map((write) => write.catch(() => {}))
 

@@ -10,7 +10,7 @@ import {
 } from '../../../protocol/core/admission/proof-of-work-solver.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import { DHT_AHEAD_MS } from '../../../protocol/dht/limits.ts'
+import { DHT_CLOCK_SKEW_MS } from '../../../protocol/dht/limits.ts'
 import {
   DHT_NODE_ERA_MS,
   DHT_NODE_PROOF_OF_WORK_BITS,
@@ -64,8 +64,8 @@ describe('era of a node id', () => {
 
   it('is valid from ten minutes before its week begins until the end of the following week', () => {
     const begins = ERA * DHT_NODE_ERA_MS
-    expect(isCurrentEra(ERA, begins - DHT_AHEAD_MS - 1)).toBe(false)
-    expect(isCurrentEra(ERA, begins - DHT_AHEAD_MS)).toBe(true)
+    expect(isCurrentEra(ERA, begins - DHT_CLOCK_SKEW_MS - 1)).toBe(false)
+    expect(isCurrentEra(ERA, begins - DHT_CLOCK_SKEW_MS)).toBe(true)
     expect(isCurrentEra(ERA, begins + 2 * DHT_NODE_ERA_MS - 1)).toBe(true)
     expect(isCurrentEra(ERA, begins + 2 * DHT_NODE_ERA_MS)).toBe(false)
     expect(isCurrentEra(ERA + 0.5, begins)).toBe(false)

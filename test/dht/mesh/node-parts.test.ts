@@ -50,7 +50,7 @@ function item(over: Partial<VerifiedItem> = {}): VerifiedItem {
   return {
     bytes,
     expiresAtMs: 1_000_000,
-    final: false,
+    isImmutable: false,
     sequence: 1n,
     digest: random.bytes(32),
     peer: undefined,
@@ -271,25 +271,25 @@ describe('record store', () => {
 describe('timeout of a path', () => {
   it('starts at a multiple of the round-trip time, and then follows measurements within bounds', () => {
     const timeout = new PathTimeout()
-    expect(timeout.ms(100)).toBe(600)
+    expect(timeout.estimateMs(100)).toBe(600)
 
     for (let i = 0; i < 50; i++) {
-      timeout.measured(700)
+      timeout.recordDuration(700)
     }
 
-    expect(Math.abs(timeout.ms(100) - 700)).toBeLessThan(30)
+    expect(Math.abs(timeout.estimateMs(100) - 700)).toBeLessThan(30)
 
     for (let i = 0; i < 50; i++) {
-      timeout.measured(10)
+      timeout.recordDuration(10)
     }
 
-    expect(timeout.ms(100)).toBe(MESH_HEDGE_MS_MIN)
+    expect(timeout.estimateMs(100)).toBe(MESH_HEDGE_MS_MIN)
 
     for (let i = 0; i < 50; i++) {
-      timeout.measured(60_000)
+      timeout.recordDuration(60_000)
     }
 
-    expect(timeout.ms(100)).toBe(MESH_HEDGE_MS_MAX)
+    expect(timeout.estimateMs(100)).toBe(MESH_HEDGE_MS_MAX)
   })
 })
 

@@ -1,8 +1,8 @@
 // Tests where mesh nodes forward requests and what they return. Each test sets up its own topology.
 
 import { describe, expect, it } from 'vitest'
-import { MESH_PATH_MS } from '../../../protocol/dht/mesh/limits.ts'
-import { MESH_PONG_MS } from '../../../protocol/dht/mesh/links.ts'
+import { MESH_PATH_TIMEOUT_MS } from '../../../protocol/dht/mesh/limits.ts'
+import { MESH_PING_TIMEOUT_MS } from '../../../protocol/dht/mesh/links.ts'
 import { fakeRecord } from './simulation/records.ts'
 import {
   answerLastRequest,
@@ -160,7 +160,7 @@ describe('mesh path', () => {
     const { net, looker, node, silent } = beforeSilence()
     const found = () => {
       net.find(looker, KEY)
-      net.advance(MESH_PATH_MS / 2)
+      net.advance(MESH_PATH_TIMEOUT_MS / 2)
       expect(net.result(looker)?.items).toHaveLength(1)
 
       return net.requestsTo(silent).length
@@ -168,7 +168,7 @@ describe('mesh path', () => {
 
     expect(found()).toBe(1)
     expect(silent.received.at(-1)?.message.kind).toBe('ping')
-    net.advance(MESH_PONG_MS)
+    net.advance(MESH_PING_TIMEOUT_MS)
     expect(found()).toBe(1)
     net.send(silent, node, { kind: 'pong', token: 1 })
     net.advance(LINK_MS)

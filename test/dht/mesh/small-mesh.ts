@@ -49,7 +49,7 @@ export interface MeshMember {
 }
 
 const PENDING_WORK: Resources = [
-  { '#state': ['#tasks', { 'links.neighbours.#entries.*': ['forwarded'] }] },
+  { '#state': ['#tasks', { 'links.neighbours.#entries.*': ['forwardedCount'] }] },
   { '#router': ['#verifyingCount', { '#pending': ['#sent'] }] },
   { '#lookups': ['#lookups', '#republishingCount'] },
 ]

@@ -3,8 +3,8 @@
 
 import { describe, expect, it } from 'vitest'
 import { encodeSource } from '../../../protocol/dht/client-source.ts'
-import { SHARD_SWEEP_REST_MS } from '../../../protocol/dht/shard/expiry.ts'
-import { SHARD_HELD_MAX, SHARD_RETRY_MS } from '../../../protocol/dht/shard/machine.ts'
+import { SHARD_SWEEP_PAUSE_MS } from '../../../protocol/dht/shard/expiry.ts'
+import { SHARD_HELD_REQUESTS_MAX, SHARD_RETRY_MS } from '../../../protocol/dht/shard/machine.ts'
 import { SHARD_FULL_RETRY_MS } from '../../../protocol/dht/shard/request-handler.ts'
 import type { ShardAnswer, StoredRecord, Verified } from '../../../protocol/dht/types.ts'
 import {
@@ -132,7 +132,7 @@ describe("a shard's quota", () => {
     world.nowMs += 50_000
     expect(one(put(valueRecord(key, { ttlSeconds: 60 }), peerOf(2)))).toBe('stored')
     expect(one(put(valueRecord(keyOf(2, ROOT), { ttlSeconds: 60 })))).toBe('stored')
-    world.nowMs += SHARD_SWEEP_REST_MS
+    world.nowMs += SHARD_SWEEP_PAUSE_MS
     world.wake()
     expect(one(put(valueRecord(keyOf(3, ROOT))))).toBe('stored')
     expect(world.machine(ROOT).stats(world.nowMs).records).toBe(1)
@@ -146,7 +146,7 @@ describe("a shard's quota", () => {
       return one({ ...put(signedOf(keyOf(seed, ROOT), terms), peerOf(seed)), source })
     }
     expect([announce(1), announce(2)]).toEqual(['stored', 'over-quota'])
-    world.nowMs += 61_000 + SHARD_SWEEP_REST_MS
+    world.nowMs += 61_000 + SHARD_SWEEP_PAUSE_MS
     world.wake()
     expect(announce(2)).toBe('stored')
   })
@@ -211,7 +211,7 @@ describe('a shard with providers', () => {
       kind: 'providers',
       heads: [expect.any(Uint8Array)],
     })
-    world.nowMs += HOUR_MS + SHARD_SWEEP_REST_MS
+    world.nowMs += HOUR_MS + SHARD_SWEEP_PAUSE_MS
     world.wake()
     expect(world.machine(ROOT).stats(world.nowMs)).toMatchObject({ records: 0, bytes: 0 })
   })
@@ -262,7 +262,7 @@ describe('an overloaded shard', () => {
       asked.push(reasonOf(caller.execute(put(valueRecord(keyOf(each, deep)), peerOf(1)))))
     }
 
-    expect(caller.leaves.leafOf(keyOf(0, deep))).toBe(deep)
+    expect(caller.leaves.findLeaf(keyOf(0, deep))).toBe(deep)
     expect(asked[0]).toBe('stored')
     expect(caller.execute(put(valueRecord(keyOf('one more', deep))))).toEqual({
       kind: 'refused',
@@ -342,7 +342,7 @@ describe('a shard split', () => {
       put(signedOf(key, { createdMs: world.nowMs, sequence: 6, ttlSeconds: 60 })),
     )
 
-    for (const ms of [61_000, SHARD_SWEEP_REST_MS, 2 * HOUR_MS]) {
+    for (const ms of [61_000, SHARD_SWEEP_PAUSE_MS, 2 * HOUR_MS]) {
       world.nowMs += ms
       world.wake()
       expect(reasonOf(world.execute('00000', get())[0])).toBe('nothing')
@@ -397,7 +397,7 @@ describe('a shard split', () => {
   it('does not miss records that arrive during a sweep', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
     world.execute(ROOT, put(valueRecord(key, { ttlSeconds: 60 })))
-    world.nowMs += 60_000 + SHARD_SWEEP_REST_MS
+    world.nowMs += 60_000 + SHARD_SWEEP_PAUSE_MS
 
     // The sweep reads its first page, which is empty. The records then arrive before the sweep
     // reads its last page.
@@ -454,9 +454,11 @@ describe('child shard whose parent does not answer', () => {
   it('queues a limited number of requests while it waits for its parent', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
     fill(world, ROOT)
-    const calls = Array.from({ length: SHARD_HELD_MAX + 5 }, () => world.call('00000', [get()]))
+    const calls = Array.from({ length: SHARD_HELD_REQUESTS_MAX + 5 }, () =>
+      world.call('00000', [get()]),
+    )
     expect(calls.filter(({ answers }) => answers !== undefined).length).toBe(5)
-    expect(world.machine('00000').stats(world.nowMs).held).toBe(SHARD_HELD_MAX)
+    expect(world.machine('00000').stats(world.nowMs).held).toBe(SHARD_HELD_REQUESTS_MAX)
     world.settle()
     expect(world.machine('00000').stats(world.nowMs).held).toBe(0)
     expect(calls.filter(({ answers }) => answers === undefined).length).toBe(0)

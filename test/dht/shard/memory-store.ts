@@ -15,9 +15,9 @@ import type {
   Slot,
   Split,
   SweepCursor,
-  Swept,
+  SweptRows,
 } from '../../../protocol/dht/shard/types.ts'
-import { SLOTS, SLOTS_OF } from '../../../protocol/dht/shard/types.ts'
+import { SLOTS, SLOTS_BY_KIND } from '../../../protocol/dht/shard/types.ts'
 import type { Key } from '../../../protocol/dht/types.ts'
 
 const NO_STATE: ShardState = { records: 0, isParentDrained: false, isDrained: false }
@@ -69,7 +69,7 @@ export class MemoryShardStore implements ShardStore {
   }
 
   firstLiveRecord(key: Key, of: LookupKind, nowMs: number): RecordRow | undefined {
-    return SLOTS_OF[of]
+    return SLOTS_BY_KIND[of]
       .map((slot) => this.record(slot, key))
       .find((row) => row && row.expiresAtMs > nowMs)
   }
@@ -149,7 +149,7 @@ export class MemoryShardStore implements ShardStore {
     }
   }
 
-  sweep({ table, after }: SweepCursor, rows: number, nowMs: number): Swept {
+  sweep({ table, after }: SweepCursor, rows: number, nowMs: number): SweptRows {
     const isRecords = table === 'records'
     const { records, providers } = this.#tables
     const from = isRecords

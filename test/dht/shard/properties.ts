@@ -154,7 +154,7 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
           const answer = caller.execute(request)
           agrees(answer, request, {
             model,
-            leaf: caller.leaves.leafOf(step.plan.key),
+            leaf: caller.leaves.findLeaf(step.plan.key),
             nowMs: world.nowMs,
           })
         }
@@ -172,7 +172,7 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
             const answer = callers[0]?.execute(request) as ShardAnswer
             agrees(answer, request, {
               model,
-              leaf: callers[0]?.leaves.leafOf(each) ?? '',
+              leaf: callers[0]?.leaves.findLeaf(each) ?? '',
               nowMs: world.nowMs,
             })
           }
@@ -383,7 +383,7 @@ class Asked {
             }),
           }
 
-    return this.#world.call(this.#leaves.leafOf(key), [request])
+    return this.#world.call(this.#leaves.findLeaf(key), [request])
   }
 
   #answered(request: Request): void {

@@ -242,7 +242,7 @@ export class Caller {
   execute(request: ShardRequest): ShardAnswer {
     for (let moves = 0; moves <= 32; moves++) {
       this.mostMoves = Math.max(this.mostMoves, moves)
-      const leaf = this.leaves.leafOf(requestKey(request))
+      const leaf = this.leaves.findLeaf(requestKey(request))
       const [answer] = this.#world.execute(leaf, request)
       if (answer === undefined) {
         throw new Error('the shard returned no answer')

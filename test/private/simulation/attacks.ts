@@ -5,11 +5,11 @@ import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { openBox, sealBoxes } from '../../../protocol/private/crypto/boxes.ts'
 import {
+  chooseLayer,
   type Hop,
   hopsIn,
   LAYERS,
   type Layer,
-  layerFor,
 } from '../../../protocol/private/directory.ts'
 import type { Cell } from '../../../protocol/private/frames.ts'
 import { type HopInput, HopMachine } from '../../../protocol/private/hop/machine.ts'
@@ -294,7 +294,7 @@ export const ATTACKS = {
   sybils() {
     const hops: Hop[] = []
     for (const asn of [1, 2, 3, 4, 5, 6, ...Array<number>(50).fill(666)]) {
-      const layer = layerFor(hops, asn)
+      const layer = chooseLayer(hops, asn)
       if (layer !== undefined) {
         hops.push({ id: idOf(hops.length), layer, asn, country: '', users: 0 })
       }

@@ -11,9 +11,9 @@ import { type Hop, LAYERS, type Layer } from '../../../protocol/private/director
 import type { RouteFrame } from '../../../protocol/private/frames.ts'
 import { type HopInput, HopMachine } from '../../../protocol/private/hop/machine.ts'
 import {
-  LISTED_TICKS,
+  HOP_LIFETIME_TICKS,
   POLL_TICKS,
-  SEND_TICKS,
+  SEND_TIMEOUT_TICKS,
   WARM_UP_TICKS,
 } from '../../../protocol/private/limits.ts'
 import { SenderMachine } from '../../../protocol/private/sender/machine.ts'
@@ -182,7 +182,7 @@ export class SimNetwork {
     this.messages.push(message)
     this.#items.set(
       message,
-      this.#add(from, to, 'message', message, message.sentAtMs + SEND_TICKS * TICK_MS),
+      this.#add(from, to, 'message', message, message.sentAtMs + SEND_TIMEOUT_TICKS * TICK_MS),
     )
 
     return message
@@ -248,7 +248,7 @@ export class SimNetwork {
 
   #poll(): void {
     for (const [id, { endTick = this.tick }] of this.hops) {
-      if (this.tick - endTick > LISTED_TICKS) {
+      if (this.tick - endTick > HOP_LIFETIME_TICKS) {
         this.hops.delete(id)
       }
     }

@@ -2,7 +2,7 @@
 // peer. There is no defence against this attack; docs/decisions/0021-private-routes.md explains
 // why.
 
-import { SEND_TICKS } from '../../../protocol/private/limits.ts'
+import { SEND_TIMEOUT_TICKS } from '../../../protocol/private/limits.ts'
 import { SimNetwork, type SimUser } from './network.ts'
 
 /**
@@ -57,7 +57,7 @@ function countOf(signal: Signal, messages: number, seed: number): number {
     network.send(user, contact)
   }
 
-  network.run(SEND_TICKS, probe)
+  network.run(SEND_TIMEOUT_TICKS, probe)
   return count
 }
 

@@ -1,7 +1,7 @@
 // Experiments with the simulated network: what an observer learns, and what happens to messages.
 
 import { LAYERS } from '../../../protocol/private/directory.ts'
-import { SEND_TICKS } from '../../../protocol/private/limits.ts'
+import { SEND_TIMEOUT_TICKS } from '../../../protocol/private/limits.ts'
 import {
   type NetworkSetup,
   type SentCell,
@@ -187,7 +187,7 @@ export function deliveries(
     }
   })
 
-  network.run(SEND_TICKS + 4)
+  network.run(SEND_TIMEOUT_TICKS + 4)
   const { messages } = network
   const percentiles = (ofMessage: (message: (typeof messages)[0]) => number | undefined) => {
     const times = messages

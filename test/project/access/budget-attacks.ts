@@ -11,7 +11,7 @@ import { openDocument } from '../../../client/documents/index.ts'
 import { parseYjsFrame, syncFrame } from '../../../protocol/compat/y-websocket/frames.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import { signProvided } from '../../../protocol/dht/crypto/provider-list.ts'
+import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { encodePutBatch } from '../../../protocol/mail/frames.ts'
 import {
   contactPut,
@@ -78,7 +78,7 @@ const providers =
   async (url) => {
     const peer = await newOwner()
     const keys = Array.from({ length: count }, () => random(32))
-    const list = await signProvided(peer, keys, {
+    const list = await signProviderList(peer, keys, {
       ttlSeconds: 3_600,
       region: 'weur',
       createdMs: Date.now(),

@@ -6,7 +6,7 @@ import { sha256 } from 'multiformats/hashes/sha2'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import { untilTomorrowMs } from '../../../protocol/core/edge/budget/machine.ts'
-import { signProvided } from '../../../protocol/dht/crypto/provider-list.ts'
+import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { encodePutBatch, type PutRequest } from '../../../protocol/mail/frames.ts'
 import { contactPut, newOwner, publicationOf } from '../../mail/support/participants.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../../support/cloud-edge.ts'
@@ -109,7 +109,7 @@ it('lets the admin correct the stored total', async () => {
 it('charges for a replayed list of provider records, because it wakes many shards', async () => {
   const [url, peer] = [edge.url, await newOwner()]
   const keys = Array.from({ length: 64 }, () => random(32))
-  const list = await signProvided(peer, keys, {
+  const list = await signProviderList(peer, keys, {
     ttlSeconds: 3_600,
     region: 'weur',
     createdMs: Date.now(),
@@ -168,7 +168,7 @@ it('charges infrequent DHT writes for every row that they cause, including the m
 
   // Warm up, so that the shards create their tables.
   const keys = Array.from({ length: 128 }, () => random(32))
-  const list = await signProvided(peer, keys, {
+  const list = await signProviderList(peer, keys, {
     ttlSeconds: 86_400,
     region: 'weur',
     createdMs: Date.now(),

@@ -123,7 +123,7 @@ export const ipfs: EdgeFeature = {
 
 const refuseBadKey = (c: EdgeContext) =>
   refuse(c, 422, 'unprocessable', 'the path must end with a CID that this DHT can store')
-const refuseFailure = (c: EdgeContext) =>
+const refuseUnanswered = (c: EdgeContext) =>
   refuse(c, 500, 'internal', 'the DHT did not answer; try again')
 
 // ---- providers and peers
@@ -139,7 +139,7 @@ async function findProviders(c: EdgeContext): Promise<Response> {
     { kind: 'providers', limit: DHT_PROVIDERS_ANSWERED_MAX, near, ...parsed },
   ])
   if (answer?.kind !== 'providers') {
-    return refuseFailure(c)
+    return refuseUnanswered(c)
   }
 
   const found = answer.providers.map(({ peer }) => peer)
@@ -176,7 +176,7 @@ async function findPeer(c: EdgeContext): Promise<Response> {
 
   return answer?.kind === 'record'
     ? answerPeers(c, 'Peers', [toPeerEntry(key, answer.bytes)])
-    : refuseFailure(c)
+    : refuseUnanswered(c)
 }
 
 /**
@@ -207,7 +207,7 @@ async function findClosestPeers(c: EdgeContext): Promise<Response> {
 
   const [answer] = await queryShards(c, [{ kind: 'closest', target, limit: DHT_CLOSEST_MAX }])
   if (answer?.kind !== 'closest') {
-    return refuseFailure(c)
+    return refuseUnanswered(c)
   }
 
   const entries = answer.records.map(({ key, bytes }) => toPeerEntry(key, bytes))
@@ -230,7 +230,7 @@ async function getIpns(c: EdgeContext): Promise<Response> {
 
   const found = answer?.kind === 'record' ? readIpns(answer.bytes) : undefined
   if (answer?.kind !== 'record' || found === undefined) {
-    return refuseFailure(c)
+    return refuseUnanswered(c)
   }
 
   const secondsLeft = Math.floor((answer.expiresAtMs - Date.now()) / 1_000)
@@ -268,7 +268,7 @@ async function putIpns(c: EdgeContext): Promise<Response> {
   }
 
   if (answer?.kind !== 'refused') {
-    return refuseFailure(c)
+    return refuseUnanswered(c)
   }
 
   const { reason, retryAfterMs } = answer

@@ -18,8 +18,8 @@ export type PeerEntry = s.TypeOf<typeof RoutedPeer>
 /** The multihash header of a SHA-256 digest: the function's code and the digest's length. */
 const MULTIHASH_SHA256 = [0x12, 0x20] as const
 /** Cache lifetimes of non-empty and empty responses. */
-const FOUND_SECONDS = 300
-const EMPTY_SECONDS = 15
+const FOUND_CACHE_SECONDS = 300
+const EMPTY_CACHE_SECONDS = 15
 export const NDJSON = 'application/x-ndjson'
 /** In a filter, this word matches peers that list no protocols or no addresses. */
 const UNKNOWN = 'unknown'
@@ -44,8 +44,9 @@ interface Filters {
 }
 
 function parseFilters(c: EdgeContext): Filters {
-  const list = (name: string) => (c.req.query(name) ?? '').split(',').filter((word) => word !== '')
-  return { addresses: list('filter-addrs'), protocols: list('filter-protocols') }
+  const readWords = (name: string) =>
+    (c.req.query(name) ?? '').split(',').filter((word) => word !== '')
+  return { addresses: readWords('filter-addrs'), protocols: readWords('filter-protocols') }
 }
 
 /** Returns the peer with only its wanted addresses, or undefined if it is filtered out. */
@@ -88,12 +89,12 @@ function passesFilters(address: string, filters: readonly string[]): boolean {
 
 export function answerPeers(
   c: EdgeContext,
-  list: 'Providers' | 'Peers',
+  field: 'Providers' | 'Peers',
   peers: readonly PeerEntry[],
 ): Response {
   const filters = parseFilters(c)
   const entries = peers.flatMap((peer) => applyFilters(peer, filters) ?? [])
-  const seconds = entries.length === 0 ? EMPTY_SECONDS : FOUND_SECONDS
+  const seconds = entries.length === 0 ? EMPTY_CACHE_SECONDS : FOUND_CACHE_SECONDS
   const headers = {
     'Cache-Control': `${cacheScope(c)}, max-age=${seconds}, stale-while-revalidate=172800, stale-if-error=172800`,
   }
@@ -103,7 +104,7 @@ export function answerPeers(
 
   const acceptsNdjson = (c.req.header('Accept') ?? '').includes(NDJSON)
   if (!acceptsNdjson) {
-    return c.json({ [list]: entries }, 200, headers)
+    return c.json({ [field]: entries }, 200, headers)
   }
 
   const lines = entries.map((entry) => `${JSON.stringify(entry)}\n`).join('')

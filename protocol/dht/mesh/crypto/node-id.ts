@@ -17,7 +17,7 @@
 import { leadingZeros } from '../../../core/admission/proof-of-work.ts'
 import type { Hash } from '../../../core/crypto/suite.ts'
 import { NODE, NODE_PROOF_OF_WORK } from '../../crypto/labels.ts'
-import { DHT_AHEAD_MS } from '../../limits.ts'
+import { DHT_CLOCK_SKEW_MS } from '../../limits.ts'
 import { NODE_PROOF_OF_WORK_BYTES, type NodeClaim } from '../../records/announcement.ts'
 
 /**
@@ -44,7 +44,7 @@ export function eraAt(nowMs: number): number {
  * week is also accepted shortly before it begins.
  */
 export function isCurrentEra(era: number, nowMs: number): boolean {
-  return Number.isInteger(era) && era >= eraAt(nowMs) - 1 && era <= eraAt(nowMs + DHT_AHEAD_MS)
+  return Number.isInteger(era) && era >= eraAt(nowMs) - 1 && era <= eraAt(nowMs + DHT_CLOCK_SKEW_MS)
 }
 
 /** The input of the proof-of-work solver. `binding` is the PeerId. */

@@ -22,7 +22,7 @@ export const DISCOVERY_LONELY_MS = 120_000
  * A node that has moved back to the parent neighbourhood stays there for this long, even though
  * that room has split. This gives other isolated nodes time to find it.
  */
-export const DISCOVERY_RETURNED_MS = 600_000
+export const DISCOVERY_PARENT_STAY_MS = 600_000
 /**
  * Maximum length of a neighbourhood prefix, beyond which rooms no longer split. With 64 nodes per
  * room, prefixes of this length are enough for four million nodes.
@@ -52,5 +52,5 @@ export const FAILURE_PAUSE_MS = 1_000
  * Wake-up intervals. The shorter one applies during a bucket search or a split, and just after a
  * member has joined.
  */
-export const DISCOVERY_BUSY_MS = 1_000
-export const DISCOVERY_IDLE_MS = 15_000
+export const DISCOVERY_BUSY_WAKE_MS = 1_000
+export const DISCOVERY_IDLE_WAKE_MS = 15_000

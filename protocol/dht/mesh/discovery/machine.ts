@@ -18,8 +18,8 @@ import type { Machine } from '../../../core/base/machine-interface.ts'
 import { pickOne } from '../../../core/base/random.ts'
 import { sharedBits } from '../../key-space.ts'
 import {
-  DISCOVERY_BUSY_MS,
-  DISCOVERY_IDLE_MS,
+  DISCOVERY_BUSY_WAKE_MS,
+  DISCOVERY_IDLE_WAKE_MS,
   DISCOVERY_NEAREST,
   FAILURE_PAUSE_MS,
 } from './limits.ts'
@@ -39,9 +39,9 @@ interface BucketSearch {
 
 export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect> {
   readonly #config: DiscoveryConfig
-  readonly #linked = new Map<string, LinkedNode<string>>()
+  readonly #linkedPeers = new Map<string, LinkedNode<string>>()
   /** Peers that we are connecting to, each with the room in which we found it. */
-  readonly #connecting = new Map<string, Bits>()
+  readonly #roomByConnectingPeer = new Map<string, Bits>()
   /** When each peer that has just failed may be tried again. */
   readonly #pausedUntilMs = new Map<string, number>()
   readonly #residence: Residence
@@ -63,13 +63,15 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
     const isBusy = this.#search !== undefined || isAboutToMove
     const hasRecentJoins = neighbourhood?.hasRecentJoins(this.#nowMs) === true
-    return this.#nowMs + (isBusy || hasRecentJoins ? DISCOVERY_BUSY_MS : DISCOVERY_IDLE_MS)
+    return (
+      this.#nowMs + (isBusy || hasRecentJoins ? DISCOVERY_BUSY_WAKE_MS : DISCOVERY_IDLE_WAKE_MS)
+    )
   }
 
   /** The prefix of this node's neighbourhood, or undefined if it has not joined one. */
   get neighbourhood(): Bits | undefined {
     const { neighbourhood } = this.#residence
-    return neighbourhood?.hasEntered === true ? neighbourhood.bits : undefined
+    return neighbourhood?.hasJoined === true ? neighbourhood.bits : undefined
   }
 
   /**
@@ -77,7 +79,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
    * these peers are among our nearest nodes.
    */
   leastUseful(peers: readonly string[]): string | undefined {
-    const linked = [...this.#linked.values()]
+    const linked = [...this.#linkedPeers.values()]
     return leastUsefulPeer(this.#config.self, linked, DISCOVERY_NEAREST, (peer) =>
       peers.includes(peer),
     )
@@ -104,7 +106,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
         return this.#residence.begin(this.#nowMs)
 
       case 'entered':
-        return this.#findRoom(input.room)?.markEntered(this.#nowMs)
+        return this.#findRoom(input.room)?.markJoined(this.#nowMs)
 
       case 'ended':
         return this.#onRoomEnded(input.room, input.isFull)
@@ -119,17 +121,18 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
         const { peer, node } = input
         // A link is inbound unless we were connecting to the peer. A known link keeps its
         // direction.
-        const isInbound = this.#linked.get(peer)?.isInbound ?? !this.#connecting.delete(peer)
-        this.#linked.set(peer, { peer, node, isInbound })
+        const known = this.#linkedPeers.get(peer)
+        const isInbound = known?.isInbound ?? !this.#roomByConnectingPeer.delete(peer)
+        this.#linkedPeers.set(peer, { peer, node, isInbound })
         return
       }
 
       case 'unlinked':
-        this.#linked.delete(input.peer)
+        this.#linkedPeers.delete(input.peer)
         return
 
       case 'failed':
-        this.#connecting.delete(input.peer)
+        this.#roomByConnectingPeer.delete(input.peer)
         this.#pausedUntilMs.set(input.peer, this.#nowMs + FAILURE_PAUSE_MS)
         return
 
@@ -144,7 +147,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     this.#residence.moveIfDue(this.#nowMs)
 
     const { neighbourhood } = this.#residence
-    if (neighbourhood?.hasEntered === true) {
+    if (neighbourhood?.hasJoined === true) {
       this.#connectToNearest(neighbourhood)
       this.#fillBuckets(neighbourhood)
     }
@@ -165,8 +168,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
    */
   #connectToNearest(neighbourhood: RoomView): void {
     let nearCount = 0
-    for (const { peer } of neighbourhood.nearest) {
-      if (!this.#linked.has(peer) && this.#isBackingOff(peer)) {
+    for (const { peer } of neighbourhood.residentsByDistance) {
+      if (!this.#linkedPeers.has(peer) && this.#isBackingOff(peer)) {
         continue
       }
 
@@ -199,7 +202,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       } else if (this.#search === undefined && this.#config.hasCapacity()) {
         const { self, random } = this.#config
         const bits = bucketRoom(self, bucket, neighbourhood.bits.length, random)
-        this.#search = { bucket, room: this.#enter(bits) }
+        this.#search = { bucket, room: this.#join(bits) }
       }
     }
 
@@ -218,7 +221,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
    */
   #continueSearch(): void {
     const search = this.#search
-    if (search?.room.hasEntered !== true) {
+    if (search?.room.hasJoined !== true) {
       return
     }
 
@@ -227,7 +230,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       return this.#endSearch(search)
     }
 
-    const isConnecting = [...this.#connecting.values()].includes(room.bits)
+    const isConnecting = [...this.#roomByConnectingPeer.values()].includes(room.bits)
     if (isConnecting) {
       return
     }
@@ -241,13 +244,14 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     // If the room had nobody to try, that part of the key space may not have split so deeply. Try a
     // larger room, by halving the part of the prefix that goes beyond the bucket's own.
     const bucketBits = bucket + 1
-    const shorterLength = bucketBits + ((room.bits.length - bucketBits) >>> 1)
+    const extraBits = room.bits.length - bucketBits
+    const shorterLength = bucketBits + (extraBits >>> 1)
     const isLargestRoom = shorterLength === room.bits.length
     if (isLargestRoom || room.hasTriedMember || !this.#config.hasCapacity()) {
       return
     }
 
-    this.#search = { bucket, room: this.#enter(room.bits.slice(0, shorterLength)) }
+    this.#search = { bucket, room: this.#join(room.bits.slice(0, shorterLength)) }
   }
 
   /** Connects to a random member that belongs in the bucket. Returns true if an attempt began. */
@@ -262,12 +266,16 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   #connect(room: RoomView, peer: string): boolean {
-    if (this.#linked.has(peer) || this.#connecting.has(peer) || !this.#config.hasCapacity()) {
+    if (
+      this.#linkedPeers.has(peer) ||
+      this.#roomByConnectingPeer.has(peer) ||
+      !this.#config.hasCapacity()
+    ) {
       return false
     }
 
     room.hasTriedMember = true
-    this.#connecting.set(peer, room.bits)
+    this.#roomByConnectingPeer.set(peer, room.bits)
     this.#emit({ kind: 'connect', room: room.bits, peer })
 
     return true
@@ -278,7 +286,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   #isFilled(bucket: number): boolean {
-    return [...this.#linked.values()].some(
+    return [...this.#linkedPeers.values()].some(
       ({ node }) => sharedBits(this.#config.self, node) === bucket,
     )
   }
@@ -290,7 +298,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     return [neighbourhood, markedRoom, this.#search?.room].find((room) => room?.bits === bits)
   }
 
-  #enter(bits: Bits): RoomView {
+  #join(bits: Bits): RoomView {
     this.#emit({ kind: 'enter', room: bits })
     return new RoomView(bits, this.#config.self)
   }

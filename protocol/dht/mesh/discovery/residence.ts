@@ -12,9 +12,9 @@ import {
   DISCOVERY_LONELY_MS,
   DISCOVERY_MARKERS,
   DISCOVERY_OTHERS_MIN,
+  DISCOVERY_PARENT_STAY_MS,
   DISCOVERY_RESIDENTS_MAX,
   DISCOVERY_RETRY_MS,
-  DISCOVERY_RETURNED_MS,
   DISCOVERY_SPREAD_MS,
 } from './limits.ts'
 import { childRoom, ROOT_ROOM } from './room-names.ts'
@@ -65,12 +65,12 @@ export class Residence {
       return
     }
 
-    if (this.neighbourhood.hasEntered) {
+    if (this.neighbourhood.hasJoined) {
       this.#splitIfCrowded(this.neighbourhood, nowMs)
     }
 
-    // The split may have moved the node to a room that it has yet to enter.
-    if (this.neighbourhood.hasEntered) {
+    // The split may have moved the node to a room that it has yet to join.
+    if (this.neighbourhood.hasJoined) {
       this.#mergeIfLonely(this.neighbourhood, nowMs)
     }
   }
@@ -116,7 +116,7 @@ export class Residence {
 
   /**
    * Moves to the child neighbourhood if this room has markers, which means that it has split. If
-   * the room is overfull and has no markers yet, this node may start the split.
+   * the room is crowded and has no markers yet, this node may start the split.
    */
   #splitIfCrowded(neighbourhood: RoomView, nowMs: number): void {
     const { bits } = neighbourhood
@@ -130,10 +130,10 @@ export class Residence {
       this.#moveToChildAtMs = undefined
 
       // All residents choose the same markers: those with the lowest ids.
-      const isFull = residents.length + 1 > DISCOVERY_RESIDENTS_MAX
+      const isCrowded = residents.length + 1 > DISCOVERY_RESIDENTS_MAX
       const lowerIds = residents.filter(({ node }) => compareBytes(node, this.#config.self) < 0)
       const isChosenAsMarker = lowerIds.length < DISCOVERY_MARKERS
-      if (isFull && isChosenAsMarker) {
+      if (isCrowded && isChosenAsMarker) {
         this.#moveToChild(neighbourhood, { staysBehind: true })
       }
 
@@ -142,7 +142,7 @@ export class Residence {
 
     // A node that has just joined moves to the child room at once. Existing residents move at
     // random times, so that they do not all join it together.
-    const hasJustJoined = neighbourhood.enteredAtMs === nowMs
+    const hasJustJoined = neighbourhood.joinedAtMs === nowMs
     const waitMs = hasJustJoined ? 0 : this.#config.random() * DISCOVERY_SPREAD_MS
     this.#moveToChildAtMs ??= nowMs + waitMs
 
@@ -181,7 +181,7 @@ export class Residence {
       return
     }
 
-    this.#ignoreSplitUntilMs = nowMs + DISCOVERY_RETURNED_MS
+    this.#ignoreSplitUntilMs = nowMs + DISCOVERY_PARENT_STAY_MS
     this.#emit({ kind: 'leave', room: neighbourhood.bits })
     this.#moveTo(neighbourhood.bits.slice(0, -1))
   }

@@ -40,7 +40,7 @@ interface TrackedMember {
 export class RoomView {
   readonly bits: Bits
   readonly #self: Uint8Array
-  /** True if this node has tried to connect to a member. */
+  /** Set by the machine once it has tried to connect to a member. */
   hasTriedMember = false
   readonly #members = new Map<string, TrackedMember>()
   /**
@@ -48,9 +48,9 @@ export class RoomView {
    * every input.
    */
   #residents: readonly DiscoveryMember[] | undefined
-  #nearest: readonly DiscoveryMember[] | undefined
+  #residentsByDistance: readonly DiscoveryMember[] | undefined
   /** When this node joined the room, or undefined while the join is still in progress. */
-  enteredAtMs: number | undefined
+  joinedAtMs: number | undefined
   /** When a member last joined or changed its metadata. */
   #lastUpdateAtMs = 0
 
@@ -59,8 +59,8 @@ export class RoomView {
     this.#self = self
   }
 
-  get hasEntered(): boolean {
-    return this.enteredAtMs !== undefined
+  get hasJoined(): boolean {
+    return this.joinedAtMs !== undefined
   }
 
   get members(): readonly DiscoveryMember[] {
@@ -77,13 +77,15 @@ export class RoomView {
   }
 
   /** The residents, nearest to this node first. */
-  get nearest(): readonly DiscoveryMember[] {
-    this.#nearest ??= this.residents.toSorted((a, b) => compareDistance(a.node, b.node, this.#self))
-    return this.#nearest
+  get residentsByDistance(): readonly DiscoveryMember[] {
+    this.#residentsByDistance ??= this.residents.toSorted((a, b) =>
+      compareDistance(a.node, b.node, this.#self),
+    )
+    return this.#residentsByDistance
   }
 
-  markEntered(nowMs: number): void {
-    this.enteredAtMs = nowMs
+  markJoined(nowMs: number): void {
+    this.joinedAtMs = nowMs
   }
 
   setMember(member: DiscoveryMember, nowMs: number): void {
@@ -109,17 +111,17 @@ export class RoomView {
    */
   shouldConnect(peer: string, nowMs: number): boolean {
     const knownSinceMs = this.#members.get(peer)?.knownSinceMs
-    if (knownSinceMs === undefined || this.enteredAtMs === undefined) {
+    if (knownSinceMs === undefined || this.joinedAtMs === undefined) {
       return false
     }
 
-    const wasHereBeforeUs = knownSinceMs <= this.enteredAtMs
+    const wasHereBeforeUs = knownSinceMs <= this.joinedAtMs
     return wasHereBeforeUs || nowMs >= knownSinceMs + DISCOVERY_CONNECT_DELAY_MS
   }
 
   #clearCache(): void {
     this.#residents = undefined
-    this.#nearest = undefined
+    this.#residentsByDistance = undefined
   }
 
   /** True while a member that was just seen may still be about to connect to us. */

@@ -2,7 +2,7 @@
 // machine must not rely on it to end a series of failures.
 
 import { expect, it } from 'vitest'
-import { DISCOVERY_IDLE_MS } from '../../../../protocol/dht/mesh/discovery/limits.ts'
+import { DISCOVERY_IDLE_WAKE_MS } from '../../../../protocol/dht/mesh/discovery/limits.ts'
 import { connectedPeers, joinRootRoom } from './single-machine.ts'
 
 it('waits before it connects again to a peer that has failed', () => {
@@ -12,5 +12,5 @@ it('waits before it connects again to a peer that has failed', () => {
   expect(connectedPeers(one.dispatch({ kind: 'failed', peer: 'peer 0' }))).toEqual([])
   expect(connectedPeers(one.dispatch({ kind: 'wanted', buckets: [0] }))).toEqual([])
 
-  expect(connectedPeers(one.onWake(DISCOVERY_IDLE_MS))).toEqual(['peer 0'])
+  expect(connectedPeers(one.onWake(DISCOVERY_IDLE_WAKE_MS))).toEqual(['peer 0'])
 })

@@ -5,14 +5,14 @@
 import { describe, expect, it } from 'vitest'
 import {
   DISCOVERY_BITS_MAX,
-  DISCOVERY_BUSY_MS,
-  DISCOVERY_IDLE_MS,
+  DISCOVERY_BUSY_WAKE_MS,
+  DISCOVERY_IDLE_WAKE_MS,
   DISCOVERY_LONELY_MS,
   DISCOVERY_MARKERS,
   DISCOVERY_OTHERS_MIN,
+  DISCOVERY_PARENT_STAY_MS,
   DISCOVERY_RESIDENTS_MAX,
   DISCOVERY_RETRY_MS,
-  DISCOVERY_RETURNED_MS,
   DISCOVERY_SPREAD_MS,
 } from '../../../../protocol/dht/mesh/discovery/limits.ts'
 import { DiscoveryMachine } from '../../../../protocol/dht/mesh/discovery/machine.ts'
@@ -108,7 +108,7 @@ describe('a node choosing its neighbourhood', () => {
     }
 
     one.joinRoom('', DISCOVERY_MARKERS, DISCOVERY_MARKERS)
-    expect(roomEffects(one.onWake(DISCOVERY_RETURNED_MS - 3))).toEqual([])
+    expect(roomEffects(one.onWake(DISCOVERY_PARENT_STAY_MS - 3))).toEqual([])
     expect(roomEffects(one.onWake(1))).toEqual([leave(''), enter('0')])
   })
 
@@ -168,7 +168,7 @@ describe('the discovery timer', () => {
     one.descendTo('000', DISCOVERY_OTHERS_MIN)
     const isBusy = (isIt: boolean) =>
       expect(one.discovery.wakeAtMs).toBe(
-        one.nowMs + (isIt ? DISCOVERY_BUSY_MS : DISCOVERY_IDLE_MS),
+        one.nowMs + (isIt ? DISCOVERY_BUSY_WAKE_MS : DISCOVERY_IDLE_WAKE_MS),
       )
     isBusy(true)
 

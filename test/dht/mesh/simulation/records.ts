@@ -53,7 +53,7 @@ function toVerifiedItem(bytes: Uint8Array, expiresAtMs: number): VerifiedItem {
   return {
     bytes,
     expiresAtMs,
-    final: bytes[33] === 1,
+    isImmutable: bytes[33] === 1,
     sequence: BigInt(bytes[32] as number),
     digest: bytes.slice(0, 32),
     peer: undefined,
