@@ -39,9 +39,9 @@ export interface AgreementAccess {
  * application's place for that key, and is asked to approve every proposal, including its own.
  */
 export interface Claimant {
-  /** The agreement needs the feature's approval of this proposal. */
-  asked(proposal: Proposal): void
-  decided(decision: Decision): void
+  /** To approve the proposal, the feature calls `approve`, now or later. */
+  requestApproval(proposal: Proposal): void
+  onDecision(decision: Decision): void
 }
 
 interface AgreementParts {
@@ -72,14 +72,14 @@ export function createAccess(
   { member, proposals, claimants }: AgreementParts,
 ): AgreementAccess {
   const { ledger, decisions } = member.machine
-  const isMember = (peer: string) => ledger.epoch.isMember(peer) && !ledger.isBanned(peer)
+  const isUnbannedMember = (peer: string) => ledger.epoch.isMember(peer) && !ledger.isBanned(peer)
 
   return {
     waypost,
     id: ledger.founding.id,
-    members: () => ledger.epoch.members.filter(isMember),
-    validators: () => ledger.epoch.validators.filter(isMember),
-    peers: () => endpointsWithSendRight(scope).filter(({ id }) => isMember(id)),
+    members: () => ledger.epoch.members.filter(isUnbannedMember),
+    validators: () => ledger.epoch.validators.filter(isUnbannedMember),
+    peers: () => endpointsWithSendRight(scope).filter(({ id }) => isUnbannedMember(id)),
     requireSend: () => scope.requireSend?.(),
     isVoting: () => member.isVoting,
     isOpen: (id) => ledger.open.has(id),
@@ -93,13 +93,13 @@ export function createAccess(
 
       for (const certificate of decisions) {
         if (certificate.vertex.key === key) {
-          claimant.decided(toDecision(ledger.founding, decisions, certificate))
+          claimant.onDecision(toDecision(ledger.founding, decisions, certificate))
         }
       }
 
       for (const vertex of ledger.open.values()) {
         if (vertex.key === key && member.isVoting) {
-          claimant.asked(toProposal(vertex))
+          claimant.requestApproval(toProposal(vertex))
         }
       }
     },

@@ -1,4 +1,8 @@
 // The public types of `waypost/experimental/agreement`.
+//
+// An agreement decides values for keys. A few keys have built-in meanings: `members`, `owner`,
+// `role/<peer id>` and `ban/<peer or user id>` say who takes part and who moderates, and a
+// network's `supernodes` lists the peers that are preferred as hubs.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../core/index.ts'
@@ -30,7 +34,8 @@ export interface AgreementOptions<Value = unknown> extends CallOptions {
   /**
    * Decides whether this client votes for another member's proposal, for example by asking the
    * user. Any answer other than `true` is a final no. By default, the client approves ordinary
-   * values, and refuses changes to the members, the owner, roles, bans and `supernodes`.
+   * values, and refuses the keys that give a peer power or take it away: `members`, `owner`,
+   * `role/…`, `ban/…` and a network's `supernodes`.
    *
    * If several open handles have this option, all must approve. Once the last of them has closed,
    * the client abstains until another one opens.
@@ -82,9 +87,9 @@ export interface Agreement<Value = unknown> extends Handle {
   /**
    * Proposes a value for a key, and resolves once the members have made it final.
    *
-   * @throws {WaypostError} `rejected` if too many members refused the proposal, which can then
-   * never become final, or `declined` if another proposal for the key wins. After a `timeout`, it
-   * may still become final. `error.tally` shows how the members answered.
+   * @throws {WaypostError} `rejected` if too many members said no, and `declined` if another
+   * proposal for the same key was decided first. Both are final, whereas after a `timeout` the
+   * proposal may still be decided. `error.tally` shows how the members answered.
    * @example
    * const decision = await agreement.propose('winner', 'ada')
    */
@@ -119,8 +124,8 @@ export interface AgreementEvents<Value = unknown> extends HandleEvents {
    */
   decision(decision: Decision<Value | readonly PeerId[]>): void
   /**
-   * The edge has misbehaved, or its storage for this agreement is full. If the edge signed two
-   * conflicting offers, `evidence` holds both.
+   * The edge has misbehaved, or its storage for this agreement is full. If the edge put two
+   * different proposals to the same vote, `evidence` holds its two signed messages.
    */
   problem(error: WaypostError, evidence: readonly Uint8Array[]): void
 }

@@ -2,7 +2,7 @@
 // put to the `approve` functions of the application's open handles, and the answer is passed to the
 // member (member.ts), which does the voting. A *vertex* is the signed form of a proposal.
 
-import { isHousekeeping } from '../../protocol/agreement/ledger.ts'
+import { isHousekeepingKey } from '../../protocol/agreement/ledger.ts'
 import type { Vertex } from '../../protocol/agreement/types.ts'
 import { Listeners, type OpenHandle, oncePerMicrotask } from '../core/index.ts'
 import type { AgreementOptions } from './api.ts'
@@ -72,21 +72,21 @@ export class ApprovalRequests {
   addHandle(handle: Pick<OpenHandle, 'own'>, approve: AgreementOptions['approve']): void {
     if (approve === undefined) {
       if (this.#answeredBy === 'nobody') {
-        this.#repeatRequests()
+        this.#restartRequests()
         this.#answeredBy = 'default'
       }
       return
     }
 
-    this.#repeatRequests()
+    this.#restartRequests()
     this.#answeredBy = 'application'
 
     handle.own(this.#approvers.add('approve', (proposal) => approve(proposal)))
-    handle.own(this.#repeatRequests)
+    handle.own(this.#restartRequests)
   }
 
   /** Starts the unanswered requests over, because the set of `approve` functions has changed. */
-  readonly #repeatRequests = oncePerMicrotask(() => {
+  readonly #restartRequests = oncePerMicrotask(() => {
     for (const vertex of [...this.#unanswered]) {
       this.#requests.get(vertex.id)?.abort()
       this.#requests.delete(vertex.id)
@@ -120,9 +120,9 @@ export class ApprovalRequests {
    */
   #isApprovedAutomatically({ proposer, key }: Vertex): boolean {
     const { self, ledger } = this.#member.machine
-    const isNetworkList = ledger.isNetworkWide && key === 'members'
+    const isNetworkMemberList = ledger.isNetworkWide && key === 'members'
 
-    return proposer === self || isNetworkList || isHousekeeping(key)
+    return proposer === self || isNetworkMemberList || isHousekeepingKey(key)
   }
 
   /** Returns each answer, or a promise of it. The list is empty if nobody is there to answer. */

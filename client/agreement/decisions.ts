@@ -1,13 +1,13 @@
 // Converts an agreement's internal records into the objects that the application sees. A *vertex*
 // is the signed form of a proposal, and a *certificate* holds the votes that decided one.
 
-import { copyOfValue, encodeProof } from '../../protocol/agreement/crypto/wire.ts'
+import { copyValue, encodeProof } from '../../protocol/agreement/crypto/wire.ts'
 import type { Certificate, Vertex } from '../../protocol/agreement/types.ts'
 import type { Decision, Proposal } from './api.ts'
 
 export function toProposal(vertex: Vertex): Proposal {
   const { id, key, proposer, timeMs } = vertex
-  return { id, key, value: copyOfValue(vertex), proposer, time: new Date(timeMs) }
+  return { id, key, value: copyValue(vertex), proposer, time: new Date(timeMs) }
 }
 
 /**

@@ -11,7 +11,7 @@ const NAMED_PEERS_MAX = 3
 
 /** Explains why the agreement's rules do not allow a proposal for this key. */
 export function objectionError(objection: Objection | undefined, key: string): Error {
-  const refused = (problem: string, hint: string) =>
+  const notAllowed = (problem: string, hint: string) =>
     new WaypostError('not-allowed', problem, { hint })
 
   if (objection === 'invalid') {
@@ -21,14 +21,14 @@ export function objectionError(objection: Objection | undefined, key: string): E
   }
 
   if (objection === 'not-a-validator') {
-    return refused(
+    return notAllowed(
       'only members that vote may propose',
       'Ask a validator to call `updateMembers`. Members that are not validators can append to a DAG.',
     )
   }
 
   if (objection === 'restricted') {
-    return refused(
+    return notAllowed(
       `this peer may not propose '${key}'`,
       'In a room, only the owner and moderators may propose this key. In a network, only the edge proposes the members.',
     )
@@ -50,9 +50,9 @@ export function rejectedError(machine: MemberMachine, proposal: Vertex): Waypost
 
 export function voteTimeoutError(machine: MemberMachine, proposal: Vertex): WaypostError {
   const tally = machine.countAnswers(proposal)
-  const silent =
+  const unanswered =
     tally.missing.length > 0 ? `, with no answer from ${formatPeers(tally.missing)}` : ''
-  const problem = `the vote on '${proposal.key}' did not finish in time${silent}`
+  const problem = `the vote on '${proposal.key}' did not finish in time${unanswered}`
   const hint = 'The proposal may still become final. `tally` shows who has answered.'
 
   return Object.assign(new WaypostError('timeout', problem, { hint }), { tally })

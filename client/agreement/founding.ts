@@ -8,21 +8,20 @@ import type { Vertex } from '../../protocol/agreement/types.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { AgreementOptions } from './api.ts'
-import { areExactly, type ResolvedMembership } from './members.ts'
+import { matchesMembers, type ResolvedMembership } from './members.ts'
 
-/** `room` is the hash of the room's name, and `edge` the id of the edge's key. */
 export function signFounding(
   { suite, self }: FeatureHost,
-  { room, edge }: { readonly room: string; readonly edge: string },
+  { roomHash, edgeId }: { readonly roomHash: string; readonly edgeId: string },
   membership: ResolvedMembership,
 ): Promise<Vertex> {
   return signVertex(suite.hash, self.key, {
     ...membership,
-    agreement: room,
+    agreement: roomHash,
     timeMs: Date.now(),
     seen: 0,
     key: 'founding',
-    value: [edge, ...membership.value],
+    value: [edgeId, ...membership.value],
   })
 }
 
@@ -41,16 +40,16 @@ export async function hasFirstMembers(
     return true
   }
 
-  const first = new Epoch(founding)
+  const firstEpoch = new Epoch(founding)
   return (
-    (await areExactly(waypost, members, first.members)) &&
-    areExactly(waypost, validators ?? members, first.validators)
+    (await matchesMembers(waypost, members, firstEpoch.members)) &&
+    matchesMembers(waypost, validators ?? members, firstEpoch.validators)
   )
 }
 
 export function isFoundedByEdge({ proposer, value }: Vertex): boolean {
-  const [edge] = value as string[]
-  return proposer === edge
+  const [edgeId] = value as string[]
+  return proposer === edgeId
 }
 
 export function unexpectedAgreementError(found: 'a different' | 'no', room: string): WaypostError {

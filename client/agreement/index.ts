@@ -25,7 +25,7 @@ import { getLinks, openSuite, subtleFor } from '../core/internals.ts'
 import { accessByHandle } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { toProposal } from './decisions.ts'
-import { checkMembership, checkVoterCount } from './members.ts'
+import { checkMembership, checkValidatorCount } from './members.ts'
 import { OpenAgreement } from './open-agreement.ts'
 import { networkScope, roomScope } from './scope.ts'
 
@@ -60,8 +60,8 @@ export async function openAgreement<Value = unknown>(
   checkAgreementOptions(untypedOptions)
 
   const room = isClient(target) ? undefined : target
-  const access = isClient(target) ? undefined : getApplicationRoom(target, 'openAgreement')
-  const host = getFeatureHost(access?.waypost ?? target, 'agreement')
+  const roomAccess = isClient(target) ? undefined : getApplicationRoom(target, 'openAgreement')
+  const host = getFeatureHost(roomAccess?.waypost ?? target, 'agreement')
   const name = room?.name ?? NETWORK_ROOM
 
   return openHandle<AgreementEvents, OpenAgreement, Omit<Agreement, keyof Handle>>(host, {
@@ -71,11 +71,11 @@ export async function openAgreement<Value = unknown>(
     limits: options,
     parent: room,
     create: async (resource) => {
-      const password = access?.password
+      const password = roomAccess?.password
       const tag = password === undefined ? '' : await derivePasswordTag(host, name, password)
       resource.closed.throwIfAborted()
 
-      const scope = access === undefined ? networkScope(host) : roomScope(access)
+      const scope = roomAccess === undefined ? networkScope(host) : roomScope(roomAccess)
       const agreement = new OpenAgreement(
         host,
         { ...scope, passwordTag: tag },
@@ -86,7 +86,7 @@ export async function openAgreement<Value = unknown>(
       getOpenAgreements(host).add(agreement)
       resource.closed.addEventListener('abort', () => getOpenAgreements(host).delete(agreement))
       resource.timeoutError = (timeoutMs = DEFAULT_TIMEOUT_MS) =>
-        openTimeoutError(timeoutMs, agreement.edge.cause as WaypostError | undefined)
+        openTimeoutError(timeoutMs, agreement.socket.cause as WaypostError | undefined)
 
       return agreement.start()
     },
@@ -101,8 +101,8 @@ export async function openAgreement<Value = unknown>(
 
       agreement.updateState()
 
-      const api = await agreement.api(untypedOptions, handle)
-      accessByHandle.set(api, agreement.access())
+      const api = await agreement.createApi(untypedOptions, handle)
+      accessByHandle.set(api, agreement.createFeatureAccess())
 
       // Each number is the position of the method's options among its arguments.
       return handle.guard(api, { propose: 2, updateMembers: 1, moveVoteHere: 0 })
@@ -157,7 +157,7 @@ function checkAgreementOptions(options: AgreementOptions): void {
   if (options.members !== undefined || options.validators !== undefined) {
     const { members = [], validators } = options
     checkMembership('openAgreement', { members, validators })
-    checkVoterCount(validators ?? members)
+    checkValidatorCount(validators ?? members)
   }
 
   if (options.approve != null && typeof options.approve !== 'function') {
@@ -198,20 +198,20 @@ async function derivePasswordTag(
  * messages that are not its own.
  */
 const getOpenAgreements = oncePer((host: FeatureHost) => {
-  const open = new Set<OpenAgreement>()
+  const agreements = new Set<OpenAgreement>()
 
   host.peers.onMessage((from, bytes) => {
-    for (const agreement of [...open]) {
+    for (const agreement of [...agreements]) {
       agreement.receive(from, bytes)
     }
   })
 
   const updateStates = () => {
-    for (const agreement of [...open]) {
+    for (const agreement of [...agreements]) {
       agreement.updateState()
     }
   }
   getLinks(host).onChange(oncePerMicrotask(updateStates))
 
-  return open
+  return agreements
 })

@@ -2,7 +2,7 @@
 // application proposes.
 
 import { encodeValue } from '../../protocol/agreement/crypto/wire.ts'
-import { isHousekeeping, isRuleKey, type Ledger } from '../../protocol/agreement/ledger.ts'
+import { isHousekeepingKey, isRuleKey, type Ledger } from '../../protocol/agreement/ledger.ts'
 import { RULE_VALUE_BYTES_MAX, VALUE_BYTES_MAX } from '../../protocol/agreement/limits.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -38,7 +38,7 @@ export function checkProposal(key: string, value: unknown): void {
     throw new RangeError(`propose: the key '${key}' is reserved; use updateMembers()`)
   }
 
-  if (isHousekeeping(key) || isFeatureKey(key)) {
+  if (isHousekeepingKey(key) || isFeatureKey(key)) {
     throw new RangeError(
       "propose: keys that begin with 'device/', 'withdrawn/' or 'waypost/' are reserved",
     )

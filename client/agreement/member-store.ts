@@ -3,7 +3,7 @@
 // on the decision in progress. member.ts is the only user.
 //
 // Tabs with the same identity share this storage and one signing key, so only the tab that holds
-// the *voting lock* may vote.
+// the *tab lock* may vote.
 
 import { decodeMessage, encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
 import type { VotingRecord } from '../../protocol/agreement/member/types.ts'
@@ -15,7 +15,7 @@ import { type FeatureHost, type Storage, storageBelow } from '../core/index.ts'
 /**
  * The stored form of a `VotingRecord`, which keeps us from contradicting our own votes after a
  * reload. Its `lock` is the certificate that we are locked on in the two-phase vote, and has
- * nothing to do with the voting lock. `voted` and `lock` are empty if the record has none.
+ * nothing to do with the tab lock. `voted` and `lock` are empty if the record has none.
  */
 const RECORD = t.record({ number: t.u32, round: t.u32, voted: t.sized(t.text, t.u8), lock: t.rest })
 
@@ -31,8 +31,8 @@ export class MemberStore {
     this.#commitRecord = this.#storage.commit
   }
 
-  /** Waits for the voting lock, and resolves to the function that releases it. */
-  lockVoting(onLost: () => void): Promise<() => void> {
+  /** Waits for the tab lock, and resolves to the function that releases it. */
+  acquireTabLock(onLost: () => void): Promise<() => void> {
     return this.#storage.lock('voting', { onLost })
   }
 

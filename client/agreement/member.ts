@@ -7,8 +7,8 @@
 // *ledger* tracks the decisions so far, and the *validators*, which are the members who vote.
 //
 // Several tabs and devices can share one identity, but only one of them may sign its votes. The
-// ledger names the device, and among that device's tabs a storage lock picks one. The others only
-// follow the decisions.
+// ledger names the device, and among that device's tabs a lock in storage, the *tab lock*, picks
+// one. The others only follow the decisions.
 
 import { checkMessage, signBallot } from '../../protocol/agreement/crypto/signatures.ts'
 import { encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
@@ -34,7 +34,7 @@ import { MemberStore } from './member-store.ts'
  * Maximum number of frames from one peer that may wait for verification in a client. Further frames
  * are dropped.
  */
-const UNCHECKED_FRAMES_MAX = 64
+const UNVERIFIED_FRAMES_MAX = 64
 
 /** The effects and messages that the member passes on to its owner. */
 export type MemberReport =
@@ -49,12 +49,12 @@ export interface MemberOwner {
   endpoints(): readonly Endpoint[]
   send(to: Endpoint | typeof EDGE, bytes: Uint8Array): void
   report(report: MemberReport): void
-  /** Resolves to true if the name, which comes from `Ledger.deviceOf`, refers to this device. */
+  /** Resolves to true if a name from `Ledger.votingDevice` refers to this device. */
   isThisDevice(device: string): Promise<boolean>
   /** A task failed, most likely a storage write. The member has stopped voting. */
-  failed(cause: unknown): void
-  /** The browser has taken the voting lock away, so another tab may have voted since. */
-  lostLock(): void
+  onFailure(cause: unknown): void
+  /** The browser has taken the tab lock away, so another tab may have voted since. */
+  onLockLost(): void
 }
 
 export class RunningMember {
@@ -67,14 +67,14 @@ export class RunningMember {
   readonly #owner: MemberOwner
   readonly #store: MemberStore
   /** The name of the device that holds this member's vote on the current decision. */
-  #device: string | undefined
+  #votingDevice: string | undefined
   /** The number of the last decision that was loaded from storage. */
   #lastLoadedNumber = 0
   /** How many frames of each sender are waiting for verification. */
-  readonly #uncheckedCounts = new Map<string, number>()
+  readonly #unverifiedCounts = new Map<string, number>()
   readonly #queue = new SerialQueue()
   #alarm: Alarm | undefined
-  #unlock: (() => void) | undefined
+  #releaseTabLock: (() => void) | undefined
   #isClosed = false
   /**
    * True once we have all the decisions that the edge has. The decisions before that are history,
@@ -91,12 +91,14 @@ export class RunningMember {
     this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
 
     this.#enqueue(() => this.#updateVotingDevice().then(() => this.#loadDecisions()))
-    this.#store.lockVoting(owner.lostLock).then((unlock) => this.#takeOver(unlock), owner.failed)
+    this.#store
+      .acquireTabLock(owner.onLockLost)
+      .then((unlock) => this.#takeOver(unlock), owner.onFailure)
   }
 
   /** True in the one tab that signs this member's votes. */
   get isVoting(): boolean {
-    return this.canVote && this.#unlock !== undefined
+    return this.canVote && this.#releaseTabLock !== undefined
   }
 
   dispatch(input: MemberInput): void {
@@ -109,30 +111,30 @@ export class RunningMember {
       return this.#host.report.dropped('too-large')
     }
 
-    const waiting = this.#uncheckedCounts.get(from) ?? 0
-    if (from !== EDGE && waiting >= UNCHECKED_FRAMES_MAX) {
+    const waiting = this.#unverifiedCounts.get(from) ?? 0
+    if (from !== EDGE && waiting >= UNVERIFIED_FRAMES_MAX) {
       return this.#host.report.dropped('rate-limited')
     }
 
-    this.#uncheckedCounts.set(from, waiting + 1)
+    this.#unverifiedCounts.set(from, waiting + 1)
     this.#enqueue(async () => {
-      const left = (this.#uncheckedCounts.get(from) ?? 1) - 1
-      if (left === 0) {
-        this.#uncheckedCounts.delete(from)
+      const stillWaiting = (this.#unverifiedCounts.get(from) ?? 1) - 1
+      if (stillWaiting === 0) {
+        this.#unverifiedCounts.delete(from)
       } else {
-        this.#uncheckedCounts.set(from, left)
+        this.#unverifiedCounts.set(from, stillWaiting)
       }
 
       await this.#verifyAndDispatch(from, bytes)
     })
   }
 
-  /** Resolves once the voting lock has been released to other tabs. */
+  /** Resolves once the tab lock has been released to other tabs. */
   async close(): Promise<void> {
     this.#isClosed = true
     await this.#queue.settled()
     this.#alarm?.cancel()
-    this.#unlock?.()
+    this.#releaseTabLock?.()
   }
 
   /** Runs the task after all earlier ones. Any failure stops this member for good. */
@@ -146,13 +148,13 @@ export class RunningMember {
         await task()
       } catch (cause) {
         this.#isClosed = true
-        this.#owner.failed(cause)
+        this.#owner.onFailure(cause)
       }
     })
   }
 
   /**
-   * Called once this tab has the voting lock. We may have waited a long time for it, so we load the
+   * Called once this tab has the tab lock. We may have waited a long time for it, so we load the
    * decisions that its last holder has stored.
    */
   #takeOver(unlock: () => void): void {
@@ -160,9 +162,9 @@ export class RunningMember {
       return unlock()
     }
 
-    this.#unlock = unlock
+    this.#releaseTabLock = unlock
     this.#enqueue(async () => {
-      await this.#store.fenceRecord(this.#owner.lostLock)
+      await this.#store.fenceRecord(this.#owner.onLockLost)
       await this.#loadDecisions()
       await this.#startVoting()
     })
@@ -170,8 +172,8 @@ export class RunningMember {
 
   /** Starts voting if this device holds the member's vote, and this tab holds the lock. */
   async #startVoting(): Promise<void> {
-    const device = this.#device
-    if (!this.canVote || this.#unlock === undefined || device === undefined) {
+    const device = this.#votingDevice
+    if (!this.canVote || this.#releaseTabLock === undefined || device === undefined) {
       return
     }
 
@@ -200,13 +202,13 @@ export class RunningMember {
   }
 
   async #dispatch(input: MemberInput): Promise<void> {
-    const device = this.#device
+    const deviceBefore = this.#votingDevice
     for (const effect of this.machine.receive(input, nowMs())) {
       await this.#perform(effect)
     }
 
     // A decision may have moved our vote to or from this device.
-    if (device !== this.#device) {
+    if (deviceBefore !== this.#votingDevice) {
       await this.#startVoting()
     }
 
@@ -282,17 +284,17 @@ export class RunningMember {
     }
 
     const { self, ledger } = this.machine
-    const isFor = (peer: string) =>
+    const isRecipient = (peer: string) =>
       to === peer || to === EVERYONE || (to === VALIDATORS && ledger.epoch.isValidator(peer))
     const bytes = encodeMessage(message)
 
     for (const endpoint of this.#owner.endpoints()) {
-      if (isFor(endpoint.id)) {
+      if (isRecipient(endpoint.id)) {
         this.#owner.send(endpoint, bytes)
       }
     }
 
-    if (isFor(self)) {
+    if (isRecipient(self)) {
       this.dispatch({ kind: 'message', from: self, message })
     }
   }
@@ -300,12 +302,12 @@ export class RunningMember {
   /** Updates `canVote` if the ledger now names a different device for this member's vote. */
   async #updateVotingDevice(): Promise<void> {
     const { ledger, self } = this.machine
-    const device = ledger.deviceOf(self)
-    if (device !== this.#device) {
+    const device = ledger.votingDevice(self)
+    if (device !== this.#votingDevice) {
       this.canVote = device !== undefined && (await this.#owner.isThisDevice(device))
     }
 
-    this.#device = device
+    this.#votingDevice = device
   }
 
   async #vote(to: string, ballot: Ballot): Promise<void> {

@@ -30,8 +30,8 @@ export function checkMembership(what: string, { members, validators }: Membershi
 }
 
 /** Throws if too many members would vote. */
-export function checkVoterCount(voters: MemberList): void {
-  const { size } = new Set(voters)
+export function checkValidatorCount(validators: MemberList): void {
+  const { size } = new Set(validators)
   if (size > VALIDATORS_MAX) {
     throw new WaypostError('too-large', `at most ${VALIDATORS_MAX} members can vote, not ${size}`, {
       hint: 'Name a few members as `validators`. The others still append to DAGs and verify every decision.',
@@ -93,7 +93,7 @@ function findMemberIds(waypost: Waypost, members: MemberList): Promise<MemberIds
 }
 
 /** Resolves to true if `peers` holds exactly the expected members, under any of their ids. */
-export async function areExactly(
+export async function matchesMembers(
   waypost: Waypost,
   expected: MemberList,
   peers: readonly string[],
@@ -134,19 +134,21 @@ export async function resolveMembership(
 
   const memberIds = await toSortedIds(members)
   // This is undefined if no validators have ever been named, in which case all members vote.
-  const named = validators ? await toSortedIds(validators) : remainingValidators(memberIds, ledger)
-  if (named?.length === 0 || named?.some((peer) => !memberIds.includes(peer))) {
+  const namedValidators = validators
+    ? await toSortedIds(validators)
+    : remainingValidators(memberIds, ledger)
+  if (namedValidators?.length === 0 || namedValidators?.some((peer) => !memberIds.includes(peer))) {
     throw new RangeError('the validators must be one or more of the members')
   }
 
-  const voters = named ?? memberIds
-  checkVoterCount(voters)
+  const validatorIds = namedValidators ?? memberIds
+  checkValidatorCount(validatorIds)
 
   const chooseDevice = (peer: string) =>
-    ledger?.deviceOf(peer) ?? presentDevices.get(peer) ?? findLastDevice(peer)
-  const devices = await Promise.all(voters.map(chooseDevice))
+    ledger?.votingDevice(peer) ?? presentDevices.get(peer) ?? findLastDevice(peer)
+  const devices = await Promise.all(validatorIds.map(chooseDevice))
 
-  return { value: memberIds, validators: named ?? [], devices }
+  return { value: memberIds, validators: namedValidators ?? [], devices }
 }
 
 /**

@@ -10,7 +10,7 @@ import type { ProposalContent, Proposals } from './proposals.ts'
 import type { Scope } from './scope.ts'
 
 /** What all handles of one agreement share. */
-interface Shared {
+interface SharedParts {
   readonly member: RunningMember
   readonly proposals: Proposals
   readonly newestDecisions: ReadonlyMap<string, Decision>
@@ -19,7 +19,7 @@ interface Shared {
 export function createMethods(
   host: FeatureHost,
   scope: Scope,
-  { member, proposals, newestDecisions }: Shared,
+  { member, proposals, newestDecisions }: SharedParts,
 ): Omit<Agreement, keyof Handle> {
   const { ledger } = member.machine
 
@@ -60,9 +60,18 @@ export function createMethods(
       // before the asynchronous lookups, so that if another member list is decided meanwhile, ours
       // is refused as a conflict instead of overwriting it.
       const seen = ledger.number - 1
-      const list = await resolveMembership(host, { members, validators }, scope.endpoints(), ledger)
+      const membership = await resolveMembership(
+        host,
+        { members, validators },
+        scope.endpoints(),
+        ledger,
+      )
 
-      const decision = propose('updateMembers', { key: 'members', seen, ...list }, callOptions)
+      const decision = propose(
+        'updateMembers',
+        { key: 'members', seen, ...membership },
+        callOptions,
+      )
       return decision as Promise<Decision<string[]>>
     },
     moveVoteHere: async (callOptions) => {

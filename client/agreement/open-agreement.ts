@@ -61,7 +61,8 @@ interface Parts {
 }
 
 export class OpenAgreement {
-  readonly edge: FeatureSocket
+  /** The socket to the edge. */
+  readonly socket: FeatureSocket
   readonly #host: FeatureHost
   readonly #scope: Scope
   readonly #options: AgreementOptions
@@ -89,7 +90,7 @@ export class OpenAgreement {
     this.#options = options
 
     const query = scope.passwordTag === '' ? '' : `?tag=${scope.passwordTag}`
-    this.edge = host.edge.createSocket({
+    this.socket = host.edge.createSocket({
       path: `v1/agreements/${encodeURIComponent(scope.name)}${query}`,
       room: scope.name,
       received: (bytes) => this.#receiveFromEdge(bytes),
@@ -102,7 +103,7 @@ export class OpenAgreement {
 
   /** Resolves once all decisions stored at the edge have been verified. */
   start(): Promise<OpenAgreement> {
-    this.edge.start()
+    this.socket.start()
     return this.#opening.promise
   }
 
@@ -126,8 +127,8 @@ export class OpenAgreement {
     // A network's agreement lists the edge as its validator until it has real members.
     member.missing = epoch.validators.filter((peer) => !present.has(peer) && peer !== edge)
 
-    const hasQuorum = [...present].filter((peer) => epoch.isValidator(peer)).length >= epoch.quorum
-    const error = hasQuorum ? undefined : haltedError(member)
+    const presentValidators = [...present].filter((peer) => epoch.isValidator(peer))
+    const error = presentValidators.length >= epoch.quorum ? undefined : haltedError(member)
 
     // An unchanged error stays the same object, so that it does not look like a new state.
     const isSameError = error?.message === this.#resource.error?.message
@@ -138,7 +139,7 @@ export class OpenAgreement {
   #stop(): Promise<void> | undefined {
     const closing = this.#parts?.member.close()
     this.#scope.release?.()
-    this.edge.close()
+    this.socket.close()
     this.#parts?.proposals.close(this.#resource.closed.reason)
     this.#parts?.approvals.close()
 
@@ -172,7 +173,7 @@ export class OpenAgreement {
       return this.#enqueue(() => this.#receiveBatch(frame.messages))
     }
 
-    this.edge.accepted(AGREEMENT_PING_MS, frame.pass)
+    this.socket.accepted(AGREEMENT_PING_MS, frame.pass)
     this.#enqueue(() => this.#receiveWelcome(frame))
   }
 
@@ -180,18 +181,21 @@ export class OpenAgreement {
   async #receiveWelcome(welcome: Welcome): Promise<void> {
     const { suite, self } = this.#host
     const { name, passwordTag } = this.#scope
-    const room = await roomHash(suite.hash, agreementObjectName(self.network, name, passwordTag))
+    const hashedRoom = await roomHash(
+      suite.hash,
+      agreementObjectName(self.network, name, passwordTag),
+    )
     const expectedId = this.#parts?.member.machine.ledger.founding.id ?? this.#options.id
 
     const isFounded = welcome.founding.length > 0
     if (!isFounded && expectedId === undefined) {
-      return this.#found(room, welcome.edge)
+      return this.#sendFounding(hashedRoom, welcome.edge)
     }
 
     const founding = await decodeVertex(suite.hash, welcome.founding).catch(ignoreMalformed)
     const hasExpectedId = expectedId === undefined || founding?.id === expectedId
 
-    if (founding && hasExpectedId && (await this.#isValidFounding(founding, room))) {
+    if (founding && hasExpectedId && (await this.#isValidFounding(founding, hashedRoom))) {
       if (!this.#isClosed) {
         this.#parts ??= this.#createParts(founding)
       }
@@ -215,23 +219,22 @@ export class OpenAgreement {
    * Several peers may try to found the agreement at once. The edge keeps the first record that it
    * receives, and answers with a second welcome that holds it.
    */
-  async #found(room: string, edge: string): Promise<void> {
+  async #sendFounding(hashedRoom: string, edgeId: string): Promise<void> {
     const { members = [this.#host.self.id], validators } = this.#options
     const endpoints = this.#scope.endpoints()
-    const list = await resolveMembership(this.#host, { members, validators }, endpoints)
-    const vertex = await signFounding(this.#host, { room, edge }, list)
+    const membership = await resolveMembership(this.#host, { members, validators }, endpoints)
+    const vertex = await signFounding(this.#host, { roomHash: hashedRoom, edgeId }, membership)
 
-    this.edge.send(encodeMessage({ kind: 'proposal', vertex }))
+    this.socket.send(encodeMessage({ kind: 'proposal', vertex }))
   }
 
-  /** `room` is the hash of the room's name, for which the record must be signed. */
-  async #isValidFounding(founding: Vertex, room: string): Promise<boolean> {
+  async #isValidFounding(founding: Vertex, hashedRoom: string): Promise<boolean> {
     return (
       founding.key === 'founding' &&
       (await hasFirstMembers(this.#host, founding, this.#options)) &&
       // The edge founds the network's agreement, and must not found any other.
       isFoundedByEdge(founding) === (this.#scope.name === NETWORK_ROOM) &&
-      isSignedFor(this.#host.suite, room, founding)
+      isSignedFor(this.#host.suite, hashedRoom, founding)
     )
   }
 
@@ -296,7 +299,7 @@ export class OpenAgreement {
       endpoints: () => this.#scope.endpoints(),
       send: (to, bytes) => {
         if (to === EDGE) {
-          this.edge.send(bytes)
+          this.socket.send(bytes)
         } else {
           this.#sendToPeer(to, concat([prefix, bytes]))
         }
@@ -307,8 +310,8 @@ export class OpenAgreement {
         }
       },
       isThisDevice: (device) => isThisDevice(this.#host, device),
-      lostLock: () => void this.#resource.end(lockLostError()),
-      failed: (cause) => {
+      onLockLost: () => void this.#resource.end(lockLostError()),
+      onFailure: (cause) => {
         const error = new WaypostError('storage-failed', 'a vote could not be stored', { cause })
         void this.#resource.end(error)
       },
@@ -325,7 +328,7 @@ export class OpenAgreement {
     switch (report.kind) {
       case 'requestApproval':
         if (isFeatureKey(report.vertex.key)) {
-          return this.#claimants.get(report.vertex.key)?.asked(toProposal(report.vertex))
+          return this.#claimants.get(report.vertex.key)?.requestApproval(toProposal(report.vertex))
         }
 
         void approvals.request(report.vertex)
@@ -336,7 +339,7 @@ export class OpenAgreement {
         return
 
       case 'closed':
-        return proposals.refused(report.vertex, report.objection)
+        return proposals.rejectCall(report.vertex, report.objection)
 
       case 'head':
         if (report.isFull && !this.#isEdgeFull) {
@@ -365,19 +368,19 @@ export class OpenAgreement {
 
   #applyDecision(decision: Decision): void {
     const { member, proposals, approvals } = this.#requireParts()
-    this.#claimants.get(decision.key)?.decided(decision)
+    this.#claimants.get(decision.key)?.onDecision(decision)
 
     // The application does not see withdrawals, or the decisions of other features.
     if (decision.key.startsWith('withdrawn/') || isFeatureKey(decision.key)) {
-      proposals.decided(decision)
+      proposals.resolveCall(decision)
       return approvals.abortObsolete()
     }
 
     this.#newestDecisions.set(decision.key, decision)
-    this.#scope.enforce(decision, member.machine.ledger)
+    this.#scope.applyDecision(decision, member.machine.ledger)
     this.updateState()
 
-    proposals.decided(decision)
+    proposals.resolveCall(decision)
     approvals.abortObsolete()
     this.#resource.emit('decision', decision)
   }
@@ -387,7 +390,7 @@ export class OpenAgreement {
   /**
    * Returns the methods of one handle. Throws unless this is the agreement that the caller expects.
    */
-  async api(
+  async createApi(
     options: AgreementOptions,
     handle: OpenHandle<AgreementEvents>,
   ): Promise<Omit<Agreement, keyof Handle>> {
@@ -406,7 +409,7 @@ export class OpenAgreement {
   }
 
   /** Returns what another feature needs in order to make decisions. */
-  access(): AgreementAccess {
+  createFeatureAccess(): AgreementAccess {
     const { member, proposals } = this.#requireParts()
     return createAccess(this.#host, this.#scope, { member, proposals, claimants: this.#claimants })
   }

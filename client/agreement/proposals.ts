@@ -25,7 +25,7 @@ export class Proposals {
   /** Our proposals whose withdrawal we have already proposed. */
   readonly #withdrawn = new WeakSet<Vertex>()
   /** The number of `propose` calls in progress, including those that are still signing. */
-  #openCount = 0
+  #callsInProgress = 0
   readonly #closing = new AbortController()
 
   constructor(host: FeatureHost, member: RunningMember) {
@@ -42,14 +42,14 @@ export class Proposals {
       throw new TypeError("propose: the key 'supernodes' takes an array of peer ids")
     }
 
-    if (this.#openCount >= OPEN_PROPOSALS_MAX) {
-      const problem = `this peer already has ${this.#openCount} open proposals`
+    if (this.#callsInProgress >= OPEN_PROPOSALS_MAX) {
+      const problem = `this peer already has ${this.#callsInProgress} open proposals`
       throw new WaypostError('queue-full', problem, {
         hint: 'Wait for them to be decided before proposing more.',
       })
     }
 
-    this.#openCount++
+    this.#callsInProgress++
 
     try {
       const vertex = await this.#sign(content)
@@ -62,7 +62,7 @@ export class Proposals {
 
       return await this.#submit(vertex, callOptions)
     } finally {
-      this.#openCount--
+      this.#callsInProgress--
     }
   }
 
@@ -102,14 +102,14 @@ export class Proposals {
     this.#member.dispatch({ kind: 'propose', vertex: withdrawal })
   }
 
-  decided(decision: Decision): void {
+  resolveCall(decision: Decision): void {
     this.#pendingCalls.get(decision.id)?.resolve(decision)
   }
 
   /** Rejects the call that waits for a proposal which can no longer be decided. */
-  refused(vertex: Vertex, objection: Objection | undefined): void {
-    const waiting = this.#pendingCalls.get(vertex.id)
-    waiting?.reject(
+  rejectCall(vertex: Vertex, objection: Objection | undefined): void {
+    const call = this.#pendingCalls.get(vertex.id)
+    call?.reject(
       objection === 'withdrawn'
         ? rejectedError(this.#member.machine, vertex)
         : objectionError(objection, vertex.key),

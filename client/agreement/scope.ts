@@ -24,10 +24,10 @@ export interface Scope {
    */
   requireSend?(): void
   /**
-   * Applies a new decision. In a room, the client hides banned peers, and in a network, it adopts
-   * the new list of supernodes.
+   * In a room, this hides banned peers. In a network, it adopts the new list of supernodes, the
+   * peers that are preferred as hubs.
    */
-  enforce(decision: Decision, ledger: Ledger): void
+  applyDecision(decision: Decision, ledger: Ledger): void
   /** Called when the agreement has closed. */
   release?(): void
 }
@@ -37,7 +37,7 @@ export function roomScope(access: ApplicationRoom): Omit<Scope, 'passwordTag'> {
     name: access.name,
     endpoints: () => access.members,
     requireSend: access.requireSend,
-    enforce({ key }, ledger) {
+    applyDecision({ key }, ledger) {
       // A ban names either a peer id or a user id.
       if (key.startsWith('ban/')) {
         access.exclude(
@@ -56,7 +56,7 @@ export function networkScope(host: FeatureHost): Omit<Scope, 'passwordTag'> {
   return {
     name: NETWORK_ROOM,
     endpoints: () => room.members,
-    enforce({ key, value }) {
+    applyDecision({ key, value }) {
       // The list is validated, because a modified client may have proposed an invalid one. With a
       // valid list, `configure` can fail only if its code cannot be loaded.
       if (key === 'supernodes') {

@@ -48,13 +48,15 @@ export class CheckpointStore {
     return withLock(this.#storage, 'checkpoints', async () => {
       const stored = await this.#list()
       // The new checkpoint already counts towards its owner's share.
-      const usedBy = (peer: string) => {
+      const bytesUsedBy = (peer: string) => {
         const owned = stored.filter((checkpoint) => checkpoint.owner === peer)
         return totalSize(owned) + (peer === owner ? bytes.length : 0)
       }
 
       while (totalSize(stored) + bytes.length > CHECKPOINTS_BYTES_MAX) {
-        const evicted = stored.reduce((a, b) => (usedBy(b.owner) > usedBy(a.owner) ? b : a))
+        const evicted = stored.reduce((a, b) =>
+          bytesUsedBy(b.owner) > bytesUsedBy(a.owner) ? b : a,
+        )
         stored.splice(stored.indexOf(evicted), 1)
         await this.#dht.forget(evicted.cid)
       }

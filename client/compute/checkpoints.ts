@@ -3,7 +3,7 @@
 //
 // The DHT stores small content at the edge, but larger content only on this device. To keep a large
 // checkpoint available after we leave, `save` sends `replicate` frames to other peers in the room.
-// Each of them downloads a copy, stores it (checkpoint-store.ts), and answers with `replicated`.
+// Each of them downloads a *replica*, stores it (checkpoint-store.ts), and answers `replicated`.
 
 import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
 import type { Vector } from '../../protocol/compute/averaging/types.ts'
@@ -26,7 +26,7 @@ import { CheckpointStore } from './checkpoint-store.ts'
 import type { Peers } from './peers.ts'
 
 /** How many other peers hold a checkpoint when `save` resolves. */
-const CHECKPOINT_COPIES = 3
+const CHECKPOINT_REPLICAS = 3
 /**
  * Maximum size of a checkpoint, which is four million values. Three such checkpoints fit on one
  * device. A larger one fails with `too-large`.
@@ -46,7 +46,7 @@ const MAGIC = utf8('waypost/float32\n')
 interface ReplicationRequest {
   readonly peer: string
   readonly cid: string
-  answer(isStored: boolean): void
+  resolve(isStored: boolean): void
 }
 
 export class Checkpoints {
@@ -67,7 +67,7 @@ export class Checkpoints {
 
     peers.onFrame((from, frame) => {
       if (frame.kind === 'replicate') {
-        this.#replicateFor(from, frame.cid)
+        this.#storeReplicaFor(from, frame.cid)
       } else if (frame.kind === 'replicated') {
         this.#receiveAnswer(from, frame)
       }
@@ -75,9 +75,9 @@ export class Checkpoints {
 
     // A peer that leaves will not answer.
     peers.onChange((name, isPresent) => {
-      for (const { peer, answer } of this.#requests) {
+      for (const { peer, resolve } of this.#requests) {
         if (peer === name && !isPresent) {
-          answer(false)
+          resolve(false)
         }
       }
     })
@@ -97,7 +97,7 @@ export class Checkpoints {
       }
 
       const cid = await this.#store.add(bytes, this.#host.self.id, limits)
-      await this.#makeCopies(cid, limits.signal)
+      await this.#replicateToPeers(cid, limits.signal)
 
       return cid
     })
@@ -121,7 +121,7 @@ export class Checkpoints {
   /**
    * Runs `work` until the caller aborts, the timeout passes or compute closes. There is no default
    * timeout, because each step has its own: a DHT transfer times out when it stalls, and a peer has
-   * `REPLICATION_TIMEOUT_MS` to make its copy.
+   * `REPLICATION_TIMEOUT_MS` to make its replica.
    */
   #withLimits<Result>(
     what: string,
@@ -181,16 +181,16 @@ export class Checkpoints {
   }
 
   /**
-   * Has other peers store the checkpoint. If the room simply has too few peers, fewer copies are
-   * enough. This fails only if a copy is missing and a peer that failed to make one is still here.
+   * Has other peers store the checkpoint. If the room simply has too few peers, fewer replicas are
+   * enough. This fails only if one is missing and a peer that failed to make it is still here.
    */
-  async #makeCopies(cid: string, signal: AbortSignal): Promise<void> {
+  async #replicateToPeers(cid: string, signal: AbortSignal): Promise<void> {
     const candidates = this.#peers.list.map(({ connectionId }) => connectionId)
     const failed: string[] = []
 
-    // The copies are made in parallel. Each takes the next peer from the shared list, until one of
-    // them has stored the checkpoint or the list is empty.
-    const makeCopy = async () => {
+    // The replicas are made in parallel. Each takes the next peer from the shared list, until a
+    // peer has stored the checkpoint or the list is empty.
+    const makeReplica = async () => {
       for (let peer = candidates.shift(); peer !== undefined; peer = candidates.shift()) {
         if (await this.#requestReplica(peer, cid, signal)) {
           return 'stored'
@@ -202,7 +202,7 @@ export class Checkpoints {
       return 'no-peer-left'
     }
 
-    const outcomes = await Promise.all(Array.from({ length: CHECKPOINT_COPIES }, makeCopy))
+    const outcomes = await Promise.all(Array.from({ length: CHECKPOINT_REPLICAS }, makeReplica))
     const isPresent = (peer: string) => this.#peers.findPeer(peer) !== undefined
 
     if (outcomes.includes('no-peer-left') && failed.some(isPresent)) {
@@ -221,7 +221,7 @@ export class Checkpoints {
     }
 
     const { promise, resolve } = Promise.withResolvers<boolean>()
-    const request = { peer, cid, answer: resolve }
+    const request = { peer, cid, resolve }
     signal.addEventListener('abort', () => resolve(false))
     this.#requests.add(request)
     this.#peers.send(peer, { kind: 'replicate', cid })
@@ -234,13 +234,13 @@ export class Checkpoints {
   #receiveAnswer(from: string, { cid, isStored }: Frame<'replicated'>): void {
     for (const request of this.#requests) {
       if (request.peer === from && request.cid === cid) {
-        request.answer(isStored)
+        request.resolve(isStored)
       }
     }
   }
 
   /** Downloads and stores a peer's checkpoint, and tells the peer whether that succeeded. */
-  #replicateFor(peer: string, cid: string): void {
+  #storeReplicaFor(peer: string, cid: string): void {
     const answer = (isStored: boolean) =>
       this.#peers.send(peer, { kind: 'replicated', cid, isStored })
 

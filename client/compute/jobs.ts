@@ -36,7 +36,7 @@ export class Jobs {
 
     peers.onFrame((from, frame) => {
       if (frame.kind === 'result') {
-        this.#running.get(frame.job)?.receive(from, checkResult(frame))
+        this.#running.get(frame.job)?.receive(from, replaceInvalidResult(frame))
       }
 
       if (frame.kind === 'heartbeat') {
@@ -54,7 +54,7 @@ export class Jobs {
   ): Promise<Result[]> {
     checkOptions('map', options, ['copies', 'job', 'onProgress', 'onResult', 'timeoutMs', 'signal'])
 
-    const { copies = 2, job } = options
+    const { copies = 2, job: jobName } = options
     if (!Array.isArray(values)) {
       throw new TypeError('map: the first argument must be an array, with one input for each task')
     }
@@ -67,11 +67,11 @@ export class Jobs {
 
     checkCount('map: copies', copies, PEERS_MAX)
 
-    if (job !== undefined && typeof job !== 'string') {
+    if (jobName !== undefined && typeof jobName !== 'string') {
       throw new TypeError('map: job must be a string')
     }
 
-    if (job !== undefined && !this.#host.self.isPersistent) {
+    if (jobName !== undefined && !this.#host.self.isPersistent) {
       throw new TypeError(
         "map: `job` needs a persistent identity to save its results; use connect(edge, { identity: 'me' })",
       )
@@ -80,17 +80,17 @@ export class Jobs {
     const inputs = encodeInputs(values)
 
     // By default, the call times out only when results stop arriving.
-    let resultAtMs = 0
+    let lastResultAtMs = 0
     const onResult: MapOptions<Result>['onResult'] = (result, info) => {
-      resultAtMs = nowMs()
+      lastResultAtMs = nowMs()
       options.onResult?.(result, info)
     }
 
-    const limits = { ...options, closed: this.#peers.closed, progressAtMs: () => resultAtMs }
+    const limits = { ...options, closed: this.#peers.closed, progressAtMs: () => lastResultAtMs }
     return within('map', limits, async (signal) => {
       let saved: SavedResults | undefined
-      if (job !== undefined) {
-        saved = await SavedResults.open(this.#host, { job, task, copies }, inputs)
+      if (jobName !== undefined) {
+        saved = await SavedResults.open(this.#host, { job: jobName, task, copies }, inputs)
       }
 
       const call = { ...options, task, copies, inputs, signal, onResult }
@@ -118,9 +118,9 @@ export class Jobs {
 function encodeInputs(values: readonly unknown[]): Uint8Array[] {
   const inputs = Array.from(values, (value, i) => encodeCbor([value], `map: inputs[${i}]`))
 
-  const oversized = inputs.findIndex(({ length }) => length > DATA_BYTES_MAX)
-  if (oversized >= 0) {
-    const problem = `map: inputs[${oversized}] is larger than ${DATA_BYTES_MAX} bytes`
+  const oversizedIndex = inputs.findIndex(({ length }) => length > DATA_BYTES_MAX)
+  if (oversizedIndex >= 0) {
+    const problem = `map: inputs[${oversizedIndex}] is larger than ${DATA_BYTES_MAX} bytes`
     throw new WaypostError('too-large', problem, { hint: 'Split it into several tasks.' })
   }
 
@@ -128,7 +128,7 @@ function encodeInputs(values: readonly unknown[]): Uint8Array[] {
 }
 
 /** Treats a result that is not valid CBOR as an error thrown by the task. */
-function checkResult(frame: Frame<'result'>): Frame<'result'> {
+function replaceInvalidResult(frame: Frame<'result'>): Frame<'result'> {
   if (unlessMalformed(() => decodeCbor(frame.data)) !== undefined) {
     return frame
   }

@@ -10,15 +10,15 @@ import { type Endpoint, type FeatureHost, openStream, type WaypostStream } from 
 import { FRAME_BYTES_MAX, writeFrame } from './stream-frames.ts'
 
 /** The streams that we open to each peer, and the bandwidth class of each. */
-const SHARES = {
+const BANDWIDTH_CLASSES = {
   averages: 'bulk',
   data: 'bulk',
   heartbeats: 'telemetry',
   control: 'control',
 } as const
-type StreamName = keyof typeof SHARES
+type StreamName = keyof typeof BANDWIDTH_CLASSES
 /** Each side opens at most one stream of each name. */
-const PEER_STREAMS_MAX = 2 * Object.keys(SHARES).length
+const PEER_STREAMS_MAX = 2 * Object.keys(BANDWIDTH_CLASSES).length
 /**
  * The stream that each kind of frame uses. `drop` shares a stream with the tasks, so that it cannot
  * overtake them. Kinds that are not listed use the `control` stream.
@@ -45,9 +45,9 @@ export interface StreamsOwner {
    * us, in case the stream arrives before our answer to the peer's greeting.
    */
   readonly hello: Frame
-  received(frame: Frame): void
+  onFrame(frame: Frame): void
   /** Frames may have been lost, so the owner must call `reset`. This can be called repeatedly. */
-  broken(): void
+  onBroken(): void
 }
 
 export class PeerStreams {
@@ -75,7 +75,7 @@ export class PeerStreams {
   }
 
   send(frame: Frame): void {
-    this.#write(frame).catch(this.#owner.broken)
+    this.#write(frame).catch(this.#owner.onBroken)
   }
 
   /** Reads the frames of an incoming stream until it ends. */
@@ -90,11 +90,11 @@ export class PeerStreams {
       for await (const frame of frames) {
         // Frames that were already buffered can still come out after a reset.
         if (this.#streams.has(stream)) {
-          this.#owner.received(frame)
+          this.#owner.onFrame(frame)
         }
       }
     } catch (error) {
-      this.#owner.broken()
+      this.#owner.onBroken()
 
       // A `WaypostError` only says that the stream was reset or that its link was lost.
       if (error instanceof WireError) {
@@ -126,7 +126,7 @@ export class PeerStreams {
     this.#unsentBytes += bytes
 
     if (this.#unsentBytes > UNSENT_BYTES_MAX) {
-      return this.#owner.broken()
+      return this.#owner.onBroken()
     }
 
     const writer = this.#writers.get(name) ?? this.#open(name)
@@ -135,13 +135,13 @@ export class PeerStreams {
   }
 
   #open(name: StreamName): WritableStreamDefaultWriter<Uint8Array> {
-    const stream = openStream(this.#host, this.#endpoint, SHARES[name])
+    const stream = openStream(this.#host, this.#endpoint, BANDWIDTH_CLASSES[name])
     const writer = stream.writable.getWriter()
     this.#streams.add(stream)
     this.#writers.set(name, writer)
 
     const greeting = writeFrame(writer, this.#owner.hello)
-    Promise.all([greeting, writer.closed]).catch(this.#owner.broken)
+    Promise.all([greeting, writer.closed]).catch(this.#owner.onBroken)
 
     if (name === 'averages') {
       this.#linkAttempt = hold(this.#host.waypost, this.#endpoint).then((link) => {

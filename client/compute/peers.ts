@@ -3,7 +3,7 @@
 // ordinary messages. All other frames are sent on streams (see peer-streams.ts).
 //
 // A *member* is anyone in the room who may send, and a *peer* is a member whose hello we have
-// received. Peers are named by their connection ids.
+// received. Peers are identified by their connection ids.
 
 import type { Link } from '../../protocol/compute/averaging/types.ts'
 import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
@@ -30,10 +30,10 @@ import { TaskTracer } from './task-spans.ts'
  * How long `openCompute` waits for members to answer its greeting. Members that have not opened
  * compute never answer.
  */
-const HELLO_MS = 1_500
+const HELLO_WAIT_MS = 1_500
 
 /** How long `close` waits for queued frames to be delivered. */
-const FLUSH_MS = 5_000
+const FLUSH_WAIT_MS = 5_000
 
 interface Peer {
   readonly endpoint: Endpoint
@@ -108,25 +108,25 @@ export class Peers {
     from: Endpoint,
     stream: WaypostStream,
   ): Promise<void> {
-    let room: Peers | undefined
+    let peers: Peers | undefined
     const frames = readFrames(stream.readable, () => {
-      if (room !== undefined) {
-        room.progressAtMs = nowMs()
+      if (peers !== undefined) {
+        peers.progressAtMs = nowMs()
       }
     })
 
     // A stream that breaks or is malformed this early is reset below, which tells its sender.
     const first = await frames.next().catch(() => undefined)
     const hello = first?.value?.kind === 'hello' ? first.value : undefined
-    room = hello && rooms.get(hello.room)
+    peers = hello && rooms.get(hello.room)
 
-    if (hello === undefined || room === undefined) {
+    if (hello === undefined || peers === undefined) {
       return stream.reset()
     }
 
-    room.#receiveHello(from, hello)
+    peers.#receiveHello(from, hello)
 
-    const peer = room.#peers.get(from.connectionId)
+    const peer = peers.#peers.get(from.connectionId)
     if (peer === undefined) {
       return stream.reset()
     }
@@ -150,12 +150,12 @@ export class Peers {
     this.#changeHandlers.push(handler)
   }
 
-  findPeer(name: string): ComputePeer | undefined {
-    return this.#peers.get(name)?.info
+  findPeer(connectionId: string): ComputePeer | undefined {
+    return this.#peers.get(connectionId)?.info
   }
 
-  linkTo(name: string): Link {
-    const peer = this.#peers.get(name)
+  linkTo(connectionId: string): Link {
+    const peer = this.#peers.get(connectionId)
     const link = peer && getLinks(this.#host).find(peer.endpoint)
     const kbps = Math.round(peer?.streams.rateKbps ?? 0)
 
@@ -181,7 +181,7 @@ export class Peers {
 
     const closing = [...this.#peers.values()].flatMap(({ streams }) => streams.closeOutgoing())
     const flushed = Promise.allSettled(closing)
-    await withDeadline(flushed, FLUSH_MS, () => {})
+    await withDeadline(flushed, FLUSH_WAIT_MS, () => {})
 
     this.#sayGoodbye()
 
@@ -193,40 +193,40 @@ export class Peers {
 
   // ---- who takes part ---------------------------------------------------------------------------
 
-  /** Resolves when all members have answered, or after `HELLO_MS`. */
+  /** Resolves when all members have answered, or after `HELLO_WAIT_MS`. */
   greet(): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
-    const check = () => {
+    const resolveIfAllAnswered = () => {
       if (this.#peers.size >= this.#members.length) {
         resolve()
       }
     }
 
-    this.onChange(check)
+    this.onChange(resolveIfAllAnswered)
     this.update()
-    check()
+    resolveIfAllAnswered()
 
-    return withDeadline(promise, HELLO_MS, () => {})
+    return withDeadline(promise, HELLO_WAIT_MS, () => {})
   }
 
   /** Removes peers that have left the room, and greets new members. */
   update(): void {
     const members = new Map(this.#members.map((endpoint) => [endpoint.connectionId, endpoint]))
-    for (const [name, peer] of this.#peers) {
-      if (!members.has(name)) {
+    for (const [connectionId, peer] of this.#peers) {
+      if (!members.has(connectionId)) {
         this.#remove(peer)
       }
     }
 
-    for (const name of this.#greeted) {
-      if (!members.has(name)) {
-        this.#greeted.delete(name)
+    for (const connectionId of this.#greeted) {
+      if (!members.has(connectionId)) {
+        this.#greeted.delete(connectionId)
       }
     }
 
-    for (const [name, endpoint] of members) {
-      if (!this.#greeted.has(name)) {
-        this.#greeted.add(name)
+    for (const [connectionId, endpoint] of members) {
+      if (!this.#greeted.has(connectionId)) {
+        this.#greeted.add(connectionId)
         this.#sendHello(endpoint, 'request')
       }
     }
@@ -286,8 +286,8 @@ export class Peers {
     const info = { ...toContact(endpoint), connectionId, workers: Math.min(workers, WORKERS_MAX) }
     const streams = new PeerStreams(this.#host, endpoint, {
       hello: this.#createHello('response'),
-      received: (frame) => this.#deliver(connectionId, frame),
-      broken: () => this.#remove(peer),
+      onFrame: (frame) => this.#deliver(connectionId, frame),
+      onBroken: () => this.#remove(peer),
     })
 
     const peer: Peer = { endpoint, info, streams }
@@ -307,24 +307,24 @@ export class Peers {
    * lost. If the peer is still in the room, the next call of `update` greets it again.
    */
   #remove(peer: Peer): void {
-    const name = peer.endpoint.connectionId
-    if (this.#peers.get(name) !== peer) {
+    const { connectionId } = peer.endpoint
+    if (this.#peers.get(connectionId) !== peer) {
       return
     }
 
-    this.#peers.delete(name)
-    this.#greeted.delete(name)
+    this.#peers.delete(connectionId)
+    this.#greeted.delete(connectionId)
 
     peer.streams.reset()
-    this.#tracer.peerLeft(name)
-    this.#notifyChange(name, false)
+    this.#tracer.abandonPeer(connectionId)
+    this.#notifyChange(connectionId, false)
   }
 
-  #notifyChange(name: string, isPresent: boolean): void {
+  #notifyChange(connectionId: string, isPresent: boolean): void {
     this.list = [...this.#peers.values()].map(({ info }) => info)
     if (!this.closed.aborted) {
       for (const handler of this.#changeHandlers) {
-        handler(name, isPresent)
+        handler(connectionId, isPresent)
       }
     }
   }
@@ -336,7 +336,7 @@ export class Peers {
    * order.
    */
   send(to: string, frame: Frame): void {
-    this.#tracer.sent(to, frame)
+    this.#tracer.traceSent(to, frame)
 
     if (to === this.self) {
       return queueMicrotask(() => this.#deliver(to, frame))
@@ -346,7 +346,7 @@ export class Peers {
   }
 
   #deliver(from: string, frame: Frame): void {
-    this.#tracer.received(from, frame)
+    this.#tracer.traceReceived(from, frame)
     if (!this.closed.aborted) {
       for (const handler of this.#frameHandlers) {
         handler(from, frame)

@@ -4,7 +4,7 @@
 // application's callbacks.
 
 import { type Frame, TRACE_ID_BYTES } from '../../protocol/compute/frames.ts'
-import { STUCK_MS } from '../../protocol/compute/limits.ts'
+import { JOB_IDLE_MS_MAX } from '../../protocol/compute/limits.ts'
 import { Job } from '../../protocol/compute/tasks/machine.ts'
 import type { JobEffect, JobInput } from '../../protocol/compute/tasks/types.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -112,12 +112,12 @@ export class RunningJob<Result> {
 
       case 'accept':
         this.#addResult(effect.index, effect.data, this.#assignees.get(effect.peer))
-        return this.#saveAndReport(effect.index, effect.data)
+        return this.#saveAndReportProgress(effect.index, effect.data)
 
       // The machine no longer trusts a result that it had accepted.
       case 'revoke':
         this.#results.delete(effect.index)
-        return this.#saveAndReport(effect.index, undefined)
+        return this.#saveAndReportProgress(effect.index, undefined)
 
       // The peer has returned a wrong result.
       case 'distrust': {
@@ -161,7 +161,7 @@ export class RunningJob<Result> {
    * Saves a result, or deletes it if `data` is undefined. Progress is reported only afterwards, so
    * that it never counts results that a reload would lose.
    */
-  #saveAndReport(index: number, data: Uint8Array | undefined): void {
+  #saveAndReportProgress(index: number, data: Uint8Array | undefined): void {
     const { inputs, signal, onProgress } = this.#call
     const fraction = this.#results.size / inputs.length
     const written = this.#saved?.set(index, data) ?? Promise.resolve()
@@ -201,7 +201,7 @@ function jobError(
     case 'too-few-peers':
       return new WaypostError(
         'peer-unreachable',
-        `map: each task needs ${copies} peer${copies === 1 ? '' : 's'} with workers, but too few responded within ${STUCK_MS / 1_000} s`,
+        `map: each task needs ${copies} peer${copies === 1 ? '' : 's'} with workers, but too few responded within ${JOB_IDLE_MS_MAX / 1_000} s`,
         { hint: 'Pass a `worker` to openCompute, open more pages, or lower `copies`.' },
       )
   }

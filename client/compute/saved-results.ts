@@ -18,7 +18,7 @@ export class SavedResults {
   #changes = new Map<string, Uint8Array | undefined>()
   readonly #commits = new SerialQueue()
   /** The commit that includes the latest change. */
-  #writing: Promise<void> = Promise.resolve()
+  #lastCommit: Promise<void> = Promise.resolve()
 
   private constructor(storage: Storage, id: string) {
     this.#storage = storage
@@ -63,7 +63,7 @@ export class SavedResults {
   set(index: number, data: Uint8Array | undefined): Promise<void> {
     // The first change queues a commit, which takes along all changes made before it starts.
     if (this.#changes.size === 0) {
-      this.#writing = this.#commits.run(() => {
+      this.#lastCommit = this.#commits.run(() => {
         const changes = this.#changes
         this.#changes = new Map()
         return this.#storage.commit(changes)
@@ -71,11 +71,11 @@ export class SavedResults {
     }
 
     this.#changes.set(`results/${this.#id}/${index}`, data)
-    return this.#writing
+    return this.#lastCommit
   }
 
   async delete(): Promise<void> {
-    await this.#writing
+    await this.#lastCommit
 
     const results = await this.#storage.list(`results/${this.#id}/`)
     const keys = [...results.map(([key]) => key), `jobs/${this.#id}`]

@@ -26,12 +26,12 @@ export async function writeFrame(
 ): Promise<void> {
   const data = 'data' in frame ? frame.data : NO_BYTES
   const head = encodeFrame({ ...frame, data: NO_BYTES } as Frame)
-  const first = new Writer().u32(head.length + data.length).bytes(head)
+  const prefixedHead = new Writer().u32(head.length + data.length).bytes(head)
 
   if (data.length < SMALL_DATA_BYTES) {
-    await writer.write(first.bytes(data).done())
+    await writer.write(prefixedHead.bytes(data).done())
   } else {
-    await Promise.all([writer.write(first.done()), writer.write(data)])
+    await Promise.all([writer.write(prefixedHead.done()), writer.write(data)])
   }
 }
 

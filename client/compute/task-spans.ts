@@ -15,37 +15,37 @@ const OPEN_SPANS_MAX = 1_024
 
 /** Watches the frames that pass between this client and its peers, itself included. */
 export class TaskTracer {
-  readonly #owned: TaskSpans
-  readonly #running: TaskSpans
+  readonly #asOwner: TaskSpans
+  readonly #asWorker: TaskSpans
 
   constructor(host: FeatureHost) {
-    this.#owned = new TaskSpans(host, 'owner')
-    this.#running = new TaskSpans(host, 'worker')
+    this.#asOwner = new TaskSpans(host, 'owner')
+    this.#asWorker = new TaskSpans(host, 'worker')
   }
 
-  sent(to: string, frame: Frame): void {
+  traceSent(to: string, frame: Frame): void {
     if (frame.kind === 'task') {
-      this.#owned.start(to, frame)
+      this.#asOwner.start(to, frame)
     } else if (frame.kind === 'drop') {
-      this.#owned.abandon(to, frame.job)
+      this.#asOwner.abandon(to, frame.job)
     } else if (frame.kind === 'result') {
-      this.#running.end(to, frame)
+      this.#asWorker.end(to, frame)
     }
   }
 
-  received(from: string, frame: Frame): void {
+  traceReceived(from: string, frame: Frame): void {
     if (frame.kind === 'task') {
-      this.#running.start(from, frame)
+      this.#asWorker.start(from, frame)
     } else if (frame.kind === 'drop') {
-      this.#running.abandon(from, frame.job)
+      this.#asWorker.abandon(from, frame.job)
     } else if (frame.kind === 'result') {
-      this.#owned.end(from, frame)
+      this.#asOwner.end(from, frame)
     }
   }
 
-  peerLeft(peer: string): void {
-    this.#owned.abandon(peer)
-    this.#running.abandon(peer)
+  abandonPeer(peer: string): void {
+    this.#asOwner.abandon(peer)
+    this.#asWorker.abandon(peer)
   }
 }
 

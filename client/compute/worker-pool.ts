@@ -86,19 +86,19 @@ export class WorkerPool {
   }
 
   #start(id: number): void {
-    const crashed = (message: string) =>
+    const reportCrash = (message: string) =>
       this.#runner.dispatch({ kind: 'crashed', worker: id, message })
 
     try {
       const worker = this.#createWorker()
       listen(
         worker,
-        (cause) => crashed(`the worker failed: ${cause}`),
+        (cause) => reportCrash(`the worker failed: ${cause}`),
         (message) => this.#receive(id, message),
       )
       this.#threads.set(id, { worker, isRunningOurTask: false })
     } catch (error) {
-      crashed(`the worker did not start: ${error}`)
+      reportCrash(`the worker did not start: ${error}`)
     }
   }
 
@@ -109,7 +109,7 @@ export class WorkerPool {
   }
 
   #receive(id: number, message: WorkerMessage | undefined): void {
-    const finished = (outcome: TaskOutcome) =>
+    const reportOutcome = (outcome: TaskOutcome) =>
       this.#runner.dispatch({ kind: 'finished', worker: id, outcome })
 
     switch (message?.waypost) {
@@ -117,13 +117,13 @@ export class WorkerPool {
         return this.#runner.dispatch({ kind: 'serving', worker: id, names: message.names })
 
       case 'done':
-        return finished({ status: 'done', result: message.data })
+        return reportOutcome({ status: 'done', result: message.data })
 
       case 'threw': {
         const stack = this.#threads.get(id)?.isRunningOurTask ? (message.stack ?? '') : ''
         // Some engines begin a stack trace with the error's message, and others do not.
         const text = stack.startsWith(message.message) ? stack : `${message.message}\n${stack}`
-        return finished({ status: 'threw', result: text.trim() })
+        return reportOutcome({ status: 'threw', result: text.trim() })
       }
     }
   }

@@ -199,8 +199,8 @@ export async function openNetworkState(
   const host = getFeatureHost(access.waypost, 'dag')
   const { self } = host
 
-  const joined = { type: 'node-joined', peer: self.id, capabilities } as const
-  if (!isValidChange({ author: self.id, value: joined })) {
+  const announcement = { type: 'node-joined', peer: self.id, capabilities } as const
+  if (!isValidChange({ author: self.id, value: announcement })) {
     throw new TypeError(
       'openNetworkState: capabilities must be strings, of up to 900 bytes in total',
     )
@@ -209,12 +209,15 @@ export async function openNetworkState(
   const rules = { validate: isValidChange, apply: applyChange }
   const dag = await openDag(agreement, 'waypost/network', { ...limits, ...rules })
 
-  const reporter = new TopologyReporter(host, access, dag, joined)
+  const reporter = new TopologyReporter(host, access, dag, announcement)
 
   const leave = (callOptions?: CallOptions) => {
     reporter.stop()
-    const left = dag.append({ type: 'node-left', peer: self.id, isGraceful: true }, callOptions)
-    return left.then(() => {}).finally(() => dag.close())
+    const departure = dag.append(
+      { type: 'node-left', peer: self.id, isGraceful: true },
+      callOptions,
+    )
+    return departure.then(() => {}).finally(() => dag.close())
   }
 
   return Object.assign(dag, { leave })
@@ -222,13 +225,13 @@ export async function openNetworkState(
 
 /** Returns a client's open DAGs, all of which get its messages. */
 const getOpenDags = oncePer((host: FeatureHost) => {
-  const open = new Set<OpenDag>()
+  const dags = new Set<OpenDag>()
 
   host.peers.onMessage((from, bytes) => {
-    for (const dag of open) {
+    for (const dag of dags) {
       dag.messenger.receive(from, bytes)
     }
   })
 
-  return open
+  return dags
 })

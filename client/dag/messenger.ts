@@ -8,7 +8,7 @@ import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import * as wire from '../../protocol/dag/crypto/wire.ts'
-import { uncheckedBytesMax } from '../../protocol/dag/limits.ts'
+import { unverifiedBytesMax } from '../../protocol/dag/limits.ts'
 import type { AgreementAccess } from '../agreement/index.ts'
 import type { Endpoint, FeatureHost } from '../core/index.ts'
 
@@ -26,9 +26,9 @@ export interface MessengerOwner {
   /** Vertices whose signatures need no second check, by id. */
   readonly verifiedVertices: ReadonlyMap<string, wire.Vertex>
   readonly closed: AbortSignal
-  received(from: Endpoint, message: wire.Message): void
+  onMessage(from: Endpoint, message: wire.Message): void
   /** Verifying or handling a message has thrown. */
-  failed(error: WaypostError): unknown
+  onFailure(error: WaypostError): unknown
 }
 
 /** One member's messages that wait for verification. */
@@ -48,9 +48,9 @@ export class Messenger {
    * Verifies the messages of all members that do not vote, one at a time. However many they are,
    * they together get as much verification time as one validator.
    */
-  readonly #nonValidatorChecks = new SerialQueue()
+  readonly #nonValidatorQueue = new SerialQueue()
   /** The members to whom a large answer is on its way. They get no other until it has arrived. */
-  readonly #downloading = new Set<string>()
+  readonly #receivingLargeAnswer = new Set<string>()
 
   constructor(host: FeatureHost, agreement: AgreementAccess, owner: MessengerOwner) {
     this.#host = host
@@ -76,7 +76,7 @@ export class Messenger {
 
     const inbox = this.#inboxes.get(from.id) ?? { bytes: 0, queue: new SerialQueue() }
     const cost = bytes.length + MESSAGE_OVERHEAD_BYTES
-    if (inbox.bytes + cost > uncheckedBytesMax(from.id, this.#agreement)) {
+    if (inbox.bytes + cost > unverifiedBytesMax(from.id, this.#agreement)) {
       return this.#host.report.dropped('rate-limited')
     }
 
@@ -84,9 +84,9 @@ export class Messenger {
     inbox.bytes += cost
 
     const verifyAndDeliver = async () => {
-      const check = () => this.verify(bytes.subarray(this.#prefix.length))
+      const verify = () => this.verify(bytes.subarray(this.#prefix.length))
       const isValidator = this.#agreement.validators().includes(from.id)
-      const message = await (isValidator ? check() : this.#nonValidatorChecks.run(check))
+      const message = await (isValidator ? verify() : this.#nonValidatorQueue.run(verify))
 
       inbox.bytes -= cost
       if (inbox.bytes === 0) {
@@ -96,11 +96,11 @@ export class Messenger {
       if (message === undefined) {
         this.#host.report.dropped('malformed')
       } else {
-        this.#owner.received(from, message)
+        this.#owner.onMessage(from, message)
       }
     }
 
-    inbox.queue.run(verifyAndDeliver).catch(this.#owner.failed)
+    inbox.queue.run(verifyAndDeliver).catch(this.#owner.onFailure)
   }
 
   /** Decodes a message, and verifies its vertices. Resolves to undefined if it is invalid. */
@@ -133,9 +133,9 @@ export class Messenger {
       return this.#transmit(to, bytes)
     }
 
-    if (!this.#downloading.has(to.id)) {
-      this.#downloading.add(to.id)
-      this.#transmit(to, bytes, () => this.#downloading.delete(to.id))
+    if (!this.#receivingLargeAnswer.has(to.id)) {
+      this.#receivingLargeAnswer.add(to.id)
+      this.#transmit(to, bytes, () => this.#receivingLargeAnswer.delete(to.id))
     }
   }
 

@@ -42,6 +42,7 @@ export class OpenDag {
   readonly machine: DagMachine
   readonly runner: MachineRunner<Input, Effect>
   readonly messenger: Messenger
+  /** The data of the newest checkpoint. Each checkpoint replaces the map. */
   data = new Map<string, unknown>()
   readonly #host: FeatureHost
   readonly #agreement: AgreementAccess
@@ -76,7 +77,7 @@ export class OpenDag {
 
     // A hostile value can make the application's functions throw. All members then treat the vertex
     // alike, and the error is only counted.
-    const attempt = (check: () => boolean) => {
+    const falseIfThrows = (check: () => boolean) => {
       try {
         return check()
       } catch (error) {
@@ -85,14 +86,14 @@ export class OpenDag {
       }
     }
 
-    this.#validate = (vertex) => attempt(() => validate(toPublicVertex(vertex)) === true)
+    this.#validate = (vertex) => falseIfThrows(() => validate(toPublicVertex(vertex)) === true)
     this.machine = new DagMachine({
       ...agreement,
       self: host.self.id,
       batchMs,
       random: Math.random,
       validate: this.#validate,
-      apply: (vertex, data) => attempt(() => apply?.(toPublicVertex(vertex), data) !== false),
+      apply: (vertex, data) => falseIfThrows(() => apply?.(toPublicVertex(vertex), data) !== false),
       hasBacklog: () => this.messenger.hasBacklog(),
       isOpening: () => resource.state === 'connecting',
       mayPropose: () => agreement.isVoting() && resource.error?.code !== 'too-few-peers',
@@ -103,8 +104,8 @@ export class OpenDag {
       scope: this.#scope,
       verifiedVertices: this.machine.pool.pending,
       closed: resource.closed,
-      received: (from, message) => this.runner.dispatch({ ...message, from }),
-      failed: (error) => resource.end(error),
+      onMessage: (from, message) => this.runner.dispatch({ ...message, from }),
+      onFailure: (error) => resource.end(error),
     })
     this.#store = new DagStore(host.storage, this.#scope, (error) => void resource.end(error))
 
@@ -126,8 +127,8 @@ export class OpenDag {
     this.data = copyData(this.machine.checkpoint)
     // This first reports all past decisions, which tells the machine whether it is behind.
     this.#agreement.claim(this.#key, this.#resource.closed, {
-      asked: (proposal) => this.runner.dispatch({ kind: 'asked', proposal }),
-      decided: (decision) => {
+      requestApproval: (proposal) => this.runner.dispatch({ kind: 'asked', proposal }),
+      onDecision: (decision) => {
         const summary = wire.decodeValue(wire.SUMMARY, decision.value)
         if (summary !== undefined) {
           this.#decisions.set(summary.number, decision)
@@ -140,7 +141,7 @@ export class OpenDag {
     return this.machine.isBehind ? this.#caughtUp.promise : this
   }
 
-  /** Adopts the agreement's state. */
+  /** A DAG's handles show the connection state and error of its agreement. */
   adoptState({ state, error }: Pick<Handle, 'state' | 'error'>): void {
     if (state !== 'closed') {
       this.#resource.setState(state, error)
@@ -156,17 +157,17 @@ export class OpenDag {
     }
 
     const limits = { ...options, closed: this.#resource.closed, late: () => dagError('timeout') }
-    return within('appending', limits, (ended) => {
-      const final = Promise.withResolvers<FinalVertex>()
-      this.#signing.run(() => this.#signAndAppend(cbor, final, ended)).catch(final.reject)
-      return final.promise
+    return within('appending', limits, (signal) => {
+      const call = Promise.withResolvers<FinalVertex>()
+      this.#signing.run(() => this.#signAndAppend(cbor, call, signal)).catch(call.reject)
+      return call.promise
     })
   }
 
   async #signAndAppend(
     value: Uint8Array,
-    final: PromiseWithResolvers<FinalVertex>,
-    ended: AbortSignal,
+    call: PromiseWithResolvers<FinalVertex>,
+    signal: AbortSignal,
   ): Promise<void> {
     const { self, suite } = this.#host
     const { pool, checkpoint } = this.machine
@@ -185,7 +186,7 @@ export class OpenDag {
     const vertex = wire.fromSigned(signed) as wire.Vertex
 
     const members = this.#agreement.members()
-    ended.throwIfAborted()
+    signal.throwIfAborted()
     this.#agreement.requireSend()
 
     if (!members.includes(self.id)) {
@@ -201,7 +202,7 @@ export class OpenDag {
     }
 
     this.#lastAppendedId = vertex.id
-    this.#appends.set(vertex.id, final)
+    this.#appends.set(vertex.id, call)
     this.runner.dispatch({ kind: 'append', vertex })
   }
 

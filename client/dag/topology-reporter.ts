@@ -5,7 +5,7 @@
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
-  changesFor,
+  changesToReport,
   type NetworkNode,
   type TopologyChange,
 } from '../../protocol/dag/network-state.ts'
@@ -21,7 +21,7 @@ export class TopologyReporter {
   readonly #agreement: AgreementAccess
   readonly #dag: Dag<TopologyChange, NetworkNode>
   /** The change with which this node announces itself. */
-  readonly #joined: TopologyChange
+  readonly #announcement: TopologyChange
   readonly #timer: ReturnType<typeof setInterval>
   #hasAnnounced = false
   #isReporting = false
@@ -31,12 +31,12 @@ export class TopologyReporter {
     host: FeatureHost,
     agreement: AgreementAccess,
     dag: Dag<TopologyChange, NetworkNode>,
-    joined: TopologyChange,
+    announcement: TopologyChange,
   ) {
     this.#host = host
     this.#agreement = agreement
     this.#dag = dag
-    this.#joined = joined
+    this.#announcement = announcement
 
     this.#timer = setInterval(() => this.#report(), REPORT_INTERVAL_MS)
     dag.signal.addEventListener('abort', () => this.stop())
@@ -67,10 +67,10 @@ export class TopologyReporter {
 
     // We first announce ourselves, and do so again if the others have removed us since.
     if (!this.#hasAnnounced || !nodes.has(self)) {
-      return [this.#joined]
+      return [this.#announcement]
     }
 
-    const changes = changesFor(self, nodes, (peer) => this.#observe(peer))
+    const changes = changesToReport(self, nodes, (peer) => this.#observe(peer))
     return changes.filter((change) => this.#isOursToReport(change))
   }
 

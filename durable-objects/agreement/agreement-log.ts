@@ -12,7 +12,7 @@ import { EDGE_FRAME, isSync } from '../../protocol/agreement/crypto/wire.ts'
 import {
   AGREEMENT_FRAME_BYTES_MAX,
   AGREEMENT_PING_MS,
-  AGREEMENT_UNREAD_MAX,
+  AGREEMENT_UNREAD_BYTES_MAX,
   PEER_SOCKETS_MAX,
 } from '../../protocol/agreement/limits.ts'
 import { nextMembers } from '../../protocol/agreement/network-members.ts'
@@ -52,7 +52,7 @@ import { StoredLog } from './stored-log.ts'
  */
 const AGREEMENT_RATE = { perSecond: 2 * MIB, burst: 16 * MIB }
 /** Each frame is charged this many extra bytes for the CPU time of verifying it. */
-const AGREEMENT_FRAME_COST = 16 * KIB
+const FRAME_OVERHEAD_BYTES = 16 * KIB
 /** Once an agreement has this many sockets, only members may connect. */
 const AGREEMENT_SOCKETS_MAX = 1_000
 
@@ -76,7 +76,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   protected readonly sockets = new LeasedSockets<Attachment>(this.ctx, this.env, {
     binding: 'AGREEMENT_LOGS',
     version: 1,
-    unreadMax: AGREEMENT_UNREAD_MAX,
+    unreadMax: AGREEMENT_UNREAD_BYTES_MAX,
     // Browsers throttle timers in background tabs, so a client may ping only once a minute.
     silenceMs: 5 * AGREEMENT_PING_MS,
   })
@@ -86,7 +86,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       return peer && (this.sockets.tagsOf(socket).address ?? peer)
     },
     send: (socket, frame) => this.sockets.send(socket, frame),
-    overflowed: (socket) => this.sockets.close(socket, 'slow-reader'),
+    onOverflow: (socket) => this.sockets.close(socket, 'slow-reader'),
   })
   /**
    * Broadcasts are held until the current task ends, so that the room starts enforcing a ban before
@@ -133,7 +133,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       this.#welcome(upgrade.socket, log, pass)
 
       if (this.#isNetworkWide) {
-        this.#alarm.noLaterThan(Date.now() + this.#reviewEveryMs)
+        this.#alarm.noLaterThan(Date.now() + this.#reviewIntervalMs)
       }
 
       return undefined
@@ -156,7 +156,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       return
     }
 
-    const cost = AGREEMENT_FRAME_COST + message.byteLength
+    const cost = FRAME_OVERHEAD_BYTES + message.byteLength
     if (!this.sockets.spendOrClose(socket, AGREEMENT_RATE, cost)) {
       return
     }
@@ -232,8 +232,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
       name: this.#name,
       budget: this.#budget,
       bytesMax: this.#limits.AGREEMENT_BYTES_MAX,
-      send: (frame) => this.#broadcasts.push(frame),
-      decided: (vertex) => this.#applyBan(vertex),
+      broadcast: (frame) => this.#broadcasts.push(frame),
+      onDecision: (vertex) => this.#applyBan(vertex),
     })
 
     if (this.#isNetworkWide && this.#log.ledger === undefined) {
@@ -263,7 +263,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     // After a restart all peers ask for missed decisions at once, and the responses would not all
     // fit in memory. While the outbox is busy, we put off the request instead of building a reply.
     if (isSync(bytes) && this.#outbox.isBusy(socket)) {
-      return this.#outbox.retry(socket, () =>
+      return this.#outbox.runWhenFree(socket, () =>
         this.#enqueue((currentLog) => this.#receive(currentLog, socket, bytes)),
       )
     }
@@ -295,7 +295,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       return this.sockets.close(socket, 'not-allowed')
     }
 
-    const isFounded = await log.found(peer, bytes, this.sockets.tagsOf(socket).payer)
+    const isFounded = await log.tryFound(peer, bytes, this.sockets.tagsOf(socket).payer)
     if (!isFounded) {
       return this.sockets.close(socket, 'malformed')
     }
@@ -330,9 +330,9 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
   /** Closes the peer's oldest sockets, so that one more fits within its limit. */
   #closeSurplusSockets(peer: string): void {
-    const own = [...this.sockets.all].filter(([, attachment]) => attachment.peer === peer)
+    const peerSockets = [...this.sockets.all].filter(([, attachment]) => attachment.peer === peer)
     // Select all but the newest `PEER_SOCKETS_MAX - 1` sockets.
-    const surplus = own.slice(0, -(PEER_SOCKETS_MAX - 1))
+    const surplus = peerSockets.slice(0, -(PEER_SOCKETS_MAX - 1))
 
     for (const [socket] of surplus) {
       this.sockets.close(socket, 'edge-busy')
@@ -371,8 +371,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
       return this.#alarm.noLaterThan(dueAtMs)
     }
 
-    this.ctx.storage.kv.put('reviewAtMs', Date.now() + this.#reviewEveryMs)
-    this.#alarm.noLaterThan(Date.now() + this.#reviewEveryMs)
+    this.ctx.storage.kv.put('reviewAtMs', Date.now() + this.#reviewIntervalMs)
+    this.#alarm.noLaterThan(Date.now() + this.#reviewIntervalMs)
 
     await this.#enqueue(async (log) => {
       this.sockets.sweep()
@@ -395,7 +395,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     })
   }
 
-  get #reviewEveryMs(): number {
+  get #reviewIntervalMs(): number {
     return Math.ceil(this.#limits.AGREEMENT_MEMBER_AGE_MS / REVIEWS_PER_MEMBER_AGE)
   }
 }

@@ -8,9 +8,9 @@ import type { Alarm } from '../core/alarm.ts'
 import type { BanChanges } from './room-bans.ts'
 
 /** The storage prefix of all decided keys, which stored-log.ts writes. */
-const DECIDED = 'entry/'
+const DECIDED_PREFIX = 'entry/'
 /** The storage prefix of the bans that have not been forwarded to the room yet. */
-const UNSENT = 'unsent/'
+const UNSENT_PREFIX = 'unsent/'
 /** How long we wait before we try again to forward bans to the room. */
 const RETRY_MS = 2_000
 
@@ -32,20 +32,20 @@ export class BanForwarder {
 
   /** Queues a decision that imposes or lifts a ban, such as `ban/carol` with the value true. */
   queue(key: string, value: unknown): void {
-    this.#ctx.storage.kv.put(UNSENT + key, { value })
+    this.#ctx.storage.kv.put(UNSENT_PREFIX + key, { value })
     this.#alarm.noLaterThan(Date.now() + RETRY_MS)
   }
 
   hasUnsent(): boolean {
-    return this.#list(UNSENT).length > 0
+    return this.#listBans(UNSENT_PREFIX).length > 0
   }
 
   async forwardUnsent(): Promise<void> {
-    const changes = this.#list(UNSENT)
+    const changes = this.#listBans(UNSENT_PREFIX)
     try {
       await this.#notifyRoom(changes)
       for (const [key] of changes) {
-        this.#ctx.storage.kv.delete(UNSENT + key)
+        this.#ctx.storage.kv.delete(UNSENT_PREFIX + key)
       }
     } catch (error) {
       // biome-ignore lint/suspicious/noConsole: no client is waiting for this call
@@ -59,14 +59,14 @@ export class BanForwarder {
    * a backup. After a failure, the next start of the object repeats this.
    */
   async resendAll(): Promise<void> {
-    await this.#notifyRoom(this.#list(DECIDED)).catch((error) => {
+    await this.#notifyRoom(this.#listBans(DECIDED_PREFIX)).catch((error) => {
       // biome-ignore lint/suspicious/noConsole: no client is waiting for this call
       console.warn(`an agreement's bans could not be sent to its room again: ${error}`)
     })
   }
 
   liftAll(): Promise<void> {
-    return this.#notifyRoom(this.#list(DECIDED).map(([key]) => [key, false]))
+    return this.#notifyRoom(this.#listBans(DECIDED_PREFIX).map(([key]) => [key, false]))
   }
 
   async #notifyRoom(changes: BanChanges): Promise<void> {
@@ -80,7 +80,7 @@ export class BanForwarder {
     }
   }
 
-  #list(prefix: string): BanChanges {
+  #listBans(prefix: string): BanChanges {
     const { kv } = this.#ctx.storage
     const entries = [...kv.list<Pick<LedgerEntry, 'value'>>({ prefix: `${prefix}ban/` })]
 

@@ -2,7 +2,7 @@
 // *checkpoint*, which has only the newest decision for each key, certified by the edge. This index
 // lists those decisions for stored-log.ts, and caches their certificates.
 
-import { CHECKPOINT_PAGE } from '../../protocol/agreement/limits.ts'
+import { CHECKPOINT_PAGE_DECISIONS } from '../../protocol/agreement/limits.ts'
 
 /** Points to the newest decision for a key. `signed` is the edge's certificate, once it is made. */
 interface NewestDecision {
@@ -27,22 +27,22 @@ export class CheckpointIndex {
     this.#kv = kv
   }
 
-  /** Lists a decision in place of the previous one for the same key. */
+  /** Records a decision in place of the previous one for the same key. */
   replace(previousNumber: number, number: number): void {
     this.#kv.delete(rowKey(previousNumber))
     this.#kv.put(rowKey(number), { number })
   }
 
   /**
-   * Resolves to the first page of the listed decisions from `first` to `last`. `certify` is called
-   * for a decision only when a peer first asks for it.
+   * Resolves to the first page of the recorded decisions from `first` to `last`. `certify` is
+   * called for a decision only when a peer first asks for it.
    */
-  async page(
+  async readPage(
     first: number,
     last: number,
     certify: (number: number) => Promise<Uint8Array>,
   ): Promise<CheckpointPage> {
-    const range = { start: rowKey(first), end: rowKey(last + 1), limit: CHECKPOINT_PAGE }
+    const range = { start: rowKey(first), end: rowKey(last + 1), limit: CHECKPOINT_PAGE_DECISIONS }
     const decisions = [...this.#kv.list<NewestDecision>(range)].map(([, decision]) => decision)
     const messages: Uint8Array[] = []
 

@@ -9,14 +9,14 @@ const OUTBOX = {
   /** Frames up to this size never wait for other sockets. */
   smallFrameBytes: 32 * KIB,
   /**
-   * Limits on the unread bytes of large frames, in total and per IP address. A large frame waits
-   * while the total or its recipient's address is at the limit.
+   * Limits on the unread bytes of large frames, in total and per source (see `findSource`). A
+   * large frame waits while the total or its recipient's source is at the limit.
    */
-  unreadMax: 24 * MIB,
-  addressUnreadMax: 12 * MIB,
+  unreadBytesMax: 24 * MIB,
+  sourceUnreadBytesMax: 12 * MIB,
   /** A frame that stays unread for this long no longer delays frames for other sockets. */
   waitMaxMs: 4_000,
-  checkEveryMs: 20,
+  pollIntervalMs: 20,
   /**
    * Maximum number of bytes queued per socket. A socket that exceeds it is closed with
    * `slow-reader`.
@@ -26,13 +26,13 @@ const OUTBOX = {
 
 interface OutboxOwner {
   /**
-   * Returns the IP address or peer that the socket belongs to, or undefined if the socket is
-   * closed.
+   * Returns the socket's *source*, which is the IP address or peer that it belongs to, or undefined
+   * if the socket is closed.
    */
   findSource(socket: WebSocket): string | undefined
   send(socket: WebSocket, frame: Uint8Array): void
   /** Called when too many bytes are queued for the socket. */
-  overflowed(socket: WebSocket): void
+  onOverflow(socket: WebSocket): void
 }
 
 interface SocketQueue {
@@ -54,11 +54,11 @@ export class Outbox {
   readonly #owner: OutboxOwner
   readonly #queues = new Map<WebSocket, SocketQueue>()
   /** The sockets for which each frame has been queued, so that none gets the same frame twice. */
-  readonly #receivers = new WeakMap<Uint8Array, WeakSet<WebSocket>>()
+  readonly #queuedFor = new WeakMap<Uint8Array, WeakSet<WebSocket>>()
   /** The task to run for each socket once it is no longer busy. */
-  readonly #retries = new Map<WebSocket, () => unknown>()
+  readonly #deferredTasks = new Map<WebSocket, () => unknown>()
   #unread: UnreadFrame[] = []
-  /** The bytes in `#unread`, in total and per address. */
+  /** The bytes in `#unread`, in total and per source. */
   #unreadBytes = 0
   readonly #unreadBytesBySource = new Map<string, number>()
   #timer: ReturnType<typeof setTimeout> | undefined
@@ -69,16 +69,16 @@ export class Outbox {
 
   /** Queues the frame for each socket that has not had it yet, and sends what need not wait. */
   add(frame: Uint8Array, sockets: readonly WebSocket[]): void {
-    const receivers = this.#receivers.get(frame) ?? new WeakSet()
-    this.#receivers.set(frame, receivers)
+    const queuedFor = this.#queuedFor.get(frame) ?? new WeakSet()
+    this.#queuedFor.set(frame, queuedFor)
 
-    const recipients = sockets.filter((socket) => !receivers.has(socket))
+    const recipients = sockets.filter((socket) => !queuedFor.has(socket))
     for (const socket of recipients) {
       const queue = this.#queues.get(socket) ?? { frames: [], bytes: 0 }
-      receivers.add(socket)
+      queuedFor.add(socket)
 
       if (queue.bytes > OUTBOX.queueBytesMax) {
-        this.#owner.overflowed(socket)
+        this.#owner.onOverflow(socket)
       }
 
       queue.frames.push(frame)
@@ -97,9 +97,9 @@ export class Outbox {
   /**
    * Runs the task once the socket is no longer busy, replacing any earlier task for that socket.
    */
-  retry(socket: WebSocket, task: () => unknown): void {
-    this.#retries.set(socket, task)
-    this.#checkLater()
+  runWhenFree(socket: WebSocket, task: () => unknown): void {
+    this.#deferredTasks.set(socket, task)
+    this.#pollLater()
   }
 
   #flush(): void {
@@ -117,7 +117,7 @@ export class Outbox {
       }
     }
 
-    this.#checkLater()
+    this.#pollLater()
   }
 
   /** Sends a socket's frames in order, and stops at the first large one that has to wait. */
@@ -164,12 +164,12 @@ export class Outbox {
 
   #isAtUnreadLimit(source: string): boolean {
     const sourceBytes = this.#unreadBytesBySource.get(source) ?? 0
-    return this.#unreadBytes >= OUTBOX.unreadMax || sourceBytes >= OUTBOX.addressUnreadMax
+    return this.#unreadBytes >= OUTBOX.unreadBytesMax || sourceBytes >= OUTBOX.sourceUnreadBytesMax
   }
 
   /** Polls while anything is waiting, because a socket has no event for its buffer draining. */
-  #checkLater(): void {
-    if (this.#queues.size === 0 && this.#retries.size === 0) {
+  #pollLater(): void {
+    if (this.#queues.size === 0 && this.#deferredTasks.size === 0) {
       return
     }
 
@@ -177,11 +177,11 @@ export class Outbox {
       this.#timer = undefined
       this.#flush()
 
-      const due = [...this.#retries].filter(([socket]) => !this.isBusy(socket))
+      const due = [...this.#deferredTasks].filter(([socket]) => !this.isBusy(socket))
       for (const [socket, task] of due) {
-        this.#retries.delete(socket)
+        this.#deferredTasks.delete(socket)
         task()
       }
-    }, OUTBOX.checkEveryMs)
+    }, OUTBOX.pollIntervalMs)
   }
 }

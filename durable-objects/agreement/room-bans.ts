@@ -35,15 +35,15 @@ export function readUserId(lease: Pick<Lease, 'user'> | undefined): string | und
  */
 export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
   // The object's name is the network, a separator, and the room's name.
-  const name = (room.ctx.id.name ?? '').slice(room.network.length + 1)
-  if (findRoomSetting(room.env as RoomLists, name) !== 'AGREEMENT_ROOMS') {
+  const roomName = (room.ctx.id.name ?? '').slice(room.network.length + 1)
+  if (findRoomSetting(room.env as RoomLists, roomName) !== 'AGREEMENT_ROOMS') {
     return undefined
   }
 
   const { kv } = room.ctx.storage
   const isBanned: BanTest = (peer, lease) => {
-    const names = [peerIdText(peer), readUserId(lease)]
-    return names.some((id) => id !== undefined && kv.get(`ban/${id}`) === true)
+    const ids = [peerIdText(peer), readUserId(lease)]
+    return ids.some((id) => id !== undefined && kv.get(`ban/${id}`) === true)
   }
 
   return {

@@ -44,7 +44,7 @@ import { suite } from '../core/native-suite.ts'
 import { CheckpointIndex } from './checkpoint-index.ts'
 
 /** The edge adds decisions to a `sync` response until the response reaches this size. */
-const SYNC_BYTES = 512 * KIB
+const SYNC_RESPONSE_BYTES = 512 * KIB
 
 export interface LogOwner {
   readonly kv: SyncKvStorage
@@ -52,9 +52,8 @@ export interface LogOwner {
   readonly name: string
   readonly bytesMax: number
   readonly budget: Budget
-  /** Sends a frame to all peers. */
-  send(frame: Uint8Array): void
-  decided(vertex: Vertex): void
+  broadcast(frame: Uint8Array): void
+  onDecision(vertex: Vertex): void
 }
 
 /** The number of the decision in progress, and the total size of all earlier decisions. */
@@ -76,7 +75,7 @@ export class StoredLog {
   readonly edge: PeerId
   readonly #owner: LogOwner
   readonly #key: SigningKey
-  readonly #checkpoint: CheckpointIndex
+  readonly #checkpointIndex: CheckpointIndex
   #machine: LogMachine | undefined
 
   static exists(kv: SyncKvStorage): boolean {
@@ -102,7 +101,7 @@ export class StoredLog {
     this.#owner = owner
     this.edge = edge
     this.#key = key
-    this.#checkpoint = new CheckpointIndex(owner.kv)
+    this.#checkpointIndex = new CheckpointIndex(owner.kv)
   }
 
   /** Undefined until the agreement is founded. */
@@ -124,7 +123,7 @@ export class StoredLog {
    * Founds the agreement with the first founding vertex that any peer sends. Resolves to false
    * unless the bytes are a valid founding vertex signed by that peer.
    */
-  async found(peer: string, bytes: Uint8Array, payer?: Payer): Promise<boolean> {
+  async tryFound(peer: string, bytes: Uint8Array, payer?: Payer): Promise<boolean> {
     const message = await decodeMessage(suite.hash, bytes).catch(ignoreMalformed)
     if (message?.kind !== 'proposal') {
       return false
@@ -132,8 +131,8 @@ export class StoredLog {
 
     const { vertex } = message
     // The value of a founding vertex begins with the id of the edge that it is meant for.
-    const isOwnFounding = vertex.key === 'founding' && vertex.proposer === peer
-    if (!isOwnFounding || (vertex.value as string[])[0] !== this.edge) {
+    const isFoundingByPeer = vertex.key === 'founding' && vertex.proposer === peer
+    if (!isFoundingByPeer || (vertex.value as string[])[0] !== this.edge) {
       return false
     }
 
@@ -185,7 +184,7 @@ export class StoredLog {
     // Current members keep their voting device, and new ones vote on the one that is connected.
     const connections = new Map(connected.map(({ peer, connectionId }) => [peer, connectionId]))
     const devices = value.map(
-      (peer) => (this.ledger?.deviceOf(peer) ?? connections.get(peer)) as string,
+      (peer) => (this.ledger?.votingDevice(peer) ?? connections.get(peer)) as string,
     )
     const draft = {
       agreement: founding.id,
@@ -262,20 +261,20 @@ export class StoredLog {
    * messages of the decision in progress.
    */
   #messagesSince(first: number): readonly Uint8Array[] {
-    const { ledger, current } = this.#foundedMachine
+    const { ledger, messagesInProgress } = this.#foundedMachine
     const messages: Uint8Array[] = []
     let number = Math.max(1, first)
     let bytes = 0
 
-    while (number < ledger.number && bytes < SYNC_BYTES) {
+    while (number < ledger.number && bytes < SYNC_RESPONSE_BYTES) {
       const decision = this.#owner.kv.get<Uint8Array>(`decision/${number}`) as Uint8Array
       messages.push(decision)
       bytes += decision.length
       number++
     }
 
-    const rest = number === ledger.number ? current : []
-    return [...messages, ...rest.map(encodeMessage), this.#headMessage()]
+    const rest = number === ledger.number ? messagesInProgress : []
+    return [...messages, ...rest.map(encodeMessage), this.#encodeHead()]
   }
 
   /**
@@ -291,18 +290,19 @@ export class StoredLog {
       return this.#messagesSince(first)
     }
 
-    const { messages, isComplete } = await this.#checkpoint.page(first, last, async (number) => {
+    const certify = async (number: number) => {
       const stored = kv.get(`decision/${number}`) as Uint8Array
       const { vertex } = (await decodeMessage(suite.hash, stored)) as Certificate
       return encodeMessage(await this.#certify(number, vertex)).slice()
-    })
+    }
 
-    const ending = isComplete ? this.#messagesSince(last + 1) : [this.#headMessage()]
+    const { messages, isComplete } = await this.#checkpointIndex.readPage(first, last, certify)
+    const ending = isComplete ? this.#messagesSince(last + 1) : [this.#encodeHead()]
     return [...messages, ...ending]
   }
 
   /** Tells a peer the number of the decision in progress, and whether the log is full. */
-  #headMessage(): Uint8Array {
+  #encodeHead(): Uint8Array {
     const { number, bytes } = this.#head
     return encodeMessage({ kind: 'head', number, isFull: bytes >= this.#owner.bytesMax })
   }
@@ -321,7 +321,7 @@ export class StoredLog {
       get: (key) => kv.get<LedgerEntry>(`entry/${key}`),
       set: (key, entry) => {
         if (this.ledger?.isNetworkWide) {
-          this.#checkpoint.replace(entries.get(key)?.number ?? 0, entry.number)
+          this.#checkpointIndex.replace(entries.get(key)?.number ?? 0, entry.number)
         }
 
         kv.put(`entry/${key}`, entry)
@@ -336,19 +336,19 @@ export class StoredLog {
       ledger.open.set(vertex.id, vertex)
     }
 
-    const offered = kv.get<OfferRecord>('offer')
-    this.#machine = new LogMachine(ledger, offered)
+    const offerRecord = kv.get<OfferRecord>('offer')
+    this.#machine = new LogMachine(ledger, offerRecord)
 
     // The object may have hibernated with its sockets open. A `head` message makes members resend
     // their approvals and votes.
     if (open.length > 0) {
-      this.#owner.send(encodeBatch([this.#headMessage()]))
+      this.#owner.broadcast(encodeBatch([this.#encodeHead()]))
     }
 
     // Before the restart, the edge may have *offered* a vertex for the members to vote on. The
     // offer is stored without its signature, so we sign its ballot again and repeat it.
-    if (offered?.ballot.number === ledger.number) {
-      await this.#dispatch(this.edge, await this.#signVote(offered.ballot))
+    if (offerRecord?.ballot.number === ledger.number) {
+      await this.#dispatch(this.edge, await this.#signVote(offerRecord.ballot))
     }
   }
 
@@ -375,7 +375,7 @@ export class StoredLog {
     const { kv } = this.#owner
     switch (effect.kind) {
       case 'broadcast':
-        return this.#owner.send(encodeBatch([encodeMessage(effect.message)]))
+        return this.#owner.broadcast(encodeBatch([encodeMessage(effect.message)]))
       case 'storeProposal':
         return kv.put(`open/${effect.vertex.id}`, effect.vertex)
       case 'deleteProposal':
@@ -400,10 +400,10 @@ export class StoredLog {
     }
 
     if (this.#isFull) {
-      this.#owner.send(encodeBatch([this.#headMessage()]))
+      this.#owner.broadcast(encodeBatch([this.#encodeHead()]))
     }
 
-    this.#owner.decided(vertex)
+    this.#owner.onDecision(vertex)
   }
 
   /** A *ballot* is what a vote signs, and `epoch` is the member list under which it counts. */

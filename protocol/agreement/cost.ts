@@ -9,7 +9,7 @@ import type { Cost } from '../core/edge/budget/machine.ts'
 import type { Epoch } from './ledger.ts'
 import type { Message } from './types.ts'
 
-const cost = ({ rows, bytes }: Pick<Cost, 'rows' | 'bytes'>): Cost => ({
+const longTermCost = ({ rows, bytes }: Pick<Cost, 'rows' | 'bytes'>): Cost => ({
   rows,
   bytes,
   retentionDays: RETENTION_DAYS_MAX,
@@ -19,7 +19,7 @@ const cost = ({ rows, bytes }: Pick<Cost, 'rows' | 'bytes'>): Cost => ({
  * The cost of creating an agreement, which covers the edge's key, the founding record and an entry
  * in the backup catalog.
  */
-export const NEW_AGREEMENT_COST = cost({ rows: 8, bytes: 24_576 })
+export const NEW_AGREEMENT_COST = longTermCost({ rows: 8, bytes: 24_576 })
 /**
  * Rows budgeted per decision. They cover writing and deleting the proposal and its offer.
  * They also cover the decision, the key's entry and index, the current decision number and a
@@ -36,15 +36,15 @@ export function costOfMessage(message: Message, length: number, epoch: Epoch): C
   // its key.
   if (message.kind === 'proposal') {
     const votesBytes = epoch.quorum * SIZES.signature
-    return cost({ rows: DECISION_ROWS, bytes: 2 * length + votesBytes })
+    return longTermCost({ rows: DECISION_ROWS, bytes: 2 * length + votesBytes })
   }
 
   // A member uploads a decision that the validators have made without the edge.
   if (message.kind === 'certificate' && message.phase === 'commit') {
-    return cost({ rows: DECISION_ROWS, bytes: 2 * length })
+    return longTermCost({ rows: DECISION_ROWS, bytes: 2 * length })
   }
 
   return undefined
 }
 
-export const costOfFounding = (length: number) => cost({ rows: 1, bytes: length })
+export const costOfFounding = (length: number) => longTermCost({ rows: 1, bytes: length })

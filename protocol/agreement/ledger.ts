@@ -64,11 +64,11 @@ export class Epoch {
   }
 }
 
-/** Returns true if the built-in rules depend on this key's value. */
+/** Returns true if the ledger's own rules read this key's value. */
 export const isRuleKey = (key: string): boolean =>
-  key === 'owner' || key.startsWith('ban/') || key.startsWith('role/') || isHousekeeping(key)
+  key === 'owner' || key.startsWith('ban/') || key.startsWith('role/') || isHousekeepingKey(key)
 
-export const isHousekeeping = (key: string): boolean =>
+export const isHousekeepingKey = (key: string): boolean =>
   key.startsWith('device/') || key.startsWith('withdrawn/')
 
 export const withdrawalKey = ({ proposer, id }: Vertex): string => `withdrawn/${proposer}/${id}`
@@ -148,7 +148,7 @@ export class Ledger {
    * two of them could sign conflicting votes. The answer depends only on earlier decisions, so all
    * devices agree on it without communicating.
    */
-  deviceOf(peer: string): string | undefined {
+  votingDevice(peer: string): string | undefined {
     // The member list names a device. A move that the list's proposer had not seen overrides it.
     const move = this.#entries.get(`device/${peer}`)
     const isNewerThanList = move !== undefined && move.number > this.epoch.seen
@@ -174,11 +174,11 @@ export class Ledger {
       return 'conflict'
     }
 
-    if (!isValid(key, value)) {
+    if (!isValidValue(key, value)) {
       return 'invalid'
     }
 
-    const isAboutOtherMember = isHousekeeping(key) && key.split('/')[1] !== proposer
+    const isAboutOtherMember = isHousekeepingKey(key) && key.split('/')[1] !== proposer
     if (isAboutOtherMember) {
       return 'restricted'
     }
@@ -219,15 +219,15 @@ export class Ledger {
       return undefined
     }
 
-    const own = [...this.open.values()].filter(
+    const byProposer = [...this.open.values()].filter(
       ({ proposer, key }) =>
-        proposer === vertex.proposer && isHousekeeping(key) === isHousekeeping(vertex.key),
+        proposer === vertex.proposer && isHousekeepingKey(key) === isHousekeepingKey(vertex.key),
     )
-    if (own.length <= OPEN_PROPOSALS_MAX) {
+    if (byProposer.length <= OPEN_PROPOSALS_MAX) {
       return undefined
     }
 
-    const [oldest = vertex] = own
+    const [oldest = vertex] = byProposer
       .filter(({ id }) => id !== protectedId)
       .sort((a, b) => a.timeMs - b.timeMs)
     this.open.delete(oldest.id)
@@ -250,12 +250,12 @@ export class Ledger {
 
     this.open.delete(vertex.id)
 
-    const closed = [...this.open.values()].filter((other) => this.objection(other) !== undefined)
-    for (const { id } of closed) {
+    const forbidden = [...this.open.values()].filter((other) => this.objection(other) !== undefined)
+    for (const { id } of forbidden) {
       this.open.delete(id)
     }
 
-    return closed
+    return forbidden
   }
 
   #decidedValue(key: string): unknown {
@@ -282,7 +282,7 @@ export class Ledger {
    */
   #movesVotes(list: Vertex): boolean {
     for (const [peer, device] of new Epoch(list).devices) {
-      const current = this.deviceOf(peer)
+      const current = this.votingDevice(peer)
       const isMoved = current !== undefined && current !== device
 
       if (isMoved && !this.#isDecidedAfter(`device/${peer}`, list.seen)) {
@@ -304,18 +304,18 @@ export class Ledger {
     const added = next.length - remaining
 
     const isFirstList = this.number === 1
-    return isFirstList || removed + added <= changesMax(members.length)
+    return isFirstList || removed + added <= memberChangesMax(members.length)
   }
 }
 
 /** Returns how many members one decision may add to or remove from a network-wide agreement. */
-export const changesMax = (members: number): number => Math.max(1, Math.floor(members / 10))
+export const memberChangesMax = (members: number): number => Math.max(1, Math.floor(members / 10))
 
 /** Matches 16 bytes in canonical base64url. */
 const DEVICE_NAME = /^[\w-]{21}[AQgw]$/
 
 /** Checks the value of a key that has built-in rules. */
-function isValid(key: string, value: unknown): boolean {
+function isValidValue(key: string, value: unknown): boolean {
   if (key === 'owner') {
     return value === null || isPeerId(value as string)
   }

@@ -37,7 +37,7 @@ export const LEADER_TIMEOUT_MAX_MS = 60_000
  */
 export const AGREEMENT_FRAME_BYTES_MAX = 600 * KIB
 /** Number of checkpoint decisions in one `sync` response. Each decision can be up to 27 kB. */
-export const CHECKPOINT_PAGE = 16
+export const CHECKPOINT_PAGE_DECISIONS = 16
 /**
  * Maximum number of sockets per peer. A peer opens one socket per tab, and exceeding the limit
  * closes its oldest socket.
@@ -47,5 +47,5 @@ export const PEER_SOCKETS_MAX = 8
  * Maximum number of bytes that an object buffers for slow readers before it closes sockets. This is
  * half of a Durable Object's memory.
  */
-export const AGREEMENT_UNREAD_MAX = 64 * MIB
+export const AGREEMENT_UNREAD_BYTES_MAX = 64 * MIB
 export const AGREEMENT_PING_MS = 20_000

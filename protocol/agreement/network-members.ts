@@ -2,7 +2,7 @@
 // member list, and picks the peers that have been connected the longest. Limits per user and per
 // address block keep one party from taking over the vote.
 
-import { changesMax } from './ledger.ts'
+import { memberChangesMax } from './ledger.ts'
 import { VALIDATORS_MAX } from './limits.ts'
 
 /**
@@ -38,25 +38,25 @@ export function nextMembers(
   connected: readonly Applicant[],
   ageMinMs: number,
 ): readonly string[] | undefined {
-  const wanted = chooseApplicants(members, connected, ageMinMs)
+  const chosen = chooseApplicants(members, connected, ageMinMs)
 
   if (members.length === 0) {
-    return wanted.size < NETWORK_MEMBERS_MIN ? undefined : [...wanted]
+    return chosen.size < NETWORK_MEMBERS_MIN ? undefined : [...chosen]
   }
 
   // Remove absent members first, because each of them brings the agreement closer to losing its
   // quorum. The list never shrinks below the minimum, though.
   const leaving = members
-    .filter((peer) => !wanted.has(peer))
+    .filter((peer) => !chosen.has(peer))
     .slice(0, members.length - NETWORK_MEMBERS_MIN)
-  const joining = [...wanted].filter((peer) => !members.includes(peer))
-  const changes = [...leaving, ...joining].slice(0, changesMax(members.length))
+  const joining = [...chosen].filter((peer) => !members.includes(peer))
+  const changes = [...leaving, ...joining].slice(0, memberChangesMax(members.length))
   if (changes.length === 0) {
     return undefined
   }
 
   const staying = members.filter((peer) => !changes.includes(peer))
-  const added = changes.filter((peer) => wanted.has(peer))
+  const added = changes.filter((peer) => chosen.has(peer))
   return [...staying, ...added]
 }
 
@@ -66,11 +66,11 @@ function chooseApplicants(
   connected: readonly Applicant[],
   ageMinMs: number,
 ): Set<string> {
-  const age = ({ peer, connectedForMs }: Applicant) =>
+  const ageMs = ({ peer, connectedForMs }: Applicant) =>
     connectedForMs + (members.includes(peer) ? MEMBER_SENIORITY_MS : 0)
   const oldestFirst = connected
-    .filter((applicant) => age(applicant) >= ageMinMs)
-    .sort((a, b) => age(b) - age(a))
+    .filter((applicant) => ageMs(applicant) >= ageMinMs)
+    .sort((a, b) => ageMs(b) - ageMs(a))
 
   const chosen = new Set<string>()
   const groupSizes = new Map<string, number>()

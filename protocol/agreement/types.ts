@@ -23,7 +23,7 @@ export interface Vertex {
   readonly value: unknown
   /** In a list of members, those who vote. If it is empty, they all do. */
   readonly validators?: readonly string[]
-  /** In a list of members, the device that votes for each validator. See `Ledger.deviceOf`. */
+  /** In a list of members, the device that votes for each validator. See `Ledger.votingDevice`. */
   readonly devices?: readonly string[]
   /** The whole encoded vertex, including the signature. */
   readonly bytes: Uint8Array

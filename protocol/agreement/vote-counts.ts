@@ -32,12 +32,11 @@ export class Approvals {
 
   /** Returns the open vertices that over two thirds of the validators approve. */
   candidates({ open, epoch }: Ledger): readonly Vertex[] {
-    const needed = epoch.quorum
-    if (this.#byMember.size < needed) {
+    if (this.#byMember.size < epoch.quorum) {
       return []
     }
 
-    return [...open.values()].filter(({ id }) => (this.#counts.get(id) ?? 0) >= needed)
+    return [...open.values()].filter(({ id }) => (this.#counts.get(id) ?? 0) >= epoch.quorum)
   }
 
   #adjustCount(id: string, change: number): void {

@@ -42,4 +42,4 @@ export const HEARTBEAT_MS = 2_000
 /**
  * How long a job waits for a peer that can run its tasks before it fails with `peer-unreachable`.
  */
-export const STUCK_MS = 10_000
+export const JOB_IDLE_MS_MAX = 10_000

@@ -109,7 +109,7 @@ export class WorkerScheduler implements Machine<SchedulerInput, SchedulerEffect>
         return this.#sendHeartbeats(nowMs)
 
       default:
-        return this.#workerReported(input, nowMs)
+        return this.#handleWorkerReport(input, nowMs)
     }
   }
 
@@ -121,7 +121,7 @@ export class WorkerScheduler implements Machine<SchedulerInput, SchedulerEffect>
 
     const isOverLimit = queue.length > QUEUED_TASKS_MAX || bytes > QUEUED_BYTES_MAX
     if (isOverLimit && task.from !== this.#options.self) {
-      const outcome = declined('too many of our tasks are already queued at a peer')
+      const outcome = declinedOutcome('too many of our tasks are already queued at a peer')
       this.#effects.push({ kind: 'answer', task, outcome })
       return
     }
@@ -202,7 +202,7 @@ export class WorkerScheduler implements Machine<SchedulerInput, SchedulerEffect>
     return worker
   }
 
-  #workerReported(input: Extract<SchedulerInput, { worker: number }>, nowMs: number): void {
+  #handleWorkerReport(input: Extract<SchedulerInput, { worker: number }>, nowMs: number): void {
     const worker = this.#workers.get(input.worker)
     if (worker === undefined) {
       return // A worker thread also reports its exit after we have terminated it.
@@ -231,7 +231,7 @@ export class WorkerScheduler implements Machine<SchedulerInput, SchedulerEffect>
 
     if (!names.includes(task.name)) {
       const served = names.map((name) => `'${name}'`).join(', ')
-      return this.#finish(worker, declined(`the worker serves only ${served}`))
+      return this.#finish(worker, declinedOutcome(`the worker serves only ${served}`))
     }
 
     this.#effects.push({ kind: 'run', worker: worker.id, task })
@@ -246,7 +246,7 @@ export class WorkerScheduler implements Machine<SchedulerInput, SchedulerEffect>
       const { deadline } = worker
       if (deadline !== undefined && deadline.atMs <= nowMs) {
         this.#terminate(worker)
-        this.#finish(worker, declined(deadline.message))
+        this.#finish(worker, declinedOutcome(deadline.message))
       }
     }
   }
@@ -266,6 +266,6 @@ export class WorkerScheduler implements Machine<SchedulerInput, SchedulerEffect>
   }
 }
 
-function declined(message: string): TaskOutcome {
+function declinedOutcome(message: string): TaskOutcome {
   return { status: 'declined', result: message }
 }

@@ -54,11 +54,11 @@ export const copyData = ({ data }: Checkpoint) => decodeCbor(data)[0] as Map<str
  * Returns true if no decision after the checkpoint with this number may include the vertex. The id
  * alone tells that.
  */
-export const isExpired = (id: string, number: number): boolean =>
-  checkpointOfId(id) + LIFETIME_CHECKPOINTS <= number
+export const isExpired = (id: string, checkpointNumber: number): boolean =>
+  authorCheckpoint(id) + LIFETIME_CHECKPOINTS <= checkpointNumber
 
 /** An id begins with the number of the newest checkpoint that its author knew. */
-const checkpointOfId = (id: string): number => Number.parseInt(id, 10)
+const authorCheckpoint = (id: string): number => Number.parseInt(id, 10)
 
 /** Returns the ids of those vertices that have no child among them. */
 export function findTips(vertices: readonly Vertex[]): string[] {
@@ -118,9 +118,9 @@ function applyWhatFits(
   }
 
   const authors = [...new Set(vertices.map(({ author }) => author))]
-  const complete = applyFor(authors)
-  if (complete !== undefined) {
-    return complete
+  const allApplied = applyFor(authors)
+  if (allApplied !== undefined) {
+    return allApplied
   }
 
   // Together, the vertices make the data too large. We add one author at a time and skip those who

@@ -26,7 +26,7 @@ export const BATCH_BYTES_MAX = 8 * MIB
  * Maximum size of one validator's messages that wait for verification: a burst of its own vertices,
  * and one batch. Further ones are dropped.
  */
-const UNCHECKED_BYTES_MAX = 3 * BATCH_BYTES_MAX
+const UNVERIFIED_BYTES_MAX = 3 * BATCH_BYTES_MAX
 /**
  * Maximum encoded size of a DAG's data. If a batch would exceed it, the vertices of the authors who
  * cause that are declined.
@@ -44,7 +44,7 @@ export const LIFETIME_CHECKPOINTS = 32
 export const HISTORY_BYTES_MAX = 16 * MIB
 
 /** Returns how many hostile validators an agreement tolerates. */
-export const hostileMax = (validators: number): number => Math.ceil(validators / 3) - 1
+export const hostileMax = (validatorCount: number): number => Math.ceil(validatorCount / 3) - 1
 
 /** Who may append to a DAG, and who of them votes. */
 export interface Roles {
@@ -68,22 +68,22 @@ export function pendingBytesMax(author: string, roles: Roles): number {
     return validatorShare
   }
 
-  const others = roles.members().length - validators.length
-  return Math.min(validatorShare, (2 * BATCH_BYTES_MAX) / others)
+  const nonValidatorCount = roles.members().length - validators.length
+  return Math.min(validatorShare, (2 * BATCH_BYTES_MAX) / nonValidatorCount)
 }
 
 /** Returns how many bytes of one member's messages may wait for verification. */
-export function uncheckedBytesMax(sender: string, roles: Roles): number {
+export function unverifiedBytesMax(sender: string, roles: Roles): number {
   const isValidator = roles.validators().includes(sender)
-  return isValidator ? UNCHECKED_BYTES_MAX : 2 * pendingBytesMax(sender, roles)
+  return isValidator ? UNVERIFIED_BYTES_MAX : 2 * pendingBytesMax(sender, roles)
 }
 
 /**
  * Returns the bytes per second with which we answer one member's requests. The members that do not
  * vote share a total, so that they cannot use up a validator's bandwidth or its budget at the edge.
  */
-export function answerRateFor(member: string, roles: Roles): number {
+export function answerBytesPerSecond(member: string, roles: Roles): number {
   const validators = roles.validators()
-  const others = roles.members().length - validators.length
-  return validators.includes(member) ? MIB : Math.min(MIB, (8 * MIB) / others)
+  const nonValidatorCount = roles.members().length - validators.length
+  return validators.includes(member) ? MIB : Math.min(MIB, (8 * MIB) / nonValidatorCount)
 }

@@ -25,7 +25,7 @@ import { type Batch, computeOutcome, FIRST_CHECKPOINT, type Outcome, totalBytes 
 import * as wire from './crypto/wire.ts'
 import { HISTORY_BYTES_MAX, LIFETIME_CHECKPOINTS } from './limits.ts'
 import { type FindVertex, Pool } from './pool.ts'
-import { type Peer, RequestSchedule, WAIT_MIN_MS } from './requests.ts'
+import { type Peer, RequestSchedule, VERTEX_WAIT_MS } from './requests.ts'
 import { SkipPlan } from './skip-plan.ts'
 import { type Sync, SyncServer } from './sync-server.ts'
 import { TURN_MS, Turns } from './turns.ts'
@@ -59,7 +59,7 @@ export class DagMachine implements Machine<Input, Effect> {
   readonly #context: Context
   readonly #effects: Effect[] = []
   /** The decisions after our checkpoint, by number. */
-  readonly #decided = new Map<number, ProposedBatch>()
+  readonly #unappliedDecisions = new Map<number, ProposedBatch>()
   /** The proposals that we have not approved yet, by id. */
   readonly #unapproved = new Map<string, ProposedBatch>()
   /**
@@ -84,7 +84,7 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   get isBehind(): boolean {
-    return this.#decided.size > 0
+    return this.#unappliedDecisions.size > 0
   }
 
   receive(input: Input, nowMs: number): readonly Effect[] {
@@ -107,7 +107,7 @@ export class DagMachine implements Machine<Input, Effect> {
       }
     }
 
-    for (const vertex of pool.promote()) {
+    for (const vertex of pool.markReady()) {
       this.#effects.push({ kind: 'ready', vertex })
     }
 
@@ -120,7 +120,7 @@ export class DagMachine implements Machine<Input, Effect> {
     const hasAdvanced = this.checkpoint !== checkpointBefore
     if (!this.isBehind) {
       this.#propose(nowMs)
-      this.#vote(find, nowMs)
+      this.#approveProposals(find, nowMs)
     } else if (hasAdvanced && 'from' in input && this.#isValidator(input.from.id)) {
       // This validator has supplied one batch, so it probably has the next one too.
       this.#request(input.from, 'behind')
@@ -168,7 +168,7 @@ export class DagMachine implements Machine<Input, Effect> {
         return this.#beginTurns()
 
       case 'proposalFailed':
-        return this.#turns.proposalFailed(nowMs)
+        return this.#turns.scheduleRetry(nowMs)
     }
   }
 
@@ -178,8 +178,8 @@ export class DagMachine implements Machine<Input, Effect> {
 
     const hasWork = this.#unapproved.size > 0 || pool.pending.size > 0 || this.isBehind
     if (hasWork) {
-      requests.plan(nowMs + requests.waitMs)
-      this.wakeAtMs = pool.ready.size > 0 ? nowMs + TICK_MS : requests.atMs
+      requests.scheduleBy(nowMs + requests.waitMs)
+      this.wakeAtMs = pool.ready.size > 0 ? nowMs + TICK_MS : requests.dueAtMs
     } else {
       requests.cancel()
       this.wakeAtMs = undefined
@@ -220,14 +220,14 @@ export class DagMachine implements Machine<Input, Effect> {
 
     // A validator first waits for missing vertices, which may still be on their way. Authors send
     // vertices only to validators, so any other member requests them at once.
-    const waitMs = this.#isValidator(this.#context.self) ? WAIT_MIN_MS : 0
-    this.#requests.plan(nowMs + waitMs)
+    const waitMs = this.#isValidator(this.#context.self) ? VERTEX_WAIT_MS : 0
+    this.#requests.scheduleBy(nowMs + waitMs)
 
     const proposed = { ...summary, proposer, digest: wire.computeDigest(value as Uint8Array) }
     if (kind === 'asked') {
       this.#unapproved.set(id, proposed)
     } else {
-      this.#decided.set(proposed.number, proposed)
+      this.#unappliedDecisions.set(proposed.number, proposed)
     }
   }
 
@@ -281,29 +281,29 @@ export class DagMachine implements Machine<Input, Effect> {
     }
 
     const { batch } = this.#addCandidate(this.pool.nextBatch())
-    this.#turns.hasProposed = true
+    this.#turns.recordProposal()
     this.#effects.push({ kind: 'propose', summary: batch.summary })
   }
 
   /** Approves each proposal whose summary we can reproduce, once it is its proposer's turn. */
-  #vote(find: FindVertex, nowMs: number): void {
+  #approveProposals(find: FindVertex, nowMs: number): void {
     this.#turns.beginVoting(nowMs)
 
     for (const [id, proposed] of this.#unapproved) {
-      const verdict = this.#examine(proposed, find, nowMs)
+      const verdict = this.#judgeProposal(proposed, find, nowMs)
       if (verdict.kind !== 'wait') {
         this.#unapproved.delete(id)
       }
 
       if (verdict.kind === 'approve') {
-        this.#turns.hasApproved = true
+        this.#turns.recordApproval()
         this.#effects.push({ kind: 'approve', id, batch: verdict.batch })
       }
     }
   }
 
   /** Computes a proposed batch if we can, which uses up the one computation of its proposer. */
-  #examine(proposed: ProposedBatch, find: FindVertex, nowMs: number): Verdict {
+  #judgeProposal(proposed: ProposedBatch, find: FindVertex, nowMs: number): Verdict {
     const isCurrent = proposed.number === this.checkpoint.number + 1
     const needsComputing = !this.#candidates.has(proposed.digest)
     const isOverLimit = needsComputing && this.#computedProposers.has(proposed.proposer)
@@ -347,7 +347,7 @@ export class DagMachine implements Machine<Input, Effect> {
 
   /** Applies the next decision, and returns true if that was possible. */
   #replayNext(find: FindVertex): boolean {
-    const proposed = this.#decided.get(this.checkpoint.number + 1)
+    const proposed = this.#unappliedDecisions.get(this.checkpoint.number + 1)
     const outcome = proposed && this.#computeProposed(proposed, find)
     if (outcome === undefined) {
       return false
@@ -360,8 +360,8 @@ export class DagMachine implements Machine<Input, Effect> {
 
     this.history.push(outcome.batch)
 
-    const size = () => totalBytes(this.history.flatMap(({ vertices }) => vertices))
-    while (this.history.length > LIFETIME_CHECKPOINTS || size() > HISTORY_BYTES_MAX) {
+    const historyBytes = () => totalBytes(this.history.flatMap(({ vertices }) => vertices))
+    while (this.history.length > LIFETIME_CHECKPOINTS || historyBytes() > HISTORY_BYTES_MAX) {
       this.history.shift()
     }
 
@@ -374,7 +374,7 @@ export class DagMachine implements Machine<Input, Effect> {
    * Handles a later checkpoint that a validator has sent in place of the batch that we requested.
    */
   #skipTo(checkpoint: wire.Checkpoint, from: Peer, nowMs: number): void {
-    const decided = this.#decided.get(checkpoint.number)
+    const decided = this.#unappliedDecisions.get(checkpoint.number)
     if (decided === undefined) {
       return
     }
@@ -414,9 +414,9 @@ export class DagMachine implements Machine<Input, Effect> {
   #adoptCheckpoint(checkpoint: wire.Checkpoint): void {
     this.checkpoint = checkpoint
 
-    for (const number of this.#decided.keys()) {
+    for (const number of this.#unappliedDecisions.keys()) {
       if (number <= checkpoint.number) {
-        this.#decided.delete(number)
+        this.#unappliedDecisions.delete(number)
       }
     }
 
@@ -441,7 +441,7 @@ export class DagMachine implements Machine<Input, Effect> {
       ({ digest }) => !this.#candidates.has(digest),
     )
     const findProposed = ({ id }: Peer) => lacking.find(({ proposer }) => proposer === id)
-    const proposer = this.#requests.choose(peers.filter(findProposed), this.#context.random)
+    const proposer = this.#requests.choosePeer(peers.filter(findProposed), this.#context.random)
     if (proposer !== undefined) {
       this.#request(proposer, 'fetch', findProposed(proposer))
     }
@@ -454,7 +454,7 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   #requestFromOne(peers: readonly Peer[], reason: Sync['reason']): void {
-    const peer = this.#requests.choose(peers, this.#context.random)
+    const peer = this.#requests.choosePeer(peers, this.#context.random)
     if (peer !== undefined) {
       this.#request(peer, reason)
     }
@@ -463,7 +463,7 @@ export class DagMachine implements Machine<Input, Effect> {
   #request(
     peer: Peer,
     reason: Sync['reason'],
-    proposed = this.#decided.get(this.checkpoint.number + 1),
+    proposed = this.#unappliedDecisions.get(this.checkpoint.number + 1),
   ): void {
     this.#send(peer, {
       kind: 'sync',

@@ -1,7 +1,7 @@
 // Defines the built-in DAG in which a network's members record its topology: which nodes exist and
 // which links they have. A DAG is a graph of signed changes (*vertices*) that all members apply in
-// the same order. `changesFor` tells a member what to report, `isValidChange` checks a report, and
-// `applyChange` applies it to the shared state.
+// the same order. `changesToReport` tells a member what to report, `isValidChange` checks a
+// report, and `applyChange` applies it to the shared state.
 
 import { encodeCbor } from '../core/base/cbor.ts'
 import { isPeerId } from '../core/identity/peer-id.ts'
@@ -135,7 +135,7 @@ function removeNode(peer: string, nodes: Map<string, NetworkNode>): void {
  * returns the round-trip time to a node, `unreachable` if there is no working link, `absent` if the
  * node has gone, or undefined if it cannot tell.
  */
-export function changesFor(
+export function changesToReport(
   self: string,
   nodes: ReadonlyMap<string, NetworkNode>,
   observe: (peer: string) => number | 'unreachable' | 'absent' | undefined,

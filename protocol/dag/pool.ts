@@ -14,12 +14,12 @@ import type { Checkpoint, Vertex } from './crypto/wire.ts'
 import { BATCH_BYTES_MAX, PARENTS_MAX, pendingBytesMax, type Roles, TIPS_MAX } from './limits.ts'
 
 /** While a batch is too large, the number of vertices per author shrinks by this factor. */
-const SHARE_SHRINK = 0.8
+const SHARE_SHRINK_FACTOR = 0.8
 
 export type FindVertex = (id: string) => Vertex | undefined
 
 export class Pool {
-  /** All vertices that are waiting for a decision, whether or not they are ready. */
+  /** All vertices that are waiting for a decision, ready or not. machine.ts adds them. */
   readonly pending = new Map<string, Vertex>()
   /**
    * Maps the ids of ready vertices to the checkpoint at which they became ready. Parents come
@@ -40,28 +40,28 @@ export class Pool {
 
   /** Returns false if the vertex would take its author over the limit on pending vertices. */
   hasRoomFor(vertex: Vertex, roles: Roles): boolean {
-    const ofAuthor = [...this.pending.values()].filter(({ author }) => author === vertex.author)
-    return totalBytes([...ofAuthor, vertex]) <= pendingBytesMax(vertex.author, roles)
+    const byAuthor = [...this.pending.values()].filter(({ author }) => author === vertex.author)
+    return totalBytes([...byAuthor, vertex]) <= pendingBytesMax(vertex.author, roles)
   }
 
   /** Marks the vertices that have become ready, and returns them. */
-  promote(): Vertex[] {
-    const promoted: Vertex[] = []
+  markReady(): Vertex[] {
+    const newlyReady: Vertex[] = []
     let countBefore: number
 
     // A vertex that becomes ready can complete others, so we repeat until a pass finds none.
     do {
-      countBefore = promoted.length
+      countBefore = newlyReady.length
 
       for (const [id, vertex] of this.pending) {
-        if (!this.ready.has(id) && this.#isComplete(vertex)) {
+        if (!this.ready.has(id) && this.#mayBeReady(vertex)) {
           this.ready.set(id, this.#checkpointNumber)
-          promoted.push(vertex)
+          newlyReady.push(vertex)
         }
       }
-    } while (promoted.length > countBefore)
+    } while (newlyReady.length > countBefore)
 
-    return promoted
+    return newlyReady
   }
 
   /**
@@ -80,7 +80,7 @@ export class Pool {
 
     for (const id of this.ready.keys()) {
       const vertex = this.pending.get(id)
-      if (vertex === undefined || !this.#isComplete(vertex)) {
+      if (vertex === undefined || !this.#mayBeReady(vertex)) {
         this.ready.delete(id)
         this.pending.delete(id)
       }
@@ -91,12 +91,12 @@ export class Pool {
    * Returns the parents for a new vertex: our previous one, which keeps our vertices in order, and
    * the newest tips.
    */
-  parentsAfter(previous = ''): string[] {
-    const own = this.ready.has(previous) ? [previous] : []
+  parentsAfter(previousId?: string): string[] {
+    const previous = previousId !== undefined && this.ready.has(previousId) ? [previousId] : []
     // If no vertex is ready, the newest final one keeps the graph connected.
     const tips =
       this.ready.size > 0 ? findTips(this.#readyVertices()) : [...this.#recentFinalIds].slice(-1)
-    return [...new Set([...own, ...tips.reverse()])].slice(0, PARENTS_MAX)
+    return [...new Set([...previous, ...tips.reverse()])].slice(0, PARENTS_MAX)
   }
 
   /**
@@ -115,7 +115,7 @@ export class Pool {
   #fitBatch(queues: readonly Vertex[][]): Vertex[] | undefined {
     const find = (id: string) => this.pending.get(id)
 
-    for (let share = this.ready.size; share > 0; share = Math.floor(SHARE_SHRINK * share)) {
+    for (let share = this.ready.size; share > 0; share = Math.floor(SHARE_SHRINK_FACTOR * share)) {
       const tips = findTips(queues.flatMap((queue) => queue.slice(0, share)))
       const vertices = tips.length <= TIPS_MAX ? this.ancestry(tips, find) : undefined
 
@@ -169,7 +169,7 @@ export class Pool {
   }
 
   /** `seen` is the author's checkpoint. We must have reached it, and must know every parent. */
-  #isComplete({ seen, parents }: Vertex): boolean {
+  #mayBeReady({ seen, parents }: Vertex): boolean {
     return (
       seen <= this.#checkpointNumber &&
       parents.every((id) => this.ready.has(id) || this.isSettled(id))

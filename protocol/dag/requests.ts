@@ -10,7 +10,7 @@ import { pickOne } from '../core/base/random.ts'
 import { NEVER } from '../core/base/units.ts'
 
 /** The first wait for missing vertices, which may still be on their way. */
-export const WAIT_MIN_MS = 500
+export const VERTEX_WAIT_MS = 500
 /** The first wait for an answer, and the longest one. */
 const ANSWER_WAIT_MIN_MS = 2_000
 const ANSWER_WAIT_MAX_MS = 8_000
@@ -21,44 +21,44 @@ export type Peer = { readonly id: string; readonly connectionId: string }
 
 export class RequestSchedule {
   /** When the next request is due. */
-  atMs = NEVER
+  dueAtMs = NEVER
   /** How long to wait before the request after that. */
-  waitMs = WAIT_MIN_MS
+  waitMs = VERTEX_WAIT_MS
   /** Since when a due request has been held back, because messages still await verification. */
   #backlogSinceMs = NEVER
   /** How often we have asked each endpoint since the last checkpoint, by connection id. */
   readonly #timesAsked = new Map<string, number>()
 
   /** Makes sure that a request is due no later than `atMs`. */
-  plan(atMs: number): void {
-    this.atMs = Math.min(this.atMs, atMs)
+  scheduleBy(atMs: number): void {
+    this.dueAtMs = Math.min(this.dueAtMs, atMs)
   }
 
   cancel(): void {
-    this.atMs = NEVER
+    this.dueAtMs = NEVER
   }
 
   /** Returns true if it is time for a request, and then lengthens the next wait. */
   tryBeginRequest(nowMs: number, hasBacklog: () => boolean): boolean {
-    if (nowMs < this.atMs) {
+    if (nowMs < this.dueAtMs) {
       return false
     }
 
     this.#backlogSinceMs = Math.min(this.#backlogSinceMs, nowMs)
 
     if (hasBacklog() && nowMs < this.#backlogSinceMs + BACKLOG_WAIT_MAX_MS) {
-      this.atMs = nowMs + WAIT_MIN_MS
+      this.dueAtMs = nowMs + VERTEX_WAIT_MS
       return false
     }
 
-    this.atMs = NEVER
+    this.dueAtMs = NEVER
     this.#backlogSinceMs = NEVER
     this.waitMs = Math.min(Math.max(2 * this.waitMs, ANSWER_WAIT_MIN_MS), ANSWER_WAIT_MAX_MS)
     return true
   }
 
   /** Picks one of the peers that we have asked least often, so that each gets its turn. */
-  choose(peers: readonly Peer[], random: Random): Peer | undefined {
+  choosePeer(peers: readonly Peer[], random: Random): Peer | undefined {
     const timesAsked = ({ connectionId }: Peer) => this.#timesAsked.get(connectionId) ?? 0
     const fewest = Math.min(...peers.map(timesAsked))
     const leastAsked = peers.filter((peer) => timesAsked(peer) === fewest)
@@ -72,9 +72,9 @@ export class RequestSchedule {
   }
 
   reset(): void {
-    this.atMs = NEVER
+    this.dueAtMs = NEVER
     this.#backlogSinceMs = NEVER
-    this.waitMs = WAIT_MIN_MS
+    this.waitMs = VERTEX_WAIT_MS
     this.#timesAsked.clear()
   }
 }

@@ -6,7 +6,7 @@
 import { FULL, take } from '../core/base/token-bucket.ts'
 import { type Batch, totalBytes } from './batch.ts'
 import type { Checkpoint, Message } from './crypto/wire.ts'
-import { answerRateFor, LIFETIME_CHECKPOINTS, type Roles } from './limits.ts'
+import { answerBytesPerSecond, LIFETIME_CHECKPOINTS, type Roles } from './limits.ts'
 import type { Pool } from './pool.ts'
 import type { Peer } from './requests.ts'
 
@@ -21,7 +21,10 @@ export class SyncServer {
   readonly #roles: Roles
   readonly #pool: Pool
   readonly #findBatch: (digest: string) => Batch | undefined
-  /** The token bucket that limits each member's requests. */
+  /**
+   * The token bucket that limits each member's requests. A bucket is stored as the time until which
+   * its past requests have used up the rate, so a later time means fewer tokens.
+   */
   readonly #buckets = new Map<string, number>()
 
   constructor(roles: Roles, pool: Pool, findBatch: (digest: string) => Batch | undefined) {
@@ -37,15 +40,15 @@ export class SyncServer {
     checkpoint: Checkpoint,
     nowMs: number,
   ): Answer | { readonly kind: 'rate-limited' } {
-    const taken = take(this.#buckets.get(peer.id) ?? FULL, SYNC_RATE, 1, nowMs)
-    if (!taken.ok) {
+    const charge = take(this.#buckets.get(peer.id) ?? FULL, SYNC_RATE, 1, nowMs)
+    if (!charge.ok) {
       return { kind: 'rate-limited' }
     }
 
     // Answers also count by their size, because a tiny request can have a large one.
     const answer = this.#buildAnswer(peer, request, checkpoint)
-    const costMs = (1_000 * sizeOf(answer)) / answerRateFor(peer.id, this.#roles)
-    this.#buckets.set(peer.id, taken.paidUntilMs + costMs)
+    const sendingMs = (1_000 * answerBytes(answer)) / answerBytesPerSecond(peer.id, this.#roles)
+    this.#buckets.set(peer.id, charge.paidUntilMs + sendingMs)
 
     return answer
   }
@@ -56,15 +59,17 @@ export class SyncServer {
    */
   #buildAnswer(peer: Peer, request: Sync, checkpoint: Checkpoint): Answer {
     const batch = this.#findBatch(request.digest)
+    const peerCheckpointNumber = request.number
+
     if (batch === undefined && request.reason === 'behind') {
-      const isNewer = checkpoint.number > request.number
-      return isNewer ? { kind: 'checkpoint', checkpoint } : { kind: 'nothing' }
+      const isPeerBehind = checkpoint.number > peerCheckpointNumber
+      return isPeerBehind ? { kind: 'checkpoint', checkpoint } : { kind: 'nothing' }
     }
 
     // Without a batch to send, we offer our pending vertices. Only a member who votes needs them,
     // and only if it is not ahead of us, in which case they may be final already.
     const wantsPending =
-      this.#roles.validators().includes(peer.id) && request.number <= checkpoint.number
+      this.#roles.validators().includes(peer.id) && peerCheckpointNumber <= checkpoint.number
     const offered = batch?.vertices ?? (wantsPending ? this.#pool.nextBatch() : [])
 
     const knownToPeer = new Set(request.have)
@@ -74,7 +79,7 @@ export class SyncServer {
   }
 }
 
-function sizeOf(answer: Answer): number {
+function answerBytes(answer: Answer): number {
   switch (answer.kind) {
     case 'checkpoint':
       return answer.checkpoint.data.length

@@ -16,8 +16,8 @@ const TURN_STRETCH = 4
 
 export class Turns {
   /** Whether we have proposed, and approved, a batch for this decision. */
-  hasProposed = false
-  hasApproved = false
+  #hasProposed = false
+  #hasApproved = false
   readonly #self: string
   readonly #checkpointNumber: number
   readonly #listOthers: () => readonly string[]
@@ -36,6 +36,10 @@ export class Turns {
     this.#listOthers = listOthers
   }
 
+  get hasProposed(): boolean {
+    return this.#hasProposed
+  }
+
   get isScheduled(): boolean {
     return this.#firstTurnAtMs !== NEVER
   }
@@ -46,13 +50,21 @@ export class Turns {
 
   /** `hasBacklog` is true while messages await verification. */
   isOurTurn(nowMs: number, hasBacklog: boolean): boolean {
-    const stretch = this.hasApproved || hasBacklog ? TURN_STRETCH : 1
+    const stretch = this.#hasApproved || hasBacklog ? TURN_STRETCH : 1
     return nowMs >= this.#firstTurnAtMs + this.#waitMs(this.#self) * stretch
   }
 
-  /** Lets us propose again after a pause. */
-  proposalFailed(nowMs: number): void {
-    this.hasProposed = false
+  recordProposal(): void {
+    this.#hasProposed = true
+  }
+
+  recordApproval(): void {
+    this.#hasApproved = true
+  }
+
+  /** Lets us propose again after a pause, because our proposal has failed. */
+  scheduleRetry(nowMs: number): void {
+    this.#hasProposed = false
     this.schedule(nowMs + TURN_MS)
   }
 

@@ -9,7 +9,7 @@ import { EDGE_FRAME, encodeMessage, sortPeers } from '../../protocol/agreement/c
 import { Epoch } from '../../protocol/agreement/ledger.ts'
 import {
   AGREEMENT_PING_MS,
-  AGREEMENT_UNREAD_MAX,
+  AGREEMENT_UNREAD_BYTES_MAX,
   PEER_SOCKETS_MAX,
   VALIDATORS_MAX,
 } from '../../protocol/agreement/limits.ts'
@@ -109,7 +109,7 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
   }
 
   const { founding, certificate } = await largestCertificate(founder, seen.edgeKey)
-  expect(SOCKETS * certificate.length).toBeGreaterThan(AGREEMENT_UNREAD_MAX)
+  expect(SOCKETS * certificate.length).toBeGreaterThan(AGREEMENT_UNREAD_BYTES_MAX)
   sockets[0]?.send(encodeMessage({ kind: 'proposal', vertex: founding }))
   sockets[0]?.send(certificate)
 

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { type AgreementOptions, openAgreement } from '../../client/agreement/index.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { getLinks } from '../../client/core/internals.ts'
-import { CHECKPOINT_PAGE } from '../../protocol/agreement/limits.ts'
+import { CHECKPOINT_PAGE_DECISIONS } from '../../protocol/agreement/limits.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import type { Report } from '../support/report.ts'
@@ -58,7 +58,7 @@ it('sends a new peer a checkpoint with the newest decision for each key, which i
   timeout: 120_000,
 }, async () => {
   const { network, open, ada } = await fourMembers()
-  const keys = Array.from({ length: CHECKPOINT_PAGE + 2 }, (_, at) => `key ${at}`)
+  const keys = Array.from({ length: CHECKPOINT_PAGE_DECISIONS + 2 }, (_, at) => `key ${at}`)
   for (const key of keys) {
     await ada.propose(key, 'old')
   }

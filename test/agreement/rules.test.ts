@@ -307,7 +307,11 @@ it("moves a vote only at its member's request, and never through a new list of m
   expect(ledger.objection(listOf([ORIGINAL_DEVICE, phone]))).toBe('conflict')
   expect(ledger.objection(listOf([phone, phone]))).toBeUndefined()
   ledger.append(listOf([phone, phone]))
-  expect([ada, bob, eve].map((peer) => ledger.deviceOf(peer))).toEqual([undefined, phone, phone])
+  expect([ada, bob, eve].map((peer) => ledger.votingDevice(peer))).toEqual([
+    undefined,
+    phone,
+    phone,
+  ])
 })
 
 it('lets only the proposer withdraw a proposal, which then stays closed even under new members', () => {
@@ -379,12 +383,12 @@ it('does not let a member veto a pending list of members by moving its vote', ()
   ledger.add(list)
   expect(ledger.append(vertexOf(bob, `device/${bob}`, phone))).toEqual([])
   ledger.append(list)
-  expect([ada, bob].map((peer) => ledger.deviceOf(peer))).toEqual([ORIGINAL_DEVICE, phone])
+  expect([ada, bob].map((peer) => ledger.votingDevice(peer))).toEqual([ORIGINAL_DEVICE, phone])
 
   // A member that is removed and listed again starts with the device in the list.
   ledger.append(vertexOf(ada, 'members', [ada], 2))
   ledger.append({ ...vertexOf(ada, 'members', [ada, bob], 3), devices: [ORIGINAL_DEVICE, tablet] })
-  expect(ledger.deviceOf(bob)).toBe(tablet)
+  expect(ledger.votingDevice(bob)).toBe(tablet)
 })
 
 it('does not let a member use housekeeping to get other keys or values decided without approval', () => {

@@ -10,7 +10,7 @@ import { ORDER, type Vertex } from '../../protocol/dag/crypto/wire.ts'
 import { LIFETIME_CHECKPOINTS, pendingBytesMax } from '../../protocol/dag/limits.ts'
 import {
   applyChange,
-  changesFor,
+  changesToReport,
   type NetworkNode,
   type TopologyChange,
 } from '../../protocol/dag/network-state.ts'
@@ -474,7 +474,9 @@ it('removes a node from the network state only when over a third of the nodes mi
     false,
   ])
 
-  expect(changesFor('evil', nodes, (peer) => (peer === 'ada' ? 'absent' : undefined))).toEqual([])
+  expect(changesToReport('evil', nodes, (peer) => (peer === 'ada' ? 'absent' : undefined))).toEqual(
+    [],
+  )
 
   // A node that links to the missing one again takes its report back.
   report('evil', { type: 'link-established', peer: 'ada', roundTripMs: 1 })

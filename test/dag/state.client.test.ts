@@ -79,8 +79,8 @@ it('stores a batch once, however often a member proposes it', async () => {
   const own = await openDag(evil, 'seats')
   const summary = Promise.withResolvers<unknown>()
   access.claim('waypost/dag/seats', signal, {
-    asked: ({ value }) => summary.resolve(value),
-    decided() {},
+    requestApproval: ({ value }) => summary.resolve(value),
+    onDecision() {},
   })
   own.append('1A').catch(() => {})
   const value = await summary.promise

@@ -36,6 +36,8 @@ const query = {
     s.text({ pattern: '^[A-Za-z0-9_-]{22}$' }),
   ),
 }
+/** The leading groups of an IP address that form its block: a /24 in IPv4, or a /48 in IPv6. */
+const BLOCK_GROUPS = 3
 const BLOCK_HASH_BYTES = 12
 const NOT_LISTED =
   'agreements are not enabled for this room; add it to the setting AGREEMENT_ROOMS of the edge'
@@ -98,9 +100,11 @@ async function openLog(c: EdgeContext): Promise<Response> {
     return refuseUpgrade(request, 'not-allowed', 0, detail)
   }
 
+  // A connection id is the text form of the session id in the join request.
+  const { peer, session } = c.get('join')
   const caller: Caller = {
-    peer: peerIdText(c.get('join').peer),
-    connectionId: toBase64url(c.get('join').session),
+    peer: peerIdText(peer),
+    connectionId: toBase64url(session),
     block: await hashAddressBlock(c),
     pass: c.get('newPass') ?? '',
   }
@@ -108,13 +112,14 @@ async function openLog(c: EdgeContext): Promise<Response> {
   return log.fetch(await socketRequest(c, { [CALLER_HEADER]: JSON.stringify(caller) }))
 }
 
-/** Returns a keyed hash of the caller's address block, which is a /24 in IPv4 or a /48 in IPv6. */
+/** Returns a keyed hash of the caller's block of IP addresses, or '' if it has no address. */
 async function hashAddressBlock(c: EdgeContext): Promise<string> {
-  const groups = getClientAddress(c.req.raw)?.split(/[.:]/).slice(0, 3)
-  if (groups === undefined) {
+  const addressGroups = getClientAddress(c.req.raw)?.split(/[.:]/)
+  if (addressGroups === undefined) {
     return ''
   }
 
-  const hash = await keyedHash(c.env, `agreement block ${groups}`)
+  const block = addressGroups.slice(0, BLOCK_GROUPS).join(',')
+  const hash = await keyedHash(c.env, `agreement block ${block}`)
   return toBase64url(hash.subarray(0, BLOCK_HASH_BYTES))
 }

@@ -20,9 +20,9 @@ import {
   identifyMessage,
   identifyVertex,
   isSorted,
+  KEY_AND_SIGNATURE_BYTES,
   MESSAGE,
   PROOF,
-  SIGNED_BYTES,
 } from './wire.ts'
 
 export type Crypto = Pick<Suite, 'hash' | 'signatures'>
@@ -61,21 +61,20 @@ export async function isSignedFor(
   agreement: string,
   vertex: Vertex,
 ): Promise<boolean> {
-  const body = vertex.bytes.subarray(0, -SIGNED_BYTES)
-  const signed = vertex.bytes.subarray(-SIGNED_BYTES)
+  const body = vertex.bytes.subarray(0, -KEY_AND_SIGNATURE_BYTES)
+  const keyAndSignature = vertex.bytes.subarray(-KEY_AND_SIGNATURE_BYTES)
 
-  return vertex.agreement === agreement && verify(crypto, signed, VERTEX_CONTEXT, body)
+  return vertex.agreement === agreement && verify(crypto, keyAndSignature, VERTEX_CONTEXT, body)
 }
 
-/** `signed` is a public key followed by a signature. */
 function verify(
   { signatures }: Crypto,
-  signed: Uint8Array,
+  keyAndSignature: Uint8Array,
   context: Uint8Array,
   message: Uint8Array,
 ) {
-  const publicKey = signed.subarray(0, SIZES.signaturePublicKey)
-  const signature = signed.subarray(SIZES.signaturePublicKey)
+  const publicKey = keyAndSignature.subarray(0, SIZES.signaturePublicKey)
+  const signature = keyAndSignature.subarray(SIZES.signaturePublicKey)
 
   return signatures.verify(publicKey, context, message, signature)
 }

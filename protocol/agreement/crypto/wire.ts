@@ -29,7 +29,7 @@ import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
 
 const VERSION = 1
 /** The size of the public key and the signature with which vertices and votes end. */
-export const SIGNED_BYTES = SIZES.signaturePublicKey + SIZES.signature
+export const KEY_AND_SIGNATURE_BYTES = SIZES.signaturePublicKey + SIZES.signature
 /**
  * The most proposals that one status can approve. Each validator may have a full set of open
  * proposals, and as many again for housekeeping (see ../ledger.ts).
@@ -94,7 +94,7 @@ function decodeValue(key: string, bytes: Uint8Array): unknown {
 }
 
 /** Returns the decoded value of a vertex, as a copy that the application may modify. */
-export function copyOfValue({ key, value }: Vertex): unknown {
+export function copyValue({ key, value }: Vertex): unknown {
   if (isMemberListKey(key)) {
     return [...(value as string[])]
   }
@@ -120,7 +120,7 @@ const DRAFT_FIELDS = t.record({
 })
 const DRAFT = t.prefixed(VERSION, DRAFT_FIELDS)
 const VERTEX = t.mapped(t.sized(t.rest), parseVertex, ({ bytes }) => bytes)
-const SIGNED = { signature: t.bytes(SIGNED_BYTES) }
+const SIGNATURE_FIELD = { signature: t.bytes(KEY_AND_SIGNATURE_BYTES) }
 const HEADER = {
   number: t.u32,
   phase: t.oneOf('offer', 'prepare', 'commit'),
@@ -130,13 +130,13 @@ const BALLOT = t.record({ scope: ID, ...HEADER, vertex: ID })
 const CERTIFICATE = t.record({
   ...HEADER,
   vertex: VERTEX,
-  votes: t.list(t.record(SIGNED), { count: t.u16, max: VALIDATORS_MAX }),
+  votes: t.list(t.record(SIGNATURE_FIELD), { count: t.u16, max: VALIDATORS_MAX }),
 })
 export const PROOF = t.record({ anchor: VERTEX, certificates: t.list(CERTIFICATE) })
 /** ../types.ts describes each kind of message. */
 export const MESSAGE = t.union({
   proposal: { vertex: VERTEX },
-  vote: { ...HEADER, vertex: ID, ...SIGNED },
+  vote: { ...HEADER, vertex: ID, ...SIGNATURE_FIELD },
   certificate: CERTIFICATE,
   status: { number: t.u32, round: t.u32, approved: t.list(ID, { max: APPROVALS_MAX }) },
   sync: { number: t.u32, takesCheckpoint: t.flag },
@@ -185,7 +185,7 @@ function withSortedVotes(certificate: Certificate): Certificate {
 /** Parses a copy of the bytes, because a vertex outlives the frame in which it arrived. */
 function parseVertex(source: Uint8Array): Omit<Vertex, 'id' | 'proposer'> {
   const bytes = source.slice()
-  const draft = t.decode(DRAFT, bytes.subarray(0, -SIGNED_BYTES))
+  const draft = t.decode(DRAFT, bytes.subarray(0, -KEY_AND_SIGNATURE_BYTES))
   const value = decodeValue(draft.key, draft.value)
 
   // Only a member list may name validators and their devices.
@@ -200,10 +200,10 @@ function parseVertex(source: Uint8Array): Omit<Vertex, 'id' | 'proposer'> {
 
 function checkValidators(validators: readonly string[], members: readonly string[]): void {
   // If no validators are named, all members vote.
-  const hasTooManyVoters = validators.length === 0 && members.length > VALIDATORS_MAX
+  const hasTooManyValidators = validators.length === 0 && members.length > VALIDATORS_MAX
   const areAllMembers = validators.every((peer) => members.includes(peer))
 
-  if (hasTooManyVoters || !areAllMembers || !isSorted(validators)) {
+  if (hasTooManyValidators || !areAllMembers || !isSorted(validators)) {
     t.badValue()
   }
 }
@@ -255,7 +255,7 @@ export async function identifyCertificate(
 }
 
 export async function identifyVertex(hash: Hash, parsed: t.Infer<typeof VERTEX>): Promise<Vertex> {
-  const { signer } = await identifySigner(hash, parsed.bytes.subarray(-SIGNED_BYTES))
+  const { signer } = await identifySigner(hash, parsed.bytes.subarray(-KEY_AND_SIGNATURE_BYTES))
   const digest = await hash.sha256(parsed.bytes)
 
   return { ...parsed, id: toBase64url(digest), proposer: signer }

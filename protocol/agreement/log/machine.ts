@@ -49,27 +49,27 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   #approvals = new Approvals()
   #tally = new Tally()
   /** The signed offer and the lock of the current decision, for peers that connect later. */
-  #offer: Certificate | undefined
+  #signedOffer: Certificate | undefined
   #lock: Certificate | undefined
   /**
    * The vertices whose offers failed. Malicious members may have approved them without intending to
    * vote for them. The edge therefore does not retry them, although a validator that leads a later
    * round may.
    */
-  readonly #failed: Set<string>
+  readonly #failedVertices: Set<string>
 
-  constructor(ledger: Ledger, offered: OfferRecord | undefined) {
+  constructor(ledger: Ledger, stored: OfferRecord | undefined) {
     this.ledger = ledger
-    this.#failed = new Set(offered?.failed?.filter((id) => ledger.open.has(id)))
-    this.#offerRecord = offered?.ballot.number === ledger.number ? offered : undefined
+    this.#failedVertices = new Set(stored?.failed?.filter((id) => ledger.open.has(id)))
+    this.#offerRecord = stored?.ballot.number === ledger.number ? stored : undefined
   }
 
   /** The messages that a peer needs in order to vote on the current decision. */
-  get current(): readonly Message[] {
+  get messagesInProgress(): readonly Message[] {
     const proposals = [...this.ledger.open.values()].map(
       (vertex) => ({ kind: 'proposal', vertex }) as const,
     )
-    return [...proposals, this.#offer, this.#lock].filter((message) => message !== undefined)
+    return [...proposals, this.#signedOffer, this.#lock].filter((message) => message !== undefined)
   }
 
   receive({ from, message }: LogInput): readonly LogEffect[] {
@@ -131,14 +131,16 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
       return
     }
 
-    const vertex = this.#approvals.candidates(this.ledger).find(({ id }) => !this.#failed.has(id))
+    const vertex = this.#approvals
+      .candidates(this.ledger)
+      .find(({ id }) => !this.#failedVertices.has(id))
     if (vertex === undefined) {
       return
     }
 
     const { number } = this.ledger
     const ballot = { phase: 'offer', number, round: 0, vertex: vertex.id } as const
-    this.#offerRecord = { ballot, failed: [...this.#failed] }
+    this.#offerRecord = { ballot, failed: [...this.#failedVertices] }
     this.#tally = new Tally()
     this.#effects.push({ kind: 'storeOffer', record: this.#offerRecord }, { kind: 'vote', ballot })
   }
@@ -167,7 +169,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     }
 
     if (certificate.phase === 'offer') {
-      this.#offer = certificate
+      this.#signedOffer = certificate
     } else {
       this.#lock = certificate
     }
@@ -180,27 +182,27 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     // failed. We mark it as failed in any case. If it is the vertex that won, `#deleteProposal`
     // below removes the mark again.
     if (this.#offerRecord !== undefined) {
-      this.#failed.add(this.#offerRecord.ballot.vertex)
+      this.#failedVertices.add(this.#offerRecord.ballot.vertex)
     }
 
-    const closed = this.ledger.append(certificate.vertex)
+    const forbidden = this.ledger.append(certificate.vertex)
     this.#effects.push({ kind: 'storeDecision', certificate })
 
-    for (const vertex of [certificate.vertex, ...closed]) {
+    for (const vertex of [certificate.vertex, ...forbidden]) {
       this.#deleteProposal(vertex)
     }
 
     this.#effects.push({ kind: 'broadcast', message: certificate })
 
     this.#offerRecord = undefined
-    this.#offer = undefined
+    this.#signedOffer = undefined
     this.#lock = undefined
     this.#approvals = new Approvals()
     this.#tally = new Tally()
   }
 
   #deleteProposal(vertex: Vertex): void {
-    this.#failed.delete(vertex.id)
+    this.#failedVertices.delete(vertex.id)
     this.#effects.push({ kind: 'deleteProposal', vertex })
   }
 }

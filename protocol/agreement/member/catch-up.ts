@@ -16,7 +16,7 @@ const ANSWER_WAIT_MS = 2_000
 /** A peer that has fallen behind gets at most one answer in this time. */
 const ANSWER_INTERVAL_MS = 1_000
 /** Number of decisions that we send at a time. */
-const BATCH_DECISIONS = 4
+const DECISIONS_PER_BATCH = 4
 
 type NumberedMessage = Extract<Message, { number: number }>
 
@@ -25,12 +25,12 @@ export class CatchUp {
   readonly #decisions: readonly Certificate[]
   readonly #send: Send
   /** The peers that claim to be ahead, with their decision numbers, in the order of asking. */
-  readonly #ahead = new Map<string, number>()
+  readonly #peersAhead = new Map<string, number>()
   #nextRequestAtMs = 0
   /** When we last answered each requester. */
   readonly #answeredAtMs = new Map<string, number>()
   /** The first decision of the last batch that we uploaded to an edge that was behind. */
-  #uploadedFrom = 0
+  #lastUploadStart = 0
   /** The number of the last decision that we got as part of a checkpoint. */
   #checkpointEnd = 0
 
@@ -42,7 +42,7 @@ export class CatchUp {
   }
 
   get wakeAtMs(): number {
-    return this.#ahead.size > 0 ? this.#nextRequestAtMs : NEVER
+    return this.#peersAhead.size > 0 ? this.#nextRequestAtMs : NEVER
   }
 
   // ---- with the edge ----------------------------------------------------------------------------
@@ -67,18 +67,18 @@ export class CatchUp {
   /** Uploads decisions that were made without the edge, from the number `first` on. */
   uploadToEdge(first: number): void {
     // If the edge did not accept our last batch, we do not send that batch again.
-    if (first <= this.#uploadedFrom) {
+    if (first <= this.#lastUploadStart) {
       return
     }
 
-    this.#uploadedFrom = first
+    this.#lastUploadStart = first
     this.#sendDecisions(EDGE, first)
     this.syncWithEdge()
   }
 
   /** Called when the socket to the edge opens or closes, because an upload may have been lost. */
   forgetUploads(): void {
-    this.#uploadedFrom = 0
+    this.#lastUploadStart = 0
   }
 
   // ---- with peers -------------------------------------------------------------------------------
@@ -96,7 +96,7 @@ export class CatchUp {
       // Only voting members get a place in the queue, so that others cannot fill it with false
       // claims. A newer one is asked once we have the decision that appointed it.
       if (this.#ledger.epoch.isValidator(peer)) {
-        this.#ahead.set(peer, number)
+        this.#peersAhead.set(peer, number)
       }
     } else if (kind === 'status') {
       this.#send(peer, { kind: 'head', number: this.#ledger.number, isFull: false })
@@ -111,9 +111,9 @@ export class CatchUp {
       return
     }
 
-    const [peer] = this.#ahead.keys()
+    const [peer] = this.#peersAhead.keys()
     if (peer !== undefined) {
-      this.#ahead.delete(peer)
+      this.#peersAhead.delete(peer)
       this.#nextRequestAtMs = nowMs + ANSWER_WAIT_MS
       this.requestFrom(peer)
     }
@@ -124,9 +124,9 @@ export class CatchUp {
   }
 
   forgetPeersNotAhead(): void {
-    for (const [peer, claimed] of this.#ahead) {
+    for (const [peer, claimed] of this.#peersAhead) {
       if (claimed <= this.#ledger.number) {
-        this.#ahead.delete(peer)
+        this.#peersAhead.delete(peer)
       }
     }
   }
@@ -159,7 +159,7 @@ export class CatchUp {
     const missedCount = this.#ledger.number - first
     const missed = this.#decisions.slice(-missedCount)
 
-    for (const message of missed.slice(0, BATCH_DECISIONS)) {
+    for (const message of missed.slice(0, DECISIONS_PER_BATCH)) {
       this.#send(to, message)
     }
   }

@@ -16,7 +16,7 @@ const GOSSIP_PEERS = 3
 
 export class EdgeWatch {
   gossipAtMs = NEVER
-  readonly #member: Voter
+  readonly #voter: Voter
   readonly #send: Send
   /** The offers for the decision in progress, and for the one before. */
   #currentOffer: Certificate | undefined
@@ -24,8 +24,8 @@ export class EdgeWatch {
   #lastSharedOffer: Certificate | undefined
   #hasAccused = false
 
-  constructor(member: Voter, send: Send) {
-    this.#member = member
+  constructor(voter: Voter, send: Send) {
+    this.#voter = voter
     this.#send = send
   }
 
@@ -67,7 +67,7 @@ export class EdgeWatch {
   }
 
   /** Moves on to the next decision, and cancels the gossip that was planned for this one. */
-  decided(decision: Certificate): void {
+  finishDecision(decision: Certificate): void {
     // The edge may have offered the winning proposal to other members. Sharing the offer that we
     // received lets them prove that the edge made conflicting offers.
     const offer = this.#currentOffer
@@ -83,7 +83,7 @@ export class EdgeWatch {
   #remember(offer: Certificate): void {
     // The edge leads only round 0. An offer for another round must not overwrite the offer that we
     // hold as evidence against the edge.
-    if (offer.round === 0 && offer.number === this.#member.ledger.number) {
+    if (offer.round === 0 && offer.number === this.#voter.ledger.number) {
       this.#currentOffer = offer
     }
   }
@@ -91,7 +91,7 @@ export class EdgeWatch {
   /** Reports both offers to the application, to the sender of the second, and to a few others. */
   #accuse(sender: string, first: Certificate, second: Certificate): void {
     this.#hasAccused = true
-    this.#member.emit({ kind: 'accuse', offers: [first, second] })
+    this.#voter.emit({ kind: 'accuse', offers: [first, second] })
 
     for (const peer of [sender, ...this.#pickPeers()]) {
       if (peer !== EDGE) {
@@ -103,7 +103,7 @@ export class EdgeWatch {
 
   /** Draws a few of the other voting members at random. */
   #pickPeers(): readonly string[] {
-    const { self, ledger, random } = this.#member
+    const { self, ledger, random } = this.#voter
     const others = ledger.epoch.validators.filter((peer) => peer !== self)
     const draw = () => others.splice(Math.floor(random() * others.length), 1)
 

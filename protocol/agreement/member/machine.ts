@@ -46,13 +46,13 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   /**
    * The persisted voting state. Undefined while another tab of this peer is responsible for voting.
    */
-  #record: VotingRecord | undefined
+  #votingRecord: VotingRecord | undefined
   /** The name under which this device holds the member's vote, or last held it. */
-  #device: string | undefined
+  #votingDevice: string | undefined
   /** The vote on the current decision. Undefined if this tab takes no part in it. */
   #voting: TwoPhase | undefined
   /** The members' answers to each of our proposals, and our own answer to each open proposal. */
-  readonly #answers = new WeakMap<Vertex, Map<string, boolean>>()
+  readonly #receivedAnswers = new WeakMap<Vertex, Map<string, boolean>>()
   readonly #ownAnswers = new WeakMap<Vertex, boolean>()
   readonly #edgeWatch: EdgeWatch
   readonly #catchUp: CatchUp
@@ -63,7 +63,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    */
   #isStalled = false
   /** How many timeouts the current decision has had. */
-  #timeouts = 0
+  #timeoutCount = 0
   #timeoutAtMs = NEVER
 
   constructor(self: string, ledger: Ledger, random: Random) {
@@ -92,11 +92,15 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * answered.
    */
   countAnswers(vertex: Vertex): Record<'yes' | 'no' | 'missing', string[]> {
-    const answers = this.#answers.get(vertex)
-    const answered = (answer: boolean | undefined) =>
+    const answers = this.#receivedAnswers.get(vertex)
+    const validatorsWith = (answer: boolean | undefined) =>
       this.ledger.epoch.validators.filter((peer) => answers?.get(peer) === answer)
 
-    return { yes: answered(true), no: answered(false), missing: answered(undefined) }
+    return {
+      yes: validatorsWith(true),
+      no: validatorsWith(false),
+      missing: validatorsWith(undefined),
+    }
   }
 
   emit(effect: MemberEffect): void {
@@ -130,8 +134,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
         return this.#recordOwnAnswer(input.vertex, input.kind, nowMs)
 
       case 'restore':
-        this.#record = input.record
-        this.#device = input.device
+        this.#votingRecord = input.record
+        this.#votingDevice = input.device
         this.#beginDecision(nowMs)
         return this.#catchUp.syncWithEdge()
 
@@ -150,7 +154,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
         }
 
         if (nowMs >= this.#timeoutAtMs) {
-          this.#timeOut(nowMs)
+          this.#handleTimeout(nowMs)
         }
     }
   }
@@ -235,9 +239,9 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       return
     }
 
-    const answers = this.#answers.get(vertex) ?? new Map<string, boolean>()
+    const answers = this.#receivedAnswers.get(vertex) ?? new Map<string, boolean>()
     answers.set(from, isApproved)
-    this.#answers.set(vertex, answers)
+    this.#receivedAnswers.set(vertex, answers)
 
     if (isApproved) {
       return
@@ -317,11 +321,16 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
 
     // We compare the state before and after the message, to see what progress it has brought.
-    const { round, wantedRound, lockedRound, isBusy: wasBusy } = voting
+    const {
+      round,
+      requestedRound,
+      lockedRound,
+      hasSomethingToDecide: hadSomethingToDecide,
+    } = voting
     voting.receive(from, message, nowMs)
 
     // Enough validators want a new leader that we have joined them, so we tell the others.
-    if (voting.wantedRound > wantedRound) {
+    if (voting.requestedRound > requestedRound) {
       this.#isStalled = true
       this.#sendStatus(VALIDATORS)
     }
@@ -334,8 +343,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * stretch
     }
 
-    const hasBecomeBusy = !wasBusy && voting.isBusy
-    if (!hasBecomeBusy) {
+    if (hadSomethingToDecide || !voting.hasSomethingToDecide) {
       return
     }
 
@@ -352,7 +360,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   /** Applies the certificate that makes the current decision final, and moves on to the next. */
   #decide(from: string, certificate: Certificate, nowMs: number): void {
     const { ledger } = this
-    this.#edgeWatch.decided(certificate)
+    this.#edgeWatch.finishDecision(certificate)
 
     const closed = ledger.append(certificate.vertex)
     this.decisions.push(certificate)
@@ -386,16 +394,16 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #beginDecision(nowMs: number): void {
     const { number, open } = this.ledger
     const wasVoting = this.#voting !== undefined
-    const saved = this.#record
+    const stored = this.#votingRecord
     this.#voting = undefined
 
     const mayVote =
-      saved !== undefined &&
-      saved.number <= number &&
-      this.ledger.deviceOf(this.self) === this.#device
+      stored !== undefined &&
+      stored.number <= number &&
+      this.ledger.votingDevice(this.self) === this.#votingDevice
 
     if (mayVote) {
-      const record = saved.number === number ? saved : { number, round: 0 }
+      const record = stored.number === number ? stored : { number, round: 0 }
       this.#voting = new TwoPhase(this, record)
 
       // Proposals that arrived while we were not voting have not been put to the application.
@@ -407,7 +415,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
 
     this.#isStalled = false
-    this.#timeouts = 0
+    this.#timeoutCount = 0
     this.#timeoutAtMs = NEVER
 
     if (this.#expectsDecision()) {
@@ -431,7 +439,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#send(to, {
       kind: 'status',
       number,
-      round: this.#voting.wantedRound,
+      round: this.#voting.requestedRound,
       approved: [...this.approved],
     })
   }
@@ -450,24 +458,26 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const hasAnswered = [...this.ledger.open.values()].some((vertex) =>
       this.#ownAnswers.has(vertex),
     )
-    return hasAnswered || this.#voting?.isBusy === true || this.#ownProposals().length > 0
+    return (
+      hasAnswered || this.#voting?.hasSomethingToDecide === true || this.#ownProposals().length > 0
+    )
   }
 
   /**
    * The vote has made no progress. We ask for a new leader, and repeat over direct links whatever
    * the others may have missed.
    */
-  #timeOut(nowMs: number): void {
+  #handleTimeout(nowMs: number): void {
     this.#timeoutAtMs = NEVER
 
     if (!this.#expectsDecision()) {
       return
     }
 
-    const waitMs = LEADER_TIMEOUT_MS * TIMEOUT_GROWTH ** this.#timeouts
+    const waitMs = LEADER_TIMEOUT_MS * TIMEOUT_GROWTH ** this.#timeoutCount
     this.#timeoutAtMs = nowMs + Math.min(waitMs, LEADER_TIMEOUT_MAX_MS)
-    this.#timeouts++
-    this.#voting?.timeOut()
+    this.#timeoutCount++
+    this.#voting?.requestNextLeader()
 
     for (const vertex of this.ledger.open.values()) {
       this.#sendAnswer(vertex)
@@ -477,7 +487,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#isStalled = true
 
     // Proposals are large and rarely lost, so we resend them only on timeouts 1, 2, 4, 8 and so on.
-    const isResendDue = Number.isInteger(Math.log2(this.#timeouts))
+    const isResendDue = Number.isInteger(Math.log2(this.#timeoutCount))
     if (isResendDue) {
       for (const vertex of this.#ownProposals()) {
         this.#shareProposal(vertex)
@@ -521,7 +531,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#sendStatus(EDGE)
     }
 
-    this.#voting?.repeat()
+    this.#voting?.resendVotes()
     this.#edgeWatch.planGossip(nowMs)
   }
 
@@ -534,7 +544,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#sendStatus(peer)
     }
 
-    if (this.#timeouts > 0) {
+    if (this.#timeoutCount > 0) {
       this.#edgeWatch.shareOffer()
     }
   }

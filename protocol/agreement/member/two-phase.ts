@@ -34,12 +34,12 @@ export class TwoPhase {
   /** When we stop waiting for locks and make our offer, if we have just become the leader. */
   wakeAtMs = NEVER
   /** The round that this member has requested to move to. */
-  wantedRound: number
+  requestedRound: number
   round: number
   readonly #voter: Voter
-  readonly #number: number
+  readonly #decisionNumber: number
   /** The id of the vertex that we have prepared in this round. */
-  #prepared: string | undefined
+  #preparedId: string | undefined
   #lock: Certificate | undefined
   /** The newest round to whose leader we have sent our lock. */
   #lockSentForRound = 0
@@ -55,15 +55,15 @@ export class TwoPhase {
   /** Continues from the stored record, so that we never contradict an earlier vote. */
   constructor(voter: Voter, { number, round, voted, lock }: VotingRecord) {
     this.#voter = voter
-    this.#number = number
+    this.#decisionNumber = number
     this.round = round
-    this.wantedRound = round
-    this.#prepared = voted
+    this.requestedRound = round
+    this.#preparedId = voted
     this.#lock = lock
   }
 
   /** True if a vertex is ready to be decided, whether or not this member approves it. */
-  get isBusy(): boolean {
+  get hasSomethingToDecide(): boolean {
     return this.#lock !== undefined || this.#candidates().length > 0
   }
 
@@ -96,7 +96,7 @@ export class TwoPhase {
     }
 
     // Rule 1: we prepare only the offer of the current round, and only once.
-    if (this.#offer?.round !== this.round || this.#prepared !== undefined) {
+    if (this.#offer?.round !== this.round || this.#preparedId !== undefined) {
       return
     }
 
@@ -108,26 +108,26 @@ export class TwoPhase {
       return
     }
 
-    this.#prepared = id
+    this.#preparedId = id
     this.#save()
     this.#vote('prepare', id)
   }
 
-  /** Asks for the next leader, provided that there is something to decide. */
-  timeOut(): void {
-    if (this.isBusy) {
+  /** Does nothing unless there is something to decide. */
+  requestNextLeader(): void {
+    if (this.hasSomethingToDecide) {
       this.#requestRound(this.round + 1)
     }
   }
 
   /** Resends our votes, in case the edge has restarted and lost them. */
-  repeat(): void {
+  resendVotes(): void {
     if (this.round > 0) {
       return
     }
 
-    if (this.#prepared !== undefined) {
-      this.#vote('prepare', this.#prepared)
+    if (this.#preparedId !== undefined) {
+      this.#vote('prepare', this.#preparedId)
     }
 
     if (this.#lock !== undefined) {
@@ -137,11 +137,11 @@ export class TwoPhase {
 
   #receiveOffer(offer: Certificate, nowMs: number): void {
     const { round, votes } = offer
-    const leader = round === 0 ? this.#voter.ledger.edge : this.#leaderOf(round)
+    const leader = round === 0 ? this.#voter.ledger.edge : this.#findLeader(round)
     const isFromLeader = votes[0]?.signer === leader
 
     // A leader cannot pull us into a round that we have not asked for.
-    const isAcceptableRound = round >= this.round && round <= this.wantedRound
+    const isAcceptableRound = round >= this.round && round <= this.requestedRound
     if (!isFromLeader || !isAcceptableRound) {
       return
     }
@@ -188,24 +188,28 @@ export class TwoPhase {
     // The rounds are sorted from latest to earliest, so `n + 1` members have requested the round at
     // index `n` or a later one.
     const rounds = [...this.#statuses.rounds.values()].sort((a, b) => b - a)
-    const wantedByOverAThird = rounds[validators.length - quorum] ?? 0
-    const wantedByQuorum = rounds[quorum - 1] ?? 0
+    const requestedByOverAThird = rounds[validators.length - quorum] ?? 0
+    const requestedByQuorum = rounds[quorum - 1] ?? 0
 
-    if (wantedByOverAThird > this.wantedRound) {
-      this.#requestRound(wantedByOverAThird)
+    if (requestedByOverAThird > this.requestedRound) {
+      this.#requestRound(requestedByOverAThird)
     }
 
-    this.#enterRound(wantedByQuorum, nowMs)
+    this.#enterRound(requestedByQuorum, nowMs)
   }
 
   #requestRound(round: number): void {
-    this.wantedRound = Math.max(this.wantedRound, round)
+    this.requestedRound = Math.max(this.requestedRound, round)
 
     // Each leader gets our lock only once. A lock is large, and a leader that has not answered is
     // more likely to be slow than to have missed it.
-    if (this.#lock !== undefined && this.#lockSentForRound < this.wantedRound) {
-      this.#lockSentForRound = this.wantedRound
-      this.#voter.emit({ kind: 'send', to: this.#leaderOf(this.wantedRound), message: this.#lock })
+    if (this.#lock !== undefined && this.#lockSentForRound < this.requestedRound) {
+      this.#lockSentForRound = this.requestedRound
+      this.#voter.emit({
+        kind: 'send',
+        to: this.#findLeader(this.requestedRound),
+        message: this.#lock,
+      })
     }
   }
 
@@ -215,10 +219,10 @@ export class TwoPhase {
     }
 
     this.round = round
-    this.wantedRound = Math.max(this.wantedRound, round)
-    this.#prepared = undefined
+    this.requestedRound = Math.max(this.requestedRound, round)
+    this.#preparedId = undefined
 
-    const isLeader = this.#leaderOf(round) === this.#voter.self
+    const isLeader = this.#findLeader(round) === this.#voter.self
     this.#leading = isLeader ? { tally: new Tally() } : undefined
     this.wakeAtMs = isLeader ? nowMs + LOCK_WAIT_MS : NEVER
   }
@@ -271,21 +275,23 @@ export class TwoPhase {
     return this.#statuses?.approvals.candidates(this.#voter.ledger) ?? []
   }
 
-  #leaderOf(round: number): string {
+  #findLeader(round: number): string {
     const { validators } = this.#voter.ledger.epoch
-    return round === 0 ? EDGE : (validators[(this.#number + round) % validators.length] as string)
+    return round === 0
+      ? EDGE
+      : (validators[(this.#decisionNumber + round) % validators.length] as string)
   }
 
   #vote(phase: Phase, vertex: string): void {
-    const ballot = { phase, number: this.#number, round: this.round, vertex }
-    this.#voter.emit({ kind: 'vote', to: this.#leaderOf(this.round), ballot })
+    const ballot = { phase, number: this.#decisionNumber, round: this.round, vertex }
+    this.#voter.emit({ kind: 'vote', to: this.#findLeader(this.round), ballot })
   }
 
   #save(): void {
     const record = {
-      number: this.#number,
+      number: this.#decisionNumber,
       round: this.round,
-      voted: this.#prepared,
+      voted: this.#preparedId,
       lock: this.#lock,
     }
 

@@ -10,7 +10,7 @@ import type { Context, Vector } from './types.ts'
 /** A request to one member. */
 interface Attempt {
   readonly from: string
-  readonly beganMs: number
+  readonly beganAtMs: number
   /** Set once the base has arrived, while its hash is being checked. */
   vector?: Vector
 }
@@ -35,7 +35,7 @@ export class BaseDownload {
 
   get wakeAtMs(): number {
     const attempt = this.#attempt
-    return attempt ? stallsAtMs(this.#context, attempt.beganMs, this.#group.timeMs) : Infinity
+    return attempt ? stallsAtMs(this.#context, attempt.beganAtMs, this.#group.timeMs) : Infinity
   }
 
   /** Asks the next member, unless the current one may still deliver. Fails if none is left. */
@@ -55,13 +55,13 @@ export class BaseDownload {
     }
 
     const { tag, base } = this.#group
-    this.#attempt = { from, beganMs: nowMs }
+    this.#attempt = { from, beganAtMs: nowMs }
     emit({ kind: 'send', to: from, frame: { kind: 'load', tag, base } })
 
     return 'ok'
   }
 
-  /** Has the received base hashed. Returns false if we were not waiting for this peer's answer. */
+  /** Requests the received base's hash. Returns false if we were not waiting for this peer. */
   receive(from: string, data: Uint8Array, length: number): boolean {
     const attempt = this.#attempt
     if (attempt?.from !== from || attempt.vector !== undefined) {

@@ -6,7 +6,7 @@
 // grid, in which members exchange parts only within their row. In that case, the owners in each
 // column also average their results before sending them back.
 
-import { decodeValues, encodeValues, TOP_OF_SEGMENT } from './compression.ts'
+import { decodeValues, encodeValues, SEGMENT_ONE_IN } from './compression.ts'
 import { arrangeGrid, segmentBounds, stallsAtMs } from './plan.ts'
 import type { Context, Exchange, ExchangeSetup, StepValues, Vector } from './types.ts'
 import { add, clip, robustMean, weightedMean } from './vectors.ts'
@@ -20,11 +20,11 @@ const PARTS_WAIT_MS_MIN = 1_000
 const SEGMENT_CLIP_FACTOR = 2
 
 /** The step in which members send their parts to the owners in their row. */
-const PARTS = 0
+const PARTS_STEP = 0
 /** The step in which the owners in a column exchange their means. Only a grid has it. */
-const COLUMN = 1
+const COLUMN_STEP = 1
 /** The step in which the owners send the averaged segments back to their row. */
-const SEGMENTS = 2
+const SEGMENTS_STEP = 2
 
 interface Received {
   readonly values: Vector
@@ -37,13 +37,13 @@ interface Step {
   readonly senders: readonly string[]
   readonly received: Map<string, Received>
   /** The time at which half of the other senders had delivered their values. */
-  halfAtMs?: number
+  halfDeliveredAtMs?: number
 }
 
 export class Butterfly implements Exchange {
   readonly #context: Context
   readonly #setup: ExchangeSetup
-  readonly #beganMs: number
+  readonly #beganAtMs: number
   readonly #row: readonly string[]
   /** Our index in the row. */
   readonly #position: number
@@ -62,7 +62,7 @@ export class Butterfly implements Exchange {
   constructor(context: Context, setup: ExchangeSetup) {
     this.#context = context
     this.#setup = setup
-    this.#beganMs = context.nowMs
+    this.#beganAtMs = context.nowMs
 
     const { rows, columns } = arrangeGrid(setup.group.members)
     const names = rows.map((row) => row.map(({ peer }) => peer))
@@ -79,14 +79,14 @@ export class Butterfly implements Exchange {
     const column = isOwner && rows.length > 1 ? names.map((row) => row[this.#position]!) : []
     const sendersByStep = [isOwner ? this.#row : [], column, this.#row.slice(0, columns)]
     this.#steps = sendersByStep.map((senders) => ({ senders, received: new Map() }))
-    this.#step = isOwner ? PARTS : SEGMENTS
+    this.#step = isOwner ? PARTS_STEP : SEGMENTS_STEP
 
     // A peer that has just joined sends its parts too, but marks them as not to be counted.
     const counted = setup.contributes ? 1 : 0
     for (let owner = 0; owner < columns; owner++) {
       const data = encodeValues(this.#segment(setup.values, owner), setup.compress)
       this.#sentParts.push(data)
-      this.#send([this.#row[owner]!], { step: PARTS, counted, data })
+      this.#send([this.#row[owner]!], { step: PARTS_STEP, counted, data })
     }
   }
 
@@ -95,16 +95,16 @@ export class Butterfly implements Exchange {
    * the senders took.
    */
   get wakeAtMs(): number {
-    const { halfAtMs } = this.#steps[this.#step]!
+    const { halfDeliveredAtMs } = this.#steps[this.#step]!
     const { group, compress } = this.#setup
     const waitFactor = this.#stepsBegun
 
-    if (halfAtMs === undefined || compress === false) {
-      return stallsAtMs(this.#context, this.#beganMs, group.timeMs, waitFactor)
+    if (halfDeliveredAtMs === undefined || compress === false) {
+      return stallsAtMs(this.#context, this.#beganAtMs, group.timeMs, waitFactor)
     }
 
     const waitMs = waitFactor * Math.max(PARTS_WAIT_MS_MIN, 2 * group.timeMs)
-    return this.#beganMs + Math.max(waitMs, 2 * (halfAtMs - this.#beganMs))
+    return this.#beganAtMs + Math.max(waitMs, 2 * (halfDeliveredAtMs - this.#beganAtMs))
   }
 
   /**
@@ -112,16 +112,16 @@ export class Butterfly implements Exchange {
    * until the previous step's deadline. This count, which includes the current step, is the factor.
    */
   get #stepsBegun(): number {
-    if (this.#step === SEGMENTS) {
+    if (this.#step === SEGMENTS_STEP) {
       return this.#hasColumn ? 3 : 2
     }
 
-    return this.#step === COLUMN ? 2 : 1
+    return this.#step === COLUMN_STEP ? 2 : 1
   }
 
   /** True if we own a segment in a grid. */
   get #hasColumn(): boolean {
-    return this.#steps[COLUMN]!.senders.length > 0
+    return this.#steps[COLUMN_STEP]!.senders.length > 0
   }
 
   receive(from: string, frame: StepValues): boolean {
@@ -132,7 +132,7 @@ export class Butterfly implements Exchange {
     }
 
     // In the last step each owner sends its own segment. Before that, everyone sends ours.
-    const owner = frame.step === SEGMENTS ? this.#row.indexOf(from) : this.#position
+    const owner = frame.step === SEGMENTS_STEP ? this.#row.indexOf(from) : this.#position
     const length = this.#bounds[owner + 1]! - this.#bounds[owner]!
     const values = decodeValues(data, length, this.#setup.compress)
     if (values === undefined) {
@@ -142,10 +142,10 @@ export class Butterfly implements Exchange {
     step.received.set(from, { values, counted })
 
     const hasOwn = step.received.has(this.#context.self)
-    const others = hasOwn ? step.received.size - 1 : step.received.size
-    const hasHalfOfOthers = others > 0 && 2 * others >= step.senders.length - 1
+    const otherCount = hasOwn ? step.received.size - 1 : step.received.size
+    const hasHalfOfOthers = otherCount > 0 && 2 * otherCount >= step.senders.length - 1
     if (hasHalfOfOthers) {
-      step.halfAtMs ??= this.#context.nowMs
+      step.halfDeliveredAtMs ??= this.#context.nowMs
     }
 
     return true
@@ -167,11 +167,11 @@ export class Butterfly implements Exchange {
         return undefined
       }
 
-      if (this.#step === SEGMENTS) {
+      if (this.#step === SEGMENTS_STEP) {
         return this.#joinSegments()
       }
 
-      if (this.#step === PARTS) {
+      if (this.#step === PARTS_STEP) {
         this.#averageParts()
       } else {
         this.#averageColumn()
@@ -184,15 +184,15 @@ export class Butterfly implements Exchange {
    * if we need its segment and it has already failed to send us its part.
    */
   #isAwaited(peer: string): boolean {
-    const parts = this.#steps[PARTS]!
+    const parts = this.#steps[PARTS_STEP]!
     const isSilent =
-      this.#step === SEGMENTS && parts.senders.length > 0 && !parts.received.has(peer)
+      this.#step === SEGMENTS_STEP && parts.senders.length > 0 && !parts.received.has(peer)
     return this.#context.peers.has(peer) && !isSilent
   }
 
   /** Averages our segment over our row, and passes the result to the next step. */
   #averageParts(): void {
-    const { senders, received } = this.#steps[PARTS]!
+    const { senders, received } = this.#steps[PARTS_STEP]!
     const parts: Vector[] = []
 
     for (const [position, peer] of senders.entries()) {
@@ -207,22 +207,22 @@ export class Butterfly implements Exchange {
     const mean = this.#encodeMean(parts, equalWeights)
 
     if (this.#hasColumn) {
-      this.#beginStep(COLUMN, this.#steps[COLUMN]!.senders, mean)
+      this.#beginStep(COLUMN_STEP, this.#steps[COLUMN_STEP]!.senders, mean)
     } else {
-      this.#beginStep(SEGMENTS, this.#row, mean)
+      this.#beginStep(SEGMENTS_STEP, this.#row, mean)
     }
   }
 
   /** Averages the means of all rows. Each weighs as much as the number of members it includes. */
   #averageColumn(): void {
-    const { senders, received } = this.#steps[COLUMN]!
+    const { senders, received } = this.#steps[COLUMN_STEP]!
     const rowMeans = senders
       .filter((peer) => received.get(peer)?.counted)
       .map((peer) => received.get(peer)!)
 
     const vectors = rowMeans.map(({ values }) => values)
     const weights = rowMeans.map(({ counted }) => bitCount(counted))
-    this.#beginStep(SEGMENTS, this.#row, this.#encodeMean(vectors, weights))
+    this.#beginStep(SEGMENTS_STEP, this.#row, this.#encodeMean(vectors, weights))
   }
 
   #beginStep(step: number, recipients: readonly string[], data: Uint8Array): void {
@@ -238,7 +238,7 @@ export class Butterfly implements Exchange {
       compress === 'int8'
         ? robustMean(vectors, unsent.length)
         : weightedMean(vectors, weights, unsent.length)
-    const data = encodeValues(mean, compress, TOP_OF_SEGMENT)
+    const data = encodeValues(mean, compress, SEGMENT_ONE_IN)
 
     // With `top` compression, `encodeValues` has left in `mean` the values that it did not send. We
     // add them to our next contribution, multiplied by the number of contributors, because the next
@@ -256,7 +256,7 @@ export class Butterfly implements Exchange {
    */
   #joinSegments(): Vector {
     const { compress, values } = this.#setup
-    const { senders, received } = this.#steps[SEGMENTS]!
+    const { senders, received } = this.#steps[SEGMENTS_STEP]!
 
     if (compress === 'int8') {
       const segments = [...received.values()].map((segment) => segment.values)

@@ -12,7 +12,7 @@ export interface Call {
    * requested.
    */
   readonly vector: Vector
-  readonly beganMs: number
+  readonly beganAtMs: number
   attempts: number
   sentBytes: number
   state: GroupRequest | Round

@@ -24,14 +24,14 @@ const DISTANCE_MAX = 255
  * back 1 in 16 values of the average. Owners send back a larger share because each peer's largest
  * values are at different positions.
  */
-export const TOP_OF_PART = 64
-export const TOP_OF_SEGMENT = 16
+export const PART_ONE_IN = 64
+export const SEGMENT_ONE_IN = 16
 
 /**
  * Encodes the values. With compression, it also subtracts the encoded values from `values`, so that
  * the array afterwards holds the compression error. That error is sent in the next round.
  */
-export function encodeValues(values: Vector, compress: Compress, oneIn = TOP_OF_PART): Uint8Array {
+export function encodeValues(values: Vector, compress: Compress, oneIn = PART_ONE_IN): Uint8Array {
   if (compress === false) {
     return new Uint8Array(values.buffer, values.byteOffset, values.byteLength)
   }
@@ -194,26 +194,26 @@ function decodeTop(bytes: Uint8Array, length: number): Vector | undefined {
  * were sorted.
  */
 function selectMagnitude(values: Vector, index: number): number {
-  const all = new Float32Array(values.length)
-  for (let i = 0; i < all.length; i++) {
-    all[i] = Math.abs(values[i]!)
+  const magnitudes = new Float32Array(values.length)
+  for (let i = 0; i < magnitudes.length; i++) {
+    magnitudes[i] = Math.abs(values[i]!)
   }
 
   let low = 0
-  let high = all.length - 1
+  let high = magnitudes.length - 1
 
   while (low < high) {
-    const pivot = all[(low + high) >> 1]!
+    const pivot = magnitudes[(low + high) >> 1]!
     let i = low
     let j = high
 
     // Move smaller values to the left of the pivot, and larger ones to its right.
     while (i <= j) {
-      while (all[i]! < pivot) {
+      while (magnitudes[i]! < pivot) {
         i++
       }
 
-      while (all[j]! > pivot) {
+      while (magnitudes[j]! > pivot) {
         j--
       }
 
@@ -221,9 +221,9 @@ function selectMagnitude(values: Vector, index: number): number {
         break
       }
 
-      const larger = all[i]!
-      all[i++] = all[j]!
-      all[j--] = larger
+      const larger = magnitudes[i]!
+      magnitudes[i++] = magnitudes[j]!
+      magnitudes[j--] = larger
     }
 
     // Continue on the side that holds the index.
@@ -236,5 +236,5 @@ function selectMagnitude(values: Vector, index: number): number {
     }
   }
 
-  return all[index] ?? 0
+  return magnitudes[index] ?? 0
 }

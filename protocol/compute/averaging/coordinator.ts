@@ -9,7 +9,14 @@ import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
 import { GATHER_MS_MAX } from '../limits.ts'
-import { baseDownloadMs, type Candidate, inLatencyRows, planRound, rotated } from './plan.ts'
+import {
+  baseDownloadMs,
+  type Candidate,
+  NO_BASE_HASH,
+  orderByLatency,
+  planRound,
+  rotate,
+} from './plan.ts'
 import type { Context } from './types.ts'
 import { median } from './vectors.ts'
 
@@ -19,12 +26,12 @@ import { median } from './vectors.ts'
  */
 const GRACE_MS = 2_000
 /** Interval at which a coordinator sends heartbeats to waiting peers. */
-const HEARTBEAT_EVERY_MS = 500
+const HEARTBEAT_INTERVAL_MS = 500
 /**
  * Maximum number of pending requests for a group that a coordinator accepts from one peer. Further
  * requests are dropped as `rate-limited`.
  */
-const GATHERINGS_OF_PEER_MAX = 256
+const GATHERINGS_PER_PEER_MAX = 256
 /**
  * Maximum number of groups whose members a coordinator remembers. Beyond this limit, the oldest
  * group is evicted.
@@ -43,7 +50,7 @@ export class Coordinator {
   readonly #context: Context
   readonly #gatherings = new Map<string, Gathering>()
   /** The most recent group of each tag. */
-  readonly #groups = new BoundedMap<string, Frame<'group'>>(GROUPS_KNOWN_MAX)
+  readonly #lastGroups = new BoundedMap<string, Frame<'group'>>(GROUPS_KNOWN_MAX)
 
   constructor(context: Context) {
     this.#context = context
@@ -58,17 +65,17 @@ export class Coordinator {
   }
 
   /** Adds a peer to those who wait for the next group. Each `wait` frame is a heartbeat. */
-  ready(peer: string, frame: Frame<'ready'>): void {
+  addReadyPeer(peer: string, frame: Frame<'ready'>): void {
     const { tag } = frame
-    const waiting = [...this.#gatherings.values()].filter(({ ready }) => ready.has(peer))
-    if (waiting.length >= GATHERINGS_OF_PEER_MAX) {
+    const peerGatherings = [...this.#gatherings.values()].filter(({ ready }) => ready.has(peer))
+    if (peerGatherings.length >= GATHERINGS_PER_PEER_MAX) {
       return this.#context.emit({ kind: 'drop', reason: 'rate-limited' })
     }
 
     const gathering = this.#gatherings.get(tag) ?? {
       ready: new Map(),
       closesAtMs: this.#context.nowMs + GATHER_MS_MAX + baseDownloadMs(frame.length),
-      heartbeatAtMs: this.#context.nowMs + HEARTBEAT_EVERY_MS,
+      heartbeatAtMs: this.#context.nowMs + HEARTBEAT_INTERVAL_MS,
     }
 
     this.#gatherings.set(tag, gathering)
@@ -80,14 +87,14 @@ export class Coordinator {
    * Withdraws a peer. The peer may have cancelled because we seemed unresponsive, so we reply to
    * show that it can use us as its coordinator in the next round.
    */
-  cancel(peer: string, tag: string): void {
+  removeReadyPeer(peer: string, tag: string): void {
     this.#gatherings.get(tag)?.ready.delete(peer)
     this.#context.emit({ kind: 'send', to: peer, frame: { kind: 'wait', tag } })
   }
 
   /** Groups formed by other coordinators are remembered too, in case this peer has to take over. */
-  remember(group: Frame<'group'>): void {
-    this.#groups.set(group.tag, group)
+  rememberGroup(group: Frame<'group'>): void {
+    this.#lastGroups.set(group.tag, group)
   }
 
   advance(): void {
@@ -110,7 +117,7 @@ export class Coordinator {
 
       // The grace period begins once half are ready. In the first round it begins at once, because
       // most peers may not be averaging this vector at all.
-      const isFirstRound = this.#groups.get(tag) === undefined
+      const isFirstRound = this.#lastGroups.get(tag) === undefined
       if (isFirstRound || 2 * readyCount >= expected.length) {
         gathering.closesAtMs = Math.min(gathering.closesAtMs, this.#graceEndsAtMs(tag, gathering))
       }
@@ -118,7 +125,7 @@ export class Coordinator {
       if (readyCount === expected.length || nowMs >= gathering.closesAtMs) {
         this.#formGroup(tag, [...ready.values()])
       } else if (nowMs >= gathering.heartbeatAtMs) {
-        gathering.heartbeatAtMs = nowMs + HEARTBEAT_EVERY_MS
+        gathering.heartbeatAtMs = nowMs + HEARTBEAT_INTERVAL_MS
         for (const to of ready.keys()) {
           emit({ kind: 'send', to, frame: { kind: 'wait', tag } })
         }
@@ -128,15 +135,15 @@ export class Coordinator {
 
   /** Returns the remaining members of the previous group, or in the first round all peers. */
   #expectedPeers(tag: string): string[] {
-    const { self, peers, skipped } = this.#context
-    const known = this.#groups.get(tag)?.members.map(({ peer }) => peer) ?? [self, ...peers]
+    const { self, peers, skippedCoordinators } = this.#context
+    const known = this.#lastGroups.get(tag)?.members.map(({ peer }) => peer) ?? [self, ...peers]
 
-    return known.filter((peer) => this.#isPresent(peer) && !skipped.has(peer))
+    return known.filter((peer) => this.#isPresent(peer) && !skippedCoordinators.has(peer))
   }
 
   /** New members of the last group may still be downloading its base, and get extra time. */
   #graceEndsAtMs(tag: string, { ready }: Gathering): number {
-    const last = this.#groups.get(tag)
+    const last = this.#lastGroups.get(tag)
     const isDownloading = last?.base && last.members.some(({ hasBase }) => !hasBase)
     const lengths = [...ready.values()].map(({ length }) => length)
     const extraMs = isDownloading ? baseDownloadMs(median(lengths)) : 0
@@ -153,7 +160,7 @@ export class Coordinator {
     // Each member averages the segment of the vector that matches its position. We rotate the order
     // in every round, so that no peer controls the same segment for long.
     ready.sort((a, b) => (a.peer < b.peer ? -1 : 1))
-    const plan = planRound(inLatencyRows(ready, round) ?? rotated(ready, round))
+    const plan = planRound(orderByLatency(ready, round) ?? rotate(ready, round))
     const members = plan.members.map((member) => ({
       peer: member.peer,
       uplinkKbps: member.uplinkKbps,
@@ -173,7 +180,7 @@ export class Coordinator {
       members,
     } as const
 
-    this.remember(group)
+    this.rememberGroup(group)
 
     for (const { peer, ticket } of ready) {
       emit({ kind: 'send', to: peer, frame: { ...group, ticket } })
@@ -190,19 +197,20 @@ export class Coordinator {
  * of the peers that have one, the coordinator prefers its own.
  */
 function commonBase(ready: readonly Candidate[], self: string): Pick<Candidate, 'base' | 'round'> {
-  const holders = ready.filter(({ base }) => base !== '')
+  const holders = ready.filter(({ base }) => base !== NO_BASE_HASH)
   if (holders.length === 0) {
-    return { base: '', round: median(ready.map(({ round }) => round)) }
+    return { base: NO_BASE_HASH, round: median(ready.map(({ round }) => round)) }
   }
 
-  const sharing = (candidate: Candidate) => holders.filter(({ base }) => base === candidate.base)
+  const holdersOfSameBase = (candidate: Candidate) =>
+    holders.filter(({ base }) => base === candidate.base)
   const mostSharedFirst = (a: Candidate, b: Candidate) =>
-    sharing(b).length - sharing(a).length || b.round - a.round
+    holdersOfSameBase(b).length - holdersOfSameBase(a).length || b.round - a.round
 
   const best = holders.toSorted(mostSharedFirst)[0]!
-  const own = holders.find(({ peer }) => peer === self)
-  const isWidelyShared = 3 * sharing(best).length > holders.length
-  const chosen = isWidelyShared ? best : (own ?? best)
+  const ours = holders.find(({ peer }) => peer === self)
+  const isWidelyShared = 3 * holdersOfSameBase(best).length > holders.length
+  const chosen = isWidelyShared ? best : (ours ?? best)
 
-  return { base: chosen.base, round: median(sharing(chosen).map(({ round }) => round)) }
+  return { base: chosen.base, round: median(holdersOfSameBase(chosen).map(({ round }) => round)) }
 }

@@ -71,20 +71,20 @@ export class GroupRequest {
    * to the tag, excluding peers that timed out as coordinators.
    */
   advance(): void {
-    const { self, peers, skipped, nowMs, emit } = this.#context
+    const { self, peers, skippedCoordinators, nowMs, emit } = this.#context
     const current = this.#coordinator
     const isOverdue = nowMs >= this.wakeAtMs
 
     if (isOverdue && current !== undefined && current !== self) {
       this.#timedOut.push(current)
-      skipped.set(current, {
+      skippedCoordinators.set(current, {
         untilMs: nowMs + SKIP_COORDINATOR_MS,
         wasSilent: nowMs < this.#giveUpAtMs,
       })
     }
 
     const next = [...peers]
-      .filter((peer) => !skipped.has(peer) && !this.#timedOut.includes(peer))
+      .filter((peer) => !skippedCoordinators.has(peer) && !this.#timedOut.includes(peer))
       .reduce((a, b) => (isNearer(this.#vector.tag, a, b) ? a : b), self)
     if (next === current && !isOverdue) {
       return
@@ -111,8 +111,8 @@ export class GroupRequest {
   }
 
   /** If an earlier coordinator has answered after all, we withdraw from the current one. */
-  acceptAnswerOf(coordinator: string): void {
-    if (coordinator !== this.#coordinator) {
+  cancelUnlessCoordinator(answeredBy: string): void {
+    if (answeredBy !== this.#coordinator) {
       this.cancel()
     }
   }
@@ -126,8 +126,8 @@ export class GroupRequest {
 
   /** Returns false if this would buffer more than two whole vectors of one sender. */
   bufferEarlyValues(early: EarlyValues): boolean {
-    const ofSender = [...this.earlyValues.filter(({ from }) => from === early.from), early]
-    const sizes = ofSender.map(({ frame }) => frame.data.length + EARLY_FRAME_OVERHEAD_BYTES)
+    const fromSameSender = [...this.earlyValues.filter(({ from }) => from === early.from), early]
+    const sizes = fromSameSender.map(({ frame }) => frame.data.length + EARLY_FRAME_OVERHEAD_BYTES)
     const bytes = sizes.reduce((sum, size) => sum + size, 0)
 
     const bytesMax = 2 * this.#vector.length * Float32Array.BYTES_PER_ELEMENT + EARLY_SLACK_BYTES

@@ -19,15 +19,21 @@ import type {
   Context,
 } from './types.ts'
 
+/** The coordinator and every series read this context. Only the machine changes these fields. */
+interface MutableContext extends Context {
+  nowMs: number
+  readonly peers: Set<string>
+}
+
 export class Averaging implements Machine<AveragingInput, AveragingEffect> {
-  readonly #context: Context & { nowMs: number; peers: Set<string> }
+  readonly #context: MutableContext
   readonly #coordinator: Coordinator
   readonly #series = new Map<string, Series>()
   #effects: AveragingEffect[] = []
 
   constructor(config: AveragingConfig) {
     const emit = (effect: AveragingEffect) => void this.#effects.push(effect)
-    this.#context = { ...config, nowMs: 0, peers: new Set(), skipped: new Map(), emit }
+    this.#context = { ...config, nowMs: 0, peers: new Set(), skippedCoordinators: new Map(), emit }
     this.#coordinator = new Coordinator(this.#context)
   }
 
@@ -39,13 +45,14 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
   }
 
   receive(input: AveragingInput, nowMs: number): readonly AveragingEffect[] {
-    const { skipped } = this.#context
+    const { skippedCoordinators } = this.#context
     this.#context.nowMs = nowMs
     this.#effects = []
 
-    for (const [peer, { untilMs }] of skipped) {
+    // A coordinator that timed out is passed over only for a while.
+    for (const [peer, { untilMs }] of skippedCoordinators) {
       if (nowMs >= untilMs) {
-        skipped.delete(peer)
+        skippedCoordinators.delete(peer)
       }
     }
 
@@ -84,31 +91,31 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
         return this.#series.get(input.tag)?.abort()
 
       case 'hashed':
-        return this.#series.get(input.tag)?.hashed(input.vector, input.hash)
+        return this.#series.get(input.tag)?.receiveHash(input.vector, input.hash)
     }
   }
 
   #receiveFrame(from: string, frame: AveragingFrame): void {
-    const { skipped, emit } = this.#context
+    const { skippedCoordinators, emit } = this.#context
     // A coordinator that we skipped only for its silence has just shown that it is alive.
-    if (skipped.get(from)?.wasSilent) {
-      skipped.delete(from)
+    if (skippedCoordinators.get(from)?.wasSilent) {
+      skippedCoordinators.delete(from)
     }
 
     // These two frames are for us as a coordinator, and all others for us as a member.
     if (frame.kind === 'ready') {
-      return this.#coordinator.ready(from, frame)
+      return this.#coordinator.addReadyPeer(from, frame)
     }
 
     if (frame.kind === 'cancel') {
-      return this.#coordinator.cancel(from, frame.tag)
+      return this.#coordinator.removeReadyPeer(from, frame.tag)
     }
 
     const isAccepted = this.#series.get(frame.tag)?.receive(from, frame)
     if (!isAccepted) {
       emit({ kind: 'drop', reason: 'stale' })
     } else if (frame.kind === 'group') {
-      this.#coordinator.remember(frame)
+      this.#coordinator.rememberGroup(frame)
     }
   }
 }

@@ -39,6 +39,9 @@ const KBPS_MIN = 500
 /** A grid needs three steps, whereas a single row needs two. */
 const GRID_SLOWDOWN = 3 / 2
 
+/** Stands in for the hash of a group's previous average, as long as the group has none. */
+export const NO_BASE_HASH = ''
+
 /** A peer that is ready to average, with what it has reported about its vector and links. */
 export type Candidate = Frame<'ready'> & { readonly peer: string }
 
@@ -67,9 +70,12 @@ export function planRound(members: readonly Candidate[]): Plan {
 
   // A relayed link carries one segment in each of those two steps. A rate of 0 is unmeasured.
   const names = new Set(members.map(({ peer }) => peer))
-  const relays = members.flatMap(({ relayed }) => relayed.filter(({ peer }) => names.has(peer)))
-  const relayKbps = Math.max(KBPS_MIN, median(relays.map(({ kbps }) => kbps || RELAY_KBPS_ASSUMED)))
-  const relayMs = relays.length === 0 ? 0 : (2 * bits) / count / relayKbps
+  const relayedLinks = members.flatMap(({ relayed }) =>
+    relayed.filter(({ peer }) => names.has(peer)),
+  )
+  const relayRates = relayedLinks.map(({ kbps }) => kbps || RELAY_KBPS_ASSUMED)
+  const relayKbps = Math.max(KBPS_MIN, median(relayRates))
+  const relayMs = relayedLinks.length === 0 ? 0 : (2 * bits) / count / relayKbps
 
   // A butterfly uses the links between all members. A ring takes more steps, but can avoid relays.
   const rowMs = 2 * latencyMs + Math.max(uplinkMs, relayMs)
@@ -127,9 +133,9 @@ function isDirect(a: Candidate, b: Candidate): boolean {
  */
 function estimateUplinks(members: readonly { readonly uplinkKbps: number }[]): number[] {
   const rates = members.map(({ uplinkKbps }) => uplinkKbps || UPLINK_KBPS_ASSUMED)
-  const usual = Math.max(KBPS_MIN, median(rates))
+  const medianKbps = Math.max(KBPS_MIN, median(rates))
 
-  return members.map(({ uplinkKbps }) => Math.max(usual / 4, uplinkKbps || usual))
+  return members.map(({ uplinkKbps }) => Math.max(medianKbps / 4, uplinkKbps || medianKbps))
 }
 
 /**
@@ -138,14 +144,14 @@ function estimateUplinks(members: readonly { readonly uplinkKbps: number }[]): n
  */
 export function stallsAtMs(
   { progressAtMs }: Context,
-  beganMs: number,
+  beganAtMs: number,
   timeMs: number,
   factor = 1,
 ): number {
   const stallMs = factor * Math.max(STALL_MS_MIN, 4 * timeMs)
-  const lastProgressMs = Math.max(beganMs, progressAtMs())
+  const lastProgressMs = Math.max(beganAtMs, progressAtMs())
 
-  return Math.min(beganMs + STALLS_MAX * stallMs, lastProgressMs + stallMs)
+  return Math.min(beganAtMs + STALLS_MAX * stallMs, lastProgressMs + stallMs)
 }
 
 /** Returns twice the expected time for a new peer to download the previous average. */
@@ -162,15 +168,15 @@ export function arrangeGrid<Member>(members: readonly Member[]): {
   rows: Member[][]
   columns: number
 } {
-  const count = members.length <= ROW_PEERS_MAX ? 1 : Math.floor(Math.sqrt(members.length))
-  const rows = Array.from({ length: count }, (_, row) =>
-    members.filter((_, i) => i % count === row),
+  const rowCount = members.length <= ROW_PEERS_MAX ? 1 : Math.floor(Math.sqrt(members.length))
+  const rows = Array.from({ length: rowCount }, (_, row) =>
+    members.filter((_, i) => i % rowCount === row),
   )
 
-  return { rows, columns: Math.floor(members.length / count) }
+  return { rows, columns: Math.floor(members.length / rowCount) }
 }
 
-export function rotated<Member>(members: readonly Member[], by: number): Member[] {
+export function rotate<Member>(members: readonly Member[], by: number): Member[] {
   return members.map((_, i) => members[(i + by) % members.length]!)
 }
 
@@ -179,7 +185,7 @@ export function rotated<Member>(members: readonly Member[], by: number): Member[
  * because two of a grid's three steps stay within a row. Returns undefined if the group forms no
  * grid, or no pair was measured. A pair counts as near only if neither peer reports otherwise.
  */
-export function inLatencyRows(
+export function orderByLatency(
   members: readonly Candidate[],
   round: number,
 ): Candidate[] | undefined {
@@ -195,12 +201,12 @@ export function inLatencyRows(
 
   const reported = (from: Candidate, to: Candidate) =>
     reports.get(from)!.get(to.peer) ?? ROUND_TRIP_MS_MAX
-  const between = (a: Candidate, b: Candidate) => Math.max(reported(a, b), reported(b, a))
-  const clustered = clusterByRoundTrip(members, between, Number.POSITIVE_INFINITY).flat()
+  const roundTripBetween = (a: Candidate, b: Candidate) => Math.max(reported(a, b), reported(b, a))
+  const clustered = clusterByRoundTrip(members, roundTripBetween, Number.POSITIVE_INFINITY).flat()
 
   // Cut the clustered list into rows, and interleave them in the order in which a grid is filled.
   const rows = arrangeGrid(members).rows.map(({ length }) =>
-    rotated(clustered.splice(0, length), round),
+    rotate(clustered.splice(0, length), round),
   )
   return members.map((_, i) => rows[i % rows.length]![Math.floor(i / rows.length)]!)
 }

@@ -9,7 +9,7 @@ import type { Context, Exchange, ExchangeSetup, Vector } from './types.ts'
 import { add, scale } from './vectors.ts'
 
 export class Ring implements Exchange {
-  readonly #beganMs: number
+  readonly #beganAtMs: number
   readonly #context: Context
   readonly #setup: ExchangeSetup
   readonly #members: readonly string[]
@@ -24,12 +24,12 @@ export class Ring implements Exchange {
     this.#position = this.#members.indexOf(context.self)
     // Each member divides its values up front, so that the sum is the mean.
     this.#mean = scale(setup.values.slice(), 1 / this.#members.length)
-    this.#beganMs = context.nowMs
+    this.#beganAtMs = context.nowMs
     this.#send()
   }
 
   get wakeAtMs(): number {
-    return stallsAtMs(this.#context, this.#beganMs, this.#setup.group.timeMs)
+    return stallsAtMs(this.#context, this.#beganAtMs, this.#setup.group.timeMs)
   }
 
   receive(from: string, { step, data }: Frame<'values'>): boolean {

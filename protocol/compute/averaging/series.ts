@@ -13,12 +13,13 @@ import { Butterfly } from './butterfly.ts'
 import type { Call, Round } from './call-state.ts'
 import { encodeValues } from './compression.ts'
 import { GroupRequest } from './group-request.ts'
+import { NO_BASE_HASH } from './plan.ts'
 import { Ring } from './ring.ts'
 import type { AveragingFrame, Compress, Context, Exchange, StepValues, Vector } from './types.ts'
 import { add, interleave } from './vectors.ts'
 
 /** Stands for the base of a round that starts from zero. */
-const NO_BASE = new Float32Array()
+const ZERO_BASE = new Float32Array()
 
 export class Series {
   readonly #context: Context
@@ -61,11 +62,11 @@ export class Series {
 
   // ---- inputs -----------------------------------------------------------------------------------
 
-  begin(own: Vector): void {
-    const vector = this.#compress === false ? own : interleave(own, 'spread')
+  begin(values: Vector): void {
+    const vector = this.#compress === false ? values : interleave(values, 'spread')
     this.#call = {
       vector,
-      beganMs: this.#context.nowMs,
+      beganAtMs: this.#context.nowMs,
       attempts: 1,
       sentBytes: 0,
       state: this.#requestGroup(vector),
@@ -118,7 +119,7 @@ export class Series {
   }
 
   /** Handles the hash of a downloaded base, or of our result, which becomes the next base. */
-  hashed(vector: Vector, hash: string): void {
+  receiveHash(vector: Vector, hash: string): void {
     const round = this.#call?.state
     if (round?.kind !== 'round') {
       return
@@ -161,7 +162,7 @@ export class Series {
       round: this.#lastRoundNumber,
       length,
       isExact: this.#compress === false,
-      base: this.#bases[0]?.hash ?? '',
+      base: this.#bases[0]?.hash ?? NO_BASE_HASH,
     })
   }
 
@@ -178,17 +179,17 @@ export class Series {
     }
 
     const hasDuplicates = names.size < group.members.length
-    const discardsOurBase = ownBase !== undefined && group.base === ''
+    const discardsOurBase = ownBase !== undefined && group.base === NO_BASE_HASH
     if (!names.has(self) || hasDuplicates || discardsOurBase) {
       return false
     }
 
-    request.acceptAnswerOf(from)
+    request.cancelUnlessCoordinator(from)
 
     // We contribute the change in our vector since the base. A peer that joins late has no base to
     // compare with, so it contributes nothing in this round.
     const { vector } = call
-    const contributes = ownBase !== undefined || group.base === ''
+    const contributes = ownBase !== undefined || group.base === NO_BASE_HASH
     const unsent = contributes ? vector.slice() : new Float32Array(vector.length)
 
     if (ownBase !== undefined) {
@@ -209,8 +210,11 @@ export class Series {
 
     // If we are alone, the group has no base yet, or the mean is exact, then the mean is the result
     // itself. Otherwise it is a change to the group's base, which we download unless we hold it.
-    const isFromZero = exchange === undefined || group.base === '' || this.#compress === false
-    const base = isFromZero ? NO_BASE : this.#bases.find(({ hash }) => hash === group.base)?.vector
+    const isFromZero =
+      exchange === undefined || group.base === NO_BASE_HASH || this.#compress === false
+    const base = isFromZero
+      ? ZERO_BASE
+      : this.#bases.find(({ hash }) => hash === group.base)?.vector
     call.state = {
       kind: 'round',
       group,
@@ -228,7 +232,8 @@ export class Series {
   #createExchange(group: Frame<'group'>, values: Vector, contributes: boolean): Exchange {
     // The first round exchanges whole vectors rather than changes, and `top` would discard nearly
     // all of their values.
-    const compress = this.#compress === 'top' && group.base === '' ? 'int8' : this.#compress
+    const compress =
+      this.#compress === 'top' && group.base === NO_BASE_HASH ? 'int8' : this.#compress
     const send = (to: string, stepValues: StepValues) =>
       this.#send(to, { kind: 'values', tag: this.#tag, id: group.id, ...stepValues })
     const setup = { group, compress, values, contributes, send }
@@ -239,7 +244,7 @@ export class Series {
 
   /**
    * Moves the round on. It needs both the mean and the base, which arrive in either order. Their
-   * sum is then hashed, and `hashed` ends the call.
+   * sum is then hashed, and `receiveHash` ends the call.
    */
   #advanceRound(round: Round): 'failed' | 'ok' {
     const mean = round.mean ?? round.exchange!.advance()
@@ -260,7 +265,7 @@ export class Series {
     if (this.#compress === false) {
       this.#resolve(round, mean)
     } else {
-      round.result = round.base === NO_BASE ? mean : add(mean, round.base)
+      round.result = round.base === ZERO_BASE ? mean : add(mean, round.base)
       this.#context.emit({ kind: 'hash', tag: this.#tag, vector: round.result })
     }
 
@@ -268,7 +273,7 @@ export class Series {
   }
 
   #resolve({ group, exchange }: Round, vector: Vector): void {
-    const { sentBytes, beganMs } = this.#call!
+    const { sentBytes, beganAtMs } = this.#call!
     this.#call = undefined
     this.#lastRoundNumber = group.round
 
@@ -276,7 +281,7 @@ export class Series {
       number: group.round,
       peers: group.members.length,
       bytes: sentBytes,
-      ms: this.#context.nowMs - beganMs,
+      ms: this.#context.nowMs - beganAtMs,
       schedule: exchange instanceof Ring ? 'ring' : 'butterfly',
     } as const
 
@@ -292,7 +297,7 @@ export class Series {
     this.#send(peer, {
       kind: 'base',
       tag: this.#tag,
-      data: encodeValues(base?.vector ?? NO_BASE, false),
+      data: encodeValues(base?.vector ?? ZERO_BASE, false),
     })
   }
 

@@ -81,13 +81,19 @@ export type AveragingEffect =
   | { readonly kind: 'reject'; readonly tag: string }
   | { readonly kind: 'drop'; readonly reason: 'stale' | 'rate-limited' }
 
+export interface SkippedCoordinator {
+  readonly untilMs: number
+  /** True if it sent nothing at all, rather than taking too long to form a group. */
+  readonly wasSilent: boolean
+}
+
 /** The state that the averaging machine shares with its components. */
 export interface Context extends AveragingConfig {
   readonly nowMs: number
   /** The other peers, excluding this one. */
   readonly peers: ReadonlySet<string>
-  /** Coordinators that recently timed out, and that we skip for a while. */
-  readonly skipped: Map<string, { readonly untilMs: number; readonly wasSilent: boolean }>
+  /** group-request.ts adds a coordinator that times out, and machine.ts removes it again. */
+  readonly skippedCoordinators: Map<string, SkippedCoordinator>
   emit(effect: AveragingEffect): void
 }
 

@@ -12,7 +12,7 @@
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
-import { STUCK_MS } from '../limits.ts'
+import { JOB_IDLE_MS_MAX } from '../limits.ts'
 import type { JobConfig, JobEffect, JobInput } from './types.ts'
 
 /**
@@ -20,9 +20,9 @@ import type { JobConfig, JobEffect, JobInput } from './types.ts'
  */
 const TASKS_PER_WORKER = 2
 /** Once a peer has missed three heartbeats, its tasks are also assigned to other peers. */
-const SUSPECTED_MS = 6_000
+const SUSPECTED_AFTER_MS = 6_000
 /** A peer that has sent nothing for this long is assigned no more tasks until it responds. */
-const FAILED_MS = 10_000
+const FAILED_AFTER_MS = 10_000
 /** Interval at which a job checks for unresponsive peers and slow tasks. */
 const JOB_TICK_MS = 100
 /**
@@ -41,7 +41,7 @@ interface Task {
   /** The result that we have passed to the application. */
   accepted?: Uint8Array | undefined
   /** The size of the largest group of equal results. */
-  agreeing: number
+  agreeingCount: number
 }
 
 interface PeerResult {
@@ -64,14 +64,14 @@ export class Job implements Machine<JobInput, JobEffect> {
   /** Peers that returned a wrong result or declined a task. */
   readonly #excluded = new Set<string>()
   /** The tasks that have been started, and the subset that has no accepted result yet. */
-  readonly #begun = new Map<number, Task>()
-  readonly #open = new Set<Task>()
+  readonly #startedTasks = new Map<number, Task>()
+  readonly #openTasks = new Set<Task>()
   /** The error message of a peer that declined a task. Our own worker's takes precedence. */
   #declineMessage: Uint8Array | undefined
   /** A moving average of the time from an assignment to its result. */
   #meanTaskMs: number | undefined
   /** The last time at which some peer was working on the job. */
-  #busyAtMs: number | undefined
+  #lastBusyAtMs: number | undefined
   #isOver = false
   #nowMs = 0
   #effects: JobEffect[] = []
@@ -159,7 +159,7 @@ export class Job implements Machine<JobInput, JobEffect> {
       return
     }
 
-    const task = this.#begun.get(frame.index)
+    const task = this.#startedTasks.get(frame.index)
     if (task === undefined || !peer.tasks.delete(task)) {
       return
     }
@@ -197,11 +197,11 @@ export class Job implements Machine<JobInput, JobEffect> {
   #receiveError(task: Task, from: string, message: Uint8Array): void {
     task.errors.set(from, message)
 
-    const own = task.errors.get(this.#config.self)
-    const isConfirmed = task.errors.size >= 2 && (own !== undefined || !this.#hasOwnWorker)
+    const ownError = task.errors.get(this.#config.self)
+    const isConfirmed = task.errors.size >= 2 && (ownError !== undefined || !this.#hasOwnWorker)
 
     if (task.accepted === undefined && isConfirmed) {
-      this.#end({ kind: 'reject', index: task.index, why: 'threw', message: own ?? message })
+      this.#end({ kind: 'reject', index: task.index, why: 'threw', message: ownError ?? message })
     }
   }
 
@@ -210,7 +210,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     const { index, results } = task
     const all = [...results].map(([peer, data]) => ({ peer, data }))
     const largest = largestEqualGroup(all)
-    task.agreeing = largest.length
+    task.agreeingCount = largest.length
 
     const winner = this.#chooseWinner(all, largest)
 
@@ -220,7 +220,7 @@ export class Job implements Machine<JobInput, JobEffect> {
       accepted !== undefined && (winner === undefined || !equalBytes(winner.data, accepted))
     if (isOverturned) {
       task.accepted = undefined
-      this.#open.add(task)
+      this.#openTasks.add(task)
       this.#effects.push({ kind: 'revoke', index })
     }
 
@@ -228,7 +228,7 @@ export class Job implements Machine<JobInput, JobEffect> {
       return
     }
 
-    if (this.#open.delete(task)) {
+    if (this.#openTasks.delete(task)) {
       this.#effects.push({ kind: 'accept', peer: winner.peer, index, data: winner.data })
     }
 
@@ -253,9 +253,9 @@ export class Job implements Machine<JobInput, JobEffect> {
     all: readonly PeerResult[],
     largest: readonly PeerResult[],
   ): PeerResult | undefined {
-    const own = all.find(({ peer }) => peer === this.#config.self)
-    if (own !== undefined) {
-      return own
+    const ownResult = all.find(({ peer }) => peer === this.#config.self)
+    if (ownResult !== undefined) {
+      return ownResult
     }
 
     // When results differ and we have a worker, we accept none of them until that worker has
@@ -272,7 +272,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     this.#exclude(peer)
     this.#effects.push({ kind: 'distrust', peer, index })
 
-    const affected = [...this.#begun.values()].filter(({ results }) => results.has(peer))
+    const affected = [...this.#startedTasks.values()].filter(({ results }) => results.has(peer))
     for (const { results } of affected) {
       results.delete(peer)
     }
@@ -282,8 +282,8 @@ export class Job implements Machine<JobInput, JobEffect> {
     }
   }
 
-  #isDisputed({ agreeing, results, errors }: Task): boolean {
-    return agreeing < results.size || errors.size > 0
+  #isDisputed({ agreeingCount, results, errors }: Task): boolean {
+    return agreeingCount < results.size || errors.size > 0
   }
 
   // ---- assigning tasks --------------------------------------------------------------------------
@@ -298,7 +298,7 @@ export class Job implements Machine<JobInput, JobEffect> {
 
   /** Returns false if the peer can take no further task. */
   #assignOne(peer: Peer): boolean {
-    const isFailed = peer.tasks.size > 0 && this.#silenceMs(peer.name) >= FAILED_MS
+    const isFailed = peer.tasks.size > 0 && this.#silenceMs(peer.name) >= FAILED_AFTER_MS
     if (isFailed || peer.tasks.size >= TASKS_PER_WORKER * peer.workers) {
       return false
     }
@@ -325,9 +325,9 @@ export class Job implements Machine<JobInput, JobEffect> {
    * of one that is taking too long.
    */
   #chooseTask({ name, tasks, workers }: Peer): Task | undefined {
-    const isNew = ({ results, errors, assignees }: Task) =>
+    const isNewToPeer = ({ results, errors, assignees }: Task) =>
       !results.has(name) && !errors.has(name) && !assignees.has(name)
-    const open = [...this.#open].filter(isNew)
+    const open = [...this.#openTasks].filter(isNewToPeer)
     const isSelf = name === this.#config.self
 
     // Our own results need no confirmation, so our workers are best used on new tasks. They leave
@@ -336,7 +336,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     const urgent = isSelf && hasHelpers ? open.filter((task) => this.#isDisputed(task)) : open
     const needsPeer = (task: Task) => this.#needsAnotherPeer(task, isSelf)
 
-    const next = urgent.find(needsPeer) ?? this.#beginTask()
+    const next = urgent.find(needsPeer) ?? this.#startTask()
     if (next !== undefined) {
       return next
     }
@@ -345,15 +345,21 @@ export class Job implements Machine<JobInput, JobEffect> {
     return open.find(needsPeer) ?? (hasIdleWorker ? this.#findStraggler(open) : undefined)
   }
 
-  #beginTask(): Task | undefined {
-    const index = this.#config.tasks[this.#begun.size]
-    if (index === undefined || this.#open.size >= OPEN_TASKS_MAX) {
+  #startTask(): Task | undefined {
+    const index = this.#config.tasks[this.#startedTasks.size]
+    if (index === undefined || this.#openTasks.size >= OPEN_TASKS_MAX) {
       return undefined
     }
 
-    const task = { index, results: new Map(), errors: new Map(), assignees: new Map(), agreeing: 0 }
-    this.#begun.set(index, task)
-    this.#open.add(task)
+    const task = {
+      index,
+      results: new Map(),
+      errors: new Map(),
+      assignees: new Map(),
+      agreeingCount: 0,
+    }
+    this.#startedTasks.set(index, task)
+    this.#openTasks.add(task)
 
     return task
   }
@@ -375,9 +381,9 @@ export class Job implements Machine<JobInput, JobEffect> {
     }
 
     const assignees = [...task.assignees.keys()].filter(
-      (name) => this.#silenceMs(name) < SUSPECTED_MS,
+      (name) => this.#silenceMs(name) < SUSPECTED_AFTER_MS,
     )
-    return assignees.length < Math.max(1, copies - task.agreeing)
+    return assignees.length < Math.max(1, copies - task.agreeingCount)
   }
 
   /**
@@ -385,11 +391,11 @@ export class Job implements Machine<JobInput, JobEffect> {
    * time.
    */
   #findStraggler(open: readonly Task[]): Task | undefined {
-    const slowMs = this.#meanTaskMs === undefined ? SUSPECTED_MS : 2 * this.#meanTaskMs
-    return open.find(
-      ({ assignees }) =>
-        assignees.size > 0 && this.#nowMs - Math.max(...assignees.values()) > slowMs,
-    )
+    const slowMs = this.#meanTaskMs === undefined ? SUSPECTED_AFTER_MS : 2 * this.#meanTaskMs
+    return open.find(({ assignees }) => {
+      const lastAssignedAtMs = Math.max(...assignees.values())
+      return assignees.size > 0 && this.#nowMs - lastAssignedAtMs > slowMs
+    })
   }
 
   // ---- ending the job ---------------------------------------------------------------------------
@@ -399,26 +405,26 @@ export class Job implements Machine<JobInput, JobEffect> {
    * a while.
    */
   #endIfIdle(): void {
-    const open = [...this.#open]
-    const index = open[0]?.index ?? this.#config.tasks[this.#begun.size]
+    const open = [...this.#openTasks]
+    const index = open[0]?.index ?? this.#config.tasks[this.#startedTasks.size]
     if (index === undefined) {
       return this.#end({ kind: 'resolve' })
     }
 
     const isBusy = ({ assignees }: Task) =>
       [...assignees.keys()].some(
-        (name) => name === this.#config.self || this.#silenceMs(name) < FAILED_MS,
+        (name) => name === this.#config.self || this.#silenceMs(name) < FAILED_AFTER_MS,
       )
-    this.#busyAtMs ??= this.#nowMs
+    this.#lastBusyAtMs ??= this.#nowMs
 
     // Our own worker may still be busy with a duplicate, and can take an open task afterwards.
     const ownTasks = this.#peers.get(this.#config.self)?.tasks.size ?? 0
     if (open.some(isBusy) || ownTasks > 0) {
-      this.#busyAtMs = this.#nowMs
+      this.#lastBusyAtMs = this.#nowMs
       return
     }
 
-    this.#failIfHopeless(open, index, this.#nowMs - this.#busyAtMs)
+    this.#failIfHopeless(open, index, this.#nowMs - this.#lastBusyAtMs)
   }
 
   /**
@@ -438,7 +444,7 @@ export class Job implements Machine<JobInput, JobEffect> {
       return this.#end({ kind: 'reject', index, why: 'declined', message: this.#declineMessage })
     }
 
-    if (idleMs < STUCK_MS) {
+    if (idleMs < JOB_IDLE_MS_MAX) {
       return
     }
 

@@ -9,7 +9,7 @@
 
 import { sha256 } from '@noble/hashes/sha2.js'
 import { type Crypto, isSignedFor } from '../../agreement/crypto/signatures.ts'
-import { copyOfValue, decodeVertex, ignoreMalformed } from '../../agreement/crypto/wire.ts'
+import { copyValue, decodeVertex, ignoreMalformed } from '../../agreement/crypto/wire.ts'
 import type { Vertex as Signed } from '../../agreement/types.ts'
 import { utf8 } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -103,7 +103,7 @@ export const decodeValue = <Value>(codec: t.Codec<Value>, value: unknown): Value
 /** Returns undefined if the content is malformed. */
 export function fromSigned(signed: Signed): Vertex | undefined {
   const { id, proposer, seen, timeMs, bytes } = signed
-  const content = decodeValue(CONTENT, copyOfValue(signed))
+  const content = decodeValue(CONTENT, copyValue(signed))
   return content && { ...content, id: `${seen}.${id}`, author: proposer, seen, timeMs, bytes }
 }
 

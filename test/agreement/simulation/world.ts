@@ -7,7 +7,7 @@
 
 import {
   Epoch,
-  isHousekeeping,
+  isHousekeepingKey,
   Ledger,
   ORIGINAL_DEVICE,
   withdrawalKey,
@@ -259,7 +259,7 @@ export class World {
       this.decisions[effect.certificate.number - 1] ??= effect.certificate
     } else if (effect.kind === 'requestApproval' && !this.leavesApprovals) {
       const kind =
-        isHousekeeping(effect.vertex.key) || this.approves(peer, effect.vertex)
+        isHousekeepingKey(effect.vertex.key) || this.approves(peer, effect.vertex)
           ? 'approved'
           : 'refused'
       this.queue.after(1, () => this.dispatch(peer, { kind, vertex: effect.vertex.id }))
