@@ -71,7 +71,7 @@ class Results {
 function choosePath(routes: Record<PathName, Route>, webrtcCents: number, random: Random): Route {
   const choice = new PathChoice(() => ({ webrtc: webrtcCents, relay: RELAY_CENTS }))
   for (let nowMs = 0; Number.isFinite(nowMs); nowMs = Math.max(nowMs, choice.wakeAtMs)) {
-    const token = choice.check(routes.webrtc.trueMs, true, nowMs)
+    const token = choice.takePing(routes.webrtc.trueMs, true, nowMs)
     if (token === undefined) {
       continue
     }
@@ -81,7 +81,7 @@ function choosePath(routes: Record<PathName, Route>, webrtcCents: number, random
       .sort((one, other) => one.atMs - other.atMs)
     for (const { path, atMs } of pongs) {
       nowMs = atMs
-      choice.ponged(path, token, nowMs)
+      choice.matchPong(path, token, nowMs)
     }
   }
 

@@ -10,7 +10,7 @@ import {
   RATES,
 } from '../../protocol/connections/settings.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { PATH_SILENCE_MS } from '../../protocol/core/link/limits.ts'
+import { PATH_SILENCE_MAX_MS } from '../../protocol/core/link/limits.ts'
 import { checkChoice, checkOptions } from '../core/index.ts'
 
 /** In each pair, the first setting must not exceed the second. */
@@ -60,9 +60,9 @@ export function applySettings(
   }
 
   // Otherwise a healthy but idle link would be suspected, or even closed, between two pings.
-  if (changed.suspectMs < changed.pingIntervalMs + PATH_SILENCE_MS) {
+  if (changed.suspectMs < changed.pingIntervalMs + PATH_SILENCE_MAX_MS) {
     throw new RangeError(
-      `configure: suspectMs must exceed pingIntervalMs by at least ${PATH_SILENCE_MS}`,
+      `configure: suspectMs must exceed pingIntervalMs by at least ${PATH_SILENCE_MAX_MS}`,
     )
   }
 

@@ -100,7 +100,7 @@ export class Connections implements MemberDirectory {
       .flatMap((socket) => this.sockets.of(socket)?.member ?? [])
   }
 
-  slotTaken(slot: number): boolean {
+  isSlotTaken(slot: number): boolean {
     // After waking, `#bySlot` is complete only once every socket has been restored.
     this.sockets.restoreAll()
     return this.#bySlot.has(slot)
@@ -129,7 +129,7 @@ export class Connections implements MemberDirectory {
   }
 
   /** Returns the frame that announces the member's rights, or no bytes if it has no lease. */
-  accessOf(member: ConnectedMember): Uint8Array {
+  getAccess(member: ConnectedMember): Uint8Array {
     const lease = this.leaseOf(member)
     return lease === undefined ? NO_BYTES : accessFrame(member, lease)
   }
@@ -140,7 +140,7 @@ export class Connections implements MemberDirectory {
   }
 
   /** Returns the hash of the member's IP address, or an empty string if it is unknown. */
-  sourceOf(member: ConnectedMember): string {
+  getSourceHash(member: ConnectedMember): string {
     const socket = this.#lastSockets.get(member)
     return (socket && this.sockets.tagsOf(socket).address) ?? ''
   }

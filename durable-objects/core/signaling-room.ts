@@ -108,7 +108,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       return undefined
     }
 
-    return { hash: address, placesLeft: limit - this.sockets.find('address', address).length }
+    return { hash: address, freePlaces: limit - this.sockets.find('address', address).length }
   }
 
   protected override onRefused({ code }: Refusal): void {

@@ -2,11 +2,11 @@
 // its call, before we have the room's list of members. Any linked peer can send such signals, so
 // they are limited in age and size.
 
-export const EARLY_MS_MAX = 30_000
+export const EARLY_AGE_MAX_MS = 30_000
 export const EARLY_BYTES_OF_PEER_MAX = 256_000
 /**
  * The limit for all peers together. An honest signal waits only for a moment, so the oldest ones
- * make room, and strangers cannot fill the space ahead of a real call.
+ * are dropped, and strangers cannot fill the space ahead of a real call.
  */
 export const EARLY_BYTES_MAX = 4_000_000
 /** A smaller signal counts as this size, which bounds the number of signals too. */
@@ -54,7 +54,7 @@ export class EarlySignals<Sender extends { readonly id: string }> {
   }
 
   #forgetExpired(nowMs: number): void {
-    this.#signals = this.#signals.filter(({ atMs }) => nowMs - atMs < EARLY_MS_MAX)
+    this.#signals = this.#signals.filter(({ atMs }) => nowMs - atMs < EARLY_AGE_MAX_MS)
   }
 }
 

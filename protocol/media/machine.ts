@@ -74,16 +74,16 @@ export interface CallOptions {
 }
 
 export class CallMachine<Streams> {
-  readonly #number: number
+  readonly #ourCallNumber: number
   readonly #isPolite: boolean
   readonly #tasks: Task<Streams>[] = []
-  #theirNumber: number | undefined
+  #theirCallNumber: number | undefined
   /** True while an operation runs, and at first while the host creates its connection. */
   #isBusy = true
   #isOffering = false
 
   constructor({ number, isPolite }: CallOptions) {
-    this.#number = number
+    this.#ourCallNumber = number
     this.#isPolite = isPolite
   }
 
@@ -100,12 +100,12 @@ export class CallMachine<Streams> {
 
   /** True if the other side has begun a new call, which needs a new machine and connection. */
   isSupersededBy(signal: Signal): boolean {
-    return this.#theirNumber !== undefined && signal.from > this.#theirNumber
+    return this.#theirCallNumber !== undefined && signal.from > this.#theirCallNumber
   }
 
   /** Adds the numbers of both calls to a signal that we are about to send. */
   address(content: SignalContent): Signal {
-    return { ...content, from: this.#number, to: this.#theirNumber }
+    return { ...content, from: this.#ourCallNumber, to: this.#theirCallNumber }
   }
 
   #handle(
@@ -152,12 +152,12 @@ export class CallMachine<Streams> {
   }
 
   #receiveSignal(signal: Signal): CallEffect<Streams>[] {
-    const isForEndedCall = signal.to !== undefined && signal.to !== this.#number
+    const isForEndedCall = signal.to !== undefined && signal.to !== this.#ourCallNumber
     if (isForEndedCall) {
       return [{ kind: 'introduce' }]
     }
 
-    this.#theirNumber ??= signal.from
+    this.#theirCallNumber ??= signal.from
     this.#tasks.push({ kind: 'signal', signal })
     return []
   }
@@ -178,7 +178,7 @@ export class CallMachine<Streams> {
       }
 
       // Without a connection, the call has failed to start or has ended, and tasks are discarded.
-      const operation = connection && this.#decide(task, connection)
+      const operation = connection && this.#chooseOperation(task, connection)
       if (operation !== undefined) {
         this.#isBusy = true
         return operation
@@ -188,13 +188,16 @@ export class CallMachine<Streams> {
     return undefined
   }
 
-  #decide(task: Task<Streams>, connection: ConnectionSnapshot): Operation<Streams> | undefined {
+  #chooseOperation(
+    task: Task<Streams>,
+    connection: ConnectionSnapshot,
+  ): Operation<Streams> | undefined {
     switch (task.kind) {
       case 'streamsChanged':
         return { kind: 'updateTracks', streams: task.streams }
 
       case 'signal':
-        return this.#decideOnSignal(task.signal, connection)
+        return this.#chooseOperationForSignal(task.signal, connection)
 
       case 'reconnect':
         if (connection.connectionState === 'connected') {
@@ -208,7 +211,10 @@ export class CallMachine<Streams> {
     }
   }
 
-  #decideOnSignal(signal: Signal, connection: ConnectionSnapshot): Operation<Streams> | undefined {
+  #chooseOperationForSignal(
+    signal: Signal,
+    connection: ConnectionSnapshot,
+  ): Operation<Streams> | undefined {
     const { description, candidate, needsIceRestart, streams = [] } = signal
 
     if (needsIceRestart && !this.#isPolite) {

@@ -5,9 +5,9 @@ import type { Resources } from '../support/released.ts'
 
 export const LINK: Resources = [
   'bytesInFlight',
-  { '#sending.*': ['waitingMessages', 'inFlight', 'resendAtMs'] },
+  { '#sendingLanes.*': ['waitingMessages', 'inFlight', 'resendAtMs'] },
   { '#incoming': ['#pendingAcks', { '#unread.*': ['bytes'] }] },
-  { '#incoming.#receiving.lanes.*': ['#early', '#earlyBytes', '#undecided'] },
+  { '#incoming.#receiving.lanes.*': ['#reorderBuffer', '#reorderBytes', '#awaitingVerdict'] },
 ]
 
 export const STREAMS: Resources = [
@@ -16,7 +16,12 @@ export const STREAMS: Resources = [
   'wakeAtMs',
 ]
 
-export const SEND_QUEUE: Resources = ['#urgent', '#reliable', '#bytes', '#reliableCost']
+export const SEND_QUEUE: Resources = [
+  '#urgent',
+  '#reliable',
+  '#waitingBytes',
+  '#reliableMemoryBytes',
+]
 
 export const KEY_EXCHANGE: Resources = [
   { '#handshakes': ['#answers'] },
@@ -27,10 +32,10 @@ export const GROUP_SESSION: Resources = ['#openingBytes', { '#budget': ['#bytes'
 
 export const ROOM_OUTBOX: Resources = [
   '#unsettled',
-  '#unconfirmed',
-  '#deferred',
-  '#deadlines',
-  { '#log': ['#attempts', '#attemptBytes'] },
+  '#unconfirmedCount',
+  '#deferredSends',
+  '#ackDeadlines',
+  { '#logWriter': ['#attempts', '#attemptBytes'] },
   { '#streams.*': ['retained'] },
   { '#members.*': ['pendingBytes'] },
 ]

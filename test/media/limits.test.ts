@@ -2,9 +2,9 @@
 
 import { expect, it } from 'vitest'
 import {
+  EARLY_AGE_MAX_MS,
   EARLY_BYTES_MAX,
   EARLY_BYTES_OF_PEER_MAX,
-  EARLY_MS_MAX,
   EarlySignals,
 } from '../../protocol/media/early-signals.ts'
 import { RESTART_RATE, RestartLimit } from '../../protocol/media/restart-limit.ts'
@@ -17,9 +17,9 @@ it('releases early signals once, in order, and only before they expire', () => {
     early.hold({ id }, Uint8Array.of(atMs), atMs)
   }
 
-  const released = early.release(({ id }) => id === 'bob', EARLY_MS_MAX)
+  const released = early.release(({ id }) => id === 'bob', EARLY_AGE_MAX_MS)
   expect(released.map(({ bytes }) => bytes[0])).toEqual([1, 3])
-  expect(early.release(everyone, EARLY_MS_MAX)).toMatchObject([{ from: { id: 'eve' } }])
+  expect(early.release(everyone, EARLY_AGE_MAX_MS)).toMatchObject([{ from: { id: 'eve' } }])
 })
 
 it("drops a peer's early signals beyond its own limit, however small they are", () => {

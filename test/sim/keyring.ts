@@ -139,7 +139,7 @@ export function createEncryptedLink(
  */
 function findRoutes(client: LinkOwner, room: string, id: string): readonly RelayRoute[] {
   const { address } = client.machine
-  const member = client.machine.roster.of(id)
+  const member = client.machine.roster.get(id)
   if (address === undefined || member === undefined || !client.machine.canReach(id)) {
     return []
   }

@@ -154,7 +154,7 @@ export class RoomHost implements MemberDirectory {
     return [...this.all()].filter((member) => equalBytes(member.peer, peer))
   }
 
-  slotTaken(slot: number): boolean {
+  isSlotTaken(slot: number): boolean {
     return this.#bySlot.has(slot)
   }
 
@@ -172,7 +172,7 @@ export class RoomHost implements MemberDirectory {
     return this.#findConnection(member)?.unreadBytes ?? 0
   }
 
-  accessOf(): Uint8Array {
+  getAccess(): Uint8Array {
     return NO_BYTES
   }
 
@@ -180,7 +180,7 @@ export class RoomHost implements MemberDirectory {
     return true
   }
 
-  sourceOf(): string {
+  getSourceHash(): string {
     return ''
   }
 

@@ -13,7 +13,7 @@ import { type Runtime, Session } from 'node:inspector'
  * collection.
  *
  * @example
- * const LINK: Resources = ['#pendingAcks', { '#sending.*': ['#bytesInFlight', 'inFlight'] }]
+ * const LINK: Resources = ['#pendingAcks', { '#sendingLanes.*': ['#bytesInFlight', 'inFlight'] }]
  */
 export type Resources = readonly (string | { readonly [path: string]: Resources })[]
 

@@ -105,17 +105,17 @@ export class FeatureSocket {
     })
 
     const connection = new ReconnectingSocket(Math.random, NEVER, {
-      do: (effect) => this.#perform(effect),
+      emit: (effect) => this.#perform(effect),
       connect: (socketId, pass) => {
         this.#pingsAtMs = []
         socket.open(socketId, subprotocols(pass, defaultSubprotocols(edges, pass)))
       },
-      wantPass: () => options.passWanted?.(),
-      interrupted: () => {
+      requestPass: () => options.passWanted?.(),
+      onLost: () => {
         socket.lost()
         options.lost()
       },
-      ended: (reason) => this.#onEnded(reason),
+      onEnded: (reason) => this.#onEnded(reason),
     })
 
     // `MachineRunner` provides the timer and keeps inputs in order, but it expects a machine that
@@ -180,7 +180,7 @@ export class FeatureSocket {
       return
     }
 
-    this.#connection.joined(pingMs, nowMs())
+    this.#connection.onJoined(pingMs, nowMs())
     this.#socket.accepted()
 
     if (pass) {
@@ -247,20 +247,20 @@ export class FeatureSocket {
 
       case 'reconnect':
         if (this.isAccepted) {
-          connection.renew(atMs)
+          connection.reconnect(atMs)
         }
         return
 
       case 'sent':
         if (this.isAccepted) {
           const transferMs = Math.floor(input.bytes / SLOW_BYTES_PER_MS)
-          connection.sent(atMs + transferMs)
+          connection.onSent(atMs + transferMs)
         }
         return
 
       case 'socketMessage':
         // `received` returns false for a late message from a socket that has been replaced.
-        if (connection.received(input.socket)) {
+        if (connection.markAlive(input.socket)) {
           this.#options.received(input.bytes)
         }
         return

@@ -3,7 +3,7 @@
 // feature registry releases such messages when the sender appears in one of the application's
 // rooms. If that takes too long, they are rejected.
 
-import { LINK_OVERHEAD_BYTES, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
+import { LINK_OVERHEAD_BYTES, STRANGER_WAIT_MS } from '../../../protocol/core/link/limits.ts'
 import type { Via } from '../api.ts'
 import { reject } from '../channels/messages.ts'
 import type { WaypostClient } from '../client.ts'
@@ -34,7 +34,7 @@ export class EarlyMessages {
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
     const held: HeldMessages = this.#held.get(from) ?? {
       messages: [],
-      timer: setTimeout(() => this.release(from), STRANGER_WAITS_MS),
+      timer: setTimeout(() => this.release(from), STRANGER_WAIT_MS),
       totalBytes: 0,
     }
 

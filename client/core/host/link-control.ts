@@ -168,7 +168,7 @@ function mayOpenCircuit(
 function toLinkView(link: PeerLink, { links, allRooms, streams }: WaypostClient): LinkView {
   const { isReachable, isConnecting, roundTripMs, connectionId } = link
   const isInRoom = [...allRooms].some(
-    (room) => !roomsWithoutHold.has(room) && room.connection.machine.roster.of(connectionId),
+    (room) => !roomsWithoutHold.has(room) && room.connection.machine.roster.get(connectionId),
   )
   const hasStreams = (streams?.count(link) ?? 0) > 0
 

@@ -46,14 +46,14 @@ export function attachMeter(link: PeerLink, client: WaypostClient): void {
   link.meter = {
     read: () => meter.qualityOn(link.via),
     track(bytes, sending) {
-      meter.sent(bytes, nowMs())
+      meter.onSent(bytes, nowMs())
       client.monitor?.linkUsed(link)
 
       sending.then(
-        (via) => meter.settled(bytes, via, nowMs()),
+        (via) => meter.onSettled(bytes, via, nowMs()),
         ({ code, cause }) => {
           const hasFailed = LINK_FAILURES.includes(code) && !cause
-          meter.settled(bytes, hasFailed ? 'failed' : 'cancelled', nowMs())
+          meter.onSettled(bytes, hasFailed ? 'failed' : 'cancelled', nowMs())
           client.monitor?.linkUsed(link, hasFailed)
         },
       )
@@ -87,7 +87,7 @@ function roomLinks(
     name,
     links: [...links.all.values()].flatMap((link) => {
       const { connectionId } = link
-      const member = machine.canReach(connectionId) ? machine.roster.of(connectionId) : undefined
+      const member = machine.canReach(connectionId) ? machine.roster.get(connectionId) : undefined
       if (member === undefined) {
         return []
       }

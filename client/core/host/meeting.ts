@@ -197,7 +197,7 @@ export class Meeting {
   }
 
   #findMember({ connectionId }: Endpoint): KnownMember | undefined {
-    return this.#isOver ? undefined : this.#room.connection.machine.roster.of(connectionId)
+    return this.#isOver ? undefined : this.#room.connection.machine.roster.get(connectionId)
   }
 
   /** Returns the member's link. A selected member gets one when it is first needed. */

@@ -30,7 +30,7 @@ import {
   DATAGRAMS_HELD_MAX,
   DATAGRAMS_HELD_MS,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
-import { OFFER_AWAITED_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
+import { OFFER_WAIT_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
@@ -598,7 +598,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * endpoint is about to offer a direct connection, so we delay our own offer to avoid a collision.
    */
   greeted(room: Relay, hello: Uint8Array): void {
-    this.#awaitsOfferUntilMs = nowMs() + OFFER_AWAITED_MS
+    this.#awaitsOfferUntilMs = nowMs() + OFFER_WAIT_MS
     this.relayed(room, hello)
   }
 

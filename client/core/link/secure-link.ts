@@ -441,7 +441,7 @@ export class SecureLink {
 
   /** Erases old keys when they expire, even if no more records arrive. */
   #eraseOldKeys(layer: RecordLayer): void {
-    const atMs = layer.closed ? undefined : layer.wakeAtMs
+    const atMs = layer.isClosed ? undefined : layer.wakeAtMs
     if (atMs === undefined || this.#eraseAlarm !== undefined) {
       return
     }

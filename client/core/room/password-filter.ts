@@ -303,7 +303,7 @@ class PasswordFilter implements ConnectionListener {
         return this.#room.fail(wrongPasswordError(connection.name))
 
       case 'signal': {
-        const member = connection.machine.roster.of(effect.to)
+        const member = connection.machine.roster.get(effect.to)
         if (member !== undefined && connection.machine.canReach(effect.to)) {
           const payload = this.#encodeSignal(effect.signal, this.#self, member)
           connection.dispatch({ kind: 'signal', to: effect.to, payload })

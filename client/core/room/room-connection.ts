@@ -157,7 +157,7 @@ export class RoomConnection implements Relay {
   /** Returns undefined if the member cannot be reached through this room now. */
   pathTo(connectionId: string): RelayPath | undefined {
     const { address, roster } = this.machine
-    const member = roster.of(connectionId)
+    const member = roster.get(connectionId)
     if (address === undefined || member === undefined || !this.machine.canReach(connectionId)) {
       return undefined
     }

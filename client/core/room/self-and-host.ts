@@ -99,7 +99,7 @@ export class SelfAndHost {
   #dispatch(input: ElectionInput): void {
     for (const { member, term } of this.#election.receive(input)) {
       const isSelf = member === this.#identity.connectionId
-      const elected = isSelf ? this.endpoint : this.#connection.machine.roster.of(member)
+      const elected = isSelf ? this.endpoint : this.#connection.machine.roster.get(member)
 
       // The elected member may have just left the edge's list of members. We skip it then, because
       // `departed` is about to be called for it, and causes another election.

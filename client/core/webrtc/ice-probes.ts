@@ -3,10 +3,14 @@
 
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import { PROBE_TIMEOUT_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
-import { type Candidate, type Gathered, stunUrls } from '../../../protocol/core/webrtc/paths/nat.ts'
+import {
+  type Candidate,
+  type GatheringResult,
+  stunUrls,
+} from '../../../protocol/core/webrtc/paths/nat.ts'
 
 /** Queries STUN servers for our addresses. Rejects if the browser cannot create a connection. */
-export async function gather(servers: readonly IceServer[]): Promise<Gathered> {
+export async function gather(servers: readonly IceServer[]): Promise<GatheringResult> {
   const urls = stunUrls(servers)
   const candidates: Candidate[] = []
   let errors = 0

@@ -73,11 +73,11 @@ export function hasContent<Message extends MessageBody>(
 /** Throws a `TypeError` if the application's value cannot be encoded. */
 export function encodeMessage(room: string, body: MessageBody): Uint8Array {
   const description = body.kind === 'request' ? 'message' : body.kind
-  return encodeCbor([room, ...wireValues(body)], description)
+  return encodeCbor([room, ...toWireValues(body)], description)
 }
 
 /** Lists a message's fields in their order on the wire. Unused trailing fields are left out. */
-function wireValues(body: MessageBody): readonly unknown[] {
+function toWireValues(body: MessageBody): readonly unknown[] {
   switch (body.kind) {
     case 'message':
       return body.isCompressed
@@ -112,7 +112,7 @@ export function decodeMessage(bytes: Uint8Array): (MessageHeader & MessageBody) 
   return { room, position, ...body }
 }
 
-/** The inverse of `wireValues`. The type of the first value shows which kind of message it is. */
+/** The inverse of `toWireValues`. The type of the first value shows which kind of message it is. */
 function readBody(values: readonly unknown[]): MessageBody | undefined {
   const [first, second] = values
 

@@ -9,7 +9,7 @@ import type { Machine } from '../base/machine-interface.ts'
 import { DEFAULT_TIMEOUT_MS } from '../base/timeouts.ts'
 
 /**
- * How often a stalled transfer looks at its peer. We count ticks instead of reading the clock, so
+ * How often a stalled transfer is inspected. We count ticks instead of reading the clock, so
  * that sleep counts as an outage.
  */
 export const TICK_MS = 1_000
@@ -34,7 +34,7 @@ export type StallEffect =
 
 /** Watches one step of a transfer. */
 export class StallDetector implements Machine<StallInput, StallEffect> {
-  readonly #timeoutMs: number | undefined
+  readonly #strictTimeoutMs: number | undefined
   #progressAtMs = 0
   /** How long the peer could have made progress, and did not. */
   #idleMs = 0
@@ -43,7 +43,7 @@ export class StallDetector implements Machine<StallInput, StallEffect> {
 
   /** An explicit `timeoutMs` is strict: it also counts outages. */
   constructor(timeoutMs: number | undefined) {
-    this.#timeoutMs = timeoutMs
+    this.#strictTimeoutMs = timeoutMs
   }
 
   get wakeAtMs(): number | undefined {
@@ -72,7 +72,7 @@ export class StallDetector implements Machine<StallInput, StallEffect> {
   }
 
   get #deadlineMs(): number {
-    return this.#progressAtMs + (this.#timeoutMs ?? Number.POSITIVE_INFINITY)
+    return this.#progressAtMs + (this.#strictTimeoutMs ?? Number.POSITIVE_INFINITY)
   }
 
   #scheduleTick(nowMs: number): void {
@@ -85,14 +85,14 @@ export class StallDetector implements Machine<StallInput, StallEffect> {
       this.#idleMs = 0
     }
 
-    if (this.#timeoutMs !== undefined && nowMs >= this.#deadlineMs) {
-      return [{ kind: 'stalled', forMs: this.#timeoutMs }]
+    if (this.#strictTimeoutMs !== undefined && nowMs >= this.#deadlineMs) {
+      return [{ kind: 'stalled', forMs: this.#strictTimeoutMs }]
     }
 
     this.#scheduleTick(nowMs)
 
     // A strict timeout needs no probes, and the idle time stands still while one is unanswered.
-    const isStrict = this.#timeoutMs !== undefined
+    const isStrict = this.#strictTimeoutMs !== undefined
     if (isStrict || this.#isProbing) {
       return []
     }

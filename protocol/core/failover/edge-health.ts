@@ -6,13 +6,14 @@ import { NEVER } from '../base/units.ts'
 import { EDGE_STEADY_MS } from './limits.ts'
 import type { EdgeState } from './types.ts'
 
+/** The failover machine updates these fields in place. */
 export interface EdgeHealth {
   readonly isDiscovered: boolean
   /** The order of preference. Discovered and listed edges are ranked separately. */
   rank: number
   state: EdgeState
   /** True if the edge has answered a test or accepted a socket since this client started. */
-  hasEverResponded: boolean
+  hasEverAnswered: boolean
   /** The number of unanswered tests since the last success. */
   failedTests: number
   /** The number of refused sockets since the edge last accepted one. */
@@ -42,7 +43,7 @@ export interface EdgeHealth {
   returnedAtMs: number | undefined
 }
 
-export function untriedEdge({
+export function createEdgeHealth({
   isDiscovered,
   rank,
 }: Pick<EdgeHealth, 'isDiscovered' | 'rank'>): EdgeHealth {
@@ -50,7 +51,7 @@ export function untriedEdge({
     isDiscovered,
     rank,
     state: 'untried',
-    hasEverResponded: false,
+    hasEverAnswered: false,
     failedTests: 0,
     refusals: 0,
     refusedAtMs: Number.NEGATIVE_INFINITY,
@@ -81,7 +82,7 @@ export function isUsable({ state }: EdgeHealth): boolean {
   return state === 'healthy' || state === 'suspect' || state === 'untried'
 }
 
-/** Returns true for a discovered edge that should no longer be tried. */
+/** Returns true for a discovered edge that should no longer be tried. It has the rank NEVER. */
 export function isWithdrawn({ rank }: EdgeHealth): boolean {
   return rank === NEVER
 }

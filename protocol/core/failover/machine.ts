@@ -7,27 +7,33 @@
 // Invariants
 // 1. Exactly one edge is in use at any time, and a `use` effect always names a different edge than
 //    the current one.
-// 2. At most one health check per edge is in progress at a time.
-// 3. The client returns to a failed edge only after several successful health checks over a period
-//    of time. If no other edge responds, one successful check is enough.
+// 2. At most one test per edge is in progress at a time.
+// 3. The client returns to a failed edge only after several successful tests over a period
+//    of time. If no other edge answers, one successful test is enough.
 // 4. A discovered edge that is not in use is tested only while all listed edges have failed,
-//    because a health check reveals the client's IP address to that edge.
+//    because a test reveals the client's IP address to that edge.
 
 import { backoffMs } from '../base/backoff.ts'
 import type { Machine, Random, ToWallClock } from '../base/machine-interface.ts'
 import { NEVER } from '../base/units.ts'
-import { type EdgeHealth, isPreferred, isUsable, isWithdrawn, untriedEdge } from './edge-health.ts'
-import { EDGE_RETURN_MS, EDGE_STEADY_MS } from './limits.ts'
+import {
+  createEdgeHealth,
+  type EdgeHealth,
+  isPreferred,
+  isUsable,
+  isWithdrawn,
+} from './edge-health.ts'
+import { EDGE_RETURN_PERIOD_MS, EDGE_STEADY_MS } from './limits.ts'
 import {
   EDGE_FAILURES_MAX,
   EDGE_PAUSE_MAX_MS,
   EDGE_PAUSE_MIN_MS,
-  EDGE_RELAPSE_MS,
   EDGE_RETURN_SPREAD_MS,
   EDGE_STEADY_MAX_MS,
-  EDGE_SUCCESSES,
-  RECOVERY_TEST_MS,
-  SUSPECT_CHECK_MS,
+  RECOVERY_TEST_INTERVAL_MS,
+  RECOVERY_TESTS_MIN,
+  RELAPSE_WINDOW_MS,
+  SUSPECT_TEST_INTERVAL_MS,
 } from './timing.ts'
 import type { EdgeState, FailoverConfig, FailoverEffect, FailoverInput } from './types.ts'
 
@@ -37,31 +43,31 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   readonly #edges: EdgeHealth[]
   readonly #random: Random
   readonly #phaseMs: number
-  readonly #dateOf: ToWallClock
-  #current = 0
+  readonly #toWallClock: ToWallClock
+  #currentIndex = 0
   #effects: FailoverEffect[] = []
 
   constructor({ discovered, random, phaseMs, dateOf = (nowMs) => nowMs }: FailoverConfig) {
-    this.#edges = discovered.map((isDiscovered, rank) => untriedEdge({ isDiscovered, rank }))
+    this.#edges = discovered.map((isDiscovered, rank) => createEdgeHealth({ isDiscovered, rank }))
     this.#random = random
     this.#phaseMs = phaseMs
-    this.#dateOf = dateOf
+    this.#toWallClock = dateOf
   }
 
   get current(): number {
-    return this.#current
+    return this.#currentIndex
   }
 
   stateOf(edge: number): EdgeState {
-    return this.#edge(edge).state
+    return this.#edgeAt(edge).state
   }
 
   /** The edge in use, followed by the other usable ones in order of preference. */
   get order(): readonly number[] {
-    const order = [this.#current]
+    const order = [this.#currentIndex]
 
     for (const [index, edge] of this.#edges.entries()) {
-      if (index !== this.#current && isUsable(edge) && !edge.isDiscovered) {
+      if (index !== this.#currentIndex && isUsable(edge) && !edge.isDiscovered) {
         order.push(index)
       }
     }
@@ -87,15 +93,15 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       case 'tested':
         return this.#onTested(input.edge, input, nowMs)
       case 'accepted':
-        return this.#onSocketAccepted(this.#edge(input.edge))
+        return this.#onSocketAccepted(this.#edgeAt(input.edge))
       case 'refused':
         return this.#onSocketRefused(input.edge, nowMs)
       case 'lost':
-        return this.#suspect(input.edge, nowMs)
+        return this.#markSuspect(input.edge, nowMs)
       case 'silent':
         return this.#onPingsUnanswered(input.edge, nowMs)
       case 'drained':
-        return this.#fail(this.#edge(input.edge), nowMs)
+        return this.#markFailed(this.#edgeAt(input.edge), nowMs)
       case 'networkChanged':
         return this.#onNetworkChanged(nowMs)
       case 'discovered':
@@ -105,7 +111,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     }
   }
 
-  #edge(index: number): EdgeHealth {
+  #edgeAt(index: number): EdgeHealth {
     const edge = this.#edges[index]
     if (edge === undefined) {
       throw new RangeError(`there is no edge ${index}`)
@@ -115,7 +121,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   get #currentEdge(): EdgeHealth {
-    return this.#edge(this.#current)
+    return this.#edgeAt(this.#currentIndex)
   }
 
   // ---- inputs -----------------------------------------------------------------------------------
@@ -129,20 +135,20 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       }
     }
 
-    this.#suspect(this.#current, nowMs)
+    this.#markSuspect(this.#currentIndex, nowMs)
   }
 
   #onDiscovered(index: number, { rank, isNew }: InputOfKind<'discovered'>, nowMs: number): void {
     if (!isNew) {
-      this.#edge(index).rank = rank
+      this.#edgeAt(index).rank = rank
       return
     }
 
-    if (index === this.#current || index > this.#edges.length) {
+    if (index === this.#currentIndex || index > this.#edges.length) {
       throw new RangeError(`cannot add a discovered edge at index ${index}`)
     }
 
-    const edge = untriedEdge({ isDiscovered: true, rank })
+    const edge = createEdgeHealth({ isDiscovered: true, rank })
     this.#edges[index] = edge
 
     // If no other edge works, we use this one as soon as it answers. Marking it as failed achieves
@@ -154,7 +160,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   #onTested(index: number, { answered }: InputOfKind<'tested'>, nowMs: number): void {
-    const edge = this.#edge(index)
+    const edge = this.#edgeAt(index)
     edge.isTesting = false
 
     if (answered) {
@@ -168,7 +174,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     edge.failedTests = 0
     edge.silentAtMs = NEVER
     edge.answeredAtMs = nowMs
-    edge.hasEverResponded = true
+    edge.hasEverAnswered = true
 
     if (edge.state === 'failed') {
       edge.state = 'recovering'
@@ -187,15 +193,15 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   /** Counts a successful test of a recovering edge, and decides whether to return to that edge. */
   #continueRecovery(edge: EdgeHealth, index: number, nowMs: number): void {
     edge.passedTests++
-    edge.testAtMs = nowMs + RECOVERY_TEST_MS * (1 + this.#random() / 4)
+    edge.testAtMs = nowMs + RECOVERY_TEST_INTERVAL_MS * (1 + this.#random() / 4)
 
     // If the current edge does not work, any edge that answers is better (invariant 3).
     if (!isUsable(this.#currentEdge)) {
-      return this.#use(index, nowMs)
+      return this.#switchTo(index, nowMs)
     }
 
     const isSteady =
-      edge.passedTests >= EDGE_SUCCESSES && nowMs - edge.recoveringSinceMs >= edge.steadyMs
+      edge.passedTests >= RECOVERY_TESTS_MIN && nowMs - edge.recoveringSinceMs >= edge.steadyMs
     if (!isSteady) {
       return
     }
@@ -214,28 +220,28 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   #onTestUnanswered(edge: EdgeHealth, nowMs: number): void {
     edge.failedTests++
 
-    // A single failed check marks the edge as failed if it has never responded, or if it was still
+    // A single failed test marks the edge as failed if it has never answered, or if it was still
     // recovering from an earlier failure.
-    if (!edge.hasEverResponded || !isUsable(edge) || edge.failedTests >= EDGE_FAILURES_MAX) {
-      return this.#fail(edge, nowMs)
+    if (!edge.hasEverAnswered || !isUsable(edge) || edge.failedTests >= EDGE_FAILURES_MAX) {
+      return this.#markFailed(edge, nowMs)
     }
 
-    // A single failed check is also enough if the edge stopped answering pings and another edge has
-    // responded since then. That response shows that our own network works.
+    // A single failed test is also enough if the edge stopped answering pings and another edge has
+    // answered since then. That answer shows that our own network works.
     const isOurNetworkUp = this.#edges.some(({ answeredAtMs }) => answeredAtMs >= edge.silentAtMs)
     if (isOurNetworkUp) {
-      return this.#fail(edge, nowMs)
+      return this.#markFailed(edge, nowMs)
     }
 
     edge.state = 'suspect'
-    edge.testAtMs = nowMs + this.#withJitter(SUSPECT_CHECK_MS)
+    edge.testAtMs = nowMs + this.#withJitter(SUSPECT_TEST_INTERVAL_MS)
   }
 
   #onSocketAccepted(edge: EdgeHealth): void {
     edge.refusals = 0
     edge.failedTests = 0
     edge.silentAtMs = NEVER
-    edge.hasEverResponded = true
+    edge.hasEverAnswered = true
 
     if (edge.state === 'suspect' || edge.state === 'untried') {
       edge.state = 'healthy'
@@ -244,8 +250,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
   /** Records a refused socket. Several refusals in quick succession count as a single failure. */
   #onSocketRefused(index: number, nowMs: number): void {
-    const edge = this.#edge(index)
-    const isSameIncident = nowMs - edge.refusedAtMs < SUSPECT_CHECK_MS
+    const edge = this.#edgeAt(index)
+    const isSameIncident = nowMs - edge.refusedAtMs < SUSPECT_TEST_INTERVAL_MS
     if (edge.state === 'failed' || isSameIncident) {
       return
     }
@@ -254,30 +260,30 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     edge.refusals++
 
     if (edge.refusals >= EDGE_FAILURES_MAX) {
-      return this.#fail(edge, nowMs)
+      return this.#markFailed(edge, nowMs)
     }
 
-    this.#suspect(index, nowMs)
+    this.#markSuspect(index, nowMs)
   }
 
   #onPingsUnanswered(index: number, nowMs: number): void {
-    const edge = this.#edge(index)
+    const edge = this.#edgeAt(index)
     edge.silentAtMs = Math.min(edge.silentAtMs, nowMs)
-    this.#suspect(index, nowMs)
+    this.#markSuspect(index, nowMs)
 
     // An answer from another edge would show that our own network is not at fault.
     const alternative = this.#bestAlternative(index)
-    if (alternative !== undefined && index === this.#current) {
-      this.#edge(alternative).testAtMs = nowMs
+    if (alternative !== undefined && index === this.#currentIndex) {
+      this.#edgeAt(alternative).testAtMs = nowMs
     }
   }
 
   /**
-   * Checks the edge's health immediately. If the next best edge has never been contacted, it is
-   * checked too, so that we know early whether we can fall back to it.
+   * Tests the edge immediately. If the next best edge has never been contacted, it is
+   * tested too, so that we know early whether we can fall back to it.
    */
-  #suspect(index: number, nowMs: number): void {
-    const edge = this.#edge(index)
+  #markSuspect(index: number, nowMs: number): void {
+    const edge = this.#edgeAt(index)
     if (edge.state === 'failed') {
       return
     }
@@ -288,23 +294,23 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
     edge.testAtMs = Math.min(edge.testAtMs, nowMs)
 
-    if (index !== this.#current) {
+    if (index !== this.#currentIndex) {
       return
     }
 
     const alternative = this.#bestAlternative(index)
-    if (alternative !== undefined && this.#edge(alternative).state === 'untried') {
-      this.#edge(alternative).testAtMs = nowMs
+    if (alternative !== undefined && this.#edgeAt(alternative).state === 'untried') {
+      this.#edgeAt(alternative).testAtMs = nowMs
     }
   }
 
   // ---- decisions --------------------------------------------------------------------------------
 
   /** Marks the edge as failed, schedules its next test, and leaves it if it is in use. */
-  #fail(edge: EdgeHealth, nowMs: number): void {
+  #markFailed(edge: EdgeHealth, nowMs: number): void {
     // If the edge failed soon after we returned to it, wait longer before the next return.
     if (edge.returnedAtMs !== undefined) {
-      const isRelapse = nowMs - edge.returnedAtMs < EDGE_RELAPSE_MS
+      const isRelapse = nowMs - edge.returnedAtMs < RELAPSE_WINDOW_MS
       edge.steadyMs = isRelapse ? Math.min(EDGE_STEADY_MAX_MS, edge.steadyMs * 4) : EDGE_STEADY_MS
     }
 
@@ -323,9 +329,9 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   #leaveCurrentEdge(nowMs: number): void {
-    const alternative = this.#bestAlternative(this.#current)
+    const alternative = this.#bestAlternative(this.#currentIndex)
     if (alternative !== undefined) {
-      return this.#use(alternative, nowMs)
+      return this.#switchTo(alternative, nowMs)
     }
 
     // No edge works, so test them all and use the first that answers.
@@ -342,7 +348,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
     for (const [index, edge] of this.#edges.entries()) {
       const isCandidate = index !== except && !isWithdrawn(edge) && edge.state !== 'failed'
-      if (isCandidate && (best === undefined || isPreferred(edge, this.#edge(best)))) {
+      if (isCandidate && (best === undefined || isPreferred(edge, this.#edgeAt(best)))) {
         best = index
       }
     }
@@ -351,7 +357,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   #isPreferredToCurrent(index: number): boolean {
-    return isPreferred(this.#edge(index), this.#currentEdge)
+    return isPreferred(this.#edgeAt(index), this.#currentEdge)
   }
 
   /** Returns a random delay between half of the given one and all of it. */
@@ -360,8 +366,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   /** Makes this edge the current one. */
-  #use(index: number, nowMs: number): void {
-    const edge = this.#edge(index)
+  #switchTo(index: number, nowMs: number): void {
+    const edge = this.#edgeAt(index)
     edge.returnAtMs = NEVER
     edge.backoffStep = 0
 
@@ -374,22 +380,22 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       edge.state = 'healthy'
       edge.testAtMs = NEVER
 
-      // Only a return from a working edge can count as a relapse later (see `EDGE_RELAPSE_MS`).
-      if (isUsable(this.#currentEdge) && index !== this.#current) {
+      // Only a return from a working edge can count as a relapse later (see `RELAPSE_WINDOW_MS`).
+      if (isUsable(this.#currentEdge) && index !== this.#currentIndex) {
         edge.returnedAtMs = nowMs
       }
     }
 
-    if (index !== this.#current) {
-      this.#current = index
+    if (index !== this.#currentIndex) {
+      this.#currentIndex = index
       this.#effects.push({ kind: 'use', edge: index })
     }
   }
 
   /** Returns a random moment shortly after the current period on the wall clock has ended. */
   #nextReturnAtMs(nowMs: number): number {
-    const intoPeriodMs = (this.#dateOf(nowMs) + this.#phaseMs) % EDGE_RETURN_MS
-    return nowMs - intoPeriodMs + EDGE_RETURN_MS + this.#random() * EDGE_RETURN_SPREAD_MS
+    const intoPeriodMs = (this.#toWallClock(nowMs) + this.#phaseMs) % EDGE_RETURN_PERIOD_MS
+    return nowMs - intoPeriodMs + EDGE_RETURN_PERIOD_MS + this.#random() * EDGE_RETURN_SPREAD_MS
   }
 
   /**
@@ -404,7 +410,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       edge.returnAtMs = NEVER
 
       if (this.#isPreferredToCurrent(index)) {
-        this.#use(index, nowMs)
+        this.#switchTo(index, nowMs)
       } else {
         edge.state = 'healthy'
       }
@@ -424,7 +430,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       edge.testAtMs = NEVER
 
       // A test reveals our IP address to the edge (invariant 4).
-      const mustNotContact = edge.isDiscovered && index !== this.#current && hasWorkingListedEdge
+      const mustNotContact =
+        edge.isDiscovered && index !== this.#currentIndex && hasWorkingListedEdge
       if (edge.isTesting || mustNotContact) {
         continue
       }

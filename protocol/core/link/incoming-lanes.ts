@@ -108,7 +108,7 @@ export class IncomingLanes {
     lanes[frame.lane] = lane
 
     this.#scheduleAck(frame.lane, path)
-    return lane.take(frame)
+    return lane.receive(frame)
   }
 
   #createLane(lane: Lane, position: Acknowledgement): ReceivingLane {
@@ -128,12 +128,12 @@ export class IncomingLanes {
       return
     }
 
-    this.#receiving.lanes[lane]?.decide(seq, rejection)
+    this.#receiving.lanes[lane]?.applyVerdict(seq, rejection)
     this.#scheduleAck(lane, this.#pendingAcks.get(lane) ?? currentPath)
   }
 
   /** Frees the part of the window that a message has occupied. */
-  consumed(lane: Lane, bytes: number, currentPath: PathName | undefined): void {
+  release(lane: Lane, bytes: number, currentPath: PathName | undefined): void {
     const unread = this.#unread[lane]
     unread.bytes = Math.max(0, unread.bytes - bytes - LINK_OVERHEAD_BYTES)
 

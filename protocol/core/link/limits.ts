@@ -73,7 +73,7 @@ export const DEPARTED_GRACE_MS = 20_000
  * How long a message from an unknown peer waits for the roster to show that peer. After that, the
  * message is rejected.
  */
-export const STRANGER_WAITS_MS = 5_000
+export const STRANGER_WAIT_MS = 5_000
 
 /**
  * When a link ends, we remember how far it had received, so that a new link to the same peer can
@@ -84,10 +84,10 @@ export const ENDED_LINKS_MAX = 1_000
 /**
  * A path counts as silent when a response is overdue. The timeout is 4 × (round-trip time +
  * jitter), clamped between `PATH_SILENCE_MIN_MS` and `PATH_SILENCE_USUAL_MAX_MS`. On a very slow
- * path it is extended to two round trips, but never beyond `PATH_SILENCE_MS`. A broken path is
+ * path it is extended to two round trips, but never beyond `PATH_SILENCE_MAX_MS`. A broken path is
  * therefore noticed within a second while there is traffic. The minimum gives a busy page time to
  * respond.
  */
 export const PATH_SILENCE_MIN_MS = 500
 export const PATH_SILENCE_USUAL_MAX_MS = 900
-export const PATH_SILENCE_MS = 1_500
+export const PATH_SILENCE_MAX_MS = 1_500

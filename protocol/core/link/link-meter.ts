@@ -35,7 +35,7 @@ type Via = 'direct' | 'relay'
 export class LinkMeter {
   #reliability: number | undefined
   /** How many messages have been delivered or have failed. */
-  #messages = 0
+  #sampleCount = 0
   readonly #kbps: { [via in Via]?: number } = {}
   /** The size of the messages that have been sent and have no outcome yet. */
   #pendingBytes = 0
@@ -46,7 +46,7 @@ export class LinkMeter {
     return { bandwidthKbps: via && this.#kbps[via], reliability: this.#reliability }
   }
 
-  sent(bytes: number, nowMs: number): void {
+  onSent(bytes: number, nowMs: number): void {
     if (this.#pendingBytes === 0) {
       this.#interval = { sinceMs: nowMs, acknowledgedBytes: 0, peakBytes: 0 }
     }
@@ -59,7 +59,7 @@ export class LinkMeter {
    * `outcome` is the path that delivered the message, or `cancelled` if the message ended for a
    * reason that is not the link's fault.
    */
-  settled(bytes: number, outcome: Via | 'failed' | 'cancelled', nowMs: number): void {
+  onSettled(bytes: number, outcome: Via | 'failed' | 'cancelled', nowMs: number): void {
     this.#pendingBytes -= bytes
 
     if (outcome === 'cancelled') {
@@ -78,9 +78,9 @@ export class LinkMeter {
    * `RELIABILITY_MESSAGES` samples, and an exponential moving average after that.
    */
   #updateReliability(sample: number): void {
-    this.#messages++
+    this.#sampleCount++
 
-    const weight = 1 / Math.min(this.#messages, RELIABILITY_MESSAGES)
+    const weight = 1 / Math.min(this.#sampleCount, RELIABILITY_MESSAGES)
     const previous = this.#reliability ?? 0
     this.#reliability = previous + weight * (sample - previous)
   }

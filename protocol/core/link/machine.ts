@@ -64,10 +64,10 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
    * True if the current input has delivered a message to the host. The host usually accepts or
    * rejects the message immediately, so the acknowledgement waits for that verdict.
    */
-  #expectsVerdict = false
+  #isAckDeferred = false
   #isDirectAlive = false
   /** Lanes are created on first use, because most links in a large room never send anything. */
-  readonly #sending: Partial<Record<Lane, SendingLane>> = {}
+  readonly #sendingLanes: Partial<Record<Lane, SendingLane>> = {}
   readonly #settings: PrioritySettings | undefined
   readonly #incoming: IncomingLanes
   /** Undefined until there is a direct path. */
@@ -111,7 +111,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   get waitingMessages(): number {
-    return LANES.reduce((sum, lane) => sum + (this.#sending[lane]?.waitingMessages ?? 0), 0)
+    return LANES.reduce((sum, lane) => sum + (this.#sendingLanes[lane]?.waitingMessages ?? 0), 0)
   }
 
   /**
@@ -120,11 +120,14 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
    */
   queueDepth(priority: Priority): number {
     const lanes = LANES.filter((lane) => lane !== 'streams')
-    return lanes.reduce((sum, lane) => sum + (this.#sending[lane]?.queueDepth(priority) ?? 0), 0)
+    return lanes.reduce(
+      (sum, lane) => sum + (this.#sendingLanes[lane]?.queueDepth(priority) ?? 0),
+      0,
+    )
   }
 
   get bytesInFlight(): number {
-    return LANES.reduce((sum, lane) => sum + (this.#sending[lane]?.bytesInFlight ?? 0), 0)
+    return LANES.reduce((sum, lane) => sum + (this.#sendingLanes[lane]?.bytesInFlight ?? 0), 0)
   }
 
   /** True if no message is queued or unacknowledged, in which case the host may delete the link. */
@@ -135,8 +138,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   get wakeAtMs(): number | undefined {
     const times: (number | undefined)[] = [this.#direct?.wakeAtMs()]
     for (const lane of LANES) {
-      times.push(this.#sending[lane]?.nextDeadlineMs())
-      times.push(this.#sending[lane]?.resendAtMs)
+      times.push(this.#sendingLanes[lane]?.nextDeadlineMs())
+      times.push(this.#sendingLanes[lane]?.resendAtMs)
       times.push(this.#incoming.ackDueAtMs(lane))
     }
 
@@ -146,7 +149,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   receive(input: LinkInput, nowMs: number): readonly LinkEffect[] {
     this.#effects = []
-    this.#expectsVerdict = false
+    this.#isAckDeferred = false
     this.#dispatch(input, nowMs)
     this.#advance(nowMs)
 
@@ -160,7 +163,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
       case 'cancel':
         for (const lane of LANES) {
-          this.#sending[lane]?.cancel(input.token)
+          this.#sendingLanes[lane]?.cancel(input.token)
         }
         return
 
@@ -171,16 +174,16 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         return this.#receiveFrame(input.path, input.bytes, nowMs)
 
       case 'pathUp':
-        return this.#pathUp(input, nowMs)
+        return this.#onPathUp(input, nowMs)
 
       case 'pathDown':
-        return this.#pathDown(input.path)
+        return this.#onPathDown(input.path)
 
       case 'verdict':
         return this.#incoming.applyVerdict(input.ticket, input.rejection, this.#path)
 
       case 'consumed':
-        return this.#incoming.consumed(input.lane, input.bytes, this.#path)
+        return this.#incoming.release(input.lane, input.bytes, this.#path)
 
       case 'abandon':
         return this.#abandon()
@@ -204,7 +207,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     this.#choosePath()
 
     for (const lane of LANES) {
-      const sending = this.#sending[lane]
+      const sending = this.#sendingLanes[lane]
       if (sending !== undefined) {
         for (const { token } of sending.expire(nowMs)) {
           this.#emit({ kind: 'settled', token, outcome: 'timeout' })
@@ -213,7 +216,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         this.#sendFragments(sending, nowMs)
       }
 
-      if (!this.#expectsVerdict) {
+      if (!this.#isAckDeferred) {
         this.#incoming.sendAckIfDue(lane, nowMs)
       }
     }
@@ -221,24 +224,24 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   // ---- paths ------------------------------------------------------------------------------------
 
-  #pathUp(input: Extract<LinkInput, { kind: 'pathUp' }>, nowMs: number): void {
+  #onPathUp(input: Extract<LinkInput, { kind: 'pathUp' }>, nowMs: number): void {
     if (input.path === 'webrtc') {
       this.#direct = input.health
-      this.#direct.opened(nowMs)
+      this.#direct.onOpen(nowMs)
       return
     }
 
     this.#isRelayUp = true
     for (const lane of LANES) {
-      this.#sending[lane]?.measured(input.roundTripMs)
+      this.#sendingLanes[lane]?.addSample(input.roundTripMs)
     }
   }
 
-  #pathDown(path: PathName): void {
+  #onPathDown(path: PathName): void {
     if (path === 'relay') {
       this.#isRelayUp = false
     } else {
-      this.#direct?.closed()
+      this.#direct?.onClose()
     }
   }
 
@@ -261,7 +264,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   #receiveFrame(path: PathName, bytes: Uint8Array, nowMs: number): void {
     const frame = tryDecode(bytes)
-    const hasBecomeResponsive = this.#direct?.received(path, frame, nowMs)
+    const hasBecomeResponsive = this.#direct?.receive(path, frame, nowMs)
     if (hasBecomeResponsive) {
       this.#emit({ kind: 'directResponsive' })
     }
@@ -280,7 +283,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         return this.#transmit(path, 'control', { kind: 'linkPong', token: frame.token })
 
       case 'linkPong':
-        return this.#recordRoundTrip(path, this.#direct?.ponged(path, frame.token, nowMs))
+        return this.#recordRoundTrip(path, this.#direct?.matchPong(path, frame.token, nowMs))
 
       case undefined:
         return this.#emit({ kind: 'drop', reason: 'malformed' })
@@ -312,7 +315,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       this.#emit({ kind: 'drop', reason: drop })
     }
 
-    this.#expectsVerdict = this.#incoming.hasVerdicts(frame.lane) && messages.length > 0
+    this.#isAckDeferred = this.#incoming.hasVerdicts(frame.lane) && messages.length > 0
 
     for (const { data, seq } of messages) {
       this.#emit({
@@ -347,11 +350,11 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       return this.#emit({ kind: 'drop', reason: 'stale' })
     }
 
-    const sending = this.#sendingLane(frame.lane)
+    const sending = this.#getOrCreateLane(frame.lane)
     const { settled, roundTrip, drop } = sending.acknowledge(frame.next, frame.windowBytes, nowMs)
     if (drop === undefined) {
       const hasMoreInFlight = this.bytesInFlight > 0
-      this.#direct?.answered(path, nowMs, hasMoreInFlight)
+      this.#direct?.onAck(path, nowMs, hasMoreInFlight)
     } else {
       this.#emit({ kind: 'drop', reason: drop })
     }
@@ -385,7 +388,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     }
 
     if (via === 'webrtc') {
-      this.#direct?.measured(ms)
+      this.#direct?.addSample(ms)
     } else {
       this.#relayRoundTripMs = smoothed(this.#relayRoundTripMs, ms)
     }
@@ -393,20 +396,20 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   // ---- sending ----------------------------------------------------------------------------------
 
-  #sendingLane(lane: Lane): SendingLane {
-    this.#sending[lane] ??= new SendingLane(lane, this.#epoch, this.#settings)
-    return this.#sending[lane]
+  #getOrCreateLane(lane: Lane): SendingLane {
+    this.#sendingLanes[lane] ??= new SendingLane(lane, this.#epoch, this.#settings)
+    return this.#sendingLanes[lane]
   }
 
   #enqueue(input: Extract<LinkInput, { kind: 'send' }>): void {
     const { token, lane, data, deadlineMs, gate, priority = 'normal' } = input
     const message = { token, data, deadlineMs, gate, priority, sentBytes: 0, isGivenUp: false }
-    this.#sendingLane(lane).push(message)
+    this.#getOrCreateLane(lane).push(message)
   }
 
   #abandon(): void {
     for (const lane of LANES) {
-      for (const { token } of this.#sending[lane]?.abandon() ?? []) {
+      for (const { token } of this.#sendingLanes[lane]?.abandon() ?? []) {
         this.#emit({ kind: 'settled', token, outcome: 'abandoned' })
       }
     }
@@ -423,7 +426,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     for (const datagram of datagrams) {
       const frame: LinkFrame = { kind: 'linkDatagram', data: datagram }
-      this.#direct?.sent(path, frame, nowMs)
+      this.#direct?.onSent(path, frame, nowMs)
       this.#transmit(path, 'gossip', frame)
     }
   }
@@ -480,7 +483,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   #transmitData(path: PathName, frame: LinkDataFrame, nowMs: number): void {
-    this.#direct?.sent(path, frame, nowMs)
+    this.#direct?.onSent(path, frame, nowMs)
     this.#transmit(path, CHANNEL_BY_LANE[frame.lane], frame)
   }
 

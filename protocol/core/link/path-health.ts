@@ -17,8 +17,8 @@ import type { Frame, LinkDataFrame } from '../wire/frames.ts'
 import {
   FRAGMENT_BYTES_MAX,
   type LinkSettings,
+  PATH_SILENCE_MAX_MS,
   PATH_SILENCE_MIN_MS,
-  PATH_SILENCE_MS,
 } from './limits.ts'
 import { DatagramPacker, duplicateInFlight, isWorthDuplicating } from './redundancy.ts'
 import { smoothed } from './round-trip.ts'
@@ -48,14 +48,14 @@ const IDLE_LOSS_MAX = 0.1
 export const STREAMS_SILENCE_MS = 6_000
 /**
  * A direct path that has recovered must keep working for this long before it is used again. This
- * probation time doubles with each failure, up to `PATH_PROVING_MAX_MS`.
+ * probation time doubles with each failure, up to `PATH_PROBATION_MAX_MS`.
  */
-export const PATH_PROVING_MS = 500
-const PATH_PROVING_MAX_MS = 16_000
+export const PATH_PROBATION_MS = 500
+const PATH_PROBATION_MAX_MS = 16_000
 /** Once a direct path has worked for this long, its probation time is reset to the minimum. */
 const PATH_STEADY_MS = 60_000
 /** If frames still arrive but ours go unanswered for this long, the path counts as silent too. */
-const ONE_WAY_SILENCE_MS = 3 * PATH_SILENCE_MS
+const ONE_WAY_SILENCE_MS = 3 * PATH_SILENCE_MAX_MS
 /** Approximate number of pings over which the loss rate is averaged. */
 const LOSS_PINGS = 8
 
@@ -112,18 +112,18 @@ export class PathHealth {
    * True once a frame has arrived since the path opened. The state does not show this, because a
    * path is `alive` from the moment it opens.
    */
-  #hasAnswered = false
+  #hasReceivedFrame = false
   #roundTripMs: number | undefined
   #jitterMs = 0
   /** True until our last ping is answered. */
   #isPingPending = false
   /** The moving average of the fraction of pings that were lost. */
-  #loss = 0
+  #lossRate = 0
   /** True once a message has taken both paths. */
   #hasUsedBothPaths = false
   /** True if the next ping should be sent at once. */
   #isPingDue = false
-  readonly #choice: PathChoice
+  readonly #pathChoice: PathChoice
   readonly #settings: Partial<LinkSettings>
   readonly #idleOptions: IdleOptions
 
@@ -136,7 +136,7 @@ export class PathHealth {
     this.#idleOptions = idleOptions
     this.#settings = settings
     this.datagrams = new DatagramPacker(settings)
-    this.#choice = new PathChoice(prices)
+    this.#pathChoice = new PathChoice(prices)
   }
 
   get isUp(): boolean {
@@ -167,13 +167,13 @@ export class PathHealth {
 
   /** True if the direct path works, but the relay has performed better. */
   get isRelayBetter(): boolean {
-    return this.#state.kind === 'alive' && this.#choice.path === 'relay'
+    return this.#state.kind === 'alive' && this.#pathChoice.path === 'relay'
   }
 
   /** Returns the path for messages. `relay` is undefined while the relay is down. */
   choose(relay: 'relay' | undefined): PathName | undefined {
     if (this.#state.kind === 'alive') {
-      return this.#choice.path
+      return this.#pathChoice.path
     }
 
     // A silent or recovering direct path is used only if there is no relay.
@@ -187,7 +187,7 @@ export class PathHealth {
   keepsStreams(nowMs: number): boolean {
     const unansweredSinceMs = this.#unansweredSinceMs ?? nowMs
     const isWithinTimeout = nowMs < unansweredSinceMs + STREAMS_SILENCE_MS
-    return this.#hasAnswered && this.#choice.path === 'webrtc' && isWithinTimeout
+    return this.#hasReceivedFrame && this.#pathChoice.path === 'webrtc' && isWithinTimeout
   }
 
   get roundTripMs(): number | undefined {
@@ -199,7 +199,7 @@ export class PathHealth {
    * answered before the next one was sent.
    */
   get quality(): { readonly jitterMs?: number; readonly loss?: number } {
-    return this.#roundTripMs === undefined ? {} : { jitterMs: this.#jitterMs, loss: this.#loss }
+    return this.#roundTripMs === undefined ? {} : { jitterMs: this.#jitterMs, loss: this.#lossRate }
   }
 
   // ---- events on the link -----------------------------------------------------------------------
@@ -211,9 +211,9 @@ export class PathHealth {
    * Records that the direct path has opened. It counts as alive at once, because opening it has
    * already taken a successful round trip.
    */
-  opened(nowMs: number): void {
-    this.#choice.opened()
-    this.datagrams.pathOpened()
+  onOpen(nowMs: number): void {
+    this.#pathChoice.onOpen()
+    this.datagrams.reset()
 
     this.#state = { kind: 'alive', sinceMs: nowMs }
     this.markActive(nowMs)
@@ -221,16 +221,16 @@ export class PathHealth {
     this.#pingedAtMs = Number.NEGATIVE_INFINITY
     this.#receivedAtMs = nowMs
     this.#timeoutStartMs = undefined
-    this.#hasAnswered = false
+    this.#hasReceivedFrame = false
     this.#recentSilences = 0
     this.#isPingPending = false
-    this.#loss = 0
+    this.#lossRate = 0
   }
 
-  closed(): void {
+  onClose(): void {
     this.#state = { kind: 'down' }
     this.#roundTripMs = undefined
-    this.#hasAnswered = false
+    this.#hasReceivedFrame = false
     this.#unansweredSinceMs = undefined
     this.#timeoutStartMs = undefined
   }
@@ -238,7 +238,7 @@ export class PathHealth {
   /**
    * Records an incoming frame. Returns true if it is the direct path's first, or ends a silence.
    */
-  received(path: PathName, frame: Frame | undefined, nowMs: number): boolean {
+  receive(path: PathName, frame: Frame | undefined, nowMs: number): boolean {
     this.#recordTraffic(frame, nowMs)
 
     if (path === 'relay' || this.#state.kind === 'down') {
@@ -251,25 +251,29 @@ export class PathHealth {
       this.#unansweredSinceMs = undefined
     }
 
-    const wasAlreadyResponsive = this.#state.kind !== 'silent' && this.#hasAnswered
+    const wasAlreadyResponsive = this.#state.kind !== 'silent' && this.#hasReceivedFrame
     if (wasAlreadyResponsive) {
       return false
     }
 
     // A path that has worked and then failed is put on probation. A new one is trusted at once.
-    if (this.#hasAnswered) {
-      const probationMs = backoffMs(this.#recentSilences - 1, PATH_PROVING_MS, PATH_PROVING_MAX_MS)
+    if (this.#hasReceivedFrame) {
+      const probationMs = backoffMs(
+        this.#recentSilences - 1,
+        PATH_PROBATION_MS,
+        PATH_PROBATION_MAX_MS,
+      )
       this.#state = { kind: 'probation', untilMs: nowMs + probationMs }
     } else {
       this.#state = { kind: 'alive', sinceMs: nowMs }
-      this.#hasAnswered = true
+      this.#hasReceivedFrame = true
     }
 
     return true
   }
 
   /** Records an outgoing frame. Only data is acknowledged, so only data starts a wait. */
-  sent(path: PathName, frame: Frame, nowMs: number): void {
+  onSent(path: PathName, frame: Frame, nowMs: number): void {
     this.#recordTraffic(frame, nowMs)
 
     if (frame.kind !== 'linkData') {
@@ -277,7 +281,7 @@ export class PathHealth {
     }
 
     if (path === 'relay') {
-      this.#choice.sentOnRelay(nowMs)
+      this.#pathChoice.onRelaySent(nowMs)
     } else {
       this.#timeoutStartMs ??= nowMs
     }
@@ -289,17 +293,17 @@ export class PathHealth {
       // however slow the connection is.
       const isBulk = frame.lane === 'streams' && frame.fragment.length > FRAGMENT_BYTES_MAX / 2
       this.markActive(nowMs)
-      this.#choice.carried(isBulk ? Number.POSITIVE_INFINITY : frame.fragment.length, nowMs)
+      this.#pathChoice.onData(isBulk ? Number.POSITIVE_INFINITY : frame.fragment.length, nowMs)
     } else if (frame?.kind === 'linkDatagram') {
       this.markActive(nowMs)
-      this.#choice.carried(frame.data.length, nowMs)
+      this.#pathChoice.onData(frame.data.length, nowMs)
     }
   }
 
   /** Records an acknowledgement that arrived on either path. */
-  answered(path: PathName, nowMs: number, hasMoreInFlight: boolean): void {
+  onAck(path: PathName, nowMs: number, hasMoreInFlight: boolean): void {
     if (path === 'webrtc') {
-      const expectsMore = hasMoreInFlight && this.#choice.path === 'webrtc'
+      const expectsMore = hasMoreInFlight && this.#pathChoice.path === 'webrtc'
       this.#timeoutStartMs = expectsMore ? nowMs : undefined
       return
     }
@@ -311,26 +315,26 @@ export class PathHealth {
       this.#isPingDue = this.#timeoutStartMs !== undefined
     }
 
-    this.#choice.answeredOnRelay(nowMs, hasMoreInFlight)
+    this.#pathChoice.onRelayAck(nowMs, hasMoreInFlight)
   }
 
   /** Updates the smoothed round-trip time and its variation, as TCP does (RFC 6298). */
-  measured(roundTripMs: number): void {
-    const known = this.#roundTripMs
-    if (known !== undefined) {
-      this.#jitterMs += (Math.abs(roundTripMs - known) - this.#jitterMs) / 4
+  addSample(roundTripMs: number): void {
+    const previousMs = this.#roundTripMs
+    if (previousMs !== undefined) {
+      this.#jitterMs += (Math.abs(roundTripMs - previousMs) - this.#jitterMs) / 4
     }
 
-    this.#roundTripMs = smoothed(known, roundTripMs)
+    this.#roundTripMs = smoothed(previousMs, roundTripMs)
   }
 
   /** Handles a pong. Returns the round-trip time if the pong matches an outstanding ping. */
-  ponged(path: PathName, token: number, nowMs: number): number | undefined {
+  matchPong(path: PathName, token: number, nowMs: number): number | undefined {
     // Two kinds of ping are in use: our own liveness pings, and those with which `PathChoice`
     // compares the two paths. A pong that does not answer our last ping is passed on to it.
     const answersOwnPing = path === 'webrtc' && token === this.#pingToken
     if (!answersOwnPing) {
-      const roundTripMs = this.#choice.ponged(path, token, nowMs)
+      const roundTripMs = this.#pathChoice.matchPong(path, token, nowMs)
       if (path === 'webrtc' && roundTripMs !== undefined) {
         this.#timeoutStartMs = undefined
       }
@@ -341,7 +345,7 @@ export class PathHealth {
     this.#timeoutStartMs = undefined
 
     if (this.#isPingPending) {
-      this.#loss -= this.#loss / LOSS_PINGS
+      this.#lossRate -= this.#lossRate / LOSS_PINGS
     }
 
     this.#isPingPending = false
@@ -382,16 +386,16 @@ export class PathHealth {
 
     // High jitter suggests packet loss. Adding the jitter to the estimated round-trip time makes a
     // comparison with the relay more likely, and that comparison measures the loss.
-    const isMeasured = this.#state.kind === 'alive' && this.#hasAnswered
+    const isMeasured = this.#state.kind === 'alive' && this.#hasReceivedFrame
     const directMs = isMeasured ? (this.#roundTripMs ?? 0) + 2 * this.#jitterMs : undefined
-    const token = this.#choice.check(directMs, isRelayUp, nowMs)
+    const token = this.#pathChoice.takePing(directMs, isRelayUp, nowMs)
     if (token !== undefined) {
       // `PathChoice` wants to compare the paths, so the same ping goes over both.
       this.#timeoutStartMs ??= nowMs
       return PATHS.map((path) => ({ path, token }))
     }
 
-    if (this.#state.kind === 'down' || nowMs < this.#nextPingMs()) {
+    if (this.#state.kind === 'down' || nowMs < this.#nextPingAtMs()) {
       return []
     }
 
@@ -404,7 +408,7 @@ export class PathHealth {
 
     // The previous ping counts as lost if it is still unanswered.
     if (this.#isPingPending) {
-      this.#loss += (1 - this.#loss) / LOSS_PINGS
+      this.#lossRate += (1 - this.#lossRate) / LOSS_PINGS
     }
 
     this.#pingToken = (this.#pingToken + 1) >>> 0
@@ -422,7 +426,8 @@ export class PathHealth {
    * the relay is down, because it is then our only evidence that the peer is still there.
    */
   #updateIdle(isRelayUp: boolean, nowMs: number): void {
-    const needsWatching = this.#state.kind !== 'alive' || !isRelayUp || this.#loss > IDLE_LOSS_MAX
+    const needsWatching =
+      this.#state.kind !== 'alive' || !isRelayUp || this.#lossRate > IDLE_LOSS_MAX
     if (needsWatching) {
       this.markActive(nowMs)
     }
@@ -441,7 +446,7 @@ export class PathHealth {
       return undefined
     }
 
-    const times = [this.#nextPingMs(), this.#silentAtMs(), this.#choice.wakeAtMs]
+    const times = [this.#nextPingAtMs(), this.#silentAtMs(), this.#pathChoice.wakeAtMs]
     if (state.kind === 'probation') {
       times.push(state.untilMs)
     }
@@ -458,13 +463,13 @@ export class PathHealth {
       return Number.POSITIVE_INFINITY
     }
 
-    const timeoutMs = silentAfterMs(this.#roundTripMs ?? PATH_SILENCE_MS, this.#jitterMs)
+    const timeoutMs = silentAfterMs(this.#roundTripMs ?? PATH_SILENCE_MAX_MS, this.#jitterMs)
     const silentMs = Math.max(this.#timeoutStartMs, this.#receivedAtMs) + timeoutMs
     return Math.min(silentMs, this.#timeoutStartMs + ONE_WAY_SILENCE_MS)
   }
 
   /** A path in doubt is pinged often. A healthy one is pinged only when nothing arrives on it. */
-  #nextPingMs(): number {
+  #nextPingAtMs(): number {
     const { kind } = this.#state
     if (this.#isPingDue) {
       return this.#pingedAtMs

@@ -24,12 +24,12 @@ import {
  * Maximum distance between an out-of-order fragment and the next expected one. A window cannot hold
  * more fragments than this.
  */
-const AHEAD_MAX = Math.ceil(LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES)
+const FRAGMENTS_AHEAD_MAX = Math.ceil(LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES)
 /**
  * Maximum number of fragments per message. It is four times what the largest message needs, and
  * stops floods of empty fragments.
  */
-const PIECES_MAX = 4 * Math.ceil(LINK_MESSAGE_BYTES_MAX / FRAGMENT_BYTES_MAX)
+const MESSAGE_FRAGMENTS_MAX = 4 * Math.ceil(LINK_MESSAGE_BYTES_MAX / FRAGMENT_BYTES_MAX)
 
 /**
  * Maximum number of rejections per acknowledgement. If there are more, the acknowledgement covers
@@ -65,18 +65,18 @@ export class ReceivingLane {
   unacknowledgedBytes = 0
   readonly #unread: UnreadBytes
   /** The sequence number of the next fragment in order. */
-  #next: number
+  #nextSeq: number
   /** The fragments that wait for an earlier one, by sequence number. */
-  readonly #early = new Map<number, LinkDataFrame>()
-  #earlyBytes = 0
+  readonly #reorderBuffer = new Map<number, LinkDataFrame>()
+  #reorderBytes = 0
   /** The fragments of the message that is being reassembled. */
-  #pieces: Uint8Array[] = []
+  #fragments: Uint8Array[] = []
   /** The size of the last message that began on this lane, so far. 0 before the first one. */
-  #piecesBytes = 0
+  #messageBytes = 0
 
   readonly #needsVerdicts: boolean
   /** The messages that are waiting for a verdict, oldest first. */
-  readonly #undecided = new Set<number>()
+  readonly #awaitingVerdict = new Set<number>()
   /**
    * The rejections to list in each acknowledgement. Each rejection is repeated until the `base`
    * field in the sender's frames shows that the sender has seen it.
@@ -88,7 +88,7 @@ export class ReceivingLane {
     unread: UnreadBytes,
     { needsVerdicts = false } = {},
   ) {
-    this.#next = next
+    this.#nextSeq = next
     this.#rejected = [...rejected]
     this.#unread = unread
     this.#needsVerdicts = needsVerdicts
@@ -99,43 +99,43 @@ export class ReceivingLane {
    * earlier if there are more rejections than one acknowledgement can list.
    */
   get acknowledgement(): Acknowledgement {
-    const [firstUndecided] = this.#undecided
-    const decidedUntil = firstUndecided ?? this.#next
+    const [firstWithoutVerdict] = this.#awaitingVerdict
+    const verdictsUntil = firstWithoutVerdict ?? this.#nextSeq
     const rejected = this.#rejected
-      .filter(({ seq }) => seq < decidedUntil)
+      .filter(({ seq }) => seq < verdictsUntil)
       .sort((a, b) => a.seq - b.seq)
 
     return {
-      next: rejected[REJECTIONS_MAX]?.seq ?? decidedUntil,
+      next: rejected[REJECTIONS_MAX]?.seq ?? verdictsUntil,
       rejected: rejected.slice(0, REJECTIONS_MAX),
     }
   }
 
   get awaitsVerdict(): boolean {
-    return this.#undecided.size > 0
+    return this.#awaitingVerdict.size > 0
   }
 
   /** Records the host's verdict. Without a `reason`, the message is accepted. */
-  decide(seq: number, reason: Rejection | undefined): void {
-    if (this.#undecided.delete(seq) && reason !== undefined) {
+  applyVerdict(seq: number, reason: Rejection | undefined): void {
+    if (this.#awaitingVerdict.delete(seq) && reason !== undefined) {
       this.#rejected.push({ seq, reason })
     }
   }
 
   /** How many more bytes the sender may have in flight. */
   get windowBytes(): number {
-    return Math.max(0, LINK_WINDOW_BYTES - this.#unread.bytes - this.#earlyBytes)
+    return Math.max(0, LINK_WINDOW_BYTES - this.#unread.bytes - this.#reorderBytes)
   }
 
   /** Accepts a fragment, and returns the messages that it completes. */
-  take(frame: LinkDataFrame): ReceiveResult {
+  receive(frame: LinkDataFrame): ReceiveResult {
     this.#forgetBefore(frame.base)
 
-    if (frame.base > this.#next) {
+    if (frame.base > this.#nextSeq) {
       this.#skipTo(frame.base)
     }
 
-    if (frame.seq < this.#next || this.#early.has(frame.seq)) {
+    if (frame.seq < this.#nextSeq || this.#reorderBuffer.has(frame.seq)) {
       return { messages: [], drop: 'duplicate' }
     }
 
@@ -147,24 +147,26 @@ export class ReceivingLane {
       return { messages: [], drop: 'too-large' }
     }
 
-    this.#early.set(frame.seq, { ...frame, fragment: copyIfSmall(frame.fragment) })
-    this.#earlyBytes += windowCost(frame.fragment)
+    this.#reorderBuffer.set(frame.seq, { ...frame, fragment: copyIfSmall(frame.fragment) })
+    this.#reorderBytes += windowCost(frame.fragment)
     this.unacknowledgedBytes += frame.fragment.length
 
     return this.#reassemble()
   }
 
   #exceedsWindow({ seq }: LinkDataFrame): boolean {
-    const ahead = seq - this.#next
+    const ahead = seq - this.#nextSeq
     const isWindowFull = this.#unread.bytes >= LINK_WINDOW_BYTES
 
     // The next expected fragment is always accepted here, because it drains the reorder buffer.
-    const isReorderBufferFull = ahead > 0 && this.#earlyBytes > LINK_WINDOW_BYTES
+    const isReorderBufferFull = ahead > 0 && this.#reorderBytes > LINK_WINDOW_BYTES
 
     // A sender that ignores our rejections must not be able to grow their list without bound.
-    const hasTooManyRejections = this.#rejected.length > AHEAD_MAX
+    const hasTooManyRejections = this.#rejected.length > FRAGMENTS_AHEAD_MAX
 
-    return isWindowFull || isReorderBufferFull || ahead > AHEAD_MAX || hasTooManyRejections
+    return (
+      isWindowFull || isReorderBufferFull || ahead > FRAGMENTS_AHEAD_MAX || hasTooManyRejections
+    )
   }
 
   /** Processes the fragments that are now in order. */
@@ -193,39 +195,39 @@ export class ReceivingLane {
       this.#rejected = this.#rejected.filter(({ seq }) => seq >= base)
     }
 
-    for (const seq of this.#undecided) {
+    for (const seq of this.#awaitingVerdict) {
       if (seq >= base) {
         return
       }
 
-      this.#undecided.delete(seq)
+      this.#awaitingVerdict.delete(seq)
     }
   }
 
   /** Skips ahead, because the sender has abandoned all fragments before `base`. */
   #skipTo(base: number): void {
-    for (const [seq, { fragment }] of this.#early) {
+    for (const [seq, { fragment }] of this.#reorderBuffer) {
       if (seq >= base) {
         continue
       }
 
-      this.#early.delete(seq)
-      this.#earlyBytes -= windowCost(fragment)
+      this.#reorderBuffer.delete(seq)
+      this.#reorderBytes -= windowCost(fragment)
     }
 
-    this.#pieces = []
-    this.#next = base
+    this.#fragments = []
+    this.#nextSeq = base
   }
 
   #takeNextInOrder(): LinkDataFrame | undefined {
-    const frame = this.#early.get(this.#next)
+    const frame = this.#reorderBuffer.get(this.#nextSeq)
     if (frame === undefined) {
       return undefined
     }
 
-    this.#early.delete(this.#next)
-    this.#earlyBytes -= windowCost(frame.fragment)
-    this.#next++
+    this.#reorderBuffer.delete(this.#nextSeq)
+    this.#reorderBytes -= windowCost(frame.fragment)
+    this.#nextSeq++
 
     return frame
   }
@@ -233,18 +235,21 @@ export class ReceivingLane {
   /** Appends a fragment to the current message, and returns what has become of that message. */
   #append(frame: LinkDataFrame): 'incomplete' | 'complete' | 'too-large' | 'skipped' {
     if (frame.first) {
-      this.#pieces = []
-      this.#piecesBytes = 0
-    } else if (this.#pieces.length === 0) {
+      this.#fragments = []
+      this.#messageBytes = 0
+    } else if (this.#fragments.length === 0) {
       // This continues a message that was too large, or whose start we never saw.
       this.#discard(frame)
       return 'skipped'
     }
 
-    this.#pieces.push(frame.fragment)
-    this.#piecesBytes += frame.fragment.length
+    this.#fragments.push(frame.fragment)
+    this.#messageBytes += frame.fragment.length
 
-    if (this.#piecesBytes > LINK_MESSAGE_BYTES_MAX || this.#pieces.length > PIECES_MAX) {
+    if (
+      this.#messageBytes > LINK_MESSAGE_BYTES_MAX ||
+      this.#fragments.length > MESSAGE_FRAGMENTS_MAX
+    ) {
       this.#discard(frame)
       return 'too-large'
     }
@@ -254,12 +259,12 @@ export class ReceivingLane {
 
   /** Returns the message that ends with this fragment, and counts it as unread. */
   #takeMessage({ fragment, seq }: LinkDataFrame): ReceivedMessage {
-    const data = this.#pieces.length === 1 ? fragment : concat(this.#pieces)
-    this.#pieces = []
-    this.#unread.bytes += this.#piecesBytes + LINK_OVERHEAD_BYTES
+    const data = this.#fragments.length === 1 ? fragment : concat(this.#fragments)
+    this.#fragments = []
+    this.#unread.bytes += this.#messageBytes + LINK_OVERHEAD_BYTES
 
     if (this.#needsVerdicts) {
-      this.#undecided.add(seq)
+      this.#awaitingVerdict.add(seq)
     }
 
     return { data, seq }
@@ -267,11 +272,11 @@ export class ReceivingLane {
 
   /** Drops the current message, and rejects it once its last fragment has arrived. */
   #discard({ last, seq }: LinkDataFrame): void {
-    this.#pieces = []
+    this.#fragments = []
     if (last) {
       // If this lane has not assembled anything yet, the start of the message went to an earlier
       // link, which ended because the sender had left our rooms.
-      const startedOnEarlierLink = this.#piecesBytes === 0
+      const startedOnEarlierLink = this.#messageBytes === 0
       this.#rejected.push({ seq, reason: startedOnEarlierLink ? 'not-in-room' : 'invalid' })
     }
   }

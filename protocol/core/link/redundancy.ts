@@ -18,8 +18,8 @@ export class DatagramPacker {
     this.#settings = settings
   }
 
-  /** The peer may have a new link, which numbers its datagrams from the start. */
-  pathOpened(): void {
+  /** Call this for a new path. The peer may have a new link, which numbers datagrams afresh. */
+  reset(): void {
     this.#repeater = undefined
   }
 

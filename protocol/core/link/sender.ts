@@ -106,7 +106,7 @@ export interface AckResult {
 export class SendingLane {
   readonly lane: Lane
   readonly #epoch: number
-  readonly #waiting: PriorityQueue<OutgoingMessage>
+  readonly #queue: PriorityQueue<OutgoingMessage>
   /** The fragments that have been sent and not acknowledged, oldest first. */
   readonly inFlight = new Queue<Fragment>()
   /** The path on which we send. */
@@ -114,9 +114,9 @@ export class SendingLane {
   #bytesInFlight = 0
   #nextSeq = 0
   /** The window that the receiver has advertised. */
-  #windowBytes = LINK_WINDOW_BYTES
+  #peerWindowBytes = LINK_WINDOW_BYTES
   /** The retransmission timeout, and when it expires. */
-  #resendMs = RESEND_MIN_MS
+  #baseTimeoutMs = RESEND_MIN_MS
   #resendAtMs: number | undefined
   #recovery: Recovery | undefined
   /** The sum of the timeouts that have expired since the last progress. */
@@ -128,7 +128,7 @@ export class SendingLane {
   #earliestDeadlineMs = Number.POSITIVE_INFINITY
 
   constructor(lane: Lane, epoch: number, settings?: PrioritySettings) {
-    this.#waiting = new PriorityQueue(settings)
+    this.#queue = new PriorityQueue(settings)
     this.lane = lane
     this.#epoch = epoch
   }
@@ -139,11 +139,11 @@ export class SendingLane {
   }
 
   get waitingMessages(): number {
-    return this.#waiting.length
+    return this.#queue.length
   }
 
   queueDepth(priority: Priority): number {
-    return this.#waiting.lengthOf(priority)
+    return this.#queue.lengthOf(priority)
   }
 
   get bytesInFlight(): number {
@@ -171,7 +171,7 @@ export class SendingLane {
   // ---- sending and acknowledgements -------------------------------------------------------------
 
   push(message: OutgoingMessage): void {
-    this.#waiting.push(message)
+    this.#queue.push(message)
     this.#earliestDeadlineMs = Math.min(this.#earliestDeadlineMs, message.deadlineMs)
   }
 
@@ -180,7 +180,7 @@ export class SendingLane {
    * always allowed, as a probe for whether the window has reopened.
    */
   nextFragment(via: PathName, bytesMax: number, nowMs: number): LinkDataFrame | undefined {
-    const message = this.#waiting.first()
+    const message = this.#queue.first()
     if (message === undefined) {
       return undefined
     }
@@ -188,7 +188,7 @@ export class SendingLane {
     const bytes = message.data.subarray(message.sentBytes, message.sentBytes + FRAGMENT_BYTES_MAX)
     const overheadBytes = (this.inFlight.length + 1) * LINK_OVERHEAD_BYTES
     const neededBytes = this.#bytesInFlight + bytes.length + overheadBytes
-    const exceedsWindow = neededBytes > Math.min(this.#windowBytes, bytesMax)
+    const exceedsWindow = neededBytes > Math.min(this.#peerWindowBytes, bytesMax)
     if (exceedsWindow && this.inFlight.length > 0) {
       return undefined
     }
@@ -202,7 +202,7 @@ export class SendingLane {
 
     const last = message.sentBytes === message.data.length
     if (last) {
-      this.#waiting.shift()
+      this.#queue.shift()
     }
 
     const seq = this.#nextSeq++
@@ -226,7 +226,7 @@ export class SendingLane {
       return { settled: [] }
     }
 
-    this.#windowBytes = Math.min(windowBytes, LINK_WINDOW_BYTES)
+    this.#peerWindowBytes = Math.min(windowBytes, LINK_WINDOW_BYTES)
 
     const hasProgressed = next > this.base
     const settled: SettledMessage[] = []
@@ -245,7 +245,7 @@ export class SendingLane {
       }
     }
 
-    this.measured(roundTrip?.ms)
+    this.addSample(roundTrip?.ms)
 
     if (hasProgressed) {
       this.#handleProgress(next, nowMs)
@@ -259,9 +259,9 @@ export class SendingLane {
    * without a valid sample leaves the timeout as it is. If it reset the timeout, a slow path would
    * keep timing out, and would retransmit every fragment.
    */
-  measured(roundTripMs: number | undefined): void {
+  addSample(roundTripMs: number | undefined): void {
     if (roundTripMs !== undefined) {
-      this.#resendMs = Math.min(RESEND_MAX_MS, Math.max(RESEND_MIN_MS, 2 * roundTripMs))
+      this.#baseTimeoutMs = Math.min(RESEND_MAX_MS, Math.max(RESEND_MIN_MS, 2 * roundTripMs))
     }
   }
 
@@ -315,7 +315,10 @@ export class SendingLane {
     // The cap keeps a single long timeout from making the lane count as unanswered.
     this.#stalledMs += Math.min(this.#timeoutMs, UNANSWERED_MS - 1)
 
-    this.#resendMs = Math.min(RESEND_MAX_MS, Math.max(this.#resendMs * 2, roundTripMs * 2))
+    this.#baseTimeoutMs = Math.min(
+      RESEND_MAX_MS,
+      Math.max(this.#baseTimeoutMs * 2, roundTripMs * 2),
+    )
     this.#resendAtMs = nowMs + this.#timeoutMs
     this.#recovery = { resentUntil: this.base, batchSize: RESEND_FRAGMENTS, isDue: true }
   }
@@ -338,7 +341,7 @@ export class SendingLane {
       return []
     }
 
-    this.#resendMs = RESEND_MIN_MS
+    this.#baseTimeoutMs = RESEND_MIN_MS
     this.#resendAtMs = nowMs + this.#timeoutMs
 
     if (this.#bytesInFlight <= bytesMax) {
@@ -355,7 +358,7 @@ export class SendingLane {
    * lost, and resending it would only make that queue longer.
    */
   get #timeoutMs(): number {
-    return this.lane === 'streams' && this.#path === 'webrtc' ? RESEND_MAX_MS : this.#resendMs
+    return this.lane === 'streams' && this.#path === 'webrtc' ? RESEND_MAX_MS : this.#baseTimeoutMs
   }
 
   /**
@@ -412,11 +415,11 @@ export class SendingLane {
    */
   abandon(): OutgoingMessage[] {
     const messages = this.#unsettledMessages()
-    this.#waiting.clear()
+    this.#queue.clear()
     this.inFlight.clear()
     this.#bytesInFlight = 0
     this.#stalledMs = 0
-    this.#resendMs = RESEND_MIN_MS
+    this.#baseTimeoutMs = RESEND_MIN_MS
     this.#resendAtMs = undefined
     this.#recovery = undefined
     this.#earliestDeadlineMs = Number.POSITIVE_INFINITY
@@ -460,7 +463,7 @@ export class SendingLane {
       }
     }
 
-    for (const message of this.#waiting) {
+    for (const message of this.#queue) {
       if (message.token === token) {
         message.isGivenUp = true
       }
@@ -471,14 +474,14 @@ export class SendingLane {
 
   /** Returns when to call `expire`. The time may be early, but is never late. */
   nextDeadlineMs(): number | undefined {
-    const hasMessages = this.inFlight.length > 0 || this.#waiting.length > 0
+    const hasMessages = this.inFlight.length > 0 || this.#queue.length > 0
     return hasMessages && Number.isFinite(this.#earliestDeadlineMs)
       ? this.#earliestDeadlineMs
       : undefined
   }
 
   #dropGivenUp(): void {
-    this.#waiting.retain((message) => !message.isGivenUp || message.sentBytes > 0)
+    this.#queue.retain((message) => !message.isGivenUp || message.sentBytes > 0)
   }
 
   /**
@@ -491,7 +494,7 @@ export class SendingLane {
       messages.add(message)
     }
 
-    for (const message of this.#waiting) {
+    for (const message of this.#queue) {
       messages.add(message)
     }
 

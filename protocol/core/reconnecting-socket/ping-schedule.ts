@@ -9,20 +9,20 @@ import { PONG_TIMEOUT_MS } from './limits.ts'
  * If the edge has been silent for this long after we sent a message, we ping early, so that a
  * sender soon notices a dead edge.
  */
-const UNANSWERED_MS = 1_000
+const EARLY_PING_AFTER_MS = 1_000
 /**
  * The shorter pong timeout that applies after a network change, or after a direct path has gone
  * silent. It allows for one round trip on a slow mobile network.
  */
-export const PONG_SUSPECT_MS = 1_200
+export const PONG_SHORT_TIMEOUT_MS = 1_200
 /** A timer that fires more than this late shows that the event loop was blocked. */
 const LATE_TIMER_MS = 50
 /** The bounds of the ping interval that the edge may choose. */
-const KEEP_ALIVE_MIN_MS = 100
-const KEEP_ALIVE_MAX_MS = 60_000
+const PING_INTERVAL_MIN_MS = 100
+const PING_INTERVAL_MAX_MS = 60_000
 
 export class PingSchedule {
-  #keepAliveMs = 0
+  #intervalMs = 0
   #pingAtMs = 0
   /** When we ping ahead of schedule, because a message of ours has had no response. */
   #earlyPingAtMs = NEVER
@@ -49,7 +49,7 @@ export class PingSchedule {
 
   /** Returns true in the second half of the ping interval. */
   isPingNear(nowMs: number): boolean {
-    return this.#pingAtMs - nowMs <= this.#keepAliveMs / 2
+    return this.#pingAtMs - nowMs <= this.#intervalMs / 2
   }
 
   isPongOverdue(nowMs: number): boolean {
@@ -57,12 +57,12 @@ export class PingSchedule {
   }
 
   /** Begins the schedule for a new socket, with the ping interval that the edge has asked for. */
-  start(keepAliveMs: number, random: Random, nowMs: number): void {
-    this.#keepAliveMs = Math.min(KEEP_ALIVE_MAX_MS, Math.max(KEEP_ALIVE_MIN_MS, keepAliveMs))
+  start(intervalMs: number, random: Random, nowMs: number): void {
+    this.#intervalMs = Math.min(PING_INTERVAL_MAX_MS, Math.max(PING_INTERVAL_MIN_MS, intervalMs))
 
     // Jitter the first ping, so that an edge that has restarted is not pinged by all clients at
     // once.
-    this.#pingAtMs = nowMs + this.#keepAliveMs * random()
+    this.#pingAtMs = nowMs + this.#intervalMs * random()
     this.#pongDeadlineMs = NEVER
   }
 
@@ -74,11 +74,11 @@ export class PingSchedule {
   /** Records a message of ours that occupies the connection until `doneAtMs`. */
   onSent(doneAtMs: number): void {
     this.#busyUntilMs = Math.max(this.#busyUntilMs, doneAtMs)
-    this.#earlyPingAtMs = Math.min(this.#earlyPingAtMs, doneAtMs + UNANSWERED_MS)
+    this.#earlyPingAtMs = Math.min(this.#earlyPingAtMs, doneAtMs + EARLY_PING_AFTER_MS)
   }
 
   onPinged(nowMs: number): void {
-    this.#pingAtMs = nowMs + this.#keepAliveMs
+    this.#pingAtMs = nowMs + this.#intervalMs
     this.#earlyPingAtMs = NEVER
 
     const pingLeavesAtMs = Math.max(nowMs, this.#busyUntilMs)
@@ -87,7 +87,7 @@ export class PingSchedule {
 
   /** Allows less time for the pong, because we have reason to doubt the socket. */
   shortenDeadline(nowMs: number): void {
-    this.#pongDeadlineMs = Math.min(this.#pongDeadlineMs, nowMs + PONG_SUSPECT_MS)
+    this.#pongDeadlineMs = Math.min(this.#pongDeadlineMs, nowMs + PONG_SHORT_TIMEOUT_MS)
   }
 
   /**
@@ -99,7 +99,7 @@ export class PingSchedule {
     const isAlreadyExtended = this.#pongDeadlineMs === this.#extendedToMs
 
     if (isTimerLate && !isAlreadyExtended) {
-      this.#pongDeadlineMs = nowMs + PONG_SUSPECT_MS
+      this.#pongDeadlineMs = nowMs + PONG_SHORT_TIMEOUT_MS
       this.#extendedToMs = this.#pongDeadlineMs
     }
   }

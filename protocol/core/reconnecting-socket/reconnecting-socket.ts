@@ -74,15 +74,15 @@ const PERMANENT_REFUSALS: readonly (RefusalCode | undefined)[] = [
 
 export class ReconnectingSocket {
   readonly #random: Random
-  readonly #firstWithinMs: number
+  readonly #firstJoinWithinMs: number
   readonly #owner: SocketOwner
   #state: SocketState = 'idle'
   /** The number of the newest socket. */
-  #socket = 0
+  #socketId = 0
   /** The pass with which the newest socket was opened. */
   #pass = ''
   /** The number of retries since the backoff was last reset. */
-  #attempts = 0
+  #retryCount = 0
   /**
    * Until this time, we are within the grace period in which peers wait for us, so we reconnect
    * with a shorter backoff.
@@ -93,7 +93,7 @@ export class ReconnectingSocket {
   /** When the current attempt times out, or the current backoff ends. */
   #stateEndsAtMs = NEVER
   /** True once the edge has accepted any of our sockets. */
-  #wasAccepted = false
+  #hasEverJoined = false
   #joinedAtMs = 0
 
   readonly #pings = new PingSchedule()
@@ -103,9 +103,9 @@ export class ReconnectingSocket {
    * reason, because that attempt has consumed the challenge, so the next attempt may be refused
    * again.
    */
-  #passRefusals = 0
+  #passRefusalCount = 0
   /** Number of expired tokens that the edge has refused since it last accepted a socket. */
-  #expiredTokens = 0
+  #expiredTokenCount = 0
   /**
    * Until this time, an abandoned connection attempt can still reach the edge and replace our newer
    * socket.
@@ -113,12 +113,12 @@ export class ReconnectingSocket {
   #lateAttemptUntilMs = 0
 
   /**
-   * The machine gives up if the edge accepts no socket within `firstWithinMs`. After a socket has
-   * been accepted, it gives up only on a permanent refusal.
+   * The machine gives up if the edge accepts no socket within `firstJoinWithinMs`. After a socket
+   * has been accepted, it gives up only on a permanent refusal.
    */
-  constructor(random: Random, firstWithinMs: number, owner: SocketOwner) {
+  constructor(random: Random, firstJoinWithinMs: number, owner: SocketOwner) {
     this.#random = random
-    this.#firstWithinMs = firstWithinMs
+    this.#firstJoinWithinMs = firstJoinWithinMs
     this.#owner = owner
   }
 
@@ -128,7 +128,7 @@ export class ReconnectingSocket {
 
   /** The number of the current socket, if the edge has accepted it. */
   get socket(): number | undefined {
-    return this.#state === 'joined' ? this.#socket : undefined
+    return this.#state === 'joined' ? this.#socketId : undefined
   }
 
   /** The next deadline, or Infinity if there is none. */
@@ -144,7 +144,7 @@ export class ReconnectingSocket {
     switch (input.kind) {
       case 'start':
         if (this.#state === 'idle') {
-          this.#giveUpAtMs = nowMs + this.#firstWithinMs
+          this.#giveUpAtMs = nowMs + this.#firstJoinWithinMs
           this.#obtainPass()
         }
         return
@@ -167,7 +167,7 @@ export class ReconnectingSocket {
         return
 
       case 'socketText':
-        this.received(input.socket)
+        this.markAlive(input.socket)
         return
 
       case 'socketClosed':
@@ -176,7 +176,7 @@ export class ReconnectingSocket {
       case 'networkChanged':
         // The new network may work, so there is no reason to finish the backoff.
         if (this.#state === 'waiting') {
-          this.#attempts = 0
+          this.#retryCount = 0
           this.#obtainPass()
         }
         return this.#probe(nowMs)
@@ -190,9 +190,9 @@ export class ReconnectingSocket {
   }
 
   /** Records that something arrived on a socket. Returns false if that socket is obsolete. */
-  received(socket: number): boolean {
+  markAlive(socket: number): boolean {
     // Any message proves that the socket is alive.
-    if (socket === this.#socket) {
+    if (socket === this.#socketId) {
       this.#pings.onReceived()
     }
 
@@ -203,7 +203,7 @@ export class ReconnectingSocket {
    * Records that the owner has sent a message. A large message or response occupies a slow
    * connection until `doneAtMs`, and a pong cannot overtake it.
    */
-  sent(doneAtMs: number): void {
+  onSent(doneAtMs: number): void {
     this.#pings.onSent(doneAtMs)
   }
 
@@ -219,7 +219,7 @@ export class ReconnectingSocket {
    * Records that the owner has sent something that the edge answers immediately, which counts as a
    * ping.
    */
-  pinged(nowMs: number): void {
+  onPinged(nowMs: number): void {
     this.#pings.onPinged(nowMs)
   }
 
@@ -227,15 +227,15 @@ export class ReconnectingSocket {
    * Records that the edge has accepted the socket, along with the ping interval that the edge
    * requires.
    */
-  joined(keepAliveMs: number, nowMs: number): void {
+  onJoined(keepAliveMs: number, nowMs: number): void {
     this.#state = 'joined'
-    this.#wasAccepted = true
+    this.#hasEverJoined = true
     this.#joinedAtMs = nowMs
 
     this.#pings.start(keepAliveMs, this.#random, nowMs)
     this.#giveUpAtMs = NEVER
-    this.#passRefusals = 0
-    this.#expiredTokens = 0
+    this.#passRefusalCount = 0
+    this.#expiredTokenCount = 0
   }
 
   wake(nowMs: number): void {
@@ -255,27 +255,27 @@ export class ReconnectingSocket {
     if (this.#state === 'waiting') {
       this.#obtainPass()
     } else {
-      this.renew(nowMs)
+      this.reconnect(nowMs)
     }
   }
 
   /** Closes the current socket, and schedules a new connection attempt. */
-  renew(nowMs: number, { isLeaving = false } = {}): void {
-    this.#passRefusals = 0
+  reconnect(nowMs: number, { isLeaving = false } = {}): void {
+    this.#passRefusalCount = 0
 
     // The request that we abandon here may still reach the edge.
     if (this.#state === 'connecting') {
       this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
     }
 
-    this.#owner.do({ kind: 'closeSocket', socket: this.#socket, isLeaving })
+    this.#owner.emit({ kind: 'closeSocket', socket: this.#socketId, isLeaving })
     this.#scheduleRetry(nowMs)
   }
 
-  /** Stops the machine without calling `ended`. */
+  /** Stops the machine without calling `onEnded`. */
   close(): void {
-    if (this.#isCurrent(this.#socket)) {
-      this.#owner.do({ kind: 'closeSocket', socket: this.#socket, isLeaving: true })
+    if (this.#isCurrent(this.#socketId)) {
+      this.#owner.emit({ kind: 'closeSocket', socket: this.#socketId, isLeaving: true })
     }
 
     this.#state = 'ended'
@@ -283,11 +283,11 @@ export class ReconnectingSocket {
 
   #end(reason: SocketEnd): void {
     this.close()
-    this.#owner.ended(reason)
+    this.#owner.onEnded(reason)
   }
 
   #isCurrent(socket: number): boolean {
-    return socket === this.#socket && (this.#state === 'connecting' || this.#state === 'joined')
+    return socket === this.#socketId && (this.#state === 'connecting' || this.#state === 'joined')
   }
 
   // ---- connecting -------------------------------------------------------------------------------
@@ -295,24 +295,24 @@ export class ReconnectingSocket {
   #obtainPass(): void {
     this.#state = 'admitting'
     this.#stateEndsAtMs = NEVER
-    this.#owner.do({ kind: 'obtainPass' })
+    this.#owner.emit({ kind: 'obtainPass' })
   }
 
   #connect(pass: string, nowMs: number): void {
     this.#state = 'connecting'
     this.#stateEndsAtMs = nowMs + JOIN_TIMEOUT_MS
     this.#pass = pass
-    this.#owner.connect(++this.#socket, pass)
+    this.#owner.connect(++this.#socketId, pass)
   }
 
   #moveToOtherEdge(nowMs: number): void {
-    this.#attempts = 0
+    this.#retryCount = 0
 
     // A pass that is still being obtained would be for the edge that we are leaving.
     if (this.#state === 'waiting' || this.#state === 'admitting') {
       this.#obtainPass()
-    } else if (this.#isCurrent(this.#socket)) {
-      this.renew(nowMs)
+    } else if (this.#isCurrent(this.#socketId)) {
+      this.reconnect(nowMs)
     }
   }
 
@@ -333,7 +333,7 @@ export class ReconnectingSocket {
     const isLateAttempt = refusal === 'superseded' && nowMs < this.#lateAttemptUntilMs
 
     // Others may have taken our place while we were disconnected, so we wait for a free one.
-    const isWaitingForPlace = refusal === 'room-full' && this.#wasAccepted
+    const isWaitingForPlace = refusal === 'room-full' && this.#hasEverJoined
     if (PERMANENT_REFUSALS.includes(refusal) && !isLateAttempt && !isWaitingForPlace) {
       return this.#end(refusal as SocketEnd)
     }
@@ -341,8 +341,8 @@ export class ReconnectingSocket {
     // A token can expire on its way to the edge, so we give up only if the next token has expired
     // too.
     if (refusal === 'token-expired') {
-      this.#expiredTokens++
-      if (this.#expiredTokens > 1) {
+      this.#expiredTokenCount++
+      if (this.#expiredTokenCount > 1) {
         return this.#end('not-allowed')
       }
     }
@@ -352,7 +352,7 @@ export class ReconnectingSocket {
       return this.#onPassRefused(challenge, nowMs)
     }
 
-    this.#passRefusals = 0
+    this.#passRefusalCount = 0
 
     // The edge uses the normal code only to answer a close. We did not ask for this one, so the
     // browser did, probably because the page is navigating away. We give it time to do so.
@@ -361,17 +361,17 @@ export class ReconnectingSocket {
   }
 
   #onPassRefused(challenge: string | undefined, nowMs: number): void {
-    this.#owner.do({ kind: 'passRefused', pass: this.#pass, challenge })
-    this.#passRefusals++
+    this.#owner.emit({ kind: 'passRefused', pass: this.#pass, challenge })
+    this.#passRefusalCount++
 
     // If the edge has accepted us before, it is probably rotating its secret. The new secret takes
     // a while to reach all of the edge's servers.
-    if (this.#passRefusals > PASS_REFUSALS_MAX && !this.#wasAccepted) {
+    if (this.#passRefusalCount > PASS_REFUSALS_MAX && !this.#hasEverJoined) {
       return this.#end('pass-refused')
     }
 
     // A new pass usually helps, so the first retry is immediate.
-    if (this.#passRefusals === 1) {
+    if (this.#passRefusalCount === 1) {
       this.#obtainPass()
     } else {
       this.#scheduleRetry(nowMs)
@@ -386,22 +386,22 @@ export class ReconnectingSocket {
 
     const wasSteady = this.#state === 'joined' && nowMs - this.#joinedAtMs >= STEADY_MS
     if (wasSteady) {
-      this.#attempts = 0
+      this.#retryCount = 0
     }
 
     // The first retry begins the grace period, in which the other peers still wait for us.
-    if (this.#attempts === 0) {
+    if (this.#retryCount === 0) {
       this.#eagerUntilMs = nowMs + RECONNECT_GRACE_MS
     }
 
-    const maxMs = nowMs < this.#eagerUntilMs ? RECONNECT_EAGER_MAX_MS : RECONNECT_MAX_MS
-    const capMs = backoffMs(this.#attempts, RECONNECT_BASE_MS, maxMs)
-    this.#attempts++
+    const backoffMaxMs = nowMs < this.#eagerUntilMs ? RECONNECT_EAGER_MAX_MS : RECONNECT_MAX_MS
+    const delayMaxMs = backoffMs(this.#retryCount, RECONNECT_BASE_MS, backoffMaxMs)
+    this.#retryCount++
 
     this.#state = 'waiting'
-    this.#stateEndsAtMs = nowMs + extraDelayMs + this.#random() * capMs
-    this.#owner.interrupted(nowMs)
-    this.#owner.do({ kind: 'interrupted', retryAtMs: this.#stateEndsAtMs })
+    this.#stateEndsAtMs = nowMs + extraDelayMs + this.#random() * delayMaxMs
+    this.#owner.onLost(nowMs)
+    this.#owner.emit({ kind: 'interrupted', retryAtMs: this.#stateEndsAtMs })
   }
 
   // ---- keeping the socket alive -----------------------------------------------------------------
@@ -409,7 +409,7 @@ export class ReconnectingSocket {
   #keepAlive(nowMs: number): void {
     this.#pings.extendIfTimerIsLate(nowMs)
     if (this.#pings.isPongOverdue(nowMs)) {
-      return this.renew(nowMs)
+      return this.reconnect(nowMs)
     }
 
     if (this.#pings.isPingDue(nowMs)) {
@@ -418,7 +418,7 @@ export class ReconnectingSocket {
 
     if (nowMs >= this.#renewPassAtMs) {
       this.#renewPassAtMs = nowMs + PASS_RENEWAL_RETRY_MS
-      this.#owner.wantPass()
+      this.#owner.requestPass()
     }
   }
 
@@ -436,12 +436,12 @@ export class ReconnectingSocket {
   }
 
   #ping(nowMs: number): void {
-    this.pinged(nowMs)
+    this.onPinged(nowMs)
 
-    if (this.#owner.replacePing?.(this.#socket)) {
+    if (this.#owner.replacePing?.(this.#socketId)) {
       return
     }
 
-    this.#owner.do({ kind: 'sendText', socket: this.#socket, text: KEEP_ALIVE_PING })
+    this.#owner.emit({ kind: 'sendText', socket: this.#socketId, text: KEEP_ALIVE_PING })
   }
 }

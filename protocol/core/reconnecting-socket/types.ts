@@ -90,7 +90,7 @@ export type SocketEnd =
 /** The machine that uses the socket. It passes the effects on to its own host. */
 export interface SocketOwner {
   /** Has the host carry out an effect. */
-  do(effect: SocketEffect): void
+  emit(effect: SocketEffect): void
   /** Opens a new socket with this pass. */
   connect(socket: number, pass: string): void
   /**
@@ -99,9 +99,9 @@ export interface SocketOwner {
    */
   replacePing?(socket: number): boolean
   /** Requests a new pass over the socket. */
-  wantPass(): void
-  /** Called just before the `interrupted` effect. */
-  interrupted(nowMs: number): void
+  requestPass(): void
+  /** Called when a socket is lost, just before the `interrupted` effect. */
+  onLost(nowMs: number): void
   /** Called last, when the machine gives up. */
-  ended(reason: SocketEnd): void
+  onEnded(reason: SocketEnd): void
 }

@@ -8,7 +8,7 @@ import { SESSION_BYTES } from '../wire/frame-registry.ts'
 import type { RosterMember } from '../wire/frames.ts'
 
 export interface Origin {
-  /** A grid square about 600 km wide, or 0 if the location is unknown. */
+  /** A grid cell about 600 km wide, or 0 if the location is unknown. */
   readonly cell: number
   /** Three bytes of a keyed hash of the autonomous system (ASN). 0 if unknown. */
   readonly network: number
@@ -19,10 +19,10 @@ export interface Origin {
 export const ORIGIN_BYTES = 9
 export const GROUP_PREFIX = 'waypost/group/'
 
-/** Grid squares are numbered from 1, row by row, beginning at the South Pole. */
+/** Grid cells are numbered from 1, row by row, beginning at the South Pole. */
 const UNKNOWN_CELL = 0
-const SQUARE_DEGREES = 5.4
-/** The number of grid squares around the equator. */
+const CELL_DEGREES = 5.4
+/** The number of grid cells around the equator. */
 const COLUMNS = 67
 const EARTH_RADIUS_KM = 6_371
 
@@ -54,7 +54,7 @@ export function readOrigin(metadata: Uint8Array): Origin | undefined {
  * therefore adds this copy of the member's entry, marked by an all-zero session that no endpoint
  * can have.
  */
-export function ownEntry(member: RosterMember): RosterMember {
+export function createOwnEntry(member: RosterMember): RosterMember {
   return { ...member, session: new Uint8Array(SESSION_BYTES) }
 }
 
@@ -62,20 +62,20 @@ export function isOwnEntry({ session }: Pick<RosterMember, 'session'>): boolean 
   return session.every((byte) => byte === 0)
 }
 
-/** Returns the grid square that contains the coordinates, or 0 if they are invalid. */
+/** Returns the grid cell that contains the coordinates, or 0 if they are invalid. */
 export function toGridCell(latitude: number, longitude: number): number {
   const isValid = Math.abs(latitude) <= 90 && Math.abs(longitude) <= 180
   if (!isValid) {
     return UNKNOWN_CELL
   }
 
-  const row = Math.floor((latitude + 90) / SQUARE_DEGREES)
-  const column = Math.floor((longitude + 180) / SQUARE_DEGREES)
+  const row = Math.floor((latitude + 90) / CELL_DEGREES)
+  const column = Math.floor((longitude + 180) / CELL_DEGREES)
   return 1 + row * COLUMNS + column
 }
 
 /**
- * Returns the great-circle distance between two grid squares. An unknown location counts as a
+ * Returns the great-circle distance between two grid cells. An unknown location counts as a
  * quarter of the way around the globe.
  */
 export function distanceKm(one: number, other: number): number {
@@ -90,7 +90,7 @@ export function distanceKm(one: number, other: number): number {
   // The spherical law of cosines.
   const latitudeA = centreLatitude(one)
   const latitudeB = centreLatitude(other)
-  const longitudeDelta = toRadians((columnIndex(one) - columnIndex(other)) * SQUARE_DEGREES)
+  const longitudeDelta = toRadians((columnIndex(one) - columnIndex(other)) * CELL_DEGREES)
   const cosine =
     Math.sin(latitudeA) * Math.sin(latitudeB) +
     Math.cos(latitudeA) * Math.cos(latitudeB) * Math.cos(longitudeDelta)
@@ -103,10 +103,10 @@ function columnIndex(cell: number): number {
   return (cell - 1) % COLUMNS
 }
 
-/** Returns the latitude of a grid square's centre, in radians. */
+/** Returns the latitude of a grid cell's centre, in radians. */
 function centreLatitude(cell: number): number {
   const row = Math.floor((cell - 1) / COLUMNS)
-  return toRadians((row + 0.5) * SQUARE_DEGREES - 90)
+  return toRadians((row + 0.5) * CELL_DEGREES - 90)
 }
 
 function toRadians(degrees: number): number {

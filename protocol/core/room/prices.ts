@@ -3,7 +3,7 @@
 
 import { PEER_ID_BYTES } from '../identity/peer-id.ts'
 import { FRAME, SESSION_BYTES } from '../wire/frame-registry.ts'
-import { APPEND_BYTE_COST, TOKEN_COST } from './server/limits.ts'
+import { APPEND_BYTE_FACTOR, TOKEN_COST } from './server/limits.ts'
 
 /** The tokens that a frame costs on top of the message that carries it. */
 export function extraTokenCost(frame: Uint8Array, memberCount: () => number): number {
@@ -29,5 +29,5 @@ export function extraTokenCost(frame: Uint8Array, memberCount: () => number): nu
 /** The bandwidth that a frame costs on top of its length. */
 export function extraByteCost(frame: Uint8Array): number {
   const isReadByAll = frame[0] === FRAME.append || frame[0] === FRAME.metadata
-  return isReadByAll ? (APPEND_BYTE_COST - 1) * frame.length : 0
+  return isReadByAll ? (APPEND_BYTE_FACTOR - 1) * frame.length : 0
 }

@@ -203,7 +203,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
       case 'stop':
         // The peer must be notified unless we have already confirmed all of its data.
-        if (stream.receiving === 'open' || stream.confirmDue) {
+        if (stream.receiving === 'open' || stream.isConfirmDue) {
           stream.dueStopCode = input.code
         }
 
@@ -213,7 +213,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
       case 'accept':
         stream.isAccepted = true
-        stream.acceptDue = true
+        stream.isAcceptDue = true
         return this.#builder.queueControl(stream)
 
       case 'refuse':
@@ -221,9 +221,9 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#refuse(stream.id, input.reason)
 
       case 'read':
-        stream.read(input.bytes)
+        stream.onRead(input.bytes)
         if (stream.needsWindowUpdate) {
-          stream.windowDue = true
+          stream.isWindowDue = true
           this.#builder.queueControl(stream)
         }
 
@@ -250,7 +250,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     }
 
     if (message.from !== this.#peerInstance) {
-      this.#peerInstanceChanged(message.from)
+      this.#onPeerInstanceChanged(message.from)
     }
 
     this.#isPeerActive = true
@@ -272,13 +272,13 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
    * lost its streams. If we had already abandoned all streams, the streams opened since then are
    * kept, because their frames were not addressed to a particular instance.
    */
-  #peerInstanceChanged(peer: number): void {
+  #onPeerInstanceChanged(peer: number): void {
     if (this.#peerInstance !== undefined && this.#isPeerActive) {
-      this.#loseAll()
+      this.#failAllAsLost()
     }
 
     this.#peerInstance = peer
-    this.#streams.peerRestarted()
+    this.#streams.resetRemoteIds()
     this.#mustSendInstance = true
   }
 
@@ -306,8 +306,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
       case 'end':
         stream.receiving = 'done'
-        stream.windowDue = false
-        stream.confirmDue = true
+        stream.isWindowDue = false
+        stream.isConfirmDue = true
         this.#builder.queueControl(stream)
 
         return this.#emit({ kind: 'ended', stream: stream.id })
@@ -382,7 +382,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       return this.#fail(stream.id, 'both', { why: 'over-window' })
     }
 
-    stream.received(view.length)
+    stream.onReceived(view.length)
 
     if (view.length > 0) {
       this.#emit({ kind: 'data', stream: stream.id, bytes: view.slice() })
@@ -407,7 +407,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
     for (const stream of this.#streams.values()) {
       if (stream.id < (stream.isLocal ? localBelow : remoteBelow)) {
-        this.#lose(stream)
+        this.#failAsLost(stream)
       }
     }
 
@@ -420,7 +420,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
    */
   #abandonAll(): void {
     this.#unsettled.clear()
-    this.#loseAll()
+    this.#failAllAsLost()
 
     const overFrame: StreamFrame = {
       kind: 'over',
@@ -431,19 +431,19 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
     // On an unused link there is nothing to report.
     const wasUsed = this.#streams.hasHadStreams || this.#peerInstance !== undefined
-    this.#builder.over = wasUsed ? overFrame : undefined
+    this.#builder.overFrame = wasUsed ? overFrame : undefined
     this.#isPeerActive = false
   }
 
-  #loseAll(): void {
+  #failAllAsLost(): void {
     for (const stream of this.#streams.values()) {
-      this.#lose(stream)
+      this.#failAsLost(stream)
     }
 
     this.#builder.clear()
   }
 
-  #lose(stream: Stream): void {
+  #failAsLost(stream: Stream): void {
     this.#forget(stream)
     this.#fail(stream.id, 'both', { why: 'lost' })
   }
@@ -460,13 +460,13 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     }
 
     stream.abortSending()
-    stream.release()
+    stream.releaseWindow()
     this.#builder.forget(stream)
   }
 
   // ---- to the lane ------------------------------------------------------------------------------
 
-  /** Runs after every input, and sends as many messages as the lane has room for. */
+  /** Runs after every input, and sends as many messages as fit into the lane. */
   #sendMessages(nowMs: number): void {
     if (this.#unsettled.isEmpty) {
       this.wakeAtMs = undefined

@@ -32,12 +32,12 @@ const CONTROL_BYTES_MAX = 6 + STREAM_LABEL_BYTES_MAX + 27 + 10
 /** The most data that a stream sends in one turn. */
 const TURN_BYTES = STREAMS_MESSAGE_BYTES_MAX - HEADER_BYTES - DATA_HEADER_BYTES
 /**
- * Ended streams are purged from the queues once there are at least this many, and they make up half
- * of the entries.
+ * Forgotten streams are purged from the queues once there are at least this many, and they make up
+ * half of the entries.
  */
-const FORGOTTEN_MAX = 1_024
+const PURGE_THRESHOLD = 1_024
 /** The initial buffer size for a message with little data. The buffer grows if needed. */
-const SMALL_BYTES = 256
+const SMALL_BUFFER_BYTES = 256
 
 export interface BuiltMessage {
   readonly message: Uint8Array
@@ -68,7 +68,7 @@ export class MessageBuilder {
   /** The `refuse` frames that wait to be sent. */
   readonly refusals = new Queue<{ readonly id: number; readonly reason: StreamRefusal }>()
   /** An `over` frame for the next message. It tells the peer that we have abandoned all streams. */
-  over: StreamFrame | undefined
+  overFrame: StreamFrame | undefined
   /** The streams that have control frames to send. */
   readonly #controlQueue = new Queue<Stream>()
   /** The streams that have data to send, in the order of their turns. */
@@ -109,7 +109,7 @@ export class MessageBuilder {
     this.#forgottenCount++
     const queuedCount = this.#controlQueue.length + this.#dataQueue.length
     const isWorthPurging =
-      this.#forgottenCount >= FORGOTTEN_MAX && this.#forgottenCount * 2 >= queuedCount
+      this.#forgottenCount >= PURGE_THRESHOLD && this.#forgottenCount * 2 >= queuedCount
     if (!isWorthPurging) {
       return
     }
@@ -133,13 +133,13 @@ export class MessageBuilder {
 
     // A message that will be large gets its whole buffer at once, so that it is not copied.
     const isLarge = !isCoalescing && head !== undefined && head.pendingBytes > TURN_BYTES / 2
-    const writer = new Writer(isLarge ? STREAMS_MESSAGE_BYTES_MAX : SMALL_BYTES)
+    const writer = new Writer(isLarge ? STREAMS_MESSAGE_BYTES_MAX : SMALL_BUFFER_BYTES)
     const draft: Draft = { writer, senders: [], drained: [], maybeEnded: [] }
 
     writeStreamsHeader(from, to, writer)
-    if (this.over !== undefined) {
-      writeStreamFrame(this.over, writer)
-      this.over = undefined
+    if (this.overFrame !== undefined) {
+      writeStreamFrame(this.overFrame, writer)
+      this.overFrame = undefined
     }
 
     this.#writeRefusals(draft)
@@ -205,13 +205,13 @@ export class MessageBuilder {
       writeStreamFrame({ kind: 'open', stream: id, label: dueOpenLabel }, writer)
     }
 
-    if (stream.acceptDue) {
+    if (stream.isAcceptDue) {
       writeStreamFrame({ kind: 'accept', stream: id }, writer)
     }
 
-    if (stream.confirmDue && stream.mayConfirm) {
+    if (stream.isConfirmDue && stream.mayConfirm) {
       writeStreamFrame({ kind: 'confirm', stream: id }, writer)
-      stream.confirmDue = false
+      stream.isConfirmDue = false
     }
 
     if (dueResetCode !== undefined) {
@@ -222,15 +222,15 @@ export class MessageBuilder {
       writeStreamFrame({ kind: 'stop', stream: id, code: dueStopCode }, writer)
     }
 
-    if (stream.windowDue) {
-      writeStreamFrame({ kind: 'window', stream: id, moreBytes: stream.grant() }, writer)
+    if (stream.isWindowDue) {
+      writeStreamFrame({ kind: 'window', stream: id, moreBytes: stream.grantCredit() }, writer)
     }
 
     stream.dueOpenLabel = undefined
     stream.dueResetCode = undefined
     stream.dueStopCode = undefined
-    stream.windowDue = false
-    stream.acceptDue = false
+    stream.isWindowDue = false
+    stream.isAcceptDue = false
   }
 
   /** True if a single stream has data, and would not fill a message with it. */
@@ -252,7 +252,7 @@ export class MessageBuilder {
 
       this.#dataQueue.shift()
       stream.isDataQueued = false
-      stream.turnBytes = 0
+      stream.turnBytesLeft = 0
 
       if (!stream.isForgotten) {
         this.queueData(stream)
@@ -262,9 +262,9 @@ export class MessageBuilder {
 
   /** Returns false if the message is full, in which case the turn continues in the next message. */
   #writeTurn(stream: Stream, { writer, senders, drained }: Draft): boolean {
-    const isNewTurn = stream.turnBytes === 0
+    const isNewTurn = stream.turnBytesLeft === 0
     if (isNewTurn) {
-      stream.turnBytes = TURN_BYTES
+      stream.turnBytesLeft = TURN_BYTES
     }
 
     const space = freeBytes(writer) - DATA_HEADER_BYTES
@@ -272,12 +272,12 @@ export class MessageBuilder {
       return false
     }
 
-    const bytes = Math.min(stream.sendableBytes, stream.turnBytes, space)
+    const bytes = Math.min(stream.sendableBytes, stream.turnBytesLeft, space)
     if (bytes > 0) {
       const wasFull = stream.isFull
       writeDataHeader(stream.id, bytes, writer)
       stream.moveDataTo(writer, bytes)
-      stream.turnBytes -= bytes
+      stream.turnBytesLeft -= bytes
       senders.push(stream)
 
       if (wasFull && !stream.isFull) {
@@ -297,7 +297,7 @@ export class MessageBuilder {
       return true
     }
 
-    const isTurnOver = stream.sendableBytes === 0 || stream.turnBytes === 0
+    const isTurnOver = stream.sendableBytes === 0 || stream.turnBytesLeft === 0
     return isTurnOver
   }
 }

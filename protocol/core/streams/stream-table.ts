@@ -110,7 +110,7 @@ export class StreamTable {
   }
 
   /** A peer that has restarted numbers its streams from the beginning. */
-  peerRestarted(): void {
+  resetRemoteIds(): void {
     this.#nextRemoteId = this.#firstRemoteId
   }
 

@@ -1,5 +1,6 @@
 // One side's state of a single stream: its queued data, its flow-control windows, and its pending
-// control frames.
+// control frames. machine.ts updates the public fields as calls and frames arrive, and
+// message-builder.ts as it sends frames.
 //
 // The streams of a link take *turns* at sending (message-builder.ts). A sender may send only as
 // many bytes as the receiver has granted, which are its *credit*.
@@ -28,7 +29,7 @@ const STREAM_WINDOW_GROWTH = 8
 /**
  * The overhead that is counted for each write, so that a million tiny writes cannot exhaust memory.
  */
-const PIECE_OVERHEAD_BYTES = 64
+const WRITE_OVERHEAD_BYTES = 64
 const CREDIT_BYTES_MAX = 2 ** 32 - 1
 
 /** The number of bytes by which a link's stream windows can still grow in total. */
@@ -57,10 +58,10 @@ export class Stream {
   dueOpenLabel: string | undefined
   dueResetCode: number | undefined
   dueStopCode: number | undefined
-  windowDue = false
-  acceptDue = false
+  isWindowDue = false
+  isAcceptDue = false
   /** The `confirm` frame is held back until the stream has been accepted. */
-  confirmDue = false
+  isConfirmDue = false
 
   /** True while the stream is queued to send control frames. */
   isControlQueued = false
@@ -69,17 +70,17 @@ export class Stream {
   /** True if the stream has ended. Queues skip it. */
   isForgotten = false
   /** How many bytes are left in the stream's current turn. */
-  turnBytes = 0
+  turnBytesLeft = 0
 
   /** The application's writes that have not been sent in full. */
-  readonly #pending = new Queue<Uint8Array>()
+  readonly #pendingWrites = new Queue<Uint8Array>()
   /** How many bytes of the first queued write have been sent. */
-  #sentOfFirstPiece = 0
+  #firstWriteOffset = 0
   #pendingBytes = 0
   /** Bytes that we may still send. */
   #creditBytes = STREAM_WINDOW_BYTES_MIN
 
-  readonly #pool: GrowthPool
+  readonly #growthPool: GrowthPool
   #windowBytes = STREAM_WINDOW_BYTES_MIN
   #peerCreditBytes = STREAM_WINDOW_BYTES_MIN
   /** Bytes that have arrived and that the application has not read. */
@@ -88,7 +89,7 @@ export class Stream {
   constructor(id: number, opener: 'local' | 'remote', pool: GrowthPool) {
     this.id = id
     this.isLocal = opener === 'local'
-    this.#pool = pool
+    this.#growthPool = pool
   }
 
   // ---- sending ----------------------------------------------------------------------------------
@@ -100,7 +101,8 @@ export class Stream {
   /** True if the application should wait before it writes more. */
   get isFull(): boolean {
     return (
-      this.#pendingBytes + this.#pending.length * PIECE_OVERHEAD_BYTES > STREAM_PENDING_BYTES_MAX
+      this.#pendingBytes + this.#pendingWrites.length * WRITE_OVERHEAD_BYTES >
+      STREAM_PENDING_BYTES_MAX
     )
   }
 
@@ -117,13 +119,13 @@ export class Stream {
     return this.sending === 'ending' && this.#pendingBytes === 0
   }
 
-  write(piece: Uint8Array): void {
-    if (piece.length === 0) {
+  write(chunk: Uint8Array): void {
+    if (chunk.length === 0) {
       return
     }
 
-    this.#pending.push(piece)
-    this.#pendingBytes += piece.length
+    this.#pendingWrites.push(chunk)
+    this.#pendingBytes += chunk.length
   }
 
   addCredit(moreBytes: number): void {
@@ -137,27 +139,27 @@ export class Stream {
 
     let remaining = bytes
     while (remaining > 0) {
-      const piece = this.#pending.at(0) as Uint8Array
-      const length = Math.min(remaining, piece.length - this.#sentOfFirstPiece)
-      writer.bytes(piece.subarray(this.#sentOfFirstPiece, this.#sentOfFirstPiece + length))
+      const chunk = this.#pendingWrites.at(0) as Uint8Array
+      const length = Math.min(remaining, chunk.length - this.#firstWriteOffset)
+      writer.bytes(chunk.subarray(this.#firstWriteOffset, this.#firstWriteOffset + length))
       remaining -= length
-      this.#sentOfFirstPiece += length
+      this.#firstWriteOffset += length
 
-      if (this.#sentOfFirstPiece < piece.length) {
+      if (this.#firstWriteOffset < chunk.length) {
         return
       }
 
-      this.#pending.shift()
-      this.#sentOfFirstPiece = 0
+      this.#pendingWrites.shift()
+      this.#firstWriteOffset = 0
     }
   }
 
   /** Stops sending and discards the queued data, without an `end` frame. */
   abortSending(): void {
     this.sending = 'done'
-    this.#pending.clear()
+    this.#pendingWrites.clear()
     this.#pendingBytes = 0
-    this.#sentOfFirstPiece = 0
+    this.#firstWriteOffset = 0
   }
 
   // ---- receiving --------------------------------------------------------------------------------
@@ -172,13 +174,13 @@ export class Stream {
   }
 
   /** Records that data has arrived, at most `peerCreditBytes`. */
-  received(bytes: number): void {
+  onReceived(bytes: number): void {
     this.#peerCreditBytes -= bytes
     this.#unreadBytes += bytes
   }
 
   /** Records that the application has read data. */
-  read(bytes: number): void {
+  onRead(bytes: number): void {
     this.#unreadBytes = Math.max(0, this.#unreadBytes - bytes)
   }
 
@@ -197,13 +199,13 @@ export class Stream {
   }
 
   /** Gives the peer more credit, and returns how much. Grows the window if the reader keeps up. */
-  grant(): number {
+  grantCredit(): number {
     const grown = Math.min(STREAM_WINDOW_BYTES_MAX, this.#windowBytes * STREAM_WINDOW_GROWTH)
     const growth = this.#isWindowHalfFree
-      ? Math.min(grown - this.#windowBytes, this.#pool.bytes)
+      ? Math.min(grown - this.#windowBytes, this.#growthPool.bytes)
       : 0
     this.#windowBytes += growth
-    this.#pool.bytes -= growth
+    this.#growthPool.bytes -= growth
 
     const moreBytes = this.#grantableBytes
     this.#peerCreditBytes += moreBytes
@@ -214,13 +216,13 @@ export class Stream {
   abortReceiving(): void {
     this.receiving = 'done'
     this.#unreadBytes = 0
-    this.windowDue = false
-    this.confirmDue = false
+    this.isWindowDue = false
+    this.isConfirmDue = false
   }
 
   /** Returns the window's growth to the pool that all streams share. */
-  release(): void {
-    this.#pool.bytes += this.#windowBytes - STREAM_WINDOW_BYTES_MIN
+  releaseWindow(): void {
+    this.#growthPool.bytes += this.#windowBytes - STREAM_WINDOW_BYTES_MIN
     this.#windowBytes = STREAM_WINDOW_BYTES_MIN
   }
 
@@ -241,15 +243,15 @@ export class Stream {
       this.dueOpenLabel !== undefined ||
       this.dueResetCode !== undefined ||
       this.dueStopCode !== undefined ||
-      this.windowDue ||
-      this.acceptDue ||
-      (this.confirmDue && this.mayConfirm)
+      this.isWindowDue ||
+      this.isAcceptDue ||
+      (this.isConfirmDue && this.mayConfirm)
     )
   }
 
   /** True if both directions have ended and nothing is left to send. */
   get isFinished(): boolean {
     const hasEnded = this.sending === 'done' && this.receiving === 'done'
-    return hasEnded && this.#unreadBytes === 0 && !this.hasControlFrames && !this.confirmDue
+    return hasEnded && this.#unreadBytes === 0 && !this.hasControlFrames && !this.isConfirmDue
   }
 }

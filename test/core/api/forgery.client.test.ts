@@ -29,7 +29,7 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
   }
 
   const { listener, machine } = getClient(bob).rooms.get(name)!.connection
-  const adaAtBob = machine.roster.of(ada.connectionId)!
+  const adaAtBob = machine.roster.get(ada.connectionId)!
   const forgeries = () => getClient(bob).drops.of('signature')
   const heard: unknown[] = []
   bobsRoom.channel('votes').on('message', (vote, { from }) => void heard.push([from.id, vote]))

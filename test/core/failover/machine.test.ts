@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { NEVER } from '../../../protocol/core/base/units.ts'
-import { EDGE_RETURN_MS, EDGE_STEADY_MS } from '../../../protocol/core/failover/limits.ts'
+import { EDGE_RETURN_PERIOD_MS, EDGE_STEADY_MS } from '../../../protocol/core/failover/limits.ts'
 import { FailoverMachine } from '../../../protocol/core/failover/machine.ts'
 import { EDGE_PAUSE_MAX_MS, EDGE_RETURN_SPREAD_MS } from '../../../protocol/core/failover/timing.ts'
 import { seeded } from '../../support/seeded-random.ts'
@@ -168,11 +168,13 @@ describe('the failover machine', () => {
       scene.pass(600_000)
       const backMs = scene.nowMs
       scene.there[0] = true
-      scene.pass(EDGE_PAUSE_MAX_MS + EDGE_STEADY_MS * 2 + EDGE_RETURN_MS + EDGE_RETURN_SPREAD_MS)
+      scene.pass(
+        EDGE_PAUSE_MAX_MS + EDGE_STEADY_MS * 2 + EDGE_RETURN_PERIOD_MS + EDGE_RETURN_SPREAD_MS,
+      )
       expect(scene.machine.current).toBe(0)
       const { atMs } = scene.uses[1] as { atMs: number }
       expect(atMs - backMs).toBeGreaterThan(EDGE_STEADY_MS)
-      expect((atMs + 7_000) % EDGE_RETURN_MS).toBeLessThan(EDGE_RETURN_SPREAD_MS)
+      expect((atMs + 7_000) % EDGE_RETURN_PERIOD_MS).toBeLessThan(EDGE_RETURN_SPREAD_MS)
       expect(scene.pass(3_600_000).uses.length).toBe(2)
     }
   })

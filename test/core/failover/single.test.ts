@@ -7,7 +7,7 @@ import { FailoverMachine } from '../../../protocol/core/failover/machine.ts'
 import {
   EDGE_FAILURES_MAX,
   EDGE_PAUSE_MIN_MS,
-  SUSPECT_CHECK_MS,
+  SUSPECT_TEST_INTERVAL_MS,
 } from '../../../protocol/core/failover/timing.ts'
 import type { FailoverInput } from '../../../protocol/core/failover/types.ts'
 
@@ -121,7 +121,7 @@ describe('an edge', () => {
   it('is marked as failed after it refuses several sockets, and an accepted socket resets the count', () => {
     const one = new Alone([false, false])
     const shut = () => {
-      one.nowMs += SUSPECT_CHECK_MS
+      one.nowMs += SUSPECT_TEST_INTERVAL_MS
       return one.dispatch({ kind: 'refused', edge: 0 })
     }
     expect(shut()).toEqual(['test 0', 'test 1'])
@@ -188,7 +188,7 @@ describe('when no edge works', () => {
 
     for (const edge of [1, 0]) {
       for (let n = 0; n < EDGE_FAILURES_MAX; n++) {
-        one.nowMs += SUSPECT_CHECK_MS
+        one.nowMs += SUSPECT_TEST_INTERVAL_MS
         one.dispatch({ kind: 'refused', edge })
       }
     }

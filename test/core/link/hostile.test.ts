@@ -109,7 +109,7 @@ describe('forged data', () => {
 
       for (let seq = 0; seq < 3_000; seq++) {
         const fragment = new Uint8Array(size)
-        const { messages, drop } = lane.take({
+        const { messages, drop } = lane.receive({
           ...DATA,
           first: seq === 0,
           last: false,
@@ -125,18 +125,18 @@ describe('forged data', () => {
       }
 
       expect(dropped).toBe(1)
-      const { messages } = lane.take({ ...DATA, seq: 3_000 })
+      const { messages } = lane.receive({ ...DATA, seq: 3_000 })
       expect(messages.length).toBe(1)
     }
   })
 
   it('is dropped and counted if it repeats a fragment, and does not consume the window', () => {
     const lane = newLane()
-    expect(lane.take({ ...DATA, fragment: new Uint8Array(100) }).messages).toHaveLength(1)
+    expect(lane.receive({ ...DATA, fragment: new Uint8Array(100) }).messages).toHaveLength(1)
     const { windowBytes } = lane
 
     for (let n = 0; n < 1_000; n++) {
-      expect(lane.take({ ...DATA, fragment: new Uint8Array(100) })).toEqual({
+      expect(lane.receive({ ...DATA, fragment: new Uint8Array(100) })).toEqual({
         messages: [],
         drop: 'duplicate',
       })
@@ -156,7 +156,7 @@ describe('forged data', () => {
     let kept = 0
 
     for (let seq = 1; seq < 70_000; seq++) {
-      const { drop } = lane.take({ ...DATA, seq, fragment: new Uint8Array(1) })
+      const { drop } = lane.receive({ ...DATA, seq, fragment: new Uint8Array(1) })
       if (drop === undefined) {
         kept++
       }
@@ -169,8 +169,8 @@ describe('forged data', () => {
   it('cannot keep large frames in memory by having small slices of them buffered', () => {
     const message = new Uint8Array(64 * KIB)
     const lane = newLane()
-    lane.take({ ...DATA, seq: 1, fragment: message.subarray(0, 10) })
-    const { messages } = lane.take({ ...DATA, fragment: message.subarray(10, 20) })
+    lane.receive({ ...DATA, seq: 1, fragment: message.subarray(0, 10) })
+    const { messages } = lane.receive({ ...DATA, fragment: message.subarray(10, 20) })
     for (const { data } of messages) {
       expect(data.buffer.byteLength).toBeLessThan(KIB)
     }
@@ -206,7 +206,7 @@ describe('forged data', () => {
     const lane = newLane()
     const take = (seq: number, first: boolean, last: boolean) =>
       lane
-        .take({ ...DATA, seq, first, last, fragment: Uint8Array.of(seq) })
+        .receive({ ...DATA, seq, first, last, fragment: Uint8Array.of(seq) })
         .messages.map(({ data }) => [...data])
     expect(take(0, false, true)).toEqual([]) // a continuation fragment without a first fragment
     expect(take(1, true, false)).toEqual([])

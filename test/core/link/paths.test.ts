@@ -1,10 +1,10 @@
 // Tests which path a link uses for its messages, and what happens when that path breaks.
 
 import { describe, expect, it } from 'vitest'
-import { PATH_SILENCE_MIN_MS, PATH_SILENCE_MS } from '../../../protocol/core/link/limits.ts'
+import { PATH_SILENCE_MAX_MS, PATH_SILENCE_MIN_MS } from '../../../protocol/core/link/limits.ts'
 import {
   PATH_PING_MS,
-  PATH_PROVING_MS,
+  PATH_PROBATION_MS,
   STREAMS_SILENCE_MS,
 } from '../../../protocol/core/link/path-health.ts'
 import { GOOD_PATH, World } from './simulation.ts'
@@ -73,11 +73,11 @@ describe('a direct path', () => {
     expect(world.a.machine.path).toBe('webrtc')
 
     world.sends(world.a, 'first')
-    world.after(PATH_SILENCE_MS + 100)
+    world.after(PATH_SILENCE_MAX_MS + 100)
     expect(world.b.delivered).toEqual([{ lane: 'control', text: 'first', via: 'relay' }])
 
     world.passes = () => true
-    world.after(PATH_SILENCE_MS + 100)
+    world.after(PATH_SILENCE_MAX_MS + 100)
     expect(world.a.machine.path).toBe('webrtc')
     expect(world.a.direct).toEqual(['directSilent', 'directResponsive'])
   })
@@ -86,13 +86,13 @@ describe('a direct path', () => {
     const world = bothPaths()
     world.passes = (_from, _frame, path) => path !== 'webrtc'
     world.sends(world.a, 'into the void')
-    world.after(PATH_PING_MS + PATH_SILENCE_MS + 200)
+    world.after(PATH_PING_MS + PATH_SILENCE_MAX_MS + 200)
     expect(world.b.delivered.map(({ text, via }) => [text, via])).toEqual([
       ['into the void', 'relay'],
     ])
     expect(world.a.direct).toEqual(['directResponsive', 'directSilent'])
     world.passes = () => true
-    world.after(PATH_SILENCE_MIN_MS + PATH_PROVING_MS + 200)
+    world.after(PATH_SILENCE_MIN_MS + PATH_PROBATION_MS + 200)
     expect(world.a.machine.path).toBe('webrtc')
     expect(world.a.direct).toEqual(['directResponsive', 'directSilent', 'directResponsive'])
   })
@@ -153,7 +153,7 @@ describe('a direct path', () => {
 
     for (let flap = 0; flap < 4; flap++) {
       world.passes = (_from, _frame, path) => path !== 'webrtc'
-      world.after(PATH_PING_MS + PATH_SILENCE_MS + 200)
+      world.after(PATH_PING_MS + PATH_SILENCE_MAX_MS + 200)
       expect(world.a.machine.path).toBe('relay')
       world.passes = () => true
       const fromMs = world.nowMs
@@ -169,7 +169,7 @@ describe('a direct path', () => {
       expect(backAfterMs[i] as number).toBeGreaterThan(backAfterMs[i - 1] as number)
     }
 
-    expect(backAfterMs[3] as number).toBeGreaterThan(8 * PATH_PROVING_MS)
+    expect(backAfterMs[3] as number).toBeGreaterThan(8 * PATH_PROBATION_MS)
   })
 
   it('is used even while silent if there is no other path', () => {
@@ -177,10 +177,10 @@ describe('a direct path', () => {
     world.opens('webrtc')
     world.after(1_000)
     world.passes = () => false
-    world.after(PATH_PING_MS + PATH_SILENCE_MS + 200)
+    world.after(PATH_PING_MS + PATH_SILENCE_MAX_MS + 200)
     expect(world.a.machine.path).toBe('webrtc')
     world.passes = () => true
-    world.after(PATH_SILENCE_MS + 200)
+    world.after(PATH_SILENCE_MAX_MS + 200)
     expect(world.a.direct).toEqual(['directResponsive', 'directSilent', 'directResponsive'])
   })
 

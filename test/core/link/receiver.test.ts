@@ -27,11 +27,11 @@ it.each([
 ])('releases the window that early fragments occupy when $event', ({ next, delivered }) => {
   const unread = { bytes: 0 }
   const lane = new ReceivingLane({ next: 0, rejected: [] }, unread)
-  lane.take(frame(1, 0))
-  lane.take(frame(2, 0))
+  lane.receive(frame(1, 0))
+  lane.receive(frame(2, 0))
   expect(lane.windowBytes).toBe(LINK_WINDOW_BYTES - 2 * COST)
 
-  const { messages } = lane.take(next)
+  const { messages } = lane.receive(next)
   expect(messages.map(({ seq }) => seq)).toEqual(delivered)
 
   // The application reads the messages.

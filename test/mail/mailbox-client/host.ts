@@ -52,12 +52,12 @@ export class MailboxClientMachine {
   constructor({ random, window }: MailboxClientConfig) {
     const emit = (effect: MailboxClientEffect) => void this.#effects.push(effect)
     const socket = new ReconnectingSocket(random, NEVER, {
-      do: emit,
+      emit,
       connect: (socket, pass) =>
         emit({ kind: 'openSocket', socket, hello: this.#client.connecting(), pass }),
-      wantPass: () => this.#client.requestPass(),
-      interrupted: () => {},
-      ended: (reason) => emit({ kind: 'ended', reason }),
+      requestPass: () => this.#client.requestPass(),
+      onLost: () => {},
+      onEnded: (reason) => emit({ kind: 'ended', reason }),
     })
 
     this.#socket = socket
@@ -66,10 +66,10 @@ export class MailboxClientMachine {
         get isAccepted() {
           return socket.state === 'joined'
         },
-        accepted: (pingMs) => socket.joined(pingMs, this.#nowMs),
+        accepted: (pingMs) => socket.onJoined(pingMs, this.#nowMs),
         passRenewed: (pass) => emit({ kind: 'passRenewed', pass }),
         send: (message) => emit({ kind: 'sendMessage', socket: socket.socket as number, message }),
-        reconnect: () => socket.renew(this.#nowMs),
+        reconnect: () => socket.reconnect(this.#nowMs),
       },
       {
         ready: (stored, oneTimeLeft) => emit({ kind: 'ready', stored, oneTimeLeft }),
@@ -107,7 +107,7 @@ export class MailboxClientMachine {
     }
 
     if (input.kind === 'socketMessage') {
-      if (this.#socket.received(input.socket)) {
+      if (this.#socket.markAlive(input.socket)) {
         this.#client.receive(input.bytes)
       }
     } else if (input.kind === 'ack') {

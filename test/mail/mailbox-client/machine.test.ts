@@ -6,7 +6,7 @@ import {
   PONG_TIMEOUT_MS,
   RECONNECT_BASE_MS,
 } from '../../../protocol/core/reconnecting-socket/limits.ts'
-import { PONG_SUSPECT_MS } from '../../../protocol/core/reconnecting-socket/ping-schedule.ts'
+import { PONG_SHORT_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/ping-schedule.ts'
 import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { KEEP_ALIVE_MS } from '../../../protocol/core/room/server/limits.ts'
 import {
@@ -139,7 +139,7 @@ describe('an open mailbox socket', () => {
   it('treats any message as a reply to its ping', () => {
     const scene = ownerSocket().dispatch({ kind: 'suspected' })
     expect(scene.texts).toEqual(['ping'])
-    scene.says(envelopeFrame(1)).after(PONG_SUSPECT_MS)
+    scene.says(envelopeFrame(1)).after(PONG_SHORT_TIMEOUT_MS)
     expect(scene.closed).toEqual([])
   })
 
@@ -148,7 +148,7 @@ describe('an open mailbox socket', () => {
     (kind) => {
       const scene = ownerSocket()
         .dispatch({ kind })
-        .after(PONG_SUSPECT_MS - 1, 'dead')
+        .after(PONG_SHORT_TIMEOUT_MS - 1, 'dead')
       expect([scene.texts, scene.closed]).toEqual([['ping'], []])
       scene.after(1, 'dead')
       expect([scene.closed, scene.events.at(-1)]).toEqual([[1], 'interrupted'])

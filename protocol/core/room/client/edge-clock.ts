@@ -22,19 +22,19 @@ export class EdgeClock {
   #latestMs = 0
 
   /** Starts afresh with a new socket, because our own clock may have stopped during a sleep. */
-  welcomed(edgeMs: number, nowMs: number): void {
+  reset(edgeMs: number, nowMs: number): void {
     this.#offsetsMs = [edgeMs - nowMs]
     this.#roundTripMs = undefined
     this.#pingedAtMs = undefined
   }
 
   /** Records that we have sent something that the edge answers at once. */
-  pinged(nowMs: number): void {
+  onPinged(nowMs: number): void {
     this.#pingedAtMs ??= nowMs
   }
 
   /** Records the edge's answer. A pong has no timestamp, and yields only a round-trip time. */
-  answered(nowMs: number, edgeMs?: number): void {
+  onAnswer(nowMs: number, edgeMs?: number): void {
     if (this.#pingedAtMs !== undefined) {
       this.#roundTripMs = Math.min(this.#roundTripMs ?? Infinity, nowMs - this.#pingedAtMs)
       this.#pingedAtMs = undefined

@@ -75,16 +75,16 @@ export class JoinBuilder {
   }
 
   /** The room has admitted a socket, which broke before we had received the list of members. */
-  replayBrokeOff(): void {
+  onReplayLost(): void {
     this.#unfinishedReplays++
   }
 
-  entered(welcome: WelcomeFrame): void {
+  onEntered(welcome: WelcomeFrame): void {
     this.#unfinishedReplays = 0
-    this.sawTerm(welcome.connectedAtMs)
+    this.noteTerm(welcome.connectedAtMs)
   }
 
-  sawTerm(connectedAtMs: number): void {
+  noteTerm(connectedAtMs: number): void {
     this.#highestTerm = Math.max(this.#highestTerm, connectedAtMs)
   }
 }

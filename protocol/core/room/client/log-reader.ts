@@ -78,7 +78,7 @@ export class LogReader {
     const listed = frames.flatMap((frame) => (frame.kind === 'roster' ? frame.members : []))
     const resumption = this.#compareLogs(welcome, frames.filter(isEntry).length)
     if (resumption.log === 'new') {
-      this.roster.logReplaced(nowMs)
+      this.roster.awaitAll(nowMs)
       this.self = undefined
     }
 
@@ -94,7 +94,9 @@ export class LogReader {
     const rights = frames.slice(0, frames.indexOf(welcome)).filter(isAccess)
     const accessChanges = rights.flatMap((frame) => this.roster.setAccess(frame))
 
-    const others = listed.filter((entry) => !this.#isOwn(entry) && !this.#isLostAndDropped(entry))
+    const others = listed.filter(
+      (entry) => !this.#isOurSession(entry) && !this.#isLostAndDropped(entry),
+    )
     const reconciled = this.roster.reconcile(others)
 
     // After a restart, the members that have not returned yet are unreachable.
@@ -113,7 +115,7 @@ export class LogReader {
   /** Applies a frame that arrives after we have entered the room. */
   read(frame: RosterFrame): LogEvent[] {
     if (!isEntry(frame)) {
-      return this.#update(frame)
+      return this.#applyStateChange(frame)
     }
 
     // The room skips no entry on an open socket, but we do not rely on that.
@@ -121,7 +123,7 @@ export class LogReader {
     const hasGap = position > this.log.position + 1
     this.log.position = position
 
-    const events = this.#apply(frame)
+    const events = this.#applyEntry(frame)
     return hasGap ? [{ kind: 'resumed', resumption: { log: 'same', hasGap } }, ...events] : events
   }
 
@@ -155,16 +157,16 @@ export class LogReader {
           const { member } = frame
           const current = listedByAddress.get(member.address)
           const isStillListed = current?.joinPosition === member.joinPosition
-          return this.#join(isStillListed ? { ...member, metadata: current.metadata } : member)
+          return this.#applyJoin(isStillListed ? { ...member, metadata: current.metadata } : member)
         }
 
         case 'logged': {
           const recovered = this.#recoverSender(frame, listedByAddress.get(frame.address))
-          return [...recovered, ...this.#apply(frame)]
+          return [...recovered, ...this.#applyEntry(frame)]
         }
 
         default:
-          return isEntry(frame) ? this.#apply(frame) : []
+          return isEntry(frame) ? this.#applyEntry(frame) : []
       }
     })
   }
@@ -176,7 +178,7 @@ export class LogReader {
    */
   #recoverSender(frame: FrameOf<'logged'>, listed: RosterMember | undefined): RosterChange[] {
     const isSender = listed !== undefined && listed.joinPosition < frame.position
-    if (!isSender || this.#isOwn(listed)) {
+    if (!isSender || this.#isOurSession(listed)) {
       return []
     }
 
@@ -185,18 +187,18 @@ export class LogReader {
   }
 
   /** Applies one entry of the log. */
-  #apply(frame: EntryFrame): LogEvent[] {
+  #applyEntry(frame: EntryFrame): LogEvent[] {
     const position = logPosition(frame)
 
     switch (frame.kind) {
       case 'joined':
-        return this.#join(frame.member)
+        return this.#applyJoin(frame.member)
 
       case 'appended':
-        return [logged({ kind: 'appended', position, token: frame.token })]
+        return [toLogEvent({ kind: 'appended', position, token: frame.token })]
 
       case 'revoked':
-        return [logged({ kind: 'revocation', position }), ...this.roster.revokeAwaited(frame)]
+        return [toLogEvent({ kind: 'revocation', position }), ...this.roster.revokeAwaited(frame)]
 
       case 'logged': {
         const member = this.roster.at(frame.address)
@@ -204,7 +206,7 @@ export class LogReader {
           return [{ kind: 'drop', reason: 'unknown-peer' }]
         }
 
-        return [logged({ kind: 'frame', position, member, payload: frame.payload })]
+        return [toLogEvent({ kind: 'frame', position, member, payload: frame.payload })]
       }
 
       case 'left': {
@@ -214,17 +216,17 @@ export class LogReader {
         }
 
         const departure = DEPARTURES[frame.reason]
-        const entry = logged({ kind: 'leave', position, member, departure })
+        const entry = toLogEvent({ kind: 'leave', position, member, departure })
         return [entry, ...this.roster.leave(frame.address, departure)]
       }
     }
   }
 
-  #join(entry: RosterMember): LogEvent[] {
+  #applyJoin(entry: RosterMember): LogEvent[] {
     const position = entry.joinPosition
-    if (this.#isOwn(entry)) {
+    if (this.#isOurSession(entry)) {
       this.self = entry
-      return [logged({ kind: 'ownJoin', position })]
+      return [toLogEvent({ kind: 'ownJoin', position })]
     }
 
     // The roster ignores an entry whose session belongs to another peer.
@@ -232,18 +234,18 @@ export class LogReader {
     const member = this.roster.at(entry.address)
     const isAccepted = member !== undefined && equalBytes(member.session, entry.session)
 
-    return isAccepted ? [...changes, logged({ kind: 'join', position, member })] : changes
+    return isAccepted ? [...changes, toLogEvent({ kind: 'join', position, member })] : changes
   }
 
   /** Applies a change of a member's state, which has no position in the log. */
-  #update(frame: Exclude<RosterFrame, EntryFrame>): RosterChange[] {
+  #applyStateChange(frame: Exclude<RosterFrame, EntryFrame>): RosterChange[] {
     switch (frame.kind) {
       case 'reconnecting':
         return this.#dropsLostMembers
           ? this.roster.leave(frame.address, 'timeout')
           : this.roster.markAbsent(frame.address)
       case 'returned':
-        return this.#isOwn(frame.member) ? [] : this.roster.upsert(frame.member)
+        return this.#isOurSession(frame.member) ? [] : this.roster.upsert(frame.member)
       case 'metadata':
         return this.roster.setMetadata(frame.address, frame.metadata)
       case 'access':
@@ -251,7 +253,7 @@ export class LogReader {
     }
   }
 
-  #isOwn({ session }: RosterMember): boolean {
+  #isOurSession({ session }: RosterMember): boolean {
     return equalBytes(session, this.#session)
   }
 
@@ -273,6 +275,6 @@ function logPosition(frame: EntryFrame): number {
   return frame.kind === 'joined' ? frame.member.joinPosition : frame.position
 }
 
-function logged(entry: LogEntry): LogEvent {
+function toLogEvent(entry: LogEntry): LogEvent {
   return { kind: 'logged', entry }
 }

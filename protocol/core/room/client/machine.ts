@@ -63,25 +63,25 @@ const RETRY_AFTER_MAX_MS = 60_000
  * A room that has restarted has forgotten its members. The first few members to return act as
  * *witnesses*, and tell it who else was there. This is their number.
  */
-const WITNESSES = 3
+const WITNESS_COUNT = 3
 /**
  * The socket normally pings soon after we send, to notice a dead connection early. We skip that
  * ping for a frame that is sent within this time after a message from the room. Such a frame is
  * usually an acknowledgement, the socket has just proved to be alive, and the ping would double the
  * cost of receiving a message.
  */
-const REPLY_MS = 100
+const REPLY_WINDOW_MS = 100
 
 export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEffect> {
   readonly roster: Roster
   readonly outgoing = new SendQueue()
   readonly #config: RoomClientConfig
   readonly #socket: ReconnectingSocket
-  readonly #reader: LogReader
+  readonly #logReader: LogReader
   readonly #clock = new EdgeClock()
   readonly #recentSenders = new RecentSenders()
   #sendWindow = new SendWindow()
-  readonly #joins: JoinBuilder
+  readonly #joinBuilder: JoinBuilder
   readonly #gracePeriods = new GracePeriods()
   #lastWelcome: WelcomeFrame | undefined
   /** What a new socket has received so far. It is applied when the roster is complete. */
@@ -97,16 +97,17 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   constructor(config: RoomClientConfig) {
     this.#config = config
-    this.#reader = new LogReader(config.session, config.dropsLostMembers ?? false)
-    this.roster = this.#reader.roster
-    this.#joins = new JoinBuilder(config)
+    this.#logReader = new LogReader(config.session, config.dropsLostMembers ?? false)
+    this.roster = this.#logReader.roster
+    this.#joinBuilder = new JoinBuilder(config)
     this.#socket = new ReconnectingSocket(config.random, config.firstJoinWithinMs, {
-      do: (effect) => (effect.kind === 'sendText' ? this.#ping(effect.socket) : this.#emit(effect)),
+      emit: (effect) =>
+        effect.kind === 'sendText' ? this.#ping(effect.socket) : this.#emit(effect),
       connect: (socket, pass) => this.#connect(socket, pass),
       replacePing: (socket) => this.#sweepInsteadOfPing(socket),
-      wantPass: () => this.#sendUrgently({ kind: 'passWanted' }),
-      interrupted: () => this.#handleLostSocket(),
-      ended: (reason) => this.#ended(reason),
+      requestPass: () => this.#sendUrgently({ kind: 'passWanted' }),
+      onLost: () => this.#onSocketLost(),
+      onEnded: (reason) => this.#end(reason),
     })
   }
 
@@ -121,12 +122,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   /** The log that we follow, and the newest entry that we have read. The id is 0 at first. */
   get log(): { readonly id: number; readonly position: number } {
-    return this.#reader.log
+    return this.#logReader.log
   }
 
   /** Our own entry in the roster, as of the last time that we entered the room. */
   get self(): OwnEntry | undefined {
-    return this.#reader.self
+    return this.#logReader.self
   }
 
   /** Estimates the room's clock, in milliseconds since 1970. It is 0 until the first welcome. */
@@ -140,7 +141,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   canReach(connectionId: string): boolean {
-    const member = this.roster.of(connectionId)
+    const member = this.roster.get(connectionId)
     return this.state === 'joined' && member?.attendance === 'present'
   }
 
@@ -188,9 +189,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return this.#receiveMessage(input, nowMs)
 
       case 'socketText':
-        if (this.#socket.received(input.socket) && input.text === KEEP_ALIVE_PONG) {
-          this.#sendWindow.pongReceived()
-          this.#clock.answered(nowMs)
+        if (this.#socket.markAlive(input.socket) && input.text === KEEP_ALIVE_PONG) {
+          this.#sendWindow.onPong()
+          this.#clock.onAnswer(nowMs)
         }
 
         return this.#flush(nowMs)
@@ -209,10 +210,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return
 
       case 'identify':
-        return this.#joins.identify(input.credentials, input.audience)
+        return this.#joinBuilder.identify(input.credentials, input.audience)
 
       case 'describe':
-        this.#joins.metadata = input.metadata
+        this.#joinBuilder.metadata = input.metadata
         if (this.state === 'joined') {
           this.#sendMetadata()
         }
@@ -221,7 +222,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'pageHidden':
         this.#flush(nowMs, FINAL_MESSAGES)
         if (this.state === 'joined') {
-          this.#socket.renew(nowMs, { isLeaving: true })
+          this.#socket.reconnect(nowMs, { isLeaving: true })
         }
         return
 
@@ -235,7 +236,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         // Sends the queued frames, as far as the rate limits allow.
         this.#flush(nowMs, FINAL_MESSAGES)
         this.#socket.close()
-        return this.#ended('left')
+        return this.#end('left')
 
       case 'networkChanged':
         this.#needsClockSync = true
@@ -256,21 +257,21 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#unreportedBytes = 0
     this.#lastWelcome = undefined
 
-    this.#emit({ kind: 'openSocket', socket, join: this.#joins.nextJoin(this.log), pass })
+    this.#emit({ kind: 'openSocket', socket, join: this.#joinBuilder.nextJoin(this.log), pass })
   }
 
-  #handleLostSocket(): void {
+  #onSocketLost(): void {
     if (this.#framesBeforeEntering.some(({ kind }) => kind === 'welcome')) {
-      this.#joins.replayBrokeOff()
+      this.#joinBuilder.onReplayLost()
     }
 
     this.#framesBeforeEntering = []
     this.#gracePeriods.clear()
-    this.roster.socketLost()
+    this.roster.unconfirmAll()
     this.outgoing.clear()
   }
 
-  #ended(reason: EndReason): void {
+  #end(reason: EndReason): void {
     this.outgoing.clear()
 
     const hasLostAccess = reason === 'blacklisted' || reason === 'not-allowed'
@@ -303,7 +304,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     if (this.#isOurTurnToSweep()) {
       this.#sendUrgently({ kind: 'sweep' })
-      this.#socket.pinged(nowMs)
+      this.#socket.onPinged(nowMs)
     }
   }
 
@@ -313,8 +314,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   #ping(socket: number): void {
-    this.#sendWindow.pingSent()
-    this.#clock.pinged(this.#nowMs)
+    this.#sendWindow.onPinged()
+    this.#clock.onPinged(this.#nowMs)
     this.#emit({ kind: 'sendText', socket, text: KEEP_ALIVE_PING })
   }
 
@@ -334,7 +335,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
 
     this.#needsClockSync = false
-    this.#clock.pinged(this.#nowMs)
+    this.#clock.onPinged(this.#nowMs)
     this.#emit({ kind: 'sendMessage', socket, message: encode({ kind: 'sweep' }) })
 
     return true
@@ -350,7 +351,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     nowMs: number,
   ): void {
     const { socket, bytes, receivedAtMs = nowMs } = message
-    if (!this.#socket.received(socket)) {
+    if (!this.#socket.markAlive(socket)) {
       return
     }
 
@@ -418,7 +419,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       }
 
       case 'swept':
-        return this.#clock.answered(nowMs, frame.nowMs)
+        return this.#clock.onAnswer(nowMs, frame.nowMs)
 
       case 'undeliverable':
         return // Links resend their own frames, and the roster shows whether a member is gone.
@@ -475,7 +476,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     }
 
     const hello = frame.kind === 'joined' && frame.hello.length > 0 ? frame.hello : undefined
-    this.#emitEvents(this.#reader.read(frame), hello)
+    this.#emitEvents(this.#logReader.read(frame), hello)
   }
 
   /** Collects the frames of a new socket, until the last part of the roster has arrived. */
@@ -484,7 +485,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     if (frame.kind === 'welcome') {
       this.#lastWelcome = frame
-      this.#clock.welcomed(frame.nowMs, this.#receivedAtMs)
+      this.#clock.reset(frame.nowMs, this.#receivedAtMs)
     } else if (frame.kind === 'roster' && frame.last && this.#lastWelcome !== undefined) {
       this.#enter(this.#lastWelcome, nowMs)
     }
@@ -494,9 +495,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #enter(welcome: WelcomeFrame, nowMs: number): void {
     const frames = this.#framesBeforeEntering
     this.#framesBeforeEntering = []
-    this.#joins.entered(welcome)
+    this.#joinBuilder.onEntered(welcome)
 
-    this.#socket.joined(welcome.keepAliveMs, nowMs)
+    this.#socket.onJoined(welcome.keepAliveMs, nowMs)
     this.outgoing.setRates(
       { perSecond: welcome.tokensPerSecond, burst: welcome.tokensBurst },
       { perSecond: welcome.bytesPerSecond, burst: welcome.bytesBurst },
@@ -504,14 +505,14 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
     const again = this.log.id !== 0
     const knownBefore = this.roster.size
-    this.#emitEvents(this.#reader.enter(welcome, frames, nowMs))
+    this.#emitEvents(this.#logReader.enter(welcome, frames, nowMs))
 
     this.#reportAwaitedMembers(knownBefore)
     this.#emit({ kind: 'entered', again, greeted: welcome.greeted })
     this.#startGracePeriods(nowMs)
 
     // Our metadata may have changed while the socket was connecting.
-    if (this.#joins.hasNewerMetadata) {
+    if (this.#joinBuilder.hasNewerMetadata) {
       this.#sendMetadata()
     }
 
@@ -526,7 +527,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #reportAwaitedMembers(knownBefore: number): void {
     const awaited = this.roster.awaited()
     const returnedCount = knownBefore - awaited.length
-    const isWitness = awaited.length > 0 && returnedCount < WITNESSES
+    const isWitness = awaited.length > 0 && returnedCount < WITNESS_COUNT
     if (isWitness && !this.#config.dropsLostMembers) {
       this.#sendUrgently({ kind: 'awaiting', members: awaited.slice(0, AWAITED_MAX) })
     }
@@ -549,7 +550,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #emitEvents(events: readonly LogEvent[], hello?: Uint8Array): void {
     for (const event of events) {
       if (event.kind === 'arrived' || event.kind === 'returned') {
-        this.#joins.sawTerm(event.member.connectedAtMs)
+        this.#joinBuilder.noteTerm(event.member.connectedAtMs)
       }
 
       this.#emit(event.kind === 'arrived' && hello ? { ...event, hello } : event)
@@ -562,7 +563,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   // limits how many messages may be on their way at once.
 
   #sendToMember(kind: 'relay' | 'signal', to: string, payload: Uint8Array): void {
-    const address = this.canReach(to) ? this.roster.of(to)?.address : undefined
+    const address = this.canReach(to) ? this.roster.get(to)?.address : undefined
     if (address === undefined) {
       return this.#emit({ kind: 'drop', reason: 'no-such-member' })
     }
@@ -575,7 +576,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   #sendMetadata(): void {
-    this.outgoing.push(encode({ kind: 'metadata', address: 0, metadata: this.#joins.metadata }))
+    this.outgoing.push(
+      encode({ kind: 'metadata', address: 0, metadata: this.#joinBuilder.metadata }),
+    )
   }
 
   #sendUrgently(frame: Frame): void {
@@ -586,7 +589,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.outgoing.holdUntil(nowMs + Math.min(retryAfterMs, RETRY_AFTER_MAX_MS))
 
     // The dropped message may have contained our metadata or an append.
-    if (this.#joins.hasNewerMetadata) {
+    if (this.#joinBuilder.hasNewerMetadata) {
       this.#sendMetadata()
     }
 
@@ -609,20 +612,20 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     const everyMemberSweeps = this.roster.present < SWEEPERS
     if (isSending && everyMemberSweeps && this.#socket.isPingNear(nowMs)) {
       this.#sendUrgently({ kind: 'sweep' })
-      this.#socket.pinged(nowMs)
+      this.#socket.onPinged(nowMs)
     }
 
     const memberCount = this.roster.present + 1
     const limit = this.#sendWindow.available + extraMessages
 
     for (const message of this.outgoing.take(memberCount, nowMs, limit)) {
-      this.#sendWindow.messageSent()
+      this.#sendWindow.onSent()
       this.#emit({ kind: 'sendMessage', socket, message })
 
       // The socket pings soon after a send, to notice a dead connection. A reply needs no ping.
-      const isReply = nowMs - this.#receivedAtMs <= REPLY_MS
+      const isReply = nowMs - this.#receivedAtMs <= REPLY_WINDOW_MS
       if (!isReply) {
-        this.#socket.sent(nowMs)
+        this.#socket.onSent(nowMs)
       }
     }
 

@@ -94,7 +94,7 @@ export class Roster {
   }
 
   /** Looks up a member by its connection id. */
-  of(connectionId: string): KnownMember | undefined {
+  get(connectionId: string): KnownMember | undefined {
     return this.#byConnection.get(connectionId)
   }
 
@@ -132,7 +132,7 @@ export class Roster {
   /** Adds or updates a member from an entry that the edge has sent. */
   upsert(entry: RosterMember): RosterChange[] {
     const connectionId = toBase64url(entry.session)
-    const known = this.of(connectionId)
+    const known = this.get(connectionId)
     if (known === undefined) {
       return this.#add(connectionId, entry)
     }
@@ -261,7 +261,7 @@ export class Roster {
   /** Stores an endpoint's rights, which may arrive before the endpoint has joined. */
   setAccess({ session, denied, user }: AccessFrame): RosterChange[] {
     const connectionId = toBase64url(session)
-    const member = this.of(connectionId)
+    const member = this.get(connectionId)
     const isSame = member?.access?.user === user && member.access.denied === denied
 
     let userFields: object
@@ -284,8 +284,8 @@ export class Roster {
 
   // ---- lost sockets and restarts ----------------------------------------------------------------
 
-  /** Records that our own socket is lost, so we no longer know who is present. */
-  socketLost(): void {
+  /** Call this when our own socket is lost, because we then no longer know who is present. */
+  unconfirmAll(): void {
     for (const member of this.#present) {
       member.attendance = 'unconfirmed'
     }
@@ -293,8 +293,8 @@ export class Roster {
     this.#present.clear()
   }
 
-  /** Records that the edge has restarted. Each member has the grace period to join the new log. */
-  logReplaced(nowMs: number): void {
+  /** Call this when the edge has restarted. Each member has the grace period to return. */
+  awaitAll(nowMs: number): void {
     this.#byAddress.clear()
     this.#awaitedUntilMs = nowMs + RECONNECT_GRACE_MS
 

@@ -69,9 +69,9 @@ export class SendQueue {
    * metadata in the next message, so that they cannot starve.
    */
   #isReliableOverdue = false
-  #bytes = 0
+  #waitingBytes = 0
   /** The memory that the reliable frames count against `WAITING_BYTES_MAX`. */
-  #reliableCost = 0
+  #reliableMemoryBytes = 0
   #tokenRate: Rate = { perSecond: 1, burst: 1 }
   #byteRate: Rate = { perSecond: 1, burst: 1 }
   /** The state of the two token buckets: when each will be full again (token-bucket.ts). */
@@ -81,7 +81,7 @@ export class SendQueue {
   #notBeforeMs = 0
 
   get waitingBytes(): number {
-    return this.#bytes
+    return this.#waitingBytes
   }
 
   /**
@@ -96,7 +96,7 @@ export class SendQueue {
   /** Queues a frame behind the other reliable ones. Metadata replaces the queued metadata. */
   push(frame: Uint8Array): void {
     // Only relayed frames may be dropped, because their links resend them.
-    const isFull = this.#reliableCost > WAITING_BYTES_MAX
+    const isFull = this.#reliableMemoryBytes > WAITING_BYTES_MAX
     if (isFull && frame[0] === FRAME.relay) {
       return
     }
@@ -106,15 +106,15 @@ export class SendQueue {
       this.#metadata.push(frame)
     } else {
       this.#reliable.push(frame)
-      this.#reliableCost += memoryCost(frame)
+      this.#reliableMemoryBytes += memoryBytes(frame)
     }
 
-    this.#bytes += frame.length
+    this.#waitingBytes += frame.length
   }
 
   pushUrgent(frame: Uint8Array): void {
     this.#urgent.push(frame)
-    this.#bytes += frame.length
+    this.#waitingBytes += frame.length
   }
 
   pushUnreliable(frame: Uint8Array): void {
@@ -123,7 +123,7 @@ export class SendQueue {
     }
 
     this.#unreliable.push(frame)
-    this.#bytes += frame.length
+    this.#waitingBytes += frame.length
   }
 
   /** Pauses sending, because the room has refused a message as `rate-limited`. */
@@ -140,8 +140,8 @@ export class SendQueue {
     this.#metadata.clear()
     this.#reliable.clear()
     this.#unreliable.clear()
-    this.#reliableCost = 0
-    this.#bytes = 0
+    this.#reliableMemoryBytes = 0
+    this.#waitingBytes = 0
   }
 
   /** Returns the messages that can be sent now, but no more than `limit`. */
@@ -150,18 +150,18 @@ export class SendQueue {
 
     while (this.#hasFrames && nowMs >= this.#notBeforeMs && messages.length < limit) {
       const batch = this.#planBatch(memberCount, nowMs)
-      const tokens = take(this.#tokensPaidUntilMs, this.#tokenRate, batch.tokens, nowMs)
-      const bytes = take(this.#bytesPaidUntilMs, this.#byteRate, batch.chargedBytes, nowMs)
+      const tokenCharge = take(this.#tokensPaidUntilMs, this.#tokenRate, batch.tokens, nowMs)
+      const byteCharge = take(this.#bytesPaidUntilMs, this.#byteRate, batch.chargedBytes, nowMs)
 
-      if (!tokens.ok || !bytes.ok) {
-        const tokenWaitMs = tokens.ok ? 0 : tokens.retryAfterMs
-        const byteWaitMs = bytes.ok ? 0 : bytes.retryAfterMs
+      if (!tokenCharge.ok || !byteCharge.ok) {
+        const tokenWaitMs = tokenCharge.ok ? 0 : tokenCharge.retryAfterMs
+        const byteWaitMs = byteCharge.ok ? 0 : byteCharge.retryAfterMs
         this.#notBeforeMs = nowMs + Math.max(1, tokenWaitMs, byteWaitMs)
         break
       }
 
-      this.#tokensPaidUntilMs = tokens.paidUntilMs
-      this.#bytesPaidUntilMs = bytes.paidUntilMs
+      this.#tokensPaidUntilMs = tokenCharge.paidUntilMs
+      this.#bytesPaidUntilMs = byteCharge.paidUntilMs
       this.#dequeue(batch)
       messages.push(...packMessages(batch.frames))
     }
@@ -174,7 +174,7 @@ export class SendQueue {
   }
 
   get #hasFrames(): boolean {
-    return this.#bytes > 0
+    return this.#waitingBytes > 0
   }
 
   /**
@@ -242,10 +242,10 @@ export class SendQueue {
   #dequeue({ sources }: Batch): void {
     for (const queue of sources) {
       const frame = queue.shift() as Uint8Array
-      this.#bytes -= frame.length
+      this.#waitingBytes -= frame.length
 
       if (queue === this.#reliable) {
-        this.#reliableCost -= memoryCost(frame)
+        this.#reliableMemoryBytes -= memoryBytes(frame)
       }
     }
 
@@ -254,12 +254,12 @@ export class SendQueue {
 
   #dropOldest(queue: Queue<Uint8Array>): void {
     const oldest = queue.shift()
-    this.#bytes -= oldest?.length ?? 0
+    this.#waitingBytes -= oldest?.length ?? 0
   }
 }
 
 /** The bytes that a frame counts against `WAITING_BYTES_MAX`. */
-function memoryCost(frame: Uint8Array): number {
+function memoryBytes(frame: Uint8Array): number {
   return frame.length + LINK_OVERHEAD_BYTES
 }
 

@@ -22,7 +22,7 @@ export const FINAL_MESSAGES = 40
 
 export class SendWindow {
   /** The messages that we have sent and that no pong has confirmed. */
-  #unconfirmed = 0
+  #unconfirmedCount = 0
   /**
    * The number of messages that the next pong confirms. Pongs all look alike, so only one ping may
    * be unanswered at a time.
@@ -31,7 +31,7 @@ export class SendWindow {
 
   /** The number of messages that may be sent now. */
   get available(): number {
-    return WINDOW_MESSAGES - this.#unconfirmed
+    return WINDOW_MESSAGES - this.#unconfirmedCount
   }
 
   get awaitsPong(): boolean {
@@ -43,19 +43,19 @@ export class SendWindow {
    * the sender has to wait.
    */
   get needsPing(): boolean {
-    return !this.awaitsPong && this.#unconfirmed >= WINDOW_MESSAGES / 2
+    return !this.awaitsPong && this.#unconfirmedCount >= WINDOW_MESSAGES / 2
   }
 
-  messageSent(): void {
-    this.#unconfirmed++
+  onSent(): void {
+    this.#unconfirmedCount++
   }
 
-  pingSent(): void {
-    this.#confirmedByNextPong = this.#unconfirmed
+  onPinged(): void {
+    this.#confirmedByNextPong = this.#unconfirmedCount
   }
 
-  pongReceived(): void {
-    this.#unconfirmed -= this.#confirmedByNextPong ?? 0
+  onPong(): void {
+    this.#unconfirmedCount -= this.#confirmedByNextPong ?? 0
     this.#confirmedByNextPong = undefined
   }
 }

@@ -74,7 +74,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   readonly #waitingSinceMs = new Map<IncomingStream<Message>, number>()
   #waitingBytes = 0
   /** How often we have missed a part of the log, and when that last happened. */
-  #logGaps = 0
+  #logGapCount = 0
   #lastLogGapAtMs = -NEVER
   #isOnline = false
   #nowMs = 0
@@ -114,22 +114,22 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       case 'online':
         return this.#setOnline(input.isOnline)
       case 'logGap':
-        this.#logGaps++
+        this.#logGapCount++
         this.#lastLogGapAtMs = this.#nowMs
         return
       case 'removed':
-        return this.#remove(input.sender, input)
+        return this.#removeSender(input.sender, input)
       case 'close':
         return this.#close()
       case 'wake':
-        return this.#expire()
+        return this.#skipOverdueGaps()
     }
   }
 
   // ---- senders ----------------------------------------------------------------------------------
 
   /** Returns the state of a sender, which is revived if it had left, and created if it is new. */
-  #senderState(id: string): SenderState<Message> {
+  #getOrCreateSender(id: string): SenderState<Message> {
     const known = this.#senders.get(id) ?? this.#formerSenders.get(id)
     const sender = known ?? { streams: [], alias: undefined, unreliableCounter: 0 }
 
@@ -138,21 +138,21 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     return sender
   }
 
-  #stream(sender: string, index: number): IncomingStream<Message> {
-    const { streams } = this.#senderState(sender)
+  #getOrCreateStream(sender: string, index: number): IncomingStream<Message> {
+    const { streams } = this.#getOrCreateSender(sender)
     streams[index] ??= new IncomingStream(sender)
     return streams[index]
   }
 
   /** Delivers whatever the sender's streams still hold, and remembers only their counters. */
-  #remove(id: string, { isBlocked }: { readonly isBlocked: boolean }): void {
+  #removeSender(id: string, { isBlocked }: { readonly isBlocked: boolean }): void {
     if (!isBlocked && !this.#senders.has(id)) {
       return
     }
 
-    const sender = this.#senderState(id)
+    const sender = this.#getOrCreateSender(id)
     for (const index of PRIORITIES.keys()) {
-      const stream = this.#stream(id, index)
+      const stream = this.#getOrCreateStream(id, index)
       if (isBlocked) {
         stream.start = 'blocked'
       }
@@ -168,7 +168,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   #close(): void {
     for (const id of [...this.#senders.keys()]) {
-      this.#remove(id, { isBlocked: false })
+      this.#removeSender(id, { isBlocked: false })
     }
 
     for (const stream of [...this.#formerSenders.values()].flatMap(({ streams }) => streams)) {
@@ -176,7 +176,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
 
     // We will not see what is logged until our next join.
-    this.#logGaps++
+    this.#logGapCount++
     this.#isOnline = false
   }
 
@@ -185,7 +185,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   // Each reliable message is first added to its stream, and then delivered if its turn has come.
 
   #receiveByLink({ sender, position, message }: ReceivedByLink<Message>): void {
-    const stream = this.#stream(sender, position.stream)
+    const stream = this.#getOrCreateStream(sender, position.stream)
 
     if (position.kind === 'roomWide') {
       const { number, isFirst } = position
@@ -198,7 +198,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       stream.startAfterIfFirst(after, isFirst)
       stream.highestByLink = Math.max(stream.highestByLink, after)
       stream.addressed.push({ after, message, arrivedAtMs: this.#nowMs })
-      this.#senderState(sender).alias = alias
+      this.#getOrCreateSender(sender).alias = alias
     }
 
     this.#deliverReady(stream)
@@ -207,10 +207,10 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   /** Handles a message from the log. */
   #receiveFrame(frame: ReceivedFrame<Message>): void {
     const { number, previous, message } = frame
-    const stream = this.#stream(frame.sender, frame.stream)
-    stream.logGapsAtLastFrame = this.#logGaps
+    const stream = this.#getOrCreateStream(frame.sender, frame.stream)
+    stream.logGapsAtLastFrame = this.#logGapCount
 
-    const { alias } = this.#senderState(frame.sender)
+    const { alias } = this.#getOrCreateSender(frame.sender)
     const namesUs = frame.byLink.some((name) => name === alias || name === this.#connectionId)
     const isLost = isLossReport(frame)
     const wasSkipped = number >= stream.skipped.from && number <= stream.skipped.through
@@ -280,7 +280,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   /** Reports a frame that we cannot decrypt as lost, and moves its stream past it. */
   #skipUnreadable(frame: UnreadableFrame): void {
     const { number, isForUs } = frame
-    const stream = this.#stream(frame.sender, frame.stream)
+    const stream = this.#getOrCreateStream(frame.sender, frame.stream)
     const isBeforeOurJoin = !isForUs && stream.start !== 'known'
     const isAlreadyHandled = number < stream.next || stream.waitingByNumber.has(number)
     if (isBeforeOurJoin || isAlreadyHandled) {
@@ -298,7 +298,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   #receiveUnreliable({ sender, counter, message }: UnreliableFrame<Message>): void {
-    const state = this.#senderState(sender)
+    const state = this.#getOrCreateSender(sender)
     this.#emit(counter > state.unreliableCounter ? 'deliver' : 'repeat', message)
     state.unreliableCounter = Math.max(state.unreliableCounter, counter)
   }
@@ -399,7 +399,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     // If the log has a later frame of this stream, or has had a gap since the last one, it has
     // probably lost the missing message.
     const hasLogMovedOn = head !== undefined && head.source !== 'link'
-    const seemsLost = hasLogMovedOn || stream.logGapsAtLastFrame < this.#logGaps
+    const seemsLost = hasLogMovedOn || stream.logGapsAtLastFrame < this.#logGapCount
     return seemsLost && this.#isOnline ? LOST_WAIT_MS : LATE_WAIT_MS
   }
 
@@ -411,7 +411,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
   }
 
-  #expire(): void {
+  #skipOverdueGaps(): void {
     // If a stream stops at another gap after `#skipGap`, it is added to the end of the map again,
     // so this loop visits it once more.
     for (const [stream, sinceMs] of this.#waitingSinceMs) {

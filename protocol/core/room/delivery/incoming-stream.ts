@@ -1,5 +1,5 @@
 // The reliable messages of one sender and priority that cannot be delivered yet. inbox.ts decides
-// when they can.
+// when they can, and updates the public fields.
 //
 // The sender numbers its *room-wide* messages. Each arrives as a *copy* over the link, as a *frame*
 // in the room's log, or both. An *addressed* message is for us alone, and has no number of its own.

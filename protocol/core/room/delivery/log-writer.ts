@@ -15,16 +15,16 @@ import { type LoggedMessage, RECIPIENT_BYTES_MAX, type Recipient } from './messa
 import type { OutboxEffect } from './outbox-interface.ts'
 import {
   type AppendAttempt,
-  HANDED_OVER,
+  HANDED_OVER_TOKEN,
   hasFailedCopy,
   memberStream,
   type OutboxMember,
   type OutgoingStream,
   type RetainedMessage,
-  remainingBlockers,
+  remainingAddressees,
 } from './outbox-state.ts'
 
-/** Leaves room in a frame for its other fields, including our presence. */
+/** Leaves space in a frame for its other fields, including our presence. */
 export const FRAME_DATA_BYTES_MAX = ROOM_PLAINTEXT_BYTES_MAX - 1_280
 /** Limits on the frames that are being sealed or are on their way to the edge. */
 const APPENDS_MAX = 64
@@ -54,9 +54,9 @@ export class LogWriter {
   #attemptBytes = 0
   #lastAttemptId = 0
   /** True once a frame with our presence is on its way to the log. */
-  #isIntroduced = false
+  #hasSentPresence = false
   /** True if the room has a member that we have blocked. It could read whatever we log. */
-  #hasBlocked = false
+  #hasBlockedMember = false
 
   constructor(outbox: Outbox) {
     this.#outbox = outbox
@@ -74,7 +74,7 @@ export class LogWriter {
         continue
       }
 
-      if (isCoveredByNext(stream, message)) {
+      if (canShareNextPlaceholder(stream, message)) {
         stream.retained.delete(message.number)
       } else {
         this.#startAttempt(stream, message, nowMs)
@@ -101,14 +101,14 @@ export class LogWriter {
       number: message.number,
       ...content,
       withoutFormerMembers: message.isCopied,
-      isIntroduction: !this.#isIntroduced,
+      isIntroduction: !this.#hasSentPresence,
     })
 
-    this.#isIntroduced = true
+    this.#hasSentPresence = true
   }
 
   /** Sends a sealed frame to the edge, unless its attempt has been abandoned. */
-  sealed(id: number, frame: Uint8Array): void {
+  submit(id: number, frame: Uint8Array): void {
     const attempt = this.#attempts.get(id)
     if (attempt !== undefined) {
       attempt.isSealed = true
@@ -141,7 +141,11 @@ export class LogWriter {
   /** A frame holds the message itself, is a placeholder, or reports the message as lost. */
   #chooseContent(message: RetainedMessage, previous: number, nowMs: number): FrameContent {
     if (this.#mayLogData(message, nowMs)) {
-      return { previous, byLink: remainingBlockers(message).map(recipientName), data: message.data }
+      return {
+        previous,
+        byLink: remainingAddressees(message).map(recipientName),
+        data: message.data,
+      }
     }
 
     // A placeholder is of use only if it can name the members whose copies are still on their way.
@@ -167,7 +171,7 @@ export class LogWriter {
 
     // A recent message that was meant for the log may be read by anyone in the room. That does not
     // hold after we have joined again, when the room may even have another password.
-    const isFromEarlierJoin = token === HANDED_OVER
+    const isFromEarlierJoin = token === HANDED_OVER_TOKEN
     if (!isCopied && !isFromEarlierJoin && ageMs < RESEAL_WITHIN_MS) {
       return true
     }
@@ -175,7 +179,7 @@ export class LogWriter {
     // Any other message must not become readable by someone for whom it was not meant.
     const members = [...this.#outbox.members.values()]
     const hasNewcomer = members.some((member) => memberStream(member, stream).first > number)
-    return !isBulky && !hasNewcomer && !this.#hasBlocked
+    return !isBulky && !hasNewcomer && !this.#hasBlockedMember
   }
 
   /** Returns the members whose links still carry this message or an earlier one. */
@@ -189,15 +193,15 @@ export class LogWriter {
   // ---- starting again ---------------------------------------------------------------------------
 
   setHasBlocked(hasBlocked: boolean): void {
-    this.#hasBlocked = hasBlocked
-    this.readersChanged()
+    this.#hasBlockedMember = hasBlocked
+    this.restartUnsealed()
   }
 
   /**
-   * A frame that is still waiting for its key could now become readable by a member that was not
-   * sent a copy, so its content must be decided again.
+   * Call this when the log's readers change. A frame that is still waiting for its key could become
+   * readable by a member that was not sent a copy, so its content must be decided again.
    */
-  readersChanged(): void {
+  restartUnsealed(): void {
     const unsealed = [...this.#attempts.values()].filter(({ isSealed }) => !isSealed)
     if (unsealed.some(({ message }) => message.isCopied)) {
       this.#abandon(unsealed)
@@ -205,9 +209,9 @@ export class LogWriter {
   }
 
   /** The members may have seen us leave, so our next frame carries our presence again. */
-  reconnected(): void {
+  onRejoined(): void {
     this.restartAll()
-    this.#isIntroduced = false
+    this.#hasSentPresence = false
   }
 
   restartAll(): void {
@@ -218,7 +222,7 @@ export class LogWriter {
   #abandon(attempts: readonly AppendAttempt[]): void {
     for (const { message } of attempts) {
       this.endAttempt(message)
-      this.#isIntroduced = false
+      this.#hasSentPresence = false
     }
 
     this.#outbox.emit({ kind: 'cancelSeals' })
@@ -230,7 +234,7 @@ export class LogWriter {
  * would each get only a placeholder, the last placeholder makes the members wait for all of their
  * copies.
  */
-function isCoveredByNext(
+function canShareNextPlaceholder(
   { retained, dueThrough }: OutgoingStream,
   message: RetainedMessage,
 ): boolean {

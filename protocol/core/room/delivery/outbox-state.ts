@@ -82,7 +82,7 @@ export interface RetainedMessage extends SendRequest {
    * The members to which an earlier addressed message was still on its way when this one was sent,
    * each with that message's serial number. This message must not overtake the addressed one.
    */
-  readonly blockers: ReadonlyMap<OutboxMember, number>
+  readonly addressees: ReadonlyMap<OutboxMember, number>
   /**
    * The number of the frame before this one in the log. It is set by the first attempt to append
    * the message, and later attempts reuse it.
@@ -115,28 +115,28 @@ export interface OutgoingStream {
   readonly retained: Map<number, RetainedMessage>
 }
 
-/** Returns the `blockers` of a message that is sent now. */
-export function findBlockers(
+/** Returns the `addressees` of a message that is sent now. */
+export function findPendingAddressees(
   members: readonly OutboxMember[],
   stream: number,
-): RetainedMessage['blockers'] {
-  const blockers = new Map<OutboxMember, number>()
+): RetainedMessage['addressees'] {
+  const addressees = new Map<OutboxMember, number>()
 
   for (const member of members) {
     const { lastAddressed, answeredThrough } = memberStream(member, stream)
     if (lastAddressed > answeredThrough) {
-      blockers.set(member, lastAddressed)
+      addressees.set(member, lastAddressed)
     }
   }
 
-  return blockers
+  return addressees
 }
 
-/** Returns the blockers whose addressed message and copy are both still on their way. */
-export function remainingBlockers(message: RetainedMessage): OutboxMember[] {
+/** Returns the addressees whose addressed message and copy are both still on their way. */
+export function remainingAddressees(message: RetainedMessage): OutboxMember[] {
   const remaining: OutboxMember[] = []
 
-  for (const [member, serial] of message.blockers) {
+  for (const [member, serial] of message.addressees) {
     const { answeredThrough } = memberStream(member, message.stream)
     if (message.unanswered.get(member) === 'pending' && answeredThrough < serial) {
       remaining.push(member)
@@ -166,7 +166,7 @@ export function hasFailedCopy({ unanswered }: RetainedMessage): boolean {
 // ---- joining again ------------------------------------------------------------------------------
 
 /** The token of a message from before we rejoined, for which no call is waiting. */
-export const HANDED_OVER = 0
+export const HANDED_OVER_TOKEN = 0
 
 /**
  * The state with which an outbox starts. Members may not notice at once that we left and joined
@@ -201,7 +201,13 @@ export function copyForHandover({ count, lastLogged, retained }: OutgoingStream)
 
     // The log never gets the content of a bulky message, so it need not stay in memory.
     const data = message.isBulky ? NO_BYTES : message.data
-    copies.set(number, { ...message, token: HANDED_OVER, data, attemptId: undefined, unanswered })
+    copies.set(number, {
+      ...message,
+      token: HANDED_OVER_TOKEN,
+      data,
+      attemptId: undefined,
+      unanswered,
+    })
   }
 
   return { count, lastLogged, dueThrough: count, retained: copies }

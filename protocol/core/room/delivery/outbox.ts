@@ -28,7 +28,7 @@ import { type Position, RECIPIENT_BYTES_MAX, withPosition } from './messages.ts'
 import type { LinkOutcome, OutboxEffect, OutboxInput, SendOutcome } from './outbox-interface.ts'
 import {
   copyForHandover,
-  findBlockers,
+  findPendingAddressees,
   type Handover,
   hasPendingCopy,
   type LinkMessage,
@@ -84,22 +84,22 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
    * may show that they have joined again. They then still get what we sent in the meantime, since
    * they could not know that it was meant for their previous membership.
    */
-  readonly #timedOut = new Set<string>()
+  readonly #timedOutMembers = new Set<string>()
   /** The sends that have a number and no outcome yet, by token. */
   readonly #unsettled = new Map<number, RetainedMessage>()
   /**
    * How many of those sends go through the log instead of as copies, and so wait for the edge's
    * confirmation.
    */
-  #unconfirmed = 0
+  #unconfirmedCount = 0
   /** Sends that are deferred because we were disconnected and knew no member to send to. */
-  #deferred: SendRequest[] = []
+  #deferredSends: SendRequest[] = []
   /**
    * For each member with unacknowledged copies, when we stop waiting for its next acknowledgement
    * and send those messages to the log too.
    */
-  readonly #deadlines = new Map<OutboxMember, number>()
-  readonly #log: LogWriter
+  readonly #ackDeadlines = new Map<OutboxMember, number>()
+  readonly #logWriter: LogWriter
   /** While we are closing, when we give up on the messages that still have no key. */
   #reportLossesAtMs = NEVER
   /**
@@ -117,7 +117,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     this.#random = random
     this.#streams = handover.streams
     this.#inheritedFirstNumbers = new Map(handover.firstNumbers)
-    this.#log = new LogWriter({
+    this.#logWriter = new LogWriter({
       members: this.#members,
       waitingCallers: this.#unsettled,
       emit: (effect) => this.#effects.push(effect),
@@ -142,7 +142,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   get wakeAtMs(): number | undefined {
     let next = this.isIdle ? NEVER : this.#reportLossesAtMs
-    for (const atMs of this.#deadlines.values()) {
+    for (const atMs of this.#ackDeadlines.values()) {
       next = Math.min(next, atMs)
     }
 
@@ -156,7 +156,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     if (this.#isOnline) {
       for (const stream of this.#streams) {
-        this.#log.appendDue(stream, nowMs)
+        this.#logWriter.appendDue(stream, nowMs)
       }
     }
 
@@ -172,7 +172,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#sendTo(input.member, input)
 
       case 'cancel':
-        this.#deferred = this.#deferred.filter(({ token }) => token !== input.token)
+        this.#deferredSends = this.#deferredSends.filter(({ token }) => token !== input.token)
         return this.#forgetSend(input.token)
 
       case 'added':
@@ -180,24 +180,24 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
       case 'removed':
         if (input.hasTimedOut && !this.#isOnline) {
-          this.#timedOut.add(input.member)
+          this.#timedOutMembers.add(input.member)
           return
         }
 
         return this.#removeMember(input.member)
 
       case 'blockedChanged':
-        return this.#log.setHasBlocked(input.hasBlocked)
+        return this.#logWriter.setHasBlocked(input.hasBlocked)
 
       case 'online':
         return this.#setOnline(input.isOnline)
 
       case 'linkSettled':
-        return this.#linkSettled(input.message, input.outcome)
+        return this.#onLinkSettled(input.message, input.outcome)
 
       case 'sealed':
         if (this.#isOnline) {
-          this.#log.sealed(input.append, input.frame)
+          this.#logWriter.submit(input.append, input.frame)
         }
         return
 
@@ -205,7 +205,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#confirmAppend(input.append)
 
       case 'throttled':
-        return this.#log.restartAll()
+        return this.#logWriter.restartAll()
 
       case 'closing':
         return this.#beginClosing()
@@ -220,7 +220,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   // A member is sent only the messages that are numbered after it was added.
 
   #addMember(id: string, membershipId: string): void {
-    this.#timedOut.delete(id)
+    this.#timedOutMembers.delete(id)
 
     if (this.#members.get(id)?.membershipId === membershipId) {
       return
@@ -239,7 +239,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     const alias = randomU32(this.#random)
     this.#members.set(id, { id, membershipId, alias, streams, knowsAlias: false, pendingBytes: 0 })
-    this.#log.readersChanged()
+    this.#logWriter.restartUnsealed()
   }
 
   #removeMember(id: string): void {
@@ -249,7 +249,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
 
     this.#members.delete(id)
-    this.#deadlines.delete(member)
+    this.#ackDeadlines.delete(member)
 
     const messages = this.#streams.flatMap(({ retained }) => [...retained.values()])
     for (const message of messages) {
@@ -260,11 +260,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   }
 
   #removeTimedOut(): void {
-    for (const id of this.#timedOut) {
+    for (const id of this.#timedOutMembers) {
       this.#removeMember(id)
     }
 
-    this.#timedOut.clear()
+    this.#timedOutMembers.clear()
   }
 
   #setOnline(isOnline: boolean): void {
@@ -278,10 +278,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     // Frames that reached the edge before we lost the socket have been confirmed by the replay of
     // the log. We append again any that remain unconfirmed.
-    this.#log.reconnected()
+    this.#logWriter.onRejoined()
     this.#inheritedFirstNumbers.clear()
 
-    for (const send of this.#deferred.splice(0)) {
+    for (const send of this.#deferredSends.splice(0)) {
       this.#sendAll(send)
     }
   }
@@ -295,12 +295,12 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     // While we are offline, we cannot know that the room is empty. Later sends queue behind a
     // deferred one, so that they keep their order.
     const isAlone = this.#members.size === 0
-    const mustDefer = !this.#isOnline && (isAlone || this.#deferred.length > 0)
+    const mustDefer = !this.#isOnline && (isAlone || this.#deferredSends.length > 0)
 
-    if (this.#unconfirmed + this.#deferred.length >= UNCONFIRMED_MAX) {
+    if (this.#unconfirmedCount + this.#deferredSends.length >= UNCONFIRMED_MAX) {
       this.#effects.push({ kind: 'settled', token, outcome: 'queue-full' })
     } else if (mustDefer) {
-      this.#deferred.push(send)
+      this.#deferredSends.push(send)
     } else if (isAlone) {
       this.#effects.push({ kind: 'settled', token, outcome: 'empty' })
     } else {
@@ -314,11 +314,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const members = [...this.#members.values()]
     const stream = this.#stream(send.stream)
 
-    // The blockers are the members to which an earlier addressed message is still on its way.
-    const blockers = findBlockers(members, send.stream)
+    const addressees = findPendingAddressees(members, send.stream)
 
     const isLargeRoom = members.length >= SMALL_ROOM_PEERS_MAX
-    const fitsFrame = data.length + RECIPIENT_BYTES_MAX * blockers.size <= FRAME_DATA_BYTES_MAX
+    const fitsFrame = data.length + RECIPIENT_BYTES_MAX * addressees.size <= FRAME_DATA_BYTES_MAX
     const isCopied = !isLargeRoom || !fitsFrame
     const hasBacklog = members.some(({ pendingBytes }) => pendingBytes > BACKLOG_BYTES_MAX)
 
@@ -331,7 +330,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       isCopied,
       isBulky: isCopied && (!fitsFrame || hasBacklog),
       unanswered: new Map(),
-      blockers,
+      addressees,
     }
 
     this.#retain(message)
@@ -340,12 +339,12 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     if (isCopied) {
       this.#sendCopies(message, members)
     } else {
-      this.#unconfirmed++
+      this.#unconfirmedCount++
       stream.dueThrough = message.number
 
       // The frame could overtake an addressed message that is still on its way. Its recipient
       // therefore also gets a copy, which follows that message on the link.
-      this.#sendCopies(message, [...blockers.keys()])
+      this.#sendCopies(message, [...addressees.keys()])
     }
   }
 
@@ -378,8 +377,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       state.lastCopied = number
       message.unanswered.set(member, 'pending')
 
-      if (message.isCopied && !this.#deadlines.has(member)) {
-        this.#deadlines.set(member, this.#nowMs + ACKNOWLEDGE_WITHIN_MS)
+      if (message.isCopied && !this.#ackDeadlines.has(member)) {
+        this.#ackDeadlines.set(member, this.#nowMs + ACKNOWLEDGE_WITHIN_MS)
       }
 
       this.#sendByLink(member, message.token, position, bytes)
@@ -451,7 +450,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   // stream's `dueThrough`, which sends the message to the log.
 
   /** Handles the outcome of a copy or an addressed message. */
-  #linkSettled(sent: LinkMessage, outcome: LinkOutcome): void {
+  #onLinkSettled(sent: LinkMessage, outcome: LinkOutcome): void {
     const stream = this.#stream(sent.stream)
     const message = sent.isRoomWide ? stream.retained.get(sent.after + 1) : undefined
 
@@ -502,9 +501,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     state.answeredThrough = Math.max(state.answeredThrough, serial)
 
     if (member.pendingBytes === 0) {
-      this.#deadlines.delete(member)
-    } else if (this.#deadlines.has(member)) {
-      this.#deadlines.set(member, this.#nowMs + ACKNOWLEDGE_WITHIN_MS)
+      this.#ackDeadlines.delete(member)
+    } else if (this.#ackDeadlines.has(member)) {
+      this.#ackDeadlines.set(member, this.#nowMs + ACKNOWLEDGE_WITHIN_MS)
     }
   }
 
@@ -524,12 +523,12 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       this.#reportLosses()
     }
 
-    for (const [member, atMs] of this.#deadlines) {
+    for (const [member, atMs] of this.#ackDeadlines) {
       if (atMs > this.#nowMs) {
         continue
       }
 
-      this.#deadlines.delete(member)
+      this.#ackDeadlines.delete(member)
 
       // The member is slow or unreachable, so the copies that it lacks go to the log too.
       for (const [index, { pending, lastCopied }] of member.streams.entries()) {
@@ -544,7 +543,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   // ---- the log, and closing ---------------------------------------------------------------------
 
   #confirmAppend(id: number): void {
-    const attempt = this.#log.attempt(id)
+    const attempt = this.#logWriter.attempt(id)
     if (attempt === undefined) {
       return
     }
@@ -578,7 +577,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     for (const { retained } of this.#streams) {
       const lost = [...retained.values()].findLast((message) => {
         const isCallerWaiting = this.#unsettled.has(message.token)
-        return !isCallerWaiting && !this.#log.isOnItsWay(message)
+        return !isCallerWaiting && !this.#logWriter.isOnItsWay(message)
       })
 
       if (lost !== undefined) {
@@ -591,7 +590,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   /** Stops retaining a message. */
   #release(message: RetainedMessage): void {
-    this.#log.endAttempt(message)
+    this.#logWriter.endAttempt(message)
     this.#stream(message.stream).retained.delete(message.number)
   }
 
@@ -606,7 +605,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   #forgetSend(token: number): void {
     if (this.#unsettled.get(token)?.isCopied === false) {
-      this.#unconfirmed--
+      this.#unconfirmedCount--
     }
 
     this.#unsettled.delete(token)

@@ -101,7 +101,7 @@ export class Epochs {
   #newcomerFetch: Fetch | undefined
   #announcement: Announcement | undefined
   /** The position of the last record that won. */
-  #lastWinnerAt: LogPosition | undefined
+  #lastWinnerPosition: LogPosition | undefined
   /** How many announced keys in a row were missing or useless. */
   #failedAnnouncements = 0
   /** The token bucket for fetching announced keys while no epoch is due. */
@@ -138,7 +138,7 @@ export class Epochs {
   // ---- events in the room -----------------------------------------------------------------------
 
   /** Restarts our fetches. A member without a key asks those that joined before it. */
-  entered({ self, nowMs }: EpochContext): void {
+  onEntered({ self, nowMs }: EpochContext): void {
     if (this.#announcement !== undefined) {
       this.#announcement.fetch = undefined
       this.#announcement.awaitedSinceMs = NEVER
@@ -163,7 +163,7 @@ export class Epochs {
    * Notes that we have sent or received a frame under one of an epoch's keys. The first use starts
    * the epoch's time limit.
    */
-  used(epoch: Epoch, patienceMs: number, nowMs: number): void {
+  markUsed(epoch: Epoch, patienceMs: number, nowMs: number): void {
     if (epoch.firstUsedAtMs === NEVER) {
       epoch.firstUsedAtMs = nowMs
       this.#wakeAtMs = Math.min(this.#wakeAtMs, nowMs + EPOCH_USE_MS - EPOCH_LEAD_MS)
@@ -179,7 +179,7 @@ export class Epochs {
   }
 
   /** Handles another member's record. If the record wins, we will fetch or adopt its key. */
-  recordLogged(
+  onRecord(
     announcer: ObservedMember,
     record: EpochRecord,
     position: LogPosition,
@@ -215,7 +215,7 @@ export class Epochs {
     }
 
     const isBeforeOurJoin = isAfter(self.joinedAt, record.seen)
-    this.#lastWinnerAt = position
+    this.#lastWinnerPosition = position
     this.#announcement = { record, announcer, isBeforeOurJoin, awaitedSinceMs, isOverdue: false }
 
     // We may have the key already. As a newcomer, we may even have received it as the current one.
@@ -226,7 +226,7 @@ export class Epochs {
   }
 
   /** Adopts the epoch that we have started, if its record has won. */
-  ownRecordLogged(position: LogPosition, nowMs: number): void {
+  onOwnRecord(position: LogPosition, nowMs: number): void {
     const pending = this.#pendingEpoch
     this.#pendingEpoch = undefined
 
@@ -239,7 +239,7 @@ export class Epochs {
     const isStuck =
       this.#failedAnnouncements >= FAILED_ANNOUNCEMENTS_MAX && !this.#store.usable(nowMs)
     if (isStuck || !this.#isSuperseded(pending.seen)) {
-      this.#lastWinnerAt = position
+      this.#lastWinnerPosition = position
       this.#announcement = undefined
       this.#adopt(pending.epoch, nowMs)
     }
@@ -251,7 +251,7 @@ export class Epochs {
   }
 
   /** Reports the epoch that a fetch has obtained. */
-  obtained(epoch: Epoch, fetch: Fetch, nowMs: number): void {
+  onFetched(epoch: Epoch, fetch: Fetch, nowMs: number): void {
     this.#adoptIfAwaited(epoch, { answersNewcomerFetch: fetch === this.#newcomerFetch }, nowMs)
   }
 
@@ -377,7 +377,7 @@ export class Epochs {
    * undefined beyond it.
    */
   #fetchAnnounced(announcement: Announcement, nowMs: number): Fetch | undefined {
-    const isExpected = this.#dueAtMs() < nowMs + FORMER_HOLDER_MS
+    const isExpected = this.#nextEpochDueAtMs() < nowMs + FORMER_HOLDER_MS
     if (!isExpected) {
       const allowance = take(this.#unexpectedPaidUntilMs, UNEXPECTED_EPOCH_RATE, 1, nowMs)
       if (!allowance.ok) {
@@ -401,7 +401,7 @@ export class Epochs {
   }
 
   /** Returns when the next epoch is due. That is `LONG_AGO` if we need one at once. */
-  #dueAtMs(): number {
+  #nextEpochDueAtMs(): number {
     const { current } = this.#store
     if (current === undefined || this.#mustExcludeOutsiders) {
       return LONG_AGO
@@ -427,7 +427,7 @@ export class Epochs {
     const isDue =
       !waitsForKey &&
       this.#isDueOrSchedule(pendingEndsAtMs, nowMs) &&
-      this.#isDueOrSchedule(this.#dueAtMs(), nowMs)
+      this.#isDueOrSchedule(this.#nextEpochDueAtMs(), nowMs)
     if (!isDue) {
       this.#ownTurn = undefined
       return false
@@ -438,7 +438,7 @@ export class Epochs {
     if (this.#ownTurn === undefined || hasBecomeUrgent) {
       // The member with the lowest slot goes at once. The delay of the others grows only
       // logarithmically, so that many frozen members cannot hold up the room for long.
-      const turns = Math.log2(1 + this.#options.members.rankOf(self.slot))
+      const turns = Math.log2(1 + this.#options.members.countAhead(self.slot))
       const delayMs = (turns * patienceMs) / (isUrgent ? URGENT_SPEEDUP : 1)
       const atMs = Math.min(nowMs + delayMs, this.#ownTurn?.atMs ?? NEVER)
       this.#ownTurn = { atMs, isUrgent }
@@ -476,7 +476,7 @@ export class Epochs {
    * another record has won since that position, because its author did not know of that one.
    */
   #isSuperseded(seen: LogPosition): boolean {
-    return this.#lastWinnerAt !== undefined && isAfter(this.#lastWinnerAt, seen)
+    return this.#lastWinnerPosition !== undefined && isAfter(this.#lastWinnerPosition, seen)
   }
 
   /** True if the chain is the one that the last winning record has announced. */

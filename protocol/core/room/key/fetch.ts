@@ -40,13 +40,13 @@ export class Fetch {
   readonly startedAtMs: number
   /** True once any member has acknowledged a request, which shows that it is not frozen. */
   hasReachedAnyone = false
-  readonly #asked = new Set<string>()
+  readonly #askedMembers = new Set<string>()
   readonly #unanswered = new Set<string>()
   /**
    * How many of the scheduled requests have come due. A request that replaces a failed one is not
    * counted.
    */
-  #rounds = 0
+  #roundCount = 0
   #lastRoundAtMs: number
   /**
    * True if every member that we asked has answered in vain or is gone. We then ask another at
@@ -70,13 +70,13 @@ export class Fetch {
   }
 
   nextRoundAtMs(patienceMs: number): number {
-    if (this.#rounds >= REQUESTS_MAX) {
+    if (this.#roundCount >= REQUESTS_MAX) {
       return NEVER
     }
 
     // The gaps between rounds are 0, 1, 1, 2, 4 and 8 patiences. Counting from the last round keeps
     // a tab that was suspended from catching up all at once.
-    const patiences = this.#rounds === 0 ? 0 : 2 ** Math.max(0, this.#rounds - 2)
+    const patiences = this.#roundCount === 0 ? 0 : 2 ** Math.max(0, this.#roundCount - 2)
     return this.#lastRoundAtMs + patiences * patienceMs
   }
 
@@ -95,19 +95,19 @@ export class Fetch {
     nowMs: number,
   ): string | undefined {
     if (!this.#needsReplacement) {
-      this.#rounds += 1
+      this.#roundCount += 1
       this.#lastRoundAtMs = nowMs
     }
 
     this.#needsReplacement = false
 
-    if (this.#asked.size >= REQUESTS_MAX) {
+    if (this.#askedMembers.size >= REQUESTS_MAX) {
       return undefined
     }
 
     const chosen = this.#choose(ownSlot, reachable, random)
     if (chosen !== undefined) {
-      this.#asked.add(chosen.hash)
+      this.#askedMembers.add(chosen.hash)
       this.#unanswered.add(chosen.hash)
     }
 
@@ -130,9 +130,9 @@ export class Fetch {
     reachable: readonly MemberEntry[],
     random: Random,
   ): MemberEntry | undefined {
-    const unasked = reachable.filter(({ hash }) => !this.#asked.has(hash))
+    const unasked = reachable.filter(({ hash }) => !this.#askedMembers.has(hash))
     const candidates = unasked.filter(this.options.mayHold)
-    const isFirstRequest = this.#asked.size === 0
+    const isFirstRequest = this.#askedMembers.size === 0
 
     const parent = isFirstRequest ? nearestAncestor(ownSlot, candidates) : undefined
     if (parent !== undefined) {
@@ -141,7 +141,8 @@ export class Fetch {
 
     const source = unasked.find(({ hash }) => hash === this.options.source)
     const isNearRoot = ownSlot <= CHILDREN_PER_MEMBER
-    const prefersSource = isFirstRequest || isNearRoot || this.#asked.size >= REQUESTS_BEFORE_SOURCE
+    const prefersSource =
+      isFirstRequest || isNearRoot || this.#askedMembers.size >= REQUESTS_BEFORE_SOURCE
     if (source !== undefined && prefersSource) {
       return source
     }

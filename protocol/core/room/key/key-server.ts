@@ -50,7 +50,7 @@ export class KeyServer {
     for (const [endpoint, requests] of this.#waiting) {
       for (const waiting of [...requests]) {
         if (waiting.expiresAtMs > nowMs) {
-          const effect = this.#serve(endpoint, waiting.request, currentChain, nowMs)
+          const effect = this.#tryToAnswer(endpoint, waiting.request, currentChain, nowMs)
           if (effect === undefined) {
             continue // The request keeps waiting.
           }
@@ -70,7 +70,7 @@ export class KeyServer {
   }
 
   /** Returns undefined if the request cannot be answered yet. */
-  #serve(
+  #tryToAnswer(
     endpoint: string,
     request: KeyRequest,
     currentChain: KeyChain | undefined,
@@ -89,7 +89,7 @@ export class KeyServer {
 
     // We store the updated rate limit only if we answer. A waiting request is tried again after
     // every input, and would otherwise use up the asker's allowance.
-    const message = this.#answerTo(request, currentChain)
+    const message = this.#findAnswer(request, currentChain)
     if (message === undefined) {
       return undefined
     }
@@ -99,7 +99,7 @@ export class KeyServer {
   }
 
   /** Looks up the wanted key: the current one, a presence key, or a key of some chain. */
-  #answerTo(request: KeyRequest, currentChain: KeyChain | undefined): KeyAnswer | undefined {
+  #findAnswer(request: KeyRequest, currentChain: KeyChain | undefined): KeyAnswer | undefined {
     const { wanted, asker } = request
     if (wanted === CURRENT) {
       if (currentChain === undefined) {
@@ -107,7 +107,7 @@ export class KeyServer {
       }
 
       const seed = currentChain.seedFor(asker, currentChain.newest.id)
-      return seed && this.#grant(request, currentChain, seed)
+      return seed && this.#createGrant(request, currentChain, seed)
     }
 
     const presence = this.#store.presenceKey(wanted)
@@ -120,14 +120,14 @@ export class KeyServer {
       // the keys from its own step on.
       const seed = chain.seedFor(asker, wanted) ?? chain.seedFor(asker, chain.newest.id)
       if (seed !== undefined) {
-        return this.#grant(request, chain, seed)
+        return this.#createGrant(request, chain, seed)
       }
     }
 
     return undefined
   }
 
-  #grant({ wanted, expectedList }: KeyRequest, chain: KeyChain, seed: ChainSeed): KeyAnswer {
+  #createGrant({ wanted, expectedList }: KeyRequest, chain: KeyChain, seed: ChainSeed): KeyAnswer {
     // The list of founders can be long, so it is left out if the asker has guessed it.
     const knowsFounders = expectedList === chain.listHash
 

@@ -89,7 +89,7 @@ export class KeyStore {
    * Records that we have entered the room. Only the first time counts, because the edge could
    * otherwise extend a deadline by faking restarts.
    */
-  entered(nowMs: number): void {
+  onEntered(nowMs: number): void {
     this.#unseenExcludedAtMs = Math.min(this.#unseenExcludedAtMs, nowMs + FORMER_HOLDER_MS)
   }
 
@@ -190,7 +190,7 @@ export class KeyStore {
   }
 
   /** Makes the member an outsider of every epoch whose keys it holds. */
-  memberLeft(member: string, excludedAtMs: number, nowMs: number): void {
+  onLeft(member: string, excludedAtMs: number, nowMs: number): void {
     for (const epoch of this.#epochs) {
       if (epoch.chain.isHeldBy(member)) {
         addOutsider(epoch, member, excludedAtMs)
@@ -287,7 +287,7 @@ export class KeyStore {
   }
 
   /** Records which key a member's entry in the roster uses. */
-  presenceSealed(hash: string, presenceId: string, nowMs: number): void {
+  notePresence(hash: string, presenceId: string, nowMs: number): void {
     const member = this.#members.present(hash)
     if (member !== undefined && member.presenceId !== presenceId) {
       member.presenceId = presenceId

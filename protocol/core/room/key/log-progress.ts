@@ -18,7 +18,7 @@ export class LogProgress {
   readonly #knownLogs = new BoundedMap<number, true>(KNOWN_LOGS_MAX)
 
   /** Records that our socket has joined or rejoined the room. */
-  entered(joinedAt: LogPosition, { isNewMembership }: { isNewMembership: boolean }): void {
+  onEntered(joinedAt: LogPosition, { isNewMembership }: { isNewMembership: boolean }): void {
     this.#knownLogs.set(joinedAt.log, true)
 
     if (isNewMembership) {

@@ -32,7 +32,7 @@ import { inLogOrder, type MemberEntry, MemberTable } from './members.ts'
 import { CURRENT, type KeyAnswer, type KeyGrant, type KeyRequest } from './messages.ts'
 import { OpeningKeys } from './opening-keys.ts'
 import { isAfter } from './position.ts'
-import { SealingKeys, satisfies } from './sealing-keys.ts'
+import { meetsSendingRule, SealingKeys } from './sealing-keys.ts'
 import type { LogPosition } from './types.ts'
 import { WaitingFrames } from './waiting-frames.ts'
 
@@ -44,10 +44,10 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   readonly #store: KeyStore
   readonly #epochs: Epochs
   readonly #server: KeyServer
-  readonly #frames: WaitingFrames
-  readonly #opening: OpeningKeys
-  readonly #sealing: SealingKeys
-  readonly #log = new LogProgress()
+  readonly #waitingFrames: WaitingFrames
+  readonly #openingKeys: OpeningKeys
+  readonly #sealingKeys: SealingKeys
+  readonly #logProgress = new LogProgress()
   #effects: RoomKeyEffect[] = []
 
   /** Undefined until we first enter the room. */
@@ -57,7 +57,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   #interruptedAtMs = NEVER
   /**
    * Members that were reported while we were not in the room. We advance the keys for them in
-   * `#entered`, once we have all of them and can sort them into the order of the log.
+   * `#onEntered`, once we have all of them and can sort them into the order of the log.
    */
   readonly #pendingJoins = new Map<string, MemberEntry>()
 
@@ -73,22 +73,23 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     this.#store = new KeyStore(this.#members)
     this.#epochs = new Epochs({ ...options, members: this.#members, store: this.#store })
     this.#server = new KeyServer(this.#members, this.#store)
-    this.#frames = new WaitingFrames(this.#members)
+    this.#waitingFrames = new WaitingFrames(this.#members)
 
     const parts = {
       members: this.#members,
       store: this.#store,
-      log: this.#log,
-      markUsed: (epoch: Epoch, nowMs: number) => this.#epochs.used(epoch, this.#patienceMs, nowMs),
+      log: this.#logProgress,
+      markUsed: (epoch: Epoch, nowMs: number) =>
+        this.#epochs.markUsed(epoch, this.#patienceMs, nowMs),
       emit: (effect: RoomKeyEffect) => this.#effects.push(effect),
     }
 
-    this.#opening = new OpeningKeys({
+    this.#openingKeys = new OpeningKeys({
       ...parts,
-      frames: this.#frames,
+      frames: this.#waitingFrames,
       isConnected: () => this.#isConnected,
     })
-    this.#sealing = new SealingKeys({ ...options, ...parts, epochs: this.#epochs })
+    this.#sealingKeys = new SealingKeys({ ...options, ...parts, epochs: this.#epochs })
   }
 
   get wakeAtMs(): number | undefined {
@@ -97,13 +98,13 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
   /** The last join or record that we have seen. */
   get seen(): LogPosition {
-    return this.#log.lastSeen
+    return this.#logProgress.lastSeen
   }
 
   /** True if a frame that was sealed under this key may still be sent. */
   maySendUnder(keyId: string, rule: SendingRule, nowMs: number): boolean {
     const epoch = this.#store.usable(nowMs)
-    if (epoch === undefined || !satisfies(epoch, rule)) {
+    if (epoch === undefined || !meetsSendingRule(epoch, rule)) {
       return false
     }
 
@@ -135,24 +136,24 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       return []
     }
 
-    this.#apply(input, nowMs)
+    this.#dispatch(input, nowMs)
     this.#advance(nowMs)
     return this.#effects
   }
 
-  #apply(input: Exclude<RoomKeyInput, { kind: 'close' }>, nowMs: number): void {
+  #dispatch(input: Exclude<RoomKeyInput, { kind: 'close' }>, nowMs: number): void {
     switch (input.kind) {
       case 'member':
-        return this.#memberChanged(input.member, nowMs)
+        return this.#onMemberChanged(input.member, nowMs)
 
       case 'left':
-        return this.#memberLeft(input, nowMs)
+        return this.#onMemberLeft(input, nowMs)
 
       case 'outsiderRevoked':
         return this.#store.excludeOutsiders(nowMs)
 
       case 'entered':
-        return this.#entered(input, nowMs)
+        return this.#onEntered(input, nowMs)
 
       case 'interrupted':
         this.#isConnected = false
@@ -160,20 +161,20 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
         return
 
       case 'record':
-        return this.#recordLogged(input, nowMs)
+        return this.#onRecord(input, nowMs)
 
       case 'ownRecord':
-        this.#log.markSeen(input.at)
-        return this.#epochs.ownRecordLogged(input.at, nowMs)
+        this.#logProgress.markSeen(input.at)
+        return this.#epochs.onOwnRecord(input.at, nowMs)
 
       case 'open':
-        return this.#opening.request(input, nowMs)
+        return this.#openingKeys.request(input, nowMs)
 
       case 'seal':
-        return this.#sealing.request(input)
+        return this.#sealingKeys.request(input)
 
       case 'cancelSeal':
-        return this.#sealing.cancel(input.token)
+        return this.#sealingKeys.cancel(input.token)
 
       case 'request': {
         const expiresAtMs = nowMs + FETCH_PATIENCES * this.#patienceMs
@@ -184,7 +185,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
         return this.#receiveAnswer(input.from, input.message, nowMs)
 
       case 'requestSettled':
-        return this.#requestSettled(input)
+        return this.#onRequestSettled(input)
 
       case 'measured':
         return this.#updatePatience(input.operationMs)
@@ -199,7 +200,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   // Every member advances its keys for each join, in the order of the log, so that all arrive at
   // the same keys without exchanging a message. A leave starts the countdown to a new epoch.
 
-  #memberChanged(member: MemberEntry, nowMs: number): void {
+  #onMemberChanged(member: MemberEntry, nowMs: number): void {
     const isNew = this.#members.present(member.hash) === undefined
     this.#members.set(member)
 
@@ -215,15 +216,15 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       return
     }
 
-    this.#log.markSeen(member.joinedAt)
+    this.#logProgress.markSeen(member.joinedAt)
 
     if (isNew) {
       this.#store.admit(member.hash)
-      this.#opening.retryAfterJoin(nowMs)
+      this.#openingKeys.retryAfterJoin(nowMs)
     }
   }
 
-  #memberLeft(
+  #onMemberLeft(
     { member, isRevoked, atMs }: Extract<RoomKeyInput, { kind: 'left' }>,
     nowMs: number,
   ): void {
@@ -234,7 +235,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       return
     }
 
-    this.#store.memberLeft(member, excludedAtMs, nowMs)
+    this.#store.onLeft(member, excludedAtMs, nowMs)
     this.#stopWaitingFor(member)
 
     // In a small room, a message may go to the log only under a key that no former member holds. A
@@ -248,19 +249,19 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   /**
    * Catches up with the joins that were reported while we were entering, and restarts all waits.
    */
-  #entered(input: Extract<RoomKeyInput, { kind: 'entered' }>, nowMs: number): void {
+  #onEntered(input: Extract<RoomKeyInput, { kind: 'entered' }>, nowMs: number): void {
     const { self, continuity, atMs } = input
     const isNewMembership = this.#self === undefined || isAfter(self.joinedAt, this.#self.joinedAt)
 
     this.#self = self
     this.#isConnected = true
     this.#interruptedAtMs = NEVER
-    this.#log.entered(self.joinedAt, { isNewMembership })
+    this.#logProgress.onEntered(self.joinedAt, { isNewMembership })
     this.#members.set(self)
-    this.#store.entered(atMs)
+    this.#store.onEntered(atMs)
 
     for (const { entry } of this.#members.all()) {
-      this.#log.markSeen(entry.joinedAt)
+      this.#logProgress.markSeen(entry.joinedAt)
     }
 
     for (const member of inLogOrder([...this.#pendingJoins.values()])) {
@@ -274,20 +275,20 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       this.#store.setCurrent(undefined, nowMs)
     }
 
-    this.#epochs.entered(this.#epochContext(self, nowMs))
-    this.#frames.restart(nowMs)
-    this.#opening.retryAll(nowMs)
+    this.#epochs.onEntered(this.#epochContext(self, nowMs))
+    this.#waitingFrames.restart(nowMs)
+    this.#openingKeys.retryAll(nowMs)
   }
 
-  #recordLogged(input: Extract<RoomKeyInput, { kind: 'record' }>, nowMs: number): void {
+  #onRecord(input: Extract<RoomKeyInput, { kind: 'record' }>, nowMs: number): void {
     const announcer = this.#members.known(input.sender)
     if (announcer === undefined || this.#self === undefined) {
       return
     }
 
-    this.#log.markSeen(input.at)
+    this.#logProgress.markSeen(input.at)
     const context = this.#epochContext(this.#self, nowMs)
-    this.#epochs.recordLogged(announcer, input.record, input.at, context)
+    this.#epochs.onRecord(announcer, input.record, input.at, context)
   }
 
   // ---- fetching ---------------------------------------------------------------------------------
@@ -296,7 +297,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   // of the *patience*, which we derive from how fast this device does cryptography.
 
   get #fetches(): Fetch[] {
-    return [...this.#epochs.fetches, ...this.#frames.fetches]
+    return [...this.#epochs.fetches, ...this.#waitingFrames.fetches]
   }
 
   #stopWaitingFor(member: string): void {
@@ -305,7 +306,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     }
   }
 
-  #requestSettled(input: Extract<RoomKeyInput, { kind: 'requestSettled' }>): void {
+  #onRequestSettled(input: Extract<RoomKeyInput, { kind: 'requestSettled' }>): void {
     const { to, wanted, isDelivered } = input
     for (const fetch of this.#fetches.filter(({ options }) => options.wanted === wanted)) {
       if (isDelivered) {
@@ -336,7 +337,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       this.#effects.push({ kind: 'drop', reason: 'not-a-key' })
     }
 
-    this.#opening.retryAll(nowMs)
+    this.#openingKeys.retryAll(nowMs)
 
     // The member that used this key named one that exists, so we stop holding an earlier
     // unavailable key against it.
@@ -348,8 +349,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
     // If even the member that used a key cannot supply it, its frames need not wait for others.
     if (from === fetch.options.source) {
-      this.#opening.fail(
-        this.#frames.removeWhere(({ sender, keyId }) => sender === from && keyId === wanted),
+      this.#openingKeys.fail(
+        this.#waitingFrames.removeWhere(({ sender, keyId }) => sender === from && keyId === wanted),
       )
     }
   }
@@ -400,7 +401,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     }
 
     const epoch = this.#store.add(chain, nowMs)
-    this.#epochs.obtained(epoch, fetch, nowMs)
+    this.#epochs.onFetched(epoch, fetch, nowMs)
     return true
   }
 
@@ -439,7 +440,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       this.#store.sweep(nowMs)
     }
 
-    if (this.#sealing.needsKeyWithoutFormerMembers) {
+    if (this.#sealingKeys.needsKeyWithoutFormerMembers) {
       this.#epochs.excludeOutsiders()
     }
 
@@ -453,12 +454,12 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     // We do not send while joins are pending, because the key has not been advanced for those
     // members yet, and they could not read the frame.
     const usable = this.#pendingJoins.size === 0 ? this.#store.usable(nowMs) : undefined
-    this.#sealing.serve(usable, nowMs)
+    this.#sealingKeys.serve(usable, nowMs)
 
     // Newcomers wait while a newer key is on its way to us.
     const chainForNewcomers = this.#epochs.isExpectingKey ? undefined : usable?.chain
     this.#effects.push(...this.#server.serve(chainForNewcomers, nowMs))
-    this.#sealing.resealPresenceIfDue()
+    this.#sealingKeys.resealPresenceIfDue()
 
     const nextEpochAtMs = this.#isConnected && !this.#isMeasuring ? this.#epochs.wakeAtMs : NEVER
     this.#wakeAtMs = Math.min(wakeAtMs, nextEpochAtMs, this.#store.sweepAtMs)
@@ -473,14 +474,14 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       this.#measureDeviceSpeed()
     }
 
-    this.#opening.fail(this.#frames.takeExpired(patienceMs, nowMs))
+    this.#openingKeys.fail(this.#waitingFrames.takeExpired(patienceMs, nowMs))
 
     // A key that is already on its way will probably open the waiting frames too.
     if (!this.#epochs.isExpectingKey) {
-      this.#frames.startFetches(patienceMs, nowMs)
+      this.#waitingFrames.startFetches(patienceMs, nowMs)
     }
 
-    let wakeAtMs = this.#frames.wakeAtMs(patienceMs, nowMs)
+    let wakeAtMs = this.#waitingFrames.wakeAtMs(patienceMs, nowMs)
     for (const fetch of this.#fetches) {
       if (fetch.isDue(patienceMs, nowMs)) {
         this.#requestKey(fetch, self, nowMs)
@@ -493,7 +494,13 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   }
 
   #epochContext(self: MemberEntry, nowMs: number): EpochContext {
-    const { hasWaitingSender } = this.#sealing
-    return { self, seen: this.#log.lastSeen, patienceMs: this.#patienceMs, hasWaitingSender, nowMs }
+    const { hasWaitingSender } = this.#sealingKeys
+    return {
+      self,
+      seen: this.#logProgress.lastSeen,
+      patienceMs: this.#patienceMs,
+      hasWaitingSender,
+      nowMs,
+    }
   }
 }

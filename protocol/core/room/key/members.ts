@@ -22,7 +22,10 @@ export interface MemberEntry {
   readonly isReachable: boolean
 }
 
-/** A member's entry, together with what we have observed of its behaviour. */
+/**
+ * A member's entry, together with what we have observed of its behaviour. The other parts of the
+ * machine update these observations in place.
+ */
 export interface ObservedMember {
   entry: MemberEntry
   /** For a former member, the time from which we may not send under a key that it holds. */
@@ -120,11 +123,11 @@ export class MemberTable {
    * then. `KeyChain.admit` skips the ones that hold the key already.
    */
   holdersSince(position: LogPosition): string[] {
-    const visitors = [...this.#former.values()].filter(({ entry }) =>
+    const joinedAndLeft = [...this.#former.values()].filter(({ entry }) =>
       isAfter(entry.joinedAt, position),
     )
 
-    return inLogOrder([...this.all(), ...visitors].map(({ entry }) => entry))
+    return inLogOrder([...this.all(), ...joinedAndLeft].map(({ entry }) => entry))
   }
 
   /** The other members that we can reach through the edge. */
@@ -135,7 +138,7 @@ export class MemberTable {
   }
 
   /** The number of reachable members that should start an epoch before we do. */
-  rankOf(slot: number): number {
+  countAhead(slot: number): number {
     return this.reachable().filter((entry) => entry.slot < slot).length
   }
 }

@@ -31,10 +31,10 @@ export class OpeningKeys {
   request(frame: WaitingFrame, nowMs: number): void {
     const { store, frames, emit } = this.#options
     if (frame.frameKind === 'presence') {
-      store.presenceSealed(frame.sender, frame.keyId, nowMs)
+      store.notePresence(frame.sender, frame.keyId, nowMs)
     }
 
-    if (this.#tryToOpen(frame, nowMs)) {
+    if (this.#tryToAnswer(frame, nowMs)) {
       return
     }
 
@@ -50,16 +50,16 @@ export class OpeningKeys {
   retryAfterJoin(nowMs: number): void {
     // A join yields no key for presence, and a large room can have such a frame for every member.
     this.#options.frames.removeWhere(
-      (frame) => frame.frameKind !== 'presence' && this.#tryToOpen(frame, nowMs),
+      (frame) => frame.frameKind !== 'presence' && this.#tryToAnswer(frame, nowMs),
     )
   }
 
   retryAll(nowMs: number): void {
-    this.#options.frames.removeWhere((frame) => this.#tryToOpen(frame, nowMs))
+    this.#options.frames.removeWhere((frame) => this.#tryToAnswer(frame, nowMs))
   }
 
   /** Hands out the frame's key, or the reason why there is none. Returns false if it must wait. */
-  #tryToOpen(frame: WaitingFrame, nowMs: number): boolean {
+  #tryToAnswer(frame: WaitingFrame, nowMs: number): boolean {
     const { store, markUsed, emit } = this.#options
     const { token, frameKind, keyId } = frame
 

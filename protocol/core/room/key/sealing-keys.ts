@@ -26,7 +26,7 @@ interface SealingKeysOptions {
 
 export class SealingKeys {
   readonly #options: SealingKeysOptions
-  #senders: WaitingSender[] = []
+  #waitingSenders: WaitingSender[] = []
   /** True if we have dropped an unreliable frame since we last had a usable key. */
   #isDroppingFrames = false
   /** The count of epochs at which our presence must be sealed with a newer key. */
@@ -38,19 +38,19 @@ export class SealingKeys {
 
   /** True if the application wants to send, but has not been given a key. */
   get hasWaitingSender(): boolean {
-    return this.#senders.length > 0 || this.#isDroppingFrames
+    return this.#waitingSenders.length > 0 || this.#isDroppingFrames
   }
 
   get needsKeyWithoutFormerMembers(): boolean {
-    return this.#senders.some(({ withoutFormerMembers }) => withoutFormerMembers)
+    return this.#waitingSenders.some(({ withoutFormerMembers }) => withoutFormerMembers)
   }
 
   request(sender: WaitingSender): void {
-    this.#senders.push(sender)
+    this.#waitingSenders.push(sender)
   }
 
   cancel(token: number): void {
-    this.#senders = this.#senders.filter((sender) => sender.token !== token)
+    this.#waitingSenders = this.#waitingSenders.filter((sender) => sender.token !== token)
   }
 
   /** Hands the usable key, if there is one, to the frames that wait to be sealed. */
@@ -61,12 +61,12 @@ export class SealingKeys {
     }
 
     const waiting: WaitingSender[] = []
-    for (const sender of this.#senders) {
+    for (const sender of this.#waitingSenders) {
       const { token, frameKind } = sender
 
-      if (usable !== undefined && satisfies(usable, sender)) {
+      if (usable !== undefined && meetsSendingRule(usable, sender)) {
         this.#isDroppingFrames = false
-        const key = this.#use(usable, frameKind, nowMs)
+        const key = this.#takeKey(usable, frameKind, nowMs)
         emit({ kind: 'sealWith', token, key, seen: log.lastSeen })
       } else if (frameKind === 'unreliable') {
         // An unreliable frame is dropped rather than delayed.
@@ -77,11 +77,11 @@ export class SealingKeys {
       }
     }
 
-    this.#senders = waiting
+    this.#waitingSenders = waiting
   }
 
   /** Returns the key with which to seal a frame, and records that the epoch is in use. */
-  #use(epoch: Epoch, frameKind: FrameKind, nowMs: number): FrameKey {
+  #takeKey(epoch: Epoch, frameKind: FrameKind, nowMs: number): FrameKey {
     const { self, store, epochs, random, markUsed } = this.#options
     markUsed(epoch, nowMs)
 
@@ -89,7 +89,7 @@ export class SealingKeys {
       return epoch.chain.newest
     }
 
-    store.presenceSealed(self, epoch.chain.presence.id, nowMs)
+    store.notePresence(self, epoch.chain.presence.id, nowMs)
 
     // The random factor keeps the members from all sealing their presence again in the same epoch.
     this.#resealAtEpoch = epochs.count + PRESENCE_EPOCHS * (1 + random())
@@ -108,6 +108,6 @@ export class SealingKeys {
 }
 
 /** True if the epoch's keys meet the sender's condition. */
-export function satisfies(epoch: Epoch, { withoutFormerMembers }: SendingRule): boolean {
+export function meetsSendingRule(epoch: Epoch, { withoutFormerMembers }: SendingRule): boolean {
   return !withoutFormerMembers || epoch.outsiders.size === 0
 }

@@ -42,14 +42,14 @@ interface MissingKey {
 export class WaitingFrames {
   readonly #members: MemberTable
   /** By key id, oldest first. */
-  readonly #missing = new Map<string, MissingKey>()
+  readonly #missingKeys = new Map<string, MissingKey>()
 
   constructor(members: MemberTable) {
     this.#members = members
   }
 
   get fetches(): Fetch[] {
-    return [...this.#missing.values()].flatMap(({ fetch }) => fetch ?? [])
+    return [...this.#missingKeys.values()].flatMap(({ fetch }) => fetch ?? [])
   }
 
   add(frame: WaitingFrame, nowMs: number): void {
@@ -60,26 +60,26 @@ export class WaitingFrames {
       return
     }
 
-    const missing = this.#missing.get(keyId) ?? { frames: [], arrivedAtMs, addedAtMs: nowMs }
+    const missing = this.#missingKeys.get(keyId) ?? { frames: [], arrivedAtMs, addedAtMs: nowMs }
     missing.frames.push(frame)
-    this.#missing.set(keyId, missing)
+    this.#missingKeys.set(keyId, missing)
   }
 
   #hasUnreliableFrom(sender: string): boolean {
-    return [...this.#missing.values()].some(({ frames }) =>
+    return [...this.#missingKeys.values()].some(({ frames }) =>
       frames.some((frame) => frame.sender === sender && frame.frameKind === 'unreliable'),
     )
   }
 
-  /** Removes and returns the frames for which `isSettled` returns true. */
-  removeWhere(isSettled: (frame: WaitingFrame) => boolean): WaitingFrame[] {
-    const settled: WaitingFrame[] = []
+  /** Removes and returns the frames for which `shouldRemove` returns true. */
+  removeWhere(shouldRemove: (frame: WaitingFrame) => boolean): WaitingFrame[] {
+    const removed: WaitingFrame[] = []
 
-    for (const [keyId, missing] of this.#missing) {
+    for (const [keyId, missing] of this.#missingKeys) {
       const remaining: WaitingFrame[] = []
       for (const frame of missing.frames) {
-        if (isSettled(frame)) {
-          settled.push(frame)
+        if (shouldRemove(frame)) {
+          removed.push(frame)
         } else {
           remaining.push(frame)
         }
@@ -88,21 +88,21 @@ export class WaitingFrames {
       missing.frames = remaining
 
       if (remaining.length === 0) {
-        this.#missing.delete(keyId)
+        this.#missingKeys.delete(keyId)
       }
     }
 
-    return settled
+    return removed
   }
 
   /** Removes and returns the frames that have waited too long. */
   takeExpired(patienceMs: number, nowMs: number): WaitingFrame[] {
     const expired: WaitingFrame[] = []
 
-    for (const [keyId, missing] of this.#missing) {
+    for (const [keyId, missing] of this.#missingKeys) {
       if (expiresAtMs(missing, patienceMs) <= nowMs) {
         expired.push(...missing.frames)
-        this.#missing.delete(keyId)
+        this.#missingKeys.delete(keyId)
       }
     }
 
@@ -111,7 +111,7 @@ export class WaitingFrames {
 
   /** Begins all waits again, because nobody could answer while our socket was lost. */
   restart(nowMs: number): void {
-    for (const missing of this.#missing.values()) {
+    for (const missing of this.#missingKeys.values()) {
       missing.arrivedAtMs = nowMs
       missing.fetch = undefined
     }
@@ -126,7 +126,7 @@ export class WaitingFrames {
     const recentSinceMs = nowMs - FRAME_FETCH_PATIENCES * patienceMs
     let recentFetches = fetches.filter(({ startedAtMs }) => startedAtMs > recentSinceMs).length
 
-    for (const missing of this.#missing.values()) {
+    for (const missing of this.#missingKeys.values()) {
       if (recentFetches >= FRAME_FETCHES_MAX) {
         return
       }
@@ -146,7 +146,7 @@ export class WaitingFrames {
   /** A key whose fetch could not start yet is considered again after one patience. */
   wakeAtMs(patienceMs: number, nowMs: number): number {
     let wakeAtMs = NEVER
-    for (const missing of this.#missing.values()) {
+    for (const missing of this.#missingKeys.values()) {
       const retryAtMs = missing.fetch === undefined ? nowMs + patienceMs : NEVER
       wakeAtMs = Math.min(wakeAtMs, retryAtMs, expiresAtMs(missing, patienceMs))
     }

@@ -4,7 +4,7 @@
 // time to appear in the room's roster, after which its messages expire.
 
 import { MIB, NEVER } from '../../base/units.ts'
-import { STRANGER_WAITS_MS } from '../../link/limits.ts'
+import { STRANGER_WAIT_MS } from '../../link/limits.ts'
 
 /**
  * How long messages from an unknown sender are held while we are disconnected from the room, since
@@ -12,7 +12,7 @@ import { STRANGER_WAITS_MS } from '../../link/limits.ts'
  * sender's calls fail with the real cause instead of timing out. A longer wait would also hold up
  * the link's later acknowledgements.
  */
-export const CUT_OFF_STRANGER_WAITS_MS = 20_000
+export const OFFLINE_STRANGER_WAIT_MS = 20_000
 /** Maximum total size of held messages. Further messages are refused. */
 const HELD_BYTES_MAX = 32 * MIB
 /** The overhead that is counted for each held message, to cover its bookkeeping. */
@@ -33,7 +33,7 @@ export class HeldMessages<Message> {
     return this.#bySender.keys()
   }
 
-  hasRoomFor(messageBytes: number): boolean {
+  canHold(messageBytes: number): boolean {
     return this.#bytes + messageBytes + HELD_OVERHEAD_BYTES <= HELD_BYTES_MAX
   }
 
@@ -85,6 +85,6 @@ export class HeldMessages<Message> {
  * then. The longer limit applies in any case.
  */
 function expiresAtMs({ unknownSinceMs }: SenderMessages<unknown>, enteredAtMs: number): number {
-  const connectedWaitEndsAtMs = Math.max(unknownSinceMs, enteredAtMs) + STRANGER_WAITS_MS
-  return Math.min(connectedWaitEndsAtMs, unknownSinceMs + CUT_OFF_STRANGER_WAITS_MS)
+  const connectedWaitEndsAtMs = Math.max(unknownSinceMs, enteredAtMs) + STRANGER_WAIT_MS
+  return Math.min(connectedWaitEndsAtMs, unknownSinceMs + OFFLINE_STRANGER_WAIT_MS)
 }

@@ -50,14 +50,14 @@ export const JOIN_PATIENCE_MS = 1_400
 /** A member whose presence has not arrived after this time is announced without it. */
 export const PRESENCE_WAIT_MS = 10_000
 /** The same wait for a member that has already left. We may still be decrypting its last frames. */
-const VISITOR_WAIT_MS = 2_000
+const DEPARTED_PRESENCE_WAIT_MS = 2_000
 /**
  * A member can read our messages before it is announced, so a user could listen unseen by leaving
  * and rejoining just before each announcement. For each user, we therefore add up the visits that
  * were mostly spent unannounced. Beyond this total, we announce the user as soon as it arrives. An
  * honest visitor stays far below it.
  */
-const HIDDEN_MAX_MS = 5_000
+const UNANNOUNCED_MAX_MS = 5_000
 /** Maximum number of departed members whose last presence we remember. */
 const FORMER_MEMBERS_MAX = 1_000
 
@@ -91,8 +91,8 @@ export class MembershipMachine<Message>
    * edge from showing an old presence by making a member leave and join again.
    */
   readonly #formerVersions = new BoundedMap<string, number>(FORMER_MEMBERS_MAX)
-  /** For how long each user has been in the room without being announced (`HIDDEN_MAX_MS`). */
-  readonly #hiddenMsByUser = new BoundedMap<string, number>(FORMER_MEMBERS_MAX)
+  /** For how long each user has been in the room without being announced (`UNANNOUNCED_MAX_MS`). */
+  readonly #unannouncedMsByUser = new BoundedMap<string, number>(FORMER_MEMBERS_MAX)
   /** When each `arriving` member is announced, and when each one that has `left` is forgotten. */
   readonly #deadlines = new Map<TrackedMember, number>()
   /** The members whose presence `join()` is waiting for. */
@@ -159,20 +159,20 @@ export class MembershipMachine<Message>
   #dispatch(input: MembershipInput<Message>): void {
     switch (input.kind) {
       case 'arrived':
-        return this.#arrived(input)
+        return this.#onArrived(input)
 
       case 'hold':
         return this.#hold(input.member, input.message, input.bytes)
 
       case 'entered':
-        return this.#entered()
+        return this.#onEntered()
 
       case 'interrupted':
         this.#enteredAtMs = NEVER
-        return this.#ownPresence.interrupted()
+        return this.#ownPresence.onLost()
 
       case 'ownPresenceChanged':
-        return this.#ownPresence.changed(input.otherSenders)
+        return this.#ownPresence.onChange(input.otherSenders)
 
       case 'republish':
         return this.#ownPresence.republish()
@@ -213,13 +213,13 @@ export class MembershipMachine<Message>
         return
 
       case 'reachChanged':
-        return this.#reachChanged(member, input.isReachable)
+        return this.#onReachChanged(member, input.isReachable)
 
       case 'departed':
-        return this.#departed(member, input.hasLeft)
+        return this.#onDeparted(member, input.hasLeft)
 
       case 'detailsChanged':
-        return this.#update(member)
+        return this.#emitUpdate(member)
 
       case 'heard':
         return this.#extendJoinWait(member)
@@ -228,7 +228,7 @@ export class MembershipMachine<Message>
         return this.#receivePresence(member, input)
 
       case 'presenceSettled':
-        return this.#ownPresence.settled(member, input.isDelivered)
+        return this.#ownPresence.onSettled(member, input.isDelivered)
 
       case 'addressing':
         return this.#ownPresence.sendBeforeMessage(member)
@@ -240,14 +240,14 @@ export class MembershipMachine<Message>
   // `join()` resolves once we have the presence of the members that were there before us, or have
   // waited long enough for it.
 
-  #entered(): void {
+  #onEntered(): void {
     if (!this.#hasEntered) {
       this.#readyAtMs = this.#nowMs + JOIN_PATIENCE_MS
     }
 
     this.#hasEntered = true
     this.#enteredAtMs = this.#nowMs
-    this.#ownPresence.entered()
+    this.#ownPresence.onEntered()
   }
 
   /** `join()` keeps waiting for as long as the members that it waits for show signs of life. */
@@ -258,8 +258,8 @@ export class MembershipMachine<Message>
   }
 
   #emitReadyIfDue(): void {
-    const isOver = this.#awaitedByJoin.size === 0 || this.#readyAtMs <= this.#nowMs
-    if (this.#hasEntered && !this.#isReady && isOver) {
+    const isWaitOver = this.#awaitedByJoin.size === 0 || this.#readyAtMs <= this.#nowMs
+    if (this.#hasEntered && !this.#isReady && isWaitOver) {
       this.#isReady = true
       this.#readyAtMs = NEVER
       this.#awaitedByJoin.clear()
@@ -269,7 +269,7 @@ export class MembershipMachine<Message>
 
   // ---- membership -------------------------------------------------------------------------------
 
-  #arrived(arrival: MemberArrival): void {
+  #onArrived(arrival: MemberArrival): void {
     const { peer, userId = peer, isReachable, hasPresence } = arrival
     const id = arrival.member
 
@@ -298,11 +298,11 @@ export class MembershipMachine<Message>
 
     this.#members.set(id, member)
     this.#presentCount++
-    this.#ownPresence.memberArrived(member)
+    this.#ownPresence.addMember(member)
 
     // We do not wait for presence that cannot come, or for a user who has been hiding.
-    const hiddenMs = this.#hiddenMsByUser.get(userId) ?? 0
-    if (!hasPresence || hiddenMs >= HIDDEN_MAX_MS) {
+    const unannouncedMs = this.#unannouncedMsByUser.get(userId) ?? 0
+    if (!hasPresence || unannouncedMs >= UNANNOUNCED_MAX_MS) {
       return this.#announce(member)
     }
 
@@ -327,7 +327,7 @@ export class MembershipMachine<Message>
     }
   }
 
-  #update(member: TrackedMember): void {
+  #emitUpdate(member: TrackedMember): void {
     if (member.state !== 'arriving') {
       this.#emitState(member, 'update')
     }
@@ -339,14 +339,14 @@ export class MembershipMachine<Message>
     this.#effects.push({ kind, member: member.id, state, presence: member.presence })
   }
 
-  #reachChanged(member: TrackedMember, isReachable: boolean): void {
+  #onReachChanged(member: TrackedMember, isReachable: boolean): void {
     if (isReachable !== member.isReachable) {
       member.isReachable = isReachable
-      this.#update(member)
+      this.#emitUpdate(member)
     }
   }
 
-  #departed(member: TrackedMember, hasLeft: boolean): void {
+  #onDeparted(member: TrackedMember, hasLeft: boolean): void {
     if (member.departure !== undefined) {
       return
     }
@@ -354,15 +354,15 @@ export class MembershipMachine<Message>
     member.departure = hasLeft ? 'left' : 'removed'
     this.#presentCount--
     this.#awaitedByJoin.delete(member)
-    this.#ownPresence.memberDeparted(member)
+    this.#ownPresence.removeMember(member)
 
-    this.#recordHiddenTime(member)
+    this.#recordUnannouncedTime(member)
 
     if (member.state === 'arriving') {
       // The member was never announced, but it could read our messages. The application must
       // therefore still get its `join` and `leave`, after a short wait for its presence.
       const deadlineMs = this.#deadlines.get(member) ?? NEVER
-      this.#deadlines.set(member, Math.min(deadlineMs, this.#nowMs + VISITOR_WAIT_MS))
+      this.#deadlines.set(member, Math.min(deadlineMs, this.#nowMs + DEPARTED_PRESENCE_WAIT_MS))
     } else if (hasLeft) {
       this.#leaveAndLinger(member)
     } else {
@@ -372,12 +372,12 @@ export class MembershipMachine<Message>
   }
 
   /** Counts a visit against its user if the member was unannounced for more than half of it. */
-  #recordHiddenTime({ userId, arrivedAtMs, announcedAtMs }: TrackedMember): void {
+  #recordUnannouncedTime({ userId, arrivedAtMs, announcedAtMs }: TrackedMember): void {
     const visitMs = this.#nowMs - arrivedAtMs
-    const wasMostlyHidden = announcedAtMs > arrivedAtMs + visitMs / 2
-    if (wasMostlyHidden) {
-      const hiddenMs = this.#hiddenMsByUser.get(userId) ?? 0
-      this.#hiddenMsByUser.set(userId, hiddenMs + visitMs)
+    const wasMostlyUnannounced = announcedAtMs > arrivedAtMs + visitMs / 2
+    if (wasMostlyUnannounced) {
+      const unannouncedMs = this.#unannouncedMsByUser.get(userId) ?? 0
+      this.#unannouncedMsByUser.set(userId, unannouncedMs + visitMs)
     }
   }
 
@@ -441,7 +441,7 @@ export class MembershipMachine<Message>
       return
     }
 
-    if (!this.#held.hasRoomFor(bytes)) {
+    if (!this.#held.canHold(bytes)) {
       this.#effects.push({ kind: 'refuse', message, reason: 'overloaded' })
       return
     }
@@ -475,7 +475,7 @@ export class MembershipMachine<Message>
     }
 
     if (source === 'link') {
-      this.#ownPresence.receivedOverLink(member)
+      this.#ownPresence.onLinkPresence(member)
     }
 
     if (version < member.nextVersion) {
@@ -488,7 +488,7 @@ export class MembershipMachine<Message>
     if (member.state === 'arriving') {
       this.#announce(member)
     } else {
-      this.#update(member)
+      this.#emitUpdate(member)
     }
   }
 
@@ -507,7 +507,7 @@ export class MembershipMachine<Message>
     }
 
     const intervalMs = sharedIntervalMs(this.#presentCount, otherSenders)
-    const isAdmitted = this.#broadcastPacer.admits(intervalMs, this.#nowMs)
+    const isAdmitted = this.#broadcastPacer.tryAdmit(intervalMs, this.#nowMs)
     this.#effects.push(
       isAdmitted ? { kind: 'sendUnreliableFrame', data } : { kind: 'dropUnreliable' },
     )

@@ -38,7 +38,7 @@ export class OwnPresence {
   readonly #room: Room
   readonly #linkPacer = new LinkPacer()
   /** Members that will be sent our presence over their link as soon as that is possible. */
-  readonly #presenceDue = new Set<PresenceRecipient>()
+  readonly #dueRecipients = new Set<PresenceRecipient>()
   /** The members that have arrived since we last sent presence. */
   readonly #newMembers = new Set<PresenceRecipient>()
   /** How many other members have recently sent presence or unreliable frames. */
@@ -61,7 +61,7 @@ export class OwnPresence {
   }
 
   /** Marks our presence as changed. Nothing is sent until `sendDue`. */
-  changed(otherSenders: number): void {
+  onChange(otherSenders: number): void {
     this.#otherSenders = otherSenders
 
     if (this.#isLarge) {
@@ -69,7 +69,7 @@ export class OwnPresence {
       return
     }
 
-    this.#linkPacer.changed()
+    this.#linkPacer.onChange()
 
     if (this.#rosterState === 'current') {
       this.#rosterState = 'behind'
@@ -95,7 +95,7 @@ export class OwnPresence {
       this.#sendPresenceChange(transport)
     }
 
-    for (const member of this.#presenceDue) {
+    for (const member of this.#dueRecipients) {
       if (member.isReachable && member.ourPresence !== 'sending') {
         this.#sendPresenceReliably(member)
       }
@@ -108,17 +108,17 @@ export class OwnPresence {
 
   // ---- the members' links -----------------------------------------------------------------------
 
-  memberArrived(member: PresenceRecipient): void {
+  addMember(member: PresenceRecipient): void {
     this.#newMembers.add(member)
   }
 
-  memberDeparted(member: PresenceRecipient): void {
+  removeMember(member: PresenceRecipient): void {
     this.#newMembers.delete(member)
-    this.#presenceDue.delete(member)
+    this.#dueRecipients.delete(member)
   }
 
   /** The member's presence shows that it lists us now. It may have refused ours until then. */
-  receivedOverLink(member: PresenceRecipient): void {
+  onLinkPresence(member: PresenceRecipient): void {
     if (member.departure === undefined) {
       this.#queueIfUnsent(member)
     }
@@ -136,7 +136,7 @@ export class OwnPresence {
 
   #queueIfUnsent(member: PresenceRecipient): void {
     if (member.ourPresence === 'unsent' && !this.#isLarge) {
-      this.#presenceDue.add(member)
+      this.#dueRecipients.add(member)
     }
   }
 
@@ -154,19 +154,19 @@ export class OwnPresence {
       }
 
       if (transport === 'message') {
-        this.#presenceDue.add(member)
+        this.#dueRecipients.add(member)
       }
     }
   }
 
   #sendPresenceReliably(member: PresenceRecipient): void {
-    this.#presenceDue.delete(member)
+    this.#dueRecipients.delete(member)
     member.ourPresence = 'sending'
     this.#room.emit({ kind: 'sendPresence', member: member.id, as: 'message' })
   }
 
   /** Handles the outcome of a reliable update. */
-  settled(member: PresenceRecipient, isDelivered: boolean): void {
+  onSettled(member: PresenceRecipient, isDelivered: boolean): void {
     member.ourPresence = isDelivered ? 'sent' : 'unsent'
 
     // A member that our link cannot reach depends on the roster for our presence.
@@ -177,7 +177,7 @@ export class OwnPresence {
 
   // ---- the edge's roster ------------------------------------------------------------------------
 
-  entered(): void {
+  onEntered(): void {
     this.#isConnected = true
 
     // While we were disconnected, the others may have seen us leave. They then take our presence
@@ -187,7 +187,8 @@ export class OwnPresence {
     }
   }
 
-  interrupted(): void {
+  /** Our socket is lost. */
+  onLost(): void {
     this.#isConnected = false
   }
 

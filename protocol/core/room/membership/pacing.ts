@@ -19,7 +19,7 @@ const OWN_DELIVERIES_PER_SECOND = 3_000
 /** Minimum interval between the presence updates that are sent reliably over links. */
 const RELIABLE_INTERVAL_MS = 250
 /** How many unreliable broadcasts may follow each other at once after a pause. */
-const BURST = 20
+const BROADCAST_BURST = 20
 
 /**
  * Returns the interval between our updates in a large room. `otherSenders` counts the members that
@@ -47,7 +47,7 @@ export class LinkPacer {
   #sentAtMs = Number.NEGATIVE_INFINITY
   #reliableAtMs = Number.NEGATIVE_INFINITY
 
-  changed(): void {
+  onChange(): void {
     this.#state = 'changed'
   }
 
@@ -86,8 +86,8 @@ export class BroadcastPacer {
   #scheduledUntilMs = Number.NEGATIVE_INFINITY
 
   /** Returns true, and counts the broadcast, unless we are a whole burst ahead of our rate. */
-  admits(intervalMs: number, nowMs: number): boolean {
-    if (this.#scheduledUntilMs >= nowMs + BURST * intervalMs) {
+  tryAdmit(intervalMs: number, nowMs: number): boolean {
+    if (this.#scheduledUntilMs >= nowMs + BROADCAST_BURST * intervalMs) {
       return false
     }
 

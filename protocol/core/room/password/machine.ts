@@ -114,7 +114,7 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
         return this.#decide(nowMs)
 
       case 'connected':
-        return this.#connected(input.joinPosition, nowMs)
+        return this.#onConnected(input.joinPosition, nowMs)
 
       case 'interrupted':
         if (this.#state.kind === 'deciding') {
@@ -133,7 +133,7 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
     }
   }
 
-  #connected(joinPosition: number, nowMs: number): PasswordEffect[] {
+  #onConnected(joinPosition: number, nowMs: number): PasswordEffect[] {
     if (this.#state.kind === 'inside') {
       return [{ kind: 'enter', again: true }]
     }
@@ -194,8 +194,8 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
     }
 
     // The oldest member has another password, so an earlier member with ours must confirm.
-    const peersWithPassword = earlier.filter(({ hasOurPassword }) => hasOurPassword)
-    if (peersWithPassword.length === 0 || nowMs >= state.endsAtMs) {
+    const membersWithPassword = earlier.filter(({ hasOurPassword }) => hasOurPassword)
+    if (membersWithPassword.length === 0 || nowMs >= state.endsAtMs) {
       this.#state = { kind: 'refused' }
       return [{ kind: 'refuse' }]
     }
@@ -205,13 +205,13 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
     }
 
     state.askAtMs = nowMs + QUESTION_INTERVAL_MS
-    return this.#askNext(peersWithPassword)
+    return this.#askNext(membersWithPassword)
   }
 
   /** Asks a few members whether they are inside, continuing where the previous round stopped. */
-  #askNext(peersWithPassword: readonly PasswordMember[]): PasswordEffect[] {
-    const start = this.#questionsAsked % peersWithPassword.length
-    const rotated = [...peersWithPassword.slice(start), ...peersWithPassword.slice(0, start)]
+  #askNext(membersWithPassword: readonly PasswordMember[]): PasswordEffect[] {
+    const start = this.#questionsAsked % membersWithPassword.length
+    const rotated = [...membersWithPassword.slice(start), ...membersWithPassword.slice(0, start)]
     const asked = rotated.slice(0, QUESTIONS_PER_ROUND)
     this.#questionsAsked += asked.length
 

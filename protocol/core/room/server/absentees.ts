@@ -52,7 +52,7 @@ export class Absentees {
   readonly #byPeer = new Map<string, Absentee[]>()
   #awaitedCount = 0
   /** How many endpoints each witness has named, both in total and for each peer. */
-  readonly #namedCounts = new BoundedMap<string, number>(2 * AWAITED_PER_LOG_MAX)
+  readonly #awaitedCountsByWitness = new BoundedMap<string, number>(2 * AWAITED_PER_LOG_MAX)
 
   all(): Absentee[] {
     return [...this.#byPeer.values()].flat()
@@ -102,7 +102,7 @@ export class Absentees {
    * pass on itself. Returns true if this has added an absentee, and false if the endpoint was
    * already one or the witness has named too many.
    */
-  expect(endpoint: Endpoint, witness: ConnectedMember, nowMs: number): boolean {
+  addAwaited(endpoint: Endpoint, witness: ConnectedMember, nowMs: number): boolean {
     const known = this.#find(endpoint, witness.audience)
     if (known !== undefined) {
       // Of several witnesses, the one that joined first allows the longest replay.
@@ -140,8 +140,8 @@ export class Absentees {
   #countAgainstWitness(witness: ConnectedMember, peer: Uint8Array): boolean {
     const witnessKey = toBase64url(witness.peer)
     const pairKey = witnessKey + toBase64url(peer)
-    const total = this.#namedCounts.get(witnessKey) ?? 0
-    const forPeer = this.#namedCounts.get(pairKey) ?? 0
+    const total = this.#awaitedCountsByWitness.get(witnessKey) ?? 0
+    const forPeer = this.#awaitedCountsByWitness.get(pairKey) ?? 0
 
     const totalMax = this.#awaitedCount < AWAITED_PER_LOG_MAX ? AWAITED_MAX : RESERVED_PER_WITNESS
     if (total >= totalMax || forPeer >= CONNECTIONS_OF_PEER_MAX) {
@@ -149,8 +149,8 @@ export class Absentees {
     }
 
     this.#awaitedCount++
-    this.#namedCounts.set(witnessKey, total + 1)
-    this.#namedCounts.set(pairKey, forPeer + 1)
+    this.#awaitedCountsByWitness.set(witnessKey, total + 1)
+    this.#awaitedCountsByWitness.set(pairKey, forPeer + 1)
 
     return true
   }

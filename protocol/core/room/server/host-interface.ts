@@ -19,18 +19,18 @@ export interface MemberDirectory {
   /** The peer's connections: one for each of its tabs and devices. */
   ofPeer(peer: Uint8Array): readonly ConnectedMember[]
   /** A slot is the part of an address that is reused after its member has left. */
-  slotTaken(slot: number): boolean
+  isSlotTaken(slot: number): boolean
   all(): Iterable<ConnectedMember>
   /** When the member last pinged. Joining counts as a ping. */
   lastPingMs(member: ConnectedMember): number
   /** Bytes sent to the member that it has not yet reported as read. */
   unreadBytes(member: ConnectedMember): number
   /** On a closed edge, the `access` frame with the member's rights. Otherwise empty. */
-  accessOf(member: ConnectedMember): Uint8Array
+  getAccess(member: ConnectedMember): Uint8Array
   /** False if the member's lease lacks the right to send. */
   maySend(member: ConnectedMember): boolean
   /** The hash of the member's IP address. Empty if addresses are not limited. */
-  sourceOf(member: ConnectedMember): string
+  getSourceHash(member: ConnectedMember): string
 }
 
 /** The IP address that a join comes from. */
@@ -39,7 +39,7 @@ export interface JoinSource {
   /**
    * How many more members this IP address may have: its limit, minus the sockets that it has open.
    */
-  readonly placesLeft: number
+  readonly freePlaces: number
 }
 
 export type RoomInput =

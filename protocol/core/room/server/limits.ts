@@ -71,8 +71,7 @@ export const NOTE_LENGTH_MAX = 7 * KIB
 
 /**
  * When its log reaches this position, the room starts a new one, and clients recover as from a
- * restart. Positions have 32 bits, and the margin leaves room for the entries that one input can
- * add.
+ * restart. Positions have 32 bits, and the margin allows for the entries that one input can add.
  */
 export const LOG_POSITION_MAX = 2 ** 32 - 2 ** 20
 
@@ -84,7 +83,7 @@ export const REPLAY_RATE: Rate = { perSecond: LOG_BYTES_MAX / 2, burst: 4 * LOG_
  * *epoch record*. Records beyond this rate are refused. An honest connection needs only a fifth of
  * it.
  */
-export const READER_RECORD_RATE: Rate = { perSecond: 1, burst: 10 }
+export const READ_ONLY_APPEND_RATE: Rate = { perSecond: 1, burst: 10 }
 
 /**
  * After a restart, a returning member sends an `awaiting` frame that lists the members it knew.
@@ -139,7 +138,7 @@ export const BYTES_BURST = 8 * MIB
  * member must read all of them or lose its socket, so no peer may write faster than a 2 Mbit/s
  * downlink can read.
  */
-export const APPEND_BYTE_COST = 16
+export const APPEND_BYTE_FACTOR = 16
 
 export const TOKEN_COST = {
   /** The cost of a message of any size, which mainly reflects the time to wake the object. */

@@ -88,7 +88,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       originBytes: this.#originBytes,
       removed: this.#removed,
       loadState: () => this.#loadState(),
-      membership: () => this.#membership(),
+      membership: () => this.#createMembership(),
       expel: (member) => this.#disconnect(member, 'expelled', { code: 'flooding' }),
       emit: (effect) => this.#emit(effect),
     })
@@ -132,7 +132,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         return this.#disconnect(input.member, 'expelled', { code: 'slow-reader' })
 
       case 'ban':
-        return this.#membership().revoke(input.peer)
+        return this.#createMembership().revoke(input.peer)
 
       case 'banWhere':
         return this.#banWhere(input.isBanned)
@@ -170,7 +170,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       return this.#emit({ kind: 'refuseJoin', code: 'too-large' })
     }
 
-    this.#membership().join(join, access, source)
+    this.#createMembership().join(join, access, source)
   }
 
   /** Applies a ban to the endpoints that have no socket. The host closes the others itself. */
@@ -183,7 +183,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
     for (const { peer, access } of [...reconnecting, ...state.absentees.all()]) {
       if (isBanned(peer, access)) {
-        this.#membership().revoke(peer)
+        this.#createMembership().revoke(peer)
       }
     }
   }
@@ -197,7 +197,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       this.#disconnect(connected, 'revoked', { code: 'lease-ended' })
     }
 
-    this.#membership().revoke(peer, session)
+    this.#createMembership().revoke(peer, session)
   }
 
   /** Interprets the code with which a member's socket has closed. */
@@ -210,7 +210,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         // The client says that it has lost its access. On an open edge there is no access to lose,
         // so we treat this as an ordinary leave. Otherwise any member could force a new room key at
         // will.
-        const hadAccess = this.#members.accessOf(member).length > 0
+        const hadAccess = this.#members.getAccess(member).length > 0
         return hadAccess ? 'revoked' : 'closed'
       }
 
@@ -246,7 +246,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       return this.#restart(member)
     }
 
-    this.#membership().disconnect(member, reason, notice)
+    this.#createMembership().disconnect(member, reason, notice)
   }
 
   // ---- the room's state -------------------------------------------------------------------------
@@ -285,7 +285,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     return this.#state
   }
 
-  #membership(): Membership {
+  #createMembership(): Membership {
     return new Membership({
       members: this.#members,
       config: this.#config,

@@ -22,7 +22,7 @@ import type { MemberDirectory, RoomEffect } from './host-interface.ts'
 import {
   APPEND_BYTES_MAX,
   METADATA_BYTES_MAX,
-  READER_RECORD_RATE,
+  READ_ONLY_APPEND_RATE,
   REFUSALS_BURST,
   REFUSALS_PER_SECOND,
   TOKEN_COST,
@@ -59,7 +59,7 @@ export class MemberMessages {
   readonly #room: Room
   /** Rate limits that all connections of a peer share. */
   readonly #appendedBytes: PeerBuckets
-  readonly #readOnlyAppends = new PeerBuckets(READER_RECORD_RATE)
+  readonly #readOnlyAppends = new PeerBuckets(READ_ONLY_APPEND_RATE)
   /** When the current message arrived. */
   #nowMs = 0
 
@@ -102,7 +102,7 @@ export class MemberMessages {
     if (appendCost > 0) {
       const allowance = this.#appendedBytes.take(from.peer, appendCost, this.#nowMs)
       if (!allowance.ok) {
-        return this.#rateLimit(from, type, allowance.retryAfterMs)
+        return this.#refuseAsRateLimited(from, type, allowance.retryAfterMs)
       }
     }
 
@@ -146,7 +146,7 @@ export class MemberMessages {
         return this.#append(from, frame)
 
       case 'awaiting':
-        return this.#room.membership().expect(frame.members, from)
+        return this.#room.membership().addAwaited(frame.members, from)
 
       case 'passWanted':
         return this.#room.emit({ kind: 'renewPass', member: from })
@@ -310,7 +310,7 @@ export class MemberMessages {
       tokens.ok ? 0 : tokens.retryAfterMs,
       bytes.ok ? 0 : bytes.retryAfterMs,
     )
-    this.#rateLimit(from, frameType, retryAfterMs)
+    this.#refuseAsRateLimited(from, frameType, retryAfterMs)
 
     return false
   }
@@ -319,7 +319,7 @@ export class MemberMessages {
    * Sends one refusal that says how long to wait, and closes the socket if it keeps exceeding the
    * limit.
    */
-  #rateLimit(from: ConnectedMember, refusedType: number, retryAfterMs: number): void {
+  #refuseAsRateLimited(from: ConnectedMember, refusedType: number, retryAfterMs: number): void {
     const nowMs = this.#nowMs
     this.#room.emit({ kind: 'drop', reason: 'rate-limited' })
 

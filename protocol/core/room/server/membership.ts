@@ -19,7 +19,7 @@ import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 import type { LeftReason } from '../../wire/frame-registry.ts'
 import { encode, type JoinFrame, type RosterMember } from '../../wire/frames.ts'
 import { memberAddress } from '../../wire/member-address.ts'
-import { ownEntry } from '../origin.ts'
+import { createOwnEntry } from '../origin.ts'
 import type { RoomConfig } from './config.ts'
 import type {
   JoinSource,
@@ -63,7 +63,7 @@ export class Membership {
   /** `access` is the frame with the member's rights on a closed edge, and otherwise empty. */
   join(join: JoinFrame, access: Uint8Array, source: JoinSource | undefined): void {
     const isOverIpLimit =
-      source !== undefined && this.#countReservedPlaces(source, join) >= source.placesLeft
+      source !== undefined && this.#countReservedPlaces(source, join) >= source.freePlaces
     if (isOverIpLimit) {
       return this.#context.emit({ kind: 'refuseJoin', code: 'edge-busy' })
     }
@@ -108,15 +108,16 @@ export class Membership {
    * now. They have no sockets, but their places still count against that address's limit.
    */
   #countReservedPlaces({ hash }: JoinSource, join: JoinFrame): number {
-    const own = this.#state.findReconnecting(join)
+    const joinersRecord = this.#state.findReconnecting(join)
     const reserved = [...this.#state.reconnecting()].filter(
-      (record) => record !== own && record.source === hash && record.untilMs > this.#context.nowMs,
+      (record) =>
+        record !== joinersRecord && record.source === hash && record.untilMs > this.#context.nowMs,
     )
 
     return reserved.length
   }
 
-  /** Returns false if the room, or the peer's share of it, is full. */
+  /** Returns false if the room is full, or if the peer has too many connections. */
   #makePlaceFor(peer: Uint8Array, peerConnections: readonly ConnectedMember[]): boolean {
     const { removed, config } = this.#context
     const connectedCount = peerConnections.filter((member) => !removed.has(member)).length
@@ -132,7 +133,7 @@ export class Membership {
       this.#endGracePeriod(oldest, 'timeout')
     }
 
-    return this.#size() < config.peersMax
+    return this.#memberCount() < config.peersMax
   }
 
   /** Begins a new membership. */
@@ -140,11 +141,11 @@ export class Membership {
     const { nowMs, emit } = this.#context
 
     // A small room forwards the newcomer's first handshake message, which saves it a round trip.
-    const hello = this.#size() < SMALL_ROOM_PEERS_MAX ? join.hello : NO_BYTES
+    const hello = this.#memberCount() < SMALL_ROOM_PEERS_MAX ? join.hello : NO_BYTES
 
     // Copy the fields, because views would keep the whole join in memory, including its hello.
     const entry: RosterMember = {
-      address: memberAddress(this.#freeSlot(), join.session),
+      address: memberAddress(this.#findFreeSlot(), join.session),
       peer: join.peer.slice(),
       session: join.session.slice(),
       joinPosition: this.#state.position + 1,
@@ -162,8 +163,8 @@ export class Membership {
     this.#state.append({ sender: ROOM_ITSELF, frame, access }, nowMs, member)
 
     emit({ kind: 'accept', member })
-    this.#welcome(member, join, { resumed: false, greeted: hello.length > 0 })
-    this.#announce(encode({ kind: 'joined', member, hello }), { except: member })
+    this.#sendWelcome(member, join, { resumed: false, greeted: hello.length > 0 })
+    this.#sendToAll(encode({ kind: 'joined', member, hello }), { except: member })
   }
 
   /** Continues the membership of a member that returns within its grace period. */
@@ -190,11 +191,11 @@ export class Membership {
     setMetadata(member, join.metadata.subarray(originBytes), originBytes)
 
     emit({ kind: 'accept', member })
-    this.#welcome(member, join, { resumed: true, greeted: false })
-    this.#announce(encode({ kind: 'returned', member }), { except: member })
+    this.#sendWelcome(member, join, { resumed: true, greeted: false })
+    this.#sendToAll(encode({ kind: 'returned', member }), { except: member })
   }
 
-  #welcome(member: ConnectedMember, join: JoinFrame, flags: WelcomeFlags): void {
+  #sendWelcome(member: ConnectedMember, join: JoinFrame, flags: WelcomeFlags): void {
     const { config, state, replayedBytes, nowMs, emit } = this.#context
     const roster = [...this.#rosterFor(member)]
     const context = { config, state, roster, replayedBytes, nowMs }
@@ -208,14 +209,14 @@ export class Membership {
    * Records the endpoints that a member (the `witness`) knew before a restart, and still awaits.
    * They may have been banned in the meantime.
    */
-  expect(endpoints: readonly Endpoint[], witness: ConnectedMember): void {
+  addAwaited(endpoints: readonly Endpoint[], witness: ConnectedMember): void {
     const { removed, nowMs, emit } = this.#context
     if (removed.has(witness)) {
       return
     }
 
     for (const endpoint of endpoints) {
-      if (this.#state.absentees.expect(endpoint, witness, nowMs)) {
+      if (this.#state.absentees.addAwaited(endpoint, witness, nowMs)) {
         emit({ kind: 'checkBan', peer: endpoint.peer })
       }
     }
@@ -224,7 +225,7 @@ export class Membership {
   /** Lists the other members. In a group, a member also gets its own entry (../origin.ts). */
   *#rosterFor(member: ConnectedMember): Iterable<RosterMember> {
     if (this.#context.originBytes > 0) {
-      yield ownEntry(member)
+      yield createOwnEntry(member)
     }
 
     for (const other of this.#connectedMembers()) {
@@ -243,9 +244,9 @@ export class Membership {
    * slots. Slots of members removed by this input count as taken: frames to them may still be in
    * flight.
    */
-  #freeSlot(): number {
+  #findFreeSlot(): number {
     let slot = 0
-    while (this.#context.members.slotTaken(slot) || this.#state.isSlotReserved(slot)) {
+    while (this.#context.members.isSlotTaken(slot) || this.#state.isSlotReserved(slot)) {
       slot++
     }
 
@@ -258,8 +259,8 @@ export class Membership {
   disconnect(member: ConnectedMember, reason: RemovalReason, notice: RemovalNotice = {}): void {
     const { members, removed, nowMs, emit } = this.#context
     const untilMs = Math.floor(this.#lostAtMs(member, reason) + RECONNECT_GRACE_MS)
-    const access = members.accessOf(member)
-    const source = members.sourceOf(member)
+    const access = members.getAccess(member)
+    const source = members.getSourceHash(member)
 
     removed.add(member)
     this.#state.removeConnected(member)
@@ -286,7 +287,7 @@ export class Membership {
     })
 
     const graceMs = Math.ceil(untilMs - nowMs)
-    this.#announce(encode({ kind: 'reconnecting', address, graceMs }))
+    this.#sendToAll(encode({ kind: 'reconnecting', address, graceMs }))
   }
 
   /**
@@ -306,7 +307,7 @@ export class Membership {
     for (const absentee of this.#state.absentees.ofPeer(peer).filter(isAffected)) {
       const position = this.#state.position + 1
       const frame = encode({ kind: 'revoked', position, peer, session: absentee.session })
-      this.#appendAndAnnounce({
+      this.#appendAndSendToAll({
         frame,
         absentee: concat([peer, absentee.session]),
         access: NO_BYTES,
@@ -368,15 +369,15 @@ export class Membership {
     // We remember a member that leaves as an absentee, in case it is banned while its key is still
     // in use. A revoked member is not remembered, because the others stop using its keys at once.
     const absentee = reason === 'revoked' ? NO_BYTES : concat([peer, session])
-    this.#appendAndAnnounce({ frame, absentee, access })
+    this.#appendAndSendToAll({ frame, absentee, access })
   }
 
-  #appendAndAnnounce(details: Pick<StoredEntry, 'frame' | 'absentee' | 'access'>): void {
+  #appendAndSendToAll(details: Pick<StoredEntry, 'frame' | 'absentee' | 'access'>): void {
     this.#state.append({ sender: ROOM_ITSELF, ...details }, this.#context.nowMs)
-    this.#announce(details.frame)
+    this.#sendToAll(details.frame)
   }
 
-  #announce(frame: Uint8Array, { except }: { except?: ConnectedMember } = {}): void {
+  #sendToAll(frame: Uint8Array, { except }: { except?: ConnectedMember } = {}): void {
     this.#context.emit({ kind: 'sendAll', except, frame, lossy: false })
   }
 
@@ -389,7 +390,7 @@ export class Membership {
     return [...this.#state.reconnecting()].filter(({ member }) => equalBytes(member.peer, peer))
   }
 
-  #size(): number {
+  #memberCount(): number {
     return this.#connectedMembers().length + this.#state.reconnectingCount
   }
 }

@@ -79,7 +79,7 @@ export class RoomState {
       if (record.kind === 'entry') {
         entries.push(record)
       } else {
-        state.#holdPlace(record)
+        state.#reservePlace(record)
       }
     }
 
@@ -124,8 +124,12 @@ export class RoomState {
    */
   nextConnectedAtMs(knownTerm: number, nowMs: number): number {
     // We believe the member's claim only up to a limit.
-    const claimed = Math.min(knownTerm, nowMs + TERM_LEAD_MAX_MS)
-    this.#lastConnectedAtMs = Math.max(Math.floor(nowMs), this.#lastConnectedAtMs + 1, claimed + 1)
+    const trustedTerm = Math.min(knownTerm, nowMs + TERM_LEAD_MAX_MS)
+    this.#lastConnectedAtMs = Math.max(
+      Math.floor(nowMs),
+      this.#lastConnectedAtMs + 1,
+      trustedTerm + 1,
+    )
     return this.#lastConnectedAtMs
   }
 
@@ -153,7 +157,7 @@ export class RoomState {
   }
 
   addReconnecting(record: ReconnectingMember): void {
-    this.#holdPlace(record)
+    this.#reservePlace(record)
     this.#shares.add(record)
     this.#hasChanged = true
   }
@@ -165,7 +169,7 @@ export class RoomState {
     this.#hasChanged = true
   }
 
-  #holdPlace(record: ReconnectingMember): void {
+  #reservePlace(record: ReconnectingMember): void {
     this.#reconnecting.set(endpointKey(record.member), record)
     this.#reservedSlots.add(addressSlot(record.member.address))
     this.#lastGraceEndMs = Math.max(this.#lastGraceEndMs, record.untilMs)

@@ -184,7 +184,7 @@ export class Shares {
     this.#changed.add(share)
   }
 
-  /** Returns a share that has room for the record, or undefined if it must stay unsaved. */
+  /** Returns a share that has space for the record, or undefined if it must stay unsaved. */
   #findShare(record: SharedRecord, preferred: Share | undefined): Share | undefined {
     if (recordBytes(record) > SHARE_BYTES_MAX) {
       return undefined
@@ -203,7 +203,7 @@ export class Shares {
     // All shares are full, so another record has to give way.
     const [first] = this.#shares.values()
     const share = preferred ?? first
-    if (share === undefined || !this.#makeRoom(record, share)) {
+    if (share === undefined || !this.#makeSpace(record, share)) {
       return undefined
     }
 
@@ -211,7 +211,7 @@ export class Shares {
   }
 
   /** Displaces entries from a full share. Returns false if the record still does not fit. */
-  #makeRoom(record: SharedRecord, share: Share): boolean {
+  #makeSpace(record: SharedRecord, share: Share): boolean {
     while (!fits(record, share)) {
       const displaced = oldestOfHeaviestOwner([...share.records, record])
       if (displaced === undefined || displaced === record) {

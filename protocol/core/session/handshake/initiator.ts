@@ -17,6 +17,7 @@ import {
   SIGN_INITIATOR,
   SIGN_RESPONDER,
   wipe,
+  wipeRemainingKeys,
   ZERO_NONCE,
 } from './key-schedule.ts'
 import { type Auth, type M2, readAuth, readM2, writeAuth, writeM3 } from './layout.ts'
@@ -31,7 +32,7 @@ export interface InitiatorOptions {
   readonly hello?: Hello | undefined
 }
 
-export type InitiatorAnswer =
+export type InitiatorResult =
   | { readonly kind: 'established'; readonly m3: Uint8Array; readonly session: Session }
   /** The peer repeated its M2, because our M3 was lost. */
   | { readonly kind: 'again'; readonly m3: Uint8Array }
@@ -98,7 +99,7 @@ export class Initiator {
   }
 
   /** Handles a message from the peer. Invalid input results in a drop, never in a rejection. */
-  async receive(bytes: Uint8Array): Promise<InitiatorAnswer> {
+  async receive(bytes: Uint8Array): Promise<InitiatorResult> {
     const state = this.#state
     if (state.kind === 'established' && equalBytes(bytes, state.m2)) {
       return { kind: 'again', m3: state.m3 }
@@ -115,7 +116,7 @@ export class Initiator {
       return dropped('unexpected')
     }
 
-    const decrypted = await this.#decrypt(m2, state.secret)
+    const decrypted = await this.#decryptM2(m2, state.secret)
     if (decrypted.kind === 'drop') {
       return decrypted
     }
@@ -123,19 +124,22 @@ export class Initiator {
     const { keys, h2, auth } = decrypted
     const isIntendedPeer = await isKeyOf(this.#suite.hash, this.#options.peer, auth.publicKey)
     if (!isIntendedPeer) {
-      wipe(keys.initiator, keys.master)
+      wipeRemainingKeys(keys)
       return dropped('wrong-peer')
     }
 
     // Verify the peer's signature and create ours in parallel. Our signature is sent only if the
     // peer's signature is valid.
-    const [isSigned, proof] = await Promise.all([this.#verify(auth, h2), this.#prove(m2, h2)])
+    const [isSigned, proof] = await Promise.all([
+      this.#verify(auth, h2),
+      this.#signTranscript(m2, h2),
+    ])
     if (!isSigned) {
-      wipe(keys.initiator, keys.master)
+      wipeRemainingKeys(keys)
       return dropped('signature')
     }
 
-    const { m3, session } = await this.#finish(keys, proof)
+    const { m3, session } = await this.#createM3AndSession(keys, proof)
 
     // Another message may have been handled during the awaits. The first valid answer wins.
     if (this.#state !== state) {
@@ -158,11 +162,11 @@ export class Initiator {
   }
 
   /** Derives the handshake's keys from M2, and decrypts the responder's box. */
-  async #decrypt(m2: M2, secret: SecretKey): Promise<DecryptedM2 | Dropped> {
+  async #decryptM2(m2: M2, secret: SecretKey): Promise<DecryptedM2 | Dropped> {
     const { hash, aead } = this.#suite
     const [sharedSecret, h2] = await Promise.all([
       secret.pair.decapsulate(m2.ciphertext),
-      this.#h1.then((h1) => hash.sha256(h1, m2.covered)),
+      this.#h1.then((h1) => hash.sha256(h1, m2.prefix)),
     ])
     if (sharedSecret === undefined) {
       return dropped('not-a-key')
@@ -174,7 +178,7 @@ export class Initiator {
     wipe(sharedSecret, keys.responder)
 
     if (content === undefined) {
-      wipe(keys.initiator, keys.master)
+      wipeRemainingKeys(keys)
       return dropped('unopened')
     }
 
@@ -188,7 +192,7 @@ export class Initiator {
   }
 
   /** Signs the transcript, which by now includes the responder's box. */
-  async #prove(m2: M2, h2: Uint8Array): Promise<Proof> {
+  async #signTranscript(m2: M2, h2: Uint8Array): Promise<Proof> {
     const { key } = this.#options.identity
     const h3 = await this.#suite.hash.sha256(h2, m2.box)
     const signature = await key.sign(SIGN_INITIATOR, concat([h3, key.publicKey]))
@@ -196,7 +200,7 @@ export class Initiator {
   }
 
   /** Encrypts our proof as M3, and derives the session. */
-  async #finish(keys: BoxKeys, { h3, signature }: Proof) {
+  async #createM3AndSession(keys: BoxKeys, { h3, signature }: Proof) {
     const { hash, aead } = this.#suite
     const { identity, peer } = this.#options
 

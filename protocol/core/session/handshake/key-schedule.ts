@@ -102,6 +102,11 @@ export interface BoxKeys {
   readonly master: Uint8Array
 }
 
+/** Erases what is left of the keys once the responder's box has been encrypted or decrypted. */
+export function wipeRemainingKeys({ initiator, master }: BoxKeys): void {
+  wipe(initiator, master)
+}
+
 /** Derives the keys that encrypt each peer's proof of identity, and the master secret. */
 export async function boxKeys(
   hash: Hash,

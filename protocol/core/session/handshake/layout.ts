@@ -15,20 +15,20 @@ export const HANDSHAKE_MAC_BYTES = SIZES.hash
 export const HEADER_BYTES = MAGIC.length + 2 // magic ‖ type ‖ flags
 const BOX_BYTES = SIZES.signaturePublicKey + SIZES.signature + SIZES.tag
 
-/** How many leading bytes of each message are covered by its hash or MAC. */
-export const COVERED = {
-  m2: HEADER_BYTES + RANDOM_BYTES + SIZES.kemCiphertext, // by h2, before the box: 1158
-  m3: HEADER_BYTES, // before the box: 6
-  join: HEADER_BYTES + 2 + LINK_ID_BYTES + RANDOM_BYTES, // by the MAC: 56
+/** The length of each message's *prefix*: the part that precedes its box or its MAC. */
+export const PREFIX_BYTES = {
+  m2: HEADER_BYTES + RANDOM_BYTES + SIZES.kemCiphertext, // 1158
+  m3: HEADER_BYTES, // 6
+  join: HEADER_BYTES + 2 + LINK_ID_BYTES + RANDOM_BYTES, // 56
   accept: HEADER_BYTES + 2 + LINK_ID_BYTES + RANDOM_BYTES, // 56
 } as const
 
 export const LENGTH = {
   m1: HEADER_BYTES + RANDOM_BYTES + SIZES.kemPublicKey, // 1254
-  m2: COVERED.m2 + BOX_BYTES, // 6468
-  m3: COVERED.m3 + BOX_BYTES, // 5316
-  join: COVERED.join + HANDSHAKE_MAC_BYTES, // 88
-  accept: COVERED.accept + HANDSHAKE_MAC_BYTES, // 88
+  m2: PREFIX_BYTES.m2 + BOX_BYTES, // 6468
+  m3: PREFIX_BYTES.m3 + BOX_BYTES, // 5316
+  join: PREFIX_BYTES.join + HANDSHAKE_MAC_BYTES, // 88
+  accept: PREFIX_BYTES.accept + HANDSHAKE_MAC_BYTES, // 88
 } as const
 
 /** Identifies a handshake message by its length and header. Returns undefined for anything else. */
@@ -55,12 +55,12 @@ export function readM1(bytes: Uint8Array): Uint8Array | undefined {
 export interface M2 {
   readonly ciphertext: Uint8Array
   /** Everything before the box. These bytes go into the transcript hash `h2`. */
-  readonly covered: Uint8Array
+  readonly prefix: Uint8Array
   readonly box: Uint8Array
 }
 
 /** Returns the part of M2 that precedes the box. */
-export function coveredM2(random: Uint8Array, ciphertext: Uint8Array): Uint8Array {
+export function writeM2Prefix(random: Uint8Array, ciphertext: Uint8Array): Uint8Array {
   return concat([encodeHeader('m2'), random, ciphertext])
 }
 
@@ -69,11 +69,11 @@ export function readM2(bytes: Uint8Array): M2 | undefined {
     return undefined
   }
 
-  const covered = bytes.subarray(0, COVERED.m2)
+  const prefix = bytes.subarray(0, PREFIX_BYTES.m2)
   return {
-    ciphertext: covered.subarray(HEADER_BYTES + RANDOM_BYTES),
-    covered,
-    box: bytes.subarray(COVERED.m2),
+    ciphertext: prefix.subarray(HEADER_BYTES + RANDOM_BYTES),
+    prefix,
+    box: bytes.subarray(PREFIX_BYTES.m2),
   }
 }
 
@@ -83,7 +83,7 @@ export function writeM3(box: Uint8Array): Uint8Array {
 
 /** Returns the encrypted box. */
 export function readM3(bytes: Uint8Array): Uint8Array | undefined {
-  return isMessage('m3', bytes) ? bytes.subarray(COVERED.m3) : undefined
+  return isMessage('m3', bytes) ? bytes.subarray(PREFIX_BYTES.m3) : undefined
 }
 
 /**

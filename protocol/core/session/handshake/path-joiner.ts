@@ -13,7 +13,7 @@ import type { Suite } from '../../crypto/suite.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
 import { encodeHeader, RANDOM_BYTES } from './header.ts'
 import { expand, PATH_ACCEPT, PATH_JOIN, takeSecret, wipe } from './key-schedule.ts'
-import { COVERED, HEADER_BYTES, isMessage, LINK_ID_BYTES } from './layout.ts'
+import { HEADER_BYTES, isMessage, LINK_ID_BYTES, PREFIX_BYTES } from './layout.ts'
 import { type Dropped, dropped, otherRole, type Role, type Session } from './session.ts'
 
 /** The number of the path on which the handshake ran. */
@@ -32,7 +32,7 @@ const ROLE_NUMBER = { initiator: 0, responder: 1 } as const
 /** The parts of a session that are needed to join a path. */
 export type Joinable = Pick<Session, 'role' | 'link' | 'paths'>
 
-export type JoinAnswer =
+export type PathJoinResult =
   /** `again` is true if the peer repeated its join because our answer was lost. */
   | {
       readonly kind: 'accepted'
@@ -77,8 +77,8 @@ export class PathJoiner {
    * The last accepted join of each channel. They are tracked separately, because simultaneous joins
    * on different channels may arrive in any order.
    */
-  #accepted: readonly AcceptedJoin[] = []
-  /** Path numbers up to this one are rejected on channels that are not in `#accepted`. */
+  #acceptedJoins: readonly AcceptedJoin[] = []
+  /** Path numbers up to this one are rejected on channels that are not in `#acceptedJoins`. */
   #highestForgottenPath = FIRST_PATH
 
   /** Takes ownership of the session's path secret. */
@@ -102,13 +102,13 @@ export class PathJoiner {
     this.#nextPath += 2
 
     const channel = await encodeBinding(this.#suite.hash, binding)
-    const covered = coveredJoining('join', path, this.#linkId, this.#suite.random(RANDOM_BYTES))
-    const mac = await this.#mac(PATH_JOIN, this.#role, channel, covered)
+    const prefix = writeJoinPrefix('join', path, this.#linkId, this.#suite.random(RANDOM_BYTES))
+    const mac = await this.#computeMac(PATH_JOIN, this.#role, channel, prefix)
     if (mac === undefined) {
       return undefined
     }
 
-    const message = concat([covered, mac])
+    const message = concat([prefix, mac])
     return {
       path,
       message,
@@ -126,7 +126,13 @@ export class PathJoiner {
       return dropped('unexpected')
     }
 
-    const expectedMac = await this.#mac(PATH_ACCEPT, this.#role, channel, message, accept.covered)
+    const expectedMac = await this.#computeMac(
+      PATH_ACCEPT,
+      this.#role,
+      channel,
+      message,
+      accept.prefix,
+    )
     if (expectedMac === undefined || !equalMacs(expectedMac, accept.mac)) {
       return dropped('mac')
     }
@@ -135,7 +141,7 @@ export class PathJoiner {
   }
 
   /** Handles a join from the peer. Invalid input results in a drop, never in a rejection. */
-  async receive(bytes: Uint8Array, binding: Binding): Promise<JoinAnswer> {
+  async receive(bytes: Uint8Array, binding: Binding): Promise<PathJoinResult> {
     const received = bytes.slice()
     const join = readJoining('join', received)
     if (join === undefined) {
@@ -143,15 +149,15 @@ export class PathJoiner {
     }
 
     const { path } = join
-    const joiner = otherRole(this.#role)
+    const joinerRole = otherRole(this.#role)
     const isForThisLink = equalBytes(join.link, this.#linkId)
-    const isPeersPathNumber = path % 2 === ROLE_NUMBER[joiner]
+    const isPeersPathNumber = path % 2 === ROLE_NUMBER[joinerRole]
     if (!isForThisLink || !isPeersPathNumber) {
       return dropped('unexpected')
     }
 
     const channel = await encodeBinding(this.#suite.hash, binding)
-    const expectedMac = await this.#mac(PATH_JOIN, joiner, channel, join.covered)
+    const expectedMac = await this.#computeMac(PATH_JOIN, joinerRole, channel, join.prefix)
     if (expectedMac === undefined || !equalMacs(expectedMac, join.mac)) {
       return dropped('mac')
     }
@@ -162,8 +168,8 @@ export class PathJoiner {
       return { kind: 'accepted', accept: previous.accept, path: previous.path, again: true }
     }
 
-    const covered = coveredJoining('accept', path, this.#linkId, this.#suite.random(RANDOM_BYTES))
-    const acceptMac = await this.#mac(PATH_ACCEPT, joiner, channel, received, covered)
+    const prefix = writeJoinPrefix('accept', path, this.#linkId, this.#suite.random(RANDOM_BYTES))
+    const acceptMac = await this.#computeMac(PATH_ACCEPT, joinerRole, channel, received, prefix)
     if (acceptMac === undefined) {
       return dropped('unexpected')
     }
@@ -174,7 +180,7 @@ export class PathJoiner {
       return dropped('replayed')
     }
 
-    const accept = concat([covered, acceptMac])
+    const accept = concat([prefix, acceptMac])
     this.#remember({ channel, path, join: received, accept })
     return { kind: 'accepted', accept, path, again: false }
   }
@@ -185,18 +191,18 @@ export class PathJoiner {
   }
 
   #lastJoinOn(channel: Uint8Array): AcceptedJoin | undefined {
-    return this.#accepted.find((join) => equalBytes(join.channel, channel))
+    return this.#acceptedJoins.find((join) => equalBytes(join.channel, channel))
   }
 
   /** A path number must be higher than the last one on its channel, and unused on all others. */
   #isReplayed(path: number, channel: Uint8Array): boolean {
     const lastPath = this.#lastJoinOn(channel)?.path ?? this.#highestForgottenPath
-    return path <= lastPath || this.#accepted.some((join) => join.path === path)
+    return path <= lastPath || this.#acceptedJoins.some((join) => join.path === path)
   }
 
   /** Replaces the channel's last join, and forgets the oldest channels if there are too many. */
   #remember(latest: AcceptedJoin): void {
-    const onOtherChannels = this.#accepted.filter(
+    const onOtherChannels = this.#acceptedJoins.filter(
       (join) => !equalBytes(join.channel, latest.channel),
     )
     const joins = [...onOtherChannels, latest]
@@ -204,17 +210,17 @@ export class PathJoiner {
     for (const forgotten of joins.slice(0, -CHANNELS_MAX)) {
       this.#highestForgottenPath = Math.max(this.#highestForgottenPath, forgotten.path)
     }
-    this.#accepted = joins.slice(-CHANNELS_MAX)
+    this.#acceptedJoins = joins.slice(-CHANNELS_MAX)
   }
 
   /** Returns undefined after `close()`, because anyone can compute a MAC with an erased key. */
-  async #mac(label: Uint8Array, joiner: Role, ...parts: readonly Uint8Array[]) {
+  async #computeMac(label: Uint8Array, joinerRole: Role, ...parts: readonly Uint8Array[]) {
     const { hash } = this.#suite
     if (this.#pathSecret === undefined) {
       return undefined
     }
 
-    const key = await expand(hash, this.#pathSecret, label, Uint8Array.of(ROLE_NUMBER[joiner]))
+    const key = await expand(hash, this.#pathSecret, label, Uint8Array.of(ROLE_NUMBER[joinerRole]))
     const mac = await hash.hmac(key, ...parts)
     wipe(key)
 
@@ -228,12 +234,12 @@ interface JoinMessage {
   readonly path: number
   readonly link: Uint8Array
   /** Everything before the MAC. */
-  readonly covered: Uint8Array
+  readonly prefix: Uint8Array
   readonly mac: Uint8Array
 }
 
 /** Returns the part of a join or an accept that precedes its MAC. */
-export function coveredJoining(
+export function writeJoinPrefix(
   type: 'join' | 'accept',
   path: number,
   link: Uint8Array,
@@ -254,7 +260,7 @@ export function readJoining(type: 'join' | 'accept', bytes: Uint8Array): JoinMes
   return {
     path,
     link,
-    covered: bytes.subarray(0, COVERED[type]),
-    mac: bytes.subarray(COVERED[type]),
+    prefix: bytes.subarray(0, PREFIX_BYTES[type]),
+    mac: bytes.subarray(PREFIX_BYTES[type]),
   }
 }

@@ -17,9 +17,10 @@ import {
   SIGN_INITIATOR,
   SIGN_RESPONDER,
   wipe,
+  wipeRemainingKeys,
   ZERO_NONCE,
 } from './key-schedule.ts'
-import { coveredM2, readAuth, readM1, readM3, writeAuth } from './layout.ts'
+import { readAuth, readM1, readM3, writeAuth, writeM2Prefix } from './layout.ts'
 import { type Dropped, dropped, makeSession, type Session } from './session.ts'
 
 export interface ResponderOptions {
@@ -29,7 +30,7 @@ export interface ResponderOptions {
   readonly admits?: () => boolean
 }
 
-export type ResponderAnswer =
+export type ResponderResult =
   /** Also returned when the peer repeats its M1 because our M2 was lost. */
   | { readonly kind: 'answer'; readonly m2: Uint8Array }
   | { readonly kind: 'established'; readonly session: Session }
@@ -63,7 +64,7 @@ export class Responder {
   }
 
   /** Handles a message from the peer. Invalid input results in a drop, never in a rejection. */
-  async receive(bytes: Uint8Array): Promise<ResponderAnswer> {
+  async receive(bytes: Uint8Array): Promise<ResponderResult> {
     const received = bytes.slice()
     const box = readM3(received)
     return box === undefined ? this.#receiveM1(received) : this.#receiveM3(box)
@@ -72,13 +73,13 @@ export class Responder {
   /** Erases the remaining secrets. */
   close(): void {
     if (this.#state.kind === 'answered') {
-      wipe(this.#state.keys.initiator, this.#state.keys.master)
+      wipeRemainingKeys(this.#state.keys)
     }
 
     this.#state = { kind: 'closed' }
   }
 
-  async #receiveM1(received: Uint8Array): Promise<ResponderAnswer> {
+  async #receiveM1(received: Uint8Array): Promise<ResponderResult> {
     const state = this.#state
     const publicKey = readM1(received)
     if (publicKey === undefined) {
@@ -109,11 +110,11 @@ export class Responder {
     }
 
     // Derive the keys and sign the transcript. Then encrypt that proof as our box.
-    const m2Prefix = coveredM2(this.#suite.random(RANDOM_BYTES), encapsulated.ciphertext)
+    const m2Prefix = writeM2Prefix(this.#suite.random(RANDOM_BYTES), encapsulated.ciphertext)
     const h2 = await hash.sha256(h1, m2Prefix)
     const [keys, content] = await Promise.all([
       boxKeys(hash, encapsulated.sharedSecret, h2),
-      this.#prove(h2),
+      this.#createBoxContent(h2),
     ])
     wipe(encapsulated.sharedSecret)
 
@@ -126,7 +127,7 @@ export class Responder {
 
     // Another M1 may have been answered during the awaits. The first one wins.
     if (this.#state !== state) {
-      wipe(keys.initiator, keys.master)
+      wipeRemainingKeys(keys)
       return dropped('unexpected')
     }
 
@@ -135,13 +136,13 @@ export class Responder {
   }
 
   /** Returns the content of our box: our public key, and our signature over the transcript. */
-  async #prove(h2: Uint8Array): Promise<Uint8Array> {
+  async #createBoxContent(h2: Uint8Array): Promise<Uint8Array> {
     const { key } = this.#options.identity
     const signature = await key.sign(SIGN_RESPONDER, concat([h2, key.publicKey]))
     return writeAuth({ publicKey: key.publicKey, signature })
   }
 
-  async #receiveM3(box: Uint8Array): Promise<ResponderAnswer> {
+  async #receiveM3(box: Uint8Array): Promise<ResponderResult> {
     const state = this.#state
     if (state.kind !== 'answered') {
       return dropped('unexpected')

@@ -36,7 +36,7 @@ export class HandshakeLoad {
   }
 
   /** Records that one of our handshakes has advanced by a step. Retransmissions do not count. */
-  advanced(nowMs: number): void {
+  onStep(nowMs: number): void {
     const stepEndsAtMs = Math.max(this.#busyUntilMs, nowMs) + STEP_MS
     this.#busyUntilMs = Math.min(stepEndsAtMs, nowMs + BUSY_MAX_MS)
   }

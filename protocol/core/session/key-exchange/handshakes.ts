@@ -11,7 +11,7 @@ import type { Role } from '../handshake/session.ts'
 import {
   HANDSHAKE_RESEND_MS,
   hasPassed,
-  isDue,
+  isResendDue,
   type PathKeys,
   type PathKeysOwner,
   type ResendingTask,
@@ -61,7 +61,7 @@ interface UnconfirmedDial {
 
 export interface HandshakesOwner extends PathKeysOwner {
   /** The handshake has produced a session, whose id is the handshake's task. */
-  established(handshake: Handshake, role: Role, nowMs: number): void
+  onSession(handshake: Handshake, role: Role, nowMs: number): void
   /** Says whether to dial again if no other handshake succeeds. */
   setNeedsKeys(needsKeys: boolean): void
 }
@@ -209,7 +209,7 @@ export class Handshakes {
 
       case 'established':
         this.#completeDial(dial, result.reply)
-        return this.#owner.established(dial, result.role, nowMs)
+        return this.#owner.onSession(dial, result.role, nowMs)
 
       case 'impossible':
         this.endDial()
@@ -246,7 +246,7 @@ export class Handshakes {
 
       case 'established':
         this.#endAllAnswers()
-        return this.#owner.established(answer, result.role, nowMs)
+        return this.#owner.onSession(answer, result.role, nowMs)
 
       case 'impossible':
         return this.#endAnswer(answer.path)
@@ -277,7 +277,7 @@ export class Handshakes {
   }
 
   onWake(sessionSinceMs: number, nowMs: number): void {
-    if (isDue(this.#dial, nowMs)) {
+    if (isResendDue(this.#dial, nowMs)) {
       this.#retryDial(this.#dial, nowMs)
     }
 
@@ -286,7 +286,7 @@ export class Handshakes {
     }
 
     for (const answer of this.#answers.values()) {
-      if (isDue(answer, nowMs)) {
+      if (isResendDue(answer, nowMs)) {
         this.#retryAnswer(answer, nowMs)
       }
     }

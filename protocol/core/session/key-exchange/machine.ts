@@ -38,7 +38,7 @@ const PATH_JOIN_WAIT_MS = 3_000
  * that has lost its keys, and each handshake adds to its load, because all paths are joined again
  * and all unacknowledged data is resent.
  */
-const RENEWAL_PAUSE_MS = 30_000
+const NEW_SESSION_PAUSE_MS = 30_000
 
 interface KeyExchangeConfig {
   /**
@@ -60,17 +60,17 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   /** When to start a handshake if the peer has not joined a path by then. */
   #joinDeadlineMs: number | undefined
   /** The earliest time at which unanswered records may cause another handshake. */
-  #nextRenewalAllowedAtMs = 0
-  #lastTask = 0
+  #newSessionAllowedAtMs = 0
+  #lastTaskId = 0
   #effects: KeyExchangeEffect[] = []
 
   constructor(config: KeyExchangeConfig) {
     this.#config = config
 
     const owner: HandshakesOwner = {
-      newTask: () => ++this.#lastTask,
+      newTask: () => ++this.#lastTaskId,
       emit: (effect) => this.#effects.push(effect),
-      established: (handshake, role, nowMs) => this.#adoptSession(handshake, role, nowMs),
+      onSession: (handshake, role, nowMs) => this.#adoptSession(handshake, role, nowMs),
       setNeedsKeys: (needsKeys) => {
         this.#needsKeys = needsKeys
       },
@@ -218,7 +218,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#handshakes.confirm(sessionId)
 
     const path = this.#paths.get(pathId)
-    path?.load?.advanced(nowMs)
+    path?.load?.onStep(nowMs)
     if (path?.isAttached && !path.isOpen) {
       this.#paths.open(path, { sendsFirst: false })
     }
@@ -242,11 +242,11 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
     // The pause applies only once a record has confirmed our last handshake. Until then, the peer
     // may really lack its keys.
-    if (this.#handshakes.isLastDialConfirmed && nowMs < this.#nextRenewalAllowedAtMs) {
+    if (this.#handshakes.isLastDialConfirmed && nowMs < this.#newSessionAllowedAtMs) {
       return
     }
 
-    this.#nextRenewalAllowedAtMs = nowMs + RENEWAL_PAUSE_MS
+    this.#newSessionAllowedAtMs = nowMs + NEW_SESSION_PAUSE_MS
     this.#requestNewSession()
   }
 
@@ -317,7 +317,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#isSessionStale = false
 
     const load = this.#paths.loadOn(path)
-    load?.advanced(nowMs)
+    load?.onStep(nowMs)
     this.#handshakes.scheduleM3Repeat(task, nowMs)
 
     // In a large room, tell the link how slow this round trip was, since its records will queue

@@ -318,26 +318,26 @@ export class PathKeys {
 
   /** Sends or resends the message of a handshake or a join, and schedules the next attempt. */
   send(
-    sender: ResendingTask,
+    pending: ResendingTask,
     path: number,
     message: Uint8Array,
     nowMs: number,
     isAlreadySent = false,
   ): void {
     const load = this.loadOn(path)
-    if (sender.sinceMs === undefined) {
+    if (pending.sinceMs === undefined) {
       // Only the first transmission counts as progress.
-      load?.advanced(nowMs)
-    } else if (load?.isQueuedHere(sender.sinceMs, nowMs)) {
+      load?.onStep(nowMs)
+    } else if (load?.isQueuedHere(pending.sinceMs, nowMs)) {
       // Another copy would only lengthen the queue, so we check again later.
-      sender.dueAtMs = nowMs + HANDSHAKE_RESEND_MS
+      pending.dueAtMs = nowMs + HANDSHAKE_RESEND_MS
       return
     }
 
-    sender.sinceMs ??= nowMs
-    sender.message = message
-    sender.dueAtMs = nowMs + backoffMs(sender.tries, HANDSHAKE_RESEND_MS, HANDSHAKE_RESEND_MAX_MS)
-    sender.tries++
+    pending.sinceMs ??= nowMs
+    pending.message = message
+    pending.dueAtMs = nowMs + backoffMs(pending.tries, HANDSHAKE_RESEND_MS, HANDSHAKE_RESEND_MAX_MS)
+    pending.tries++
 
     if (!isAlreadySent) {
       this.#owner.emit({ kind: 'transmit', path, bytes: message })
@@ -350,7 +350,7 @@ export class PathKeys {
 
     for (const path of this.#all()) {
       const { join } = path
-      if (!isDue(join, nowMs) || join.message === undefined) {
+      if (!isResendDue(join, nowMs) || join.message === undefined) {
         continue
       }
 
@@ -374,8 +374,11 @@ export class PathKeys {
 }
 
 /** Returns true if the task's message must be resent now. */
-export function isDue(sender: ResendingTask | undefined, nowMs: number): sender is ResendingTask {
-  return hasPassed(sender?.dueAtMs, nowMs)
+export function isResendDue(
+  pending: ResendingTask | undefined,
+  nowMs: number,
+): pending is ResendingTask {
+  return hasPassed(pending?.dueAtMs, nowMs)
 }
 
 export function hasPassed(deadlineMs: number | undefined, nowMs: number): boolean {

@@ -28,7 +28,7 @@ const GENERATION_BYTES = 4
 export const OFFER_BYTES = GENERATION_BYTES + SIZES.kemPublicKey
 export const ANSWER_BYTES = GENERATION_BYTES + SIZES.kemCiphertext
 
-export type RekeyAnswer =
+export type RekeyResult =
   /** A record for the host to encrypt and send. The keys for it are already in place. */
   | { readonly kind: 'send'; readonly type: RecordType; readonly body: Uint8Array }
   | { readonly kind: 'nothing' }
@@ -76,8 +76,8 @@ export class KeyUpdater {
    * Returns true if a key update is due. Only the initiator makes offers, so two offers never
    * cross. An idle link keeps its keys.
    */
-  due(nowMs: number): boolean {
-    const isUpdating = !this.#layer.settled
+  isDue(nowMs: number): boolean {
+    const isUpdating = !this.#layer.isSettled
     const isIdle = this.#layer.bytes === 0
     if (this.#role !== 'initiator' || isUpdating || isIdle) {
       return false
@@ -95,14 +95,14 @@ export class KeyUpdater {
       return this.#pendingOffer.body
     }
 
-    if (this.#role !== 'initiator' || this.#layer.closed || !this.#layer.settled) {
+    if (this.#role !== 'initiator' || this.#layer.isClosed || !this.#layer.isSettled) {
       return undefined
     }
 
     const secret = await generateSecretKey(this.#suite)
 
     // In the meantime, the link may have closed, or another call may have made the offer.
-    if (this.#layer.closed || this.#pendingOffer !== undefined) {
+    if (this.#layer.isClosed || this.#pendingOffer !== undefined) {
       wipe(secret.seed)
     } else {
       const body = concat([encodeGeneration(this.#generation + 1), secret.pair.publicKey])
@@ -112,13 +112,13 @@ export class KeyUpdater {
     return this.#pendingOffer?.body
   }
 
-  async offerIfDue(nowMs: number): Promise<RekeyAnswer> {
-    const body = this.due(nowMs) ? await this.offer() : undefined
+  async offerIfDue(nowMs: number): Promise<RekeyResult> {
+    const body = this.isDue(nowMs) ? await this.offer() : undefined
     return body === undefined ? { kind: 'nothing' } : { kind: 'send', type: 'rekeyOffer', body }
   }
 
   /** Handles a key update record. Invalid input results in a drop, never in a rejection. */
-  async receive(type: RecordType, bytes: Uint8Array, nowMs: number): Promise<RekeyAnswer> {
+  async receive(type: RecordType, bytes: Uint8Array, nowMs: number): Promise<RekeyResult> {
     const body = bytes.slice()
     if (type === 'rekeyOffer') {
       return this.#onOffer(body, nowMs)
@@ -146,7 +146,7 @@ export class KeyUpdater {
     this.#pendingOffer = undefined
   }
 
-  async #onOffer(offer: Uint8Array, nowMs: number): Promise<RekeyAnswer> {
+  async #onOffer(offer: Uint8Array, nowMs: number): Promise<RekeyResult> {
     if (offer.length !== OFFER_BYTES) {
       return dropped('malformed')
     }
@@ -171,11 +171,11 @@ export class KeyUpdater {
 
     // In the meantime, the link may have closed, or another call may have answered an offer.
     if (!this.#expectsOffer(offer)) {
-      return abandon(secrets)
+      return discardSecrets(secrets)
     }
 
     this.#lastAnswer = { offer, answer }
-    this.#install(secrets, nowMs, { peerHasThem: false })
+    this.#install(secrets, nowMs, { peerHasKeys: false })
     return { kind: 'send', type: 'rekeyAnswer', body: answer }
   }
 
@@ -183,19 +183,19 @@ export class KeyUpdater {
   #expectsOffer(offer: Uint8Array): boolean {
     return (
       this.#role === 'responder' &&
-      !this.#layer.closed &&
-      this.#layer.settled &&
+      !this.#layer.isClosed &&
+      this.#layer.isSettled &&
       equalBytes(generationField(offer), encodeGeneration(this.#generation + 1))
     )
   }
 
-  async #onAnswer(answer: Uint8Array, nowMs: number): Promise<RekeyAnswer> {
+  async #onAnswer(answer: Uint8Array, nowMs: number): Promise<RekeyResult> {
     if (answer.length !== ANSWER_BYTES) {
       return dropped('malformed')
     }
 
     const pendingOffer = this.#pendingOffer
-    if (pendingOffer === undefined || !this.#layer.settled) {
+    if (pendingOffer === undefined || !this.#layer.isSettled) {
       return dropped('unexpected')
     }
 
@@ -213,13 +213,13 @@ export class KeyUpdater {
     const secrets = await this.#mix(sharedSecret, pendingOffer.body, answer)
 
     // In the meantime, the link may have closed, or another call may have handled this answer.
-    if (this.#pendingOffer !== pendingOffer || this.#layer.closed) {
-      return abandon(secrets)
+    if (this.#pendingOffer !== pendingOffer || this.#layer.isClosed) {
+      return discardSecrets(secrets)
     }
 
     wipe(pendingOffer.secret.seed)
     this.#pendingOffer = undefined
-    this.#install(secrets, nowMs, { peerHasThem: true })
+    this.#install(secrets, nowMs, { peerHasKeys: true })
     return { kind: 'send', type: 'rekeyDone', body: new Uint8Array() }
   }
 
@@ -239,14 +239,14 @@ export class KeyUpdater {
   }
 
   /** Begins the next generation. We send with its keys at once only if the peer has them too. */
-  #install(secrets: NewSecrets, nowMs: number, { peerHasThem }: { peerHasThem: boolean }): void {
+  #install(secrets: NewSecrets, nowMs: number, { peerHasKeys }: { peerHasKeys: boolean }): void {
     wipe(this.#root)
     this.#root = secrets.root
     this.#generation++
     this.#sinceMs = nowMs
 
     const traffic = { send: secrets[this.#role], receive: secrets[otherRole(this.#role)] }
-    this.#layer.renew(traffic, peerHasThem)
+    this.#layer.renew(traffic, peerHasKeys)
   }
 }
 
@@ -254,7 +254,7 @@ export class KeyUpdater {
  * Erases the keys of an update that was overtaken by another call, or whose link closed while they
  * were being derived.
  */
-function abandon({ initiator, responder, root }: NewSecrets): Dropped {
+function discardSecrets({ initiator, responder, root }: NewSecrets): Dropped {
   wipe(initiator, responder, root)
   return dropped('unexpected')
 }

@@ -41,7 +41,7 @@ export class RecordLayer {
   readonly #openQueue = new SerialQueue()
   /** The secret that we will send with, as soon as we know that the peer has it too. */
   #nextSendSecret: Uint8Array | undefined
-  #closed = false
+  #isClosed = false
   #bytes = 0
 
   /**
@@ -58,7 +58,7 @@ export class RecordLayer {
   }
 
   /** True if both sides use the newest secret, as far as we know. */
-  get settled(): boolean {
+  get isSettled(): boolean {
     return !this.#receiver.hasUnusedSecret && this.#nextSendSecret === undefined
   }
 
@@ -78,7 +78,7 @@ export class RecordLayer {
   ): Promise<Uint8Array> {
     const channelId = channelNumber(channel)
     return this.#sealQueue.run(() => {
-      if (this.#closed || this.#closedPaths.has(channel.path)) {
+      if (this.#isClosed || this.#closedPaths.has(channel.path)) {
         throw new TypeError('this link or path is closed')
       }
 
@@ -100,7 +100,7 @@ export class RecordLayer {
     const record = isSmallPart ? bytes.slice() : bytes
 
     return this.#openQueue.run(async (): Promise<OpenedRecord | Dropped> => {
-      if (this.#closed || this.#closedPaths.has(channel.path)) {
+      if (this.#isClosed || this.#closedPaths.has(channel.path)) {
         return { kind: 'drop', reason: 'closed' }
       }
 
@@ -120,11 +120,12 @@ export class RecordLayer {
   }
 
   /**
-   * Starts a new generation. If `peerHasIt` is true, we send with the new keys immediately. If it
-   * is false, we wait until the peer has used the new keys. Call this only while `settled` is true.
+   * Starts a new generation. If `peerHasKeys` is true, we send with the new keys immediately. If it
+   * is false, we wait until the peer has used the new keys. Call this only while `isSettled` is
+   * true.
    */
-  renew(traffic: TrafficSecrets, peerHasIt: boolean): void {
-    if (this.#closed || !this.settled) {
+  renew(traffic: TrafficSecrets, peerHasKeys: boolean): void {
+    if (this.#isClosed || !this.isSettled) {
       wipe(traffic.send, traffic.receive)
       throw new TypeError('the link is closed, or a key update is pending')
     }
@@ -133,7 +134,7 @@ export class RecordLayer {
     this.#nextSendSecret = traffic.send
     this.#bytes = 0
 
-    if (peerHasIt) {
+    if (peerHasKeys) {
       this.#switchSendingKeys()
     }
   }
@@ -152,15 +153,15 @@ export class RecordLayer {
    * Rejects new calls immediately, and erases the keys once the calls in progress have finished.
    */
   close(): void {
-    this.#closed = true
+    this.#isClosed = true
     void this.#sealQueue.run(() => this.#sender.erase())
     void this.#openQueue.run(() => this.#receiver.erase())
     wipe(this.#nextSendSecret)
     this.#nextSendSecret = undefined
   }
 
-  get closed(): boolean {
-    return this.#closed
+  get isClosed(): boolean {
+    return this.#isClosed
   }
 
   #switchSendingKeys(): void {

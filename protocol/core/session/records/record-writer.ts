@@ -9,7 +9,7 @@ import type { RecordChannel, RecordLayer } from './record-layer.ts'
  * Record bodies of at least this size are assembled in one reusable buffer. Smaller ones are
  * allocated individually, because most links never need the large buffer.
  */
-const SHARED_FROM_BYTES = 16 * 1024
+const REUSED_BUFFER_BYTES_MIN = 16 * 1024
 
 /**
  * The buffer of the last writer that became idle. With a synchronous cipher, a writer is idle after
@@ -116,7 +116,7 @@ export class RecordWriter {
 
   /** Returns a buffer of at least this size. A large one is reused for the next record. */
   #allocate(bytes: number): Uint8Array<ArrayBuffer> {
-    if (bytes < SHARED_FROM_BYTES || bytes > this.#bytesMax) {
+    if (bytes < REUSED_BUFFER_BYTES_MIN || bytes > this.#bytesMax) {
       return new Uint8Array(bytes)
     }
 

@@ -62,7 +62,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
   /** Our last signal. It is repeated when the connection opens, in case it is lost or slow. */
   #lastSignal: Uint8Array | undefined
   /** The peer's last message, which we hold until the key exchange can use it. */
-  #undelivered: ReceivedMessage | undefined
+  #heldMessage: ReceivedMessage | undefined
   /** A signal that we have delivered, and that the peer may repeat on the connection. */
   #expectedCopy: Uint8Array | undefined
   #effects: BindingEffect[] = []
@@ -82,7 +82,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
   #dispatch(input: BindingInput): void {
     switch (input.kind) {
       case 'described':
-        this.#bind(input.ends)
+        this.#checkEndsAndAddPath(input.ends)
         return
       case 'opened':
         return this.#onOpened(input.ends)
@@ -102,12 +102,12 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
    * the connection was given up. Checking only on open would not be enough, because an edge could
    * put its own certificate in for the DTLS handshake, and then restore the peer's.
    */
-  #bind(ends: Ends | undefined): boolean {
+  #checkEndsAndAddPath(ends: Ends | undefined): boolean {
     this.#ends ??= ends
 
     const isUnchanged = ends !== undefined && areSameEnds(ends, this.#ends ?? ends)
     if (!isUnchanged) {
-      this.#undelivered = undefined
+      this.#heldMessage = undefined
       this.#effects.push({ kind: 'drop', reason: 'wrong-peer' }, { kind: 'giveUp' })
       return false
     }
@@ -121,14 +121,14 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
   }
 
   #onOpened(ends: Ends | undefined): void {
-    if (!this.#bind(ends)) {
+    if (!this.#checkEndsAndAddPath(ends)) {
       return
     }
 
     this.#isOpen = true
 
     // Repeat our last signal on the connection, unless the peer has already answered it.
-    if (this.#lastSignal !== undefined && !this.#holdsAccept) {
+    if (this.#lastSignal !== undefined && !this.#isHoldingAccept) {
       this.#send(this.#lastSignal)
     }
   }
@@ -139,14 +139,14 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
       return
     }
 
-    if (this.#holdsAccept) {
+    if (this.#isHoldingAccept) {
       // The key exchange repeats its join because we have not passed on the answer.
       if (this.#lastSignal !== undefined && equalBytes(bytes, this.#lastSignal)) {
         return
       }
 
       // This is a new message, so the accept that we hold answers an outdated join.
-      this.#undelivered = undefined
+      this.#heldMessage = undefined
     }
 
     this.#lastSignal = bytes
@@ -159,7 +159,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
     if (message.via === 'signal') {
       // Once the connection is open, the peer repeats its last signal there.
       if (!this.#isOpen) {
-        this.#undelivered = message
+        this.#heldMessage = message
       }
 
       return
@@ -170,7 +170,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
     this.#expectedCopy = undefined
 
     if (!isCopy) {
-      this.#undelivered = message
+      this.#heldMessage = message
     }
   }
 
@@ -183,24 +183,24 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
 
     this.#isPathAdded = false
     this.#lastSignal = undefined
-    this.#undelivered = undefined
+    this.#heldMessage = undefined
     this.#effects.push({ kind: 'removePath' })
   }
 
   /** A join often arrives while we are still verifying the handshake's last message. */
   #deliverIfReady(): void {
-    const message = this.#undelivered
+    const message = this.#heldMessage
     if (message === undefined || !this.#isPathAdded) {
       return
     }
 
     // Before the connection opens, an accept must wait (invariant 2), and a join needs a session.
-    const mustWait = !this.#isOpen && (this.#holdsAccept || !this.#hasSession())
+    const mustWait = !this.#isOpen && (this.#isHoldingAccept || !this.#hasSession())
     if (mustWait) {
       return
     }
 
-    this.#undelivered = undefined
+    this.#heldMessage = undefined
 
     if (message.via === 'signal') {
       this.#expectedCopy = message.bytes
@@ -210,9 +210,9 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
   }
 
   /** True if the peer has answered our join, and we have not passed that answer on yet. */
-  get #holdsAccept(): boolean {
+  get #isHoldingAccept(): boolean {
     return (
-      this.#undelivered !== undefined && readHandshakeType(this.#undelivered.bytes) === 'accept'
+      this.#heldMessage !== undefined && readHandshakeType(this.#heldMessage.bytes) === 'accept'
     )
   }
 }

@@ -3,6 +3,7 @@
 
 import type { FrameOf } from '../../wire/frames.ts'
 
+/** machine.ts and outgoing-signals.ts update these fields in place. */
 export interface Connection {
   readonly id: number
   round: number

@@ -60,7 +60,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   /** True if an attempt is due, but waits until signals can reach the peer. */
   #isPostponed = false
   /** The number of failed attempts since a connection last opened. */
-  #failures = 0
+  #failureCount = 0
   #lastOpenAtMs = Number.NEGATIVE_INFINITY
   /** The ids of recently closed connections, which late frames must not reopen. */
   #closedIds: number[] = []
@@ -250,7 +250,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   #onChannelsOpen(connection: Connection): void {
-    this.#failures = 0
+    this.#failureCount = 0
     connection.isOpen = true
     markWorking(connection)
     this.#emit({ kind: 'opened', connection: connection.id })
@@ -310,7 +310,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   #fail(reason: FailureReason, nowMs: number, fixedDelayMs?: number): void {
     this.#destroyConnection()
 
-    const delayMs = fixedDelayMs ?? retryDelayMs(this.#failures++, nowMs - this.#lastOpenAtMs)
+    const delayMs = fixedDelayMs ?? retryDelayMs(this.#failureCount++, nowMs - this.#lastOpenAtMs)
     const waitMs = delayMs * (1 + this.#config.random() / 4)
     this.#stateWithoutConnection = { kind: 'failed', reason, retryAtMs: nowMs + waitMs }
     this.#emit({ kind: 'failed', reason })
@@ -333,10 +333,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   #onWake(connection: Connection | undefined, nowMs: number): void {
     if (connection === undefined) {
-      if (
-        this.#stateWithoutConnection.kind === 'failed' &&
-        nowMs >= this.#stateWithoutConnection.retryAtMs
-      ) {
+      const state = this.#stateWithoutConnection
+      if (state.kind === 'failed' && nowMs >= state.retryAtMs) {
         this.#beginAttempt(nowMs)
       }
 
@@ -434,12 +432,12 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       return this.#dropStale()
     }
 
-    const rateLimit = take(this.#offersPaidUntilMs, OFFER_RATE, 1, nowMs)
-    if (!rateLimit.ok) {
+    const allowance = take(this.#offersPaidUntilMs, OFFER_RATE, 1, nowMs)
+    if (!allowance.ok) {
       return this.#emit({ kind: 'drop', reason: 'rate-limited' })
     }
 
-    this.#offersPaidUntilMs = rateLimit.paidUntilMs
+    this.#offersPaidUntilMs = allowance.paidUntilMs
     this.#destroyConnection()
 
     const replacement = this.#createConnection(offer.connection, nowMs)

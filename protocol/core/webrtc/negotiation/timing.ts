@@ -28,10 +28,10 @@ export const ICE_RESTART_SILENT_MS = 1_000
  */
 export const RESTART_TIMEOUT_MS = 8_000
 /**
- * Peers that had a direct connection within the last `RECOVERY_MS` retry with this short backoff,
- * so they reconnect within ten seconds of the path working again.
+ * Peers that had a direct connection within the last `RECOVERY_WINDOW_MS` retry with this short
+ * backoff, so they reconnect within ten seconds of the path working again.
  */
-const RECOVERY_MS = 600_000
+const RECOVERY_WINDOW_MS = 600_000
 const RECOVERY_RETRY_MS = 1_000
 const RECOVERY_RETRY_MAX_MS = 8_000
 /** The backoff between attempts for peers that have not had a direct connection recently. */
@@ -48,7 +48,7 @@ export const RECONNECT_JITTER_MS = 1_000
  * moment.
  */
 export function retryDelayMs(failures: number, sinceOpenMs: number): number {
-  return sinceOpenMs < RECOVERY_MS
+  return sinceOpenMs < RECOVERY_WINDOW_MS
     ? backoffMs(failures, RECOVERY_RETRY_MS, RECOVERY_RETRY_MAX_MS)
     : backoffMs(failures, ATTEMPT_RETRY_MS, ATTEMPT_RETRY_MAX_MS)
 }

@@ -26,7 +26,7 @@ export interface Candidate {
 }
 
 /** The result of one round of ICE gathering. */
-export interface Gathered {
+export interface GatheringResult {
   readonly candidates: readonly Candidate[]
   /** True if gathering completed in time, meaning that every server answered or refused. */
   readonly finished: boolean
@@ -60,7 +60,7 @@ export function stunUrls(servers: readonly IceServer[]): string[] {
 
 const GLOBAL_IPV6 = /^[23][\da-f]{3}:/i
 
-export function inferNatType({ candidates, finished, errors, servers }: Gathered): NatType {
+export function inferNatType({ candidates, finished, errors, servers }: GatheringResult): NatType {
   // A browser that has not even gathered its own addresses in time is just busy, so the lack of
   // candidates does not show that UDP is blocked.
   const isBrowserBusy = candidates.length === 0 && !finished
@@ -85,10 +85,10 @@ export function inferNatType({ candidates, finished, errors, servers }: Gathered
   // Each network interface has its own foundation and its own mapping. A mapping with several ports
   // reveals a symmetric NAT.
   const mappings = new Set(reflexive.map(({ foundation, address }) => `${foundation} ${address}`))
-  const ports = new Set(
+  const mappedPorts = new Set(
     reflexive.map(({ foundation, address, port }) => `${foundation} ${address} ${port}`),
   )
-  if (ports.size > mappings.size) {
+  if (mappedPorts.size > mappings.size) {
     return hasIpv6 ? 'unknown' : 'symmetric'
   }
 

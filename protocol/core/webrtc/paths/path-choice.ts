@@ -9,8 +9,8 @@
 import type { PathName } from '../../base/traffic.ts'
 import { KIB, NEVER } from '../../base/units.ts'
 import {
+  PATH_SILENCE_MAX_MS,
   PATH_SILENCE_MIN_MS,
-  PATH_SILENCE_MS,
   PATH_SILENCE_USUAL_MAX_MS,
 } from '../../link/limits.ts'
 
@@ -26,15 +26,15 @@ const LOSS_COMPARISONS = 32
 /** The cheaper path is preferred as long as it is slower by no more than this margin. */
 const CHEAPER_WITHIN_MS = 20
 /**
- * A link moves to the more expensive path only if that path is faster by the fraction `MOVE_GAIN`,
- * and by more than `CHEAPER_WITHIN_MS` + `MOVE_GAIN_MS`.
+ * A link switches to the more expensive path only if that path is faster by the fraction
+ * `SWITCH_GAIN`, and by more than `CHEAPER_WITHIN_MS` + `SWITCH_GAIN_MS`.
  */
-const MOVE_GAIN = 0.2
-const MOVE_GAIN_MS = 10
+const SWITCH_GAIN = 0.2
+const SWITCH_GAIN_MS = 10
 /**
  * Number of consecutive comparisons that the unused path must win before the link switches to it.
  */
-const MOVE_WINS = 3
+const SWITCH_WINS = 3
 /**
  * The intervals between comparisons. The shortest interval applies before the first comparison, and
  * after the unused path has won one. The middle interval applies to a busy link that uses the relay
@@ -89,7 +89,7 @@ export class PathChoice {
   path: PathName = 'webrtc'
   readonly #prices: PathPrices
   /** The estimated round trip of the direct path. It is undefined unless both paths work. */
-  #directMs: number | undefined
+  #webrtcMs: number | undefined
   #comparison: Comparison | undefined
   #lastToken = FIRST_TOKEN
   #comparedAtMs = LONG_AGO
@@ -97,9 +97,9 @@ export class PathChoice {
    * The number of comparisons since the direct path opened. A temporary silence does not reset the
    * count.
    */
-  #comparisons = 0
+  #comparisonCount = 0
   /** How many comparisons in a row the unused path has won. */
-  #wins = 0
+  #consecutiveWins = 0
   #lastRoundTripMs: PerPath | undefined
   /**
    * The path whose pong was late in the last comparison. It is undefined if both pongs were late,
@@ -126,12 +126,12 @@ export class PathChoice {
   }
 
   /** Records that a new direct path has opened. */
-  opened(): void {
-    this.#comparisons = 0
+  onOpen(): void {
+    this.#comparisonCount = 0
   }
 
   /** Records application data that was sent or received. */
-  carried(bytes: number, nowMs: number): void {
+  onData(bytes: number, nowMs: number): void {
     this.#messagesSinceComparison++
     this.#isBusy = nowMs - this.#lastDataAtMs < COMPARE_OFTEN_MS
     this.#lastDataAtMs = nowMs
@@ -143,24 +143,24 @@ export class PathChoice {
     this.#throughput.bytes += bytes
 
     if (this.#throughput.bytes > BULK_BYTES_PER_SECOND) {
-      this.#pause(nowMs + COMPARE_OFTEN_MS)
+      this.#pauseComparisons(nowMs + COMPARE_OFTEN_MS)
     }
   }
 
   /** Records that a frame which expects a response was sent on the relay. */
-  sentOnRelay(nowMs: number): void {
+  onRelaySent(nowMs: number): void {
     if (this.path === 'relay') {
       this.#relayUnansweredSinceMs ??= nowMs
     }
   }
 
   /** Records a response on the relay. If more responses are outstanding, their wait starts now. */
-  answeredOnRelay(nowMs: number, isMoreUnanswered: boolean): void {
+  onRelayAck(nowMs: number, isMoreUnanswered: boolean): void {
     this.#relayUnansweredSinceMs = isMoreUnanswered && this.path === 'relay' ? nowMs : undefined
   }
 
   /** Returns the round trip, if the pong belongs to the current comparison. */
-  ponged(path: PathName, token: number, nowMs: number): number | undefined {
+  matchPong(path: PathName, token: number, nowMs: number): number | undefined {
     const comparison = this.#comparison
     if (comparison?.token !== token || path in comparison.roundTripMs) {
       return undefined
@@ -181,26 +181,26 @@ export class PathChoice {
   }
 
   /**
-   * Returns the token of a ping to send on both paths now, if a comparison is due. `directMs` is a
+   * Returns the token of a ping to send on both paths now, if a comparison is due. `webrtcMs` is a
    * pessimistic estimate of WebRTC's round-trip time, or undefined while that path does not work.
    */
-  check(directMs: number | undefined, isRelayUp: boolean, nowMs: number): number | undefined {
+  takePing(webrtcMs: number | undefined, isRelayUp: boolean, nowMs: number): number | undefined {
     const canRelay = isRelayUp && this.#prices().relay !== UNAFFORDABLE
     if (!canRelay) {
-      this.#moveTo('webrtc')
+      this.#switchTo('webrtc')
     }
 
-    this.#directMs = canRelay ? directMs : undefined
+    this.#webrtcMs = canRelay ? webrtcMs : undefined
 
     // With only one usable path, there is nothing to compare.
-    if (this.#directMs === undefined) {
-      this.#wins = 0
+    if (this.#webrtcMs === undefined) {
+      this.#consecutiveWins = 0
       this.#comparison = undefined
     }
 
     // The relay has stopped answering, so we go back to WebRTC and stay there for a while.
     if (nowMs >= this.#relaySilentAtMs()) {
-      this.#pause(nowMs + COMPARE_EVERY_MS)
+      this.#pauseComparisons(nowMs + COMPARE_EVERY_MS)
     }
 
     // A comparison that has timed out ends with the pongs that have arrived.
@@ -215,21 +215,21 @@ export class PathChoice {
     this.#comparison = { token: ++this.#lastToken, roundTripMs: {} }
     this.#comparedAtMs = nowMs
     this.#messagesSinceComparison = 0
-    this.sentOnRelay(nowMs)
+    this.onRelaySent(nowMs)
 
     return this.#lastToken
   }
 
   /** Returns to WebRTC, and suspends comparisons until the given time. */
-  #pause(untilMs: number): void {
+  #pauseComparisons(untilMs: number): void {
     this.#pausedUntilMs = Math.max(this.#pausedUntilMs, untilMs)
     this.#comparison = undefined
-    this.#moveTo('webrtc')
+    this.#switchTo('webrtc')
   }
 
-  #moveTo(path: PathName): void {
+  #switchTo(path: PathName): void {
     this.path = path
-    this.#wins = 0
+    this.#consecutiveWins = 0
     this.#relayUnansweredSinceMs = undefined
   }
 
@@ -243,11 +243,11 @@ export class PathChoice {
     this.#lastRoundTripMs = roundTripMs
     this.#comparison = undefined
 
-    this.#wins = this.#doesOtherPathWin(roundTripMs) ? this.#wins + 1 : 0
-    this.#comparisons++
+    this.#consecutiveWins = this.#doesOtherPathWin(roundTripMs) ? this.#consecutiveWins + 1 : 0
+    this.#comparisonCount++
 
-    if (this.#wins === MOVE_WINS) {
-      this.#moveTo(otherPath(this.path))
+    if (this.#consecutiveWins === SWITCH_WINS) {
+      this.#switchTo(otherPath(this.path))
     }
   }
 
@@ -275,10 +275,11 @@ export class PathChoice {
   #doesOtherPathWin(roundTripMs: PerPath): boolean {
     // A single lost packet says nothing about the loss rate, so one loss is ignored.
     const lossRate = (path: PathName) => Math.max(0, this.#lossRate[path] - 1 / LOSS_COMPARISONS)
-    const costMs = (path: PathName) => roundTripMs[path] + 100 * lossRate(path) * LOSS_PERCENT_MS
+    const effectiveMs = (path: PathName) =>
+      roundTripMs[path] + 100 * lossRate(path) * LOSS_PERCENT_MS
 
     const other = otherPath(this.path)
-    const gainMs = costMs(this.path) - costMs(other)
+    const gainMs = effectiveMs(this.path) - effectiveMs(other)
 
     // A cheaper path may be slightly slower. Any other path must be clearly faster.
     const cents = this.#prices()
@@ -288,14 +289,14 @@ export class PathChoice {
 
     // Requiring a relative gain keeps a link from flapping between paths. That margin does not
     // apply to the first decision after WebRTC has opened.
-    const isFirstDecision = this.#comparisons === this.#wins
-    const relativeMarginMs = isFirstDecision ? 0 : MOVE_GAIN * costMs(this.path)
-    return gainMs > CHEAPER_WITHIN_MS + MOVE_GAIN_MS && gainMs >= relativeMarginMs
+    const isFirstDecision = this.#comparisonCount === this.#consecutiveWins
+    const relativeMarginMs = isFirstDecision ? 0 : SWITCH_GAIN * effectiveMs(this.path)
+    return gainMs > CHEAPER_WITHIN_MS + SWITCH_GAIN_MS && gainMs >= relativeMarginMs
   }
 
   /** Returns when the current comparison times out, or when the next one begins. */
   #comparisonDueAtMs(): number {
-    if (this.#directMs === undefined) {
+    if (this.#webrtcMs === undefined) {
       return NEVER
     }
 
@@ -303,7 +304,7 @@ export class PathChoice {
       return this.#comparedAtMs + COMPARE_TIMEOUT_MS
     }
 
-    const intervalMs = this.#intervalMs(this.#directMs)
+    const intervalMs = this.#intervalMs(this.#webrtcMs)
     if (intervalMs === NEVER) {
       return NEVER
     }
@@ -312,15 +313,15 @@ export class PathChoice {
   }
 
   /** Returns the time from the last comparison to the next, or NEVER if none is worth its cost. */
-  #intervalMs(directMs: number): number {
+  #intervalMs(webrtcMs: number): number {
     const isOnRelay = this.path === 'relay'
 
     // There is nothing to compare if even a relay without any delay would lose.
-    if (!isOnRelay && !this.#doesOtherPathWin({ webrtc: directMs, relay: 0 })) {
+    if (!isOnRelay && !this.#doesOtherPathWin({ webrtc: webrtcMs, relay: 0 })) {
       return NEVER
     }
 
-    const isUndecided = this.#wins > 0 || this.#comparisons === 0
+    const isUndecided = this.#consecutiveWins > 0 || this.#comparisonCount === 0
     if (isUndecided) {
       return COMPARE_SOON_MS
     }
@@ -331,8 +332,8 @@ export class PathChoice {
     }
 
     const relayMs = this.#lastRoundTripMs?.relay ?? 0
-    const isMoveLikely = this.#doesOtherPathWin({ webrtc: directMs, relay: relayMs })
-    if (this.#isBusy && (isOnRelay || isMoveLikely)) {
+    const isSwitchLikely = this.#doesOtherPathWin({ webrtc: webrtcMs, relay: relayMs })
+    if (this.#isBusy && (isOnRelay || isSwitchLikely)) {
       return COMPARE_OFTEN_MS
     }
 
@@ -356,5 +357,5 @@ export function silentAfterMs(roundTripMs: number, jitterMs: number): number {
 
   // A very slow path gets more time than the usual maximum, or it would always count as silent.
   const slowPathMs = 2 * roundTripMs + 4 * jitterMs
-  return Math.min(PATH_SILENCE_MS, Math.max(PATH_SILENCE_MIN_MS, usualMs, slowPathMs))
+  return Math.min(PATH_SILENCE_MAX_MS, Math.max(PATH_SILENCE_MIN_MS, usualMs, slowPathMs))
 }

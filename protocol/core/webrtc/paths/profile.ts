@@ -8,7 +8,7 @@ import { KIB } from '../../base/units.ts'
 import { isNatType, type NatType, predictOutcome } from './nat.ts'
 
 /** How many TURN servers a pair of peers measures. */
-const TURN_SERVERS_TIMED = 3
+const MEASURED_SERVERS_MAX = 3
 /**
  * Maximum size of a profile, which is enough for `TURN_SERVERS_NAMED` servers with long names. A
  * larger profile is malformed.
@@ -147,7 +147,7 @@ export function skipReason(
  * combined score.
  */
 export function serversToTime(ownScores: PerServer, peerScores: PerServer): string[] {
-  return sortHostsBySum(ownScores, peerScores).slice(-TURN_SERVERS_TIMED)
+  return sortHostsBySum(ownScores, peerScores).slice(-MEASURED_SERVERS_MAX)
 }
 
 /**

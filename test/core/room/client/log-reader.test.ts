@@ -158,20 +158,20 @@ describe('the edge’s clock', () => {
 
   it('is exact on a symmetric connection, even if some answers are delayed', () => {
     const clock = new EdgeClock()
-    clock.welcomed(OFFSET_MS, 400)
-    clock.pinged(1_000)
-    clock.answered(1_080, OFFSET_MS + 1_040)
-    clock.pinged(2_000)
-    clock.answered(2_900, OFFSET_MS + 2_040)
+    clock.reset(OFFSET_MS, 400)
+    clock.onPinged(1_000)
+    clock.onAnswer(1_080, OFFSET_MS + 1_040)
+    clock.onPinged(2_000)
+    clock.onAnswer(2_900, OFFSET_MS + 2_040)
 
     expect(clock.read(3_000)).toBe(OFFSET_MS + 3_000)
   })
 
   it('does not go backwards when another server’s clock is behind', () => {
     const clock = new EdgeClock()
-    clock.welcomed(OFFSET_MS, 0)
+    clock.reset(OFFSET_MS, 0)
     const before = clock.read(1_000)
-    clock.welcomed(OFFSET_MS + 500, 1_000)
+    clock.reset(OFFSET_MS + 500, 1_000)
 
     expect(clock.read(1_100)).toBe(before)
     expect(clock.read(2_000)).toBe(OFFSET_MS + 1_500)

@@ -16,10 +16,10 @@ import {
 } from '../../../../protocol/core/session/handshake/key-schedule.ts'
 import {
   type Auth,
-  coveredM2,
   readM1,
   readM2,
   writeAuth,
+  writeM2Prefix,
   writeM3,
 } from '../../../../protocol/core/session/handshake/layout.ts'
 
@@ -41,7 +41,7 @@ export async function forgedM2(
     throw new Error('the M1 contains no valid public key')
   }
 
-  const m2Prefix = coveredM2(suite.random(32), encapsulated.ciphertext)
+  const m2Prefix = writeM2Prefix(suite.random(32), encapsulated.ciphertext)
   const h2 = await suite.hash.sha256(await hashTranscript(suite, m1, binding), m2Prefix)
   const keys = await boxKeys(suite.hash, encapsulated.sharedSecret, h2)
   const content = writeAuth(await claim(h2))
@@ -84,7 +84,7 @@ export class Forger {
     const secret = await this.#pair.decapsulate(m2.ciphertext)
     const h2 = await hash.sha256(
       await hashTranscript(this.#suite, this.m1, this.#binding),
-      m2.covered,
+      m2.prefix,
     )
     const keys = await boxKeys(hash, secret ?? new Uint8Array(), h2)
     const boxKey = await aead.key(keys.responder)

@@ -7,7 +7,7 @@ import {
   encodeBinding,
   type RelayBinding,
 } from '../../../../protocol/core/session/handshake/channel-binding.ts'
-import { COVERED, LENGTH } from '../../../../protocol/core/session/handshake/layout.ts'
+import { LENGTH, PREFIX_BYTES } from '../../../../protocol/core/session/handshake/layout.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { answerM1, cast, dial, drop, listen, patched, RELAY } from './peer-pair.ts'
 
@@ -45,7 +45,9 @@ it('a curve point of small order is dropped, and the handshake can still finish'
     drop('not-a-key'),
   )
   const m2 = await answerM1(responder, initiator.m1)
-  expect(await initiator.receive(patched(m2, COVERED.m2 - 32, zero))).toEqual(drop('not-a-key'))
+  expect(await initiator.receive(patched(m2, PREFIX_BYTES.m2 - 32, zero))).toEqual(
+    drop('not-a-key'),
+  )
   expect(await initiator.receive(m2)).toMatchObject({ kind: 'established' })
   initiator.close()
   expect(await initiator.receive(m2)).toEqual(drop('unexpected'))

@@ -10,10 +10,10 @@ import {
 } from '../../../../protocol/core/session/handshake/channel-binding.ts'
 import { expand, PATH_JOIN } from '../../../../protocol/core/session/handshake/key-schedule.ts'
 import {
-  coveredJoining,
   type Join,
   type Joinable,
   PathJoiner,
+  writeJoinPrefix,
 } from '../../../../protocol/core/session/handshake/path-joiner.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { cast, DTLS, dial, drop, flipped, listen, meet, patched, RELAY } from './peer-pair.ts'
@@ -207,10 +207,10 @@ describe('refused joins', () => {
   it('a join is dropped after close(), even if it was made with a key of zeros', async () => {
     const { alice, bob } = both()
     const join = await started(alice)
-    const covered = coveredJoining('join', 2, sessions.bobs.link, suite.random(32))
+    const prefix = writeJoinPrefix('join', 2, sessions.bobs.link, suite.random(32))
     const zeros = await expand(suite.hash, new Uint8Array(32), PATH_JOIN, Uint8Array.of(0))
     const channel = await encodeBinding(suite.hash, DTLS)
-    const forged = concat([covered, await suite.hash.hmac(zeros, channel, covered)])
+    const forged = concat([prefix, await suite.hash.hmac(zeros, channel, prefix)])
     bob.close()
     expect(await bob.receive(join.message, DTLS)).toEqual(drop('mac'))
     expect(await bob.receive(forged, DTLS)).toEqual(drop('mac'))

@@ -18,7 +18,7 @@ function inRoom(present: number) {
   const busyFor = (seconds: number) =>
     Array.from({ length: seconds }).flatMap(() => {
       for (let step = 0; step < 20; step++) {
-        load.advanced(driver.nowMs)
+        load.onStep(driver.nowMs)
       }
 
       return driver.after(1_000)

@@ -54,7 +54,7 @@ describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as 
         const after = await bob.seal('new keys')
         expect(generationOf(after)).toBe(generation)
         expect(await alice.open(after)).toBe('new keys')
-        expect(alice.layer.settled && bob.layer.settled).toBe(true)
+        expect(alice.layer.isSettled && bob.layer.isSettled).toBe(true)
       }
     })
   },
@@ -64,24 +64,24 @@ describe('key updates', () => {
   it('an update is due after ten minutes of use or REKEY_BYTES of data, and only at the initiator', async () => {
     const { alice, bob } = ends(suite)
     advanceTime(REKEY_MS, alice, bob)
-    expect(alice.rekeying.due(alice.nowMs)).toBe(false)
+    expect(alice.rekeying.isDue(alice.nowMs)).toBe(false)
     await bob.open(await alice.seal('used', GOSSIP), GOSSIP)
-    expect(alice.rekeying.due(REKEY_MS - 1)).toBe(false)
-    expect(alice.rekeying.due(REKEY_MS)).toBe(true)
-    expect(bob.rekeying.due(REKEY_MS)).toBe(false)
+    expect(alice.rekeying.isDue(REKEY_MS - 1)).toBe(false)
+    expect(alice.rekeying.isDue(REKEY_MS)).toBe(true)
+    expect(bob.rekeying.isDue(REKEY_MS)).toBe(false)
     expect(await bob.rekeying.offer()).toBeUndefined()
     await exchange(alice, bob)
-    expect(alice.rekeying.due(REKEY_MS + 1)).toBe(false)
+    expect(alice.rekeying.isDue(REKEY_MS + 1)).toBe(false)
 
     const busy = ends(suites.native)
     const piece = new Uint8Array(8 * 1024 * 1024)
 
     for (let sentBytes = 0; sentBytes < REKEY_BYTES; sentBytes += piece.length) {
-      expect(busy.alice.rekeying.due(0)).toBe(false)
+      expect(busy.alice.rekeying.isDue(0)).toBe(false)
       await busy.alice.seal(piece, GOSSIP)
     }
 
-    expect(busy.alice.rekeying.due(0)).toBe(true)
+    expect(busy.alice.rekeying.isDue(0)).toBe(true)
   })
 
   /**
@@ -206,7 +206,7 @@ describe('key updates', () => {
     const record = await alice.seal('stepped', GOSSIP)
     expect(record[1]).toBe(0x11)
     expect(await bob.open(record, GOSSIP)).toBe('stepped')
-    expect(bob.layer.settled).toBe(true)
+    expect(bob.layer.isSettled).toBe(true)
   })
 
   it('update messages are dropped if they come from the wrong peer, arrive out of sequence or are malformed', async () => {

@@ -49,9 +49,9 @@ describe('a responder that has answered an offer', () => {
     const fresh = await alice.seal('new')
     expect(await openInOrder(bob, old, [0, 1])).toBe('0 1')
     expect(await bob.open(flipped(fresh, 100))).toBe('unopened')
-    expect([(await bob.seal(''))[1], bob.layer.settled]).toEqual([0x00, false])
+    expect([(await bob.seal(''))[1], bob.layer.isSettled]).toEqual([0x00, false])
     expect(await bob.open(fresh)).toBe('new')
-    expect([(await bob.seal(''))[1], bob.layer.settled]).toEqual([0x10, true])
+    expect([(await bob.seal(''))[1], bob.layer.isSettled]).toEqual([0x10, true])
   })
 
   it('follows the new keys for a limited number of steps', async () => {

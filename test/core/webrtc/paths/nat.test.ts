@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
 import {
   type Candidate,
-  type Gathered,
+  type GatheringResult,
   inferNatType,
 } from '../../../../protocol/core/webrtc/paths/nat.ts'
 import {
@@ -25,7 +25,10 @@ const mapped = (port: number, foundation = '2', address = '203.0.113.7'): Candid
   port,
   foundation,
 })
-const gathered = (candidates: Candidate[], more: Partial<Gathered> = {}): Gathered => ({
+const gathered = (
+  candidates: Candidate[],
+  more: Partial<GatheringResult> = {},
+): GatheringResult => ({
   candidates: [host, ...candidates],
   finished: true,
   errors: 0,
@@ -34,7 +37,7 @@ const gathered = (candidates: Candidate[], more: Partial<Gathered> = {}): Gather
 })
 
 describe('the NAT type', () => {
-  it.each<[string, Gathered, string]>([
+  it.each<[string, GatheringResult, string]>([
     ['two servers that report the same port', gathered([mapped(1)]), 'cone'],
     ['two servers that report different ports', gathered([mapped(1), mapped(2)]), 'symmetric'],
     [

@@ -55,7 +55,7 @@ export class FrameCipher {
 
     const cipher = await this.#cipherFor(key)
     const padded = kind === 'reliable' ? pad(plaintext) : plaintext
-    const body = await cipher.seal(nonce, this.#bind(self, header), padded)
+    const body = await cipher.seal(nonce, this.#withRoomAndSender(self, header), padded)
 
     return this.#sign(header, body)
   }
@@ -68,7 +68,7 @@ export class FrameCipher {
   }
 
   verify(sender: string, verifier: CompactVerifier, frame: Frame): Promise<boolean> {
-    const signed = this.#bind(sender, frame.headerBytes, frame.body)
+    const signed = this.#withRoomAndSender(sender, frame.headerBytes, frame.body)
     return verifier.verify(CONTEXTS.roomFrame, signed, frame.signature)
   }
 
@@ -76,7 +76,11 @@ export class FrameCipher {
   async decrypt(sender: string, key: FrameKey, frame: Frame): Promise<Uint8Array | undefined> {
     const { header, headerBytes, body } = frame
     const cipher = await this.#cipherFor(key)
-    const opened = await cipher.open(header.nonce, this.#bind(sender, headerBytes), body)
+    const opened = await cipher.open(
+      header.nonce,
+      this.#withRoomAndSender(sender, headerBytes),
+      body,
+    )
 
     const isPadded = header.kind === 'reliable'
     return isPadded && opened !== undefined ? unpad(opened) : opened
@@ -84,12 +88,15 @@ export class FrameCipher {
 
   async #sign(header: Uint8Array, body: Uint8Array): Promise<Uint8Array> {
     const { identity, self } = this.#options
-    const signature = await identity.signCompact(CONTEXTS.roomFrame, this.#bind(self, header, body))
+    const signature = await identity.signCompact(
+      CONTEXTS.roomFrame,
+      this.#withRoomAndSender(self, header, body),
+    )
     return concat([header, body, signature])
   }
 
   /** Prefixes data with the room and its sender, which binds a signature or ciphertext to both. */
-  #bind(sender: string, ...parts: Uint8Array[]): Uint8Array {
+  #withRoomAndSender(sender: string, ...parts: Uint8Array[]): Uint8Array {
     return concat([this.#options.tag, utf8(sender), ...parts])
   }
 

@@ -95,9 +95,13 @@ export function listHash(founders: readonly string[]): string {
   return toBase64url(hash(LABELS.list, utf8(founders.join(''))))
 }
 
-/** The `holdersHash` of an epoch's first key. `list` is the `listHash` of its founders. */
-export function firstHoldersHash(tag: Uint8Array, presenceId: string, list: string): Uint8Array {
-  return hash(LABELS.epoch, tag, utf8(presenceId + list))
+/** The `holdersHash` of an epoch's first key. `foundersHash` comes from `listHash`. */
+export function firstHoldersHash(
+  tag: Uint8Array,
+  presenceId: string,
+  foundersHash: string,
+): Uint8Array {
+  return hash(LABELS.epoch, tag, utf8(presenceId + foundersHash))
 }
 
 export function nextHoldersHash(holdersHash: Uint8Array, member: string): Uint8Array {
