@@ -1,10 +1,11 @@
 // Signs and verifies the requests with which circuits.ts opens a *circuit*, which is a path between
-// two peers through a third peer, the relay. A request travels through the relay that it names. If
-// it were not signed, any peer could forge a request that names itself as the relay. The receiver
-// would then use that circuit, and the relay that was really chosen would appear to fail.
+// two peers through a third peer, the forwarder. A request travels through the forwarder that it
+// names. If it were not signed, any peer could forge a request that names itself as the forwarder.
+// The receiver would then use that circuit, and the forwarder that was really chosen would appear
+// to fail.
 //
-// `from`, `to` and `relay` are endpoint keys, which each identify one connection of a peer. Each
-// request has a number, so that the relay cannot replay an old one.
+// `from`, `to` and `forwarder` are endpoint keys, which each identify one connection of a peer.
+// Each request has a sequence number, so that the forwarder cannot replay an old one.
 
 import {
   parseEndpointKey,
@@ -26,27 +27,29 @@ export const REQUEST = t.record({
   signature: t.bytes(SIZES.signature),
 })
 
-/** Resolves to the encoded request. Its signature covers both ends, the relay and the number. */
+/**
+ * Resolves to the encoded request. Its signature covers both ends, the forwarder and the number.
+ */
 export async function signRequest(
   { self }: FeatureHost,
   kind: RequestKind,
   to: string,
-  { relay, number }: CircuitRoute,
+  { forwarder, sequence }: CircuitRoute,
 ): Promise<Uint8Array> {
-  const signed = utf8(`${kind} ${toEndpointKey(self)} ${relay} ${to} ${number}`)
+  const signed = utf8(`${kind} ${toEndpointKey(self)} ${forwarder} ${to} ${sequence}`)
   const signature = await self.key.sign(CONTEXT, signed)
-  return t.encode(REQUEST, { number, publicKey: self.key.publicKey, signature })
+  return t.encode(REQUEST, { number: sequence, publicKey: self.key.publicKey, signature })
 }
 
 /**
- * Resolves to the number of the circuit, or to undefined unless the peer `from` has requested it
- * from us through this relay.
+ * Resolves to the request's sequence number, or to undefined unless the peer `from` has requested a
+ * circuit from us through this forwarder.
  */
 export async function verifyRequest(
   host: FeatureHost,
   kind: RequestKind,
   from: string,
-  relay: string,
+  forwarder: string,
   bytes: Uint8Array,
 ): Promise<number | undefined> {
   const { hash, signatures } = host.suite
@@ -55,7 +58,7 @@ export async function verifyRequest(
     return undefined
   }
 
-  const { number, publicKey, signature } = request
+  const { number: sequence, publicKey, signature } = request
 
   // A peer id is a hash, so the request carries the public key, which must match that id.
   const isSendersKey = await isKeyOf(hash, parsePeerId(parseEndpointKey(from).id), publicKey)
@@ -63,7 +66,7 @@ export async function verifyRequest(
     return undefined
   }
 
-  const signed = utf8(`${kind} ${from} ${relay} ${toEndpointKey(host.self)} ${number}`)
+  const signed = utf8(`${kind} ${from} ${forwarder} ${toEndpointKey(host.self)} ${sequence}`)
   const isValid = await signatures.verify(publicKey, CONTEXT, signed, signature)
-  return isValid ? number : undefined
+  return isValid ? sequence : undefined
 }

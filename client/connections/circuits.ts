@@ -1,10 +1,11 @@
-// Circuits connect two peers while the edge is unreachable. A third peer, which has direct links to
-// both, forwards their encrypted records (forwarder.ts). This file manages our ends of circuits.
+// Circuits connect two peers while the edge is unreachable. A third peer, the *forwarder*, which
+// has direct links to both, passes on their encrypted records (forwarder.ts). This file manages our
+// ends of circuits.
 //
-// There are two kinds of circuit. Two members of a room (`roomRequest`) use the relay peer that the
+// There are two kinds of circuit. Two members of a room (`roomRequest`) use the forwarder that the
 // relay table (protocol/connections/relay-table.ts) chooses on each tick. Two peers in an
 // *overlay*, which is a mesh of direct links (`overlayRequest`), use the neighbour that introduced
-// them to each other. The relay peer is never trusted: a circuit opens only for a request that the
+// them to each other. The forwarder is never trusted: a circuit opens only for a request that the
 // other end has signed, and WebRTC signals travel inside the encrypted link.
 //
 // Peers are identified by their endpoint keys, which combine a peer id and a connection id. A
@@ -21,9 +22,9 @@ import {
   toEndpointKey,
 } from '../../protocol/connections/frames.ts'
 import {
+  CIRCUIT_TICK_MS,
   type CircuitRoute,
   isChooser,
-  RELAY_TICK_MS,
   RelayTable,
   type RoomMember,
 } from '../../protocol/connections/relay-table.ts'
@@ -42,7 +43,7 @@ const CIRCUITS_PER_NEIGHBOUR_MAX = 4
 
 interface OpenCircuit {
   readonly kind: RequestKind
-  /** The relay peer, and the number of the request that opened the circuit. */
+  /** The forwarder, and the number of the request that opened the circuit. */
   readonly route: CircuitRoute
   /** The path that the circuit adds to our link with the other peer. */
   readonly end: CircuitEnd
@@ -54,12 +55,13 @@ export class Circuits {
   readonly #traffic: Traffic
   readonly #isHeld: (peer: string) => boolean
   readonly #table: RelayTable
-  readonly #forwarder: Forwarder
+  /** Forwards for other peers, when we are the middle of their circuit. */
+  readonly #ownForwarder: Forwarder
   /** The open circuits, keyed by the peer at the other end. */
-  readonly #open = new Map<string, OpenCircuit>()
+  readonly #circuits = new Map<string, OpenCircuit>()
   /** The requests that are being signed. Our records must not overtake them. */
   readonly #signing = new WeakMap<CircuitRoute, Promise<void>>()
-  /** The requests that are being verified, by relay and peer. Later frames wait for them. */
+  /** The requests that are being verified, by forwarder and peer. Later frames wait for them. */
   readonly #verifying = new Map<string, Promise<void>>()
   /** The neighbour that introduced each link. The entry remains after the circuit has closed. */
   readonly #introducers = new WeakMap<Endpoint, string>()
@@ -76,20 +78,20 @@ export class Circuits {
     this.#traffic = traffic
     this.#isHeld = isHeld
     this.#table = new RelayTable(toEndpointKey(host.self), settings)
-    this.#forwarder = new Forwarder(host, settings, traffic, (peer) => this.#isNeighbour(peer))
+    this.#ownForwarder = new Forwarder(host, settings, traffic, (peer) => this.#isNeighbour(peer))
 
     getLinks(host).onChange((endpoint) =>
-      queueMicrotask(() => this.#linkChanged(toEndpointKey(endpoint))),
+      queueMicrotask(() => this.#onLinkChanged(toEndpointKey(endpoint))),
     )
     host.signal.addEventListener('abort', () => clearInterval(this.#timer))
   }
 
   get size(): number {
-    return this.#open.size
+    return this.#circuits.size
   }
 
   has(peer: string): boolean {
-    return this.#open.has(peer)
+    return this.#circuits.has(peer)
   }
 
   // ---- opening and sending ----------------------------------------------------------------------
@@ -105,7 +107,7 @@ export class Circuits {
         await this.#sendOverLink(peer, { kind: 'signal', bytes })
       } else {
         await this.#signing.get(route)
-        this.#sendThrough(route.relay, peer, 'record', bytes)
+        this.#sendThrough(route.forwarder, peer, 'record', bytes)
       }
     }
 
@@ -119,30 +121,30 @@ export class Circuits {
     }
 
     if (kind === 'overlayRequest') {
-      this.#introducers.set(link.endpoint, route.relay)
+      this.#introducers.set(link.endpoint, route.forwarder)
     }
 
     const circuit = { kind, route, end }
-    this.#open.set(peer, circuit)
+    this.#circuits.set(peer, circuit)
     return circuit
   }
 
   /** `isCutOff` means that the edge cannot reach the peer either. */
   #close(peer: string, { isCutOff = false }: { isCutOff?: boolean | undefined } = {}): void {
-    const circuit = this.#open.get(peer)
-    this.#open.delete(peer)
+    const circuit = this.#circuits.get(peer)
+    this.#circuits.delete(peer)
     circuit?.end.close(isCutOff)
   }
 
   #request(peer: string, { route, kind }: OpenCircuit): void {
     const signing = signRequest(this.#host, kind, peer, route)
-      .then((request) => this.#sendThrough(route.relay, peer, kind, request))
+      .then((request) => this.#sendThrough(route.forwarder, peer, kind, request))
       .catch(this.#host.report.failure('requesting a circuit'))
     this.#signing.set(route, signing)
   }
 
-  #sendThrough(relay: string, peer: string, as: CircuitFrame['as'], bytes: Uint8Array): void {
-    void this.#traffic.sendNow(parseEndpointKey(relay), { kind: 'forward', as, peer, bytes })
+  #sendThrough(forwarder: string, peer: string, as: CircuitFrame['as'], bytes: Uint8Array): void {
+    void this.#traffic.sendNow(parseEndpointKey(forwarder), { kind: 'forward', as, peer, bytes })
   }
 
   /**
@@ -164,41 +166,41 @@ export class Circuits {
     const sender = toEndpointKey(from)
     switch (frame.kind) {
       case 'relayOffer':
-        return this.#table.offered(sender, frame, nowMs())
+        return this.#table.recordOffer(sender, frame, nowMs())
       case 'forward':
-        return this.#forwarder.forward(sender, frame)
+        return this.#ownForwarder.forward(sender, frame)
       case 'forwarded':
         return this.#receiveThrough(sender, frame)
       case 'signal':
-        return this.#open.get(sender)?.end.receive('signal', frame.bytes)
+        return this.#circuits.get(sender)?.end.receive('signal', frame.bytes)
     }
   }
 
-  /** Handles a frame that a relay peer has forwarded to us from the other end of a circuit. */
-  #receiveThrough(relay: string, frame: CircuitFrame): void {
+  /** Handles a frame that a forwarder has passed to us from the other end of a circuit. */
+  #receiveThrough(forwarder: string, frame: CircuitFrame): void {
     const { as, peer, bytes } = frame
 
     // Records may follow a request at once. They wait until it is verified and has opened the
     // circuit.
-    const earlier = this.#verifying.get(relay + peer)
+    const earlier = this.#verifying.get(forwarder + peer)
     if (earlier !== undefined) {
-      void earlier.then(() => this.#receiveThrough(relay, frame))
+      void earlier.then(() => this.#receiveThrough(forwarder, frame))
       return
     }
 
     if (as === 'roomRequest' || as === 'overlayRequest') {
-      this.#receiveRequest(as, relay, frame)
+      this.#receiveRequest(as, forwarder, frame)
       return
     }
 
-    const circuit = this.#open.get(peer)
+    const circuit = this.#circuits.get(peer)
 
-    // We have no circuit to the peer, or ours leads through another relay.
-    if (circuit?.route.relay !== relay) {
+    // We have no circuit to the peer, or ours leads through another forwarder.
+    if (circuit?.route.forwarder !== forwarder) {
       // The other end still believes that this circuit is open. If it is an overlay's circuit, no
       // probe would reveal the mistake, so we answer with `closed`.
-      if (as === 'record' && this.#isNeighbour(relay)) {
-        this.#sendThrough(relay, peer, 'closed', NO_BYTES)
+      if (as === 'record' && this.#isNeighbour(forwarder)) {
+        this.#sendThrough(forwarder, peer, 'closed', NO_BYTES)
       }
 
       return this.#host.report.dropped('stale')
@@ -211,52 +213,57 @@ export class Circuits {
     }
   }
 
-  #receiveRequest(kind: RequestKind, relay: string, { peer, bytes }: CircuitFrame): void {
-    if (!this.#mayRequest(kind, relay, peer)) {
+  #receiveRequest(kind: RequestKind, forwarder: string, { peer, bytes }: CircuitFrame): void {
+    if (!this.#mayRequest(kind, forwarder, peer)) {
       return this.#host.report.dropped('unexpected')
     }
 
-    if (!this.#table.chargeRequest(kind, relay, peer, nowMs())) {
+    if (!this.#table.chargeRequest(kind, forwarder, peer, nowMs())) {
       return this.#host.report.dropped('rate-limited')
     }
 
-    const pair = relay + peer
-    const verifying = this.#verify(kind, relay, peer, bytes)
+    const pair = forwarder + peer
+    const verifying = this.#verify(kind, forwarder, peer, bytes)
       .catch(this.#host.report.failure('accepting a circuit'))
       .finally(() => this.#verifying.delete(pair))
     this.#verifying.set(pair, verifying)
   }
 
-  #mayRequest(kind: RequestKind, relay: string, peer: string): boolean {
+  #mayRequest(kind: RequestKind, forwarder: string, peer: string): boolean {
     if (kind === 'roomRequest') {
-      return this.#table.mayRequest(relay, peer)
+      return this.#table.mayRequest(forwarder, peer)
     }
 
-    const existing = [...this.#open.values()].filter(
-      (circuit) => circuit.kind === kind && circuit.route.relay === relay,
+    const existing = [...this.#circuits.values()].filter(
+      (circuit) => circuit.kind === kind && circuit.route.forwarder === forwarder,
     )
-    return this.#isNeighbour(relay) && existing.length < CIRCUITS_PER_NEIGHBOUR_MAX
+    return this.#isNeighbour(forwarder) && existing.length < CIRCUITS_PER_NEIGHBOUR_MAX
   }
 
   /** Checks a request's signature, and then accepts the circuit. */
-  async #verify(kind: RequestKind, relay: string, peer: string, bytes: Uint8Array): Promise<void> {
-    const number = await verifyRequest(this.#host, kind, peer, relay, bytes)
-    if (number === undefined) {
+  async #verify(
+    kind: RequestKind,
+    forwarder: string,
+    peer: string,
+    bytes: Uint8Array,
+  ): Promise<void> {
+    const sequence = await verifyRequest(this.#host, kind, peer, forwarder, bytes)
+    if (sequence === undefined) {
       return this.#host.report.dropped('malformed')
     }
 
     // Links and rooms may have changed during the verification.
-    if (this.#host.signal.aborted || !this.#mayRequest(kind, relay, peer)) {
+    if (this.#host.signal.aborted || !this.#mayRequest(kind, forwarder, peer)) {
       return
     }
 
     if (kind === 'roomRequest') {
       // The next tick opens the circuit.
-      this.#table.requested(relay, peer, number)
-    } else if (!this.#table.acceptIntroduction(peer, number)) {
+      this.#table.recordRequest(forwarder, peer, sequence)
+    } else if (!this.#table.acceptIntroduction(peer, sequence)) {
       this.#host.report.dropped('replayed')
-    } else if (!this.#open.has(peer)) {
-      this.#openEnd(peer, { relay, number }, kind)
+    } else if (!this.#circuits.has(peer)) {
+      this.#openEnd(peer, { forwarder, sequence }, kind)
     }
   }
 
@@ -275,27 +282,30 @@ export class Circuits {
   }
 
   closeIntroduced(peer: string): void {
-    if (this.#open.get(peer)?.kind === 'overlayRequest') {
+    if (this.#circuits.get(peer)?.kind === 'overlayRequest') {
       this.#close(peer)
     }
   }
 
-  /** Called when the edge is reachable again, because it is a better relay than a neighbour. */
+  /**
+   * Called when the edge is reachable again, because it carries traffic better than a neighbour
+   * does.
+   */
   closeAllIntroduced(): void {
-    for (const peer of [...this.#open.keys()]) {
+    for (const peer of [...this.#circuits.keys()]) {
       this.closeIntroduced(peer)
     }
   }
 
-  /** Closes a circuit when its ends connect directly, or when the peer or the relay is gone. */
-  #linkChanged(changedPeer: string): void {
-    for (const [peer, { route }] of [...this.#open]) {
-      if (peer !== changedPeer && route.relay !== changedPeer) {
+  /** Closes a circuit when its ends connect directly, or when the peer or the forwarder is gone. */
+  #onLinkChanged(changedPeer: string): void {
+    for (const [peer, { route }] of [...this.#circuits]) {
+      if (peer !== changedPeer && route.forwarder !== changedPeer) {
         continue
       }
 
       const hasLinkEnded = getLinks(this.#host).find(parseEndpointKey(peer)) === undefined
-      if (hasLinkEnded || this.#isDirect(peer) || !this.#isDirect(route.relay)) {
+      if (hasLinkEnded || this.#isDirect(peer) || !this.#isDirect(route.forwarder)) {
         this.closeIntroduced(peer)
       }
     }
@@ -303,7 +313,7 @@ export class Circuits {
 
   /**
    * Returns true if we hold a link to the peer and that link is direct. Both hops of a circuit must
-   * be direct, because a circuit may pass through only one relay peer.
+   * be direct, because a circuit may pass through only one forwarder.
    */
   #isNeighbour(peer: string): boolean {
     return this.#isHeld(peer) && this.#isDirect(peer)
@@ -317,19 +327,19 @@ export class Circuits {
   // ---- the members of the application's rooms ---------------------------------------------------
 
   get roomRelays() {
-    return [...this.#table.circuits].map(([peer, { relay }]) => {
-      const { reputation } = this.#table.getRelayRecord(relay)
-      return { peer: parseEndpointKey(peer).id, relay: parseEndpointKey(relay).id, reputation }
+    return [...this.#table.circuits].map(([peer, { forwarder }]) => {
+      const { reputation } = this.#table.getForwarderRecord(forwarder)
+      return { peer: parseEndpointKey(peer).id, relay: parseEndpointKey(forwarder).id, reputation }
     })
   }
 
   /** Starts the ticks once the application has turned on `roomRelays`. */
-  async configured(): Promise<void> {
+  async onSettingsChanged(): Promise<void> {
     if (this.#settings.roomRelays === 'off' || this.#host.signal.aborted) {
       return
     }
 
-    this.#timer ??= setInterval(() => this.#tick(), RELAY_TICK_MS)
+    this.#timer ??= setInterval(() => this.#tick(), CIRCUIT_TICK_MS)
     const info = await this.#host.edge.info()
     this.#table.region = REGIONS.find((region) => region === info?.region)
   }
@@ -338,18 +348,18 @@ export class Circuits {
   #tick(): void {
     const members = describeRoomMembers(this.#host, this.#settings)
     this.#table.tick(members, nowMs(), Math.random)
-    this.#forwarder.offer(members.keys(), this.#table)
+    this.#ownForwarder.offer(members.keys(), this.#table)
     this.#closeUnchosen(members)
     this.#openAndProbeChosen()
   }
 
   /**
-   * Closes the room circuits that the table no longer wants. If the table has chosen a relay for a
-   * peer, we also close an overlay's circuit to that peer. Otherwise a neighbour could force itself
-   * on us as the relay by introducing the peer.
+   * Closes the room circuits that the table no longer wants. If the table has chosen a forwarder
+   * for a peer, we also close an overlay's circuit to that peer. Otherwise a neighbour could force
+   * itself on us as the forwarder by introducing the peer.
    */
   #closeUnchosen(members: ReadonlyMap<string, RoomMember>): void {
-    for (const [peer, { kind, route }] of this.#open) {
+    for (const [peer, { kind, route }] of this.#circuits) {
       const chosen = this.#table.circuits.get(peer)
       const isGovernedByTable = kind === 'roomRequest' || chosen !== undefined
       if (isGovernedByTable && chosen !== route) {
@@ -360,13 +370,14 @@ export class Circuits {
 
   #openAndProbeChosen(): void {
     for (const [peer, route] of this.#table.circuits) {
-      const alreadyOpen = this.#open.get(peer)
+      const alreadyOpen = this.#circuits.get(peer)
       const circuit = alreadyOpen ?? this.#openEnd(peer, route, 'roomRequest')
       if (circuit === undefined) {
         continue
       }
 
-      // The end that has chosen the relay repeats its request for as long as a probe is unanswered.
+      // The end that has chosen the forwarder repeats its request for as long as a probe is
+      // unanswered.
       const isProbing = route.probedAtMs !== undefined
       const needsRequest = alreadyOpen === undefined || isProbing
       if (needsRequest && isChooser(toEndpointKey(this.#host.self), peer)) {
@@ -391,8 +402,8 @@ export class Circuits {
 
     // If the circuit was replaced while we waited, the answer may have come through its
     // replacement, and says nothing about this one.
-    if (isAnswered && this.#open.get(peer) === circuit) {
-      this.#table.answered(route)
+    if (isAnswered && this.#circuits.get(peer) === circuit) {
+      this.#table.recordProbeAnswer(route)
       end.confirm(() => {
         route.isStalled = true
       })

@@ -1,7 +1,7 @@
 // Creates the connection pool, bandwidth shaping (traffic.ts) and circuits of one client, and
 // routes incoming frames to them and to the overlays. loader.ts loads this file on first use.
 //
-// The *pool* opens and closes direct links. A *circuit* is a link that a third peer relays. An
+// The *pool* opens and closes direct links. A *circuit* is a link that a third peer forwards. An
 // *overlay* is a mesh of links among the peers that joined the same name.
 
 import { createRepeater } from '../../protocol/connections/error-correction.ts'
@@ -27,8 +27,7 @@ import type { HeldLink, OverlayStatus } from './types.ts'
 export interface JoinedOverlay {
   readonly status: OverlayStatus
   receive(from: Endpoint, frame: OverlayFrame): void
-  /** Called after the settings have changed. */
-  configured(): void
+  onSettingsChanged(): void
 }
 
 export class Connections {
@@ -57,14 +56,18 @@ export class Connections {
     this.pool = new Pool(host, this.settings, this.traffic, this.circuits)
     extendCore(host, { streamShaper: this.traffic })
     host.report.status(() => ({
-      held: getLinks(host).all.filter((link) => this.pool.isHeld(toEndpointKey(link.endpoint)))
-        .length,
+      held: this.#countHeldLinks(),
       circuits: this.circuits.size,
       relays: this.circuits.roomRelays,
       isLive: this.traffic.isLive,
       supernodes: this.settings.supernodes,
       overlays: [...this.overlays.values()].map(({ status }) => status),
     }))
+  }
+
+  #countHeldLinks(): number {
+    const links = getLinks(this.host).all
+    return links.filter((link) => this.pool.isHeld(toEndpointKey(link.endpoint))).length
   }
 
   configure(changes: Partial<ConnectionSettings>): void {
@@ -75,11 +78,11 @@ export class Connections {
       this.traffic.announceLimit(endpoint)
     }
 
-    this.pool.configured()
-    void this.circuits.configured()
+    this.pool.onSettingsChanged()
+    void this.circuits.onSettingsChanged()
 
     for (const overlay of this.overlays.values()) {
-      overlay.configured()
+      overlay.onSettingsChanged()
     }
   }
 
@@ -141,10 +144,10 @@ export class Connections {
         if (!this.#areLinksConfigured && Number.isFinite(frame.kbps)) {
           this.#configureLinks()
         }
-        return this.traffic.limited(from, frame)
+        return this.traffic.setPeerLimit(from, frame)
 
       case 'held':
-        return this.pool.heldByPeer(from, frame.isHeld)
+        return this.pool.setHeldByPeer(from, frame.isHeld)
 
       case 'forward':
       case 'forwarded':

@@ -1,4 +1,4 @@
-// Decides whether this device should relay messages for other peers. By default, phones, hidden
+// Decides whether this device should forward messages for other peers. By default, phones, hidden
 // tabs and devices in data saver mode do not.
 
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
@@ -14,7 +14,7 @@ interface Device {
  * in data saver mode and hidden tabs do not. Neither do Web Workers and native apps, which cannot
  * tell whether the user is present.
  */
-export function isRelayPeer({ mode }: ConnectionSettings): boolean {
+export function shouldForward({ mode }: ConnectionSettings): boolean {
   if (mode !== 'auto' || isServer()) {
     return mode !== 'light'
   }

@@ -1,4 +1,4 @@
-// The middle of a circuit. While this client is the relay peer of two others, it forwards their
+// The middle of a circuit. While this client is the forwarder of two others, it forwards their
 // requests and encrypted records, and shares its bandwidth equally among the senders.
 //
 // A *circuit* connects two peers that have no other path to each other. circuits.ts manages our own
@@ -7,12 +7,12 @@
 
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
 import { type CircuitFrame, parseEndpointKey } from '../../protocol/connections/frames.ts'
-import { RELAY_TICK_MS, type RelayTable } from '../../protocol/connections/relay-table.ts'
+import { CIRCUIT_TICK_MS, type RelayTable } from '../../protocol/connections/relay-table.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { FeatureHost } from '../core/index.ts'
-import { isRelayPeer } from './device.ts'
+import { shouldForward } from './device.ts'
 import type { Traffic } from './traffic.ts'
 
 /**
@@ -61,12 +61,12 @@ export class Forwarder {
 
   /** Sends each member the list of peers that we can reach for it. Call this once per tick. */
   offer(members: Iterable<string>, table: RelayTable): void {
-    const usedKbps = (8 * this.#forwardedBytes) / RELAY_TICK_MS
+    const usedKbps = (8 * this.#forwardedBytes) / CIRCUIT_TICK_MS
     const load = Math.min(1, usedKbps / this.#settings.forwardKbps)
     this.#forwardedBytes = 0
     this.#offered.clear()
 
-    if (!this.#isWillingToRelay) {
+    if (!this.#isWillingToForward) {
       return
     }
 
@@ -87,7 +87,7 @@ export class Forwarder {
     const isOffered = this.#offered.get(from)?.some(({ peer }) => peer === to)
     const hasRoute = isOffered || (this.#isNeighbour(from) && this.#isNeighbour(to))
 
-    if (!hasRoute || !this.#isWillingToRelay) {
+    if (!hasRoute || !this.#isWillingToForward) {
       // Tell the sender that its circuit leads nowhere, unless it is closing that circuit anyway.
       if (as !== 'closed' && this.#isNeighbour(from)) {
         const refusal = { kind: 'forwarded', as: 'closed', peer: to, bytes: NO_BYTES } as const
@@ -108,8 +108,8 @@ export class Forwarder {
     }
   }
 
-  get #isWillingToRelay(): boolean {
-    return this.#settings.relay === 'on' && isRelayPeer(this.#settings)
+  get #isWillingToForward(): boolean {
+    return this.#settings.relay === 'on' && shouldForward(this.#settings)
   }
 
   /** Sends the records that the limits allow now, and tries again later if any remain. */
@@ -129,7 +129,7 @@ export class Forwarder {
 
     const priority = this.#takePriority(waiting)
     await this.#traffic.send(parseEndpointKey(to), frame, { forOthers: true, priority })
-    this.#queue.settled(waiting)
+    this.#queue.settle(waiting)
   }
 
   /** Returns `high` while the pair's allowance lasts, and deducts the frame from it. */

@@ -21,7 +21,7 @@ import {
 } from '../core/index.ts'
 
 /** What a peer says about itself in the roster. */
-export type Traits = Pick<OverlayMember, 'isRelayPeer' | 'isReachable' | 'isServer' | 'placement'>
+export type Traits = Pick<OverlayMember, 'isForwarder' | 'isReachable' | 'isServer' | 'placement'>
 
 interface GroupOptions {
   readonly name: string
@@ -32,10 +32,10 @@ interface GroupOptions {
   readonly isTemporary: boolean
   readonly traits: Traits
   /** Called when the roster or the room's state has changed. */
-  changed(room: GroupRoom): void
+  onChange(room: GroupRoom): void
 }
 
-const FLAG = { relayPeer: 1, reachable: 2, server: 4, temporary: 8 } as const
+const FLAG = { forwarder: 1, reachable: 2, server: 4, temporary: 8 } as const
 const JOIN_TIMEOUT_MS = 15_000
 
 /**
@@ -50,17 +50,17 @@ export class GroupRoom {
   readonly #room: Meeting
   /** All members, including this client, keyed by peer. Join times use the edge's clock. */
   readonly #members = new Map<string, OverlayMember & { readonly isTemporary: boolean }>()
-  readonly #changed: () => void
+  readonly #notifyChange: () => void
   #traits: Traits
   /** How far this client's clock is ahead of the edge's. */
   #clockOffsetMs: number | undefined
 
-  constructor(host: FeatureHost, { name, isTemporary, traits, changed }: GroupOptions) {
+  constructor(host: FeatureHost, { name, isTemporary, traits, onChange }: GroupOptions) {
     this.name = name
     this.#host = host
     this.#isTemporary = isTemporary
     this.#traits = traits
-    this.#changed = oncePerMicrotask(() => changed(this))
+    this.#notifyChange = oncePerMicrotask(() => onChange(this))
     this.#room = meet(host, name, {
       metadata: this.#encodeMetadata(),
       joinTimeoutMs: JOIN_TIMEOUT_MS,
@@ -69,7 +69,7 @@ export class GroupRoom {
       interrupted: (isInterrupted) => this.#setState(isInterrupted ? 'interrupted' : 'joined'),
       memberLeft: (member) => {
         if (this.#members.delete(toEndpointKey(member))) {
-          this.#changed()
+          this.#notifyChange()
         }
       },
       closed: () => this.#setState('closed'),
@@ -108,7 +108,7 @@ export class GroupRoom {
     }
 
     this.#room.describe(this.#encodeMetadata())
-    this.#changed()
+    this.#notifyChange()
   }
 
   connect(endpoint: Endpoint): void {
@@ -121,7 +121,7 @@ export class GroupRoom {
 
   #setState(state: GroupRoom['state']): void {
     this.state = state
-    this.#changed()
+    this.#notifyChange()
   }
 
   /** Records a roster entry. Returns true if it is a valid entry of another peer. */
@@ -145,28 +145,28 @@ export class GroupRoom {
       )
     }
 
-    const has = (flag: number) => ((entry.metadata[ORIGIN_BYTES] ?? 0) & flag) !== 0
+    const hasFlag = (flag: number) => ((entry.metadata[ORIGIN_BYTES] ?? 0) & flag) !== 0
     const peer = toEndpointKey(isOwn ? self : entry)
     this.#members.set(peer, {
       peer,
       cell: origin.cell,
       network: origin.network,
       joinedAtMs,
-      isRelayPeer: has(FLAG.relayPeer),
-      isReachable: has(FLAG.reachable),
-      isServer: has(FLAG.server),
-      isTemporary: has(FLAG.temporary),
+      isForwarder: hasFlag(FLAG.forwarder),
+      isReachable: hasFlag(FLAG.reachable),
+      isServer: hasFlag(FLAG.server),
+      isTemporary: hasFlag(FLAG.temporary),
       placement: tryDecode(placementCodec, entry.metadata.subarray(ORIGIN_BYTES + 1)),
     })
 
-    this.#changed()
+    this.#notifyChange()
     return !isOwn
   }
 
   #encodeMetadata(): Uint8Array {
-    const { isRelayPeer, isReachable, isServer, placement } = this.#traits
+    const { isForwarder, isReachable, isServer, placement } = this.#traits
     const flags =
-      (isRelayPeer ? FLAG.relayPeer : 0) |
+      (isForwarder ? FLAG.forwarder : 0) |
       (isReachable ? FLAG.reachable : 0) |
       (isServer ? FLAG.server : 0) |
       (this.#isTemporary ? FLAG.temporary : 0)

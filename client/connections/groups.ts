@@ -13,7 +13,7 @@ import { encode, tryDecode } from '../../protocol/core/base/codec.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import { type Alarm, type Endpoint, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
 import { getConnectivity, isServer } from '../core/internals.ts'
-import { isRelayPeer } from './device.ts'
+import { shouldForward } from './device.ts'
 import { GroupRoom, type Traits } from './group-room.ts'
 
 export class Groups {
@@ -27,7 +27,7 @@ export class Groups {
   #placement: Placement | undefined
   /** Whether we last told the topology machine that the edge is unreachable. */
   #isOffline = false
-  #rejoin: Alarm | undefined
+  #rejoinAlarm: Alarm | undefined
 
   constructor(
     host: FeatureHost,
@@ -41,7 +41,7 @@ export class Groups {
 
   get traits(): Traits {
     return {
-      isRelayPeer: isRelayPeer(this.#settings),
+      isForwarder: shouldForward(this.#settings),
       isReachable: getConnectivity(this.#host).isReachable,
       isServer: isServer(),
       placement: this.#placement,
@@ -96,11 +96,11 @@ export class Groups {
       name: this.#temporaryName,
       isTemporary: true,
       traits: this.traits,
-      changed: (room) => this.#temporaryChanged(room),
+      onChange: (room) => this.#onTemporaryChanged(room),
     })
   }
 
-  #temporaryChanged(room: GroupRoom): void {
+  #onTemporaryChanged(room: GroupRoom): void {
     if (room === this.#temporary && room.state !== 'joining') {
       this.#dispatch({ kind: 'group', group: 'temporary', members: room.permanentMembers })
     }
@@ -125,27 +125,27 @@ export class Groups {
    * members see only its encoded form, which is rounded. We encode and decode it too, so that
    * everyone computes the clusters from the same values.
    */
-  place(placement: Placement | undefined): void {
+  publishPlacement(placement: Placement | undefined): void {
     this.#placement = placement && tryDecode(placementCodec, encode(placementCodec, placement))
     this.publishTraits()
   }
 
   leave(): void {
-    this.#rejoin?.cancel()
+    this.#rejoinAlarm?.cancel()
     this.#home?.leave()
     this.#home = undefined
     this.leaveTemporary()
   }
 
   #joinHome(name: string): void {
-    this.#rejoin?.cancel()
+    this.#rejoinAlarm?.cancel()
     this.#home?.leave()
 
     this.#home = new GroupRoom(this.#host, {
       name,
       isTemporary: false,
       traits: this.traits,
-      changed: (room) => this.#homeChanged(room),
+      onChange: (room) => this.#onHomeChanged(room),
     })
   }
 
@@ -154,7 +154,7 @@ export class Groups {
    * closed. While the edge is unreachable, we report only that fact. The machine then keeps the
    * last list of members, so it still knows their roles and networks.
    */
-  #homeChanged(room: GroupRoom): void {
+  #onHomeChanged(room: GroupRoom): void {
     // A room that we have left may still report a change.
     if (room !== this.#home || room.state === 'joining') {
       return
@@ -168,8 +168,8 @@ export class Groups {
 
       this.#dispatch({ kind: 'group', group: 'home', members: room.permanentMembers })
     } else if (room.state === 'closed') {
-      this.#rejoin?.cancel()
-      this.#rejoin = setAlarm(nowMs() + RETRY_MS, () => this.#joinHome(room.name))
+      this.#rejoinAlarm?.cancel()
+      this.#rejoinAlarm = setAlarm(nowMs() + RETRY_MS, () => this.#joinHome(room.name))
     }
 
     const isOffline = room.state !== 'joined'

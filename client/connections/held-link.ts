@@ -23,7 +23,7 @@ export function holdLink(
     state = 'released'
     holder.close()
   }
-  const holder = pool.holder({
+  const holder = pool.createHolder({
     changed: (_, linkState) => {
       state = linkState === 'failed' ? 'connecting' : linkState
 

@@ -95,7 +95,7 @@ export async function joinOverlay(
  */
 export async function openHolder(waypost: Waypost, listener: HolderListener): Promise<Holder> {
   const manager = await getLoader(waypost).load()
-  return manager.pool.holder(listener)
+  return manager.pool.createHolder(listener)
 }
 
 /**

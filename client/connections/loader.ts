@@ -26,7 +26,7 @@ export const getLoader = oncePer(
 )
 
 export class Loader {
-  /** The number of active `yieldToChat` requests. */
+  /** The number of active `yieldToChat` requests, which that function (index.ts) counts. */
   chatRequests = 0
   readonly #host: FeatureHost
   readonly load = lazy(() =>

@@ -69,7 +69,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   readonly #runner: MachineRunner<TopologyInput, TopologyEffect>
   readonly #neighbours = new Map<string, Neighbour>()
   /** Aborted once we have left the overlay. */
-  readonly #left = new AbortController()
+  readonly #leaving = new AbortController()
 
   constructor(name: string, listener: OverlayListener, connections: Connections) {
     const { host, settings, pool, circuits, overlays } = connections
@@ -85,8 +85,8 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     this.#listener = listener
     this.#connections = connections
     this.#groups = new Groups(host, settings, (input) => {
-      // While the edge is down, neighbours relay our links to the peers that they introduce. Those
-      // relayed paths (circuits) are no longer needed once the edge is back.
+      // While the edge is down, each neighbour forwards between us and the peers that it
+      // introduces. Those paths (circuits) are no longer needed once the edge is back.
       if (input.kind === 'edge' && !input.isOffline) {
         circuits.closeAllIntroduced()
       }
@@ -109,8 +109,8 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     })
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    this.#holder = pool.holder({
-      changed: (endpoint, state) => this.#linkChanged(endpoint, state),
+    this.#holder = pool.createHolder({
+      changed: (endpoint, state) => this.#onLinkChanged(endpoint, state),
       leastUseful: (endpoints) => {
         const peer = this.#machine.leastUseful(endpoints.map(toEndpointKey))
         return peer === undefined ? undefined : parseEndpointKey(peer)
@@ -118,7 +118,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     })
 
     // A hidden tab stops forwarding for others, which its group needs to know.
-    const { signal } = this.#left
+    const { signal } = this.#leaving
     host.signal.addEventListener('abort', () => this.leave(), { signal })
     globalThis.document?.addEventListener('visibilitychange', () => this.#groups.publishTraits(), {
       signal,
@@ -132,7 +132,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   // ---- the public API ---------------------------------------------------------------------------
 
   setGroups(home: string, temporary?: string): void {
-    if (!this.#left.signal.aborted) {
+    if (!this.#leaving.signal.aborted) {
       this.#groups.set(home, temporary)
     }
   }
@@ -146,7 +146,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   get isRelayPeer(): boolean {
-    return this.#groups.traits.isRelayPeer
+    return this.#groups.traits.isForwarder
   }
 
   get neighbours(): readonly Endpoint[] {
@@ -197,11 +197,11 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   leave(): void {
-    if (this.#left.signal.aborted) {
+    if (this.#leaving.signal.aborted) {
       return
     }
 
-    this.#left.abort()
+    this.#leaving.abort()
     this.#runner.stop()
     this.#connections.overlays.delete(this.#id)
 
@@ -216,7 +216,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
 
   // ---- events from the connections feature ------------------------------------------------------
 
-  configured(): void {
+  onSettingsChanged(): void {
     this.#groups.publishTraits()
   }
 
@@ -246,12 +246,12 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
 
   #takeToken(neighbour: Neighbour): boolean {
     const { messagesPerSecond: perSecond, messagesBurst: burst } = this.#connections.settings
-    const taken = take(neighbour.paidUntilMs, { perSecond, burst }, 1, nowMs())
-    if (taken.ok) {
-      neighbour.paidUntilMs = taken.paidUntilMs
+    const charge = take(neighbour.paidUntilMs, { perSecond, burst }, 1, nowMs())
+    if (charge.ok) {
+      neighbour.paidUntilMs = charge.paidUntilMs
     }
 
-    return taken.ok
+    return charge.ok
   }
 
   #setSuspected(neighbour: Neighbour, { isSuspected }: { isSuspected: boolean }): void {
@@ -268,7 +268,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     }
   }
 
-  #linkChanged(endpoint: Endpoint, state: LinkState): void {
+  #onLinkChanged(endpoint: Endpoint, state: LinkState): void {
     const peer = toEndpointKey(endpoint)
     const neighbour = this.#neighbours.get(peer)
     if (neighbour !== undefined && state !== 'failed') {
@@ -298,7 +298,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     }
 
     if (effect.kind === 'place') {
-      return this.#groups.place(effect.placement)
+      return this.#groups.publishPlacement(effect.placement)
     }
 
     const { traffic, circuits } = this.#connections
@@ -329,15 +329,15 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
         return
 
       case 'neighbour':
-        return this.#neighbourChanged(endpoint, effect)
+        return this.#onNeighbourChanged(endpoint, effect)
     }
   }
 
-  #neighbourChanged(
+  #onNeighbourChanged(
     endpoint: Endpoint,
     { peer, isNeighbour }: Extract<TopologyEffect, { kind: 'neighbour' }>,
   ): void {
-    if (this.#left.signal.aborted) {
+    if (this.#leaving.signal.aborted) {
       return
     }
 

@@ -72,20 +72,20 @@ export class Pool {
       this.#runner.stop()
     }
 
-    this.configured()
+    this.onSettingsChanged()
   }
 
   /**
    * Sets the core's limit on direct connections a little above the size of the pool, to leave room
    * for connections that are still opening.
    */
-  configured(): void {
+  onSettingsChanged(): void {
     extendCore(this.#host, { featureLinksMax: this.#machine.linksMax + CONNECTING_MAX })
     this.#runner.dispatch({ kind: 'wake' })
   }
 
   /** Creates a holder. The machine knows it by an id, and its listener is told of each change. */
-  holder(listener: HolderListener): Holder {
+  createHolder(listener: HolderListener): Holder {
     const holder = String(++this.#lastHolderId)
     const peers: HolderState['peers'] = new Map()
     const machine = this.#machine
@@ -125,13 +125,13 @@ export class Pool {
   }
 
   /** Records that the peer has started or stopped holding its end of the link. */
-  heldByPeer(endpoint: Endpoint, isHeld: boolean): void {
+  setHeldByPeer(endpoint: Endpoint, isHeld: boolean): void {
     this.#runner.dispatch({ kind: 'heldByPeer', peer: toEndpointKey(endpoint), isHeld })
   }
 
   /**
-   * Reports the state of each link to the manager. A link that a third peer relays (a *circuit*) is
-   * never pinged. We report it as if data had just arrived, because the circuit is closed anyway
+   * Reports the state of each link to the manager. A link that a third peer forwards (a *circuit*)
+   * is never pinged. We report it as if data had just arrived, because the circuit is closed anyway
    * when the other end is lost.
    */
   *#reportLinks(): Iterable<LinkReport> {

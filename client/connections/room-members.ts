@@ -1,5 +1,5 @@
 // Describes the members of the application's rooms for the relay table, which decides who needs a
-// relay peer and who can be one.
+// forwarder and who can be one.
 
 import { toEndpointKey } from '../../protocol/connections/frames.ts'
 import type { RoomMember } from '../../protocol/connections/relay-table.ts'

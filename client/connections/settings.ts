@@ -14,7 +14,7 @@ import { PATH_SILENCE_MAX_MS } from '../../protocol/core/link/limits.ts'
 import { checkChoice, checkOptions } from '../core/index.ts'
 
 /** In each pair, the first setting must not exceed the second. */
-const ORDERED = [
+const ORDERED_PAIRS = [
   ['degreeLow', 'degree'],
   ['degree', 'degreeHigh'],
   ['linksMin', 'linksMax'],
@@ -31,8 +31,8 @@ export function applySettings(
 ): ConnectionSettings {
   checkOptions('configure', changes, Object.keys(DEFAULTS))
 
-  const changed = { ...settings, ...changes }
-  for (const [name, value] of Object.entries(changed)) {
+  const merged = { ...settings, ...changes }
+  for (const [name, value] of Object.entries(merged)) {
     if (name in CHOICES) {
       checkChoice(`configure: ${name}`, value, CHOICES[name as keyof typeof CHOICES])
     } else if (name in RATES || name in NUMBERS) {
@@ -40,37 +40,37 @@ export function applySettings(
     }
   }
 
-  if (!Array.isArray(changed.supernodes) || !changed.supernodes.every(isPeerId)) {
+  if (!Array.isArray(merged.supernodes) || !merged.supernodes.every(isPeerId)) {
     throw new TypeError('configure: supernodes must be an array of peer ids')
   }
 
-  for (const [low, high] of ORDERED) {
-    if (changed[low] > changed[high]) {
+  for (const [low, high] of ORDERED_PAIRS) {
+    if (merged[low] > merged[high]) {
       throw new RangeError(
-        `configure: ${low} (${changed[low]}) must not exceed ${high} (${changed[high]})`,
+        `configure: ${low} (${merged[low]}) must not exceed ${high} (${merged[high]})`,
       )
     }
   }
 
   for (const [name, [min, max]] of Object.entries(RANGES)) {
-    const value = changed[name as keyof typeof RANGES]
+    const value = merged[name as keyof typeof RANGES]
     if (value < min || value > max) {
       throw new RangeError(`configure: ${name} must be from ${min} to ${max}, not ${value}`)
     }
   }
 
   // Otherwise a healthy but idle link would be suspected, or even closed, between two pings.
-  if (changed.suspectMs < changed.pingIntervalMs + PATH_SILENCE_MAX_MS) {
+  if (merged.suspectMs < merged.pingIntervalMs + PATH_SILENCE_MAX_MS) {
     throw new RangeError(
       `configure: suspectMs must exceed pingIntervalMs by at least ${PATH_SILENCE_MAX_MS}`,
     )
   }
 
-  if (changed.degreeHigh > DEGREE_MAX) {
+  if (merged.degreeHigh > DEGREE_MAX) {
     throw new RangeError(`configure: degreeHigh must be at most ${DEGREE_MAX}`)
   }
 
-  return changed
+  return merged
 }
 
 function checkNumber(name: string, value: unknown): void {

@@ -30,8 +30,8 @@ import type { OverlaySendOptions } from './types.ts'
  * A broadcast through the edge has no single receiver. It is sent to this pseudo-peer, so that the
  * limits per peer apply to it too.
  */
-const EDGE = 'edge/'
-/** The size of the largest record, together with the frame in which a relay forwards it. */
+const EDGE_PEER = 'edge/'
+/** The size of the largest record, together with the frame in which it is forwarded. */
 const FORWARDED_BYTES_MAX = 66_000
 
 interface LaneCredit {
@@ -42,7 +42,8 @@ interface LaneCredit {
 
 export class Traffic implements StreamShaper {
   readonly #host: FeatureHost
-  readonly #isLive: () => boolean
+  /** Returns true during a call, a game or a chat. Live streams are tracked here instead. */
+  readonly #isInteractive: () => boolean
   readonly #machine: Bandwidth
   readonly #runner: MachineRunner<BandwidthInput, BandwidthEffect>
   /** The callback of each request that has not been granted yet, by ticket. */
@@ -59,7 +60,7 @@ export class Traffic implements StreamShaper {
 
   constructor(host: FeatureHost, settings: ConnectionSettings, isLive: () => boolean) {
     this.#host = host
-    this.#isLive = isLive
+    this.#isInteractive = isLive
     this.#machine = new Bandwidth({
       settings,
       isLive: () => this.isLive,
@@ -82,7 +83,7 @@ export class Traffic implements StreamShaper {
 
   /** True during a call, a game or a live stream. Bulk streams then yield. */
   get isLive(): boolean {
-    return this.#isLive() || nowMs() < this.#liveStreamAtMs + LIVE_MS
+    return this.#isInteractive() || nowMs() < this.#liveStreamAtMs + LIVE_MS
   }
 
   // ---- this feature's own frames ----------------------------------------------------------------
@@ -120,7 +121,7 @@ export class Traffic implements StreamShaper {
   }
 
   /**
-   * Returns true if the forwarding limits allow us to relay an encrypted record to this peer now.
+   * Returns true if the forwarding limits allow us to forward an encrypted record to this peer now.
    * We always check for a record of the largest size, so that senders of small records get no
    * advantage.
    */
@@ -167,8 +168,8 @@ export class Traffic implements StreamShaper {
       // which then calls the gate again.
       if (credit.bytes < bytes && !credit.isRequested && !this.#host.signal.aborted) {
         credit.isRequested = true
-        const ticket = this.#newTicket((granted) => {
-          credit.bytes += granted
+        const ticket = this.#newTicket((grantedBytes) => {
+          credit.bytes += grantedBytes
           credit.isRequested = false
           link.wake()
         })
@@ -198,14 +199,17 @@ export class Traffic implements StreamShaper {
 
   /** Resolves when a frame may be sent to the edge. Returns undefined if no limit applies. */
   broadcastTurn(bytes: number): Promise<unknown> | undefined {
-    if (this.#host.signal.aborted || !this.#machine.limitsMessage(EDGE, { isCounted: false })) {
+    if (
+      this.#host.signal.aborted ||
+      !this.#machine.limitsMessage(EDGE_PEER, { isCounted: false })
+    ) {
       return undefined
     }
 
     // All frames use one priority, so that they stay in order. If the queue is full, the frame is
     // sent anyway.
     const request = {
-      peer: EDGE,
+      peer: EDGE_PEER,
       bytes,
       share: 'live',
       priority: 'normal',
@@ -267,8 +271,8 @@ export class Traffic implements StreamShaper {
   }
 
   /** Records the limit that a peer has asked us to observe. */
-  limited(by: Endpoint, { isLive, kbps }: Limit): void {
-    this.#runner.dispatch({ kind: 'limit', peer: toEndpointKey(by), isLive, kbps })
+  setPeerLimit(from: Endpoint, { isLive, kbps }: Limit): void {
+    this.#runner.dispatch({ kind: 'limit', peer: toEndpointKey(from), isLive, kbps })
   }
 
   policy(endpoint: Endpoint): SendPolicy {
@@ -281,9 +285,9 @@ export class Traffic implements StreamShaper {
 
   // ---- running the machine ----------------------------------------------------------------------
 
-  #newTicket(granted: (bytes: number) => void): number {
+  #newTicket(onGrant: (bytes: number) => void): number {
     this.#lastTicket++
-    this.#waiting.set(this.#lastTicket, granted)
+    this.#waiting.set(this.#lastTicket, onGrant)
     return this.#lastTicket
   }
 
@@ -301,9 +305,9 @@ export class Traffic implements StreamShaper {
   #perform(effect: BandwidthEffect): void {
     switch (effect.kind) {
       case 'grant': {
-        const granted = this.#waiting.get(effect.ticket)
+        const onGrant = this.#waiting.get(effect.ticket)
         this.#waiting.delete(effect.ticket)
-        return granted?.(effect.bytes)
+        return onGrant?.(effect.bytes)
       }
 
       case 'probe': {
@@ -324,8 +328,8 @@ export class Traffic implements StreamShaper {
   #close(): void {
     this.#runner.stop()
 
-    for (const granted of this.#waiting.values()) {
-      granted(0)
+    for (const onGrant of this.#waiting.values()) {
+      onGrant(0)
     }
 
     this.#waiting.clear()

@@ -31,8 +31,12 @@ export class NodeConnector implements Connector {
   readonly host: FeatureHost
   readonly options: NodeOptions
   readonly publicHost: PublicHost
-  /** The addresses at which `findPeers` has already reached peers, by connection id. */
+  /**
+   * The addresses at which `findPeers` has already reached peers, by connection id.
+   * introductions.ts maintains them.
+   */
   readonly dialled = new Map<string, Address>()
+  /** Each path adds itself here, and removes itself when it closes. */
   readonly paths = new Set<NodePath>()
   readonly natProbe = new NatProbe()
   /** Undefined if TCP is off. */
@@ -96,18 +100,18 @@ export class NodeConnector implements Connector {
       return []
     }
 
-    const publicHost = this.publicHost.known
-    const all = interfaceHosts()
+    const publicHost = this.publicHost.address
+    const addresses = interfaceHosts()
       .filter((host) => host !== publicHost)
       .map((host) => ({ host, port }))
 
     if (publicHost) {
       const mapping = this.#mapping?.status
       const publicPort = mapping?.state === 'mapped' ? mapping.publicPort : port
-      all.unshift({ host: publicHost, port: publicPort })
+      addresses.unshift({ host: publicHost, port: publicPort })
     }
 
-    return all.slice(0, ADDRESSES_MAX)
+    return addresses.slice(0, ADDRESSES_MAX)
   }
 
   get status(): NodeStatus {

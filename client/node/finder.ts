@@ -107,9 +107,9 @@ export class Finder {
     const members = new GroupMembers(host, this.#key, {
       closed: this.#closing.signal,
       isAccepted: (id) => this.#isAccepted(id),
-      verified: (endpoint) => this.#introductions.verified(endpoint),
-      joined: (peer) => this.#listeners.emit('join', peer),
-      left: (peer) => this.#listeners.emit('leave', peer),
+      onVerified: (endpoint) => this.#introductions.markVerified(endpoint),
+      onJoin: (peer) => this.#listeners.emit('join', peer),
+      onLeave: (peer) => this.#listeners.emit('leave', peer),
     })
     this.#members = members
     openGroups.set(tagText, { members, close: () => this.#close() })

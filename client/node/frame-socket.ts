@@ -36,8 +36,8 @@ export class FrameSocket {
     socket.once('close', () => this.onClose(socket.errored ?? undefined))
   }
 
-  /** Allows full-size frames, once the peer has identified itself. */
-  trust(): void {
+  /** Call this once the peer has identified itself. */
+  allowFullFrames(): void {
     this.#reader.bytesMax = TCP_FRAME_BYTES_MAX
   }
 

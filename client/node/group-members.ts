@@ -36,10 +36,10 @@ interface MembersOwner {
   readonly closed: AbortSignal
   /** Returns true if the application accepts this peer. */
   isAccepted(id: PeerId): boolean
-  /** Called when a peer's proof is valid, before its link is revealed and `joined` is called. */
-  verified(endpoint: Endpoint): void
-  joined(peer: NodePeer): void
-  left(peer: NodePeer): void
+  /** Called when a peer's proof is valid, before its link is revealed and `onJoin` is called. */
+  onVerified(endpoint: Endpoint): void
+  onJoin(peer: NodePeer): void
+  onLeave(peer: NodePeer): void
 }
 
 export class GroupMembers {
@@ -82,16 +82,16 @@ export class GroupMembers {
    */
   addCandidate({ id, connectionId }: Endpoint, source: string, expiresAtMs: number): void {
     const endpoint = { id, connectionId }
-    const known = this.#candidates.get(connectionId)
-    if (known === undefined || known.expiresAtMs <= expiresAtMs) {
+    const existing = this.#candidates.get(connectionId)
+    if (existing === undefined || existing.expiresAtMs <= expiresAtMs) {
       this.#candidates.set(connectionId, {
         endpoint,
-        source: known?.source ?? source,
+        source: existing?.source ?? source,
         expiresAtMs,
         isProofSent: false,
       })
     } else {
-      known.isProofSent = false
+      existing.isProofSent = false
     }
 
     getLinks(this.#host).connect(endpoint)
@@ -144,7 +144,7 @@ export class GroupMembers {
 
     if (!isReachable && found !== undefined) {
       this.#found.delete(connectionId)
-      this.#owner.left(found)
+      this.#owner.onLeave(found)
     }
   }
 
@@ -188,9 +188,9 @@ export class GroupMembers {
     const peer = { id, connectionId, source }
 
     this.#found.set(connectionId, peer)
-    this.#owner.verified(peer)
+    this.#owner.onVerified(peer)
     getLinks(this.#host).reveal(peer)
     getLinks(this.#host).connect(peer)
-    this.#owner.joined(peer)
+    this.#owner.onJoin(peer)
   }
 }

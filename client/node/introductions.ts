@@ -25,7 +25,7 @@ import { KEY_BYTES } from './tcp-listener.ts'
  */
 const UNVERIFIED_MAX = 256
 
-const NO_ANSWER =
+const NO_ANSWER_MESSAGE =
   'no answer; check that the peer is running, uses the same name and network, and accepts this id'
 
 export interface IntroductionsOwner {
@@ -82,7 +82,7 @@ export class Introductions {
     const socket = new FrameSocket(connect({ host: address.host, port: address.port }))
     let endpoint: Endpoint | undefined
     this.#closeUnlessVerified(socket, () => endpoint)
-    socket.onClose = (error) => reject(error ?? new Error(NO_ANSWER))
+    socket.onClose = (error) => reject(error ?? new Error(NO_ANSWER_MESSAGE))
 
     socket.onFrame = (kind, payload) => {
       endpoint = kind === 'introduction' ? this.#parseIntroduction(payload) : undefined
@@ -113,7 +113,7 @@ export class Introductions {
   }
 
   /** Protects the endpoint's socket from being closed to make room for unverified ones. */
-  verified({ connectionId }: Endpoint): void {
+  markVerified({ connectionId }: Endpoint): void {
     const linkSocket = this.#linkSockets.get(connectionId)
     if (linkSocket !== undefined) {
       this.#unverified.delete(linkSocket.socket)
@@ -234,7 +234,7 @@ export class Introductions {
       dialled.set(connectionId, origin.address)
     }
 
-    socket.trust()
+    socket.allowFullFrames()
     socket.onClose = end
     socket.onFrame = (kind, bytes) => {
       if (kind !== 'relay' && kind !== 'signal') {

@@ -10,8 +10,8 @@ import { type FeatureHost, nowMs } from '../core/index.ts'
  * How long our public address is cached, and how long a connection attempt waits for the edge to
  * report it.
  */
-const ADDRESS_VALID_MS = 60_000
-const ADDRESS_AWAITED_MS = 2_000
+const ADDRESS_CACHE_MS = 60_000
+const ADDRESS_TIMEOUT_MS = 2_000
 
 export const LOOPBACK = '127.0.0.1'
 
@@ -94,24 +94,24 @@ export function mayDial({ host, port }: Address): boolean {
 /** This client's public IP address, as seen by the edge. */
 export class PublicHost {
   /** The address that the edge last reported. */
-  known: string | undefined
-  readonly #host: FeatureHost
+  address: string | undefined
+  readonly #featureHost: FeatureHost
   #request: Promise<void> = Promise.resolve()
   #validUntilMs = 0
 
-  constructor(host: FeatureHost) {
-    this.#host = host
+  constructor(featureHost: FeatureHost) {
+    this.#featureHost = featureHost
   }
 
   /** Requests our address from the edge, unless the cached one is still fresh. Never rejects. */
   async refresh(): Promise<void> {
     if (nowMs() >= this.#validUntilMs) {
-      this.#validUntilMs = nowMs() + ADDRESS_VALID_MS
+      this.#validUntilMs = nowMs() + ADDRESS_CACHE_MS
 
       const fetched = this.#fetch().catch(
-        this.#host.report.failure('requesting our public address'),
+        this.#featureHost.report.failure('requesting our public address'),
       )
-      const timedOut = sleep(ADDRESS_AWAITED_MS, undefined, { ref: false })
+      const timedOut = sleep(ADDRESS_TIMEOUT_MS, undefined, { ref: false })
       this.#request = Promise.race([fetched, timedOut])
     }
 
@@ -119,15 +119,15 @@ export class PublicHost {
   }
 
   async #fetch(): Promise<void> {
-    const response = await this.#host.edge.fetch('v1/address', {
+    const response = await this.#featureHost.edge.fetch('v1/address', {
       isBackground: true,
-      signal: this.#host.signal,
+      signal: this.#featureHost.signal,
     })
     const { address } = await response.json()
 
     // An address that no peer may dial is not worth advertising. The port is arbitrary.
     if (typeof address === 'string' && mayDial({ host: address, port: 443 })) {
-      this.known = address
+      this.address = address
     }
   }
 }

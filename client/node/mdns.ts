@@ -28,7 +28,7 @@ export class Mdns implements PeerSource {
   readonly #port: number
   readonly #onChange: (addresses: readonly string[]) => void
   /** The random name of our service instance. It also lets us recognise our own responses. */
-  readonly #label = randomBytes(8).toString('hex')
+  readonly #instanceName = randomBytes(8).toString('hex')
   /** One socket per interface, so that multicast works without a default route. */
   readonly #sockets = new Map<string, MulticastDNS>()
   /** When each address expires. */
@@ -135,8 +135,8 @@ export class Mdns implements PeerSource {
     this.#answerTimer = undefined
     this.#answeredAtMs = nowMs()
 
-    const name = `${this.#label}.${SERVICE}`
-    const target = `${this.#label}.local`
+    const name = `${this.#instanceName}.${SERVICE}`
+    const target = `${this.#instanceName}.local`
     const ttl = TTL_MS / 1_000
 
     for (const [host, socket] of this.#sockets) {
@@ -161,7 +161,7 @@ export class Mdns implements PeerSource {
     const service = records.find(
       (record) => record.type === 'SRV' && record.name === tagRecord?.name,
     )
-    const isOurOwn = service?.name.startsWith(this.#label)
+    const isOurOwn = service?.name.startsWith(this.#instanceName)
     if (service?.type !== 'SRV' || isOurOwn) {
       return
     }
@@ -183,10 +183,10 @@ export class Mdns implements PeerSource {
   /** Forgets the host's oldest address if it has too many, or else the oldest of a full table. */
   #makeRoomFor(host: string): void {
     const all = [...this.#expiries.keys()]
-    const ofHost = all.filter((address) => address.startsWith(`${host}:`))
+    const hostAddresses = all.filter((address) => address.startsWith(`${host}:`))
 
-    if (ofHost.length >= PORTS_PER_HOST_MAX) {
-      this.#expiries.delete(ofHost[0] as string)
+    if (hostAddresses.length >= PORTS_PER_HOST_MAX) {
+      this.#expiries.delete(hostAddresses[0] as string)
     } else if (all.length >= SOURCE_ADDRESSES_MAX) {
       this.#expiries.delete(all[0] as string)
     }

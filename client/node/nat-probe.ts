@@ -10,19 +10,19 @@ import { type NatObservation, observeNat } from '../core/internals.ts'
  * ICE waits at most this long for a prediction, which leaves time to repeat a lost STUN request
  * once.
  */
-const PREDICTION_AWAITED_MS = 1_000
+const PREDICTION_TIMEOUT_MS = 1_000
 
 export class NatProbe {
-  #detected: NatObservation | undefined
+  #observation: NatObservation | undefined
 
   /** The distance between the ports that the NAT assigns, or undefined if they have no pattern. */
   get portStep(): number | undefined {
-    return findPortStep(this.#detected?.mapped ?? [])
+    return findPortStep(this.#observation?.mapped ?? [])
   }
 
   async detect(stunUrls: readonly string[]): Promise<NatType> {
-    this.#detected = await observeNat(stunUrls)
-    return this.#detected.nat
+    this.#observation = await observeNat(stunUrls)
+    return this.#observation.nat
   }
 
   /**
@@ -32,7 +32,7 @@ export class NatProbe {
    * not symmetric and that its ports follow no pattern.
    */
   async predict(stunUrls: readonly string[], isOfferer: boolean): Promise<string[]> {
-    const mayBeSymmetric = this.#detected === undefined || this.#detected.nat === 'symmetric'
+    const mayBeSymmetric = this.#observation === undefined || this.#observation.nat === 'symmetric'
     const mayBePredictable = mayBeSymmetric || this.portStep !== undefined
     if (stunUrls.length === 0 || !mayBePredictable) {
       return []
@@ -40,7 +40,7 @@ export class NatProbe {
 
     const observed = await withDeadline(
       observeNat(stunUrls),
-      PREDICTION_AWAITED_MS,
+      PREDICTION_TIMEOUT_MS,
       () => undefined,
     )
 

@@ -124,11 +124,11 @@ export class NodePath implements DirectPath {
       }
 
       this.#peerSdp = sdp
-      const order = transportsBetween(this.#owner.abilities, parseAbilities(sdp))
-      const hasWebRtc = order.includes('webrtc')
+      const transports = transportsBetween(this.#owner.abilities, parseAbilities(sdp))
+      const hasWebRtc = transports.includes('webrtc')
       const fallBack = () => (hasWebRtc ? this.#startWebRtc(sdp) : this.#giveUpUnlessOpen())
 
-      if (!order.includes('tcp')) {
+      if (!transports.includes('tcp')) {
         return fallBack()
       }
 
@@ -174,11 +174,11 @@ export class NodePath implements DirectPath {
   }
 
   /** Prepares the transports that a peer with these abilities can use, then calls `onReady`. */
-  #start(role: Role, peer: Abilities, onReady: () => void): void {
+  #start(role: Role, peerAbilities: Abilities, onReady: () => void): void {
     const { abilities, tcpListener, rtcLibrary, publicHost } = this.#owner
-    const order = transportsBetween(abilities, peer)
-    const hasTcp = order.includes('tcp')
-    const hasWebRtc = order.includes('webrtc')
+    const transports = transportsBetween(abilities, peerAbilities)
+    const hasTcp = transports.includes('tcp')
+    const hasWebRtc = transports.includes('webrtc')
     this.#role = role
 
     // The description needs our public address for TCP, and the ICE servers for WebRTC.
@@ -196,8 +196,8 @@ export class NodePath implements DirectPath {
           listener: tcpListener,
           isOfferer: role === 'offerer',
           addresses: this.#owner.addresses,
-          publicHost: publicHost.known,
-          connected: (socket, transport) => this.#useSocket(socket, transport),
+          publicHost: publicHost.address,
+          onConnected: (socket, transport) => this.#useSocket(socket, transport),
         })
       }
 
@@ -208,7 +208,7 @@ export class NodePath implements DirectPath {
   /** Sends our offer or answer: the SDP for WebRTC, followed by one line for TCP. */
   #describe(as: 'offer' | 'answer', round: number): void {
     const webrtcPart = this.#rtc?.describe(as) ?? ''
-    const tcpPart = this.#tcpAttempt ? tcpLine(this.#tcpAttempt.own) : ''
+    const tcpPart = this.#tcpAttempt ? tcpLine(this.#tcpAttempt.ownDescription) : ''
     this.#ownSdp = webrtcPart + tcpPart
 
     this.#dispatch({ kind: 'described', connection: this.#id, as, round, sdp: this.#ownSdp })
@@ -273,7 +273,7 @@ export class NodePath implements DirectPath {
     }
 
     this.#rtc?.close()
-    this.#opened(transport)
+    this.#onOpen(transport)
   }
 
   #makeRtc(library: RtcLibrary): RtcConnection {
@@ -283,7 +283,7 @@ export class NodePath implements DirectPath {
       opened: () => {
         this.#tcpAttempt?.close()
         this.usesTurn = rtc.usesTurn
-        this.#opened('webrtc')
+        this.#onOpen('webrtc')
       },
       received: (channel, bytes) => this.listener.received(channel, bytes),
       closed: () => this.giveUp(),
@@ -292,7 +292,7 @@ export class NodePath implements DirectPath {
     return rtc
   }
 
-  #opened(transport: Transport): void {
+  #onOpen(transport: Transport): void {
     this.transport = transport
     clearTimeout(this.#fallbackTimer)
     this.#dispatch({ kind: 'channelsOpen', connection: this.#id })
@@ -307,10 +307,10 @@ export class NodePath implements DirectPath {
       return { ours: parseFingerprint(this.#ownSdp), theirs: parseFingerprint(this.#peerSdp) }
     }
 
-    const { own, peer } = this.#tcpAttempt ?? {}
+    const { ownDescription, peerDescription } = this.#tcpAttempt ?? {}
     return {
-      ours: own && Buffer.from(own.token, 'hex'),
-      theirs: peer && Buffer.from(peer.token, 'hex'),
+      ours: ownDescription && Buffer.from(ownDescription.token, 'hex'),
+      theirs: peerDescription && Buffer.from(peerDescription.token, 'hex'),
     }
   }
 

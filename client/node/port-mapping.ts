@@ -34,14 +34,14 @@ export class PortMapping {
   readonly #port: number
   readonly #gateway: string | undefined
   readonly #nonce = randomBytes(PCP_NONCE_BYTES)
-  #pending: Promise<void>
+  #currentAttempt: Promise<void>
   #alarm: Alarm | undefined
   #isClosed = false
 
   constructor(port: number, gateway: string | undefined) {
     this.#port = port
     this.#gateway = gateway
-    this.#pending = this.#map()
+    this.#currentAttempt = this.#mapOrRenew()
   }
 
   get status(): MappingStatus {
@@ -54,7 +54,7 @@ export class PortMapping {
   async close(): Promise<void> {
     this.#isClosed = true
     this.#alarm?.cancel()
-    await this.#pending
+    await this.#currentAttempt
 
     // If the router does not answer, it removes the mapping when the lease ends.
     if (this.#status.state === 'mapped') {
@@ -65,7 +65,7 @@ export class PortMapping {
   }
 
   /** Requests or renews the mapping with the first protocol that works, and sets the alarm. */
-  async #map(): Promise<void> {
+  async #mapOrRenew(): Promise<void> {
     const previous = this.#status.state === 'mapped' ? this.#status : undefined
     const problems: string[] = []
 
@@ -123,7 +123,7 @@ export class PortMapping {
     }
 
     this.#alarm = setLeaseAlarm(leaseClockMs() + ms, () => {
-      this.#pending = this.#map()
+      this.#currentAttempt = this.#mapOrRenew()
     })
   }
 

@@ -27,7 +27,7 @@ export interface TcpAttemptOptions {
   readonly addresses: readonly Address[]
   readonly publicHost: string | undefined
   /** Called when the attempt succeeds. The caller takes ownership of the socket. */
-  connected(socket: FrameSocket, transport: Transport): void
+  onConnected(socket: FrameSocket, transport: Transport): void
 }
 
 /** This range lies below the ephemeral ports that operating systems assign to outgoing sockets. */
@@ -40,9 +40,9 @@ const SOCKETS_MAX = 2 * (ADDRESSES_MAX + 2)
 
 export class TcpAttempt {
   /** The TCP part of our offer or answer. */
-  readonly own: TcpDescription
+  readonly ownDescription: TcpDescription
   /** The same from the peer, which is undefined until `start`. */
-  peer: TcpDescription | undefined
+  peerDescription: TcpDescription | undefined
   readonly #options: TcpAttemptOptions
   readonly #sockets = new Map<FrameSocket, Transport>()
   /** The offerer's sockets on which a hello has arrived ahead of the peer's answer. */
@@ -57,8 +57,8 @@ export class TcpAttempt {
         ? undefined
         : { host: publicHost, port: randomInt(PUNCH_PORTS.min, PUNCH_PORTS.max) }
     this.#options = options
-    this.own = { token: randomBytes(32).toString('hex'), punch, addresses }
-    this.#stopExpecting = listener.expect('hello', helloKey(this.own), (socket, key) => {
+    this.ownDescription = { token: randomBytes(32).toString('hex'), punch, addresses }
+    this.#stopExpecting = listener.expect('hello', helloKey(this.ownDescription), (socket, key) => {
       if (this.#sockets.size >= SOCKETS_MAX) {
         return socket.close()
       }
@@ -68,16 +68,16 @@ export class TcpAttempt {
       // The peer has dialled us, and its hello has arrived. The offerer may now choose this socket.
       // The answerer returns the hello, and waits to be told.
       if (options.isOfferer) {
-        this.#received(socket, 'hello', key)
-      } else if (this.peer !== undefined) {
-        socket.send('hello', helloKey(this.peer))
+        this.#onFrame(socket, 'hello', key)
+      } else if (this.peerDescription !== undefined) {
+        socket.send('hello', helloKey(this.peerDescription))
       }
     })
   }
 
-  /** Starts dialling. `known` is an address at which we have already reached this peer. */
-  start(peer: TcpDescription, known: Address | undefined): void {
-    this.peer = peer
+  /** Starts dialling. `knownAddress` is an address at which we have already reached this peer. */
+  start(peer: TcpDescription, knownAddress: Address | undefined): void {
+    this.peerDescription = peer
 
     // The answerer's hello may have arrived before its answer did.
     const [greeted] = this.#greeted
@@ -86,7 +86,7 @@ export class TcpAttempt {
     }
 
     const allowed = peer.addresses.filter(mayDial)
-    for (const { host, port } of known ? [known, ...allowed] : allowed) {
+    for (const { host, port } of knownAddress ? [knownAddress, ...allowed] : allowed) {
       const socket = new FrameSocket(connect({ host, port }))
       this.#addSocket(socket, 'tcp')
       socket.send('hello', helloKey(peer))
@@ -111,8 +111,8 @@ export class TcpAttempt {
    * Tries a simultaneous open, relying on most NATs to preserve the source port. Node cannot also
    * listen on that port, but a simultaneous open needs no listener.
    */
-  #punch(peer: TcpDescription, tries: number): void {
-    const from = this.own.punch
+  #punch(peer: TcpDescription, triesLeft: number): void {
+    const from = this.ownDescription.punch
     const to = peer.punch
     if (from === undefined || to === undefined) {
       return
@@ -126,8 +126,8 @@ export class TcpAttempt {
 
     const socket = new FrameSocket(connect({ host: to.host, port: to.port, localPort: from.port }))
     this.#addSocket(socket, 'tcp-punched', () => {
-      if (tries > 1) {
-        this.#punchTimer = setTimeout(() => this.#punch(peer, tries - 1), PUNCH_SPACING_MS)
+      if (triesLeft > 1) {
+        this.#punchTimer = setTimeout(() => this.#punch(peer, triesLeft - 1), PUNCH_SPACING_MS)
       }
     })
 
@@ -136,7 +136,7 @@ export class TcpAttempt {
 
   #addSocket(socket: FrameSocket, transport: Transport, onFailure?: () => void): void {
     this.#sockets.set(socket, transport)
-    socket.onFrame = (kind, key) => this.#received(socket, kind, key)
+    socket.onFrame = (kind, key) => this.#onFrame(socket, kind, key)
     socket.onClose = () => {
       this.#greeted.delete(socket)
 
@@ -148,8 +148,8 @@ export class TcpAttempt {
   }
 
   /** Handles a `hello` or a `chosen` frame. Both must carry the hash of our token. */
-  #received(socket: FrameSocket, kind: TcpFrameKind, key: Uint8Array): void {
-    if (!equalBytes(key, helloKey(this.own))) {
+  #onFrame(socket: FrameSocket, kind: TcpFrameKind, key: Uint8Array): void {
+    if (!equalBytes(key, helloKey(this.ownDescription))) {
       return socket.close()
     }
 
@@ -162,10 +162,10 @@ export class TcpAttempt {
 
   /** The offerer chooses once it has both a hello and the answer, which arrive in either order. */
   #onHello(socket: FrameSocket): void {
-    if (this.peer === undefined) {
+    if (this.peerDescription === undefined) {
       this.#greeted.add(socket)
     } else {
-      this.#choose(socket, this.peer)
+      this.#choose(socket, this.peerDescription)
     }
   }
 
@@ -179,8 +179,8 @@ export class TcpAttempt {
     const transport = this.#sockets.get(socket) ?? 'tcp'
     this.#sockets.delete(socket)
     this.close()
-    socket.trust()
-    this.#options.connected(socket, transport)
+    socket.allowFullFrames()
+    this.#options.onConnected(socket, transport)
   }
 }
 

@@ -21,14 +21,14 @@ type Handler = (socket: FrameSocket, payload: Uint8Array) => void
 export class TcpListener {
   port = 0
   readonly #server = createServer((socket) => this.#routeByFirstFrame(socket))
-  readonly #dropped: (reason: string) => void
+  readonly #reportDrop: (reason: string) => void
   readonly #handlers = new Map<string, Handler>()
   /** Sockets that have not sent a frame yet, oldest first, with their remote addresses. */
   readonly #silent = new Map<FrameSocket, string>()
 
-  /** `dropped` is told the reason whenever a connection is turned away. */
-  constructor(dropped: (reason: string) => void) {
-    this.#dropped = dropped
+  /** `reportDrop` is told the reason whenever a connection is turned away. */
+  constructor(reportDrop: (reason: string) => void) {
+    this.#reportDrop = reportDrop
   }
 
   /** Starts listening. The open port does not by itself keep the process alive. */
@@ -44,7 +44,7 @@ export class TcpListener {
       })
     }
 
-    this.#server.on('error', () => this.#dropped('overloaded')) // No file descriptor is free.
+    this.#server.on('error', () => this.#reportDrop('overloaded')) // No file descriptor is free.
     this.port = (this.#server.address() as AddressInfo).port
   }
 
@@ -83,7 +83,7 @@ export class TcpListener {
         return handler(socket, payload)
       }
 
-      this.#dropped('stranger')
+      this.#reportDrop('stranger')
       socket.close()
     }
 
@@ -110,7 +110,7 @@ export class TcpListener {
       oldest.close()
     }
 
-    this.#dropped('overloaded')
+    this.#reportDrop('overloaded')
   }
 }
 

@@ -35,7 +35,7 @@ import type { Contact, FeatureHost, Schema } from '../core/index.ts'
 import { compress, decompress } from '../core/internals.ts'
 
 /** A publisher key is replaced this long before it expires. */
-const RENEWAL_MS = 60_000
+const RENEWAL_MARGIN_MS = 60_000
 
 /**
  * The value of an empty message. A publisher sends one after switching to another edge, only to
@@ -153,7 +153,7 @@ export class TopicCodec {
     // The edge's key may be replaced during the check.
     const isEndorsed = await this.#signatures.isEndorsed(publisherKey, edgeKey)
     if (!isEndorsed || edgeKey !== this.#edgeKey) {
-      return { verdict: 'invalid' }
+      return { verdict: 'unacceptable' }
     }
 
     this.#endorsedUsers.set(publisherKey, JSON.parse(readUserJson(publisherKey)))
@@ -162,21 +162,21 @@ export class TopicCodec {
 
   /** Verifies, decrypts and decodes a message, and validates its value against the schema. */
   async checkMessage(publisherKey: PublisherKey, message: TopicMessage): Promise<CheckResult> {
-    if (!(await this.#signatures.isMessageOf(publisherKey, message))) {
+    if (!(await this.#signatures.verifyMessage(publisherKey, message))) {
       return { verdict: 'forged' }
     }
 
     const { header, body } = splitMessage(message)
-    const opened = await this.#cipher.open(header, body)
-    if (opened === undefined) {
-      return { verdict: 'invalid' }
+    const decrypted = await this.#cipher.open(header, body)
+    if (decrypted === undefined) {
+      return { verdict: 'unacceptable' }
     }
 
     // Decode from a copy, because the application may modify byte arrays in the value while we
     // still forward the original.
     const plain = message.isCompressed
-      ? await decompress(opened, INFLATED_BYTES_MAX)
-      : opened.slice()
+      ? await decompress(decrypted, INFLATED_BYTES_MAX)
+      : decrypted.slice()
     const values = decodeCbor(plain)
     if (values.length === 0) {
       return { verdict: 'valid', value: NO_VALUE }
@@ -188,10 +188,10 @@ export class TopicCodec {
 
     return checked.issues === undefined
       ? { verdict: 'valid', value: checked.value }
-      : { verdict: 'invalid' }
+      : { verdict: 'unacceptable' }
   }
 
-  contactOf(publisherKey: PublisherKey): Contact {
+  getSender(publisherKey: PublisherKey): Contact {
     return { ...this.#endorsedUsers.get(publisherKey), id: publisherKey.peer }
   }
 
@@ -201,7 +201,7 @@ export class TopicCodec {
     // timestamps of messages signed with one key must never decrease.
     const wasAhead = this.#lastTimeMs > nowMs + RELAYED_AHEAD_MAX_MS
     const key = this.#signingSession
-    const isFresh = key !== undefined && nowMs < key.publisherKey.expiresAtMs - RENEWAL_MS
+    const isFresh = key !== undefined && nowMs < key.publisherKey.expiresAtMs - RENEWAL_MARGIN_MS
     if (isFresh && !wasAhead) {
       return key
     }

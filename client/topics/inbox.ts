@@ -35,7 +35,7 @@ export class Inbox {
     }
   }
 
-  missed(): void {
+  reportMissed(): void {
     this.#hasMissed = true
     this.#deliverWaiting()
   }

@@ -45,14 +45,14 @@ export class Neighbours {
   /** The edge key under which we joined the current overlay. */
   #joinedKey = ''
   #isJoining = false
-  #size = 0
+  #topicSize = 0
   /** Our assigned groups, and how many groups the topic had at that time. */
-  #groups: (Groups & { readonly count: number }) | undefined
+  #groups: (Groups & { readonly groupCount: number }) | undefined
   /** True until the first assignment arrives, and again after we have asked for a new one. */
   #wantsGroups = true
   #regroupTimer: ReturnType<typeof setTimeout> | undefined
   /** Whether we last told the gossip machine that this device forwards messages for others. */
-  #isRelayPeer = true
+  #isForwarder = true
 
   constructor(ports: NeighbourPorts) {
     this.#ports = ports
@@ -70,7 +70,7 @@ export class Neighbours {
     return this.#overlay?.compressFromBytes ?? COMPRESS_FROM_BYTES
   }
 
-  fromRelay(frame: TopicFrame): void {
+  onRelayFrame(frame: TopicFrame): void {
     this.#updateForwarding()
 
     switch (frame.kind) {
@@ -85,10 +85,10 @@ export class Neighbours {
   }
 
   #onSize(size: number): void {
-    this.#size = size
+    this.#topicSize = size
     this.#overlay?.setSize(size)
 
-    if (this.#groups !== undefined && needsOtherGroups(size, this.#groups.count)) {
+    if (this.#groups !== undefined && needsOtherGroups(size, this.#groups.groupCount)) {
       this.#regroupLater()
     }
 
@@ -108,7 +108,7 @@ export class Neighbours {
     }
 
     this.#wantsGroups = false
-    this.#groups = { ...groups, count: groupCount(this.#size) }
+    this.#groups = { ...groups, groupCount: groupCount(this.#topicSize) }
     this.#leaveOutdatedOverlay()
 
     if (this.#overlay === undefined) {
@@ -158,13 +158,13 @@ export class Neighbours {
     this.#overlay = undefined
 
     for (const endpoint of this.#endpoints.values()) {
-      this.#remove(endpoint)
+      this.#removeNeighbour(endpoint)
     }
   }
 
   /** Joins the overlay once we have been assigned to groups, unless we are the only subscriber. */
   async #joinOverlay(): Promise<void> {
-    const isAlone = this.#size < 2
+    const isAlone = this.#topicSize < 2
     if (this.#isJoining || this.#groups === undefined || isAlone || this.#ports.closed.aborted) {
       return
     }
@@ -197,7 +197,7 @@ export class Neighbours {
       `waypost/group/${home}`,
       temporary === home ? undefined : `waypost/group/${temporary}`,
     )
-    this.#overlay.setSize(this.#size)
+    this.#overlay.setSize(this.#topicSize)
   }
 
   #openOverlay(): Promise<Overlay> {
@@ -208,11 +208,11 @@ export class Neighbours {
     const overlayName = isOpenEdge ? name : `${name}/${this.#edgeKey}`
     return joinOverlay(waypost, overlayName, {
       neighbour: (endpoint, isNeighbour) =>
-        isNeighbour ? this.#add(endpoint) : this.#remove(endpoint),
+        isNeighbour ? this.#addNeighbour(endpoint) : this.#removeNeighbour(endpoint),
       // Stop using an unresponsive neighbour, so that nothing queues up for it. If it recovers,
       // both sides catch up.
-      suspected: (endpoint) => this.#remove(endpoint),
-      recovered: (endpoint) => this.#add(endpoint),
+      suspected: (endpoint) => this.#removeNeighbour(endpoint),
+      recovered: (endpoint) => this.#addNeighbour(endpoint),
       message: (sender, bytes) => {
         const frames = decodeFrames(bytes)
         if (frames === undefined) {
@@ -225,13 +225,13 @@ export class Neighbours {
     })
   }
 
-  #add(endpoint: Endpoint): void {
+  #addNeighbour(endpoint: Endpoint): void {
     this.#endpoints.set(endpoint.connectionId, endpoint)
     this.#updateForwarding()
     this.#ports.dispatch({ kind: 'linked', neighbour: endpoint.connectionId, peer: endpoint.id })
   }
 
-  #remove(endpoint: Endpoint): void {
+  #removeNeighbour(endpoint: Endpoint): void {
     this.#endpoints.delete(endpoint.connectionId)
     this.#updateForwarding()
     this.#ports.dispatch({ kind: 'unlinked', neighbour: endpoint.connectionId })
@@ -242,12 +242,12 @@ export class Neighbours {
    * does.
    */
   #updateForwarding(): void {
-    if (this.#overlay === undefined || this.#overlay.isRelayPeer === this.#isRelayPeer) {
+    if (this.#overlay === undefined || this.#overlay.isRelayPeer === this.#isForwarder) {
       return
     }
 
-    this.#isRelayPeer = this.#overlay.isRelayPeer
-    this.#ports.dispatch({ kind: 'relayPeer', isRelayPeer: this.#isRelayPeer })
+    this.#isForwarder = this.#overlay.isRelayPeer
+    this.#ports.dispatch({ kind: 'forwarding', isForwarder: this.#isForwarder })
   }
 
   /** Asks for new groups after a random delay, so that the subscribers do not all move at once. */

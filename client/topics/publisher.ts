@@ -1,7 +1,7 @@
 // Implements `Topic.send`. It validates the arguments, signs the messages in order, and hands them
 // to the gossip machine, which sends them to the topic's *relay* at the edge and to our
 // *neighbours* (the subscribers that we are linked to). subscription.ts runs that machine, and
-// reports the outcomes back through `answered` and `dateAgain`.
+// reports the outcomes back through `onOutcome` and `redate`.
 //
 // A message is *accepted* once the relay has acknowledged it. With the `confirmations` option, it
 // then waits for that many neighbours to say that they have it. Each reliable message names the one
@@ -67,7 +67,7 @@ interface OutgoingMessage extends PromiseWithResolvers<void> {
 export class Publisher {
   readonly #ports: PublisherPorts
   /** The signed messages whose `send` has not settled, by id. */
-  readonly #awaitingAnswer = new Map<string, OutgoingMessage>()
+  readonly #awaitingOutcome = new Map<string, OutgoingMessage>()
   /** The promises of all unsettled `send` calls, including those not yet signed. */
   readonly #pending = new Set<Promise<void>>()
   /**
@@ -167,9 +167,9 @@ export class Publisher {
     await sent.finally(() => {
       this.#pending.delete(sent)
 
-      // A message that still awaits an answer has timed out or was aborted.
+      // A message that still awaits its outcome has timed out or was aborted.
       const { id } = outgoing
-      if (id === undefined || !this.#awaitingAnswer.delete(id)) {
+      if (id === undefined || !this.#awaitingOutcome.delete(id)) {
         return
       }
 
@@ -206,7 +206,7 @@ export class Publisher {
     const { id } = signed.message
     this.#chargeRateLimit(signed.message)
     outgoing.id = id
-    this.#awaitingAnswer.set(id, outgoing)
+    this.#awaitingOutcome.set(id, outgoing)
 
     if (flags.isReliable) {
       this.#predecessors.push(id)
@@ -223,9 +223,9 @@ export class Publisher {
    * Called when the relay has refused a message because of its timestamp, as happens after the
    * device has slept. Signs the message again with the current time, which gives it a new id.
    */
-  dateAgain(id: string): void {
-    const outgoing = this.#awaitingAnswer.get(id)
-    this.#awaitingAnswer.delete(id)
+  redate(id: string): void {
+    const outgoing = this.#awaitingOutcome.get(id)
+    this.#awaitingOutcome.delete(id)
     this.#removePredecessor(id)
 
     if (outgoing !== undefined) {
@@ -235,7 +235,7 @@ export class Publisher {
   }
 
   /** Handles the relay's acceptance (`sent`) or refusal, or a neighbour's confirmation. */
-  answered(effect: Extract<GossipEffect, { kind: 'sent' | 'confirmed' | 'refused' }>): void {
+  onOutcome(effect: Extract<GossipEffect, { kind: 'sent' | 'confirmed' | 'refused' }>): void {
     switch (effect.kind) {
       case 'sent':
         return this.#onAccepted(effect.id)
@@ -247,13 +247,13 @@ export class Publisher {
   }
 
   #onAccepted(id: string): void {
-    // We will never again have to fall back on an earlier message as the predecessor of the next.
+    // This message can no longer fail, so no earlier one will be needed as a predecessor.
     const index = this.#predecessors.indexOf(id)
     if (index > 0) {
       this.#predecessors.splice(0, index)
     }
 
-    const outgoing = this.#awaitingAnswer.get(id)
+    const outgoing = this.#awaitingOutcome.get(id)
     if (outgoing === undefined) {
       return
     }
@@ -261,7 +261,7 @@ export class Publisher {
     outgoing.isAcceptedByRelay = true
 
     if (outgoing.confirmationsNeeded === 0) {
-      this.#awaitingAnswer.delete(id)
+      this.#awaitingOutcome.delete(id)
       outgoing.resolve()
     } else {
       // The relay has the message, so the machine can start to ask our neighbours.
@@ -270,7 +270,7 @@ export class Publisher {
   }
 
   #onConfirmed(id: string, count: number): void {
-    const outgoing = this.#awaitingAnswer.get(id)
+    const outgoing = this.#awaitingOutcome.get(id)
     if (outgoing === undefined) {
       return
     }
@@ -278,19 +278,19 @@ export class Publisher {
     outgoing.confirmations = count
 
     if (count === outgoing.confirmationsNeeded) {
-      this.#awaitingAnswer.delete(id)
+      this.#awaitingOutcome.delete(id)
       outgoing.resolve()
     }
   }
 
   #onRefused(refusal: Extract<GossipEffect, { kind: 'refused' }>): void {
-    const outgoing = this.#awaitingAnswer.get(refusal.id)
-    this.#awaitingAnswer.delete(refusal.id)
+    const outgoing = this.#awaitingOutcome.get(refusal.id)
+    this.#awaitingOutcome.delete(refusal.id)
     this.#removePredecessor(refusal.id)
     outgoing?.reject(refusalError(refusal, this.#ports.name))
   }
 
-  /** Resolves once every message sent so far has been confirmed or has failed. */
+  /** Resolves once every message sent so far has succeeded or failed. */
   flush(): Promise<unknown> {
     return Promise.allSettled(this.#pending)
   }

@@ -60,7 +60,7 @@ export class RelaySocket {
    * sleeps, and the relay would then refuse our messages as stale. After a sleep we therefore
    * reconnect, because the welcome carries the edge's time. Calls must not overlap.
    */
-  async checkTime(): Promise<void> {
+  async waitForEdgeTime(): Promise<void> {
     const skewMs = wallClockMs() - nowMs()
     const hasSlept = Math.abs(skewMs - this.#skewMs) >= SLEEP_MIN_MS
     if (hasSlept) {
@@ -73,7 +73,7 @@ export class RelaySocket {
     }
   }
 
-  /** Reconnects, and makes `checkTime` wait for the next welcome. */
+  /** Reconnects, and makes `waitForEdgeTime` wait for the next welcome. */
   reconnectForTime(): void {
     this.#timeWait ??= Promise.withResolvers<void>()
     this.socket.reconnect()

@@ -36,14 +36,14 @@ import { Publisher } from './publisher.ts'
 import { RelaySocket } from './relay-socket.ts'
 import { reportLinks, traceReceived, traceSent } from './telemetry.ts'
 
-/** How long `close` waits for pending messages to be confirmed. */
+/** How long `close` waits for pending messages to be accepted. */
 const FLUSH_TIMEOUT_MS = 1_000
 
 type Events = TopicEvents<unknown>
 
 export class Subscription {
   readonly #name: string
-  #size = 0
+  #topicSize = 0
   readonly #opening = Promise.withResolvers<Subscription>()
   /** Resolves when the relay has reported the topic's size. */
   readonly opened = this.#opening.promise
@@ -109,7 +109,7 @@ export class Subscription {
       dropped: host.report.dropped,
       closed: closing.signal,
       edgeTime: async () => {
-        await this.#relay.checkTime()
+        await this.#relay.waitForEdgeTime()
         return this.#gossip.edgeTime(nowMs())
       },
       compressFromBytes: () =>
@@ -145,7 +145,7 @@ export class Subscription {
     const api = {
       name: this.#name,
       get size() {
-        return subscription.#size
+        return subscription.#topicSize
       },
       send: (message: unknown, options?: TopicSendOptions) =>
         this.#publisher.send(message, options),
@@ -168,7 +168,7 @@ export class Subscription {
    * round of pings. A lone subscriber sends none, because there is nobody to remove.
    */
   #sweepRequest(): Uint8Array | undefined {
-    const isOurTurn = this.#size > 1 && Math.random() * this.#size < TOPIC_SWEEPERS
+    const isOurTurn = this.#topicSize > 1 && Math.random() * this.#topicSize < TOPIC_SWEEPERS
     return isOurTurn ? encodeFrames([{ kind: 'sweep' }]) : undefined
   }
 
@@ -176,7 +176,7 @@ export class Subscription {
     this.#runner.dispatch({ kind: 'frames', from: RELAY, frames })
 
     for (const frame of frames) {
-      this.#neighbours.fromRelay(frame)
+      this.#neighbours.onRelayFrame(frame)
 
       if (frame.kind === 'welcome') {
         this.#onWelcome(frame.edgeKey)
@@ -187,8 +187,8 @@ export class Subscription {
   }
 
   #onSize(size: number): void {
-    const hasChanged = size !== this.#size
-    this.#size = size
+    const hasChanged = size !== this.#topicSize
+    this.#topicSize = size
 
     this.#resource.setState('connected')
     this.#opening.resolve(this)
@@ -228,15 +228,15 @@ export class Subscription {
         return this.#deliver(effect)
 
       case 'missed':
-        return this.#forEachInbox((inbox) => inbox.missed())
+        return this.#forEachInbox((inbox) => inbox.reportMissed())
 
       case 'sent':
       case 'confirmed':
       case 'refused':
-        return this.#publisher.answered(effect)
+        return this.#publisher.onOutcome(effect)
 
       case 'stale':
-        return this.#publisher.dateAgain(effect.id)
+        return this.#publisher.redate(effect.id)
 
       case 'drop':
         return this.#host.report.dropped(effect.reason)
@@ -253,7 +253,7 @@ export class Subscription {
       return
     }
 
-    const from = this.#codec.contactOf(publisherKey)
+    const from = this.#codec.getSender(publisherKey)
     const { isImpostor } = getExtensions(this.#host)
     if (from.userId !== undefined && isImpostor?.(from.userId, from.id)) {
       return this.#host.report.dropped('wrong-peer')
@@ -283,7 +283,7 @@ export class Subscription {
     } catch {
       // The body does not decode, or the schema threw. The machine counts that as a dropped
       // message.
-      checked = { verdict: 'invalid' }
+      checked = { verdict: 'unacceptable' }
     }
 
     this.#runner.dispatch({ kind: 'checked', check, ...checked })

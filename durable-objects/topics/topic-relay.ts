@@ -91,7 +91,7 @@ export class TopicRelay extends SocketObject<Settings> {
   readonly #reporter: TopicReporter | undefined
   readonly #alarm: Alarm
   /** Calls made through the same stub arrive in order. */
-  readonly #relays = new OrderedCalls((node: string) => {
+  readonly #objectCalls = new OrderedCalls((node: string) => {
     const locationHint = regionOfNode(node)
     const name = relayObjectName(this.#topic, node)
     return this.env.TOPIC_RELAYS.getByName(
@@ -106,7 +106,7 @@ export class TopicRelay extends SocketObject<Settings> {
     return relayKeys(subtle, suite.hash, secret, this.#topic)
   })
   /** Frames are handled strictly in order, even though verification is asynchronous. */
-  readonly #frames = new SerialQueue()
+  readonly #frameQueue = new SerialQueue()
   #timer: { readonly atMs: number; readonly id: ReturnType<typeof setTimeout> } | undefined
 
   constructor(ctx: DurableObjectState, env: Settings) {
@@ -155,7 +155,7 @@ export class TopicRelay extends SocketObject<Settings> {
     this.#sweep()
 
     // A redirect takes precedence over a refusal, because another object may have room.
-    const isAdmitted = this.sockets.admits(caller)
+    const hasRoom = this.sockets.admits(caller)
     const redirect = this.#machine.redirectFor(joining, nowMs)
     if (redirect !== undefined) {
       this.#dispatch({ kind: 'wake' })
@@ -165,7 +165,7 @@ export class TopicRelay extends SocketObject<Settings> {
       })
     }
 
-    if (!isAdmitted) {
+    if (!hasRoom) {
       return BUSY
     }
 
@@ -231,7 +231,7 @@ export class TopicRelay extends SocketObject<Settings> {
       this.sockets.noteActive(socket)
     }
 
-    await this.#frames.run(() => this.#handleFrames(socket, frames))
+    await this.#frameQueue.run(() => this.#handleFrames(socket, frames))
   }
 
   override alarm(): void {
@@ -266,7 +266,7 @@ export class TopicRelay extends SocketObject<Settings> {
     publisherKey: PublisherKey,
     message: TopicMessage,
   ): Promise<void> {
-    if (!(await this.#signatures.isMessageOf(publisherKey, message))) {
+    if (!(await this.#signatures.verifyMessage(publisherKey, message))) {
       return this.sockets.close(socket, 'malformed')
     }
 
@@ -398,7 +398,7 @@ export class TopicRelay extends SocketObject<Settings> {
 
       case 'sendGroups':
         this.#loadKeysOrClose(effect.socket)
-          .then((keys) => keys.groupsOf(effect.peer, effect.count))
+          .then((keys) => keys.assignGroups(effect.peer, effect.count))
           .then((groups) => sendTo(effect.socket, encodeFrames([{ kind: 'groups', ...groups }])))
         return
 
@@ -431,11 +431,11 @@ export class TopicRelay extends SocketObject<Settings> {
    * subscribers served through the called object are notified of the lost messages.
    */
   async #call(node: string, call: RelayCall): Promise<void> {
-    const relay = (stub: RelayStub) => withDeadline(stub.relay(call), RELAY_CALL_TIMEOUT_MS)
+    const attempt = (stub: RelayStub) => withDeadline(stub.relay(call), RELAY_CALL_TIMEOUT_MS)
 
     // The other object has timed out, restarted or is overloaded. A reply without a tally tells the
     // machine that the call has failed.
-    const tally = await this.#relays.call(node, relay).catch(() => undefined)
+    const tally = await this.#objectCalls.call(node, attempt).catch(() => undefined)
     this.#dispatch({ kind: 'reply', from: node, call, tally })
   }
 

@@ -20,7 +20,7 @@ export class TopicReporter {
   readonly #topic: TopicAddress
   #lastSummary: TopicSummary | undefined
   /** The start of the current measurement window. */
-  #window = { atMs: Date.now(), messages: 0 }
+  #window = { atMs: Date.now(), messageCount: 0 }
 
   constructor(env: MetricsEnv, topic: TopicAddress) {
     this.#topic = topic
@@ -45,8 +45,8 @@ export class TopicReporter {
    * sent when the number of relay objects changes, or when the number of subscribers changes by
    * over 10%.
    */
-  observe({ tree, messages }: Relay<WebSocket>, payer: Payer, nowMs: number): void {
-    const { size, objects, regions } = tree
+  observe({ tree, messageCount }: Relay<WebSocket>, payer: Payer, nowMs: number): void {
+    const { topicSize: size, subtreeObjects: objects, regions } = tree
     const { everyMs } = this.#reporter
 
     const last = this.#lastSummary
@@ -59,11 +59,11 @@ export class TopicReporter {
     // continues until the next report.
     const passedMs = nowMs - this.#window.atMs
     const windowMinMs = Math.min(WINDOW_MIN_MS, everyMs)
-    const newMessages = messages - this.#window.messages
+    const newMessages = messageCount - this.#window.messageCount
     const messagesPerSecond = (newMessages * 1_000) / Math.max(passedMs, windowMinMs)
 
     if (passedMs >= windowMinMs) {
-      this.#window = { atMs: nowMs, messages }
+      this.#window = { atMs: nowMs, messageCount }
     }
 
     const { name, tag } = this.#topic

@@ -30,7 +30,7 @@ export class Backoff {
    * Records a failure, which doubles the delay before the next attempt. The delay is reset if
    * `AVOID_MS` passes after the end of the backoff without another failure.
    */
-  failed(peer: string, nowMs: number): void {
+  recordFailure(peer: string, nowMs: number): void {
     if (this.isAvoided(peer, nowMs)) {
       return
     }

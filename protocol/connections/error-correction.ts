@@ -1,12 +1,12 @@
-// Forward error correction for the datagrams on a direct path. The relay needs none, because it
-// runs over TCP. It is off by default, because WebRTC retransmits a lost datagram twice, and we
-// have measured no gain on top of that (docs/measurements.md).
+// Forward error correction for the datagrams on a direct path. A path through the edge needs none,
+// because it runs over TCP. It is off by default, because WebRTC retransmits a lost datagram twice,
+// and we have measured no gain on top of that (docs/measurements.md).
 //
-// Datagrams are numbered. From the gaps in those numbers, the receiver measures the loss rate, and
-// asks for as many copies of each datagram as it takes to make loss rare. Pings cannot measure
-// this, because they use a reliable channel and pause while data arrives. As in RFC 2198, copies
-// travel with later datagrams, so they add bytes to packets that are sent anyway. The receiver
-// discards duplicates.
+// Datagrams have sequence numbers. From the gaps in those numbers, the receiver measures the loss
+// rate, and asks for as many copies of each datagram as it takes to make loss rare. Pings cannot
+// measure this, because they use a reliable channel and pause while data arrives. As in RFC 2198,
+// copies travel with later datagrams, so they add bytes to packets that are sent anyway. The
+// receiver discards duplicates.
 
 import * as t from '../core/base/basic-codecs.ts'
 import {
@@ -44,7 +44,7 @@ const AGE_MAX_MS = 500
  * The size of the window for detecting duplicates. A datagram that has been overtaken by this many
  * others may be dropped.
  */
-const WINDOW = 256
+const DUPLICATE_WINDOW = 256
 
 /**
  * Creates the error correction of one link. A `report` datagram says how many copies the peer
@@ -55,7 +55,7 @@ export function createRepeater(): Repeater {
   const receiver = new DatagramReceiver()
 
   return {
-    copiesWith: (number, data, nowMs) => sender.copiesWith(number, data, nowMs),
+    copiesWith: (sequence, data, nowMs) => sender.copiesWith(sequence, data, nowMs),
     receive(datagram) {
       if (datagram.kind !== 'report') {
         return receiver.receive(datagram)
@@ -83,11 +83,11 @@ class DatagramSender {
   #recent: RecentDatagram[] = []
 
   /** Returns the copies that are due, and remembers the new datagram for later ones. */
-  copiesWith(number: number, data: Uint8Array, nowMs: number): Uint8Array[] {
+  copiesWith(sequence: number, data: Uint8Array, nowMs: number): Uint8Array[] {
     const { copies } = this
     this.#recent = this.#recent
       .filter(({ copiesLeft, untilMs }) => copiesLeft > 0 && nowMs < untilMs)
-      .slice(-WINDOW / 2)
+      .slice(-DUPLICATE_WINDOW / 2)
 
     // The newest datagrams get the free space in the packet first.
     const datagrams: Uint8Array[] = []
@@ -106,7 +106,7 @@ class DatagramSender {
     }
 
     if (copies > 0 && data.length < PACKET_BYTES) {
-      const copy = t.encode(DATAGRAM, { kind: 'copy', number, data })
+      const copy = t.encode(DATAGRAM, { kind: 'copy', number: sequence, data })
       this.#recent.push({ copy, untilMs: nowMs + AGE_MAX_MS, sentAtMs: nowMs, copiesLeft: copies })
     }
 
@@ -115,54 +115,58 @@ class DatagramSender {
 }
 
 class DatagramReceiver {
-  /** The highest number received so far, for each remainder modulo `WINDOW`. */
-  readonly #highestNumbers = new Uint32Array(WINDOW)
+  /** The highest number received so far, for each remainder modulo `DUPLICATE_WINDOW`. */
+  readonly #highestSequences = new Uint32Array(DUPLICATE_WINDOW)
   /** The current measurement, which covers the datagrams with numbers above `after`. */
   #sample: { readonly after: number; received: number } | undefined
   /** Earlier datagrams may have been delivered before error correction was turned on. */
-  #firstNumber = Number.POSITIVE_INFINITY
+  #firstSequence = Number.POSITIVE_INFINITY
   /** The estimated fraction of datagrams that are lost. */
   #loss = 0
   #reportedCopies: number | undefined
 
-  receive({ kind, number, data }: Exclude<Datagram, { kind: 'report' }>): UnpackedDatagram {
+  receive({
+    kind,
+    number: sequence,
+    data,
+  }: Exclude<Datagram, { kind: 'report' }>): UnpackedDatagram {
     if (kind === 'original') {
-      this.#firstNumber = Math.min(this.#firstNumber, number)
+      this.#firstSequence = Math.min(this.#firstSequence, sequence)
     }
 
     // A datagram that is older than the first original we saw may have been delivered before error
     // correction was turned on. We have no record of those, so we treat it as a duplicate.
-    const mayBeDelivered = number < this.#firstNumber
-    const isDuplicate = number <= (this.#highestNumbers[number % WINDOW] as number)
+    const mayBeDelivered = sequence < this.#firstSequence
+    const isDuplicate = sequence <= (this.#highestSequences[sequence % DUPLICATE_WINDOW] as number)
     const isNew = !mayBeDelivered && !isDuplicate
     if (isNew) {
-      this.#highestNumbers[number % WINDOW] = number
+      this.#highestSequences[sequence % DUPLICATE_WINDOW] = sequence
     }
 
     return {
       data: isNew ? data : undefined,
-      report: kind === 'original' ? this.#measure(number) : undefined,
+      report: kind === 'original' ? this.#measure(sequence) : undefined,
     }
   }
 
   /**
    * Counts an original datagram towards the loss measurement. When a sample is complete, returns a
-   * report with the number of copies that we want. An unchanged number is reported again, because
+   * report with the number of copies that we want. An unchanged count is reported again, because
    * the sender may have turned error correction on since our last report. Only a repeated zero is
    * left out.
    */
-  #measure(number: number): Uint8Array | undefined {
-    this.#sample ??= { after: number - 1, received: 0 }
+  #measure(sequence: number): Uint8Array | undefined {
+    this.#sample ??= { after: sequence - 1, received: 0 }
 
     this.#sample.received++
 
     const { received, after } = this.#sample
-    const sent = number - after
+    const sent = sequence - after
     if (sent < SAMPLE_DATAGRAMS) {
       return undefined
     }
 
-    this.#sample = { after: number, received: 0 }
+    this.#sample = { after: sequence, received: 0 }
     this.#loss = Math.max(1 - received / sent, this.#loss * LOSS_DECAY)
 
     // A datagram is lost only if the original and all of its copies are.

@@ -1,7 +1,7 @@
 // Defines the frames that the connections feature exchanges with other peers. README.md describes
 // their layout.
 //
-// A *circuit* connects two peers through a third one, the relay peer. An *overlay* is a mesh in
+// A *circuit* connects two peers through a third one, the forwarder. An *overlay* is a mesh in
 // which each peer is linked to a few neighbours. An *endpoint* is one connection of a peer, such as
 // one of its tabs.
 
@@ -41,9 +41,9 @@ const peer = t.mapped(
   parseEndpointKey,
 )
 /**
- * The fields of a frame that travels through a relay peer. `as` says what `bytes` contains: an
+ * The fields of a frame that travels through a forwarder. `as` says what `bytes` contains: an
  * encrypted packet of the link between the two ends (`record`), or a signed request for a circuit.
- * `closed` means that the relay peer cannot reach the other end, or that the other end has no such
+ * `closed` means that the forwarder cannot reach the other end, or that the other end has no such
  * circuit.
  */
 const circuit = {
@@ -100,7 +100,7 @@ const message = t.union({
    * is unreachable.
    */
   requestPeers: {},
-  /** The sender's neighbours, to which it can relay a circuit. */
+  /** The sender's neighbours, to which it can forward. */
   introduce: { peers: t.list(peer, { max: INTRODUCTIONS_MAX }) },
   /**
    * The sender's current network coordinate. Neighbours in other groups cannot read it from a
@@ -110,20 +110,21 @@ const message = t.union({
 })
 
 /**
- * Maximum number of members that a relay offers to one neighbour. Further members are not reachable
- * through that relay.
+ * Maximum number of members that a forwarder offers to one neighbour. Further members are not
+ * reachable through that forwarder.
  */
-export const RELAY_ROUTES_MAX = 16
+export const OFFERED_ROUTES_MAX = 16
 const thousandths = t.mapped(
   t.u32,
   (raw) => raw / 1_000,
   (value) => Math.round(value * 1_000),
 )
 /**
- * The members that a relay can reach, each with the round trip and the rate from the relay to it.
+ * The members that a forwarder can reach, each with the round trip and the rate from the forwarder
+ * to it.
  */
 const routes = t.sized(
-  t.list(t.record({ peer, directMs: thousandths, kbps }), { max: RELAY_ROUTES_MAX }),
+  t.list(t.record({ peer, directMs: thousandths, kbps }), { max: OFFERED_ROUTES_MAX }),
 )
 
 const frame = t.union({
@@ -135,17 +136,17 @@ const frame = t.union({
   limit: { isLive: t.flag, kbps },
   /** Says whether the sender needs this link to stay open. */
   held: { isHeld: t.flag },
-  /** Sent to the relay peer. `peer` is the final receiver. */
+  /** Sent to the forwarder. `peer` is the final receiver. */
   forward: circuit,
-  /** Sent by the relay peer. `peer` is the original sender. */
+  /** Sent by the forwarder. `peer` is the original sender. */
   forwarded: circuit,
   /** Builds the mesh of the overlay with this number. */
   topology: { overlay: t.u32, message },
   /** A message to a neighbour in the overlay with this number. */
   data: { overlay: t.u32, bytes: t.rest },
   /**
-   * What a room member says about itself as a relay. `load` is the fraction of its forwarding limit
-   * that is in use.
+   * What a room member says about itself as a forwarder. `load` is the fraction of its forwarding
+   * limit that is in use.
    */
   relayOffer: { load: thousandths, routes, region: t.optional(t.oneOf(...REGIONS)) },
   /** A WebRTC signal, which one end of a circuit sends to the other over their link. */

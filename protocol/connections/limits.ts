@@ -20,7 +20,7 @@ export const LIVE_MS = 5_000
 export const CONNECTING_MAX = 4
 /** The initial delay before a failed peer is tried again. */
 export const RETRY_MS = 15_000
-/** Maximum number of relay peers that a browser accepts as neighbours, unless it is a supernode. */
+/** Maximum number of forwarders that a browser accepts as neighbours, unless it is a supernode. */
 export const DEGREE_MAX = 12
 /** A neighbour with this round-trip time or more gets a latency score of zero. */
 export const SCORE_ROUND_TRIP_MS = 400

@@ -1,25 +1,26 @@
-// Decides which member of a room relays between two others, while neither the edge nor a direct
-// path connects them. See README.md.
+// Decides which member of a room acts as the *forwarder* between two others, while neither the edge
+// nor a direct path connects them. The settings and the frames call such a member a relay. See
+// README.md.
 //
-// A member that is willing to relay sends each direct neighbour an *offer*, which lists the members
-// that it can reach for that neighbour. Of two members that need a relay, the one with the lower
-// key chooses among the offers, and requests a circuit through that relay. The circuit is just
-// another path of their existing link, which encrypts, acknowledges and resends as usual. Both ends
-// probe each other over the link, so only the peer itself can prove that a circuit works. The host
-// (client/connections/circuits.ts) calls `tick` every second, and opens and closes paths to match
-// `circuits`.
+// A member that is willing to forward sends each direct neighbour an *offer*, which lists the
+// members that it can reach for that neighbour. Of two members that need a forwarder, the one with
+// the lower key chooses among the offers, and requests a circuit through that forwarder. The
+// circuit is just another path of their existing link, which encrypts, acknowledges and resends as
+// usual. Both ends probe each other over the link, so only the peer itself can prove that a circuit
+// works. The host (client/connections/circuits.ts) calls `tick` every second, and opens and closes
+// paths to match `circuits`.
 //
 // Overlays (meshes in which each peer is linked to a few neighbours) use circuits too, to reach a
-// peer that a neighbour has *introduced*. They choose the relay peer themselves, and use this table
+// peer that a neighbour has *introduced*. They choose the forwarder themselves, and use this table
 // only to number their requests and to limit incoming ones.
 //
 // Invariants
 // 1. There is at most one circuit per peer, and only to a member that we cannot reach in any other
 //    way.
 // 2. An offer names only members that share a room with its receiver.
-// 3. A relay that recently failed to reach a peer is not chosen for that peer while another relay,
-//    which has not, offers it. The failure does not exclude the relay for other peers, because a
-//    peer can cause it by staying silent.
+// 3. A forwarder that recently failed to reach a peer is not chosen for that peer while another
+//    forwarder, which has not, offers it. The failure does not exclude the forwarder for other
+//    peers, because a peer can cause it by staying silent.
 // 4. The other end follows the chooser's newest request, and never returns to a circuit that has
 //    failed.
 
@@ -28,34 +29,39 @@ import { FULL, take } from '../core/base/token-bucket.ts'
 import type { Region } from '../core/edge/regions.ts'
 import { relayScore } from '../core/edge/relay-score.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
-import { parseEndpointKey, RELAY_ROUTES_MAX, type RelayOffer, type RequestKind } from './frames.ts'
+import {
+  OFFERED_ROUTES_MAX,
+  parseEndpointKey,
+  type RelayOffer,
+  type RequestKind,
+} from './frames.ts'
 import type { ConnectionSettings } from './settings.ts'
 
 /** The interval between offers, and between probes. */
-export const RELAY_TICK_MS = 1_000
+export const CIRCUIT_TICK_MS = 1_000
 /**
- * A relay has failed if a probe is unanswered for this long. That leaves time for a new handshake
- * with three attempts.
+ * A forwarder has failed if a probe is unanswered for this long. That leaves time for a new
+ * handshake with three attempts.
  */
-export const RELAY_SILENCE_MS = 8_000
+export const PROBE_TIMEOUT_MS = 8_000
 /** An offer expires unless it is repeated within this time. */
-const OFFER_MS = 3 * RELAY_TICK_MS
-/** How long a relay is avoided after a failure. */
+const OFFER_LIFETIME_MS = 3 * CIRCUIT_TICK_MS
+/** How long a forwarder is avoided after a failure. */
 const AVOID_MS = 60_000
 /**
- * A failure halves a relay's reputation. Each answered probe moves it this fraction of the way
+ * A failure halves a forwarder's reputation. Each answered probe moves it this fraction of the way
  * to 1.
  */
 const REPUTATION_GAIN = 0.02
 /** Maximum number of peers whose reputation, failures or request numbers are remembered. */
 const PEERS_MAX = 1_000
 /**
- * Each request for a circuit costs us a signature check. This limits the requests that one relay
- * may pass on for one room member. An honest member repeats its request once per tick.
+ * Each request for a circuit costs us a signature check. This limits the requests that one
+ * forwarder may pass on for one room member. An honest member repeats its request once per tick.
  */
-const MEMBER_REQUESTS = { perSecond: 1, burst: 2 }
-/** The same limit for all the overlay peers that one relay introduces, taken together. */
-const INTRODUCED_REQUESTS = { perSecond: 2, burst: 8 }
+const MEMBER_REQUEST_RATE = { perSecond: 1, burst: 2 }
+/** The same limit for all the overlay peers that one forwarder introduces, taken together. */
+const INTRODUCED_REQUEST_RATE = { perSecond: 2, burst: 8 }
 
 /** What the host knows about a member of the application's rooms. */
 export interface RoomMember extends LinkQuality {
@@ -68,15 +74,15 @@ export interface RoomMember extends LinkQuality {
 
 /** One circuit. The host sets `isStalled` and `probedAtMs`, from which `tick` detects a failure. */
 export interface CircuitRoute {
-  readonly relay: string
+  readonly forwarder: string
   /**
-   * Increases with each choice of the member that chooses, so that a relay cannot replay an earlier
-   * request.
+   * The number of the request. The chooser increases it for each new circuit, so that a forwarder
+   * cannot replay an earlier request.
    */
-  readonly number: number
+  readonly sequence: number
   /**
    * True if a message could not be delivered over the circuit. Probes alone would not show this,
-   * because a relay could pass the small probes and drop everything else.
+   * because a forwarder could pass the small probes and drop everything else.
    */
   isStalled?: boolean
   /** When the unanswered probe was sent, if there is one. */
@@ -92,19 +98,19 @@ export class RelayTable {
   region: Region | undefined
   readonly #self: string
   readonly #settings: ConnectionSettings
-  /** The latest offer of each relay. */
+  /** The latest offer of each forwarder. */
   readonly #offers = new Map<string, RelayOffer & { readonly atMs: number }>()
-  /** Keyed by peer id, so that a relay cannot clear its record by reloading. */
-  readonly #relayRecords = new BoundedMap<string, { reputation: number }>(PEERS_MAX)
-  /** For each peer, the recent failures of relays to reach it, oldest first. */
+  /** Keyed by peer id, so that a forwarder cannot clear its record by reloading. */
+  readonly #forwarderRecords = new BoundedMap<string, { reputation: number }>(PEERS_MAX)
+  /** For each peer, the recent failures of forwarders to reach it, oldest first. */
   readonly #failures = new BoundedMap<string, { id: string; atMs: number }[]>(PEERS_MAX)
   /** For each peer, the lowest request number that we still accept. */
-  readonly #numbersMin = new BoundedMap<string, number>(PEERS_MAX)
+  readonly #sequenceMin = new BoundedMap<string, number>(PEERS_MAX)
   /** The same for introduced peers. It is separate, so that strangers cannot displace members. */
-  readonly #introducedNumbersMin = new BoundedMap<string, number>(PEERS_MAX)
+  readonly #introducedSequenceMin = new BoundedMap<string, number>(PEERS_MAX)
   /** The token buckets behind `chargeRequest`. */
   readonly #requestsPaidUntilMs = new BoundedMap<string, number>(PEERS_MAX)
-  #lastRequestNumber = 0
+  #lastSequence = 0
   #members: ReadonlyMap<string, RoomMember> = new Map()
 
   constructor(self: string, settings: ConnectionSettings) {
@@ -113,12 +119,13 @@ export class RelayTable {
   }
 
   /**
-   * Returns the record of a relay's reputation. A new one is created in the middle of the range.
+   * Returns the record of a forwarder's reputation. A new one is created in the middle of the
+   * range.
    */
-  getRelayRecord(relay: string): { reputation: number } {
-    const { id } = parseEndpointKey(relay)
-    const record = this.#relayRecords.get(id) ?? { reputation: 0.5 }
-    this.#relayRecords.set(id, record)
+  getForwarderRecord(forwarder: string): { reputation: number } {
+    const { id } = parseEndpointKey(forwarder)
+    const record = this.#forwarderRecords.get(id) ?? { reputation: 0.5 }
+    this.#forwarderRecords.set(id, record)
 
     return record
   }
@@ -145,81 +152,83 @@ export class RelayTable {
       }
     }
 
-    return routes.slice(0, RELAY_ROUTES_MAX)
+    return routes.slice(0, OFFERED_ROUTES_MAX)
   }
 
-  /** Records a relay's offer. Only a member with a direct link to us can be our relay. */
-  offered(relay: string, offer: RelayOffer, nowMs: number): void {
-    if (this.#isDirect(relay)) {
-      this.#offers.set(relay, { ...offer, atMs: nowMs })
+  /** Records a forwarder's offer. Only a member with a direct link to us can be our forwarder. */
+  recordOffer(forwarder: string, offer: RelayOffer, nowMs: number): void {
+    if (this.#isDirect(forwarder)) {
+      this.#offers.set(forwarder, { ...offer, atMs: nowMs })
     }
   }
 
   // ---- requests for circuits --------------------------------------------------------------------
 
-  /** Returns true if the peer may request a circuit through this relay. */
-  mayRequest(relay: string, peer: string): boolean {
+  /** Returns true if the peer may request a circuit through this forwarder. */
+  mayRequest(forwarder: string, peer: string): boolean {
     return (
-      isChooser(peer, this.#self) && this.#isDirect(relay) && needsRelay(this.#members.get(peer))
+      isChooser(peer, this.#self) &&
+      this.#isDirect(forwarder) &&
+      needsForwarder(this.#members.get(peer))
     )
   }
 
   /**
-   * Called with a request that the peer has signed. The relay may have kept it for a while, or may
+   * Records a request that the peer has signed. The forwarder may have kept it for a while, or may
    * be repeating it.
    */
-  requested(relay: string, peer: string, number: number): void {
-    if (!this.mayRequest(relay, peer)) {
+  recordRequest(forwarder: string, peer: string, sequence: number): void {
+    if (!this.mayRequest(forwarder, peer)) {
       return
     }
 
-    const isOutdated = number < (this.#numbersMin.get(peer) ?? 0)
+    const isOutdated = sequence < (this.#sequenceMin.get(peer) ?? 0)
     if (isOutdated) {
       return
     }
 
-    this.#numbersMin.set(peer, number)
+    this.#sequenceMin.set(peer, sequence)
 
     // A repeated request leaves the circuit as it is, so that its probe keeps running.
-    if (this.circuits.get(peer)?.number !== number) {
-      this.circuits.set(peer, { relay, number })
+    if (this.circuits.get(peer)?.sequence !== sequence) {
+      this.circuits.set(peer, { forwarder, sequence })
     }
   }
 
   /** Returns false if the introduced peer's signed request is a replay. */
-  acceptIntroduction(peer: string, number: number): boolean {
-    if (number < (this.#introducedNumbersMin.get(peer) ?? 0)) {
+  acceptIntroduction(peer: string, sequence: number): boolean {
+    if (sequence < (this.#introducedSequenceMin.get(peer) ?? 0)) {
       return false
     }
 
-    this.#introducedNumbersMin.set(peer, number + 1)
+    this.#introducedSequenceMin.set(peer, sequence + 1)
     return true
   }
 
-  /** Returns false if the relay has made us verify too many requests. */
-  chargeRequest(kind: RequestKind, relay: string, peer: string, nowMs: number): boolean {
+  /** Returns false if the forwarder has made us verify too many requests. */
+  chargeRequest(kind: RequestKind, forwarder: string, peer: string, nowMs: number): boolean {
     const isFromMember = kind === 'roomRequest'
-    const payer = isFromMember ? relay + peer : relay
-    const rate = isFromMember ? MEMBER_REQUESTS : INTRODUCED_REQUESTS
+    const payer = isFromMember ? forwarder + peer : forwarder
+    const rate = isFromMember ? MEMBER_REQUEST_RATE : INTRODUCED_REQUEST_RATE
 
-    const taken = take(this.#requestsPaidUntilMs.get(payer) ?? FULL, rate, 1, nowMs)
-    if (taken.ok) {
-      this.#requestsPaidUntilMs.set(payer, taken.paidUntilMs)
+    const charge = take(this.#requestsPaidUntilMs.get(payer) ?? FULL, rate, 1, nowMs)
+    if (charge.ok) {
+      this.#requestsPaidUntilMs.set(payer, charge.paidUntilMs)
     }
 
-    return taken.ok
+    return charge.ok
   }
 
   /** Numbers a circuit that we are about to request. */
-  newRoute(relay: string): CircuitRoute {
-    return { relay, number: ++this.#lastRequestNumber }
+  newRoute(forwarder: string): CircuitRoute {
+    return { forwarder, sequence: ++this.#lastSequence }
   }
 
   // ---- choosing and monitoring circuits ---------------------------------------------------------
 
-  /** Called when the peer has acknowledged the circuit's probe. */
-  answered(circuit: CircuitRoute): void {
-    const record = this.getRelayRecord(circuit.relay)
+  /** Records that the peer has acknowledged the circuit's probe. */
+  recordProbeAnswer(circuit: CircuitRoute): void {
+    const record = this.getForwarderRecord(circuit.forwarder)
     record.reputation += REPUTATION_GAIN * (1 - record.reputation)
     circuit.probedAtMs = undefined
   }
@@ -231,14 +240,14 @@ export class RelayTable {
     const previousMembers = this.#members
     this.#members = members
 
-    for (const [relay, { atMs }] of this.#offers) {
-      if (nowMs - atMs > OFFER_MS || !this.#isDirect(relay)) {
-        this.#offers.delete(relay)
+    for (const [forwarder, { atMs }] of this.#offers) {
+      if (nowMs - atMs > OFFER_LIFETIME_MS || !this.#isDirect(forwarder)) {
+        this.#offers.delete(forwarder)
       }
     }
 
     for (const [peer, circuit] of this.circuits) {
-      if (!needsRelay(members.get(peer))) {
+      if (!needsForwarder(members.get(peer))) {
         this.circuits.delete(peer)
       } else if (this.#hasFailed(circuit, nowMs)) {
         this.#recordFailure(peer, circuit, nowMs)
@@ -246,10 +255,10 @@ export class RelayTable {
       }
     }
 
-    // We choose one tick after the need arose, so that the offers of all relays have had time to
-    // arrive.
+    // We choose one tick after the need arose, so that the offers of all forwarders have had time
+    // to arrive.
     for (const [peer, member] of previousMembers) {
-      if (isChooser(this.#self, peer) && needsRelay(member)) {
+      if (isChooser(this.#self, peer) && needsForwarder(member)) {
         this.#choose(peer, nowMs, random)
       }
     }
@@ -259,19 +268,19 @@ export class RelayTable {
     return this.#members.get(peer)?.directMs !== undefined
   }
 
-  #hasFailed({ relay, isStalled, probedAtMs }: CircuitRoute, nowMs: number): boolean {
-    const isSilent = probedAtMs !== undefined && nowMs - probedAtMs >= RELAY_SILENCE_MS
-    return isStalled || isSilent || !this.#isDirect(relay)
+  #hasFailed({ forwarder, isStalled, probedAtMs }: CircuitRoute, nowMs: number): boolean {
+    const isSilent = probedAtMs !== undefined && nowMs - probedAtMs >= PROBE_TIMEOUT_MS
+    return isStalled || isSilent || !this.#isDirect(forwarder)
   }
 
-  #recordFailure(peer: string, { relay, number }: CircuitRoute, nowMs: number): void {
-    this.getRelayRecord(relay).reputation /= 2
+  #recordFailure(peer: string, { forwarder, sequence }: CircuitRoute, nowMs: number): void {
+    this.getForwarderRecord(forwarder).reputation /= 2
 
-    const failure = { id: parseEndpointKey(relay).id, atMs: nowMs }
+    const failure = { id: parseEndpointKey(forwarder).id, atMs: nowMs }
     this.#failures.set(peer, [...this.#recentFailures(peer, nowMs), failure])
 
     // A replay of the request must not reopen the failed circuit (invariant 4).
-    this.#numbersMin.set(peer, number + 1)
+    this.#sequenceMin.set(peer, sequence + 1)
   }
 
   #recentFailures(peer: string, nowMs: number) {
@@ -279,33 +288,34 @@ export class RelayTable {
   }
 
   /**
-   * Chooses a relay to the peer. If all relays have failed recently, the one that failed first gets
-   * another chance.
+   * Chooses a forwarder to the peer. If all forwarders have failed recently, the one that failed
+   * first gets another chance.
    */
   #choose(peer: string, nowMs: number, random: () => number): void {
-    if (this.circuits.has(peer) || !needsRelay(this.#members.get(peer))) {
+    if (this.circuits.has(peer) || !needsForwarder(this.#members.get(peer))) {
       return
     }
 
     const regionsInUse = [...this.circuits.values()].map(
-      ({ relay }) => this.#offers.get(relay)?.region,
+      ({ forwarder }) => this.#offers.get(forwarder)?.region,
     )
     const failures = this.#recentFailures(peer, nowMs)
 
-    // Relays report their own latency and load, so a dishonest one can always look best. After a
-    // failure we therefore choose at random. Otherwise every relay that lies would be tried before
-    // the first honest one.
+    // Forwarders report their own latency and load, so a dishonest one can always look best. After
+    // a failure we therefore choose at random. Otherwise every forwarder that lies would be tried
+    // before the first honest one.
     const strategy = failures.length > 0 ? 'random' : this.#settings.relayStrategy
-    const rated = [...this.#offers].flatMap(([relay, offer]) => {
+    const rated = [...this.#offers].flatMap(([forwarder, offer]) => {
       const secondHop = offer.routes.find((route) => route.peer === peer)
       if (secondHop === undefined) {
         return []
       }
 
-      const score = this.#score(relay, offer, secondHop)
+      const score = this.#score(forwarder, offer, secondHop)
 
-      // Relays are tried in the order of their last failure. One without any gets -1, and is first.
-      const failureIndex = failures.findLastIndex(({ id }) => id === parseEndpointKey(relay).id)
+      // Forwarders are tried in the order of their last failure. One without any gets -1, and is
+      // first.
+      const failureIndex = failures.findLastIndex(({ id }) => id === parseEndpointKey(forwarder).id)
 
       // Each strategy has its own measure, in which a higher value is better. The score breaks
       // ties.
@@ -316,33 +326,35 @@ export class RelayTable {
         random: random(),
       }
 
-      return { relay, failureIndex, score, preference: preferences[strategy] }
+      return { forwarder, failureIndex, score, preference: preferences[strategy] }
     })
 
     const [best] = rated.sort(
       (a, b) => a.failureIndex - b.failureIndex || b.preference - a.preference || b.score - a.score,
     )
     if (best !== undefined) {
-      this.circuits.set(peer, this.newRoute(best.relay))
+      this.circuits.set(peer, this.newRoute(best.forwarder))
     }
   }
 
-  /** Scores the whole path: our link to the relay, and the relay's link to the other end. */
-  #score(relay: string, { region, load }: RelayOffer, secondHop: OfferedRoute): number {
-    const { directMs = 0, bandwidthKbps = secondHop.kbps } = this.#members.get(relay) ?? {}
+  /**
+   * Scores the whole path: our link to the forwarder, and the forwarder's link to the other end.
+   */
+  #score(forwarder: string, { region, load }: RelayOffer, secondHop: OfferedRoute): number {
+    const { directMs = 0, bandwidthKbps = secondHop.kbps } = this.#members.get(forwarder) ?? {}
     const latencyMs = directMs + secondHop.directMs
     const bandwidthMbps = Math.min(bandwidthKbps, secondHop.kbps, Number.MAX_SAFE_INTEGER) / 1_000
-    const reliability = this.getRelayRecord(relay).reputation
+    const reliability = this.getForwarderRecord(forwarder).reputation
 
     return relayScore({ latencyMs, bandwidthMbps, region, load, reliability }, this.region)
   }
 }
 
-/** Of the two ends of a circuit, the one with the lower key chooses the relay. */
+/** Of the two ends of a circuit, the one with the lower key chooses the forwarder. */
 export function isChooser(end: string, otherEnd: string): boolean {
   return end < otherEnd
 }
 
 /** Returns true if neither the edge nor a direct link reaches the member. */
-const needsRelay = (member?: RoomMember) =>
+const needsForwarder = (member?: RoomMember) =>
   member?.isCutOff === true && member.directMs === undefined

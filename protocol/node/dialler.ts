@@ -44,7 +44,7 @@ interface Target<Peer> {
   /** Who last answered at this address. */
   peer?: Peer
   /** The attempts since a peer was last found here. Each one doubles the delay. */
-  tries: number
+  attemptCount: number
   /** The earliest time for the next attempt, or WHILE_DIALLING. */
   dueAtMs: number
 }
@@ -71,8 +71,8 @@ export class Dialler<Peer> implements Machine<DiallerInput<Peer>, DiallerEffect>
 
       case 'failed': {
         const { attempt, cause } = input
-        const { tries } = this.#endAttempt(attempt, nowMs)
-        return tries === 1 ? [{ kind: 'unreachable', attempt, cause }] : []
+        const { attemptCount } = this.#endAttempt(attempt, nowMs)
+        return attemptCount === 1 ? [{ kind: 'unreachable', attempt, cause }] : []
       }
 
       case 'wake':
@@ -94,7 +94,7 @@ export class Dialler<Peer> implements Machine<DiallerInput<Peer>, DiallerEffect>
       const target = this.#targets.get(text) ?? {
         address,
         sources: new Set(),
-        tries: 0,
+        attemptCount: 0,
         dueAtMs: 0,
       }
       target.sources.add(source)
@@ -122,7 +122,7 @@ export class Dialler<Peer> implements Machine<DiallerInput<Peer>, DiallerEffect>
       // While the peer at this address is connected, we reset the backoff for when it is lost.
       const needsNoDial = target.peer !== undefined && !this.#options.isWanted(target.peer)
       if (needsNoDial) {
-        target.tries = 0
+        target.attemptCount = 0
       } else if (nowMs >= target.dueAtMs) {
         const [source = ''] = target.sources
         const attempt = { address: target.address, source }
@@ -141,9 +141,9 @@ export class Dialler<Peer> implements Machine<DiallerInput<Peer>, DiallerEffect>
     this.#attempts.delete(attempt)
 
     // The jitter keeps two peers from dialling each other at the same moment again.
-    const delayMs = REDIAL_MS * 2 ** target.tries * (0.5 + this.#options.random())
+    const delayMs = REDIAL_MS * 2 ** target.attemptCount * (0.5 + this.#options.random())
     target.dueAtMs = nowMs + Math.min(SOURCE_PERIOD_MS, delayMs)
-    target.tries++
+    target.attemptCount++
 
     return target
   }

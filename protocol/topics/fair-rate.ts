@@ -51,12 +51,12 @@ export class FairRate {
     const isQuiet = message.isReliable && this.#chargeQuietShare(sender, cost, nowMs)
     const rate = { perSecond, burst: isQuiet ? 2 * burst : burst }
 
-    const taken = take(this.#paidUntilMs, rate, cost, nowMs)
-    if (!taken.ok) {
-      return taken.retryAfterMs
+    const charge = take(this.#paidUntilMs, rate, cost, nowMs)
+    if (!charge.ok) {
+      return charge.retryAfterMs
     }
 
-    this.#paidUntilMs = taken.paidUntilMs
+    this.#paidUntilMs = charge.paidUntilMs
     return 0
   }
 
@@ -64,19 +64,19 @@ export class FairRate {
    * Charges for a message that another relay object admitted. Such messages can use only half of
    * the extra burst, so that the other half remains for this object's quiet senders.
    */
-  count(message: Reliability, cost: number, nowMs: number): void {
+  chargeForwarded(message: Reliability, cost: number, nowMs: number): void {
     const { perSecond, burst } = rateFor(this.#rate, message)
-    const taken = take(this.#paidUntilMs, { perSecond, burst: 1.5 * burst }, cost, nowMs)
-    if (taken.ok) {
-      this.#paidUntilMs = taken.paidUntilMs
+    const charge = take(this.#paidUntilMs, { perSecond, burst: 1.5 * burst }, cost, nowMs)
+    if (charge.ok) {
+      this.#paidUntilMs = charge.paidUntilMs
     }
   }
 
   /** Charges the sender's own bucket, and returns true if it is within half of its fair share. */
-  #chargeQuietShare(name: string, cost: number, nowMs: number): boolean {
+  #chargeQuietShare(sender: string, cost: number, nowMs: number): boolean {
     const senders = this.#senders
-    const before = senders.get(name)?.paidUntilMs ?? FULL
-    senders.delete(name)
+    const paidUntilMs = senders.get(sender)?.paidUntilMs ?? FULL
+    senders.delete(sender)
 
     // Forget the senders that are no longer active.
     for (const [oldest, { activeAtMs }] of senders) {
@@ -88,9 +88,12 @@ export class FairRate {
     }
 
     const share = { perSecond: this.#rate.perSecond / 2 / (senders.size + 1), burst: QUIET_BURST }
-    const taken = take(before, share, cost, nowMs)
-    senders.set(name, { paidUntilMs: taken.ok ? taken.paidUntilMs : before, activeAtMs: nowMs })
+    const charge = take(paidUntilMs, share, cost, nowMs)
+    senders.set(sender, {
+      paidUntilMs: charge.ok ? charge.paidUntilMs : paidUntilMs,
+      activeAtMs: nowMs,
+    })
 
-    return taken.ok
+    return charge.ok
   }
 }

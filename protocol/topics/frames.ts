@@ -32,6 +32,7 @@ function parsedFromCopy<Value extends { readonly bytes: Uint8Array }>(
 
 export const MESSAGE = parsedFromCopy(parseMessage)
 const ids = t.list(t.hex(ID_BYTES), { max: IDS_MAX })
+/** `isRelayPeer` means that the sender is a forwarder, which passes on the messages of others. */
 const mode = { wantsBodies: t.flag, isRelayPeer: t.flag }
 /** Unknown reasons from later protocol versions are decoded as `not-allowed`. */
 const reason = t.mapped(

@@ -26,9 +26,9 @@ export function groupCount(size: number): number {
 }
 
 /**
- * `count` is the number of groups that the topic had when the subscriber was assigned to its
+ * `oldCount` is the number of groups that the topic had when the subscriber was assigned to its
  * groups.
  */
-export function needsOtherGroups(size: number, count: number): boolean {
-  return groupCount(size / HYSTERESIS) > count || groupCount(size * HYSTERESIS) < count
+export function needsOtherGroups(size: number, oldCount: number): boolean {
+  return groupCount(size / HYSTERESIS) > oldCount || groupCount(size * HYSTERESIS) < oldCount
 }

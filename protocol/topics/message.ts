@@ -4,10 +4,10 @@
 //   key      session 8, peer 32, expiry 8, nonce 8, preimage of the peer id 65
 //            on a closed edge also: the edge's signature 64, the user as JSON
 //   message  session 8, time 4, flags 1, id of the previous message 12, body, compact signature 64
-//            a message that was dated again has its original id (12) before the body
+//            a redated message has its original id (12) before the body
 //
-// A closed edge is one that requires tokens. A message is *dated again* (redated) if the relay has
-// refused its timestamp, and its publisher signs it once more with the current time.
+// A closed edge is one that requires tokens. A message is *redated* if the relay has refused its
+// timestamp, and its publisher signs it once more with the current time.
 //
 // A publisher key needs no signature of its own. A peer id is a hash, and its *preimage* shows
 // which Ed25519 key belongs to the peer, and the signature of each message covers the publisher
@@ -30,14 +30,14 @@ export const SESSION_ID_BYTES = 8
 export const ID_BYTES = SESSION_ID_BYTES + 4
 /** The nonce gives each tab of an identity its own session. */
 export const NONCE_BYTES = 8
-export const PREIMAGE_AT = SESSION_ID_BYTES + SIZES.hash + 8 + NONCE_BYTES
+export const PREIMAGE_OFFSET = SESSION_ID_BYTES + SIZES.hash + 8 + NONCE_BYTES
 /** The size of a publisher key without the edge's endorsement. */
-export const PUBLISHER_KEY_BYTES = PREIMAGE_AT + SIZES.idPreimage
+export const PUBLISHER_KEY_BYTES = PREIMAGE_OFFSET + SIZES.idPreimage
 const TRACE_ID_BYTES = 16
 /** The most that an edge's endorsement, with the user's JSON, may add to a publisher key. */
 const ENDORSEMENT_BYTES_MAX = 1_024
-const PREVIOUS_AT = ID_BYTES + 1
-const HEADER_BYTES = PREVIOUS_AT + ID_BYTES
+const PREVIOUS_ID_OFFSET = ID_BYTES + 1
+const HEADER_BYTES = PREVIOUS_ID_OFFSET + ID_BYTES
 /** The bits of the flags byte. The lowest two hold the index of the priority. */
 const FLAG = { priority: 3, unreliable: 4, compressed: 8, redated: 16 } as const
 
@@ -139,8 +139,8 @@ function bodyOffset(bytes: Uint8Array): number {
 }
 
 /**
- * A publisher dates a message again if it became stale, which gives it a new id. Returns the id
- * that such a message had first, under which some subscribers may have received it.
+ * A publisher redates a message if it became stale, which gives it a new id. Returns the id that
+ * such a message had first, under which some subscribers may have received it.
  */
 export function readOriginalId({ bytes }: TopicMessage): string | undefined {
   return isRedated(bytes) ? toHex(bytes.subarray(HEADER_BYTES, bodyOffset(bytes))) : undefined
@@ -151,7 +151,7 @@ export function readOriginalId({ bytes }: TopicMessage): string | undefined {
  * one.
  */
 export function readPreviousId({ bytes }: TopicMessage): string | undefined {
-  const id = bytes.subarray(PREVIOUS_AT, HEADER_BYTES)
+  const id = bytes.subarray(PREVIOUS_ID_OFFSET, HEADER_BYTES)
   return id.some((byte) => byte !== 0) ? toHex(id) : undefined
 }
 

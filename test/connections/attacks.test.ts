@@ -115,7 +115,7 @@ describe('an overlay under an eclipse attack', () => {
     const world = new OverlayWorld()
     const [victim = ''] = world.add(1)
     const [liar = '', ...others] = world.add(3, undefined, true)
-    world.add(10, () => ({ isRelayPeer: false }), true)
+    world.add(10, () => ({ isForwarder: false }), true)
     world.announce()
     world.dispatch(victim, { kind: 'edge', isOffline: true })
     const invented = world.add(12, undefined, true)

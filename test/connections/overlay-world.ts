@@ -54,7 +54,7 @@ export class OverlayWorld {
       const peer = `${isHostile ? 'hostile' : 'peer'} ${network}`
       const usual = {
         cell: CELLS[network % CELLS.length] as number,
-        isRelayPeer: true,
+        isForwarder: true,
         isReachable: true,
         isServer: false,
       }
@@ -160,12 +160,12 @@ export class OverlayWorld {
 
   /**
    * Returns the fraction of honest peers that can be reached from the first peer through honest
-   * relay peers.
+   * forwarders.
    */
   reach(): number {
     const reached = new Set([...this.machines.keys()].slice(0, 1))
     for (const peer of reached) {
-      if (this.members.get(peer)?.isRelayPeer) {
+      if (this.members.get(peer)?.isForwarder) {
         for (const other of this.machine(peer).neighbours) {
           if (this.machines.has(other)) {
             reached.add(other)

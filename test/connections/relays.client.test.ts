@@ -210,7 +210,7 @@ it('accepts a request for a circuit only from its signer, through its relay, at 
   const open = async () => getFeatureHost((await member(edge)).waypost, 'connections')
   const [ada, bob, mallory] = [await open(), await open(), await open()]
   const [from, to] = [toEndpointKey(ada.self), toEndpointKey(bob.self)]
-  const circuit = { relay: 'relay', number: 7 }
+  const circuit = { forwarder: 'relay', sequence: 7 }
   const request = await signRequest(ada, 'roomRequest', to, circuit)
   const forged = await signRequest(
     { ...ada, self: { ...ada.self, key: mallory.self.key } },
@@ -239,7 +239,7 @@ it('lets a neighbour introduce a peer only with a new request that this peer has
   const ada = getFeatureHost(stranger, 'connections')
   const relay = getFeatureHost(mallory.waypost, 'connections')
   const receiver = getFeatureHost(bob.waypost, 'connections').self
-  const route = { relay: toEndpointKey(relay.self), number: 1 }
+  const route = { forwarder: toEndpointKey(relay.self), sequence: 1 }
   const forward = (as: CircuitFrame['as'], bytes: Uint8Array = new Uint8Array()) =>
     relay.peers.send(
       receiver,

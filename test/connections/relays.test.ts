@@ -5,8 +5,8 @@ import { expect, it, vi } from 'vitest'
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
 import { encodeFrame, type RelayOffer, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import {
-  RELAY_SILENCE_MS,
-  RELAY_TICK_MS,
+  CIRCUIT_TICK_MS,
+  PROBE_TIMEOUT_MS,
   RelayTable,
   type RoomMember,
 } from '../../protocol/connections/relay-table.ts'
@@ -33,28 +33,28 @@ function scene(changes: Partial<ConnectionSettings> = {}, random = seeded(1)) {
 
   /** Lets time pass. Relays repeat their offers, and only the `working` ones deliver probes. */
   const pass = (ms: number, working: readonly string[] = []) => {
-    for (const untilMs = nowMs + ms; nowMs < untilMs; nowMs += RELAY_TICK_MS) {
+    for (const untilMs = nowMs + ms; nowMs < untilMs; nowMs += CIRCUIT_TICK_MS) {
       table.tick(new Map(members), nowMs, random)
 
       for (const [relay, { region, load = 0, directMs = 20, kbps = 5_000 }] of Object.entries(
         claims,
       )) {
         const routes = ['a', 'y', 'z'].map((peer) => ({ peer, directMs, kbps }))
-        table.offered(relay, { kind: 'relayOffer', region, load, routes }, nowMs)
+        table.recordOffer(relay, { kind: 'relayOffer', region, load, routes }, nowMs)
       }
 
       for (const circuit of table.circuits.values()) {
         circuit.probedAtMs ??= nowMs
-        if (working.includes(circuit.relay)) {
-          table.answered(circuit)
+        if (working.includes(circuit.forwarder)) {
+          table.recordProbeAnswer(circuit)
         }
       }
     }
   }
 
-  const relayTo = (peer: string) => table.circuits.get(peer)?.relay
+  const relayTo = (peer: string) => table.circuits.get(peer)?.forwarder
   const request = (relay: string, peer: string, number: number) =>
-    table.requested(relay, peer, number)
+    table.recordRequest(relay, peer, number)
   return { members, claims, table, request, pass, relayTo }
 }
 
@@ -91,15 +91,15 @@ it('replaces a relay that makes the best offer and delivers nothing, and halves 
   const { claims, table, pass, relayTo } = scene()
   claims.one = { region: 'weur', directMs: 0, kbps: Number.POSITIVE_INFINITY }
   pass(2_000, ['two'])
-  expect(table.circuits.get('z')).toMatchObject({ relay: 'one' })
-  pass(RELAY_SILENCE_MS + 120_000, ['two'])
-  expect([relayTo('z'), table.getRelayRecord('one').reputation]).toEqual(['two', 0.25])
-  expect(table.getRelayRecord('two').reputation).toBeGreaterThan(0.9)
+  expect(table.circuits.get('z')).toMatchObject({ forwarder: 'one' })
+  pass(PROBE_TIMEOUT_MS + 120_000, ['two'])
+  expect([relayTo('z'), table.getForwarderRecord('one').reputation]).toEqual(['two', 0.25])
+  expect(table.getForwarderRecord('two').reputation).toBeGreaterThan(0.9)
 })
 
 it('still prefers the better reputation after a failure has stopped excluding a relay', () => {
   const { members, pass, relayTo } = scene()
-  pass(2_000 + RELAY_SILENCE_MS)
+  pass(2_000 + PROBE_TIMEOUT_MS)
   members.set('z', DIRECT)
   pass(120_000)
   members.set('z', CUT_OFF)
@@ -112,8 +112,8 @@ it('keeps using a relay for one peer, although another peer makes it look bad by
   members.set('y', CUT_OFF)
   claims.one = { directMs: 0 }
   pass(2_000)
-  table.circuits.set('y', { relay: 'two', number: 0, probedAtMs: 1_000 })
-  pass(RELAY_SILENCE_MS + 1_000)
+  table.circuits.set('y', { forwarder: 'two', sequence: 0, probedAtMs: 1_000 })
+  pass(PROBE_TIMEOUT_MS + 1_000)
   expect(relayTo('z')).toBe('two')
 })
 
@@ -128,7 +128,7 @@ it('stops believing offers after a failure, so that liars cannot line up ahead o
 
   pass(2_000)
   expect(relayTo('z')).toBe('three')
-  pass(RELAY_SILENCE_MS)
+  pass(PROBE_TIMEOUT_MS)
   expect(relayTo('z')).toBe('one')
 })
 
@@ -137,7 +137,7 @@ it('tries the only relay again after it has failed', () => {
   delete claims.two
   pass(20_000)
   pass(2_000, ['one'])
-  expect(table.circuits.get('z')).toMatchObject({ relay: 'one', probedAtMs: undefined })
+  expect(table.circuits.get('z')).toMatchObject({ forwarder: 'one', probedAtMs: undefined })
 })
 
 it('refuses requests from a stranger, from a reachable member, and from a member for which we choose', () => {
@@ -165,7 +165,7 @@ it('follows the newest request, and ignores the replay of an earlier or failed o
   request('two', 'a', 2)
   request('one', 'a', 1)
   expect(relayTo('a')).toBe('two')
-  pass(RELAY_SILENCE_MS + 1_000)
+  pass(PROBE_TIMEOUT_MS + 1_000)
   request('two', 'a', 2)
   expect(relayTo('a')).toBeUndefined()
   request('two', 'a', 3)
@@ -201,7 +201,7 @@ it.each([
     while (total() < 2_000_000) {
       while (queue.push(flood)) {}
       const next = queue.shift(() => true) as typeof flood
-      queue.settled(next)
+      queue.settle(next)
       served.set(next.from, (served.get(next.from) ?? 0) + next.bytes.length + 512)
 
       if (next === honest) {
@@ -212,7 +212,7 @@ it.each([
     expect((served.get('ada') ?? 0) / total()).toBeCloseTo(0.5, 1)
 
     for (let next = queue.shift(() => true); next !== undefined; next = queue.shift(() => true)) {
-      queue.settled(next)
+      queue.settle(next)
     }
 
     expectReleased(queue, ['#flows', '#positions', '#unacknowledgedBytes'])
@@ -231,7 +231,7 @@ it.each(['flooder', 'accomplice'])(
 
       for (let count = 0; count < 20; count++) {
         queue.push(record(other, 60_000, 'cat'))
-        queue.settled(queue.shift((to) => to === 'cat') as typeof flood)
+        queue.settle(queue.shift((to) => to === 'cat') as typeof flood)
       }
 
       if (turn % 2 === 0) {
@@ -239,7 +239,7 @@ it.each(['flooder', 'accomplice'])(
       }
 
       served.push(queue.shift(() => true))
-      queue.settled(served.at(-1) as typeof flood)
+      queue.settle(served.at(-1) as typeof flood)
     }
 
     expect(served.filter((each) => each === honest).length).toBeGreaterThanOrEqual(4)
@@ -274,7 +274,7 @@ it('closes a circuit without blame when the edge is back, or when the peer has l
   members.delete('y')
   pass(1_000)
   expect(table.circuits.size).toBe(0)
-  expect(table.getRelayRecord('one').reputation).toBeGreaterThan(0.5)
+  expect(table.getForwarderRecord('one').reputation).toBeGreaterThan(0.5)
 })
 
 it('offers only direct neighbours in a common room, and only during an outage', () => {

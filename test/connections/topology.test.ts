@@ -23,7 +23,7 @@ const mean = (values: readonly number[]) => values.reduce((a, b) => a + b, 0) / 
 
 describe('the overlay topology', () => {
   it('connects nine peers in a full mesh, even if they are light peers on one network', () => {
-    expect(settled(9, () => ({ network: 1, isRelayPeer: false })).degrees).toEqual(Array(9).fill(8))
+    expect(settled(9, () => ({ network: 1, isForwarder: false })).degrees).toEqual(Array(9).fill(8))
   })
 
   it('gives each of sixty peers four to eight mutual neighbours, many of them nearby', () => {
@@ -94,10 +94,10 @@ describe('the overlay topology', () => {
     expect(world.reach()).toBe(1)
   })
 
-  it('links light peers only to relay peers, and gives servers more links', () => {
-    const { world, peers } = settled(80, (i) => ({ isRelayPeer: i < 40, isServer: i === 0 }))
+  it('links light peers only to forwarders, and gives servers more links', () => {
+    const { world, peers } = settled(80, (i) => ({ isForwarder: i < 40, isServer: i === 0 }))
     for (const light of peers.slice(40)) {
-      expect(new Set(world.neighboursOf(light).map(({ isRelayPeer }) => isRelayPeer))).toEqual(
+      expect(new Set(world.neighboursOf(light).map(({ isForwarder }) => isForwarder))).toEqual(
         new Set([true]),
       )
     }

@@ -76,7 +76,7 @@ it('rejects an unauthorized publisher key, both at the relay and at subscribers,
   ])
   await expect.poll(() => frames.at(-1)?.kind).toBe('wantPublisherKey')
   codec.trust((frames[0] as Extract<TopicFrame, { kind: 'welcome' }>).edgeKey)
-  expect(await codec.checkPublisherKey(publisherKey)).toEqual({ verdict: 'invalid' })
+  expect(await codec.checkPublisherKey(publisherKey)).toEqual({ verdict: 'unacceptable' })
 })
 
 it('closes the socket that sent a forged message, and does not forward the message', async () => {

@@ -116,7 +116,7 @@ it('drops a forged message, penalizes the neighbour that sent it, and still deli
 })
 
 it('drops an invalid message without forwarding it, requesting it again or penalizing the neighbour', () => {
-  const { receive, wait, next, of, sent } = subscriber('invalid')
+  const { receive, wait, next, of, sent } = subscriber('unacceptable')
   const frame = next()
   receive('a', frame)
   receive('c', { kind: 'have', ids: [frame.message.id] })
@@ -171,7 +171,7 @@ it("applies a flooding neighbour's rate limit both to verifying its messages and
 
 it('delivers messages to the application of a light peer, but forwards neither the messages nor their ids', () => {
   const { dispatch, receive, wait, next, of, sent } = subscriber()
-  dispatch({ kind: 'relayPeer', isRelayPeer: false })
+  dispatch({ kind: 'forwarding', isForwarder: false })
   receive('a', { ...next(), kind: 'unrelayed' })
   wait(5_000)
   expect([of('deliver').length, sent()]).toEqual([1, ['bodies a', 'bodies b', 'bodies c']])
@@ -364,7 +364,7 @@ it('asks its neighbours for confirmations until enough different peers have answ
 
 it.each([
   ['valid', ['confirmed a']],
-  ['invalid', []],
+  ['unacceptable', []],
 ] as const)(
   'confirms a message only after it has arrived, and only if it is valid: %s',
   (verdict, expected) => {

@@ -41,7 +41,7 @@ async function publisherOf() {
   const sendAndConfirm = async (value: string) => {
     const sent = publisher.send(value)
     const signed = await nextPublished()
-    publisher.answered({ kind: 'sent', id: signed.message.id })
+    publisher.onOutcome({ kind: 'sent', id: signed.message.id })
     await sent
 
     return signed
@@ -56,9 +56,9 @@ it('dates a stale message again, and resolves its send when the relay accepts it
   const original = await nextPublished()
 
   clock.edgeMs += 8 * 3_600_000
-  publisher.dateAgain(original.message.id)
+  publisher.redate(original.message.id)
   const { publisherKey, message } = await nextPublished()
-  publisher.answered({ kind: 'sent', id: message.id })
+  publisher.onOutcome({ kind: 'sent', id: message.id })
   await sent
 
   expect(messageTimeMs(message.id, clock.edgeMs)).toBe(clock.edgeMs)
@@ -78,7 +78,7 @@ it('names its last message at a new edge, unless it has sent none', async () => 
   const last = await sendAndConfirm('Sent at the other edge')
   const announced = publisher.announceLastMessage()
   const { publisherKey, message } = await nextPublished()
-  publisher.answered({ kind: 'sent', id: message.id })
+  publisher.onOutcome({ kind: 'sent', id: message.id })
   await announced
 
   expect(readPreviousId(message)).toBe(last.message.id)
@@ -96,6 +96,6 @@ it('stops trusting the endorsements of an edge key that has been replaced', asyn
   expect(await codec.checkPublisherKey(endorsed)).toEqual({ verdict: 'valid' })
 
   codec.trust(newKey.publicKey)
-  expect(await codec.checkPublisherKey(endorsed)).toEqual({ verdict: 'invalid' })
+  expect(await codec.checkPublisherKey(endorsed)).toEqual({ verdict: 'unacceptable' })
   expect((await sendAndConfirm('After')).publisherKey.session).not.toBe(publisherKey.session)
 })

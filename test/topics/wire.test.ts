@@ -94,34 +94,36 @@ it('rejects a modified publisher key, message or endorsement, and a message that
   const { edgeKey } = await relayKeys(subtle, suite.hash, seed(3), TOPIC)
   const endorsed = await signatures.endorse(publisherKey, edgeKey, '{"userId":"ada"}')
   expect(await signatures.isPublisherKey(endorsed)).toBe(true)
-  expect(await signatures.isMessageOf(publisherKey, message)).toBe(true)
+  expect(await signatures.verifyMessage(publisherKey, message)).toBe(true)
   expect(await signatures.isEndorsed(endorsed, edgeKey.publicKey)).toBe(true)
   const invalid = [
     ...[0, 10, 47, 50, 56, 60, 100].map((at) =>
       signatures.isPublisherKey(parsePublisherKey(flipped(publisherKey.bytes, at))),
     ),
     ...[0, 11, 12, 14, -1].map((at) =>
-      signatures.isMessageOf(publisherKey, parseMessage(flipped(message.bytes, at))),
+      signatures.verifyMessage(publisherKey, parseMessage(flipped(message.bytes, at))),
     ),
     ...[47, -3].map((at) =>
       signatures.isEndorsed(parsePublisherKey(flipped(endorsed.bytes, at)), edgeKey.publicKey),
     ),
     signatures.isEndorsed(publisherKey, edgeKey.publicKey),
-    signatures.isMessageOf(parsePublisherKey(flipped(publisherKey.bytes, 47)), message),
-    new TopicSignatures(suite, { ...TOPIC, name: 'other' }).isMessageOf(publisherKey, message),
+    signatures.verifyMessage(parsePublisherKey(flipped(publisherKey.bytes, 47)), message),
+    new TopicSignatures(suite, { ...TOPIC, name: 'other' }).verifyMessage(publisherKey, message),
   ]
 
   expect(await Promise.all(invalid)).not.toContain(true)
 })
 
 it('spreads Sybil identities over all groups, and always assigns the same groups to the same peer', async () => {
-  const { groupsOf } = await relayKeys(subtle, suite.hash, seed(3), TOPIC)
-  const drawn = await Promise.all(Array.from({ length: 160 }, (_, i) => groupsOf(`sybil ${i}`, 16)))
+  const { assignGroups } = await relayKeys(subtle, suite.hash, seed(3), TOPIC)
+  const drawn = await Promise.all(
+    Array.from({ length: 160 }, (_, i) => assignGroups(`sybil ${i}`, 16)),
+  )
   const sizes = [...Map.groupBy(drawn, ({ home }) => home).values()].map(({ length }) => length)
   expect(sizes).toHaveLength(16)
   expect(Math.max(...sizes)).toBeLessThan(25)
   expect(drawn.filter(({ home, temporary }) => home === temporary)).toEqual([])
-  expect(await groupsOf('sybil 0', 16)).toEqual(drawn[0])
+  expect(await assignGroups('sybil 0', 16)).toEqual(drawn[0])
 })
 
 it('skips compression that saves little, and refuses to inflate a decompression bomb', async () => {

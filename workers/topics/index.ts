@@ -113,12 +113,12 @@ export const topics: EdgeFeature = {
  * Caches the node that accepted the last subscriber of each topic and region, so that a surge of
  * subscribers bypasses the root.
  */
-const lastNodes = new BoundedMap<string, { readonly node: string; readonly untilMs: number }>(1_000)
+const nodeCache = new BoundedMap<string, { readonly node: string; readonly untilMs: number }>(1_000)
 /**
  * How long a node stays cached. After that, new subscribers start at the root again, so that they
  * fill any capacity that has become free in the tree.
  */
-const LAST_NODE_MS = 5_000
+const NODE_CACHE_MS = 5_000
 
 function readTopic(c: EdgeContext): TopicAddress {
   return {
@@ -157,10 +157,10 @@ async function joinTree(
   subscriber: NewSubscriber,
 ): Promise<Response> {
   const key = relayObjectName(topic, subscriber.region)
-  const last = lastNodes.get(key)
-  const isCached = last !== undefined && Date.now() < last.untilMs
+  const cached = nodeCache.get(key)
+  const isFresh = cached !== undefined && Date.now() < cached.untilMs
 
-  let node = isCached ? last.node : ROOT
+  let node = isFresh ? cached.node : ROOT
   let redirect: Redirect | undefined
 
   for (;;) {
@@ -175,7 +175,7 @@ async function joinTree(
       // This object has answered the upgrade. We cache its node only if a redirect led us here. If
       // every subscriber renewed the entry, it would never expire while the topic is busy.
       if (redirect !== undefined) {
-        lastNodes.set(key, { node, untilMs: Date.now() + LAST_NODE_MS })
+        nodeCache.set(key, { node, untilMs: Date.now() + NODE_CACHE_MS })
       }
 
       return response

@@ -158,8 +158,8 @@ function mayOpenCircuit(
     return true
   }
 
-  // A relay peer can forge signals and drop records, so we open no circuit to a peer that is
-  // already reachable.
+  // A forwarder can forge signals and drop records, so we open no circuit to a peer that is already
+  // reachable.
   const isSamePeer = existing.id === endpoint.id
   const hasNoWorkingPath = existing.via === undefined || isCutOff
   return isSamePeer && hasNoWorkingPath

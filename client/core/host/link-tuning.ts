@@ -1,5 +1,5 @@
 // The settings and measurements of a client's links. The feature `connections` uses them to share
-// out bandwidth and to choose relay peers.
+// out bandwidth and to choose forwarders.
 
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import type { Endpoint } from '../base/types.ts'

@@ -102,7 +102,7 @@ function answerAdmins(waypost: Waypost, storage: StorageTasks, options: PeerOpti
     }
 
     try {
-      await storage.request(request)
+      await storage.handleRequest(request)
       return 'accepted'
     } catch (error) {
       const { message } = error as Error

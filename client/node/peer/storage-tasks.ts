@@ -32,7 +32,7 @@ const REQUESTS_PREFIX = 'requests/'
  * Matches the end of an invite URL, which holds the document's id, the invite's secret and a name
  * of up to 384 bytes.
  */
-const INVITE_SECRET = /#waypost=([\w-]{86,598}|[\w-]{43})$/
+const INVITE_FRAGMENT = /#waypost=([\w-]{86,598}|[\w-]{43})$/
 
 export class StorageTasks {
   readonly #waypost: Waypost
@@ -70,7 +70,7 @@ export class StorageTasks {
   }
 
   /** Handles an admin's request, and resolves once it has been written to disk. */
-  async request(request: KeepRequest): Promise<void> {
+  async handleRequest(request: KeepRequest): Promise<void> {
     const task = this.createTask(request)
     const key = REQUESTS_PREFIX + taskTitle(task)
 
@@ -224,7 +224,7 @@ export function parseKeepRequest(request: KeepRequest): KeptItem {
 }
 
 function parseInvite(url: string): KeptItem {
-  const [invite, token] = INVITE_SECRET.exec(url.trim()) ?? []
+  const [invite, token] = INVITE_FRAGMENT.exec(url.trim()) ?? []
   if (invite === undefined || token === undefined) {
     throw new TypeError(
       "a document needs an invite URL from members.invite('read'), which ends in #waypost= and a secret",

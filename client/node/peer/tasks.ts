@@ -9,7 +9,7 @@ import type { TaskStatus } from './api.ts'
  * How often tasks are checked. This is also the initial backoff after a failure, which doubles up
  * to the maximum.
  */
-const CHECK_MS = 5_000
+const CHECK_INTERVAL_MS = 5_000
 const RETRY_MAX_MS = 600_000
 
 export interface Task extends Pick<TaskStatus, 'kind' | 'name'> {
@@ -50,7 +50,7 @@ export class Tasks {
   constructor(log: (line: string) => void, closed: AbortSignal) {
     this.#log = log
     this.#closed = closed
-    const timer = setInterval(() => this.#startDueTasks(), CHECK_MS)
+    const timer = setInterval(() => this.#startDueTasks(), CHECK_INTERVAL_MS)
     closed.addEventListener('abort', () => clearInterval(timer))
   }
 
@@ -68,8 +68,8 @@ export class Tasks {
    */
   add(task: Task): void {
     const title = taskTitle(task)
-    const known = this.#entries.get(title)
-    if (known !== undefined && known.problem === undefined) {
+    const existing = this.#entries.get(title)
+    if (existing !== undefined && existing.problem === undefined) {
       return
     }
 
@@ -141,7 +141,7 @@ export class Tasks {
       this.#starting.delete(title)
     }
 
-    entry.dueAtMs = nowMs() + backoffMs(entry.failures - 1, CHECK_MS, RETRY_MAX_MS)
+    entry.dueAtMs = nowMs() + backoffMs(entry.failures - 1, CHECK_INTERVAL_MS, RETRY_MAX_MS)
   }
 }
 

@@ -53,13 +53,13 @@ export class DownloadLimits {
     return this.#hasBeenLimited
   }
 
-  receivedStreamData(peer: string, nowMs: number): void {
+  recordStreamData(peer: string, nowMs: number): void {
     this.#getSender(peer).busyAtMs = nowMs
     this.#repeatLimit(peer, nowMs)
   }
 
   /** Counts a message. A peer that sends enough of them gets a part of the download limit. */
-  receivedMessage(peer: string, bytes: number, nowMs: number): void {
+  recordMessage(peer: string, bytes: number, nowMs: number): void {
     const sender = this.#getSender(peer)
     if (nowMs >= sender.received.sinceMs + RESEND_LIMIT_MS) {
       sender.received = { sinceMs: nowMs, bytes: 0 }

@@ -9,10 +9,10 @@ import { Bucket } from './bucket.ts'
  * How often the per-peer forwarding limit is adjusted. The limit shrinks while the total forwarding
  * rate is high, and grows back while it is low.
  */
-const ADAPT_MS = 5_000
-const BUSY_ABOVE = 0.8
+const ADAPT_INTERVAL_MS = 5_000
+const BUSY_UTILISATION = 0.8
 const BUSY_FACTOR = 0.8
-const QUIET_BELOW = 0.5
+const QUIET_UTILISATION = 0.5
 const QUIET_FACTOR = 1.2
 /** The per-peer forwarding limit never shrinks below this fraction of its setting. */
 const FORWARD_FACTOR_MIN = 0.05
@@ -62,20 +62,20 @@ export class ForwardingLimits {
     this.#adaptedAtMs ??= nowMs
 
     const elapsedMs = nowMs - this.#adaptedAtMs
-    if (elapsedMs < ADAPT_MS) {
+    if (elapsedMs < ADAPT_INTERVAL_MS) {
       return
     }
 
     const utilisation = (this.#forwardedBytes * 8) / elapsedMs / this.#settings.forwardKbps
     let step = 1
-    if (utilisation > BUSY_ABOVE) {
+    if (utilisation > BUSY_UTILISATION) {
       step = BUSY_FACTOR
-    } else if (utilisation < QUIET_BELOW) {
+    } else if (utilisation < QUIET_UTILISATION) {
       step = QUIET_FACTOR
     }
 
     // There is no timer, so we take one step for each period that has passed since the last call.
-    const factor = this.#peerFactor * step ** Math.floor(elapsedMs / ADAPT_MS)
+    const factor = this.#peerFactor * step ** Math.floor(elapsedMs / ADAPT_INTERVAL_MS)
     this.#peerFactor = Math.min(1, Math.max(FORWARD_FACTOR_MIN, factor))
     this.#forwardedBytes = 0
     this.#adaptedAtMs = nowMs

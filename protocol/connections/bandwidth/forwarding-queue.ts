@@ -1,4 +1,4 @@
-// When this client relays between other peers, their encrypted packets (*records*) wait in this
+// When this client forwards between other peers, their encrypted packets (*records*) wait in this
 // queue. It divides both our bandwidth and our memory equally among the senders.
 //
 // This is self-clocked fair queueing. Each sender has a *position*, which advances by the size of
@@ -79,7 +79,7 @@ export class ForwardingQueue<Item extends Forwarded> {
   }
 
   /**
-   * Returns the next record whose receiver is ready for it. The caller must pass it to `settled`
+   * Returns the next record whose receiver is ready for it. The caller must pass it to `settle`
    * once it is acknowledged or lost.
    */
   shift(hasBandwidth: (to: string) => boolean): Item | undefined {
@@ -112,7 +112,7 @@ export class ForwardingQueue<Item extends Forwarded> {
     return item
   }
 
-  settled(item: Item): void {
+  settle(item: Item): void {
     addToTotal(this.#unacknowledgedBytes, item.to, -recordCost(item))
   }
 

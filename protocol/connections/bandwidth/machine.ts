@@ -14,9 +14,8 @@
 //    the queue is full. A refused message does not count towards any limit.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import type { Share } from '../../core/base/traffic.ts'
-import { LIVE_MS, SLOW_KBPS } from '../limits.ts'
+import { SLOW_KBPS } from '../limits.ts'
 import { DownloadLimits } from './download-limits.ts'
 import { ForwardingLimits } from './forwarding-limits.ts'
 import { Pacer } from './pacer.ts'
@@ -29,7 +28,7 @@ export const WAITING_MESSAGES_MAX = 10_000
 /** The queueing delay that bulk streams may add while they yield to live traffic. */
 const QUEUE_DELAY_MS = 25
 /** A link counts as high-latency above this round-trip time. */
-const FAR_MS = 200
+const FAR_ROUND_TRIP_MS = 200
 /**
  * On slow links and on high-latency links, messages are collected for this long and then sent
  * together.
@@ -43,14 +42,12 @@ const FAR_BATCH_MS = 20
 const CHUNK_MS = 10
 const CHUNK_BYTES_MIN = 1_000
 /** A link counts as slow for this long after it was congested. */
-const SLOW_MS = 60_000
-
-const KILOBIT_BYTES = 125
+const SLOW_AFTER_CONGESTION_MS = 60_000
 
 export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   readonly #config: BandwidthConfig
   readonly #shares: Shares
-  readonly #states = new Map<string, PeerState>()
+  readonly #peers = new Map<string, PeerState>()
   /**
    * The requests that are delayed by a per-peer limit, sorted by the time at which they may
    * proceed.
@@ -101,19 +98,20 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
    * streams have transferred data for one second.
    */
   measuredKbps(peer: string): number | undefined {
-    return this.#states.get(peer)?.measuredKbps
+    return this.#peers.get(peer)?.measuredKbps
   }
 
   policy(peer: string, nowMs: number): SendPolicy {
     const { uploadKbps, peerUploadKbps } = this.#config.settings
-    const congested = this.#states.get(peer)?.pacer?.congested
-    const wasRecentlyCongested = congested !== undefined && nowMs < congested.atMs + SLOW_MS
-    const bottleneckKbps = wasRecentlyCongested ? congested.kbps : UNLIMITED
+    const congestion = this.#peers.get(peer)?.pacer?.lastCongestion
+    const wasRecentlyCongested =
+      congestion !== undefined && nowMs < congestion.atMs + SLOW_AFTER_CONGESTION_MS
+    const bottleneckKbps = wasRecentlyCongested ? congestion.kbps : UNLIMITED
     if (Math.min(uploadKbps, peerUploadKbps, bottleneckKbps) < SLOW_KBPS) {
       return { batchMs: SLOW_BATCH_MS, isSlow: true }
     }
 
-    const isFar = (this.#config.getRoundTripMs(peer) ?? 0) > FAR_MS
+    const isFar = (this.#config.getRoundTripMs(peer) ?? 0) > FAR_ROUND_TRIP_MS
     return { batchMs: isFar ? FAR_BATCH_MS : 0, isSlow: false }
   }
 
@@ -161,33 +159,29 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
         // Stream data has moved. Data of ours updates the measured throughput, and data of the
         // peer's makes it one of the senders that share our download limit.
         if (input.isOurs) {
-          return this.#getState(input.peer).acknowledged(input.bytes, this.#nowMs)
+          return this.#getPeerState(input.peer).recordAcknowledged(input.bytes, this.#nowMs)
         }
 
-        return this.#download.receivedStreamData(input.peer, this.#nowMs)
+        return this.#download.recordStreamData(input.peer, this.#nowMs)
 
       case 'received':
-        return this.#download.receivedMessage(input.peer, input.bytes, this.#nowMs)
+        return this.#download.recordMessage(input.peer, input.bytes, this.#nowMs)
 
       case 'reachable':
         return this.#download.announce(input.peer, this.#nowMs)
 
       case 'probed':
-        return this.#states.get(input.peer)?.pacer?.probed(QUEUE_DELAY_MS, this.#nowMs)
+        return this.#peers.get(input.peer)?.pacer?.recordProbeAnswer(QUEUE_DELAY_MS, this.#nowMs)
 
-      case 'limit': {
-        const state = this.#getState(input.peer)
-        state.requestedKbps = input.kbps
-        state.liveUntilMs = this.#nowMs + (input.isLive ? LIVE_MS : 0)
-        return
-      }
+      case 'limit':
+        return this.#getPeerState(input.peer).setLimit(input, this.#nowMs)
 
       case 'linkChanged':
         if (input.hasEnded) {
-          this.#states.delete(input.peer)
+          this.#peers.delete(input.peer)
           this.#download.forget(input.peer)
-        } else if (this.#states.has(input.peer)) {
-          this.#getState(input.peer).pacer = undefined
+        } else if (this.#peers.has(input.peer)) {
+          this.#getPeerState(input.peer).pacer = undefined
         }
     }
   }
@@ -197,8 +191,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   /** Refuses a message, or delays it for the per-peer limit and for the batch that it joins. */
   #requestMessage(request: SendRequest & { readonly forOthers: boolean }): void {
     const { ticket, peer, bytes, priority, forOthers } = request
-    const { peerUploadKbps, burstMs } = this.#config.settings
-    const state = this.#getState(peer)
+    const state = this.#getPeerState(peer)
     const { batchMs, isSlow } = this.policy(peer, this.#nowMs)
 
     const isFull = this.#delayed.length + this.#shares.length >= WAITING_MESSAGES_MAX
@@ -207,18 +200,13 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       return
     }
 
-    const atMs = state.upload.reserve(bytes, peerUploadKbps, burstMs, this.#nowMs)
+    const atMs = state.reserveUpload(bytes, this.#nowMs)
     if (priority === 'critical') {
       return this.#delay(request, atMs)
     }
 
-    // All other priorities wait until the current batch is sent. If no batch is open, this message
-    // opens one.
-    if (state.batchUntilMs <= this.#nowMs) {
-      state.batchUntilMs = this.#nowMs + batchMs
-    }
-
-    this.#delay(request, Math.max(atMs, state.batchUntilMs))
+    // All other priorities wait until the current batch is sent.
+    this.#delay(request, Math.max(atMs, state.joinBatch(batchMs, this.#nowMs)))
   }
 
   /** Charges the forwarding limits. On a slow link, only urgent messages are forwarded at all. */
@@ -231,32 +219,26 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       return false
     }
 
-    return this.#forwarding.tryCharge(this.#getState(peer).forwarded, bytes, this.#nowMs)
+    return this.#forwarding.tryCharge(this.#getPeerState(peer).forwardingBucket, bytes, this.#nowMs)
   }
 
   /** Delays a fragment for our upload limit, the peer's download limit and `sendsPerSecond`. */
   #requestFragment(request: SendRequest & { readonly isCounted: boolean }): void {
-    const { peerUploadKbps, sendsPerSecond, priorityRatio, burstMs } = this.#config.settings
-    const { upload, sends, requested, requestedKbps } = this.#getState(request.peer)
+    const { peer, bytes, priority, isCounted } = request
+    const state = this.#getPeerState(peer)
 
-    // Each priority may send `priorityRatio` times as many messages as the next lower one.
-    const rank = PRIORITIES.indexOf(request.priority)
-    const perSecond = sendsPerSecond * priorityRatio ** (PRIORITIES.indexOf('normal') - rank)
-
-    // `Bucket` takes its rate in kilobits per second. Charging each message as one kilobit turns
-    // that into messages per second.
-    const countedAtMs = request.isCounted
-      ? sends[rank]?.reserve(KILOBIT_BYTES, perSecond, burstMs, this.#nowMs)
-      : 0
-    const atMs = upload.reserve(request.bytes, peerUploadKbps, burstMs, this.#nowMs)
-    const allowedAtMs = requested.reserve(request.bytes, requestedKbps, burstMs, this.#nowMs)
-    this.#delay(request, Math.max(atMs, allowedAtMs, countedAtMs ?? 0))
+    const atMs = Math.max(
+      isCounted ? state.reserveSend(priority, this.#nowMs) : 0,
+      state.reserveUpload(bytes, this.#nowMs),
+      state.reserveDownload(bytes, this.#nowMs),
+    )
+    this.#delay(request, atMs)
   }
 
   /** Returns true if the forwarding limits have room for these bytes. */
   mayForward(peer: string, bytes: number, nowMs: number): boolean {
     this.#nowMs = nowMs
-    return this.#forwarding.hasRoom(this.#getState(peer).forwarded, bytes, nowMs)
+    return this.#forwarding.hasRoom(this.#getPeerState(peer).forwardingBucket, bytes, nowMs)
   }
 
   // ---- streams ----------------------------------------------------------------------------------
@@ -266,9 +248,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
    */
   #requestStream(request: SendRequest): void {
     const { peer, share } = request
-    const { peerUploadKbps, burstMs } = this.#config.settings
     const nowMs = this.#nowMs
-    const state = this.#getState(peer)
+    const state = this.#getPeerState(peer)
     const pacer = this.#yields(peer, share, nowMs) ? this.#getPacer(peer) : undefined
     pacer?.checkOverdueProbe(nowMs)
 
@@ -281,8 +262,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const bytes = Math.min(request.bytes, chunkBytes)
 
     const atMs = Math.max(
-      state.upload.reserve(bytes, peerUploadKbps, burstMs, nowMs),
-      state.requested.reserve(bytes, state.requestedKbps, burstMs, nowMs),
+      state.reserveUpload(bytes, nowMs),
+      state.reserveDownload(bytes, nowMs),
       pacer?.reserve(bytes, nowMs) ?? nowMs,
     )
 
@@ -290,7 +271,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   }
 
   #getPacer(peer: string): Pacer {
-    const state = this.#getState(peer)
+    const state = this.#getPeerState(peer)
     state.pacer ??= new Pacer(this.#config.getRoundTripMs(peer))
     return state.pacer
   }
@@ -304,8 +285,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       return false
     }
 
-    const state = this.#states.get(peer)
-    return this.#isLive || (state !== undefined && nowMs < state.liveUntilMs)
+    const state = this.#peers.get(peer)
+    return this.#isLive || state?.hasLiveTraffic(nowMs) === true
   }
 
   get #isLive(): boolean {
@@ -318,7 +299,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   /** The lowest of our upload limits and the peer's download limit. */
   #maxKbpsTo(peer: string): number {
     const { uploadKbps, peerUploadKbps } = this.#config.settings
-    return Math.min(uploadKbps, peerUploadKbps, this.#states.get(peer)?.requestedKbps ?? UNLIMITED)
+    return Math.min(uploadKbps, peerUploadKbps, this.#peers.get(peer)?.limitKbps ?? UNLIMITED)
   }
 
   /** Inserts the request behind all others that are due by the same time. */
@@ -327,9 +308,9 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#delayed.splice(index, 0, { request, atMs })
   }
 
-  #getState(peer: string): PeerState {
-    const state = this.#states.get(peer) ?? new PeerState()
-    this.#states.set(peer, state)
+  #getPeerState(peer: string): PeerState {
+    const state = this.#peers.get(peer) ?? new PeerState(this.#config.settings)
+    this.#peers.set(peer, state)
     return state
   }
 }

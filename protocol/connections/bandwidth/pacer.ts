@@ -5,12 +5,12 @@
 //
 // The bandwidth machine (machine.ts) creates a pacer for each peer whose bulk streams must make way
 // for such traffic. It calls `reserve` for each chunk, sends a *probe* if `tryStartProbe` says so,
-// and reports the answer with `probed`. A probe is a tiny message whose acknowledgement measures
-// the round trip. Only one is in flight at a time.
+// and reports the answer with `recordProbeAnswer`. A probe is a tiny message whose acknowledgement
+// measures the round trip. Only one is in flight at a time.
 
 import { Bucket } from './bucket.ts'
 
-const PROBE_MS = 50
+const PROBE_INTERVAL_MS = 50
 /**
  * A busy page or a wireless link delays only some probes, whereas congestion delays all of them. We
  * therefore measure the delay by the fastest of the last few probes.
@@ -72,9 +72,9 @@ export class Pacer {
   /** The rate at which bulk streams may send now. */
   kbps = START_KBPS
   /** The rate at which the link was last congested. */
-  congested: { readonly kbps: number; readonly atMs: number } | undefined
+  lastCongestion: { readonly kbps: number; readonly atMs: number } | undefined
   readonly #bucket = new Bucket()
-  #probedAtMs = Number.NEGATIVE_INFINITY
+  #probeSentAtMs = Number.NEGATIVE_INFINITY
   #isProbeInFlight = false
   /** The last `FILTER_PROBES` probes. The list is cleared when congestion is detected. */
   #recentProbes: readonly Probe[] = []
@@ -113,12 +113,12 @@ export class Pacer {
 
   /** Starts to time a probe if one is due. If this returns true, the caller must send it. */
   tryStartProbe(nowMs: number): boolean {
-    if (this.#isProbeInFlight || nowMs - this.#probedAtMs < PROBE_MS) {
+    if (this.#isProbeInFlight || nowMs - this.#probeSentAtMs < PROBE_INTERVAL_MS) {
       return false
     }
 
     this.#isProbeInFlight = true
-    this.#probedAtMs = nowMs
+    this.#probeSentAtMs = nowMs
     this.#overdueAtMs =
       nowMs + this.#baseRoundTripMs + OVERDUE_MS + OVERDUE_JITTERS * this.#jitterMs
 
@@ -129,13 +129,13 @@ export class Pacer {
    * Handles an answered probe. Only delay beyond the link's jitter counts as congestion, so that
    * streams do not starve on a noisy link.
    */
-  probed(allowedDelayMs: number, nowMs: number): void {
+  recordProbeAnswer(allowedDelayMs: number, nowMs: number): void {
     if (!this.#isProbeInFlight) {
       return
     }
 
     this.#isProbeInFlight = false
-    this.#recordRoundTrip(nowMs - this.#probedAtMs, nowMs)
+    this.#recordRoundTrip(nowMs - this.#probeSentAtMs, nowMs)
 
     const targetMs = allowedDelayMs + CONGESTED_JITTERS * this.#jitterMs
     const queueDelaysMs = this.#recentProbes.map(
@@ -170,7 +170,7 @@ export class Pacer {
     const stepMs = Math.abs(roundTripMs - (this.#recentProbes.at(-1)?.roundTripMs ?? roundTripMs))
     this.#jitterMs += (Math.min(stepMs, OVERDUE_MS) - this.#jitterMs) / JITTER_PROBES
 
-    const probe = { sentAtMs: this.#probedAtMs, roundTripMs }
+    const probe = { sentAtMs: this.#probeSentAtMs, roundTripMs }
     this.#recentProbes = [...this.#recentProbes, probe].slice(-FILTER_PROBES)
   }
 
@@ -190,7 +190,7 @@ export class Pacer {
   }
 
   #speedUp(): void {
-    const ratio = this.kbps / (this.congested?.kbps ?? Number.POSITIVE_INFINITY)
+    const ratio = this.kbps / (this.lastCongestion?.kbps ?? Number.POSITIVE_INFINITY)
     const isNearCongestion = ratio > NEAR.from && ratio < NEAR.to
 
     const fastStepKbps = this.kbps * GROWTH.far
@@ -201,7 +201,7 @@ export class Pacer {
   /** Drops below the link's rate, by up to half, so that the queue can drain. */
   #slowDown(bottleneckKbps: number, queueMs: number, nowMs: number): void {
     this.#recentProbes = []
-    this.congested = { kbps: bottleneckKbps, atMs: nowMs }
+    this.lastCongestion = { kbps: bottleneckKbps, atMs: nowMs }
 
     const drainingKbps = bottleneckKbps * (1 - Math.min(0.5, queueMs / DRAIN_MS))
     this.kbps = Math.max(FLOOR_KBPS, Math.min(this.kbps, drainingKbps))

@@ -1,54 +1,110 @@
-// The token buckets and measurements that the bandwidth machine keeps for each peer.
+// The rate limits and measurements that the bandwidth machine (machine.ts) keeps for one peer. Each
+// `reserve` method charges one limit, and returns the time at which that limit allows the send.
 
-import { PRIORITIES } from '../../core/base/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
+import { LIVE_MS } from '../limits.ts'
+import type { ConnectionSettings } from '../settings.ts'
 import { Bucket } from './bucket.ts'
 import type { Pacer } from './pacer.ts'
+import type { Limit } from './types.ts'
 
 export const UNLIMITED = Number.POSITIVE_INFINITY
 
 /** Length of a throughput sample. A pause of the same length discards the sample. */
 const SAMPLE_MS = 1_000
+const KILOBIT_BYTES = 125
 
-/** The limits and measurements for one peer. */
 export class PeerState {
-  /** Enforces `peerUploadKbps`. */
-  readonly upload = new Bucket()
-  /** Limits what we forward to this peer on behalf of others. */
-  readonly forwarded = new Bucket()
-  /** One bucket of messages for each priority. */
-  readonly sends = PRIORITIES.map(() => new Bucket())
-  /** Enforces the rate limit that the peer has requested. */
-  readonly requested = new Bucket()
-  requestedKbps = UNLIMITED
-  /** Until this time, the peer counts as having live traffic. */
-  liveUntilMs = Number.NEGATIVE_INFINITY
-  /** Created when a bulk stream first has to yield to live traffic. */
+  /** What we forward to this peer for others is charged here, by forwarding-limits.ts. */
+  readonly forwardingBucket = new Bucket()
+  /** The machine creates this when a bulk stream first has to slow down for a call or a game. */
   pacer: Pacer | undefined
-  /** When the current batch of messages will be sent. */
-  batchUntilMs = 0
-  /**
-   * The most recently measured throughput of our streams. It is undefined until the streams have
-   * transferred data for one second.
-   */
-  measuredKbps: number | undefined
-  #sample: { readonly fromMs: number; lastMs: number; bytes: number } | undefined
+  readonly #settings: ConnectionSettings
+  readonly #uploadBucket = new Bucket()
+  readonly #downloadBucket = new Bucket()
+  /** Each priority has its own bucket for `sendsPerSecond`. */
+  readonly #sendBuckets = PRIORITIES.map(() => new Bucket())
+  #limitKbps = UNLIMITED
+  #liveUntilMs = Number.NEGATIVE_INFINITY
+  #batchEndsAtMs = 0
+  #measuredKbps: number | undefined
+  #sample: { readonly startMs: number; lastAckMs: number; bytes: number } | undefined
 
-  /**
-   * Adds acknowledged stream data to the sample, and computes the throughput once that is complete.
-   */
-  acknowledged(bytes: number, nowMs: number): void {
-    const sample = this.#sample
-    if (sample !== undefined && nowMs - sample.lastMs < SAMPLE_MS) {
-      sample.bytes += bytes
-      sample.lastMs = nowMs
+  constructor(settings: ConnectionSettings) {
+    this.#settings = settings
+  }
 
-      if (nowMs - sample.fromMs < SAMPLE_MS) {
-        return
-      }
+  /** The download limit that the peer has asked us to observe. */
+  get limitKbps(): number {
+    return this.#limitKbps
+  }
 
-      this.measuredKbps = (sample.bytes * 8) / (nowMs - sample.fromMs)
+  /** The throughput of our streams in the last complete sample, if there has been one. */
+  get measuredKbps(): number | undefined {
+    return this.#measuredKbps
+  }
+
+  setLimit({ kbps, isLive }: Limit, nowMs: number): void {
+    this.#limitKbps = kbps
+    this.#liveUntilMs = nowMs + (isLive ? LIVE_MS : 0)
+  }
+
+  /** Returns true if the peer has recently said that it is in a call, a game or a live stream. */
+  hasLiveTraffic(nowMs: number): boolean {
+    return nowMs < this.#liveUntilMs
+  }
+
+  /** Charges our upload limit per peer. */
+  reserveUpload(bytes: number, nowMs: number): number {
+    const { peerUploadKbps, burstMs } = this.#settings
+    return this.#uploadBucket.reserve(bytes, peerUploadKbps, burstMs, nowMs)
+  }
+
+  /** Charges the peer's download limit. */
+  reserveDownload(bytes: number, nowMs: number): number {
+    return this.#downloadBucket.reserve(bytes, this.#limitKbps, this.#settings.burstMs, nowMs)
+  }
+
+  /** Charges one message to `sendsPerSecond`. */
+  reserveSend(priority: Priority, nowMs: number): number {
+    const { sendsPerSecond, priorityRatio, burstMs } = this.#settings
+
+    // Each priority may send `priorityRatio` times as many messages as the next lower one.
+    const rank = PRIORITIES.indexOf(priority)
+    const perSecond = sendsPerSecond * priorityRatio ** (PRIORITIES.indexOf('normal') - rank)
+
+    // `Bucket` takes its rate in kilobits per second. Charging each message as one kilobit turns
+    // that into messages per second.
+    return this.#sendBuckets[rank]?.reserve(KILOBIT_BYTES, perSecond, burstMs, nowMs) ?? 0
+  }
+
+  /** Returns when the current batch of messages is sent. If there is none, this starts one. */
+  joinBatch(batchMs: number, nowMs: number): number {
+    if (this.#batchEndsAtMs <= nowMs) {
+      this.#batchEndsAtMs = nowMs + batchMs
     }
 
-    this.#sample = { fromMs: nowMs, lastMs: nowMs, bytes: 0 }
+    return this.#batchEndsAtMs
+  }
+
+  /** Counts stream data that the peer has acknowledged towards the measured throughput. */
+  recordAcknowledged(bytes: number, nowMs: number): void {
+    const sample = this.#sample
+    if (sample === undefined || nowMs - sample.lastAckMs >= SAMPLE_MS) {
+      return this.#startSample(nowMs)
+    }
+
+    sample.bytes += bytes
+    sample.lastAckMs = nowMs
+
+    const elapsedMs = nowMs - sample.startMs
+    if (elapsedMs >= SAMPLE_MS) {
+      this.#measuredKbps = (sample.bytes * 8) / elapsedMs
+      this.#startSample(nowMs)
+    }
+  }
+
+  #startSample(nowMs: number): void {
+    this.#sample = { startMs: nowMs, lastAckMs: nowMs, bytes: 0 }
   }
 }

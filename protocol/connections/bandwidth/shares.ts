@@ -41,7 +41,7 @@ interface ShareQueue {
    * The number of bytes sent, divided by the share's weight. The share with the lowest value is
    * served next.
    */
-  served: number
+  weightedBytes: number
 }
 
 /**
@@ -53,10 +53,10 @@ export class Shares {
   readonly #upload = new Bucket()
   readonly #queues: readonly ShareQueue[]
   /**
-   * When an idle share becomes active, its `served` count is raised to this value, so that idling
+   * When an idle share becomes active, its `weightedBytes` is raised to this value, so that idling
    * gives the share no advantage.
    */
-  #currentServed = 0
+  #currentWeightedBytes = 0
 
   constructor(settings: ConnectionSettings) {
     this.#settings = settings
@@ -65,7 +65,7 @@ export class Shares {
       requests: new PriorityQueue(settings),
       floor: new Bucket(),
       ceiling: new Bucket(),
-      served: 0,
+      weightedBytes: 0,
     }))
   }
 
@@ -85,7 +85,7 @@ export class Shares {
   push(request: SendRequest): void {
     const queue = this.#queueFor(request)
     if (queue.requests.length === 0) {
-      queue.served = Math.max(queue.served, this.#currentServed)
+      queue.weightedBytes = Math.max(queue.weightedBytes, this.#currentWeightedBytes)
     }
 
     queue.requests.push(request)
@@ -102,16 +102,16 @@ export class Shares {
    */
   takeReady(nowMs: number): SendRequest[] {
     const isLimited = Number.isFinite(this.#settings.uploadKbps)
-    const taken: SendRequest[] = []
+    const granted: SendRequest[] = []
 
     for (let next = this.#shift(nowMs); next !== undefined; next = this.#shift(nowMs)) {
-      taken.push(next)
+      granted.push(next)
       if (isLimited && this.#queueFor(next).requests.length === 0) {
         break
       }
     }
 
-    return taken
+    return granted
   }
 
   #queueFor({ share }: SendRequest): ShareQueue {
@@ -132,7 +132,7 @@ export class Shares {
       ({ share, floor }) => floor.readyAtMs(0, SHARE_LIMITS[share].minKbps, burstMs) <= nowMs,
     )
     const eligible = starving.length > 0 ? starving : ready
-    const queue = eligible.reduce((a, b) => (b.served < a.served ? b : a))
+    const queue = eligible.reduce((a, b) => (b.weightedBytes < a.weightedBytes ? b : a))
 
     const request = queue.requests.shift() as SendRequest
     const { weight, minKbps, maxKbps } = SHARE_LIMITS[queue.share]
@@ -143,8 +143,8 @@ export class Shares {
 
     queue.ceiling.take(request.bytes, maxKbps, nowMs)
     this.#upload.take(request.bytes, uploadKbps, nowMs)
-    this.#currentServed = queue.served
-    queue.served += request.bytes / weight
+    this.#currentWeightedBytes = queue.weightedBytes
+    queue.weightedBytes += request.bytes / weight
 
     return request
   }

@@ -25,7 +25,7 @@ import type { LinkReport, LinkState, ManagerConfig, ManagerEffect, ManagerInput 
  * How often to poll links that are connecting or suspected, because they can open or recover
  * without an event.
  */
-const CHECK_MS = 1_000
+const POLL_INTERVAL_MS = 1_000
 
 export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   readonly #config: ManagerConfig
@@ -45,13 +45,13 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = Math.min(...this.#all.map((entry) => this.#dueAtMs(entry)))
+    const atMs = Math.min(...this.#allEntries.map((entry) => this.#dueAtMs(entry)))
     return atMs === NEVER ? undefined : atMs
   }
 
   /** Returns true if this holder can open another link without waiting for room in the pool. */
   hasCapacity(holder: string): boolean {
-    const needed = this.#all.filter(({ isNeeded }) => isNeeded)
+    const needed = this.#allEntries.filter(({ isNeeded }) => isNeeded)
     return needed.length < this.linksMax || this.#heldBy(holder).length < this.#linksMin
   }
 
@@ -90,7 +90,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     this.#evictSurplus()
     this.#connectWaitingLinks()
 
-    for (const entry of this.#all) {
+    for (const entry of this.#allEntries) {
       this.#keepOrClose(entry)
     }
 
@@ -150,7 +150,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
       }
     }
 
-    for (const entry of this.#all) {
+    for (const entry of this.#allEntries) {
       this.#checkLink(entry, reports.get(entry.peer))
     }
   }
@@ -184,7 +184,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
 
   #fail(entry: PooledLink): void {
     if (entry.isHeld) {
-      this.#backoff.failed(entry.peer, this.#nowMs)
+      this.#backoff.recordFailure(entry.peer, this.#nowMs)
     }
 
     this.#close(entry)
@@ -199,8 +199,9 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
    * not count towards the limit, because they may fail.
    */
   #evictSurplus(): void {
-    for (let open = this.#countedLinks; open.length > this.linksMax; open = this.#countedLinks) {
-      const entry = this.#leastUseful(open.filter(({ isUsed }) => !isUsed))
+    while (this.#countedLinks.length > this.linksMax) {
+      const unused = this.#countedLinks.filter(({ isUsed }) => !isUsed)
+      const entry = this.#leastUseful(unused)
       if (entry === undefined) {
         return
       }
@@ -244,12 +245,14 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
 
   /** Starts connection attempts, oldest request first, as far as the limits allow. */
   #connectWaitingLinks(): void {
-    for (const entry of this.#all) {
+    for (const entry of this.#allEntries) {
       if (entry.state !== 'waiting' || this.isBackingOff(entry.peer, this.#nowMs)) {
         continue
       }
 
-      const started = this.#all.filter(({ state, isNeeded }) => state !== 'waiting' && isNeeded)
+      const started = this.#allEntries.filter(
+        ({ state, isNeeded }) => state !== 'waiting' && isNeeded,
+      )
       const connecting = started.filter(({ state, isHeld }) => state === 'connecting' && isHeld)
       if (connecting.length >= CONNECTING_MAX) {
         return
@@ -258,8 +261,8 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
       // Even in a full pool, each holder is guaranteed a minimum number of links.
       const isBelowMinimum = (holder: string) =>
         started.filter(({ holders }) => holders.has(holder)).length < this.#linksMin
-      const mayOpen = started.length < this.linksMax || [...entry.holders].some(isBelowMinimum)
-      if (!entry.isHeld || !mayOpen) {
+      const mayConnect = started.length < this.linksMax || [...entry.holders].some(isBelowMinimum)
+      if (!entry.isHeld || !mayConnect) {
         continue
       }
 
@@ -320,11 +323,11 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
       case 'waiting':
         return this.isBackingOff(peer, this.#nowMs) ? this.#backoff.retryAtMs(peer) : NEVER
       case 'connecting':
-        return Math.min(connectingSinceMs + connectTimeoutMs, this.#nowMs + CHECK_MS)
+        return Math.min(connectingSinceMs + connectTimeoutMs, this.#nowMs + POLL_INTERVAL_MS)
       case 'up':
         return Math.min(receivedAtMs + suspectMs, idleSinceMs + idleMs)
       case 'suspected':
-        return Math.min(receivedAtMs + failMs, this.#nowMs + CHECK_MS)
+        return Math.min(receivedAtMs + failMs, this.#nowMs + POLL_INTERVAL_MS)
     }
   }
 
@@ -343,10 +346,10 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   }
 
   #heldBy(holder: string): readonly PooledLink[] {
-    return this.#all.filter(({ holders }) => holders.has(holder))
+    return this.#allEntries.filter(({ holders }) => holders.has(holder))
   }
 
-  get #all(): readonly PooledLink[] {
+  get #allEntries(): readonly PooledLink[] {
     return [...this.#entries.values()]
   }
 
@@ -355,7 +358,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
    * used, or once features have had `ANSWER_WAIT_MS` to claim it.
    */
   get #countedLinks(): readonly PooledLink[] {
-    return this.#all.filter(({ isOpen, isNeeded, openedAtMs }) => {
+    return this.#allEntries.filter(({ isOpen, isNeeded, openedAtMs }) => {
       const hadTimeToBeClaimed = this.#nowMs >= openedAtMs + ANSWER_WAIT_MS
       return isOpen && (isNeeded || hadTimeToBeClaimed)
     })

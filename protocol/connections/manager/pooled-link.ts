@@ -1,5 +1,6 @@
 // One link in the connection pool: its state, and who needs it. A link is *held* if a feature has
-// asked for it to stay open, and *used* while the application or a stream depends on it.
+// asked for it to stay open, and *used* while the application or a stream depends on it. Only the
+// connection manager (machine.ts) changes these fields.
 
 import { NEVER } from '../../core/base/units.ts'
 

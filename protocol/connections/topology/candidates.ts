@@ -6,7 +6,7 @@
 //
 // Each neighbour fills a *slot*: `near` for low latency, `random` for connectivity, or `super` for
 // a supernode, which is a long-lived peer that serves the whole overlay. A *hub* is a long-lived
-// peer that serves the peers near it. The parameter `leaving` is a neighbour that the candidate
+// peer that serves the peers near it. The parameter `replaced` is a neighbour that the candidate
 // would replace, and that therefore does not count against any limit.
 
 import { pickOne } from '../../core/base/random.ts'
@@ -15,7 +15,7 @@ import { Backoff } from '../backoff.ts'
 import { SCORE_ROUND_TRIP_MS } from '../limits.ts'
 import { estimateMs, KM_PER_MS } from './coordinates.ts'
 import type { Group } from './group.ts'
-import { type Candidate, computeScore, lowest, type Neighbour } from './neighbour.ts'
+import { type Candidate, computeScore, minBy, type Neighbour } from './neighbour.ts'
 import type { Slots } from './slots.ts'
 import { TemporaryGroup } from './temporary-group.ts'
 import type { OverlayMember, Slot, TopologyConfig } from './types.ts'
@@ -24,11 +24,12 @@ import type { OverlayMember, Slot, TopologyConfig } from './types.ts'
  * A neighbour that was chosen for low latency is replaced if another peer's score is higher by this
  * fraction in two consecutive rounds.
  */
-const BETTER_BY = 0.2
+const REPLACEMENT_MARGIN = 0.2
 
 export class Candidates {
   readonly backoff = new Backoff()
   readonly temporary = new TemporaryGroup()
+  /** The machine sets this, and also fills `introductions`. */
   isEdgeOffline = false
   readonly #config: TopologyConfig
   readonly #slots: Slots
@@ -45,16 +46,16 @@ export class Candidates {
    * `random` slot preferably gets a member of the temporary group. The first supernode is picked
    * like a `near` neighbour, and further supernodes like `random` ones.
    */
-  pick(slot: Slot, nowMs: number, leaving?: Neighbour): Candidate | undefined {
+  pick(slot: Slot, nowMs: number, replaced?: Neighbour): Candidate | undefined {
     if (this.isEdgeOffline) {
       return slot === 'super' ? undefined : this.#pickIntroduced(nowMs)
     }
 
     const { random } = this.#config
     const availableIn = (group: Group | undefined) =>
-      this.#availableCandidates(group, slot, nowMs, leaving)
+      this.#availableCandidates(group, slot, nowMs, replaced)
 
-    if (this.isNear(slot)) {
+    if (this.isFilledByProximity(slot)) {
       const available = availableIn(this.#slots.home)
       return this.#nearest(this.#missingHubs(available)) ?? this.#nearest(available)
     }
@@ -64,7 +65,7 @@ export class Candidates {
   }
 
   /** Returns true if the slot is filled by proximity, and false if it is filled at random. */
-  isNear(slot: Slot): boolean {
+  isFilledByProximity(slot: Slot): boolean {
     if (slot !== 'super') {
       return slot === 'near'
     }
@@ -77,7 +78,7 @@ export class Candidates {
    * Returns a hub that should replace the given near neighbour. Clusters and their hubs change over
    * time, so links have to follow them.
    */
-  hubInsteadOf(neighbour: Neighbour, nowMs: number): Candidate | undefined {
+  findHubToReplace(neighbour: Neighbour, nowMs: number): Candidate | undefined {
     if (this.#slots.cluster === undefined) {
       return undefined
     }
@@ -115,7 +116,7 @@ export class Candidates {
   /**
    * Returns a member whose expected score is clearly higher than that of the given near neighbour.
    */
-  betterThan(neighbour: Neighbour, nowMs: number): Candidate | undefined {
+  findBetterThan(neighbour: Neighbour, nowMs: number): Candidate | undefined {
     // Besides the distance, a round trip includes the delay of each peer's local network. To
     // estimate that delay, we subtract the distance from each neighbour's round-trip time, and take
     // the lowest result.
@@ -129,8 +130,8 @@ export class Candidates {
     const expectedScore = ({ member }: Candidate) =>
       computeScore(Math.max(0, accessMs) + this.#distanceMs(member), nowMs - member.joinedAtMs, 1)
     const available = this.#availableCandidates(this.#slots.home, 'near', nowMs, neighbour)
-    const best = lowest(available, (candidate) => -expectedScore(candidate))
-    const requiredScore = neighbour.score(nowMs) * (1 + BETTER_BY)
+    const best = minBy(available, (candidate) => -expectedScore(candidate))
+    const requiredScore = neighbour.score(nowMs) * (1 + REPLACEMENT_MARGIN)
 
     return best !== undefined && expectedScore(best) >= requiredScore ? best : undefined
   }
@@ -141,12 +142,12 @@ export class Candidates {
    * the same network as the neighbour that introduced it. The per-network limit then keeps one
    * neighbour from filling all our slots with the peers that it introduces.
    */
-  introducedBy(
+  describeIntroduced(
     through: string | undefined,
     peer: string,
     nowMs: number,
   ): OverlayMember | undefined {
-    const introducer = through === undefined ? undefined : this.#slots.taken.get(through)
+    const introducer = through === undefined ? undefined : this.#slots.occupants.get(through)
     if (introducer?.state !== 'joined') {
       return undefined
     }
@@ -162,7 +163,7 @@ export class Candidates {
       network: introducer.member.network,
       cell: 0,
       joinedAtMs: nowMs,
-      isRelayPeer: true,
+      isForwarder: true,
       isReachable: false,
       isServer: false,
     }
@@ -177,7 +178,7 @@ export class Candidates {
     for (const { member: introducer } of bestFirst) {
       const through = introducer.peer
       const available = (this.introductions.get(through) ?? [])
-        .flatMap((peer) => this.introducedBy(through, peer, nowMs) ?? [])
+        .flatMap((peer) => this.describeIntroduced(through, peer, nowMs) ?? [])
         .filter((member) => this.#isAvailable(member, nowMs))
       const member = pickOne(available, this.#config.random)
       if (member !== undefined) {
@@ -192,7 +193,7 @@ export class Candidates {
     group: Group | undefined,
     slot: Slot,
     nowMs: number,
-    leaving?: Neighbour,
+    replaced?: Neighbour,
   ): Candidate[] {
     if (group === undefined) {
       return []
@@ -202,7 +203,7 @@ export class Candidates {
     for (const member of group.members) {
       const role = this.#slots.roleIn(group, member.peer)
       const suitsSlot = (role === 'super') === (slot === 'super')
-      if (suitsSlot && this.#isAvailable(member, nowMs, leaving)) {
+      if (suitsSlot && this.#isAvailable(member, nowMs, replaced)) {
         available.push({ member, role })
       }
     }
@@ -211,18 +212,18 @@ export class Candidates {
   }
 
   /** Returns true if the member is not linked to us yet, and we may try it now. */
-  #isAvailable(member: OverlayMember, nowMs: number, leaving?: Neighbour): boolean {
+  #isAvailable(member: OverlayMember, nowMs: number, replaced?: Neighbour): boolean {
     const slots = this.#slots
-    if (member.peer === slots.self.peer || slots.taken.has(member.peer)) {
+    if (member.peer === slots.self.peer || slots.occupants.has(member.peer)) {
       return false
     }
 
     // A light peer forwards nothing, so we pick it only where everyone links to everyone.
-    if (!member.isRelayPeer && slots.shape !== 'complete') {
+    if (!member.isForwarder && slots.shape !== 'complete') {
       return false
     }
 
-    return nowMs >= this.backoff.retryAtMs(member.peer) && slots.fits(member, leaving)
+    return nowMs >= this.backoff.retryAtMs(member.peer) && slots.fits(member, replaced)
   }
 
   /**
@@ -248,7 +249,7 @@ export class Candidates {
    * member.
    */
   #nearest(available: readonly Candidate[]): Candidate | undefined {
-    return lowest(available, ({ member }) => this.#distanceMs(member) + this.#config.random())
+    return minBy(available, ({ member }) => this.#distanceMs(member) + this.#config.random())
   }
 
   /**
@@ -256,9 +257,9 @@ export class Candidates {
    * locations.
    */
   #distanceMs({ cell, placement }: OverlayMember): number {
-    const own = this.#slots.self.placement
-    if (own !== undefined && placement !== undefined) {
-      return estimateMs(own.coordinate, placement.coordinate)
+    const ownPlacement = this.#slots.self.placement
+    if (ownPlacement !== undefined && placement !== undefined) {
+      return estimateMs(ownPlacement.coordinate, placement.coordinate)
     }
 
     return distanceKm(this.#slots.self.cell, cell) / KM_PER_MS

@@ -58,10 +58,10 @@ export function refine(
   samples: readonly { readonly other: Coordinate; readonly roundTripMs: number }[],
   random: () => number,
 ): Coordinate {
-  let own = start
+  let current = start
   for (let pass = 0; pass < PASSES; pass++) {
     for (const { other, roundTripMs } of samples) {
-      const estimate = estimateMs(own, other)
+      const estimate = estimateMs(current, other)
 
       // A positive force pushes us away from the other peer, because the estimate was too short.
       const force =
@@ -69,13 +69,16 @@ export function refine(
 
       // The noise separates peers that start at the same point.
       const moved = (axis: 'x' | 'y' | 'z') =>
-        clamp(own[axis] + force * (own[axis] - other[axis] + random() - 0.5), -COORDINATE_MS_MAX)
-      const height = clamp(own.height + force * (own.height + other.height), 1)
-      own = { x: moved('x'), y: moved('y'), z: moved('z'), height }
+        clamp(
+          current[axis] + force * (current[axis] - other[axis] + random() - 0.5),
+          -COORDINATE_MS_MAX,
+        )
+      const height = clamp(current.height + force * (current.height + other.height), 1)
+      current = { x: moved('x'), y: moved('y'), z: moved('z'), height }
     }
   }
 
-  return own
+  return current
 }
 
 const clamp = (ms: number, min: number) => Math.max(min, Math.min(COORDINATE_MS_MAX, ms))

@@ -2,7 +2,7 @@
 // roles from the room's roster (its member list), without coordination.
 //
 // A *supernode* serves the whole overlay, a *hub* serves the peers near it, and the rest are
-// *leaves*. A *relay peer* is one that forwards messages for others.
+// *leaves*. A *forwarder* is a peer that passes on the messages of others.
 
 import { MINUTE_MS } from '../../core/base/units.ts'
 import { parseEndpointKey } from '../frames.ts'
@@ -11,8 +11,8 @@ import { byJoinTime, type Cluster, findClusters } from './clusters.ts'
 import type { OverlayMember, Role } from './types.ts'
 
 /**
- * The fractions of a group that become supernodes and hubs. Reachable relay peers are ranked by
- * join time. The oldest become supernodes, and the next oldest become hubs.
+ * The fractions of a group that become supernodes and hubs. Reachable forwarders are ranked by join
+ * time. The oldest become supernodes, and the next oldest become hubs.
  */
 const SUPER_FRACTION = 0.1
 const HUB_FRACTION = 0.2
@@ -27,13 +27,13 @@ const STABLE_AGE_MS = 10 * MINUTE_MS
  * Caches the `Group` of each roster array. In large simulations, many topology machines are given
  * the same array, so this saves most of the sorting.
  */
-const groups = new WeakMap<readonly OverlayMember[], Group>()
+const groupCache = new WeakMap<readonly OverlayMember[], Group>()
 
 /** Derives the roles, number of networks and stability of a group from its roster. */
 export class Group {
   readonly members: readonly OverlayMember[]
   /** The number of different networks that the members connect from. */
-  readonly networks: number
+  readonly networkCount: number
   /** The members that can become supernodes or hubs, oldest first. */
   readonly #eligible: readonly OverlayMember[]
   #ranking:
@@ -43,20 +43,20 @@ export class Group {
 
   private constructor(members: readonly OverlayMember[]) {
     this.members = members
-    this.networks = new Set(members.map(({ network }) => network)).size
+    this.networkCount = new Set(members.map(({ network }) => network)).size
     this.#eligible = members
-      .filter(({ isRelayPeer, isReachable }) => isRelayPeer && isReachable)
+      .filter(({ isForwarder, isReachable }) => isForwarder && isReachable)
       .sort(byJoinTime)
   }
 
   /** Returns the cached group for a roster, which must not be modified afterwards. */
-  static of(members: readonly OverlayMember[]): Group {
-    const group = groups.get(members) ?? new Group(members)
-    groups.set(members, group)
+  static fromRoster(members: readonly OverlayMember[]): Group {
+    const group = groupCache.get(members) ?? new Group(members)
+    groupCache.set(members, group)
     return group
   }
 
-  roleOf(peer: string, { supernodes }: ConnectionSettings): Role {
+  getRole(peer: string, { supernodes }: ConnectionSettings): Role {
     const rank = this.#ranks(supernodes).get(peer) ?? Number.POSITIVE_INFINITY
     const fraction = rank / this.members.length
     if (fraction < SUPER_FRACTION) {
@@ -75,7 +75,7 @@ export class Group {
     const key = [isStar, clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes].join()
     if (this.#clustering?.key !== key) {
       const ranked = [...this.#ranks(supernodes).keys()].filter(
-        (peer) => !isStar || this.roleOf(peer, settings) !== 'super',
+        (peer) => !isStar || this.getRole(peer, settings) !== 'super',
       )
       this.#clustering = { key, clusters: findClusters(this.members, ranked, settings) }
     }

@@ -58,7 +58,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   readonly #rounds: Rounds
   readonly #shapeChoice = new ShapeChoice()
   /** The number of peers in the overlay. No link is opened until it is known. */
-  #size: number | undefined
+  #overlaySize: number | undefined
   /** The number of candidates that have refused us or failed to connect since the last round. */
   #refusals = 0
   #nextPeerRequestAtMs = 0
@@ -101,7 +101,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       atMs = Math.min(atMs, this.#candidates.temporary.rosterDeadlineMs)
     }
 
-    for (const neighbour of this.#slots.taken.values()) {
+    for (const neighbour of this.#slots.occupants.values()) {
       atMs = Math.min(atMs, this.#deadlineMs(neighbour))
     }
 
@@ -110,7 +110,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   /** Out of the given peers, returns the neighbour whose link the connection pool should evict. */
   leastUseful(peers: readonly string[]): string | undefined {
-    const neighbours = peers.flatMap((peer) => this.#slots.taken.get(peer) ?? [])
+    const neighbours = peers.flatMap((peer) => this.#slots.occupants.get(peer) ?? [])
     return this.#slots.leastUseful(neighbours, this.#nowMs)?.member.peer
   }
 
@@ -132,11 +132,11 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #handle(input: TopologyInput): void {
     switch (input.kind) {
       case 'size':
-        if (this.#size === undefined) {
+        if (this.#overlaySize === undefined) {
           this.#rounds.start(this.#nowMs)
         }
 
-        this.#size = input.size
+        this.#overlaySize = input.size
         return
 
       case 'self':
@@ -144,10 +144,10 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         return
 
       case 'group':
-        return this.#groupChanged(input.group, input.members)
+        return this.#onGroupChanged(input.group, input.members)
 
       case 'link':
-        return this.#linkChanged(input.peer, input.state, input.roundTripMs)
+        return this.#onLinkChanged(input.peer, input.state, input.roundTripMs)
 
       case 'message':
         return this.#onMessage(input)
@@ -168,7 +168,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #wake(): void {
     // A joined neighbour is overdue because it has stopped delivering messages. Any other has
     // merely failed to connect or answer, and may be tried again soon.
-    for (const neighbour of [...this.#slots.taken.values()]) {
+    for (const neighbour of [...this.#slots.occupants.values()]) {
       if (this.#nowMs >= this.#deadlineMs(neighbour)) {
         this.#drop(neighbour, neighbour.state === 'joined' ? 'avoid' : 'retry')
       }
@@ -181,17 +181,17 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
   }
 
-  #groupChanged(group: 'home' | 'temporary', members: readonly OverlayMember[]): void {
+  #onGroupChanged(group: 'home' | 'temporary', members: readonly OverlayMember[]): void {
     if (group === 'home') {
-      this.#slots.home = Group.of(members)
+      this.#slots.home = Group.fromRoster(members)
     } else {
-      this.#candidates.temporary.group = Group.of(members)
+      this.#candidates.temporary.group = Group.fromRoster(members)
     }
   }
 
   /** Frees the slot of a failed link, and sends `graft` over one that has just opened. */
-  #linkChanged(peer: string, state: 'up' | 'failed', roundTripMs: number | undefined): void {
-    const neighbour = this.#slots.taken.get(peer)
+  #onLinkChanged(peer: string, state: 'up' | 'failed', roundTripMs: number | undefined): void {
+    const neighbour = this.#slots.occupants.get(peer)
     if (neighbour === undefined) {
       return
     }
@@ -216,7 +216,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   }
 
   #recordConduct(peer: string, conduct: Conduct): void {
-    const neighbour = this.#slots.taken.get(peer)
+    const neighbour = this.#slots.occupants.get(peer)
     if (neighbour?.state !== 'joined') {
       return
     }
@@ -247,7 +247,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   #onMessage(input: MessageInput): void {
     const { peer, message } = input
-    const neighbour = this.#slots.taken.get(peer)
+    const neighbour = this.#slots.occupants.get(peer)
 
     switch (message.kind) {
       case 'graft':
@@ -267,7 +267,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         return
 
       case 'requestPeers':
-        if (neighbour?.state === 'joined' && this.#slots.self.isRelayPeer) {
+        if (neighbour?.state === 'joined' && this.#slots.self.isForwarder) {
           this.#introduceNeighbours(neighbour)
         }
         return
@@ -303,7 +303,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   /** Gives the sender of a `graft` a slot. Returns undefined if the sender is refused. */
   #admit(sender: MessageInput, { slot, isUnderconnected }: Graft): Neighbour | undefined {
     const member =
-      sender.member ?? this.#candidates.introducedBy(sender.through, sender.peer, this.#nowMs)
+      sender.member ?? this.#candidates.describeIntroduced(sender.through, sender.peer, this.#nowMs)
     if (member === undefined || this.#candidates.backoff.isAvoided(member.peer, this.#nowMs)) {
       return undefined
     }
@@ -326,7 +326,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   }
 
   #introduceNeighbours(to: Neighbour): void {
-    const others = this.#slots.joined.filter((other) => other !== to && other.member.isRelayPeer)
+    const others = this.#slots.joined.filter((other) => other !== to && other.member.isForwarder)
     const peers = others.slice(-INTRODUCTIONS_MAX).map((other) => other.member.peer)
     this.#send(to.member.peer, { kind: 'introduce', peers })
   }
@@ -342,7 +342,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#effects.push({ kind: 'neighbour', peer: neighbour.member.peer, isNeighbour: true })
 
     const replaced =
-      neighbour.replaces === undefined ? undefined : this.#slots.taken.get(neighbour.replaces)
+      neighbour.replaces === undefined ? undefined : this.#slots.occupants.get(neighbour.replaces)
     if (replaced !== undefined) {
       this.#drop(replaced, 'retry')
     }
@@ -352,7 +352,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   /** Updates the shape and the clusters, and then opens a link for each slot that is empty. */
   #fillSlots(): void {
-    if (this.#size === undefined) {
+    if (this.#overlaySize === undefined) {
       return
     }
 
@@ -364,7 +364,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
 
     const isStable = slots.home.isStable(this.#nowMs)
-    slots.shape = this.#shapeChoice.update(this.#size, isStable, this.#nowMs)
+    slots.shape = this.#shapeChoice.update(this.#overlaySize, isStable, this.#nowMs)
 
     const { settings } = this.#config
     slots.clusters =
@@ -407,25 +407,25 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   }
 
   /**
-   * Holds a link to a candidate, who replaces `leaving` if given. Returns false if there is none
-   * yet.
+   * Holds a link to a candidate, who takes the slot of `replaced` if given. Returns false if there
+   * is none yet.
    */
-  #tryFill(slot: Slot, leaving?: Neighbour): boolean {
-    if (!this.#candidates.isNear(slot)) {
+  #tryFill(slot: Slot, replaced?: Neighbour): boolean {
+    if (!this.#candidates.isFilledByProximity(slot)) {
       this.#joinTemporary()
       if (this.#awaitsRoster) {
         return false
       }
     }
 
-    const candidate = this.#candidates.pick(slot, this.#nowMs, leaving)
+    const candidate = this.#candidates.pick(slot, this.#nowMs, replaced)
     if (candidate === undefined) {
       this.#requestPeers(slot)
       return false
     }
 
     const neighbour = this.#hold(candidate, slot, { isChosen: true })
-    neighbour.replaces = leaving?.member.peer
+    neighbour.replaces = replaced?.member.peer
     return true
   }
 
@@ -436,7 +436,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       return
     }
 
-    const isLinkedToEveryone = this.#slots.taken.size + 1 >= (this.#size ?? 0)
+    const isLinkedToEveryone = this.#slots.occupants.size + 1 >= (this.#overlaySize ?? 0)
     if (this.#slots.shape === 'complete' && isLinkedToEveryone) {
       return
     }
@@ -458,7 +458,8 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #joinTemporary(): void {
     const { temporary, isEdgeOffline } = this.#candidates
     const isOnlyGroup =
-      this.#slots.shape === 'complete' || this.#slots.home.members.length >= (this.#size ?? 0)
+      this.#slots.shape === 'complete' ||
+      this.#slots.home.members.length >= (this.#overlaySize ?? 0)
     if (isOnlyGroup || isEdgeOffline || !temporary.mayJoin) {
       return
     }
@@ -480,23 +481,23 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #hold(candidate: Candidate, slot: Slot, { isChosen }: { isChosen: boolean }): Neighbour {
     const neighbour = new Neighbour(candidate, slot, { isChosen }, this.#nowMs)
     const { peer } = candidate.member
-    this.#slots.taken.set(peer, neighbour)
+    this.#slots.occupants.set(peer, neighbour)
     this.#effects.push({ kind: 'hold', peer, through: candidate.through })
 
     return neighbour
   }
 
   /** Frees a slot. With `retry` the peer gets the usual backoff, and with `avoid` a long one. */
-  #drop(neighbour: Neighbour, then: 'retry' | 'avoid', { sendsPrune = true } = {}): void {
+  #drop(neighbour: Neighbour, penalty: 'retry' | 'avoid', { sendsPrune = true } = {}): void {
     const { peer } = neighbour.member
     const { state } = neighbour
-    this.#slots.taken.delete(peer)
+    this.#slots.occupants.delete(peer)
     this.#candidates.introductions.delete(peer)
 
-    if (then === 'avoid') {
+    if (penalty === 'avoid') {
       this.#candidates.backoff.avoid(peer, this.#nowMs)
     } else {
-      this.#candidates.backoff.failed(peer, this.#nowMs)
+      this.#candidates.backoff.recordFailure(peer, this.#nowMs)
     }
 
     // A peer that is still connecting has not been sent `graft`, so there is nothing to withdraw.

@@ -1,6 +1,6 @@
 // Tracks the state, behaviour and score of a neighbour in an overlay, or of a peer that is about to
-// become one. The topology machine (machine.ts) uses the score to decide which neighbour to replace
-// or to drop first.
+// become one. The topology machine (machine.ts) updates the public fields, and uses the score to
+// decide which neighbour to replace or to drop first.
 
 import { HOUR_MS } from '../../core/base/units.ts'
 import type { Coordinate } from '../frames.ts'
@@ -103,7 +103,7 @@ export function computeScore(roundTripMs: number, ageMs: number, deliveryRatio: 
 }
 
 /** Returns the item with the lowest value, or undefined if there is no item. */
-export function lowest<Item>(
+export function minBy<Item>(
   items: Iterable<Item>,
   value: (item: Item) => number,
 ): Item | undefined {

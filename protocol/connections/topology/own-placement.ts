@@ -13,7 +13,7 @@ import type { TopologyConfig, TopologyEffect } from './types.ts'
  * A peer publishes a new coordinate only after it has moved this far, because the edge forwards
  * each placement to the whole group.
  */
-const REPUBLISH_MS = 10
+const REPUBLISH_DISTANCE_MS = 10
 
 export class OwnPlacement {
   readonly #config: TopologyConfig
@@ -33,11 +33,11 @@ export class OwnPlacement {
   update(): TopologyEffect[] {
     const { settings, random } = this.#config
     const { self, joined, cluster } = this.#slots
-    const before = self.placement
+    const published = self.placement
 
     // If clusters have been turned off, we withdraw the placement that we published.
     if (settings.clusters === 'off') {
-      return before === undefined ? [] : [{ kind: 'place', placement: undefined }]
+      return published === undefined ? [] : [{ kind: 'place', placement: undefined }]
     }
 
     const samples = joined.flatMap(({ coordinate, member, roundTripMs }) =>
@@ -63,12 +63,17 @@ export class OwnPlacement {
 
     const isHub = cluster !== undefined && shouldBeHub(self.peer, cluster, settings)
     const loadPercent = isHub ? this.#slots.loadPercent : 0
-    const hasMoved = before === undefined || movedMs(before.coordinate, coordinate) >= REPUBLISH_MS
-    if (!hasMoved && isHub === before.isHub && loadPercent === before.loadPercent) {
+    const hasMoved =
+      published === undefined || movedMs(published.coordinate, coordinate) >= REPUBLISH_DISTANCE_MS
+    if (!hasMoved && isHub === published.isHub && loadPercent === published.loadPercent) {
       return toNeighbours
     }
 
-    const placement = { coordinate: hasMoved ? coordinate : before.coordinate, isHub, loadPercent }
+    const placement = {
+      coordinate: hasMoved ? coordinate : published.coordinate,
+      isHub,
+      loadPercent,
+    }
     return [...toNeighbours, { kind: 'place', placement }]
   }
 }

@@ -5,16 +5,16 @@
 
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
 import type { Candidates } from './candidates.ts'
-import { type Candidate, lowest, type Neighbour } from './neighbour.ts'
+import { type Candidate, minBy, type Neighbour } from './neighbour.ts'
 import { OwnPlacement } from './own-placement.ts'
 import type { Slots } from './slots.ts'
 import type { TopologyConfig, TopologyEffect } from './types.ts'
 
 export const ROUND_MS = 30_000
 /** How often a peer prunes surplus neighbours and looks for a better near neighbour. */
-const OPTIMISE_MS = MINUTE_MS
+const OPTIMISE_INTERVAL_MS = MINUTE_MS
 /** How often a peer replaces one random link that is older than `ROTATE_AGE_MS`. */
-const ROTATE_MS = 5 * MINUTE_MS
+const ROTATE_INTERVAL_MS = 5 * MINUTE_MS
 const ROTATE_AGE_MS = HOUR_MS
 
 interface Actions {
@@ -54,8 +54,8 @@ export class Rounds {
   start(nowMs: number): void {
     const startMs = nowMs - (this.#config.random() * ROUND_MS) / 2
     this.wakeAtMs = startMs + ROUND_MS
-    this.#optimiseAtMs = startMs + OPTIMISE_MS
-    this.#rotateAtMs = startMs + ROTATE_MS
+    this.#optimiseAtMs = startMs + OPTIMISE_INTERVAL_MS
+    this.#rotateAtMs = startMs + ROTATE_INTERVAL_MS
   }
 
   run(nowMs: number): void {
@@ -73,12 +73,12 @@ export class Rounds {
     }
 
     if (nowMs >= this.#optimiseAtMs) {
-      this.#optimiseAtMs = nowMs + OPTIMISE_MS
+      this.#optimiseAtMs = nowMs + OPTIMISE_INTERVAL_MS
       this.#optimise(nowMs)
     }
 
     if (nowMs >= this.#rotateAtMs && this.#slots.shape !== 'complete') {
-      this.#rotateAtMs = nowMs + ROTATE_MS
+      this.#rotateAtMs = nowMs + ROTATE_INTERVAL_MS
       this.rotating = this.#slots.joined.find(
         ({ slot, isChosen, sinceMs }) =>
           slot === 'random' && isChosen && nowMs - sinceMs >= ROTATE_AGE_MS,
@@ -92,7 +92,7 @@ export class Rounds {
 
     // Bring each neighbour's roster entry up to date.
     for (const member of slots.home.members) {
-      const neighbour = slots.taken.get(member.peer)
+      const neighbour = slots.occupants.get(member.peer)
       if (neighbour !== undefined) {
         neighbour.member = member
       }
@@ -102,10 +102,10 @@ export class Rounds {
       neighbour.decay()
     }
 
-    let surplus = slots.surplus(nowMs)
+    let surplus = slots.findSurplus(nowMs)
     while (surplus !== undefined) {
       this.#actions.prune(surplus)
-      surplus = slots.surplus(nowMs)
+      surplus = slots.findSurplus(nowMs)
     }
 
     if (!this.#candidates.isEdgeOffline) {
@@ -121,10 +121,10 @@ export class Rounds {
     // Links to light peers and links that hold latency clusters together are never replaced.
     const isReplaceable = ({ slot, member, roundTripMs }: Neighbour) =>
       slot === 'near' &&
-      member.isRelayPeer &&
+      member.isForwarder &&
       !candidates.isClusterLink(self, member, roundTripMs) &&
       !candidates.isClusterLink(member, self, roundTripMs)
-    const worst = lowest(joined.filter(isReplaceable), (neighbour) => neighbour.score(nowMs))
+    const worst = minBy(joined.filter(isReplaceable), (neighbour) => neighbour.score(nowMs))
 
     const outscoredLastRound = this.#outscored
     this.#outscored = undefined
@@ -132,7 +132,8 @@ export class Rounds {
       return
     }
 
-    const better = candidates.hubInsteadOf(worst, nowMs) ?? candidates.betterThan(worst, nowMs)
+    const better =
+      candidates.findHubToReplace(worst, nowMs) ?? candidates.findBetterThan(worst, nowMs)
     if (better === undefined) {
       return
     }

@@ -6,13 +6,13 @@ import { MINUTE_MS } from '../../core/base/units.ts'
 import type { Shape } from './types.ts'
 
 /** The sizes at which a growing overlay changes its shape. */
-const REGULAR_FROM = 10
-const LARGE_FROM = 100
+const REGULAR_SIZE_MIN = 10
+const LARGE_SIZE_MIN = 100
 /**
  * A shrinking overlay returns to its previous shape when its size falls to this fraction of the
  * threshold.
  */
-const SHRINK_AT = 0.8
+const SHRINK_FRACTION = 0.8
 const SHAPE_DELAY_MS = MINUTE_MS
 
 /**
@@ -47,14 +47,14 @@ export class ShapeChoice {
 
   #fittingShape(size: number, isStable: boolean): Shape {
     const reaches = (threshold: number, wasAbove: boolean) =>
-      wasAbove ? size > threshold * SHRINK_AT : size >= threshold
+      wasAbove ? size > threshold * SHRINK_FRACTION : size >= threshold
 
     const wasLarge = this.shape === 'star' || this.shape === 'random'
-    if (reaches(LARGE_FROM, wasLarge)) {
+    if (reaches(LARGE_SIZE_MIN, wasLarge)) {
       return isStable ? 'star' : 'random'
     }
 
     const wasAtLeastRegular = wasLarge || this.shape === 'regular'
-    return reaches(REGULAR_FROM, wasAtLeastRegular) ? 'regular' : 'complete'
+    return reaches(REGULAR_SIZE_MIN, wasAtLeastRegular) ? 'regular' : 'complete'
   }
 }

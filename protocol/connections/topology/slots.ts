@@ -1,23 +1,24 @@
 // Tracks the neighbour slots of one peer in an overlay, for the topology machine (machine.ts). It
-// decides which slots are empty, who may fill them, and who is pruned first.
+// decides which slots are empty, who may fill them, and who is pruned first. Only that machine
+// changes the public fields.
 //
-// A slot is `near` (low latency), `random`, or `super` (a link to a supernode). A *relay peer*
-// forwards messages for others, and a *light peer* does not. A neighbour is *chosen* if we asked
-// for the link, rather than the peer. In a `complete` overlay everyone links to everyone, so only
-// the total is limited.
+// A slot is `near` (low latency), `random`, or `super` (a link to a supernode). A *forwarder*
+// passes on the messages of others, and a *light peer* does not. A neighbour is *chosen* if we
+// asked for the link, rather than the peer. In a `complete` overlay everyone links to everyone, so
+// only the total is limited.
 
 import { DEGREE_MAX } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import type { Cluster } from './clusters.ts'
 import { Group } from './group.ts'
-import { lowest, type Neighbour } from './neighbour.ts'
+import { minBy, type Neighbour } from './neighbour.ts'
 import type { OverlayMember, Role, Shape, Slot } from './types.ts'
 
 /** The target number of neighbours outside a browser. */
 export const SERVER_DEGREE = 14
 /**
  * Maximum number of light peers, such as phones, that are accepted as neighbours. Light peers do
- * not count towards `DEGREE_MAX`, because an overlay can have more light peers than relay peers.
+ * not count towards `DEGREE_MAX`, because an overlay can have more light peers than forwarders.
  */
 const LIGHT_LINKS_MAX = 8
 /**
@@ -35,11 +36,11 @@ const NO_MEMBERS: readonly OverlayMember[] = []
 
 export class Slots {
   readonly #settings: ConnectionSettings
-  /** The occupied slots, keyed by peer. This includes peers that have not accepted yet. */
-  readonly taken = new Map<string, Neighbour>()
+  /** The peers in our slots, by key. This includes those that have not accepted yet. */
+  readonly occupants = new Map<string, Neighbour>()
   self: OverlayMember
   shape: Shape = 'complete'
-  home = Group.of(NO_MEMBERS)
+  home = Group.fromRoster(NO_MEMBERS)
   /**
    * The cluster of each member of the home group. Undefined while latency clusters are disabled.
    */
@@ -58,7 +59,7 @@ export class Slots {
    * Returns a peer's role. Only a star has supernodes, and latency clusters choose their own hubs.
    */
   roleIn(group: Group, peer: string): Role {
-    const role = this.shape === 'star' ? group.roleOf(peer, this.#settings) : 'leaf'
+    const role = this.shape === 'star' ? group.getRole(peer, this.#settings) : 'leaf'
     if (this.clusters === undefined || role === 'super') {
       return role
     }
@@ -79,19 +80,19 @@ export class Slots {
     const served = this.count(
       ({ slot, member }) => slot === 'near' && this.roleIn(this.home, member.peer) === 'leaf',
     )
-    const free = this.#relayPeersMax - this.count(({ member }) => member.isRelayPeer)
+    const free = this.#forwardersMax - this.count(({ member }) => member.isForwarder)
 
     return free > 0 ? Math.round((100 * served) / (served + free)) : 100
   }
 
   /** The neighbours that have been accepted on both sides. */
   get joined(): Neighbour[] {
-    return [...this.taken.values()].filter(({ state }) => state === 'joined')
+    return [...this.occupants.values()].filter(({ state }) => state === 'joined')
   }
 
   count(matches: (neighbour: Neighbour) => boolean): number {
     let count = 0
-    for (const neighbour of this.taken.values()) {
+    for (const neighbour of this.occupants.values()) {
       if (matches(neighbour)) {
         count++
       }
@@ -103,10 +104,10 @@ export class Slots {
   /** True if we have fewer forwarding neighbours than our minimum. */
   get isUnderconnected(): boolean {
     const { degreeLow, linksMin, serverLinksMin } = this.#settings
-    const browserMin = this.self.isRelayPeer ? degreeLow : linksMin
+    const browserMin = this.self.isForwarder ? degreeLow : linksMin
     const min = this.self.isServer ? serverLinksMin : browserMin
 
-    return this.count(({ state, member }) => state === 'joined' && member.isRelayPeer) < min
+    return this.count(({ state, member }) => state === 'joined' && member.isForwarder) < min
   }
 
   // ---- filling and freeing slots ----------------------------------------------------------------
@@ -115,7 +116,7 @@ export class Slots {
   lacks(slot: Slot): boolean {
     const { superLinks } = this.#settings
     if (this.shape === 'complete') {
-      return slot === 'random' && this.taken.size < this.#relayPeersMax
+      return slot === 'random' && this.occupants.size < this.#forwardersMax
     }
 
     const chosen = this.count((other) => other.slot === slot && other.isChosen)
@@ -126,12 +127,12 @@ export class Slots {
       return true
     }
 
-    if (!this.#hasCapacity({ isRelayPeer: true })) {
+    if (!this.#hasCapacity({ isForwarder: true })) {
       return false
     }
 
     if (slot === 'super') {
-      return this.shape === 'star' && this.self.isRelayPeer && chosen < superLinks
+      return this.shape === 'star' && this.self.isForwarder && chosen < superLinks
     }
 
     // A supernode keeps its remaining slots free for the ordinary peers that connect to it.
@@ -142,24 +143,24 @@ export class Slots {
     // The target is split between near and random links. Random ones get the odd slot.
     const target =
       slot === 'near' ? Math.floor(this.#targetDegree / 2) : Math.ceil(this.#targetDegree / 2)
-    return this.count((other) => other.slot === slot && other.member.isRelayPeer) < target
+    return this.count((other) => other.slot === slot && other.member.isForwarder) < target
   }
 
   /**
    * Returns true if a link to the member would respect the rules for light peers and the
    * per-network limit.
    */
-  fits(member: OverlayMember, leaving?: Neighbour): boolean {
+  fits(member: OverlayMember, replaced?: Neighbour): boolean {
     if (this.shape === 'complete') {
       return true
     }
 
-    if (!member.isRelayPeer && !this.self.isRelayPeer) {
+    if (!member.isForwarder && !this.self.isForwarder) {
       return false
     }
 
     const inSameNetwork = this.count(
-      (other) => other !== leaving && other.member.network === member.network,
+      (other) => other !== replaced && other.member.network === member.network,
     )
     return inSameNetwork < this.#perNetworkMax
   }
@@ -184,14 +185,14 @@ export class Slots {
    * Returns a neighbour to prune if there are too many. A surplus can arise after a change of shape
    * or role, or after we have accepted peers that had too few neighbours.
    */
-  surplus(nowMs: number): Neighbour | undefined {
+  findSurplus(nowMs: number): Neighbour | undefined {
     if (this.shape === 'complete') {
       return undefined
     }
 
     const { joined } = this
 
-    // Each limit is checked in turn: per network, in total, on relay peers, and on the mesh.
+    // Each limit is checked in turn: per network, in total, on forwarders, and on the mesh.
     const misfits = joined.filter((neighbour) => !this.fits(neighbour.member, neighbour))
     if (misfits.length > 0) {
       return this.leastUseful(misfits, nowMs)
@@ -201,9 +202,9 @@ export class Slots {
       return this.leastUseful(joined, nowMs)
     }
 
-    const relayPeers = joined.filter(({ member }) => member.isRelayPeer)
-    if (relayPeers.length > this.#relayPeersMax) {
-      return this.leastUseful(relayPeers, nowMs)
+    const forwarders = joined.filter(({ member }) => member.isForwarder)
+    if (forwarders.length > this.#forwardersMax) {
+      return this.leastUseful(forwarders, nowMs)
     }
 
     const inMesh = joined.filter(isInMesh)
@@ -216,27 +217,25 @@ export class Slots {
    */
   leastUseful(neighbours: readonly Neighbour[], nowMs: number): Neighbour | undefined {
     const inbound = neighbours.filter(({ isChosen }) => !isChosen)
-    return lowest(inbound.length > 0 ? inbound : neighbours, (other) => other.score(nowMs))
+    return minBy(inbound.length > 0 ? inbound : neighbours, (other) => other.score(nowMs))
   }
 
-  /**
-   * Light peers and relay peers have separate quotas, so that neither kind crowds out the other.
-   */
-  #hasCapacity({ isRelayPeer }: Pick<OverlayMember, 'isRelayPeer'>): boolean {
+  /** Light peers and forwarders have separate quotas, so that neither kind crowds out the other. */
+  #hasCapacity({ isForwarder }: Pick<OverlayMember, 'isForwarder'>): boolean {
     if (this.shape === 'complete') {
-      return this.taken.size < this.#relayPeersMax
+      return this.occupants.size < this.#forwardersMax
     }
 
-    const quota = isRelayPeer ? this.#relayPeersMax : this.#neighboursMax - DEGREE_MAX
-    const used = this.count(({ member }) => member.isRelayPeer === isRelayPeer)
-    return used < quota && this.taken.size < this.#neighboursMax
+    const quota = isForwarder ? this.#forwardersMax : this.#neighboursMax - DEGREE_MAX
+    const used = this.count(({ member }) => member.isForwarder === isForwarder)
+    return used < quota && this.occupants.size < this.#neighboursMax
   }
 
   // ---- limits -----------------------------------------------------------------------------------
 
   /** Maximum number of neighbours of any kind. */
   get #neighboursMax(): number {
-    return Math.max(this.#relayPeersMax, DEGREE_MAX + LIGHT_LINKS_MAX)
+    return Math.max(this.#forwardersMax, DEGREE_MAX + LIGHT_LINKS_MAX)
   }
 
   /** The number of near and random neighbours that this peer aims for. */
@@ -245,21 +244,21 @@ export class Slots {
       return SERVER_DEGREE
     }
 
-    return this.self.isRelayPeer ? this.#settings.degree : this.#settings.linksMin
+    return this.self.isForwarder ? this.#settings.degree : this.#settings.linksMin
   }
 
-  /** Maximum number of relay peers in near and random slots. */
+  /** Maximum number of forwarders in near and random slots. */
   get #meshLinksMax(): number {
     const { degreeHigh } = this.#settings
     if (this.self.isServer) {
-      return this.#relayPeersMax
+      return this.#forwardersMax
     }
 
     return this.role === 'hub' ? DEGREE_MAX : degreeHigh
   }
 
-  /** Maximum number of relay peers, in all slots together. */
-  get #relayPeersMax(): number {
+  /** Maximum number of forwarders, in all slots together. */
+  get #forwardersMax(): number {
     const { serverLinksMax } = this.#settings
     if (this.self.isServer) {
       return serverLinksMax
@@ -274,13 +273,13 @@ export class Slots {
    */
   get #perNetworkMax(): number {
     const { degreeHigh } = this.#settings
-    if (this.home.networks <= 1) {
+    if (this.home.networkCount <= 1) {
       return Number.POSITIVE_INFINITY
     }
 
-    return Math.max(PER_NETWORK_MAX, Math.ceil(degreeHigh / this.home.networks))
+    return Math.max(PER_NETWORK_MAX, Math.ceil(degreeHigh / this.home.networkCount))
   }
 }
 
-/** The mesh consists of the relay peers in near and random slots. */
-const isInMesh = ({ slot, member }: Neighbour) => slot !== 'super' && member.isRelayPeer
+/** The mesh consists of the forwarders in near and random slots. */
+const isInMesh = ({ slot, member }: Neighbour) => slot !== 'super' && member.isForwarder

@@ -33,7 +33,7 @@ export interface OverlayMember {
   readonly network: number
   readonly joinedAtMs: number
   /** False for light peers, which do not forward messages for others. */
-  readonly isRelayPeer: boolean
+  readonly isForwarder: boolean
   /** False behind a NAT that most peers cannot traverse. */
   readonly isReachable: boolean
   readonly isServer: boolean

@@ -23,7 +23,7 @@ import type { TopicAddress } from '../address.ts'
 import { GROUP_BYTES } from '../frames.ts'
 import {
   NONCE_BYTES,
-  PREIMAGE_AT,
+  PREIMAGE_OFFSET,
   PUBLISHER_KEY_BYTES,
   type PublisherKey,
   parseMessage,
@@ -43,7 +43,7 @@ export interface RelayKeys {
    * Assigns a peer to two of `count` groups. The assignment is stable, but the peer cannot predict
    * it.
    */
-  groupsOf(
+  assignGroups(
     peer: string,
     count: number,
   ): Promise<{ readonly home: string; readonly temporary: string }>
@@ -69,7 +69,7 @@ export async function relayKeys(
   return {
     edgeKey: await nativeEd25519(subtle).signingKey(seed),
 
-    async groupsOf(peer, count) {
+    async assignGroups(peer, count) {
       const randomness = new Reader(await derive('draw', peer))
       const home = randomness.u32() % count
 
@@ -84,7 +84,7 @@ export async function relayKeys(
 
 const MESSAGE_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic message')
 /** Where the user's JSON begins in an endorsed key, after the edge's signature. */
-const USER_AT = PUBLISHER_KEY_BYTES + SIZES.compactSignature
+const USER_OFFSET = PUBLISHER_KEY_BYTES + SIZES.compactSignature
 
 export interface SigningSession {
   readonly publisherKey: PublisherKey
@@ -96,7 +96,7 @@ export interface SigningSession {
  * `isEndorsed` has resolved to true.
  */
 export function readUserJson({ bytes }: PublisherKey): string {
-  return t.decode(t.text, bytes.subarray(USER_AT))
+  return t.decode(t.text, bytes.subarray(USER_OFFSET))
 }
 
 type TopicSuite = Pick<Suite, 'hash' | 'ed25519'>
@@ -129,8 +129,8 @@ export class TopicSignatures {
       publisherKey,
       sign: async (header, body) => {
         const content = concat([header, body])
-        const covered = this.#signedBytes(publisherKey, content)
-        const signature = await key.signCompact(MESSAGE_CONTEXT, covered)
+        const signedBytes = this.#signedBytes(publisherKey, content)
+        const signature = await key.signCompact(MESSAGE_CONTEXT, signedBytes)
 
         return parseMessage(concat([content, signature]))
       },
@@ -153,12 +153,12 @@ export class TopicSignatures {
   }
 
   /** Resolves to true if the message was signed by this key's peer, in this session. */
-  async isMessageOf(publisherKey: PublisherKey, { bytes }: TopicMessage): Promise<boolean> {
+  async verifyMessage(publisherKey: PublisherKey, { bytes }: TopicMessage): Promise<boolean> {
     const verifier = await this.#getVerifier(publisherKey)
-    const covered = this.#signedBytes(publisherKey, bytes.subarray(0, -SIZES.compactSignature))
+    const signedBytes = this.#signedBytes(publisherKey, bytes.subarray(0, -SIZES.compactSignature))
     const signature = bytes.subarray(-SIZES.compactSignature)
 
-    return verifier?.verify(MESSAGE_CONTEXT, covered, signature) ?? false
+    return verifier?.verify(MESSAGE_CONTEXT, signedBytes, signature) ?? false
   }
 
   /**
@@ -180,10 +180,10 @@ export class TopicSignatures {
   /** Resolves to true if the edge with this public key has endorsed the publisher key. */
   isEndorsed(publisherKey: PublisherKey, edgeKey: Uint8Array): Promise<boolean> {
     const { bytes } = publisherKey
-    const signature = bytes.subarray(PUBLISHER_KEY_BYTES, USER_AT)
-    const covered = this.#signedBytes(publisherKey, bytes.subarray(USER_AT))
+    const signature = bytes.subarray(PUBLISHER_KEY_BYTES, USER_OFFSET)
+    const signedBytes = this.#signedBytes(publisherKey, bytes.subarray(USER_OFFSET))
 
-    return this.#suite.ed25519.verify(edgeKey, signature, covered).catch(() => false)
+    return this.#suite.ed25519.verify(edgeKey, signature, signedBytes).catch(() => false)
   }
 
   /**
@@ -206,7 +206,7 @@ export class TopicSignatures {
       return known
     }
 
-    const preimage = publisherKey.bytes.subarray(PREIMAGE_AT, PUBLISHER_KEY_BYTES)
+    const preimage = publisherKey.bytes.subarray(PREIMAGE_OFFSET, PUBLISHER_KEY_BYTES)
     const verifier = await compactVerifier(this.#suite, parsePeerId(publisherKey.peer), preimage)
     if (verifier !== undefined) {
       this.#verifiers.set(publisherKey, verifier)

@@ -36,7 +36,7 @@ export class Confirmations {
   }
 
   /** Records that a peer has the message. Several tabs of one peer count once. */
-  confirmed(id: string, peer: string): void {
+  recordConfirmation(id: string, peer: string): void {
     const entry = this.#pending.get(id)
     if (entry === undefined || entry.peers.has(peer)) {
       return

@@ -6,7 +6,7 @@
 // it. After a reconnect we request a replay from that point, and the relay answers `missed` if its
 // log does not reach back that far. The relay also sends `missed` when it withholds a message from
 // us, or when it learns that messages from another relay object were lost. This covers every
-// message whose `send` resolved, because only the relay confirms messages.
+// message whose `send` resolved, because `send` waits for the relay to accept its message.
 //
 // The second source is the publishers. Each message contains the id of its publisher's previous
 // reliable message, so we can detect a gap even if the edge withholds a message. We give the relay
@@ -43,6 +43,9 @@ const MISSED_EVERY_MS = 5_000
  */
 const TIMESTAMP_LEAD_MS = 1_000
 
+/** Earlier than any real time. */
+const LONG_AGO = Number.NEGATIVE_INFINITY
+
 export class Continuity {
   readonly #emit: Emit
   #relayState: 'interrupted' | 'replaying' | 'live' = 'interrupted'
@@ -56,9 +59,9 @@ export class Continuity {
   /** Edge time of the latest welcome. */
   #welcomedAtMs = NEVER
   /** Edge time up to which we have received everything that the relay wrote. */
-  #relayedUpToMs = -NEVER
+  #relayedUpToMs = LONG_AGO
   /** Edge time at which we sent the last ping that the relay has answered. */
-  #pingedAtMs = -NEVER
+  #pingedAtMs = LONG_AGO
   #hasSwitchedEdge = false
   /**
    * The ids of messages that we know to be missing, oldest first, each with the time at which we
@@ -67,7 +70,7 @@ export class Continuity {
   readonly #missing = new Map<string, number>()
   /** When the next `missed` event is due, and when the last one was emitted. */
   #reportAtMs = NEVER
-  #reportedAtMs = -NEVER
+  #reportedAtMs = LONG_AGO
 
   constructor(emit: Emit) {
     this.#emit = emit
@@ -94,7 +97,7 @@ export class Continuity {
    * Called when the relay has accepted our socket. After a reconnect, this requests a replay.
    * `stepMs` is how far this welcome has moved our estimate of the edge's clock.
    */
-  welcomed(edgeMs: number, stepMs: number, nowMs: number): void {
+  onWelcome(edgeMs: number, stepMs: number, nowMs: number): void {
     this.#welcomedAtMs = edgeMs
 
     // On the first welcome, there is nothing to replay.
@@ -102,14 +105,14 @@ export class Continuity {
     if (isFirstWelcome) {
       this.#expectedSinceMs = edgeMs
       this.#hasSwitchedEdge = false
-      return this.replayed(nowMs)
+      return this.onReplayEnded(nowMs)
     }
 
     // An answered ping proves that we had everything up to the time at which we sent it. If this
     // welcome has set our estimate of the edge's clock back, that time was too late by the same
     // amount, so we correct it.
     this.#relayedUpToMs = Math.max(this.#relayedUpToMs, this.#pingedAtMs + Math.min(0, stepMs))
-    this.#pingedAtMs = -NEVER
+    this.#pingedAtMs = LONG_AGO
     this.#relayState = 'replaying'
 
     // The margin allows for reconnecting to a different relay object, which may have received a
@@ -126,7 +129,7 @@ export class Continuity {
   }
 
   /** Called when the replay has ended, so we have everything up to the latest welcome. */
-  replayed(nowMs: number): void {
+  onReplayEnded(nowMs: number): void {
     this.#relayState = 'live'
     this.#liveAtMs = nowMs
     this.#relayedUpToMs = this.#welcomedAtMs
@@ -136,7 +139,7 @@ export class Continuity {
    * Called when the relay's socket closes, or when we have discarded a relayed message and need the
    * relay to replay it.
    */
-  interrupted(): void {
+  onInterrupted(): void {
     this.#relayState = 'interrupted'
   }
 
@@ -144,19 +147,19 @@ export class Continuity {
    * Called when the client switches to another edge. The new relay cannot know what the previous
    * relay delivered.
    */
-  switchedEdge(): void {
+  onEdgeSwitched(): void {
     this.#hasSwitchedEdge = true
   }
 
   /** Records that the relay delivered a message that was sent at `edgeMs`. */
-  relayed(edgeMs: number): void {
+  recordRelayedMessage(edgeMs: number): void {
     if (this.isLive) {
       this.#relayedUpToMs = Math.max(this.#relayedUpToMs, edgeMs)
     }
   }
 
   /** Records that the relay answered a ping that we sent at `edgeMs`. */
-  pinged(edgeMs: number): void {
+  recordPong(edgeMs: number): void {
     if (this.isLive) {
       this.#pingedAtMs = edgeMs
     }
@@ -166,7 +169,7 @@ export class Continuity {
    * Called when a message names a predecessor that we have not seen. `id` identifies that
    * predecessor, and `edgeMs` is when it was sent.
    */
-  skipped(id: string, edgeMs: number, nowMs: number): void {
+  expectPredecessor(id: string, edgeMs: number, nowMs: number): void {
     if (edgeMs > this.#expectedSinceMs + TIMESTAMP_LEAD_MS) {
       this.expect(id, nowMs)
     }
@@ -181,7 +184,7 @@ export class Continuity {
     }
   }
 
-  found(id: string): void {
+  markFound(id: string): void {
     this.#missing.delete(id)
   }
 

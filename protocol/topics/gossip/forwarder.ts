@@ -31,7 +31,7 @@ export class Forwarder {
   wakeAtMs = NEVER
   readonly #ports: Ports
   /** The ids for the next heartbeat, each with the neighbours that already have the message. */
-  #unannounced: { readonly id: string; readonly skipped: readonly string[] }[] = []
+  #unannounced: { readonly id: string; readonly holders: readonly string[] }[] = []
 
   constructor(ports: Ports) {
     this.#ports = ports
@@ -46,14 +46,14 @@ export class Forwarder {
   ): void {
     const { settings, random, neighbours, store, emit } = this.#ports
 
-    const skipped = [from]
+    const holders = [from]
     for (const [to, { wantsBodies }] of neighbours) {
       const needsBody = wantsBodies || isUnrelayed
       if (to === from || !needsBody) {
         continue
       }
 
-      skipped.push(to)
+      holders.push(to)
       emit({ kind: 'send', to, frames: [{ kind: isUnrelayed ? 'unrelayed' : 'message', message }] })
     }
 
@@ -63,7 +63,7 @@ export class Forwarder {
     }
 
     store.cache(message)
-    this.#unannounced.push({ id: message.id, skipped })
+    this.#unannounced.push({ id: message.id, holders })
 
     // If our relay missed the message, our neighbours' relays may have too, so we announce the
     // message without waiting for the heartbeat.
@@ -116,8 +116,8 @@ export class Forwarder {
 
     for (const to of this.#ports.neighbours.keys()) {
       const ids: string[] = []
-      for (const { id, skipped } of unannounced) {
-        if (!skipped.includes(to)) {
+      for (const { id, holders } of unannounced) {
+        if (!holders.includes(to)) {
           ids.push(id)
         }
       }

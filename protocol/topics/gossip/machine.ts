@@ -95,7 +95,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       store: this.#store,
       emit: this.#emit,
     }
-    this.#mode = new Mode({ ...shared, isRelayConnected: () => this.#outbox.isConnected })
+    this.#mode = new Mode({ ...shared, isRelayConnected: () => this.#outbox.isRelayConnected })
     this.#confirmations = new Confirmations(shared)
     this.#forwarder = new Forwarder(shared)
     this.#prober = new Prober({ ...shared, wants: this.#wants })
@@ -110,7 +110,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       settings,
       neighbours: this.#neighbours,
       emit: this.#emit,
-      publisherKeyOf: (session) => this.#publisherKeys.get(session),
+      getPublisherKey: (session) => this.#publisherKeys.get(session),
       edgeTime: (nowMs) => this.edgeTime(nowMs),
       forwarder: this.#forwarder,
     })
@@ -188,9 +188,9 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
           peer: input.peer,
           linkedAtMs: nowMs,
           paidUntilMs: FULL,
-          isReady: false,
+          hasSentMode: false,
           wantsBodies: false,
-          isRelayPeer: false,
+          isForwarder: false,
         })
         return this.#send(input.neighbour, this.#mode.toFrame('hello'))
 
@@ -199,25 +199,25 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return
 
       case 'relayLost':
-        this.#mode.relayLost()
-        this.#continuity.interrupted()
-        return this.#outbox.disconnected()
+        this.#mode.onRelayLost()
+        this.#continuity.onInterrupted()
+        return this.#outbox.onRelayLost()
 
       case 'pong':
-        return this.#continuity.pinged(this.edgeTime(input.pingedAtMs))
+        return this.#continuity.recordPong(this.edgeTime(input.pingedAtMs))
 
       case 'moved':
-        return this.#continuity.switchedEdge()
+        return this.#continuity.onEdgeSwitched()
 
-      case 'relayPeer':
-        return this.#mode.change({ isRelayPeer: input.isRelayPeer })
+      case 'forwarding':
+        return this.#mode.change({ isForwarder: input.isForwarder })
 
       case 'publish':
         if (this.#publisherKeys.get(input.publisherKey.session) === undefined) {
           this.#publisherKeys.add(input.publisherKey)
         }
 
-        this.#store.see(input.message.id, this.edgeTime(nowMs))
+        this.#store.markSeen(input.message.id, this.edgeTime(nowMs))
         return this.#outbox.publish(input.message, nowMs)
 
       case 'collect':
@@ -238,15 +238,15 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'have':
         // The relay already had these messages of ours, which we sent again.
         for (const id of frame.ids) {
-          this.#outbox.confirmed(id, nowMs)
+          this.#outbox.onAccepted(id, nowMs)
         }
         return
       case 'refused':
-        return this.#outbox.refused(frame, nowMs)
+        return this.#outbox.onRefused(frame, nowMs)
       case 'publisherKey':
-        return this.#publisherKeys.received(RELAY, frame.publisherKey, nowMs)
+        return this.#publisherKeys.receiveKey(RELAY, frame.publisherKey, nowMs)
       case 'wantPublisherKey':
-        return this.#outbox.publisherKeyWanted(nowMs)
+        return this.#outbox.resendPublisherKey(nowMs)
       case 'size':
         this.#outbox.topicSize = frame.size
         return
@@ -254,7 +254,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         this.#setEdgeKey(frame.edgeKey)
         return this.#onWelcome(frame.nowMs, nowMs)
       case 'replayed':
-        return this.#continuity.replayed(nowMs)
+        return this.#continuity.onReplayEnded(nowMs)
       case 'missed':
         return this.#continuity.reportLoss(nowMs)
     }
@@ -268,15 +268,16 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const { id, session, isReliable } = message
     const edgeMs = this.edgeTime(nowMs)
     const isTimely = this.#clock.isTimely(id, nowMs)
-    this.#mode.relayDelivered(id)
+    this.#mode.onRelayDelivered(id)
 
     if (isTimely) {
-      this.#continuity.relayed(Math.min(messageTimeMs(id, edgeMs), edgeMs))
+      this.#continuity.recordRelayedMessage(Math.min(messageTimeMs(id, edgeMs), edgeMs))
     }
 
-    // We have seen the message. If it is our own, this copy is the relay's acknowledgement.
+    // We have seen the message. If it is our own, this copy is how the relay says that it has
+    // accepted it.
     if (this.#store.has(id)) {
-      return this.#outbox.confirmed(id, nowMs)
+      return this.#outbox.onAccepted(id, nowMs)
     }
 
     // A message that we cannot verify now counts as missing until a copy has been verified.
@@ -286,7 +287,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
 
     if (isTimely) {
-      return this.#publisherKeys.check({ from: RELAY, message, isUnrelayed: false }, nowMs)
+      return this.#publisherKeys.checkMessage({ from: RELAY, message, isUnrelayed: false }, nowMs)
     }
 
     this.#emit({ kind: 'drop', reason: 'stale' })
@@ -298,7 +299,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       return
     }
 
-    this.#continuity.interrupted()
+    this.#continuity.onInterrupted()
     this.#emit({ kind: 'reconnect' })
   }
 
@@ -321,12 +322,12 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (isFirst) {
       this.#prober.start(nowMs)
     } else {
-      this.#mode.relayReconnected(nowMs)
+      this.#mode.onRelayReconnected(nowMs)
     }
 
-    this.#continuity.welcomed(edgeMs, stepMs, nowMs)
+    this.#continuity.onWelcome(edgeMs, stepMs, nowMs)
     this.#publisherKeys.repeatRelayRequests()
-    this.#outbox.connected()
+    this.#outbox.onRelayConnected()
   }
 
   // ---- verified messages ------------------------------------------------------------------------
@@ -359,16 +360,17 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     }
 
     const { id } = message
-    this.#store.see(id, this.edgeTime(nowMs))
-    this.#wants.found(id)
-    this.#continuity.found(id)
+    this.#store.markSeen(id, this.edgeTime(nowMs))
+    this.#wants.markFound(id)
+    this.#continuity.markFound(id)
 
     const isFirstCopy = this.#references.trackOriginal(publisherKey, message, nowMs)
     this.#references.checkPredecessor(publisherKey, message, nowMs)
 
-    // An invalid message was still signed by its publisher, so it counts as seen and leaves no gap.
-    if (verdict === 'invalid') {
-      this.#store.markInvalid(id)
+    // An unacceptable message was still signed by its publisher, so it counts as seen and leaves no
+    // gap.
+    if (verdict === 'unacceptable') {
+      this.#store.markUnacceptable(id)
       return this.#emit({ kind: 'drop', reason: 'malformed' })
     }
 
@@ -383,7 +385,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   #admit(from: string, publisherKey: PublisherKey, message: TopicMessage, nowMs: number): boolean {
     const { id } = message
     if (from === RELAY) {
-      this.#mode.relayDelivered(id)
+      this.#mode.onRelayDelivered(id)
     }
 
     if (this.#store.has(id)) {
@@ -422,7 +424,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     // A *repair* is a message that a neighbour delivered although the relay should have been first.
     // If the relay has not delivered it too within `gapMs`, we conclude that it is losing messages.
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
-    if (isRepair && this.#outbox.isConnected && this.#clock.isSinceConnection(id, nowMs)) {
+    if (isRepair && this.#outbox.isRelayConnected && this.#clock.isSinceConnection(id, nowMs)) {
       this.#mode.expectFromRelay(id, nowMs)
     }
 
@@ -430,7 +432,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       this.#submitForNeighbour(publisherKey, message, nowMs)
     }
 
-    if (this.#mode.isRelayPeer) {
+    if (this.#mode.isForwarder) {
       this.#forwarder.forward(from, message, { isUnrelayed, isRepair }, nowMs)
     }
 
@@ -445,7 +447,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const paid = take(this.#submitPaidUntilMs, rateFor(SUBMIT_RATE, message), cost, nowMs)
 
     // The publisher already sends critical messages through both the relay and the links.
-    if (!paid.ok || !this.#outbox.isConnected || message.priority === 'critical') {
+    if (!paid.ok || !this.#outbox.isRelayConnected || message.priority === 'critical') {
       return
     }
 

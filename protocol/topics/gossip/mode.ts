@@ -18,7 +18,7 @@ interface Ports {
 export class Mode {
   readonly #ports: Ports
   #wantsBodies = false
-  #isRelayPeer = true
+  #isForwarder = true
   /** When the relay will have worked for long enough that we can stop asking for full messages. */
   #stableAtMs = NEVER
   /**
@@ -37,8 +37,8 @@ export class Mode {
   }
 
   /** False on a device that does not forward messages for others, such as a phone. */
-  get isRelayPeer(): boolean {
-    return this.#isRelayPeer
+  get isForwarder(): boolean {
+    return this.#isForwarder
   }
 
   get wakeAtMs(): number {
@@ -48,15 +48,15 @@ export class Mode {
 
   /** Returns the frame that tells a neighbour our mode. */
   toFrame(kind: 'hello' | 'bodies'): TopicFrame {
-    return { kind, wantsBodies: this.#wantsBodies, isRelayPeer: this.#isRelayPeer }
+    return { kind, wantsBodies: this.#wantsBodies, isRelayPeer: this.#isForwarder }
   }
 
-  relayLost(): void {
+  onRelayLost(): void {
     this.#stableAtMs = NEVER
     this.change({ wantsBodies: true })
   }
 
-  relayReconnected(nowMs: number): void {
+  onRelayReconnected(nowMs: number): void {
     this.#stableAtMs = nowMs + this.#ports.settings.stableMs
   }
 
@@ -65,7 +65,7 @@ export class Mode {
     this.#relayDeadlines.set(id, nowMs + this.#ports.settings.gapMs)
   }
 
-  relayDelivered(id: string): void {
+  onRelayDelivered(id: string): void {
     this.#relayDeadlines.delete(id)
   }
 
@@ -92,14 +92,14 @@ export class Mode {
   }
 
   /** Changes the mode, and tells all neighbours if it differs from the current one. */
-  change(mode: { readonly wantsBodies?: boolean; readonly isRelayPeer?: boolean }): void {
-    const { wantsBodies = this.#wantsBodies, isRelayPeer = this.#isRelayPeer } = mode
-    if (wantsBodies === this.#wantsBodies && isRelayPeer === this.#isRelayPeer) {
+  change(mode: { readonly wantsBodies?: boolean; readonly isForwarder?: boolean }): void {
+    const { wantsBodies = this.#wantsBodies, isForwarder = this.#isForwarder } = mode
+    if (wantsBodies === this.#wantsBodies && isForwarder === this.#isForwarder) {
       return
     }
 
     this.#wantsBodies = wantsBodies
-    this.#isRelayPeer = isRelayPeer
+    this.#isForwarder = isForwarder
 
     for (const to of this.#ports.neighbours.keys()) {
       this.#ports.emit({ kind: 'send', to, frames: [this.toFrame('bodies')] })

@@ -73,7 +73,7 @@ export class NeighbourFrames {
 
       case 'confirmed':
         for (const id of frame.ids) {
-          this.#ports.confirmations.confirmed(id, neighbour.peer)
+          this.#ports.confirmations.recordConfirmation(id, neighbour.peer)
         }
         return
 
@@ -114,9 +114,9 @@ export class NeighbourFrames {
 
     this.#onAnnouncedIds(from, ids, nowMs)
 
-    const accepted = ids.filter((id) => this.#ports.store.hasValid(id))
-    if (accepted.length > 0) {
-      this.#send(from, { kind: 'confirmed', ids: accepted })
+    const confirmedIds = ids.filter((id) => this.#ports.store.hasValid(id))
+    if (confirmedIds.length > 0) {
+      this.#send(from, { kind: 'confirmed', ids: confirmedIds })
     }
   }
 
@@ -126,7 +126,7 @@ export class NeighbourFrames {
     publisherKey: PublisherKey,
     nowMs: number,
   ): void {
-    const wasRequested = this.#ports.wants.answered(publisherKey.session, from)
+    const wasRequested = this.#ports.wants.recordAnswer(publisherKey.session, from)
     if (!wasRequested) {
       // A late key still counts if this neighbour's message is waiting for it, because during an
       // outage there may be no other source.
@@ -136,15 +136,15 @@ export class NeighbourFrames {
       }
     }
 
-    this.#ports.publisherKeys.received(from, publisherKey, nowMs)
+    this.#ports.publisherKeys.receiveKey(from, publisherKey, nowMs)
   }
 
   /** Records a neighbour's mode. A new neighbour is also sent the ids of our recent messages. */
   #onMode(from: string, neighbour: Neighbour, frame: ModeFrame, nowMs: number): void {
-    const isNew = frame.kind === 'hello' || !neighbour.isReady
-    neighbour.isReady = true
+    const isNew = frame.kind === 'hello' || !neighbour.hasSentMode
+    neighbour.hasSentMode = true
     neighbour.wantsBodies = frame.wantsBodies
-    neighbour.isRelayPeer = frame.isRelayPeer
+    neighbour.isForwarder = frame.isRelayPeer
 
     if (!isNew || !this.#tryCharge(neighbour, CATCH_UP_COST, nowMs)) {
       return
@@ -179,23 +179,26 @@ export class NeighbourFrames {
     // Answering our request improves the neighbour's score. We do not verify duplicates, so a
     // neighbour could earn that with any bytes under a known id. We therefore ignore a duplicate
     // unless it matches our copy exactly.
-    const known = this.#ports.store.get(id)
-    if (known !== undefined && known !== message && !equalBytes(known.bytes, message.bytes)) {
+    const ourCopy = this.#ports.store.get(id)
+    if (ourCopy !== undefined && ourCopy !== message && !equalBytes(ourCopy.bytes, message.bytes)) {
       return
     }
 
-    this.#ports.wants.answered(id, from)
+    this.#ports.wants.recordAnswer(id, from)
 
     if (!this.#tryCharge(neighbour, messageCost(message), nowMs, rateFor(MESH_RATE, message))) {
       return
     }
 
     if (this.#ports.store.has(id)) {
-      this.#ports.outbox.seenByNeighbour(id)
+      this.#ports.outbox.recordEcho(id)
     } else if (!this.#ports.clock.isTimely(id, nowMs)) {
       this.#ports.emit({ kind: 'drop', reason: 'stale' })
     } else if (this.#ports.clock.isSinceSubscription(id, nowMs)) {
-      this.#ports.publisherKeys.check({ from, message, isUnrelayed: kind === 'unrelayed' }, nowMs)
+      this.#ports.publisherKeys.checkMessage(
+        { from, message, isUnrelayed: kind === 'unrelayed' },
+        nowMs,
+      )
     }
   }
 
@@ -204,15 +207,14 @@ export class NeighbourFrames {
    * first.
    */
   #onAnnouncedIds(from: string, ids: readonly string[], nowMs: number): void {
-    const requestAtMs = this.#ports.mode.wantsBodies ? nowMs : nowMs + this.#ports.settings.wantMs
+    const { clock, mode, settings } = this.#ports
+    const requestAtMs = mode.wantsBodies ? nowMs : nowMs + settings.wantMs
+
     for (const id of ids) {
       if (this.#ports.store.has(id)) {
-        this.#ports.outbox.seenByNeighbour(id)
-      } else if (
-        this.#ports.clock.isTimely(id, nowMs) &&
-        this.#ports.clock.isSinceSubscription(id, nowMs)
-      ) {
-        this.#ports.wants.announced(id, from, requestAtMs)
+        this.#ports.outbox.recordEcho(id)
+      } else if (clock.isTimely(id, nowMs) && clock.isSinceSubscription(id, nowMs)) {
+        this.#ports.wants.recordAnnouncement(id, from, requestAtMs)
       }
     }
   }

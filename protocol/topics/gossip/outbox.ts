@@ -1,7 +1,7 @@
 // Holds the messages that this subscriber publishes until the *relay* (the Durable Object that
-// distributes the topic) has confirmed them. Only the relay can confirm a message, because only the
-// relay knows every subscriber and can notify each of them of a loss. A confirmation from
-// neighbours would be worthless if they all left before reaching the relay.
+// distributes the topic) has accepted them. Only the relay can accept a message, because only the
+// relay knows every subscriber and can notify each of them of a loss. A receipt from neighbours
+// would be worthless if they all left before reaching the relay.
 //
 // Direct links to other subscribers, our *neighbours*, speed up delivery, and keep it working
 // without the relay. In a small topic, all neighbours receive each message immediately. In a topic
@@ -30,16 +30,16 @@ import { UnreliablePacer } from './unreliable-pacer.ts'
 
 /**
  * A relay that restarts may lose its most recent messages, so after reconnecting, a publisher
- * resends even confirmed messages if they are younger than this.
+ * resends even accepted messages if they are younger than this.
  */
-const RESENT_MS = 5_000
+const RESEND_WINDOW_MS = 5_000
 
 export interface OutboxPorts {
   readonly settings: GossipSettings
   readonly neighbours: ReadonlyMap<string, Neighbour>
   readonly emit: Emit
   readonly forwarder: Forwarder
-  publisherKeyOf(session: string): PublisherKey | undefined
+  getPublisherKey(session: string): PublisherKey | undefined
   edgeTime(nowMs: number): number
 }
 
@@ -48,20 +48,19 @@ interface OutboxEntry {
   readonly publishedAtMs: number
   /** True if a neighbour has reported that it has the message. */
   isEchoed: boolean
-  /** True if the relay has confirmed the message on the current socket. */
-  isConfirmed: boolean
+  /** True if the relay has accepted the message on the current socket. */
+  isAccepted: boolean
   /** When to fall back on the direct links, or to discard the entry. */
   dueAtMs: number
   /** True if all neighbours were sent the message. */
   isFlooded: boolean
-  /** True once we have emitted `sent`. Unlike `isConfirmed`, this survives a reconnect. */
+  /** True once we have emitted `sent`. Unlike `isAccepted`, this survives a reconnect. */
   isReportedSent: boolean
 }
 
 export class Outbox {
-  /** True while the relay is connected. */
-  isConnected = false
-  /** The number of subscribers, as the relay last counted them. */
+  isRelayConnected = false
+  /** The number of subscribers, as the relay last counted them. The gossip machine sets it. */
   topicSize = 0
   readonly #ports: OutboxPorts
   readonly #entries = new Map<string, OutboxEntry>()
@@ -70,7 +69,7 @@ export class Outbox {
   readonly #pacer = new UnreliablePacer()
   /** The session of the publisher key that we have sent on this socket. */
   #sessionSentToRelay: string | undefined
-  /** The session of our last confirmed message. */
+  /** The session of our last accepted message. */
   #acceptedSession: string | undefined
   /** When we last answered the relay's request for our publisher key. */
   #keyResentAtMs = 0
@@ -91,7 +90,7 @@ export class Outbox {
   /** Sends a message. An unreliable one may be delayed or replaced, and counts as sent at once. */
   publish(message: TopicMessage, nowMs: number): void {
     if (message.isReliable) {
-      this.#send(message, nowMs)
+      this.#transmit(message, nowMs)
       return
     }
 
@@ -103,18 +102,18 @@ export class Outbox {
   #sendUnreliable(nowMs: number): void {
     const message = this.#pacer.takeDue(nowMs)
     if (message !== undefined) {
-      this.#send(message, nowMs)
+      this.#transmit(message, nowMs)
     }
   }
 
   /** Sends a message to the relay, and also over the direct links where that helps. */
-  #send(message: TopicMessage, nowMs: number): void {
+  #transmit(message: TopicMessage, nowMs: number): void {
     const entry: OutboxEntry = {
       message,
       publishedAtMs: nowMs,
       dueAtMs: NEVER,
       isEchoed: false,
-      isConfirmed: false,
+      isAccepted: false,
       isFlooded: false,
       isReportedSent: false,
     }
@@ -126,7 +125,7 @@ export class Outbox {
     // because the relay decides whether we may publish.
     const isKeyAccepted = message.session === this.#acceptedSession
 
-    if (!this.isConnected || message.priority === 'critical') {
+    if (!this.isRelayConnected || message.priority === 'critical') {
       this.#flood(entry)
     } else if (this.topicSize < SMALL_TOPIC_BELOW && isKeyAccepted) {
       // Earlier messages go first, so that this one does not overtake them.
@@ -152,35 +151,35 @@ export class Outbox {
     }
   }
 
-  connected(): void {
-    this.isConnected = true
-    this.#sendToRelay(this.#unconfirmed())
+  onRelayConnected(): void {
+    this.isRelayConnected = true
+    this.#sendToRelay(this.#unacceptedMessages())
   }
 
   /**
    * Floods the messages that the relay may not have distributed. All are resent after reconnecting.
    */
-  disconnected(): void {
-    this.isConnected = false
+  onRelayLost(): void {
+    this.isRelayConnected = false
     this.#sessionSentToRelay = undefined
     this.#keyResentAtMs = 0
 
     for (const entry of this.#entries.values()) {
-      entry.isConfirmed = false
+      entry.isAccepted = false
       if (!entry.isReportedSent || !entry.isEchoed) {
         this.#flood(entry)
       }
     }
   }
 
-  /** Handles the relay's acknowledgement, and starts to wait for an echo. */
-  confirmed(id: string, nowMs: number): void {
+  /** Handles the relay's acceptance, and starts to wait for an echo. */
+  onAccepted(id: string, nowMs: number): void {
     const entry = this.#entries.get(id)
-    if (entry === undefined || entry.isConfirmed) {
+    if (entry === undefined || entry.isAccepted) {
       return
     }
 
-    entry.isConfirmed = true
+    entry.isAccepted = true
     this.#acceptedSession = entry.message.session
     this.#reportSent(entry)
     this.#ports.forwarder.shareOwn(entry.message)
@@ -188,12 +187,12 @@ export class Outbox {
   }
 
   /** Handles the relay's refusal. A stale message is signed again, and any other fails. */
-  refused(
+  onRefused(
     { id, reason, retryAfterMs }: Extract<TopicFrame, { kind: 'refused' }>,
     nowMs: number,
   ): void {
     if (reason === 'rate-limited') {
-      this.#pacer.refused(id, nowMs)
+      this.#pacer.recordRefusal(id, nowMs)
     }
 
     const entry = this.#entries.get(id)
@@ -221,20 +220,20 @@ export class Outbox {
   /**
    * Handles the relay's request for our publisher key. The relay sends one request for each message
    * that it dropped for lack of the key. We answer only the first request, and resend all
-   * unconfirmed messages with the key.
+   * unaccepted messages with the key.
    */
-  publisherKeyWanted(nowMs: number): void {
+  resendPublisherKey(nowMs: number): void {
     if (nowMs < this.#keyResentAtMs + this.#ports.settings.relayTimeoutMs) {
       return
     }
 
     this.#sessionSentToRelay = undefined
     this.#keyResentAtMs = nowMs
-    this.#sendToRelay(this.#unconfirmed())
+    this.#sendToRelay(this.#unacceptedMessages())
   }
 
   /** Records that a neighbour has received this message. */
-  seenByNeighbour(id: string): void {
+  recordEcho(id: string): void {
     const entry = this.#entries.get(id)
     if (entry !== undefined) {
       entry.isEchoed = true
@@ -251,7 +250,7 @@ export class Outbox {
     this.#entriesDueAtMs = NEVER
 
     for (const [id, entry] of this.#entries) {
-      // An entry becomes due twice. The first time, the relay's confirmation or the echo may be
+      // An entry becomes due twice. The first time, the relay's acceptance or the echo may be
       // overdue, and `#fallBackOnLinks` returns a later expiry time. The second time, that expiry
       // has passed, and we delete the entry.
       const dueAtMs = entry.dueAtMs <= nowMs ? this.#fallBackOnLinks(entry) : entry.dueAtMs
@@ -275,24 +274,24 @@ export class Outbox {
    */
   #fallBackOnLinks(entry: OutboxEntry): number {
     const neighbours = [...this.#ports.neighbours.values()]
-    const isEchoMissing = !entry.isEchoed && neighbours.some(({ isRelayPeer }) => isRelayPeer)
-    if (!entry.isConfirmed || isEchoMissing) {
+    const isEchoMissing = !entry.isEchoed && neighbours.some(({ isForwarder }) => isForwarder)
+    if (!entry.isAccepted || isEchoMissing) {
       this.#flood(entry)
     }
 
-    return entry.publishedAtMs + (entry.isConfirmed ? RESENT_MS : RELAYED_AGE_MAX_MS)
+    return entry.publishedAtMs + (entry.isAccepted ? RESEND_WINDOW_MS : RELAYED_AGE_MAX_MS)
   }
 
   /** Sends the messages, each preceded by its publisher key unless this socket already has it. */
   #sendToRelay(messages: readonly TopicMessage[]): void {
-    if (!this.isConnected || messages.length === 0) {
+    if (!this.isRelayConnected || messages.length === 0) {
       return
     }
 
     const frames: TopicFrame[] = []
     for (const message of messages) {
       const isKeySent = message.session === this.#sessionSentToRelay
-      const publisherKey = isKeySent ? undefined : this.#ports.publisherKeyOf(message.session)
+      const publisherKey = isKeySent ? undefined : this.#ports.getPublisherKey(message.session)
       if (publisherKey !== undefined) {
         frames.push({ kind: 'publisherKey', publisherKey })
       }
@@ -304,13 +303,13 @@ export class Outbox {
     this.#ports.emit({ kind: 'send', to: RELAY, frames })
   }
 
-  /** Returns the newest unconfirmed messages that fit into one burst of the relay's rate limit. */
-  #unconfirmed(): TopicMessage[] {
+  /** Returns the newest unaccepted messages that fit into one burst of the relay's rate limit. */
+  #unacceptedMessages(): TopicMessage[] {
     const messages: TopicMessage[] = []
     let cost = 0
 
-    for (const { message, isConfirmed } of [...this.#entries.values()].reverse()) {
-      if (isConfirmed) {
+    for (const { message, isAccepted } of [...this.#entries.values()].reverse()) {
+      if (isAccepted) {
         continue
       }
 

@@ -69,8 +69,8 @@ export class Prober {
       return
     }
 
-    for (const [neighbour, { isRelayPeer, linkedAtMs }] of this.#ports.neighbours) {
-      if (isRelayPeer && linkedAtMs + 2 * PROBE.afterMs < nowMs) {
+    for (const [neighbour, { isForwarder, linkedAtMs }] of this.#ports.neighbours) {
+      if (isForwarder && linkedAtMs + 2 * PROBE.afterMs < nowMs) {
         this.#ports.wants.request(neighbour, [planned.id], nowMs)
       }
     }

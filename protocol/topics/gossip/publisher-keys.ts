@@ -41,7 +41,7 @@ interface WaitingMessages {
 export class PublisherKeys {
   readonly #wants: Wants
   readonly #emit: Emit
-  readonly #known = new BoundedMap<string, PublisherKey>(PUBLISHER_KEYS_MAX)
+  readonly #verifiedKeys = new BoundedMap<string, PublisherKey>(PUBLISHER_KEYS_MAX)
   /**
    * The messages that are waiting for a publisher key, grouped by the key's session id, oldest
    * first.
@@ -56,7 +56,7 @@ export class PublisherKeys {
   }
 
   get(session: string): PublisherKey | undefined {
-    return this.#known.get(session)
+    return this.#verifiedKeys.get(session)
   }
 
   /** Returns true if a message from this source is waiting for the key. */
@@ -68,8 +68,8 @@ export class PublisherKeys {
    * Asks the host to verify a key that has arrived. A key that we already know is ignored, unless
    * the relay sends a different version, which it does when it has added the edge's endorsement.
    */
-  received(from: string, publisherKey: PublisherKey, nowMs: number): void {
-    const known = this.#known.get(publisherKey.session)
+  receiveKey(from: string, publisherKey: PublisherKey, nowMs: number): void {
+    const known = this.#verifiedKeys.get(publisherKey.session)
     if (known !== undefined) {
       const isReplacement = from === RELAY && !equalBytes(known.bytes, publisherKey.bytes)
       if (!isReplacement) {
@@ -86,8 +86,8 @@ export class PublisherKeys {
 
   /** Caches a verified key, and has the messages checked that were waiting for it. */
   add(publisherKey: PublisherKey): void {
-    this.#known.set(publisherKey.session, publisherKey)
-    this.#wants.found(publisherKey.session)
+    this.#verifiedKeys.set(publisherKey.session, publisherKey)
+    this.#wants.markFound(publisherKey.session)
 
     for (const arrival of this.#release(publisherKey.session)) {
       this.#emit({ kind: 'check', publisherKey, ...arrival })
@@ -96,18 +96,18 @@ export class PublisherKeys {
 
   /** Forgets all other keys, so that they are fetched and verified again. */
   keepOnly(sessions: ReadonlySet<string>): void {
-    for (const session of [...this.#known.keys()]) {
+    for (const session of [...this.#verifiedKeys.keys()]) {
       if (!sessions.has(session)) {
-        this.#known.delete(session)
+        this.#verifiedKeys.delete(session)
       }
     }
   }
 
   /** Asks the host to verify the message, either now or as soon as its publisher key is known. */
-  check(arrival: Arrival, nowMs: number): void {
+  checkMessage(arrival: Arrival, nowMs: number): void {
     const { from, message } = arrival
     const { session } = message
-    const publisherKey = this.#known.get(session)
+    const publisherKey = this.#verifiedKeys.get(session)
     if (publisherKey !== undefined) {
       return this.#emit({ kind: 'check', publisherKey, ...arrival })
     }
@@ -123,7 +123,7 @@ export class PublisherKeys {
 
     // A neighbour that sends a message should have its key, so this counts as announcing the key.
     if (from !== RELAY) {
-      return this.#wants.announced(session, from, nowMs)
+      return this.#wants.recordAnnouncement(session, from, nowMs)
     }
 
     // The relay is asked directly, but only once per `REQUEST_AGAIN_MS`.

@@ -19,7 +19,7 @@ import type { EdgeClock } from './edge-clock.ts'
 import type { PublisherKeys } from './publisher-keys.ts'
 import type { MessageStore } from './store.ts'
 
-/** How many of the messages that were dated again are remembered by their original id. */
+/** How many of the messages that were redated are remembered by their original id. */
 const REDATED_IDS_MAX = 4_096
 
 interface Ports {
@@ -59,7 +59,7 @@ export class References {
 
     // This copy fills the gap that the original left, provided that both have the same publisher.
     if (publisherKeys.get(messageSession(originalId))?.peer === peer) {
-      continuity.found(originalId)
+      continuity.markFound(originalId)
     }
 
     if (!store.has(originalId)) {
@@ -81,7 +81,7 @@ export class References {
     const id = readPreviousId(message)
 
     if (id !== undefined && !store.has(id) && !this.#redatedIds.has(`${peer} ${id}`)) {
-      continuity.skipped(id, clock.sentAtMs(id, nowMs), nowMs)
+      continuity.expectPredecessor(id, clock.sentAtMs(id, nowMs), nowMs)
     }
   }
 }

@@ -23,15 +23,15 @@ const CATCH_UP_IDS_MAX = 256
 const SESSIONS_MAX = 10_000
 
 /**
- * How many ids of invalid messages are remembered. At the highest publishing rate, this covers the
- * default timeout of `send`.
+ * How many ids of unacceptable messages are remembered. At the highest publishing rate, this covers
+ * the default timeout of `send`.
  */
-const INVALID_IDS_MAX = 4_096
+const UNACCEPTABLE_IDS_MAX = 4_096
 
 export class MessageStore {
   readonly #seenIds = new Set<string>()
   /** Messages that were seen but not delivered, for example because they fail the schema. */
-  readonly #invalidIds = new BoundedMap<string, true>(INVALID_IDS_MAX)
+  readonly #unacceptableIds = new BoundedMap<string, true>(UNACCEPTABLE_IDS_MAX)
   /** The high-water mark of each session. */
   readonly #forgottenUpToMs = new BoundedMap<string, number>(SESSIONS_MAX, (evictedMs) => {
     this.#othersForgottenUpToMs = Math.max(evictedMs, this.#othersForgottenUpToMs ?? evictedMs)
@@ -39,9 +39,9 @@ export class MessageStore {
   /** The mark that the evicted sessions share. */
   #othersForgottenUpToMs: number | undefined
   /** The cached messages, oldest first. */
-  readonly #bodies = new Map<string, TopicMessage>()
+  readonly #cached = new Map<string, TopicMessage>()
   readonly #bytesMax: number
-  #bytes = 0
+  #cachedBytes = 0
   #sweptAtMs = 0
 
   constructor(bytesMax: number) {
@@ -67,17 +67,17 @@ export class MessageStore {
     return this.#seenIds.has(id) || (upToMs !== undefined && messageTimeMs(id, upToMs) === upToMs)
   }
 
-  /** Like `has`, but false for a message that was marked as invalid. */
+  /** Like `has`, but false for a message that was marked as unacceptable. */
   hasValid(id: string): boolean {
-    return this.has(id) && !this.#invalidIds.has(id)
+    return this.has(id) && !this.#unacceptableIds.has(id)
   }
 
   get(id: string): TopicMessage | undefined {
-    return this.#bodies.get(id)
+    return this.#cached.get(id)
   }
 
   /** Marks a message as seen, and occasionally forgets the ids that have become stale. */
-  see(id: string, edgeMs: number): void {
+  markSeen(id: string, edgeMs: number): void {
     this.#seenIds.add(id)
 
     // The difference is absolute, because our estimate of the edge's clock can also move backwards.
@@ -95,41 +95,41 @@ export class MessageStore {
     }
   }
 
-  markInvalid(id: string): void {
-    this.#invalidIds.set(id, true)
+  markUnacceptable(id: string): void {
+    this.#unacceptableIds.set(id, true)
   }
 
   /** Adds the message to the cache. Returns false if it was already there. */
   cache(message: TopicMessage): boolean {
-    if (this.#bodies.has(message.id)) {
+    if (this.#cached.has(message.id)) {
       return false
     }
 
-    this.#bodies.set(message.id, message)
-    this.#bytes += message.bytes.length
+    this.#cached.set(message.id, message)
+    this.#cachedBytes += message.bytes.length
 
-    while (this.#bytes > this.#bytesMax) {
-      this.#deleteBody(this.#bodies.keys().next().value as string)
+    while (this.#cachedBytes > this.#bytesMax) {
+      this.#uncache(this.#cached.keys().next().value as string)
     }
 
     return true
   }
 
   recentIds(): string[] {
-    return [...this.#bodies.keys()].slice(-CATCH_UP_IDS_MAX)
+    return [...this.#cached.keys()].slice(-CATCH_UP_IDS_MAX)
   }
 
   #forget(id: string, timeMs: number): void {
     this.#seenIds.delete(id)
-    this.#deleteBody(id)
+    this.#uncache(id)
 
     const session = messageSession(id)
     const previousMs = this.#forgottenUpToMs.get(session) ?? timeMs
     this.#forgottenUpToMs.set(session, Math.max(timeMs, previousMs))
   }
 
-  #deleteBody(id: string): void {
-    this.#bytes -= this.#bodies.get(id)?.bytes.length ?? 0
-    this.#bodies.delete(id)
+  #uncache(id: string): void {
+    this.#cachedBytes -= this.#cached.get(id)?.bytes.length ?? 0
+    this.#cached.delete(id)
   }
 }

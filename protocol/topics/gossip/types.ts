@@ -23,11 +23,10 @@ export interface Check {
 }
 
 /**
- * `invalid` means that the signature is correct, but the message or key is unacceptable, for
- * example because it fails the application's schema. The neighbour that forwarded it is not
- * penalized.
+ * A `forged` message or key has a wrong signature, and counts against the neighbour that sent it.
+ * An `unacceptable` one is authentic but fails another check, such as the application's schema.
  */
-export type Verdict = 'valid' | 'invalid' | 'forged'
+export type Verdict = 'valid' | 'unacceptable' | 'forged'
 
 export type GossipInput =
   /** Frames have arrived from the relay or from a neighbour. */
@@ -42,10 +41,10 @@ export type GossipInput =
   /** The client has switched to another edge. */
   | { readonly kind: 'moved' }
   /**
-   * Reports whether we forward messages for others. Peers with limited resources, such as phones,
-   * do not.
+   * Reports whether we are a *forwarder*, which passes on the messages of others. Peers with
+   * limited resources, such as phones, are not.
    */
-  | { readonly kind: 'relayPeer'; readonly isRelayPeer: boolean }
+  | { readonly kind: 'forwarding'; readonly isForwarder: boolean }
   /** Sends a message that the host has signed. */
   | {
       readonly kind: 'publish'
@@ -95,15 +94,18 @@ export type GossipEffect =
       readonly reason: Exclude<RefusalReason, 'stale'>
       readonly retryAfterMs: number
     }
-  /** The relay does not accept our message's date. The host should date it again and publish it. */
+  /**
+   * The relay does not accept our message's timestamp. The host should sign it with a new one, and
+   * publish it again.
+   */
   | { readonly kind: 'stale'; readonly id: string }
   /** Report a neighbour's conduct to the overlay, which replaces bad neighbours. */
   | { readonly kind: 'conduct'; readonly neighbour: string; readonly conduct: Conduct }
   /** Count a dropped frame in the metrics. */
   | { readonly kind: 'drop'; readonly reason: string }
   /**
-   * Our estimate of the edge's clock is wrong. The host should reconnect, because the relay's
-   * welcome carries the correct time.
+   * Our estimate of the edge's clock is wrong. The host should reconnect, because the relay's first
+   * frame on a socket carries the correct time.
    */
   | { readonly kind: 'reconnect' }
 
@@ -112,12 +114,12 @@ export type Emit = (effect: GossipEffect) => void
 export interface Neighbour {
   readonly peer: string
   readonly linkedAtMs: number
-  /** False until the neighbour's first `hello` or `bodies` frame arrives. */
-  isReady: boolean
+  /** True once the neighbour has told us the next two values, which are its *mode*. */
+  hasSentMode: boolean
   /** True if the neighbour wants whole messages pushed to it, instead of only their ids. */
   wantsBodies: boolean
   /** True if the neighbour forwards messages for others. */
-  isRelayPeer: boolean
+  isForwarder: boolean
   /** The token bucket that limits the neighbour's frames. */
   paidUntilMs: number
 }

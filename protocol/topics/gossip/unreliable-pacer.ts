@@ -56,7 +56,7 @@ export class UnreliablePacer {
   }
 
   /** Records that the relay refused a message because of the topic's rate limit. */
-  refused(id: string, nowMs: number): void {
+  recordRefusal(id: string, nowMs: number): void {
     if (!this.#sentAtThisRate.has(id)) {
       return
     }

@@ -40,7 +40,7 @@ export class Wants {
    * Records that a neighbour has an item. `requestAtMs` delays the request, so that a working relay
    * has time to deliver the message first.
    */
-  announced(id: string, source: string, requestAtMs: number): void {
+  recordAnnouncement(id: string, source: string, requestAtMs: number): void {
     const wanted = this.#wanted.get(id) ?? { sources: [], requestAtMs }
     this.#wanted.set(id, wanted)
 
@@ -76,7 +76,7 @@ export class Wants {
    * Records that a neighbour has sent a message or key. Returns true if we had requested it from
    * that neighbour.
    */
-  answered(id: string, neighbour: string): boolean {
+  recordAnswer(id: string, neighbour: string): boolean {
     if (this.#deadlines.size === 0 || !this.#deadlines.delete(deadlineKey(id, neighbour))) {
       return false
     }
@@ -86,7 +86,7 @@ export class Wants {
   }
 
   /** Stops looking for an item, because a verified copy has arrived. */
-  found(id: string): void {
+  markFound(id: string): void {
     this.#wanted.delete(id)
   }
 

@@ -60,11 +60,11 @@ export class Admission {
   /** Decides what becomes of a message, and charges one that passes to the topic's rate limit. */
   decide({ subscriber, message, maySend }: Submission, nowMs: number): Decision {
     const { id, session } = message
-    const known = this.#publisherKeys.get(session)
+    const cachedKey = this.#publisherKeys.get(session)
 
     // A read-only subscriber may only submit the messages of others. Without the publisher key, we
     // cannot tell whose message this is, so we refuse it too.
-    const mayBeOwn = known === undefined || known.publisherKey.peer === subscriber.peer
+    const mayBeOwn = cachedKey === undefined || cachedKey.publisherKey.peer === subscriber.peer
     if (!maySend && mayBeOwn) {
       return refuse(id, 'not-allowed')
     }
@@ -82,11 +82,11 @@ export class Admission {
       return refuse(id, 'stale')
     }
 
-    if (known === undefined) {
+    if (cachedKey === undefined) {
       return { kind: 'reply', frame: { kind: 'wantPublisherKey', session } }
     }
 
-    const { publisherKey, isAnnounced } = known
+    const { publisherKey, isAnnounced } = cachedKey
     if (!isKeyValidAt(publisherKey, timeMs)) {
       return refuse(id, 'stale')
     }
@@ -104,9 +104,9 @@ export class Admission {
     return { kind: 'verify', publisherKey }
   }
 
-  /** Counts a message that another relay object has admitted towards the topic's rate limit. */
-  countForwarded(message: TopicMessage, nowMs: number): void {
-    this.#topicRate.count(message, messageCost(message), nowMs)
+  /** Charges the topic's rate limit for a message that another relay object has admitted. */
+  chargeForwarded(message: TopicMessage, nowMs: number): void {
+    this.#topicRate.chargeForwarded(message, messageCost(message), nowMs)
   }
 
   /** Charges a frame of any kind to its socket's rate limit. Returns false if that is exceeded. */

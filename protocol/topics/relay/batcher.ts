@@ -46,27 +46,27 @@ export class Batcher {
    * Returns the frames to write to all subscribers: the messages, preceded by the topic's size and
    * by new publisher keys where necessary. That size and those keys then count as announced.
    */
-  announce(batch: readonly QueuedMessage[], size: number, nowMs: number): TopicFrame[] {
+  buildFrames(batch: readonly QueuedMessage[], topicSize: number, nowMs: number): TopicFrame[] {
     const frames: TopicFrame[] = []
 
     // An exact size is sent along with messages, or if the topic is small. Otherwise only a
     // substantial change is worth a write to every socket.
-    const hasSizeChanged = size !== this.#announcedSize
-    const needsExactSize = batch.length > 0 || size <= SMALL_TOPIC_BELOW
-    const isSizeDue = needsExactSize ? hasSizeChanged : hasDrifted(size, this.#announcedSize)
+    const hasSizeChanged = topicSize !== this.#announcedSize
+    const needsExactSize = batch.length > 0 || topicSize <= SMALL_TOPIC_BELOW
+    const isSizeDue = needsExactSize ? hasSizeChanged : hasDrifted(topicSize, this.#announcedSize)
     if (isSizeDue) {
-      frames.push({ kind: 'size', size })
-      this.#announcedSize = size
+      frames.push({ kind: 'size', size: topicSize })
+      this.#announcedSize = topicSize
     }
 
-    for (const { message, known } of batch) {
-      const createdAtMs = known.publisherKey.expiresAtMs - PUBLISHER_KEY_LIFETIME_MS
+    for (const { message, cachedKey } of batch) {
+      const createdAtMs = cachedKey.publisherKey.expiresAtMs - PUBLISHER_KEY_LIFETIME_MS
       const isKeyNew = createdAtMs > nowMs - NEW_PUBLISHER_KEY_MS
-      if (isKeyNew && !known.isAnnounced) {
-        frames.push({ kind: 'publisherKey', publisherKey: known.publisherKey })
+      if (isKeyNew && !cachedKey.isAnnounced) {
+        frames.push({ kind: 'publisherKey', publisherKey: cachedKey.publisherKey })
       }
 
-      known.isAnnounced = true
+      cachedKey.isAnnounced = true
       frames.push({ kind: 'message', message })
     }
 

@@ -5,28 +5,28 @@ import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { equalBytes } from '../../core/base/bytes.ts'
 import { PUBLISHER_KEYS_MAX } from '../limits.ts'
 import type { PublisherKey } from '../message.ts'
-import type { KnownPublisherKey } from './types.ts'
+import type { CachedPublisherKey } from './types.ts'
 
 export class KeyCache {
-  readonly #bySession = new BoundedMap<string, KnownPublisherKey>(PUBLISHER_KEYS_MAX)
+  readonly #bySession = new BoundedMap<string, CachedPublisherKey>(PUBLISHER_KEYS_MAX)
 
-  get(session: string): KnownPublisherKey | undefined {
+  get(session: string): CachedPublisherKey | undefined {
     return this.#bySession.get(session)
   }
 
   /** Returns true if exactly these bytes have been verified, including any endorsement. */
   isVerified({ session, bytes }: PublisherKey): boolean {
-    const known = this.#bySession.get(session)
-    return known !== undefined && equalBytes(known.publisherKey.bytes, bytes)
+    const cachedKey = this.#bySession.get(session)
+    return cachedKey !== undefined && equalBytes(cachedKey.publisherKey.bytes, bytes)
   }
 
   /** Returns the session's entry, after adding this key if there was none. */
-  getOrAdd(publisherKey: PublisherKey): KnownPublisherKey {
+  getOrAdd(publisherKey: PublisherKey): CachedPublisherKey {
     const { session } = publisherKey
-    const known = this.#bySession.get(session) ?? { publisherKey, isAnnounced: false }
-    this.#bySession.set(session, known)
+    const cachedKey = this.#bySession.get(session) ?? { publisherKey, isAnnounced: false }
+    this.#bySession.set(session, cachedKey)
 
-    return known
+    return cachedKey
   }
 
   /** Stores the key in place of any other version of it. */

@@ -39,7 +39,7 @@ import { SavedLog } from './saved-log.ts'
 import { Subscribers } from './subscribers.ts'
 import { type StoredTree, type Tally, Tree } from './tree.ts'
 import type {
-  KnownPublisherKey,
+  CachedPublisherKey,
   NewSubscriber,
   QueuedMessage,
   Redirect,
@@ -65,7 +65,7 @@ export interface RelayOptions<Socket> {
 export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<Socket>> {
   readonly tree: Tree
   /** The number of messages relayed since the object woke. */
-  messages = 0
+  messageCount = 0
   readonly #settings: RelaySettings
   readonly #subscribers: Subscribers<Socket>
   readonly #admission: Admission
@@ -182,9 +182,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     switch (input.kind) {
       case 'join':
         this.#subscribers.add(input.socket, input.subscriber)
-        this.tree.outside = input.outside ?? this.tree.outside
+        this.tree.outsideSize = input.outside ?? this.tree.outsideSize
         this.#countSockets()
-        this.#subscribers.write(input.socket, [{ kind: 'size', size: this.tree.size }])
+        this.#subscribers.write(input.socket, [{ kind: 'size', size: this.tree.topicSize }])
 
         return this.#sendGroups(input.socket, input.subscriber)
 
@@ -252,12 +252,12 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     // Once a topic is no longer small, the root sends subscribers to an object in their region.
     let node: string | undefined
     const hasKnownRegion = region !== ''
-    if (tree.node === ROOT && hasKnownRegion && tree.size + 1 >= SMALL_TOPIC_BELOW) {
+    if (tree.node === ROOT && hasKnownRegion && tree.topicSize + 1 >= SMALL_TOPIC_BELOW) {
       // The root runs near its first subscriber, so it serves that subscriber's region itself.
       const [firstSubscriber] = this.subscribers.values()
-      const home = firstSubscriber?.region || undefined
-      const isCrowded = isFull || this.#subscribers.inRegion(region) + 1 >= TOPIC_REGION_MIN
-      node = tree.regionFor(region, home, isCrowded)
+      const rootRegion = firstSubscriber?.region || undefined
+      const isCrowded = isFull || this.#subscribers.countInRegion(region) + 1 >= TOPIC_REGION_MIN
+      node = tree.regionFor(region, rootRegion, isCrowded)
     }
 
     // If this region is just getting an object of its own, we disconnect our subscribers from that
@@ -424,7 +424,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   #sendGroups(socket: Socket, { peer }: Subscriber): void {
-    this.#effects.push({ kind: 'sendGroups', socket, peer, count: groupCount(this.tree.size) })
+    this.#effects.push({ kind: 'sendGroups', socket, peer, count: groupCount(this.tree.topicSize) })
   }
 
   /**
@@ -452,15 +452,15 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   /** Handles the counts, messages, loss notice and log that another object has sent. */
   #onCall(call: RelayCall, nowMs: number): void {
-    this.tree.update(call.from, call, nowMs)
+    this.tree.recordTally(call.from, call, nowMs)
 
     // Our parent has room for all our subscribers, so we make them reconnect to it.
-    const hasChildren = this.tree.objects !== 1
+    const hasChildren = this.tree.subtreeObjects !== 1
     if (call.mustMerge && !hasChildren) {
       this.#disconnectSubscribers()
     }
 
-    const publisherKeys = new Map<string, KnownPublisherKey>()
+    const publisherKeys = new Map<string, CachedPublisherKey>()
     for (const publisherKey of call.publisherKeys) {
       publisherKeys.set(publisherKey.session, this.#publisherKeys.getOrAdd(publisherKey))
     }
@@ -473,11 +473,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       // A duplicate means that the caller timed out and retried. The caller will not retry again,
       // so this object marks itself as active in order to detect its own crash.
       this.#isActive ||= this.#log.has(message.id)
-      this.#admission.countForwarded(message, nowMs)
+      this.#admission.chargeForwarded(message, nowMs)
 
       // A call always carries the keys of its messages.
-      const known = publisherKeys.get(message.session) as KnownPublisherKey
-      this.#enqueue({ message, known, call }, nowMs)
+      const cachedKey = publisherKeys.get(message.session) as CachedPublisherKey
+      this.#enqueue({ message, cachedKey, call }, nowMs)
     }
 
     // Restore the log last, because it contains this call's messages, which would otherwise count
@@ -514,8 +514,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   /** Queues a message that one of our own subscribers has sent. */
   #enqueueVerified(message: TopicMessage, publisherKey: PublisherKey, nowMs: number): void {
-    const known = this.#publisherKeys.getOrAdd(publisherKey)
-    this.#enqueue({ message, known, call: undefined }, nowMs)
+    const cachedKey = this.#publisherKeys.getOrAdd(publisherKey)
+    this.#enqueue({ message, cachedKey, call: undefined }, nowMs)
   }
 
   /** Logs a message and queues it for the next flush, unless it is a duplicate. */
@@ -528,13 +528,13 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#log.add(message, nowMs)
     this.#savedLog.isOutdated ||= message.isReliable
     this.#batcher.add(queued)
-    this.messages++
+    this.messageCount++
   }
 
   #shouldFlush(input: RelayInput<Socket>, nowMs: number): boolean {
     // A `sweep` frame only wakes us to remove silent sockets. If it has changed nothing, we skip
-    // the flush, because the first flush after hibernation calls the adjacent objects, and would so
-    // wake the whole tree.
+    // the flush, because the first flush after hibernation calls the adjacent objects, and would
+    // therefore wake the whole tree.
     const isIdleSweep =
       input.kind === 'frame' && input.frame.kind === 'sweep' && this.#effects.length === 0
     const isPaused = this.#batcher.hasMessages && nowMs < this.#batcher.pausedUntilMs
@@ -548,7 +548,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#countSockets()
 
     const calls = this.#calls.send(batch, cause, nowMs)
-    const frames = this.#batcher.announce(batch, this.tree.size, nowMs)
+    const frames = this.#batcher.buildFrames(batch, this.tree.topicSize, nowMs)
     if (frames.length > 0) {
       this.#subscribers.writeAll(frames)
     }

@@ -75,10 +75,10 @@ export class OutgoingCalls {
     }
 
     if (tally !== undefined) {
-      return this.#tree.update(from, tally, nowMs)
+      return this.#tree.recordTally(from, tally, nowMs)
     }
 
-    this.#tree.callFailed(from)
+    this.#tree.onCallFailed(from)
 
     if (mustArrive(call) && !this.#lossNotices.has(from)) {
       this.#lossNotices.set(from, nowMs + LOSS_NOTICE_EVERY_MS)
@@ -121,8 +121,8 @@ export class OutgoingCalls {
     // subscriber count. After a failed call, we wait for a later event before we send counts again.
     const hasFailed = cause.kind === 'reply' && cause.tally === undefined
     const caller = cause.kind === 'call' ? cause.call.from : undefined
-    const outdated = hasFailed ? [] : this.#tree.outdated(nowMs)
-    for (const node of outdated) {
+    const needingTally = hasFailed ? [] : this.#tree.nodesNeedingTally(nowMs)
+    for (const node of needingTally) {
       if (node !== caller) {
         planCall(node)
       }
@@ -149,7 +149,7 @@ export class OutgoingCalls {
     const logged = isNewChild ? this.#log.since(0, nowMs) : []
     const publisherKeys = new Set([
       ...logged.flatMap(({ session }) => this.#publisherKeys.get(session)?.publisherKey ?? []),
-      ...batch.map(({ known }) => known.publisherKey),
+      ...batch.map(({ cachedKey }) => cachedKey.publisherKey),
     ])
 
     const messages = batch.map(({ message }) => message)

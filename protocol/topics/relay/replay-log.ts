@@ -31,7 +31,7 @@ const ENTRY_HEADER_BYTES = 10
 export class ReplayLog {
   /**
    * The log holds every reliable message relayed since this time. The value is `NEVER` while
-   * messages may bypass the object.
+   * messages may bypass the object. The relay machine updates it after a bypass or a loss.
    */
   completeSinceMs: number
   /** The reliable messages by id, oldest first. */

@@ -24,7 +24,10 @@ const ATTACHED_KEY_FIELDS_BYTES = 160
 export class SavedLog<Socket> {
   /** The socket whose attachment carries the log. If it closes, another one takes over. */
   holder: Socket | undefined
-  /** True if the log, or the keys that its messages need, have changed since the last save. */
+  /**
+   * True if the log, or the keys that its messages need, have changed since the last save. The
+   * relay machine sets it.
+   */
   isOutdated = false
   readonly #log: ReplayLog
   readonly #subscribers: ReadonlyMap<Socket, Subscriber>

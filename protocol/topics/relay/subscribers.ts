@@ -7,11 +7,10 @@ import type { TopicFrame } from '../frames.ts'
 import type { TopicMessage } from '../message.ts'
 import type { RelayEffect, Subscriber } from './types.ts'
 
-/**
- * Thresholds for a socket's send buffer. Above `skipping`, low-priority and unreliable messages are
- * skipped. Above `closed`, the socket is closed with `slow-reader`.
- */
-const UNREAD_BYTES = { skipping: 512 * 1_024, closed: 1_024 * 1_024 } as const
+/** With more than this in its send buffer, a socket gets no low-priority or unreliable messages. */
+const SLOW_UNREAD_BYTES = 512 * 1_024
+/** With more than this, the socket is closed with `slow-reader`. */
+const UNREAD_BYTES_MAX = 1_024 * 1_024
 
 /** Number of bytes that the object broadcasts between checks of all sockets' send buffers. */
 const CHECK_EVERY_BYTES = 2 ** 15
@@ -23,7 +22,7 @@ export class Subscribers<Socket> {
   readonly #byConnection = new Map<string, Socket>()
   /** The number of subscribers in each region. */
   readonly #byRegion = new Map<string, number>()
-  /** The sockets whose send buffer is above the `skipping` threshold. */
+  /** The sockets whose send buffer is above `SLOW_UNREAD_BYTES`. */
   readonly #slow = new Set<Socket>()
   readonly #unreadBytes: (socket: Socket) => number
   readonly #emit: (effect: RelayEffect<Socket>) => void
@@ -41,7 +40,7 @@ export class Subscribers<Socket> {
     this.#emit = emit
   }
 
-  inRegion(region: string): number {
+  countInRegion(region: string): number {
     return this.#byRegion.get(region) ?? 0
   }
 
@@ -54,7 +53,7 @@ export class Subscribers<Socket> {
 
     this.all.set(socket, subscriber)
     this.#byConnection.set(subscriber.connectionId, socket)
-    this.#byRegion.set(subscriber.region, this.inRegion(subscriber.region) + 1)
+    this.#byRegion.set(subscriber.region, this.countInRegion(subscriber.region) + 1)
   }
 
   /** Forgets a subscriber. With a `code`, its socket is also closed. */
@@ -67,7 +66,7 @@ export class Subscribers<Socket> {
     this.all.delete(socket)
     this.#slow.delete(socket)
     this.#byConnection.delete(subscriber.connectionId)
-    this.#byRegion.set(subscriber.region, this.inRegion(subscriber.region) - 1)
+    this.#byRegion.set(subscriber.region, this.countInRegion(subscriber.region) - 1)
     this.#onRemove(subscriber)
 
     if (code !== undefined) {
@@ -125,9 +124,9 @@ export class Subscribers<Socket> {
   /** Closes the socket or marks it as slow, depending on how much its client has left unread. */
   #checkSendBuffer(socket: Socket): void {
     const bytes = this.#unreadBytes(socket)
-    if (bytes > UNREAD_BYTES.closed) {
+    if (bytes > UNREAD_BYTES_MAX) {
       this.remove(socket, 'slow-reader')
-    } else if (bytes > UNREAD_BYTES.skipping && this.all.has(socket)) {
+    } else if (bytes > SLOW_UNREAD_BYTES && this.all.has(socket)) {
       this.#slow.add(socket)
     } else {
       this.#slow.delete(socket)

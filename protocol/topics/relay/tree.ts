@@ -6,7 +6,8 @@
 // children. Messages also go directly from region to region, because a detour through the root
 // could cross an ocean twice.
 //
-// A *node* is the name of a relay object (../address.ts).
+// A *node* is the name of a relay object (../address.ts), and a *size* is always a number of
+// subscribers.
 
 import { isRegion, milesBetween, type Region } from '../../core/edge/regions.ts'
 import { parentNode, ROOT } from '../address.ts'
@@ -44,7 +45,9 @@ const COUNT_REPEAT_MS = 60_000
 
 /** The counts that are included in every call and reply between relay objects. */
 export interface Tally {
-  /** Number of subscribers on the sender's side of the tree. */
+  /**
+   * For a child, the subscribers outside its subtree. For others, those in the sender's subtree.
+   */
   readonly size: number
   /** Number of objects in the sender's subtree, including the sender. */
   readonly objects: number
@@ -74,7 +77,10 @@ interface RowChange {
   readonly stored: StoredTree | undefined
 }
 
+const DELETE_ROW: RowChange = { stored: undefined }
+
 interface ChildState {
+  /** The subscribers and the objects in the subtree of this child. */
   size: number
   objects: number
   /** The child is not forgotten before this time, because a subscriber may be on its way to it. */
@@ -89,22 +95,26 @@ export function hasDrifted(count: number, before: number | undefined): boolean {
   return before === undefined || Math.abs(count - before) > before * COUNT_DRIFT
 }
 
+/** Returns 1, 7, 43 and so on. */
+function countObjectsInFullTree(levels: number): number {
+  return levels === 1 ? 1 : 1 + BRANCHES_MAX * countObjectsInFullTree(levels - 1)
+}
+
 export class Tree {
   readonly node: string
-  /** The number of subscribers connected to this object. */
+  /** The number of subscribers connected to this object. The relay machine keeps it up to date. */
   localSize = 0
-  /** Number of subscribers outside this object's subtree. */
-  outside: number
+  /** The number of subscribers outside our subtree, as the parent or a redirect last stated it. */
+  outsideSize: number
   readonly #socketsMax: number
   readonly #parent: string | undefined
   readonly #children = new Map<string, ChildState>()
   /** For a regional node, the other regions as the root last listed them. */
   #siblings: readonly string[]
-  /**
-   * The count that we last reported to the parent and to each child. Children are told the size of
-   * the whole topic.
-   */
-  readonly #reported = new Map<string, number>()
+  /** For each child, the size that the topic had when we last sent that child a tally. */
+  readonly #topicSizeAtLastTally = new Map<string, number>()
+  /** The size of our subtree that we last sent to the parent. Hibernation erases it. */
+  #sizeSentToParent: number | undefined
   /** When our count is next sent to the parent, even if it has not changed. */
   #repeatAtMs = 0
   #stored: StoredTree | undefined
@@ -115,7 +125,7 @@ export class Tree {
     this.#socketsMax = socketsMax
     this.#parent = parentNode(node)
     this.#stored = stored
-    this.outside = stored?.outside ?? 0
+    this.outsideSize = stored?.outside ?? 0
     this.#siblings = stored?.regions ?? []
 
     for (const [child, size, objects] of stored?.children ?? []) {
@@ -124,15 +134,15 @@ export class Tree {
 
     // An object without a stored row was empty, so its parent need not be told that again.
     if (this.#parent !== undefined && stored === undefined) {
-      this.#reported.set(this.#parent, 0)
+      this.#sizeSentToParent = 0
     }
   }
 
-  get size(): number {
-    return this.#subtreeSize + this.outside
+  get topicSize(): number {
+    return this.#subtreeSize + this.outsideSize
   }
 
-  get objects(): number {
+  get subtreeObjects(): number {
     let objects = 1
     for (const child of this.#children.values()) {
       objects += child.objects
@@ -154,68 +164,76 @@ export class Tree {
     return size
   }
 
+  /** The number of subscribers in the subtree of a child. */
+  #childSize(node: string): number {
+    return this.#children.get(node)?.size ?? 0
+  }
+
+  #isParentOf(node: string): boolean {
+    return parentNode(node) === this.node
+  }
+
   // ---- messages and counts ----------------------------------------------------------------------
 
   /**
    * Returns the objects to forward a message to. `from` is undefined if one of our own subscribers
-   * published it. `covered` lists the regions that the sender has already reached directly.
+   * published it. The sender has already forwarded it to `reachedRegions` itself.
    */
-  nextHops(from: string | undefined, covered: readonly string[]): string[] {
-    const isFromBelow = from === undefined || parentNode(from) === this.node
+  nextHops(from: string | undefined, reachedRegions: readonly string[]): string[] {
+    const isFromBelow = from === undefined || this.#isParentOf(from)
     const above = isFromBelow && this.#parent !== undefined ? [this.#parent, ...this.#siblings] : []
     const below = [...this.#children.keys()].filter(
-      (child) => child !== from && !covered.includes(child),
+      (child) => child !== from && !reachedRegions.includes(child),
     )
 
     return [...above, ...below]
   }
 
-  /** Returns the neighbours in the tree whose count is out of date. */
-  outdated(nowMs: number): string[] {
-    const { size } = this
-    const nodes = [...this.#children.keys()].filter((child) =>
-      hasDrifted(size, this.#reported.get(child)),
+  /** Returns the parent and the children to which we should send a new tally. */
+  nodesNeedingTally(nowMs: number): string[] {
+    const { topicSize } = this
+    const children = [...this.#children.keys()].filter((child) =>
+      hasDrifted(topicSize, this.#topicSizeAtLastTally.get(child)),
     )
 
     if (this.#parent === undefined) {
-      return nodes
+      return children
     }
 
-    const inside = this.#subtreeSize
-    const isDue =
-      hasDrifted(inside, this.#reported.get(this.#parent)) ||
-      (inside > 0 && nowMs >= this.#repeatAtMs)
+    const subtreeSize = this.#subtreeSize
+    const isRepeatDue = subtreeSize > 0 && nowMs >= this.#repeatAtMs
+    const isParentDue = isRepeatDue || hasDrifted(subtreeSize, this.#sizeSentToParent)
 
-    return isDue ? [this.#parent, ...nodes] : nodes
+    return isParentDue ? [this.#parent, ...children] : children
   }
 
-  /** Returns the counts to send to a node, and remembers that they have been reported. */
+  /** Returns the tally to send to a node, and remembers that it has been sent. */
   reportTally(node: string, nowMs: number): Tally {
-    const child = this.#children.get(node)
-    const isBelow = parentNode(node) === this.node
-    if (isBelow) {
-      this.#reported.set(node, this.size)
+    const { topicSize, subtreeObjects: objects, regions } = this
+
+    if (this.#isParentOf(node)) {
+      this.#topicSizeAtLastTally.set(node, topicSize)
+
+      const sizeOutsideChild = topicSize - this.#childSize(node)
+      return { size: sizeOutsideChild, objects, regions }
     }
 
     if (node === this.#parent) {
-      this.#reported.set(node, this.#subtreeSize)
+      this.#sizeSentToParent = this.#subtreeSize
       this.#repeatAtMs = nowMs + COUNT_REPEAT_MS
     }
 
-    // A child is told how many subscribers are outside its subtree. Others are told the size of
-    // ours.
-    const size = isBelow ? this.size - (child?.size ?? 0) : this.#subtreeSize
-    return { size, objects: this.objects, regions: this.regions }
+    return { size: this.#subtreeSize, objects, regions }
   }
 
   /** Records the counts that the parent or a child has sent. */
-  update(node: string, { size, objects, regions }: Tally, nowMs: number): void {
+  recordTally(node: string, { size, objects, regions }: Tally, nowMs: number): void {
     if (node === this.#parent) {
-      this.outside = size
+      this.outsideSize = size
       if (isRegion(this.node)) {
         this.#siblings = regions.filter((region) => region !== this.node)
       }
-    } else if (parentNode(node) === this.node) {
+    } else if (this.#isParentOf(node)) {
       const retainedUntilMs = this.#children.get(node)?.retainedUntilMs ?? 0
       if (size > 0 || nowMs < retainedUntilMs) {
         this.#children.set(node, { size, objects, retainedUntilMs })
@@ -229,7 +247,7 @@ export class Tree {
    * Called when a call fails. If the call went to the parent, our subscriber count may not have
    * arrived, so we resend it on the next event.
    */
-  callFailed(node: string): void {
+  onCallFailed(node: string): void {
     if (node === this.#parent) {
       this.#repeatAtMs = 0
     }
@@ -239,15 +257,19 @@ export class Tree {
 
   /**
    * Only the root calls this. It returns the regional node for a new subscriber, or undefined if
-   * the subscriber stays in the root's own subtree. `home` is the root's own region, and
-   * `isCrowded` means that the subscriber's region deserves an object.
+   * the subscriber stays in the root's own subtree. `isCrowded` means that the subscriber's region
+   * deserves an object.
    */
-  regionFor(region: Region, home: Region | undefined, isCrowded: boolean): string | undefined {
+  regionFor(
+    region: Region,
+    rootRegion: Region | undefined,
+    isCrowded: boolean,
+  ): string | undefined {
     if (this.#children.has(region)) {
       return region
     }
 
-    if (region === home || !isCrowded) {
+    if (region === rootRegion || !isCrowded) {
       return undefined
     }
 
@@ -257,11 +279,11 @@ export class Tree {
     }
 
     // The topic has all the regions that it may have, so the subscriber joins the nearest one.
-    const candidates = home === undefined ? regions : [home, ...regions]
+    const candidates = rootRegion === undefined ? regions : [rootRegion, ...regions]
     const [nearest] = candidates.toSorted(
       (a, b) => milesBetween(region, a) - milesBetween(region, b),
     )
-    return nearest === home ? undefined : nearest
+    return nearest === rootRegion ? undefined : nearest
   }
 
   /**
@@ -277,11 +299,10 @@ export class Tree {
     const unused = names.filter((name) => !this.#children.has(name))
     const candidates = [...existing, ...unused]
 
-    // `objects` is the size of a full subtree with one level, then two, and so on (1, 7, 43). We
-    // allow another level only if all children are full at the current depth.
-    for (let objects = 1; ; objects = objects * BRANCHES_MAX + 1) {
-      const capacity = objects * Math.floor(this.#socketsMax * CHILD_FILL)
-      const child = candidates.find((name) => (this.#children.get(name)?.size ?? 0) < capacity)
+    // We allow the children another level of descendants only if all are full at the current depth.
+    for (let levels = 1; ; levels++) {
+      const capacity = countObjectsInFullTree(levels) * Math.floor(this.#socketsMax * CHILD_FILL)
+      const child = candidates.find((name) => this.#childSize(name) < capacity)
       if (child !== undefined) {
         return child
       }
@@ -308,7 +329,7 @@ export class Tree {
    * may bypass that node.
    */
   isEmpty(node = this.node): boolean {
-    const size = node === this.node ? this.#subtreeSize : (this.#children.get(node)?.size ?? 0)
+    const size = node === this.node ? this.#subtreeSize : this.#childSize(node)
     return size === 0
   }
 
@@ -332,14 +353,15 @@ export class Tree {
    * undefined if none is needed.
    */
   takeRowChange(isActive: boolean): RowChange | undefined {
-    const before = this.#stored
-    const isNeeded = this.#children.size > 0 || (this.#parent !== undefined && isActive)
-    if (!isNeeded) {
+    const oldRow = this.#stored
+    const hasRow = oldRow !== undefined
+    const needsRow = this.#children.size > 0 || (this.#parent !== undefined && isActive)
+    if (!needsRow) {
       this.#stored = undefined
-      return before === undefined ? undefined : { stored: undefined }
+      return hasRow ? DELETE_ROW : undefined
     }
 
-    const isCurrent = before?.isActive === isActive && !this.#differsFrom(before)
+    const isCurrent = oldRow?.isActive === isActive && !this.#differsFrom(oldRow)
     if (isCurrent) {
       return undefined
     }
@@ -347,7 +369,7 @@ export class Tree {
     const children = [...this.#children].map(
       ([node, { size, objects }]) => [node, size, objects] as const,
     )
-    this.#stored = { children, outside: this.outside, regions: this.#siblings, isActive }
+    this.#stored = { children, outside: this.outsideSize, regions: this.#siblings, isActive }
     return { stored: this.#stored }
   }
 
@@ -360,7 +382,7 @@ export class Tree {
     return (
       children.length !== this.#children.size ||
       children.some(hasChildChanged) ||
-      hasDrifted(this.outside, outside) ||
+      hasDrifted(this.outsideSize, outside) ||
       regions.join() !== this.#siblings.join()
     )
   }

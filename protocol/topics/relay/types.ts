@@ -83,7 +83,7 @@ export interface RelayCall extends Tally {
 }
 
 /** A verified publisher key in a relay object's cache. */
-export interface KnownPublisherKey {
+export interface CachedPublisherKey {
   readonly publisherKey: PublisherKey
   /** True once a message signed with this key has been written to the sockets. */
   isAnnounced: boolean
@@ -92,7 +92,7 @@ export interface KnownPublisherKey {
 /** A verified message that waits for the next flush. */
 export interface QueuedMessage {
   readonly message: TopicMessage
-  readonly known: KnownPublisherKey
+  readonly cachedKey: CachedPublisherKey
   /**
    * The object that sent us the message, and the regions to which that object has already forwarded
    * it. Undefined if one of our own subscribers published it.

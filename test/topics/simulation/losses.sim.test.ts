@@ -155,7 +155,7 @@ it('neither reports a loss nor resends when a publisher leaves an idle topic', (
   expect(topic.report(RECOVERY_MS)).toMatchObject(COMPLETE)
   const { messages } = root.machine
   topic.wheel.run(200_000)
-  expect(root.machine.messages).toBe(messages)
+  expect(root.machine.messageCount).toBe(messages)
 })
 
 it.each([

@@ -110,7 +110,7 @@ export class SimPeer implements RelayClient {
       cell: traits.cell ?? square,
       network,
       joinedAtMs,
-      isRelayPeer: !isPhone,
+      isForwarder: !isPhone,
       isReachable: !isPhone,
       isServer: false,
     }
@@ -134,7 +134,7 @@ export class SimPeer implements RelayClient {
     })
 
     if (isPhone) {
-      this.dispatch({ kind: 'relayPeer', isRelayPeer: false })
+      this.dispatch({ kind: 'forwarding', isForwarder: false })
     }
   }
 

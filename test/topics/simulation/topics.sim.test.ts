@@ -148,7 +148,7 @@ it('reconnects subscribers without links within 3 s of a relay restart, and repl
 it('merges relay objects after most subscribers have left, without losing messages for the rest', () => {
   const topic = new SimTopic({ size: 300, seed, hasLinks: false, relay: { TOPIC_SOCKETS_MAX: 20 } })
   const publishers = warmPublishers(topic, 2)
-  const objects = () => topic.relays.objectOf('').machine.tree.objects
+  const objects = () => topic.relays.objectOf('').machine.tree.subtreeObjects
 
   for (const peer of topic.all) {
     if (peer.number % 10 > 0 && !publishers.includes(peer)) {
