@@ -124,7 +124,7 @@ export async function resolveMembership(
   )
   const findLastDevice = async (peer: string) => {
     // Only an edge with user accounts knows the devices of a member.
-    const deviceId = edge.checksAccess ? await getUsers(waypost).lastDeviceOf(peer) : undefined
+    const deviceId = edge.checksAccess ? await getUsers(waypost).findLastDevice(peer) : undefined
     return deviceId === undefined ? ORIGINAL_DEVICE : toDeviceName(deviceId)
   }
   const toSortedIds = async (list: MemberList) => {

@@ -24,14 +24,14 @@ export function createSharing(
   const { host, edge } = documents
   const users = getUsers(host.waypost)
   return {
-    userIdOf: (id) => users.userIdOf(id),
+    userIdOf: (id) => users.findUserId(id),
     find: (userId) => users.find(userId, { isFresh: true }),
     async keysOf(userId) {
       const pin = await users.findPin(userId, { isFresh: true })
 
       // A new key that still awaits the application's approval counts too.
       const records = pin.change === undefined ? [pin] : [pin, pin.change]
-      return records.flatMap((record) => [...users.pins.table.formerKeysOf(record), record.id])
+      return records.flatMap((record) => [...users.pins.table.listFormerKeys(record), record.id])
     },
     checkKey: (id) => users.checkKey(id),
     withdraw: (id) => deleteShare(documents, document, id),

@@ -51,10 +51,10 @@ export class Calls {
   readonly #machine: RoutingMachine<Endpoint>
   readonly #runner: MachineRunner<RoutingInput<Endpoint>, RoutingEffect<Endpoint>>
   readonly #calls = new Map<string, Call>()
-  /** `#toUsers` and `#toPeers` keep the messages to each recipient in the order of their calls. */
-  readonly #toUsers = new OrderedTasks()
-  readonly #toPeers = new OrderedTasks()
-  readonly #unhandled = new BoundedMap<string, UnhandledMessage>(UNHANDLED_MAX)
+  /** These two keep the messages to each recipient in the order of their calls. */
+  readonly #queuesByUser = new OrderedTasks()
+  readonly #queuesByPeer = new OrderedTasks()
+  readonly #awaitingHandled = new BoundedMap<string, UnhandledMessage>(UNHANDLED_MAX)
 
   constructor(
     context: TabContext,
@@ -87,8 +87,8 @@ export class Calls {
     // tell whether two such names mean the same peer. To preserve the order, a message waits for
     // earlier ones to the same name, and for all earlier ones that use the other kind of name.
     const isToUser = id === undefined
-    const sameKind = isToUser ? this.#toUsers : this.#toPeers
-    const otherKind = isToUser ? this.#toPeers : this.#toUsers
+    const sameKind = isToUser ? this.#queuesByUser : this.#queuesByPeer
+    const otherKind = isToUser ? this.#queuesByPeer : this.#queuesByUser
     const earlier = otherKind.settled()
     const routing = sameKind.run(id ?? (userId as string), async () => {
       await earlier
@@ -110,7 +110,7 @@ export class Calls {
   }
 
   /** Called when the leader has found the peer id of a user whom this tab could not look up. */
-  addressed(id: string, to: PeerId): void {
+  setRecipient(id: string, to: PeerId): void {
     const call = this.#calls.get(id)
     if (call === undefined || call.message.to !== undefined) {
       return
@@ -127,14 +127,14 @@ export class Calls {
   }
 
   /** Called when a listener of the peer has handled a message that took a link. */
-  handledDirectly(peer: PeerId, id: string): void {
-    const unhandled = this.#unhandled.get(id)
+  reportHandledOnLink(peer: PeerId, id: string): void {
+    const unhandled = this.#awaitingHandled.get(id)
     if (unhandled?.receipt.to !== peer) {
       return
     }
 
     const { receipt, sending } = unhandled
-    this.#unhandled.delete(id)
+    this.#awaitingHandled.delete(id)
     void sending.then(() => this.#deliveries.report({ ...receipt, state: 'handled' }))
   }
 
@@ -205,8 +205,8 @@ export class Calls {
     const { port, links } = this.#context
     const { message, options } = call
     const endpoint = port.endpointOf(to)
-    const isNamed = endpoint?.connectionId === parseRecipient(to).connectionId
-    const namedTab = isNamed ? endpoint : undefined
+    const isRequestedTab = endpoint?.connectionId === parseRecipient(to).connectionId
+    const namedTab = isRequestedTab ? endpoint : undefined
 
     // The answer to a greeting tells us whether the peer has a device, and so uses mail.
     if (namedTab === undefined && message.to !== undefined) {
@@ -253,7 +253,7 @@ export class Calls {
     const { users, tabs } = this.#context
     tabs.post({
       kind: 'received',
-      message: { from: to, userId: users.own, id, data, via: 'mailbox', isStored: false },
+      message: { from: to, userId: users.ownUserId, id, data, via: 'mailbox', isStored: false },
     })
   }
 
@@ -295,12 +295,12 @@ export class Calls {
           this.#deliveries.report(receipt)
         },
         (error: WaypostError) => {
-          this.#unhandled.delete(id)
+          this.#awaitingHandled.delete(id)
           this.dispatch({ kind: 'linkFailed', id, error })
         },
       )
 
-    this.#unhandled.set(id, { receipt, sending })
+    this.#awaitingHandled.set(id, { receipt, sending })
   }
 
   #timeOut({ message, options, result }: Call): void {
@@ -310,12 +310,12 @@ export class Calls {
     const lacksMailbox = to !== undefined && this.#lacksMailbox(to)
     const reason = lacksMailbox ? 'the peer has no mailbox yet' : cause?.message
 
-    const what =
+    const subject =
       to === undefined
         ? `the user '${userId}' could not be looked up`
         : `neither the peer ${to} nor its mailbox confirmed the message`
     const explanation = reason ? ` (${reason})` : ''
-    const problem = `${what} within ${timeoutMs} ms${explanation}`
+    const problem = `${subject} within ${timeoutMs} ms${explanation}`
     const hint =
       'The client keeps trying, so do not send it again. A `receipt` event reports the outcome.'
 

@@ -24,9 +24,9 @@ import type { Mail } from './mail.ts'
 /** Mail gets at least this long to load, so that a message with a short timeout is still sent. */
 const LOAD_WAIT_MIN_MS = 1_000
 
-/** `ready` resolves when mail has opened, or has failed to. */
-export function installRouter(host: FeatureHost, ready: () => Promise<void>): ChannelRouter {
-  const messageRouter = new ChannelRouter(host, ready)
+/** `tryToOpen` resolves when mail has opened, or has failed to. */
+export function installRouter(host: FeatureHost, tryToOpen: () => Promise<void>): ChannelRouter {
+  const messageRouter = new ChannelRouter(host, tryToOpen)
   extendCore(host, { messageRouter })
   return messageRouter
 }
@@ -34,19 +34,19 @@ export function installRouter(host: FeatureHost, ready: () => Promise<void>): Ch
 class ChannelRouter implements MessageRouter {
   /** The router's access to the client's channels. The core sets it through `install`. */
   port!: RouterPort
-  /** Undefined until mail has loaded and opened. */
+  /** open.ts sets this once mail has loaded and opened. */
   mail: Mail | undefined
-  /** Why the last attempt to open mail failed. */
+  /** open.ts sets this to the reason why the last attempt to open mail failed. */
   problem: unknown
   readonly #host: FeatureHost
-  readonly #ready: () => Promise<void>
+  readonly #tryToOpen: () => Promise<void>
   readonly #receiving = new SerialQueue()
   /** The number of messages that wait for mail to load. Later ones must not pass them. */
-  #waiting = 0
+  #waitingCount = 0
 
-  constructor(host: FeatureHost, ready: () => Promise<void>) {
+  constructor(host: FeatureHost, tryToOpen: () => Promise<void>) {
     this.#host = host
-    this.#ready = ready
+    this.#tryToOpen = tryToOpen
   }
 
   install(port: RouterPort): void {
@@ -76,19 +76,19 @@ class ChannelRouter implements MessageRouter {
       getEdges(this.#host).forgetRefusal()
     }
 
-    // Wait for mail to load. If an earlier attempt has failed, `#ready` starts another.
+    // Wait for mail to load. If an earlier attempt has failed, `#tryToOpen` starts another.
     const limits = {
       timeoutMs: Math.max(timeoutMs, LOAD_WAIT_MIN_MS),
       signal,
       closed: this.#host.signal,
     }
 
-    if (this.mail === undefined || this.#waiting > 0) {
-      this.#waiting += 1
+    if (this.mail === undefined || this.#waitingCount > 0) {
+      this.#waitingCount += 1
       try {
-        await within('loading mail', limits, this.#ready)
+        await within('loading mail', limits, this.#tryToOpen)
       } finally {
-        this.#waiting -= 1
+        this.#waitingCount -= 1
       }
     }
 
@@ -108,7 +108,7 @@ class ChannelRouter implements MessageRouter {
 
   receive(message: LinkedMessage, deliver: (handling: Handling) => void): void {
     void this.#receiving.run(async () => {
-      await this.#ready()
+      await this.#tryToOpen()
       const handling = await this.mail?.deliveries.receiveDirect(message)
       deliver(handling ?? message.handling)
     })

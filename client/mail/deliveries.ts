@@ -43,13 +43,13 @@ export interface TabContext {
 
 type Fate = 'handled' | 'refused'
 
-type MessageName = Pick<ReceivedMessage, 'from' | 'id'>
+type MessageRef = Pick<ReceivedMessage, 'from' | 'id'>
 
-interface UnheardMessage extends MessageName {
+interface UnheardMessage extends MessageRef {
   withdraw(): void
 }
 
-const messageKey = ({ from, id }: MessageName) => `${from} ${id}`
+const messageKey = ({ from, id }: MessageRef) => `${from} ${id}`
 
 export class Deliveries {
   readonly #context: TabContext
@@ -58,14 +58,14 @@ export class Deliveries {
    * The stored messages that the application has not handled or refused yet. One can wait for a
    * listener long enough to be evicted from `#recentMessages`, so this map has no size limit.
    */
-  readonly #unsettled = new Map<string, Promise<Fate>>()
+  readonly #pendingFates = new Map<string, Promise<Fate>>()
   readonly #recentReceipts = new BoundedMap<string, true>(RECENT_MAX)
   /** The stored messages that are waiting for a listener in this tab. */
   readonly #unheard = new Map<string, UnheardMessage>()
-  /** The receipts that are waiting for their turn in `#receipts`. */
+  /** The receipts that are waiting for their turn in `#receiptQueues`. */
   readonly #queuedReceipts = new Set<string>()
-  readonly #receipts = new OrderedTasks()
-  readonly #ownCopies = new SerialQueue()
+  readonly #receiptQueues = new OrderedTasks()
+  readonly #ownCopyQueue = new SerialQueue()
 
   constructor(context: TabContext) {
     this.#context = context
@@ -76,15 +76,15 @@ export class Deliveries {
     const key = messageKey(message)
 
     // A new leader repeats messages, which must reach the application only once.
-    const earlier = this.#unsettled.get(key) ?? this.#recentMessages.get(key)
-    const handled = earlier ?? this.#emit(message)
-    this.#recentMessages.set(key, handled)
+    const earlier = this.#pendingFates.get(key) ?? this.#recentMessages.get(key)
+    const outcome = earlier ?? this.#emit(message)
+    this.#recentMessages.set(key, outcome)
 
     if (isStored) {
-      this.#unsettled.set(key, handled)
-      void handled.then((fate) => {
-        this.#unsettled.delete(key)
-        this.#recentMessages.set(key, handled)
+      this.#pendingFates.set(key, outcome)
+      void outcome.then((fate) => {
+        this.#pendingFates.delete(key)
+        this.#recentMessages.set(key, outcome)
         this.#context.toLeader({ kind: 'finished', from, id, fate })
       })
     }
@@ -99,7 +99,7 @@ export class Deliveries {
    * them. The inbox may eventually refuse such messages to make room. A tab that listens on no
    * channel at all therefore reports nothing, so that it never causes mail to be refused.
    */
-  reportUnheard(messages: Iterable<MessageName> = this.#unheard.values()): void {
+  reportUnheard(messages: Iterable<MessageRef> = this.#unheard.values()): void {
     const { port, toLeader } = this.#context
     if (port.channelsWithListener('message').length === 0) {
       return
@@ -111,7 +111,7 @@ export class Deliveries {
   }
 
   /** Refuses a message if it is still waiting for a listener. */
-  withdraw(message: MessageName): void {
+  withdraw(message: MessageRef): void {
     this.#unheard.get(messageKey(message))?.withdraw()
   }
 
@@ -130,7 +130,7 @@ export class Deliveries {
     // The room has told us the sender's user id, but only a directory lookup stores it on this
     // device. We look it up now, so that we can reply to that user later while offline.
     if (from.userId !== undefined) {
-      void users.recipientOf(peer)
+      void users.tryFindUserId(peer)
     }
 
     if (flags.isForAllEndpoints) {
@@ -143,7 +143,7 @@ export class Deliveries {
       })
     }
 
-    return observe(handling, (fate) => {
+    return observeFate(handling, (fate) => {
       if (fate === 'handled' && flags.wantsReceipt) {
         links.send(endpoint, { kind: 'handled', id })
       }
@@ -177,11 +177,11 @@ export class Deliveries {
 
     // The application may take the message's id from the result of `send()`, so let the code that
     // awaits that call run first.
-    const userLookup = receipt.userId ?? (to && users.recipientOf(to))
+    const userLookup = receipt.userId ?? (to && users.tryFindUserId(to))
     const ready = Promise.all([userLookup, sleep(0)])
 
     this.#queuedReceipts.add(key)
-    void this.#receipts.run(to ?? id, async () => {
+    void this.#receiptQueues.run(to ?? id, async () => {
       const [userId] = await ready
       this.#queuedReceipts.delete(key)
 
@@ -203,7 +203,7 @@ export class Deliveries {
   }
 
   /** Keeps track of a stored message for as long as it has no listener. */
-  #storedHandling({ from, id }: MessageName): Handling {
+  #createStoredHandling({ from, id }: MessageRef): Handling {
     const key = messageKey({ from, id })
     const forget = () => this.#unheard.delete(key)
     const unheard = (withdraw: () => void) => {
@@ -220,14 +220,14 @@ export class Deliveries {
     const { host, port, users } = this.#context
     const from = { id: message.from, userId }
 
-    const handled = Promise.withResolvers<Fate>()
-    const baseHandling = isStored ? this.#storedHandling(message) : UNACKNOWLEDGED
-    const handling = observe(baseHandling, handled.resolve)
+    const outcome = Promise.withResolvers<Fate>()
+    const baseHandling = isStored ? this.#createStoredHandling(message) : UNACKNOWLEDGED
+    const handling = observeFate(baseHandling, outcome.resolve)
 
     const isOwnCopy = from.id === host.self.id
     if (!isOwnCopy) {
       port.deliver({ from }, data, via, handling)
-      return handled.promise
+      return outcome.promise
     }
 
     const copy = t.tryDecode(OWN_COPY, data)
@@ -235,20 +235,20 @@ export class Deliveries {
       return 'refused'
     }
 
-    await this.#ownCopies.run(async () => {
-      const to = { id: copy.to, userId: copy.userId ?? (await users.recipientOf(copy.to)) }
+    await this.#ownCopyQueue.run(async () => {
+      const to = { id: copy.to, userId: copy.userId ?? (await users.tryFindUserId(copy.to)) }
       port.deliver({ from, to }, copy.original, via, handling)
     })
 
-    return handled.promise
+    return outcome.promise
   }
 }
 
 /**
- * Wraps a message's callbacks, and reports its fate to `settled`. A message that is finished while
+ * Wraps a message's callbacks, and reports its fate to `onFate`. A message that is finished while
  * it still waits for a listener does not count as handled.
  */
-function observe(inner: Handling, settled: (fate: Fate) => void): Handling {
+function observeFate(inner: Handling, onFate: (fate: Fate) => void): Handling {
   let isWithListener = false
 
   return {
@@ -258,12 +258,12 @@ function observe(inner: Handling, settled: (fate: Fate) => void): Handling {
       inner.accept()
     },
     refuse(reason) {
-      settled('refused')
+      onFate('refused')
       inner.refuse(reason)
     },
     finish() {
       if (isWithListener) {
-        settled('handled')
+        onFate('handled')
       }
 
       inner.finish()

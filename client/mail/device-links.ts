@@ -78,7 +78,7 @@ export class DeviceLinks {
    * identity was ever removed.
    */
   async isEphemeral({ peer }: MailLink): Promise<boolean> {
-    const list = this.hasLogins ? await this.#context.directory.recent(peer) : undefined
+    const list = this.hasLogins ? await this.#context.directory.getRecent(peer) : undefined
     return !list?.hasRemovals
   }
 
@@ -86,7 +86,7 @@ export class DeviceLinks {
     const { peer, device, userId } = link
     const { directory, users } = this.#context
 
-    const list = this.hasLogins ? await directory.recent(peer, options) : undefined
+    const list = this.hasLogins ? await directory.getRecent(peer, options) : undefined
 
     // If no device was ever removed, everyone with the identity's key is one of its devices.
     if (!list?.hasRemovals) {
@@ -101,7 +101,7 @@ export class DeviceLinks {
 
     // A removed device can no longer log in as its user, but it could log in as another user and
     // keep the old key. So the link's user must be the one that this key belongs to.
-    return userId !== undefined && userId === (await users.recipientOf(peer))
+    return userId !== undefined && userId === (await users.tryFindUserId(peer))
   }
 
   get hasLogins(): boolean {

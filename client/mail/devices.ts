@@ -19,7 +19,7 @@ import type { MailServers } from './mailboxes.ts'
 interface Lookup {
   readonly beganAtMs: number
   /** Resolves when the edge has answered, or has had enough time to. */
-  readonly waited: Promise<unknown>
+  readonly answerOrTimeout: Promise<unknown>
   isAnswered: boolean
 }
 
@@ -43,8 +43,8 @@ export class DeviceDirectory {
       return list
     })
 
-    const waited = withDeadline(answer, MAIL_DEVICES_WAIT_MS, () => {})
-    const lookup: Lookup = { beganAtMs: leaseClockMs(), waited, isAnswered: false }
+    const answerOrTimeout = withDeadline(answer, MAIL_DEVICES_WAIT_MS, () => {})
+    const lookup: Lookup = { beganAtMs: leaseClockMs(), answerOrTimeout, isAnswered: false }
     this.#lookups.set(peer, lookup)
 
     return answer
@@ -58,16 +58,17 @@ export class DeviceDirectory {
    * may just have removed another. That is skipped while the last request is unanswered, so that an
    * outage does not delay every message.
    */
-  async recent(peer: PeerId, { watchesRemovals = false } = {}): Promise<DeviceList | undefined> {
-    const last = this.#lookups.get(peer)
-    const hasSeveral = (this.#lists.get(peer)?.devices.length ?? 0) > 1
-    const isOld = last === undefined || leaseClockMs() > last.beganAtMs + MAIL_DEVICE_CACHE_MS
-    const mayMissRemoval = watchesRemovals && hasSeveral && last?.isAnswered
+  async getRecent(peer: PeerId, { watchesRemovals = false } = {}): Promise<DeviceList | undefined> {
+    const lastLookup = this.#lookups.get(peer)
+    const hasSeveralDevices = (this.#lists.get(peer)?.devices.length ?? 0) > 1
+    const isOld =
+      lastLookup === undefined || leaseClockMs() > lastLookup.beganAtMs + MAIL_DEVICE_CACHE_MS
+    const mayMissRemoval = watchesRemovals && hasSeveralDevices && lastLookup?.isAnswered
     if (isOld || mayMissRemoval) {
       void this.fetch(peer)
     }
 
-    await this.#lookups.get(peer)?.waited
+    await this.#lookups.get(peer)?.answerOrTimeout
     return this.#lists.get(peer)
   }
 
@@ -80,7 +81,7 @@ export class DeviceDirectory {
   /** Asks each edge in turn, until one fails or knows a device of the peer. */
   async #request(peer: PeerId): Promise<DeviceList | undefined> {
     const { apis, areAllReachable } = this.#servers()
-    let empty: DeviceList = { devices: [] }
+    let emptyList: DeviceList = { devices: [] }
 
     for (const api of apis) {
       const list = await api.getDevices(peer)
@@ -90,11 +91,11 @@ export class DeviceDirectory {
       }
 
       if (list.hasRemovals) {
-        empty = list
+        emptyList = list
       }
     }
 
     // An edge that we cannot reach may know the peer, so we cannot say that it has no device.
-    return areAllReachable ? empty : undefined
+    return areAllReachable ? emptyList : undefined
   }
 }

@@ -18,11 +18,11 @@ export interface ElectionListener {
    * This tab is the leader until `term` aborts. It must only write through `storage`, which is
    * fenced.
    */
-  elected(storage: Storage, term: AbortSignal): void
-  /** Pings the leader. Call `leaderAnswered` when it replies. */
+  onElected(storage: Storage, term: AbortSignal): void
+  /** Pings the leader. Call `recordLeaderAnswer` when it replies. */
   ping(): void
   /** The lock or the storage failed. The election is repeated after a pause. */
-  failed(problem: unknown): void
+  onFailure(problem: unknown): void
 }
 
 const LOCK = 'tab'
@@ -34,7 +34,7 @@ export class Election {
     new ElectionMachine({ canSteal: typeof indexedDB !== 'undefined' }),
     (effect) => this.#perform(effect),
   )
-  readonly #watching = new AbortController()
+  readonly #closing = new AbortController()
   /** Aborting this releases the lock, or withdraws the pending request for it. */
   #term: AbortController | undefined
 
@@ -46,7 +46,7 @@ export class Election {
     this.#runner.dispatch({ kind: 'start' })
   }
 
-  leaderAnswered(): void {
+  recordLeaderAnswer(): void {
     this.#runner.dispatch({ kind: 'leaderAnswered' })
   }
 
@@ -56,7 +56,7 @@ export class Election {
   }
 
   close(): void {
-    this.#watching.abort()
+    this.#closing.abort()
     this.#runner.dispatch({ kind: 'close' })
   }
 
@@ -93,7 +93,7 @@ export class Election {
 
       const commit = await this.#storage.fence(LOCK, onLost)
       if (!term.aborted) {
-        this.#listener.elected({ ...this.#storage, commit }, term)
+        this.#listener.onElected({ ...this.#storage, commit }, term)
       }
     } catch (problem) {
       if (term.aborted) {
@@ -101,7 +101,7 @@ export class Election {
       }
 
       this.restartLater()
-      this.#listener.failed(problem)
+      this.#listener.onFailure(problem)
     }
   }
 
@@ -121,7 +121,7 @@ export class Election {
       }
     }
 
-    const untilClosed = { signal: this.#watching.signal }
+    const untilClosed = { signal: this.#closing.signal }
     document.addEventListener('freeze', suspend, untilClosed)
     document.addEventListener('resume', resume, untilClosed)
     globalThis.addEventListener?.('pagehide', onPageHide, untilClosed)

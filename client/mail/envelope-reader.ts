@@ -40,10 +40,10 @@ export interface ReaderPort {
   readonly inbox: Inbox
   readonly outbox: Outbox
   isBlocked(peer: PeerId): Promise<boolean>
-  /** The contents of these envelopes have been committed, so the mailbox can delete them. */
-  stored(envelopeIds: readonly Uint8Array[], unreadableIds: readonly Uint8Array[]): void
+  /** Deletes envelopes from the mailbox. It is called once their contents have been committed. */
+  deleteEnvelopes(envelopeIds: readonly Uint8Array[], unreadableIds: readonly Uint8Array[]): void
   /** Reading failed partway, so the state in memory must be discarded. */
-  broken(problem: unknown): void
+  onFatalError(problem: unknown): void
 }
 
 export class EnvelopeReader {
@@ -91,7 +91,7 @@ export class EnvelopeReader {
       .then(() => {
         this.#isReading = false
         this.resume()
-      }, this.#port.broken)
+      }, this.#port.onFatalError)
   }
 
   close(): void {
@@ -110,12 +110,12 @@ export class EnvelopeReader {
     }
 
     const envelopes = this.#envelopes.splice(0, BATCH_MAX)
-    const unreadable: Uint8Array[] = []
+    const unreadableIds: Uint8Array[] = []
 
     for (const envelope of envelopes) {
       const opened = await this.#open(envelope, changes)
       if (opened.kind === 'unreadable') {
-        unreadable.push(envelope.id.slice())
+        unreadableIds.push(envelope.id.slice())
       } else if (opened.kind === 'part') {
         incoming.push(opened.incoming)
       }
@@ -124,7 +124,7 @@ export class EnvelopeReader {
     // If another tab has become the leader, envelopes may be unreadable only because our keys are
     // stale. Storage refuses a former leader's commits, so this empty commit throws in that case,
     // before we report the envelopes as unreadable.
-    if (unreadable.length > 0) {
+    if (unreadableIds.length > 0) {
       await state.storage.commit(new Map())
     }
 
@@ -138,7 +138,7 @@ export class EnvelopeReader {
     await state.journal.committed()
 
     const storedIds = envelopes.map(({ id }) => id.slice())
-    this.#port.stored(storedIds, unreadable)
+    this.#port.deleteEnvelopes(storedIds, unreadableIds)
   }
 
   async #markBlocked(incoming: readonly Incoming[]): Promise<Arrival[]> {
@@ -167,9 +167,9 @@ export class EnvelopeReader {
     // while this user had no device. It is then encrypted to the user's long-term *sealing key*
     // (next-login.ts).
     const me = { id: state.me.id, prekeys: state.prekeys, sessionRecords: state.sessionRecords }
-    const inSession = await openEnvelope(state.suite, me, envelope, state.dateMs())
-    const isForDevice = inSession.kind !== 'drop' || inSession.reason !== 'not-for-us'
-    const opened = isForDevice ? inSession : await openWithSealingKey(host, envelope)
+    const sessionResult = await openEnvelope(state.suite, me, envelope, state.dateMs())
+    const isForDevice = sessionResult.kind !== 'drop' || sessionResult.reason !== 'not-for-us'
+    const opened = isForDevice ? sessionResult : await openWithSealingKey(host, envelope)
     if (opened.kind === 'drop') {
       // A replay usually means that the mailbox has missed a deletion, so it does not count as a
       // drop. We still tell the edge that it is unreadable, because new mail from a sender that was
@@ -196,14 +196,14 @@ export class EnvelopeReader {
 
     // The user's removed devices know the sealing key too. So an envelope that was encrypted to it
     // (`!isForDevice`) must not change a session, or replace an access key that we already have.
-    const known = state.peer(address)
-    const accessKey = content?.accessKey?.slice() ?? known.accessKey
+    const peerState = state.peer(address)
+    const accessKey = content?.accessKey?.slice() ?? peerState.accessKey
 
     if (isForDevice) {
       const sessionRecord = await withProof(state.suite, opened.sessionRecord, content?.proof)
       state.setPrekeys(opened.prekeys, changes)
       state.setPeer(address, { sessionRecord, accessKey, departedAtMs: undefined }, changes)
-    } else if (known.accessKey === undefined) {
+    } else if (peerState.accessKey === undefined) {
       state.setPeer(address, { accessKey }, changes)
     }
 
@@ -223,13 +223,13 @@ export class EnvelopeReader {
    * to store a session with the device.
    */
   #admitDevice(from: PeerId, device: PeerId, changes: Changes): boolean {
-    const { state, start } = this.#context
+    const { state, startAfterCommit } = this.#context
     const { outbox } = this.#port
 
     outbox.dispatch({ kind: 'seen', to: from, device })
 
     if (state.knownDevices(from).length > 0) {
-      start(() => outbox.listDevices(from))
+      startAfterCommit(() => outbox.listDevices(from))
     }
 
     return state.makeRoom(changes)

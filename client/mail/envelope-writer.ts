@@ -70,23 +70,23 @@ export class EnvelopeWriter {
   }
 
   /** Stores the parts of at least one message, and of as many more as fit into the same request. */
-  async putMessages(batch: Batch, all: readonly Part[]): Promise<PutOutcome> {
+  async putMessages(batch: Batch, allParts: readonly Part[]): Promise<PutOutcome> {
     const { to, device } = batch
     const address = deviceAddress(to, device)
 
     // Mail for a user's next login is encrypted to the user's long-term key (next-login.ts).
     const isForNextLogin = device === nextLoginDevice(to)
     const prekeys = isForNextLogin
-      ? await this.#longTermBundle(to)
+      ? await this.#fetchLongTermBundle(to)
       : await this.#access.fetchBundle(address)
     if (prekeys.kind !== 'ready') {
       return explainMissingPrekeys(prekeys, to)
     }
 
     // Without an access key, each envelope needs its own request and proof of work. We then send
-    // only the first message, whose number of parts is `all[0].count`.
+    // only the first message, whose number of parts is `allParts[0].count`.
     const { accessKey } = this.#state.peer(address)
-    const parts = accessKey === undefined ? all.slice(0, all[0]?.count) : all
+    const parts = accessKey === undefined ? allParts.slice(0, allParts[0]?.count) : allParts
     const envelopes = await this.#seal(address, parts, prekeys.bundle, {
       keepsSession: !isForNextLogin,
     })
@@ -102,11 +102,11 @@ export class EnvelopeWriter {
     accessKey: Uint8Array | undefined,
   ): Promise<PutOutcome> {
     const address = deviceAddress(to, device)
-    let stored = 0
+    let storedCount = 0
     let repeatAtMs: number | undefined
 
     while (true) {
-      const answer = await this.#access.put(address, envelopes.slice(stored), {
+      const answer = await this.#access.put(address, envelopes.slice(storedCount), {
         accessKey,
         listVersion,
         allowsProofOfWork: true,
@@ -119,17 +119,17 @@ export class EnvelopeWriter {
       // A mailbox keeps a stranger's large envelope for only a week. If that is less than we asked
       // for, the outbox must put the message again. A stranger's envelopes are stored one at a
       // time, so checking the first is enough.
-      const { expiresAtMs } = envelopes[stored] as SealedEnvelope
+      const { expiresAtMs } = envelopes[storedCount] as SealedEnvelope
       if (answer.firstExpiresAtMs < expiresAtMs - HOUR_MS) {
         repeatAtMs ??= Math.ceil(Math.max(answer.firstExpiresAtMs, this.#state.dateMs() + DAY_MS))
       }
 
-      stored += answer.count
+      storedCount += answer.count
 
-      const last = parts[stored - 1] as Part
+      const last = parts[storedCount - 1] as Part
       const endsMessage = last.index + 1 === last.count
       if (endsMessage) {
-        for (const part of parts.slice(0, stored)) {
+        for (const part of parts.slice(0, storedCount)) {
           this.#envelopesForRetry.delete(envelopeKey(address, part))
         }
 
@@ -181,7 +181,8 @@ export class EnvelopeWriter {
       return []
     }
 
-    return this.#seal(address, [undefined], prekeys.bundle, { keepsSession: true })
+    const oneEmptyEnvelope = [undefined]
+    return this.#seal(address, oneEmptyEnvelope, prekeys.bundle, { keepsSession: true })
   }
 
   /**
@@ -203,7 +204,8 @@ export class EnvelopeWriter {
       const peer = state.peer(address)
 
       // A peer to whom we never write does not get our access key, and remains a stranger.
-      const isContact = peer.isContact || parts[0] !== undefined
+      const carriesMessage = parts[0] !== undefined
+      const isContact = peer.isContact || carriesMessage
       const accessKey = isContact ? state.accessKey : undefined
       let sessionRecord = keepsSession
         ? peer.sessionRecord
@@ -231,8 +233,8 @@ export class EnvelopeWriter {
       // so that we can tell from such a report that our session is broken (`applyList` in
       // state.ts).
       if (keepsSession && sessionRecord !== peer.sessionRecord) {
-        const added = envelopes.map(({ digest }) => toBase64url(toEnvelopeId(digest)))
-        const allIds = [...new Set([...peer.envelopeIds, ...added])]
+        const newIds = envelopes.map(({ digest }) => toBase64url(toEnvelopeId(digest)))
+        const allIds = [...new Set([...peer.envelopeIds, ...newIds])]
         const envelopeIds = allIds.slice(-MAIL_UNREADABLE_MAX)
         state.setPeer(address, { sessionRecord, isContact, envelopeIds }, changes)
       }
@@ -252,7 +254,7 @@ export class EnvelopeWriter {
   }
 
   /** Returns a bundle with the user's long-term key, for mail that waits for the next login. */
-  async #longTermBundle(to: PeerId): Promise<BundleResult> {
+  async #fetchLongTermBundle(to: PeerId): Promise<BundleResult> {
     try {
       return { kind: 'ready', bundle: await sealingBundle(this.#host, to) }
     } catch (error) {

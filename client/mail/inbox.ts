@@ -28,7 +28,7 @@ export class Inbox {
   readonly machine: InboxMachine
   readonly #context: LeaderContext
   readonly #runner: MachineRunner<InboxInput, InboxEffect>
-  readonly #senders: SenderCheck
+  readonly #senderCheck: SenderCheck
   /** The messages that the tabs have been given, each with its sender's user. */
   readonly #offered = new Map<InboxMessage, string | undefined>()
   /**
@@ -36,29 +36,29 @@ export class Inbox {
    * `ackKey`. They are cumulative, so if one commit releases several, we send only the last.
    */
   readonly #linkAcks = new Map<string, AckEffect>()
-  readonly #lastHandled: Pick<InboxMessage, 'from' | 'id'>[] = []
+  readonly #recentlyHandled: Pick<InboxMessage, 'from' | 'id'>[] = []
   /** The number of handled messages whose deletion has not been committed yet. */
-  #undeleted = 0
+  #uncommittedDeletions = 0
 
-  /** `onSpace` is called when a message has left the inbox without reaching a tab. */
-  constructor(context: LeaderContext, stored: StoredInbox, onSpace: () => void) {
+  /** `onSpaceFreed` is called when a message has left the inbox without reaching a tab. */
+  constructor(context: LeaderContext, stored: StoredInbox, onSpaceFreed: () => void) {
     this.#context = context
     this.machine = new InboxMachine(stored, context.host.edge.clock.dateMs)
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
-    this.#senders = new SenderCheck(context, {
+    this.#senderCheck = new SenderCheck(context, {
       admit: (message, userId) => this.#offer(message, userId),
       hold: (message) => this.dispatch({ kind: 'unheard', message }),
       refuse: (message) => {
         context.host.report.dropped('stranger')
         this.dispatch({ kind: 'finished', message, fate: 'refused' })
-        context.state.journal.afterCommit(onSpace)
+        context.state.journal.afterCommit(onSpaceFreed)
       },
     })
   }
 
   /** The number of messages that would be delivered again after a crash. */
   get size(): number {
-    return this.machine.size + this.#undeleted
+    return this.machine.size + this.#uncommittedDeletions
   }
 
   dispatch(input: InboxInput): void {
@@ -66,15 +66,15 @@ export class Inbox {
   }
 
   /** The first tab that handles or refuses a message decides its outcome. */
-  finished({ from, id, fate }: Extract<ToLeader, { kind: 'finished' }>): void {
+  finishMessage({ from, id, fate }: Extract<ToLeader, { kind: 'finished' }>): void {
     for (const message of this.#offered.keys()) {
       if (message.from === from && message.id === id) {
         this.#offered.delete(message)
         this.dispatch({ kind: 'finished', message, fate })
 
-        this.#undeleted += 1
+        this.#uncommittedDeletions += 1
         this.#context.state.journal.afterCommit(() => {
-          this.#undeleted -= 1
+          this.#uncommittedDeletions -= 1
           this.#rememberHandled({ from, id })
         })
       }
@@ -82,7 +82,7 @@ export class Inbox {
   }
 
   /** A tab has no listener for this message's channel, so other mail may pass the message. */
-  unheard({ from, id }: Extract<ToLeader, { kind: 'unheard' }>): void {
+  markUnheard({ from, id }: Extract<ToLeader, { kind: 'unheard' }>): void {
     for (const message of this.#offered.keys()) {
       if (message.from === from && message.id === id) {
         this.dispatch({ kind: 'unheard', message })
@@ -98,12 +98,12 @@ export class Inbox {
   }
 
   close(): void {
-    this.#senders.close()
+    this.#senderCheck.close()
     this.#runner.stop()
   }
 
   #perform(effect: InboxEffect): void {
-    const { host, state, start, announce } = this.#context
+    const { host, state, startAfterCommit, announce } = this.#context
 
     switch (effect.kind) {
       case 'saveStream':
@@ -116,21 +116,21 @@ export class Inbox {
         return IN_MESSAGES.write(state.journal, effect.key, effect.value)
 
       case 'deliver':
-        return state.journal.afterCommit(() => this.#senders.check(effect.message))
+        return state.journal.afterCommit(() => this.#senderCheck.check(effect.message))
 
       case 'withdraw': {
         const { from, id } = effect.message
         return state.journal.afterCommit(() => {
-          this.#senders.withdraw(effect.message)
+          this.#senderCheck.withdraw(effect.message)
           announce({ kind: 'withdrawn', from, id })
         })
       }
 
       case 'linkAck':
-        return start(() => this.#linkAck(effect))
+        return startAfterCommit(() => this.#sendAckByLink(effect))
 
       case 'mailAck':
-        return start(() => this.#mailAck(effect))
+        return startAfterCommit(() => this.#sendAckByMail(effect))
 
       case 'dropped':
         return host.report.dropped(effect.reason)
@@ -143,10 +143,10 @@ export class Inbox {
    * messages beyond `RECENTLY_HANDLED_MAX`.
    */
   #rememberHandled(handled: Pick<InboxMessage, 'from' | 'id'>): void {
-    this.#lastHandled.push(handled)
+    this.#recentlyHandled.push(handled)
 
-    const excess = this.#lastHandled.length - RECENTLY_HANDLED_MAX
-    for (const oldest of this.#lastHandled.splice(0, excess)) {
+    const excess = this.#recentlyHandled.length - RECENTLY_HANDLED_MAX
+    for (const oldest of this.#recentlyHandled.splice(0, excess)) {
       this.#context.announce({ kind: 'withdrawn', ...oldest })
     }
   }
@@ -160,7 +160,7 @@ export class Inbox {
     })
   }
 
-  async #linkAck(effect: AckEffect): Promise<void> {
+  async #sendAckByLink(effect: AckEffect): Promise<void> {
     const { stream, acknowledgement } = effect
     const { from, device, ackKey } = stream
 
@@ -177,7 +177,7 @@ export class Inbox {
     await this.#context.links.send({ to: from, device }, [frame])
   }
 
-  async #mailAck({ stream, acknowledgement }: AckEffect): Promise<void> {
+  async #sendAckByMail({ stream, acknowledgement }: AckEffect): Promise<void> {
     const { from, id, revision } = stream
     try {
       const isSettled = await this.#context.writer.putAcknowledgement(stream, acknowledgement)

@@ -11,7 +11,6 @@
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import type { Storage } from '../core/index.ts'
-import type { Users } from '../users/index.ts'
 import { DeviceLinks } from './device-links.ts'
 import { DeviceDirectory } from './devices.ts'
 import { EnvelopeReader, type ReaderPort } from './envelope-reader.ts'
@@ -36,15 +35,14 @@ import type { MailLink, OutgoingMessage, ToLeader, UnaddressedMessage } from './
 import { Unaddressed } from './unaddressed.ts'
 
 export interface LeaderOptions
-  extends Pick<LeaderContext, 'host' | 'users' | 'announce'>,
-    Pick<ReaderPort, 'isBlocked' | 'broken'> {
-  readonly account: Users
+  extends Pick<LeaderContext, 'host' | 'account' | 'users' | 'announce'>,
+    Pick<ReaderPort, 'isBlocked' | 'onFatalError'> {
   readonly device: PeerId
   /** Refuses our commits once another tab leads. */
   readonly storage: Storage
 }
 
-async function load({ host, account, device, storage }: LeaderOptions) {
+async function loadStoredState({ host, account, device, storage }: LeaderOptions) {
   const me = { id: host.self.bytes, key: host.self.key }
   const { dateMs } = host.edge.clock
 
@@ -76,24 +74,24 @@ export class Leader {
   readonly #reader: EnvelopeReader
   readonly #receipts: Receipts
   /** The requests in flight, for which `flush` waits. */
-  readonly #work = new Set<Promise<unknown>>()
+  readonly #requestsInFlight = new Set<Promise<unknown>>()
 
   static async open(options: LeaderOptions): Promise<Leader> {
-    const [stored] = await Promise.all([load(options), options.host.edge.clock.ready()])
+    const [stored] = await Promise.all([loadStoredState(options), options.host.edge.clock.ready()])
     return new Leader(options, stored)
   }
 
-  private constructor(options: LeaderOptions, stored: Awaited<ReturnType<typeof load>>) {
-    const { host, users, account, announce, isBlocked, broken } = options
+  private constructor(options: LeaderOptions, stored: Awaited<ReturnType<typeof loadStoredState>>) {
+    const { host, users, account, announce, isBlocked, onFatalError } = options
     const { state } = stored
     this.mailboxes = new Mailboxes(host, state, stored.deviceCredentials, {
-      denied: ({ code, reason, message, hint }) =>
+      onUserDenied: ({ code, reason, message, hint }) =>
         this.outbox.dispatch({ kind: 'denied', failure: { code, reason, message, hint } }),
-      ended: (error) => account.closeIfFatal(error),
-      deviceReplaced: (replacement) => announce({ kind: 'deviceReplaced', replacement }),
-      opened: () => this.retryNow(),
-      emptied: () => this.outbox.dispatch({ kind: 'mailboxEmptied' }),
-      received: (envelopes) => this.#reader.read(envelopes),
+      onSocketRefused: (error) => account.closeIfFatal(error),
+      onDeviceReplaced: (replacement) => announce({ kind: 'deviceReplaced', replacement }),
+      onConnected: () => this.retryNow(),
+      onEmptied: () => this.outbox.dispatch({ kind: 'mailboxEmptied' }),
+      onEnvelopes: (envelopes) => this.#reader.read(envelopes),
     })
 
     const servers = () => this.mailboxes.servers
@@ -102,6 +100,7 @@ export class Leader {
     this.#access = new MailboxAccess(state, host.self.network, servers)
     this.#context = {
       host,
+      account,
       users,
       state,
       directory,
@@ -109,7 +108,7 @@ export class Leader {
       announce,
       writer: new EnvelopeWriter(host, state, this.#access),
       links: new DeviceLinks({ host, users, directory, announce }),
-      start: (work) => state.journal.afterCommit(() => this.#track(work())),
+      startAfterCommit: (work) => state.journal.afterCommit(() => this.#track(work())),
     }
 
     this.#receipts = new Receipts(this.#context, stored.receipts)
@@ -126,8 +125,8 @@ export class Leader {
       inbox: this.inbox,
       outbox: this.outbox,
       isBlocked,
-      broken,
-      stored: (ids, unreadable) => this.mailboxes.delete(ids, unreadable),
+      onFatalError,
+      deleteEnvelopes: (ids, unreadable) => this.mailboxes.delete(ids, unreadable),
     })
   }
 
@@ -156,11 +155,11 @@ export class Leader {
         return this.outbox.dispatch(message)
 
       case 'finished':
-        this.inbox.finished(message)
+        this.inbox.finishMessage(message)
         return this.#reader.resume()
 
       case 'unheard':
-        return this.inbox.unheard(message)
+        return this.inbox.markUnheard(message)
 
       case 'joined':
         return this.inbox.replay()
@@ -172,16 +171,16 @@ export class Leader {
         return this.#receipts.delete(message.order)
 
       case 'peerConnected':
-        return this.#peerConnected(message.peer)
+        return this.#onPeerConnected(message.peer)
 
       case 'linkOpened':
-        return this.#linkOpened(message.link)
+        return this.#onLinkOpened(message.link)
 
       case 'linkClosed':
-        return this.#linkClosed(message.link)
+        return this.#onLinkClosed(message.link)
 
       case 'linkReceived':
-        return this.#linkReceived(message)
+        return this.#onLinkFrame(message)
 
       case 'flush':
         void this.flush().then(() => announce({ kind: 'flushed' }))
@@ -195,7 +194,7 @@ export class Leader {
     for (let round = 0; round < 2; round++) {
       this.inbox.dispatch({ kind: 'flush' })
       await this.#context.state.journal.committed()
-      await Promise.all(this.#work)
+      await Promise.all(this.#requestsInFlight)
     }
   }
 
@@ -219,8 +218,8 @@ export class Leader {
   #track(work: Promise<unknown>): void {
     const tracked = work
       .catch(this.#context.host.report.failure('sending'))
-      .finally(() => this.#work.delete(tracked))
-    this.#work.add(tracked)
+      .finally(() => this.#requestsInFlight.delete(tracked))
+    this.#requestsInFlight.add(tracked)
   }
 
   #send(message: OutgoingMessage | UnaddressedMessage): void {
@@ -243,14 +242,14 @@ export class Leader {
    * Called when a peer has connected to one of our tabs. If we have mail or an acknowledgement for
    * it, we ask the tabs to *greet* it: they exchange device ids, which lets the link carry mail.
    */
-  #peerConnected(peer: PeerId): void {
+  #onPeerConnected(peer: PeerId): void {
     const needsLink = this.outbox.machine.hasMailFor(peer) || this.inbox.machine.owesAckTo(peer)
     if (needsLink) {
       this.#context.announce({ kind: 'greet', peer })
     }
   }
 
-  #linkOpened(link: MailLink): void {
+  #onLinkOpened(link: MailLink): void {
     const { links, users, announce } = this.#context
     const { peer, device } = link
 
@@ -269,7 +268,7 @@ export class Leader {
     // The room has told us the peer's user id, but only a directory lookup stores it on this
     // device. We look it up now, so that we can reply to that user later while offline.
     if (link.userId !== undefined) {
-      void users.recipientOf(peer)
+      void users.tryFindUserId(peer)
     }
 
     links.add(link)
@@ -277,7 +276,7 @@ export class Leader {
     this.inbox.dispatch({ kind: 'linked', from: peer })
   }
 
-  #linkClosed(link: MailLink): void {
+  #onLinkClosed(link: MailLink): void {
     const { links } = this.#context
     const { peer, device } = link
     links.delete(link)
@@ -289,7 +288,7 @@ export class Leader {
     }
   }
 
-  #linkReceived({ link, via, frame }: Extract<ToLeader, { kind: 'linkReceived' }>): void {
+  #onLinkFrame({ link, via, frame }: Extract<ToLeader, { kind: 'linkReceived' }>): void {
     const { state, announce } = this.#context
     const { peer, device } = link
 

@@ -77,7 +77,7 @@ export class MailboxAccess {
       // Each edge has its own list of the peer's devices, and the version of one list means nothing
       // to another edge. So only the preferred edge is asked to check `listVersion`.
       const listVersion = api === apis[0] ? options.listVersion : NO_LIST_VERSION
-      const answer = await this.#putAt(api, mailbox, envelopes, { ...options, listVersion })
+      const answer = await this.#putAtEdge(api, mailbox, envelopes, { ...options, listVersion })
       if (answer.kind === 'stored' || answer.reason !== 'no-such-mailbox') {
         return answer
       }
@@ -91,7 +91,7 @@ export class MailboxAccess {
   }
 
   /** Puts the envelopes at one edge, and tries again with a new proof if the proof was refused. */
-  async #putAt(
+  async #putAtEdge(
     api: MailboxApi,
     mailbox: DeviceAddress,
     envelopes: readonly SealedEnvelope[],
@@ -100,7 +100,7 @@ export class MailboxAccess {
     let { accessKey } = options
 
     for (let attempt = 1; ; attempt++) {
-      const proved = await this.#proveAll(api, mailbox, envelopes, accessKey)
+      const proved = await this.#addProofs(api, mailbox, envelopes, accessKey)
       const answer =
         proved.kind === 'refused'
           ? proved
@@ -124,7 +124,7 @@ export class MailboxAccess {
   }
 
   /** Adds a proof to as many envelopes as fit into one request. A proof of work covers only one. */
-  async #proveAll(
+  async #addProofs(
     api: MailboxApi,
     mailbox: DeviceAddress,
     envelopes: readonly SealedEnvelope[],
@@ -194,7 +194,7 @@ export class MailboxAccess {
 
     return bundle.kind === 'bundle'
       ? { kind: 'ready', bundle }
-      : { kind: 'failed', error: invalidPrekeys(peer, bundle.reason, dateMs()) }
+      : { kind: 'failed', error: invalidPrekeysError(peer, bundle.reason, dateMs()) }
   }
 
   /** Requests a bundle, and repeats the request with a proof of work if the mailbox wants one. */
@@ -219,7 +219,7 @@ export class MailboxAccess {
   }
 }
 
-function invalidPrekeys(peer: string, reason: PrekeyDrop, dateMs: number): WaypostError {
+function invalidPrekeysError(peer: string, reason: PrekeyDrop, dateMs: number): WaypostError {
   const problem = `the prekeys of ${peer}`
   const clock = `this device's clock, which says ${new Date(dateMs).toISOString()}`
 

@@ -85,25 +85,25 @@ interface Answer {
 
 export class MailboxApi {
   readonly #edge: EdgeAccess
-  readonly #denied: (error: WaypostError) => void
+  readonly #onUserDenied: (error: WaypostError) => void
   readonly #ownDevice: DeviceCredentials | undefined
   readonly #closing = new AbortController()
   /** Each peer's first device. Requests for it omit its id, which saves the edge a lookup. */
   readonly #firstDevices = new BoundedMap<PeerId, PeerId | undefined>(MAIL_PEERS_MAX)
   /** Aborts only the requests that are in flight now, whereas `#closing` also aborts later ones. */
-  #requests = new AbortController()
+  #inFlight = new AbortController()
 
   /**
-   * `denied` is called when a closed edge or the application's `token()` refuses the user.
+   * `onUserDenied` is called when a closed edge or the application's `token()` refuses the user.
    * `ownDevice` is needed only for requests to this device's own mailbox.
    */
   constructor(
     edge: EdgeAccess,
-    denied: (error: WaypostError) => void = () => {},
+    onUserDenied: (error: WaypostError) => void = () => {},
     ownDevice?: DeviceCredentials,
   ) {
     this.#ownDevice = ownDevice
-    this.#denied = denied
+    this.#onUserDenied = onUserDenied
     this.#edge = edge
   }
 
@@ -113,8 +113,8 @@ export class MailboxApi {
 
   /** Aborts the requests in flight, so that they can be retried at another edge. */
   abort(): void {
-    this.#requests.abort()
-    this.#requests = new AbortController()
+    this.#inFlight.abort()
+    this.#inFlight = new AbortController()
   }
 
   close(): void {
@@ -205,17 +205,17 @@ export class MailboxApi {
       return undefined
     }
 
-    const valid = [...new Set<unknown>(devices)].filter(
+    const deviceIds = [...new Set<unknown>(devices)].filter(
       (id): id is PeerId => typeof id === 'string' && isPeerId(id),
     )
-    const firstDevice = valid.find((id) => id === first)
+    const firstDevice = deviceIds.find((id) => id === first)
     this.#firstDevices.set(peer, firstDevice)
 
     const unreadableIds = Array.isArray(unreadable) ? unreadable.slice(-MAIL_UNREADABLE_MAX) : []
     return {
       ...(Boolean(isMailOnly) && { isMailOnly: true }),
       ...(Boolean(hasRemovals) && { hasRemovals: true }),
-      devices: valid.slice(0, MAIL_DEVICES_MAX),
+      devices: deviceIds.slice(0, MAIL_DEVICES_MAX),
       unreadable: unreadableIds,
       version: readTag(version),
       mailboxTags: Array.isArray(mailboxTags) ? mailboxTags.map(readTag) : [],
@@ -267,17 +267,20 @@ export class MailboxApi {
   /** Publishes this client's prekeys, and rejects if that fails. */
   publishPrekeys(owner: DeviceAddress, publication: Uint8Array): Promise<void> {
     const headers = { 'Content-Type': 'application/octet-stream' }
-    return this.#update(owner, 'prekeys', { headers, body: publication as Uint8Array<ArrayBuffer> })
+    return this.#uploadToOwnMailbox(owner, 'prekeys', {
+      headers,
+      body: publication as Uint8Array<ArrayBuffer>,
+    })
   }
 
   /** Sets the access key of this client's mailbox, and rejects if that fails. */
   setAccessKey(owner: DeviceAddress, key: Uint8Array): Promise<void> {
     const headers = { 'Content-Type': 'application/json' }
     const body = JSON.stringify({ keys: [toBase64url(key)], strangers: true })
-    return this.#update(owner, 'access', { headers, body })
+    return this.#uploadToOwnMailbox(owner, 'access', { headers, body })
   }
 
-  async #update(
+  async #uploadToOwnMailbox(
     owner: DeviceAddress,
     path: 'prekeys' | 'access',
     init: EdgeRequest,
@@ -302,10 +305,10 @@ export class MailboxApi {
     path: string,
     { isOwn = false, bytesMax = MAIL_RESPONSE_BYTES_MAX, ...init }: MailboxRequest = {},
   ): Promise<Answer | undefined> {
-    const signal = AbortSignal.any([this.#closing.signal, this.#requests.signal])
-    const own = isOwn ? this.#ownDevice : undefined
-    const url = this.#url(mailbox, path, own)
-    const headers = { ...init.headers, ...(own && deviceHeaders(own)) }
+    const signal = AbortSignal.any([this.#closing.signal, this.#inFlight.signal])
+    const credentials = isOwn ? this.#ownDevice : undefined
+    const url = this.#url(mailbox, path, credentials)
+    const headers = { ...init.headers, ...(credentials && deviceHeaders(credentials)) }
 
     try {
       const response = await this.#edge.fetch(url, { ...init, headers, signal })
@@ -321,32 +324,32 @@ export class MailboxApi {
       const body = text === '' ? {} : ((JSON.parse(text) ?? {}) as Answer['body'])
       const { code, message } = parseEdgeError(body)
       if (isDenial(code) || code?.endsWith('-denied')) {
-        this.#denied(refusalError('not-allowed', String(message)))
+        this.#onUserDenied(refusalError('not-allowed', String(message)))
       }
 
       return { status: response.status, body }
     } catch (error) {
       if (error instanceof WaypostError && error.code === 'not-allowed') {
-        this.#denied(error)
+        this.#onUserDenied(error)
       }
 
       return undefined // Callers retry, and `status().online` shows the outage.
     }
   }
 
-  #url(mailbox: DeviceAddress, path: string, own: DeviceCredentials | undefined): string {
+  #url(mailbox: DeviceAddress, path: string, credentials: DeviceCredentials | undefined): string {
     const { peer, device } = splitAddress(mailbox)
     const url = `v1/mailboxes/${peer}/${path}`
 
     // A request to our own mailbox always names the device, because it carries its credentials.
     const namesNoDevice = device === peer
     const isFirstDevice = device === this.#firstDevices.get(peer)
-    if (own === undefined && (namesNoDevice || isFirstDevice)) {
+    if (credentials === undefined && (namesNoDevice || isFirstDevice)) {
       return url
     }
 
     const separator = path.includes('?') ? '&' : '?'
-    return `${url}${separator}device=${own?.id ?? device}`
+    return `${url}${separator}device=${credentials?.id ?? device}`
   }
 }
 

@@ -33,7 +33,7 @@ import type { MailState } from './state.ts'
  * The storage prefix under which we record, for each edge, the time of the last device replacement
  * that we have reported to the application.
  */
-const ANNOUNCED = 'announced/'
+const ANNOUNCED_PREFIX = 'announced/'
 
 /**
  * `open` means that other peers can leave messages, which arrive immediately. `failed` means that
@@ -42,16 +42,16 @@ const ANNOUNCED = 'announced/'
 export type MailboxState = 'connecting' | 'open' | 'failed'
 
 export interface MailboxesListener {
-  /** Called when the current edge refuses the user. */
-  denied(error: WaypostError): void
+  /** Called when the current edge denies the user access. */
+  onUserDenied(error: WaypostError): void
   /** Called when an edge has refused the mailbox's socket. */
-  ended(error: WaypostError): void
-  deviceReplaced(replacement: DeviceReplacement): void
+  onSocketRefused(error: WaypostError): void
+  onDeviceReplaced(replacement: DeviceReplacement): void
   /** Called when the mailbox at the current edge connects. */
-  opened(): void
+  onConnected(): void
   /** Called when a mailbox turns out to be new, or to have lost its contents. */
-  emptied(): void
-  received(envelopes: readonly ReceivedEnvelope[]): void
+  onEmptied(): void
+  onEnvelopes(envelopes: readonly ReceivedEnvelope[]): void
 }
 
 /** The edges at which other peers' mailboxes can be reached right now. */
@@ -70,11 +70,11 @@ export class Mailboxes {
   readonly #device: DeviceCredentials
   readonly #stopWatching: (() => void)[] = []
   /** The machine that paces new attempts after a refusal, and the runner that drives it. */
-  readonly #refusals = new ReopeningMachine<OwnMailbox>()
-  readonly #reopening = new MachineRunner<ReopeningInput<OwnMailbox>, ReopeningEffect<OwnMailbox>>(
-    this.#refusals,
-    (effect) => this.#perform(effect),
-  )
+  readonly #reopeningMachine = new ReopeningMachine<OwnMailbox>()
+  readonly #reopeningRunner = new MachineRunner<
+    ReopeningInput<OwnMailbox>,
+    ReopeningEffect<OwnMailbox>
+  >(this.#reopeningMachine, (effect) => this.#perform(effect))
   #nextRefresh: Alarm | undefined
   #isStarted = false
   #isClosed = false
@@ -94,11 +94,11 @@ export class Mailboxes {
   /** The state of the mailbox at the current edge. */
   get state(): MailboxState {
     const mailbox = this.#current
-    if (this.#refusals.isRefused(mailbox)) {
+    if (this.#reopeningMachine.isRefused(mailbox)) {
       return 'failed'
     }
 
-    return mailbox.isOpen ? 'open' : 'connecting'
+    return mailbox.isReady ? 'open' : 'connecting'
   }
 
   get problem(): unknown {
@@ -114,7 +114,7 @@ export class Mailboxes {
   start(): void {
     this.#openMissing()
     this.#isStarted = true
-    this.#refresh()
+    this.#refreshKeys()
 
     for (const mailbox of this.#mailboxes.values()) {
       mailbox.connect()
@@ -136,7 +136,7 @@ export class Mailboxes {
 
   /** Call this when the application sends mail, because the user may have signed in again. */
   retryRefused(): void {
-    if (this.#refusals.isRefused(this.#current)) {
+    if (this.#reopeningMachine.isRefused(this.#current)) {
       getEdges(this.#host).forgetRefusal()
       this.#reopenRefused()
     }
@@ -146,7 +146,7 @@ export class Mailboxes {
    * Called when the client has switched to another edge. Aborts the requests to all but the current
    * edge, so that they are retried there.
    */
-  edgeMoved(): void {
+  switchEdge(): void {
     if (this.#isClosed) {
       return
     }
@@ -160,7 +160,7 @@ export class Mailboxes {
     this.#openMissing()
 
     for (const mailbox of this.#mailboxes.values()) {
-      mailbox.networkChanged()
+      mailbox.onNetworkChange()
     }
   }
 
@@ -177,7 +177,7 @@ export class Mailboxes {
   close(): void {
     this.#isClosed = true
     this.#nextRefresh?.cancel()
-    this.#reopening.stop()
+    this.#reopeningRunner.stop()
 
     for (const stop of this.#stopWatching) {
       stop()
@@ -189,8 +189,8 @@ export class Mailboxes {
   }
 
   /** Runs at the start and then daily, counting the time that the device sleeps. */
-  #refresh(): void {
-    this.#nextRefresh = setLeaseAlarm(leaseClockMs() + DAY_MS, () => this.#refresh())
+  #refreshKeys(): void {
+    this.#nextRefresh = setLeaseAlarm(leaseClockMs() + DAY_MS, () => this.#refreshKeys())
     this.#mailState.eraseExpiredKeys().catch(this.#host.report.failure('erasing expired keys'))
 
     for (const mailbox of this.#mailboxes.values()) {
@@ -221,12 +221,12 @@ export class Mailboxes {
     }
 
     const mailbox: OwnMailbox = new OwnMailbox(this.#host, edge, this.#mailState, this.#device, {
-      denied: (error) => this.#denied(edge, error),
-      accepted: () => this.#accepted(mailbox),
-      refused: (error, reason) => this.#refused(mailbox, error, reason),
-      emptied: () => this.#listener.emptied(),
-      received: (envelopes) => this.#listener.received(envelopes),
-      deviceReplaced: (frame) => {
+      onUserDenied: (error) => this.#onUserDenied(edge, error),
+      onConnected: () => this.#onConnected(mailbox),
+      onSocketRefused: (error, reason) => this.#onSocketRefused(mailbox, error, reason),
+      onEmptied: () => this.#listener.onEmptied(),
+      onEnvelopes: (envelopes) => this.#listener.onEnvelopes(envelopes),
+      onDeviceReplaced: (frame) => {
         this.#mailState
           .exclusively(() => this.#announceOnce(edge, frame))
           .catch(this.#host.report.failure('announcing a replaced device'))
@@ -243,29 +243,31 @@ export class Mailboxes {
     return mailbox
   }
 
-  #denied(edge: EdgeAccess, error: WaypostError): void {
+  #onUserDenied(edge: EdgeAccess, error: WaypostError): void {
     const isCurrent = edge === getEdges(this.#host).working[0]
     if (isCurrent) {
-      this.#listener.denied(error)
+      this.#listener.onUserDenied(error)
     }
   }
 
-  #accepted(mailbox: OwnMailbox): void {
+  #onConnected(mailbox: OwnMailbox): void {
     if (mailbox === this.#current) {
-      this.#listener.opened()
+      this.#listener.onConnected()
     }
 
-    this.#reopening.dispatch({ kind: 'accepted', mailbox })
+    this.#reopeningRunner.dispatch({ kind: 'accepted', mailbox })
   }
 
-  #refused(mailbox: OwnMailbox, error: WaypostError, reason: SocketEnd): void {
+  #onSocketRefused(mailbox: OwnMailbox, error: WaypostError, reason: SocketEnd): void {
     const isRemoved = reason === 'device-removed'
-    this.#listener.ended(isRemoved ? identityError(reason, 'this device has been removed') : error)
-    this.#reopening.dispatch({ kind: 'refused', mailbox, reason })
+    this.#listener.onSocketRefused(
+      isRemoved ? identityError(reason, 'this device has been removed') : error,
+    )
+    this.#reopeningRunner.dispatch({ kind: 'refused', mailbox, reason })
   }
 
   #reopenRefused(): void {
-    this.#reopening.dispatch({ kind: 'retryNow' })
+    this.#reopeningRunner.dispatch({ kind: 'retryNow' })
   }
 
   #perform(effect: ReopeningEffect<OwnMailbox>): void {
@@ -283,14 +285,14 @@ export class Mailboxes {
    */
   async #announceOnce(edge: EdgeAccess, { atMs, device, by }: DeviceReplacedFrame): Promise<void> {
     const { storage } = this.#mailState
-    const key = ANNOUNCED + toBase64url(utf8(edge.url.href))
+    const key = ANNOUNCED_PREFIX + toBase64url(utf8(edge.url.href))
     const announced = await storage.get(key)
-    const isKnown = announced !== undefined && atMs <= t.decode(t.u48, announced)
-    if (isKnown || !getEdges(this.#host).configured.includes(edge)) {
+    const wasAnnounced = announced !== undefined && atMs <= t.decode(t.u48, announced)
+    if (wasAnnounced || !getEdges(this.#host).configured.includes(edge)) {
       return
     }
 
-    this.#listener.deviceReplaced({ device, by, at: new Date(atMs) })
+    this.#listener.onDeviceReplaced({ device, by, at: new Date(atMs) })
     await storage.commit(new Map([[key, t.encode(t.u48, atMs)]]))
   }
 }

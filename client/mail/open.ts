@@ -19,9 +19,9 @@ export function open(waypost: Waypost): void {
     return
   }
 
-  const router = installRouter(host, () => ready())
+  const router = installRouter(host, () => tryToOpen())
 
-  const start = lazy(async () => {
+  const openOnce = lazy(async () => {
     const users = getUsers(waypost)
 
     // A device that the edge refuses to enrol must not open a mailbox.
@@ -39,9 +39,9 @@ export function open(waypost: Waypost): void {
   })
 
   /** Resolves when mail has opened or failed to. After a failure, the next call tries again. */
-  async function ready(): Promise<void> {
+  async function tryToOpen(): Promise<void> {
     try {
-      await start()
+      await openOnce()
     } catch (error) {
       router.problem = error
       host.report.failure('opening')(error)
@@ -50,7 +50,7 @@ export function open(waypost: Waypost): void {
 
   extendCore(host, {
     async flushReceipts() {
-      await ready()
+      await tryToOpen()
       await router.mail?.flush()
     },
     // `signOut()` calls this to learn whether it would erase unsent mail. It reads storage
@@ -63,9 +63,9 @@ export function open(waypost: Waypost): void {
 
   getEdges(host).on('online', (isOnline) => {
     if (isOnline) {
-      void ready()
+      void tryToOpen()
     }
   })
 
-  void ready()
+  void tryToOpen()
 }

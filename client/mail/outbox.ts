@@ -66,14 +66,14 @@ export class Outbox {
    */
   start(): void {
     const { table, events } = this.#context.users.pins
-    const failAll = () => {
+    const failMailToChangedKeys = () => {
       for (const { id } of table.changed) {
         this.#failIfKeyChanged(id)
       }
     }
 
-    this.#stopWatchingPins = events.add('change', failAll)
-    failAll()
+    this.#stopWatchingPins = events.add('change', failMailToChangedKeys)
+    failMailToChangedKeys()
   }
 
   dispatch(input: OutboxInput): void {
@@ -154,12 +154,12 @@ export class Outbox {
     }
 
     await state.update((changes) => {
-      const lost = state.applyList(to, list, changes)
+      const devicesWithLoss = state.applyList(to, list, changes)
       if (changes.size > 0) {
         writer.discardEnvelopes(to)
       }
 
-      for (const device of lost) {
+      for (const device of devicesWithLoss) {
         this.dispatch({ kind: 'lost', to, device })
       }
     })
@@ -182,7 +182,7 @@ export class Outbox {
   }
 
   #perform(effect: OutboxEffect): void {
-    const { state, announce, start } = this.#context
+    const { state, announce, startAfterCommit } = this.#context
     const { journal } = state
 
     switch (effect.kind) {
@@ -201,17 +201,21 @@ export class Outbox {
       case 'receipt':
         return this.#receipts.add(effect)
       case 'list':
-        return start(() => this.#list(effect))
+        return startAfterCommit(() => this.#answerListRequest(effect))
       case 'put':
-        return start(() => this.#put(effect.batch))
+        return startAfterCommit(() => this.#put(effect.batch))
       case 'sendByLink':
-        return start(() => this.#sendByLink(effect.batch))
+        return startAfterCommit(() => this.#sendByLink(effect.batch))
       case 'catchUp':
-        return start(() => this.#catchUp())
+        return startAfterCommit(() => this.#catchUp())
     }
   }
 
-  async #list({ stream, to, userId }: Extract<OutboxEffect, { kind: 'list' }>): Promise<void> {
+  async #answerListRequest({
+    stream,
+    to,
+    userId,
+  }: Extract<OutboxEffect, { kind: 'list' }>): Promise<void> {
     const { host, users } = this.#context
     const listing = await this.listDevices(to).catch(host.report.failure('listing devices'))
 

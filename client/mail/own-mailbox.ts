@@ -28,16 +28,16 @@ import { restoreSubscription } from './push-subscription.ts'
 import type { MailState } from './state.ts'
 
 export interface OwnMailboxListener {
-  /** The edge, or the application's `token()`, has refused the user. */
-  denied(error: WaypostError): void
+  /** The edge, or the application's `token()`, denies the user access. */
+  onUserDenied(error: WaypostError): void
   /** The edge has accepted the socket. */
-  accepted(): void
+  onConnected(): void
   /** The edge has refused the socket, which will not reconnect by itself. */
-  refused(error: WaypostError, reason: SocketEnd): void
+  onSocketRefused(error: WaypostError, reason: SocketEnd): void
   /** The mailbox has turned out to be new, or to have lost its contents. */
-  emptied(): void
-  received(envelopes: readonly ReceivedEnvelope[]): void
-  deviceReplaced(frame: DeviceReplacedFrame): void
+  onEmptied(): void
+  onEnvelopes(envelopes: readonly ReceivedEnvelope[]): void
+  onDeviceReplaced(frame: DeviceReplacedFrame): void
 }
 
 export class OwnMailbox {
@@ -45,7 +45,7 @@ export class OwnMailbox {
   /** Why the mailbox is disconnected, or why its prekeys are not published. */
   problem: unknown
   /** True when it is connected and its prekeys are published, so that peers can write to it. */
-  isOpen = false
+  isReady = false
   readonly #host: FeatureHost
   readonly #edge: EdgeAccess
   readonly #state: MailState
@@ -54,7 +54,8 @@ export class OwnMailbox {
   readonly #prekeys: PrekeyPublisher
   #connection: { readonly socket: FeatureSocket; readonly client: MailboxClient } | undefined
   #nextPublication: Alarm | undefined
-  #isConnected = false
+  #isSocketConnected = false
+  /** True once `close()` has been called. */
   #isClosed = false
 
   constructor(
@@ -70,30 +71,32 @@ export class OwnMailbox {
     this.#device = device
     this.#listener = listener
 
-    const pushFailed = (error: unknown) =>
-      host.report.failure('restoring the push subscription')(error)
-    this.api = new MailboxApi(edge, listener.denied, device)
+    this.api = new MailboxApi(edge, listener.onUserDenied, device)
     this.#prekeys = new PrekeyPublisher(state, this.api, {
-      restoreSettings: () => restoreSubscription(host, edge, device).catch(pushFailed),
-      emptied: listener.emptied,
+      restoreSettings: () =>
+        restoreSubscription(host, edge, device).catch(
+          host.report.failure('restoring the push subscription'),
+        ),
+      onEmptied: listener.onEmptied,
     })
   }
 
   /** Opens a new socket, which reconnects by itself until the edge refuses it. */
   connect(): void {
+    // The socket and the client below need each other. No callback runs before `socket.start()`.
     const socket: FeatureSocket = this.#edge.createSocket({
       path: `v1/mailboxes/${this.#host.self.id}?device=${this.#device.id}`,
       subprotocols: (pass) => [
-        ...mailSubprotocols(client.connecting(), pass),
+        ...mailSubprotocols(client.beginConnection(), pass),
         deviceSubprotocol(this.#device),
       ],
       leaseHeaders: deviceHeaders(this.#device),
       received: (bytes) => client.receive(bytes),
       passWanted: () => client.requestPass(),
-      lost: () => this.#disconnected(socket.cause),
+      lost: () => this.#onDisconnected(socket.cause),
       ended: (error, reason) => {
-        this.#disconnected(socket.cause ?? `the connection to the mailbox ended: ${reason}`)
-        this.#listener.refused(error, reason)
+        this.#onDisconnected(socket.cause ?? `the connection to the mailbox ended: ${reason}`)
+        this.#listener.onSocketRefused(error, reason)
       },
     })
 
@@ -102,7 +105,7 @@ export class OwnMailbox {
     socket.start()
   }
 
-  networkChanged(): void {
+  onNetworkChange(): void {
     this.#connection?.socket.networkChanged()
   }
 
@@ -124,8 +127,8 @@ export class OwnMailbox {
    * that this device is still in use.
    */
   refreshKeys(): void {
-    this.#prekeys.isAccessKeyDue = true
-    if (this.#isConnected) {
+    this.#prekeys.markAccessKeyDue()
+    if (this.#isSocketConnected) {
       void this.#publish()
     }
   }
@@ -139,30 +142,28 @@ export class OwnMailbox {
 
   #createClient(socket: FeatureSocket): MailboxClient {
     return new MailboxClient(socket, {
-      ready: (_stored, prekeysLeft) => {
-        this.#listener.accepted()
-        this.#isConnected = true
-        this.#prekeys.stock = { signedPrekey: undefined, oneTimeLeft: prekeysLeft }
+      onReady: (_stored, oneTimeLeft) => {
+        this.#listener.onConnected()
+        this.#isSocketConnected = true
+        this.#prekeys.beginConnection(oneTimeLeft)
         void this.#publish()
       },
-      prekeysLeft: (left) => {
-        this.#prekeys.stock.oneTimeLeft = left
+      onPrekeysLow: (oneTimeLeft) => {
+        this.#prekeys.recordOneTimeLeft(oneTimeLeft)
         void this.#publish()
       },
-      signedPrekey: (publicKey) => {
-        this.#prekeys.stock.signedPrekey = publicKey
-      },
-      received: this.#listener.received,
-      deviceReplaced: this.#listener.deviceReplaced,
-      dropped: (reason) => this.#host.report.dropped(reason),
+      onSignedPrekey: (publicKey) => this.#prekeys.recordSignedPrekey(publicKey),
+      onEnvelopes: this.#listener.onEnvelopes,
+      onDeviceReplaced: this.#listener.onDeviceReplaced,
+      onDrop: (reason) => this.#host.report.dropped(reason),
     })
   }
 
-  #disconnected(problem: unknown): void {
+  #onDisconnected(problem: unknown): void {
     this.problem = problem
     this.#nextPublication?.cancel()
-    this.#isConnected = false
-    this.isOpen = false
+    this.#isSocketConnected = false
+    this.isReady = false
   }
 
   /** Publishes the prekeys, and retries with backoff for as long as the socket is connected. */
@@ -176,15 +177,15 @@ export class OwnMailbox {
       problem = error
     }
 
-    if (!this.#isConnected || this.#isClosed) {
+    if (!this.#isSocketConnected || this.#isClosed) {
       return // The next connection publishes again.
     }
 
     this.problem = problem
-    this.isOpen = problem === undefined
+    this.isReady = problem === undefined
     this.#nextPublication?.cancel()
 
-    if (!this.isOpen) {
+    if (!this.isReady) {
       const delayMs = backoffMs(retries, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
       this.#nextPublication = setAlarm(nowMs() + delayMs, () => void this.#publish(retries + 1))
     }

@@ -2,7 +2,7 @@
 // one publisher for each edge. All keys are stored on this device before they are published.
 //
 // *Prekeys* are the public keys with which a sender starts an encrypted session while we are
-// offline: a *signed* prekey, which is rotated, and a stock of *one-time* prekeys. The *access key*
+// offline: a *signed* prekey, which is rotated, and a batch of *one-time* prekeys. The *access key*
 // lets our contacts write to the mailbox without a proof of work.
 //
 // The mailbox reports its signed prekey on each connection, and we publish whenever that is not our
@@ -36,7 +36,7 @@ import type { Changes } from './storage.ts'
  * client replace all its prekeys. An honest mailbox's rate limit keeps senders from using up a
  * batch faster than this.
  */
-const MAIL_REPLENISH_MS = 120_000
+const REPLENISH_INTERVAL_MS = 120_000
 
 interface Publication {
   readonly bytes: Uint8Array
@@ -45,7 +45,7 @@ interface Publication {
 }
 
 /** What we know about the prekeys in the mailbox. Each connection starts with a new record. */
-export interface MailboxStock {
+interface PublishedPrekeys {
   signedPrekey: Uint8Array | undefined
   oneTimeLeft: number
 }
@@ -54,7 +54,7 @@ interface PublisherListener {
   /** Called if the mailbox may have lost what this device had stored there. */
   restoreSettings(): Promise<void>
   /** Called if the mailbox has no prekeys, as soon as our contacts can write to it again. */
-  emptied(): void
+  onEmptied(): void
 }
 
 export class PrekeyPublisher {
@@ -62,18 +62,18 @@ export class PrekeyPublisher {
   readonly #api: MailboxApi
   readonly #listener: PublisherListener
   readonly #queue = new SerialQueue()
-  stock: MailboxStock = { signedPrekey: undefined, oneTimeLeft: 0 }
+  #published: PublishedPrekeys = { signedPrekey: undefined, oneTimeLeft: 0 }
   /**
    * The access key is published once per run of the client, because someone with a stolen pass may
-   * have replaced it. Set this to publish it again.
+   * have replaced it.
    */
-  isAccessKeyDue = true
+  #isAccessKeyDue = true
   /** The attempt that has not started yet. All callers share it, which bounds the queue. */
   #nextAttempt: Promise<void> | undefined
   /** A publication that has been generated but not yet accepted by the edge. */
-  #pending: Publication | undefined
+  #unconfirmed: Publication | undefined
   /** When this publisher last generated prekeys. */
-  #madeAtMs = Number.NEGATIVE_INFINITY
+  #generatedAtMs = Number.NEGATIVE_INFINITY
   /** Keeps the retries of a refused publication from reporting the same empty mailbox again. */
   #isEmptyReported = false
 
@@ -83,47 +83,65 @@ export class PrekeyPublisher {
     this.#listener = listener
   }
 
+  /** Forgets what the previous connection reported about the mailbox's prekeys. */
+  beginConnection(oneTimeLeft: number): void {
+    this.#published = { signedPrekey: undefined, oneTimeLeft }
+  }
+
+  recordSignedPrekey(publicKey: Uint8Array): void {
+    this.#published.signedPrekey = publicKey
+  }
+
+  recordOneTimeLeft(oneTimeLeft: number): void {
+    this.#published.oneTimeLeft = oneTimeLeft
+  }
+
+  /** Makes the next `publish` send the access key again. */
+  markAccessKeyDue(): void {
+    this.#isAccessKeyDue = true
+  }
+
   /** Rotates the prekeys if that is due, and publishes whatever the mailbox is missing. */
   publish(): Promise<void> {
     this.#nextAttempt ??= this.#queue.run(() => {
       this.#nextAttempt = undefined
-      return this.#publish(this.stock)
+      return this.#publish(this.#published)
     })
 
     return this.#nextAttempt
   }
 
-  async #publish(stock: MailboxStock): Promise<void> {
+  async #publish(published: PublishedPrekeys): Promise<void> {
     const { address, accessKey } = this.#state
 
-    const isOutdated = !(await this.#isNewest(stock.signedPrekey))
+    const isOutdated = !(await this.#isNewest(published.signedPrekey))
 
     // A mailbox with other prekeys may have lost our access key and our settings as well.
-    if (isOutdated || this.isAccessKeyDue) {
+    if (isOutdated || this.#isAccessKeyDue) {
       await this.#api.setAccessKey(address, accessKey)
-      this.isAccessKeyDue = false
+      this.#isAccessKeyDue = false
     }
 
-    if (stock.signedPrekey === undefined && !this.#isEmptyReported) {
+    if (published.signedPrekey === undefined && !this.#isEmptyReported) {
       this.#isEmptyReported = true
-      this.#listener.emptied()
+      this.#listener.onEmptied()
     }
 
     if (isOutdated) {
       await this.#listener.restoreSettings()
     }
 
-    const publication = await this.#state.exclusively(() => this.#prepare(stock))
+    const publication = await this.#state.exclusively(() => this.#prepare(published))
     if (publication === undefined) {
       return
     }
 
-    this.#pending = publication
+    this.#unconfirmed = publication
     await this.#api.publishPrekeys(address, publication.bytes)
-    this.#pending = undefined
+    this.#unconfirmed = undefined
     this.#isEmptyReported = false
-    stock.signedPrekey = publication.signedPrekey
-    stock.oneTimeLeft = publication.oneTimeCount
+    published.signedPrekey = publication.signedPrekey
+    published.oneTimeLeft = publication.oneTimeCount
   }
 
   async #isNewest(signedPrekey: Uint8Array | undefined): Promise<boolean> {
@@ -137,26 +155,26 @@ export class PrekeyPublisher {
   }
 
   /** Returns what to publish, or undefined if the mailbox has enough fresh prekeys. */
-  async #prepare(stock: MailboxStock): Promise<Publication | undefined> {
+  async #prepare(published: PublishedPrekeys): Promise<Publication | undefined> {
     if (isRotationDue(this.#state.prekeys.signed[0], this.#state.dateMs())) {
       return this.#generate(makePrekeys, MAIL_ONE_TIME_MAX)
     }
 
     // Retry a rejected publication instead of generating another one, because new prekeys would
     // push older ones out of storage.
-    if (await this.#isNewest(this.#pending?.signedPrekey)) {
-      return this.#pending
+    if (await this.#isNewest(this.#unconfirmed?.signedPrekey)) {
+      return this.#unconfirmed
     }
 
     // A mailbox that lacks our newest signed prekey always gets it. New one-time prekeys are added
-    // only if the last batch is at least `MAIL_REPLENISH_MS` old.
-    const mayReplenish = nowMs() - this.#madeAtMs >= MAIL_REPLENISH_MS
-    const isCurrent = await this.#isNewest(stock.signedPrekey)
-    if (!isCurrent) {
+    // only if the last batch is at least `REPLENISH_INTERVAL_MS` old.
+    const mayReplenish = nowMs() - this.#generatedAtMs >= REPLENISH_INTERVAL_MS
+    const hasNewest = await this.#isNewest(published.signedPrekey)
+    if (!hasNewest) {
       return this.#generate(replenish, mayReplenish ? MAIL_ONE_TIME_MAX : 0)
     }
 
-    if (mayReplenish && stock.oneTimeLeft <= MAILBOX_PREKEYS_LOW) {
+    if (mayReplenish && published.oneTimeLeft <= MAILBOX_PREKEYS_LOW) {
       return this.#generate(replenish, MAIL_ONE_TIME_MAX)
     }
 
@@ -167,8 +185,8 @@ export class PrekeyPublisher {
   async #generate(make: typeof replenish, oneTimeCount: number): Promise<Publication> {
     const { suite, me, storage } = this.#state
     const dateMs = this.#state.dateMs()
-    const known = forgetOldPrekeys(this.#state.prekeys, dateMs)
-    const { prekeys, publication } = await make(suite, me, dateMs, known, oneTimeCount)
+    const retained = forgetOldPrekeys(this.#state.prekeys, dateMs)
+    const { prekeys, publication } = await make(suite, me, dateMs, retained, oneTimeCount)
 
     const changes: Changes = new Map()
     this.#state.setPrekeys(prekeys, changes)
@@ -177,11 +195,11 @@ export class PrekeyPublisher {
       await storage.commit(changes)
     } catch (problem) {
       // Restore the old prekeys in memory, so that we never publish keys that are not on disk.
-      this.#state.setPrekeys(known, new Map())
+      this.#state.setPrekeys(retained, new Map())
       throw problem
     }
 
-    this.#madeAtMs = nowMs()
+    this.#generatedAtMs = nowMs()
 
     const { publicKey } = await deriveKeyPair(suite, prekeys.signed[0] as SignedPrekey)
     return { bytes: publication, signedPrekey: publicKey, oneTimeCount }

@@ -41,7 +41,7 @@ export interface ProcessChannelOptions<Message> {
   /** Clients with the same id reach each other in another way, and are skipped. */
   readonly processId: string
   receive(message: Message): void
-  failed(problem: unknown): void
+  onFailure(problem: unknown): void
 }
 
 export class ProcessChannel<Message> {
@@ -54,7 +54,7 @@ export class ProcessChannel<Message> {
   readonly #stopWatching: () => void
   #membership: Membership | undefined
   /** The members that are in other processes. */
-  readonly #others = new Set<string>()
+  readonly #remoteMembers = new Set<string>()
   readonly #unsent: Message[] = []
   #nextBatch = 0
   #isClosed = false
@@ -71,13 +71,13 @@ export class ProcessChannel<Message> {
 
     // The first message schedules a flush, which also takes those that follow it.
     if (this.#unsent.length === 1) {
-      void this.#tasks.run(() => this.#flush()).catch(this.#options.failed)
+      void this.#tasks.run(() => this.#flush()).catch(this.#options.onFailure)
     }
   }
 
   /** Resolves when this client has received everything that is in its queue. */
   async drain(): Promise<void> {
-    if (this.#others.size > 0 && !this.#isClosed) {
+    if (this.#remoteMembers.size > 0 && !this.#isClosed) {
       await this.#scheduleRead()
     }
   }
@@ -90,19 +90,19 @@ export class ProcessChannel<Message> {
 
     if (this.#membership !== undefined) {
       const { member, unlock } = this.#membership
-      await this.#resetMember(member).catch(this.#options.failed)
+      await this.#resetMember(member).catch(this.#options.onFailure)
       unlock()
     }
   }
 
   #scheduleRead(): Promise<void> {
-    return this.#tasks.run(() => this.#read()).catch(this.#options.failed)
+    return this.#tasks.run(() => this.#read()).catch(this.#options.onFailure)
   }
 
   /** Resolves to our member number, and takes one first if necessary. */
   async #join(): Promise<string> {
-    for (let number = 0; this.#membership === undefined; number++) {
-      const member = String(number)
+    for (let candidate = 0; this.#membership === undefined; candidate++) {
+      const member = String(candidate)
       const unlock = this.#processes.tryLock(memberLock(member))
       if (unlock === undefined) {
         continue
@@ -110,7 +110,7 @@ export class ProcessChannel<Message> {
 
       try {
         await this.#resetMember(member, this.#options.processId)
-        await this.#findOthers()
+        await this.#findRemoteMembers()
         this.#membership = { member, unlock }
       } catch (problem) {
         unlock()
@@ -121,14 +121,14 @@ export class ProcessChannel<Message> {
     return this.#membership.member
   }
 
-  async #findOthers(): Promise<void> {
+  async #findRemoteMembers(): Promise<void> {
     const members = await this.#storage.list(MEMBERS)
 
-    this.#others.clear()
+    this.#remoteMembers.clear()
 
     for (const [key, processId] of members) {
       if (new TextDecoder().decode(processId) !== this.#options.processId) {
-        this.#others.add(key.slice(MEMBERS.length))
+        this.#remoteMembers.add(key.slice(MEMBERS.length))
       }
     }
   }
@@ -151,7 +151,7 @@ export class ProcessChannel<Message> {
     // We read the list of members after the queue, so that it includes the sender of every batch
     // and our replies reach them all.
     const batches = await this.#storage.list(queueFolder(member))
-    await this.#findOthers()
+    await this.#findRemoteMembers()
 
     if (batches.length === 0) {
       return
@@ -175,7 +175,7 @@ export class ProcessChannel<Message> {
     await this.#join()
     await this.#forgetEndedMembers()
 
-    if (this.#others.size === 0) {
+    if (this.#remoteMembers.size === 0) {
       return
     }
 
@@ -183,7 +183,7 @@ export class ProcessChannel<Message> {
     const bytes = this.#serializer.serialize(messages)
     const changes = new Map<string, Uint8Array | undefined>()
 
-    for (const member of this.#others) {
+    for (const member of this.#remoteMembers) {
       const folder = `${queueFolder(member)}${this.#senderId}/`
       changes.set(folder + batch, bytes)
 
@@ -196,14 +196,14 @@ export class ProcessChannel<Message> {
   }
 
   /**
-   * Removes the members whose process has ended, which shows in our being able to take their lock.
+   * Removes the members whose process has ended. If we can take a member's lock, it has.
    */
   async #forgetEndedMembers(): Promise<void> {
-    for (const member of this.#others) {
+    for (const member of this.#remoteMembers) {
       const unlock = this.#processes.tryLock(memberLock(member))
       if (unlock !== undefined) {
         await this.#resetMember(member).finally(unlock)
-        this.#others.delete(member)
+        this.#remoteMembers.delete(member)
       }
     }
   }

@@ -18,7 +18,7 @@ import { getUsers } from '../users/index.ts'
 import { rememberSubscription } from './push-subscription.ts'
 
 /** A new mailbox can take a few seconds to open, so requests to it are retried. */
-const OPENING_TRIES = 30
+const OPENING_ATTEMPTS_MAX = 30
 const OPENING_WAIT_MS = 500
 
 export async function enablePush(
@@ -44,7 +44,7 @@ export async function enablePush(
     })
   }
 
-  await activated(registration)
+  await waitUntilActive(registration)
 
   // Browsers refuse to subscribe with a new key while a subscription with another key exists.
   const existing = await manager.getSubscription()
@@ -98,7 +98,7 @@ function subscriptionError(cause: Error): WaypostError {
  * Waits for a newly registered service worker to activate, because a push subscription requires an
  * active service worker.
  */
-async function activated(registration: ServiceWorkerRegistration): Promise<void> {
+async function waitUntilActive(registration: ServiceWorkerRegistration): Promise<void> {
   const { active, installing, waiting } = registration
   const worker = active ? undefined : (installing ?? waiting)
   while (worker && !['activating', 'activated', 'redundant'].includes(worker.state)) {
@@ -125,7 +125,7 @@ async function locateMailbox(waypost: Waypost, caller: string) {
 }
 
 async function request(edge: EdgeAccess, path: string, init?: EdgeRequest): Promise<Response> {
-  for (let tries = 1; ; tries++) {
+  for (let attempt = 1; ; attempt++) {
     const response = await edge.fetch(path, init)
     if (response.ok) {
       return response
@@ -136,7 +136,7 @@ async function request(edge: EdgeAccess, path: string, init?: EdgeRequest): Prom
       throw refusalError('not-allowed', message)
     }
 
-    if (code !== 'no-such-mailbox' || tries === OPENING_TRIES) {
+    if (code !== 'no-such-mailbox' || attempt === OPENING_ATTEMPTS_MAX) {
       throw responseError(edge.url, response.status, await response.text())
     }
 

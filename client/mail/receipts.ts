@@ -16,7 +16,7 @@ const RECEIPTS_MAX = 100_000
  * Stored receipts may have expired while the application was closed. None is dropped for its age
  * during this time after the start, so that the application can still add its listeners.
  */
-const STARTUP_MS = MINUTE_MS
+const STARTUP_GRACE_MS = MINUTE_MS
 
 interface Outcome {
   readonly message: Pick<StoredReceipt, 'id' | 'userId' | 'channel'> & {
@@ -80,10 +80,10 @@ export class Receipts {
   }
 
   #dropOld(dateMs: number): void {
-    const hasStarted = nowMs() > this.#openedAtMs + STARTUP_MS
+    const isPastStartup = nowMs() > this.#openedAtMs + STARTUP_GRACE_MS
 
     for (const { order, atMs } of this.#waiting.values()) {
-      const isOld = hasStarted && dateMs > atMs + RECEIPT_LIFETIME_MS
+      const isOld = isPastStartup && dateMs > atMs + RECEIPT_LIFETIME_MS
       if (!isOld && this.#waiting.size < RECEIPTS_MAX) {
         return
       }

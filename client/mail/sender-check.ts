@@ -27,31 +27,31 @@ const UNKNOWN_ANSWERS_MAX = 6
 const RETRY_MS = 2_000
 const RETRY_MAX_MS = 20_000
 
-export interface SenderVerdicts {
+export interface SenderActions {
   admit(message: InboxMessage, userId: string | undefined): void
   hold(message: InboxMessage): void
   refuse(message: InboxMessage): void
 }
 
-type Context = Pick<LeaderContext, 'host' | 'users' | 'links'>
+type Context = Pick<LeaderContext, 'host' | 'account' | 'users' | 'links'>
 
 export class SenderCheck {
   readonly #context: Context
-  readonly #verdicts: SenderVerdicts
-  readonly #inOrder = new OrderedTasks()
+  readonly #actions: SenderActions
+  readonly #queuesBySender = new OrderedTasks()
   readonly #held = new Map<PeerId, Set<InboxMessage>>()
   readonly #closing = new AbortController()
 
-  constructor(context: Context, verdicts: SenderVerdicts) {
+  constructor(context: Context, actions: SenderActions) {
     this.#context = context
-    this.#verdicts = verdicts
+    this.#actions = actions
   }
 
   check(message: InboxMessage): void {
     const { from } = message
-    const lookup = this.#namedByRoom(message) ?? this.#lookUp(from)
+    const lookup = this.#findSenderByLink(message) ?? this.#lookUp(from)
 
-    void this.#inOrder.run(from, async () => {
+    void this.#queuesBySender.run(from, async () => {
       const sender = await lookup
       if (this.#closing.signal.aborted) {
         return
@@ -60,18 +60,18 @@ export class SenderCheck {
       // Once one message of a sender is held, the later ones wait behind it.
       const held = this.#held.get(from)
       if (held === undefined && isAdmitted(sender, message)) {
-        this.#verdicts.admit(message, confirmedUserId(sender))
+        this.#actions.admit(message, confirmedUserId(sender))
         return
       }
 
       const messages = held ?? new Set<InboxMessage>()
       messages.add(message)
       this.#held.set(from, messages)
-      this.#verdicts.hold(message)
+      this.#actions.hold(message)
 
-      // The first held message starts the wait for a verdict, which then applies to all of them.
+      // The first held message starts the lookups, whose result then applies to all of them.
       if (held === undefined) {
-        void this.#resolveHeld(from)
+        void this.#admitOrRefuseHeld(from)
       }
     })
   }
@@ -79,7 +79,7 @@ export class SenderCheck {
   /** Refuses a message if it is being held, because the inbox needs its space. */
   withdraw(message: InboxMessage): void {
     if (this.#held.get(message.from)?.delete(message)) {
-      this.#verdicts.refuse(message)
+      this.#actions.refuse(message)
     }
   }
 
@@ -91,7 +91,7 @@ export class SenderCheck {
    * If the message came over a link, the room has already told us the sender's user, which saves a
    * lookup. Returns undefined if the directory has to be asked after all.
    */
-  #namedByRoom({ from, via }: InboxMessage): Sender | undefined {
+  #findSenderByLink({ from, via }: InboxMessage): Sender | undefined {
     const { links, users } = this.#context
     const link = via === 'mailbox' ? undefined : links.find(from)
     if (link === undefined) {
@@ -108,17 +108,17 @@ export class SenderCheck {
 
   /** Resolves to undefined if the directory could not be asked. */
   async #lookUp(from: PeerId): Promise<Sender | undefined> {
-    const { host, users } = this.#context
+    const { host, account } = this.#context
     try {
-      return await users.senderOf(from)
+      return await account.findSender(from)
     } catch (error) {
       host.report.failure("looking up a peer's user")(error)
       return undefined
     }
   }
 
-  async #resolveHeld(from: PeerId): Promise<void> {
-    const sender = await this.#awaitVerdict(from)
+  async #admitOrRefuseHeld(from: PeerId): Promise<void> {
+    const sender = await this.#lookUpUntilKnown(from)
     const messages = this.#held.get(from) ?? []
     this.#held.delete(from)
 
@@ -128,9 +128,9 @@ export class SenderCheck {
 
     for (const message of messages) {
       if (isAdmitted(sender, message)) {
-        this.#verdicts.admit(message, confirmedUserId(sender))
+        this.#actions.admit(message, confirmedUserId(sender))
       } else {
-        this.#verdicts.refuse(message)
+        this.#actions.refuse(message)
       }
     }
   }
@@ -139,7 +139,7 @@ export class SenderCheck {
    * Looks the sender up until it is known, or has been reported as unknown too often. Failed
    * lookups do not count towards that limit, so an outage never causes mail to be refused.
    */
-  async #awaitVerdict(from: PeerId): Promise<Sender | undefined> {
+  async #lookUpUntilKnown(from: PeerId): Promise<Sender | undefined> {
     const { signal } = this.#closing
     let unknownAnswers = 0
 
@@ -154,7 +154,7 @@ export class SenderCheck {
       }
 
       if (sender?.kind === 'unapproved') {
-        await this.#whileUnapproved(from)
+        await this.#waitForApproval(from)
       } else {
         // This rejects only when we close, which ends the loop.
         await sleep(backoffMs(attempts, RETRY_MS, RETRY_MAX_MS), signal).catch(() => {})
@@ -165,7 +165,7 @@ export class SenderCheck {
   }
 
   /** Resolves once this key no longer awaits the application's approval, or we close. */
-  async #whileUnapproved(from: PeerId): Promise<void> {
+  async #waitForApproval(from: PeerId): Promise<void> {
     const { table, events } = this.#context.users.pins
     const { signal } = this.#closing
     const ended = Promise.withResolvers<void>()

@@ -59,15 +59,15 @@ export class MailState {
   #prekeys: Prekeys = NO_PREKEYS
 
   private constructor(
-    opened: Pick<MailState, 'suite' | 'me' | 'storage' | 'device' | 'accessKey' | 'dateMs'>,
+    fields: Pick<MailState, 'suite' | 'me' | 'storage' | 'device' | 'accessKey' | 'dateMs'>,
   ) {
-    this.suite = opened.suite
-    this.me = opened.me
-    this.storage = opened.storage
-    this.journal = new Journal(opened.storage)
-    this.device = opened.device
-    this.accessKey = opened.accessKey
-    this.dateMs = opened.dateMs
+    this.suite = fields.suite
+    this.me = fields.me
+    this.storage = fields.storage
+    this.journal = new Journal(fields.storage)
+    this.device = fields.device
+    this.accessKey = fields.accessKey
+    this.dateMs = fields.dateMs
   }
 
   static async open(
@@ -121,8 +121,8 @@ export class MailState {
       for (const [address, peer] of [...this.#peers]) {
         // We may have several sessions with a device. Once the same one has been in use for as long
         // as an envelope can be delayed, no message can arrive in the others, so they are erased.
-        const isSettled = peer.settledAtMs + MAIL_LATE_MS < dateMs
-        const sessions = isSettled
+        const isSessionStable = peer.settledAtMs + MAIL_LATE_MS < dateMs
+        const sessions = isSessionStable
           ? forgetOtherSessions(peer.sessionRecord, dateMs)
           : peer.sessionRecord
         const sessionRecord = forgetOldKeys(sessions, dateMs)
@@ -242,7 +242,7 @@ export class MailState {
       }
     }
 
-    const lost: PeerId[] = []
+    const devicesWithLoss: PeerId[] = []
     for (const [index, device] of (list.devices as PeerId[]).entries()) {
       const address = deviceAddress(peer, device)
       const known = this.peer(address)
@@ -266,11 +266,11 @@ export class MailState {
       // The edge changes a mailbox's tag when it has lost its contents.
       const wasEmptied = known.mailboxTag !== NO_MAILBOX_TAG && known.mailboxTag !== mailboxTag
       if (isBroken || wasEmptied) {
-        lost.push(device)
+        devicesWithLoss.push(device)
       }
     }
 
-    return lost
+    return devicesWithLoss
   }
 
   #deletePeer(address: DeviceAddress, changes: Changes): void {

@@ -26,7 +26,7 @@ interface GreetedEndpoint {
   /** Resolves when we know what the endpoint is, or have forgotten it. */
   readonly answered: PromiseWithResolvers<void>
   /** Like `answered`, but gives up after `GREETING_WAIT_MS`. */
-  waited?: Promise<void>
+  answerOrTimeout?: Promise<void>
   /** Set once the endpoint has greeted us. */
   link?: MailLink
   /** True once the leader has confirmed that the peer has no persistent identity. */
@@ -36,7 +36,7 @@ interface GreetedEndpoint {
 export interface LinksListener {
   toLeader(message: ToLeader): void
   /** The peer has handled a message that was not mail. */
-  handled(peer: PeerId, id: string): void
+  onHandled(peer: PeerId, id: string): void
 }
 
 export class TabLinks {
@@ -77,15 +77,15 @@ export class TabLinks {
     }
 
     const greeted = this.#remember(endpoint)
-    greeted.waited ??= withDeadline(greeted.answered.promise, GREETING_WAIT_MS, () => {})
-    await greeted.waited
+    greeted.answerOrTimeout ??= withDeadline(greeted.answered.promise, GREETING_WAIT_MS, () => {})
+    await greeted.answerOrTimeout
   }
 
   /**
    * Reports this tab's links to a new leader. It also greets each peer again, which makes the peer
    * resend the frames that the old leader may have dropped.
    */
-  leaderChanged(): void {
+  reportToNewLeader(): void {
     for (const { endpoint, link } of this.#greeted.values()) {
       if (link !== undefined) {
         this.#listener.toLeader({ kind: 'linkOpened', link })
@@ -118,7 +118,9 @@ export class TabLinks {
   forward(link: MailLink, frames: readonly LinkFrame[]): void {
     const endpoint = this.#greeted.get(link.endpoint)?.endpoint
     const isUsable =
-      endpoint !== undefined && this.#isVisible(endpoint) && endpoint.access?.userId === link.userId
+      endpoint !== undefined &&
+      this.#isReachableByChannels(endpoint) &&
+      endpoint.access?.userId === link.userId
     if (!isUsable) {
       this.#forget(link.endpoint)
       return
@@ -160,8 +162,8 @@ export class TabLinks {
     } else if (frame.kind === 'hello') {
       this.#receiveHello(from, frame)
     } else if (frame.kind === 'handled') {
-      this.#listener.handled(from.id, frame.id)
-    } else if (!this.#isVisible(from)) {
+      this.#listener.onHandled(from.id, frame.id)
+    } else if (!this.#isReachableByChannels(from)) {
       this.#host.report.dropped('stranger')
     } else if (link !== undefined) {
       const via = getLinks(this.#host).find(from)?.receivedAtMs === undefined ? 'relay' : 'direct'
@@ -216,7 +218,7 @@ export class TabLinks {
    * True if the application's channels can reach this endpoint. A link that exists only for another
    * feature must not carry mail, or strangers could use it to avoid the mailbox's proof of work.
    */
-  #isVisible(endpoint: Endpoint): boolean {
+  #isReachableByChannels(endpoint: Endpoint): boolean {
     return this.#port.endpointOf(endpoint)?.connectionId === endpoint.connectionId
   }
 

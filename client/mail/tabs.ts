@@ -38,11 +38,11 @@ export function connectTabs(
 
   let isClosed = false
   const local = connectByBroadcast(`${name} ${PROCESS_ID}`, device, receive)
-  const failed = host.report.failure('reaching other processes')
-  const options = { storage, processId: PROCESS_ID, receive, failed }
+  const onFailure = host.report.failure('reaching other processes')
+  const options = { storage, processId: PROCESS_ID, receive, onFailure }
   const remote = loadCode(() => import('./processes.ts'))
     .then(({ ProcessChannel }) => new ProcessChannel(options))
-    .catch(failed)
+    .catch(onFailure)
 
   return {
     post: (message) => {
@@ -79,7 +79,7 @@ function connectByBroadcast(
   // The marker arrives after everything that the other tabs have already posted.
   const echo = new BroadcastChannel(channel.name)
   const echoId = Math.random()
-  const draining: (() => void)[] = []
+  const pendingDrains: (() => void)[] = []
   let isClosed = false
 
   channel.onmessage = async ({ data }: MessageEvent<Broadcast>) => {
@@ -87,7 +87,7 @@ function connectByBroadcast(
     if (from === (await device) && !isClosed) {
       receive(message as TabMessage)
     } else if (from === echoId) {
-      draining.shift()?.()
+      pendingDrains.shift()?.()
     }
   }
 
@@ -109,14 +109,14 @@ function connectByBroadcast(
           return resolve()
         }
 
-        draining.push(resolve)
+        pendingDrains.push(resolve)
         echo.postMessage({ from: echoId })
       }),
     close: async () => {
       isClosed = true
       echo.close()
 
-      for (const resolve of draining.splice(0)) {
+      for (const resolve of pendingDrains.splice(0)) {
         resolve()
       }
 

@@ -5,7 +5,11 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { FULL, OUTBOX_BYTES_MAX, OUTBOX_MESSAGES_MAX } from '../../protocol/mail/outbox/machine.ts'
+import {
+  OUTBOX_BYTES_MAX,
+  OUTBOX_FULL,
+  OUTBOX_MESSAGES_MAX,
+} from '../../protocol/mail/outbox/machine.ts'
 import type { Failure } from '../../protocol/mail/outbox/types.ts'
 import {
   type FoundUser,
@@ -44,7 +48,7 @@ export class Unaddressed {
 
     this.#machine = new UnaddressedMachine<Message>({
       stored,
-      dateOf: context.host.edge.clock.dateMs,
+      dateMs: context.host.edge.clock.dateMs,
       messagesMax: OUTBOX_MESSAGES_MAX,
       bytesMax: OUTBOX_BYTES_MAX,
     })
@@ -70,8 +74,8 @@ export class Unaddressed {
    */
   queueBehindEarlier({ to: _to, formerIds: _formerIds, ...fields }: OutgoingMessage): boolean {
     const { id, userId } = fields
-    const isRepeated = this.#outbox.machine.find(id) !== undefined
-    if (userId === undefined || !this.#machine.hasMessagesFor(userId) || isRepeated) {
+    const isInOutbox = this.#outbox.machine.find(id) !== undefined
+    if (userId === undefined || !this.#machine.hasMessagesFor(userId) || isInOutbox) {
       return false
     }
 
@@ -120,7 +124,11 @@ export class Unaddressed {
         })
 
       case 'full':
-        return this.#receipts.add({ message: effect.message, state: 'failed', failure: FULL })
+        return this.#receipts.add({
+          message: effect.message,
+          state: 'failed',
+          failure: OUTBOX_FULL,
+        })
     }
   }
 
@@ -154,12 +162,12 @@ export class Unaddressed {
     const { host, announce } = this.#context
     const { order: _, expiresAtMs, copyToSelf, ...fields } = stored
     const message = { ...fields, ...user, ttlMs: expiresAtMs - host.edge.clock.dateMs() }
-    const isRepeated = this.#outbox.machine.find(message.id) !== undefined
+    const isInOutbox = this.#outbox.machine.find(message.id) !== undefined
 
     announce({ kind: 'addressed', id: message.id, to: user.to })
     this.#outbox.add(message, { wasStored: true })
 
-    if (copyToSelf && !isRepeated) {
+    if (copyToSelf && !isInOutbox) {
       this.#outbox.add(createOwnCopy(host, message), { wasStored: true })
     }
   }

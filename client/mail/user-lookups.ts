@@ -8,19 +8,19 @@ import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import type { FeatureHost } from '../core/index.ts'
-import type { Pins, Sender, Users } from '../users/index.ts'
+import type { Pins, Users } from '../users/index.ts'
 
 /**
  * How long a receipt waits for its user to be looked up. This is long enough for a slow lookup to
  * fall back on the *pin*, the key that this device remembers for the user.
  */
-const RECEIPT_WAIT_MS = 3_000
+const USER_ID_WAIT_MS = 3_000
 
 export class UserLookups {
   readonly #host: FeatureHost
   readonly #users: Users
-  readonly #records = new Map<string, Promise<UserRecord>>()
-  readonly #recipients = new Map<PeerId, Promise<string | undefined>>()
+  readonly #pendingRecords = new Map<string, Promise<UserRecord>>()
+  readonly #pendingUserIds = new Map<PeerId, Promise<string | undefined>>()
 
   constructor(host: FeatureHost, users: Users) {
     this.#host = host
@@ -32,14 +32,13 @@ export class UserLookups {
     return this.#users.pins
   }
 
-  /** This client's own user id. */
-  get own(): string | undefined {
+  get ownUserId(): string | undefined {
     return this.#users.userId
   }
 
   /** True if this client is the application's server, which only sends. */
   get isBackend(): boolean {
-    return this.own === SERVER_USER_ID
+    return this.ownUserId === SERVER_USER_ID
   }
 
   /**
@@ -47,26 +46,22 @@ export class UserLookups {
    * seen the user and cannot reach the directory.
    */
   find(userId: string, { isFresh = false } = {}): Promise<UserRecord> {
-    return sharePending(this.#records, `${isFresh} ${userId}`, () =>
-      this.#users.find(userId, { isFresh }),
-    )
+    // A fresh lookup must not share the promise of one that may use the cache.
+    const key = `${isFresh} ${userId}`
+    return sharePending(this.#pendingRecords, key, () => this.#users.find(userId, { isFresh }))
   }
 
   /**
    * Resolves to a peer's user. It makes only one short attempt, because a receipt must be reported
    * even while we are offline.
    */
-  recipientOf(peer: PeerId): Promise<string | undefined> {
-    return sharePending(this.#recipients, peer, () => {
+  tryFindUserId(peer: PeerId): Promise<string | undefined> {
+    return sharePending(this.#pendingUserIds, peer, () => {
       const lookup = this.#users
-        .userIdOf(peer)
+        .findUserId(peer)
         .catch(this.#host.report.failure("looking up a peer's user"))
-      return withDeadline(lookup, RECEIPT_WAIT_MS, () => undefined)
+      return withDeadline(lookup, USER_ID_WAIT_MS, () => undefined)
     })
-  }
-
-  senderOf(peer: PeerId): Promise<Sender> {
-    return this.#users.senderOf(peer)
   }
 }
 

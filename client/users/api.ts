@@ -166,12 +166,12 @@ async function approve(
 export async function listDevices(waypost: Waypost): Promise<Device[]> {
   const { edge } = requirePersistentHost(waypost, 'listDevices')
   const { devices } = await request<{ devices: ListedDevice[] }>(edge, 'v1/devices')
-  const current = await getUsers(waypost).deviceId()
+  const currentId = await getUsers(waypost).deviceId()
 
   return devices.map(({ enrolledAtMs, seenAtMs, replacedAtMs, loggedInAtMs, ...device }) => ({
     ...device,
     ...(loggedInAtMs !== undefined && { loggedInAt: new Date(loggedInAtMs) }),
-    isCurrent: device.id === current,
+    isCurrent: device.id === currentId,
     enrolledAt: new Date(enrolledAtMs),
     seenAt: new Date(seenAtMs),
     ...(replacedAtMs !== undefined && { replacedAt: new Date(replacedAtMs) }),

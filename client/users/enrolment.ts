@@ -57,7 +57,7 @@ export class Enroller {
   /** Each edge's attempt, if it is under way or has succeeded. A failed attempt is removed. */
   readonly #attempts = new Map<EdgeAccess, Promise<void>>()
   /** The edges that have ever accepted us, even if a later attempt has failed. */
-  readonly #enrolledAt = new WeakSet<EdgeAccess>()
+  readonly #enrolledEdges = new WeakSet<EdgeAccess>()
   /** The timer for each edge's next attempt in the background. */
   readonly #retryTimers = new Map<EdgeAccess, ReturnType<typeof setTimeout>>()
 
@@ -135,7 +135,7 @@ export class Enroller {
       await this.#requireReplacement(attempts)
     } else {
       // We can do without an answer, because the enrolment is retried once the client is online.
-      await withDeadline(firstAnswer(attempts), ENROL_WAIT_MS, () => 'unanswered')
+      await withDeadline(waitForAcceptance(attempts), ENROL_WAIT_MS, () => 'unanswered')
     }
 
     // Some attempts may still be under way, and must be retried if they fail.
@@ -148,7 +148,7 @@ export class Enroller {
 
   /** A replacement must not seem to have succeeded when it has not, so an edge has to accept it. */
   async #requireReplacement(attempts: readonly Promise<void>[]): Promise<void> {
-    if ((await firstAnswer(attempts)) === 'unanswered') {
+    if ((await waitForAcceptance(attempts)) === 'unanswered') {
       await attempts[0] // This rejects with the failure at the preferred edge.
     }
 
@@ -217,7 +217,7 @@ export class Enroller {
    */
   async #retryAfterOtherEdges(edge: EdgeAccess, error: WaypostError): Promise<void> {
     const others = getEdges(this.#host).configured.filter((other) => other !== edge)
-    if (!isRefusedAs(error, 'identity-conflict') || others.length === 0) {
+    if (!hasEdgeCode(error, 'identity-conflict') || others.length === 0) {
       throw error
     }
 
@@ -229,7 +229,7 @@ export class Enroller {
     const { hasToken } = getAccount(this.#host)
 
     // Replacing again could undo a later replacement by another device.
-    const replace = this.#enrolledAt.has(edge) ? undefined : getAccount(this.#host).replace
+    const replace = this.#enrolledEdges.has(edge) ? undefined : getAccount(this.#host).replace
 
     // An open edge has no directory.
     if (!hasToken) {
@@ -259,7 +259,7 @@ export class Enroller {
       }
     }
 
-    this.#enrolledAt.add(edge)
+    this.#enrolledEdges.add(edge)
     await this.#write({ enrolment: { user: this.#user } })
   }
 
@@ -268,10 +268,10 @@ export class Enroller {
    * verified. By renaming our user, an edge could unpin it, or hide the pin of a verified user.
    */
   #checkOwnUser(userId: string): void {
-    const expected = this.#user?.userId ?? getAccount(this.#host).login?.userId
+    const expectedUserId = this.#user?.userId ?? getAccount(this.#host).login?.userId
     const isVerifiedUser = this.#users.pins.table.get(userId)?.isVerified === true
-    const isPossible = expected === undefined ? !isVerifiedUser : expected === userId
-    if (!isPossible) {
+    const isAcceptable = expectedUserId === undefined ? !isVerifiedUser : expectedUserId === userId
+    if (!isAcceptable) {
       throw new WaypostError('identity-conflict', `this identity is not that of '${userId}'`, {
         hint: "Name the identity after the user's id, and give each user another secret.",
       })
@@ -309,7 +309,7 @@ export class Enroller {
  * True if the edge has refused with this code of its own, which `request` keeps as the `cause`. The
  * error's `code` is too coarse for that, because several of the edge's codes share one.
  */
-function isRefusedAs(error: WaypostError, edgeCode: string): boolean {
+function hasEdgeCode(error: WaypostError, edgeCode: string): boolean {
   return error.cause === edgeCode
 }
 
@@ -318,8 +318,13 @@ function isRefusedAs(error: WaypostError, edgeCode: string): boolean {
  * is more exact than its `code`.
  */
 export function isFatal(error: unknown): error is WaypostError {
-  const fatal = ['identity-conflict', 'identity-replaced', 'device-removed', 'too-many-devices']
-  return error instanceof WaypostError && fatal.includes(error.reason ?? error.code)
+  const fatalCodes = [
+    'identity-conflict',
+    'identity-replaced',
+    'device-removed',
+    'too-many-devices',
+  ]
+  return error instanceof WaypostError && fatalCodes.includes(error.reason ?? error.code)
 }
 
 /**
@@ -327,10 +332,10 @@ export function isFatal(error: unknown): error is WaypostError {
  * Rejects if an edge first refuses us for good. The result is `unanswered` if every attempt has
  * failed for a reason that may pass.
  */
-function firstAnswer(attempts: readonly Promise<void>[]): Promise<'accepted' | 'unanswered'> {
+function waitForAcceptance(attempts: readonly Promise<void>[]): Promise<'accepted' | 'unanswered'> {
   return new Promise((resolve, reject) => {
     const rejectIfFinal = (error: WaypostError) => {
-      if (isRefusedAs(error, 'token-stale') || isFatal(error)) {
+      if (hasEdgeCode(error, 'token-stale') || isFatal(error)) {
         reject(error)
       }
     }

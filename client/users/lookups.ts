@@ -39,7 +39,7 @@ interface DirectoryAnswer {
 
 interface Lookup {
   /** Until when the answer is reused. */
-  untilMs: number
+  expiresAtMs: number
   readonly answer: Promise<DirectoryAnswer>
 }
 
@@ -69,7 +69,7 @@ export class Lookups {
   }
 
   /** With `isFresh`, this rejects instead of relying on an earlier answer. */
-  async byUser(userId: string, { isFresh = false } = {}): Promise<Pin | undefined> {
+  async findByUser(userId: string, { isFresh = false } = {}): Promise<Pin | undefined> {
     const isOwn = userId === this.#host.waypost.userId
     if (!isOwn) {
       const query = { userId }
@@ -79,7 +79,7 @@ export class Lookups {
     return this.#pins.table.get(userId)
   }
 
-  async byKey(peer: string): Promise<KeyHolder> {
+  async findByKey(peer: string): Promise<KeyHolder> {
     // Our own key needs no lookup. It has a pin if we have a user, and otherwise we are a guest.
     const isOwn = peer === this.#host.self.id
     const mayBeGuest = isOwn || (await this.#lookUp({ peer })).isGuest
@@ -92,11 +92,11 @@ export class Lookups {
     return pin.id === peer ? { kind: 'user', userId: pin.userId } : { kind: 'unapproved' }
   }
 
-  /** Like `byKey`, but also recognises a key that its user has replaced, and says when. */
-  async bySender(peer: PeerId): Promise<Sender> {
+  /** Like `findByKey`, but also recognises a key that its user has replaced, and says when. */
+  async findSender(peer: PeerId): Promise<Sender> {
     const { table } = this.#pins
-    const holder = await this.byKey(peer)
-    if (holder.kind === 'guest' || table.formerUserOf(peer) === undefined) {
+    const holder = await this.findByKey(peer)
+    if (holder.kind === 'guest' || table.findFormerUser(peer) === undefined) {
       return holder
     }
 
@@ -107,7 +107,7 @@ export class Lookups {
       recent.replacedAtMs === undefined ? await this.#queryEdges({ peer }) : recent
 
     // The application may have approved a key in the meantime.
-    const userId = table.formerUserOf(peer)
+    const userId = table.findFormerUser(peer)
     if (userId === undefined || replacedAtMs === undefined) {
       return { kind: 'unknown' }
     }
@@ -120,17 +120,17 @@ export class Lookups {
    * that user, the user has either replaced the identity or is using an ephemeral one. Only the
    * directory can tell which, so we ask it once.
    */
-  noticeKey(userId: string, id: string): void {
+  checkUnknownKey(userId: string, id: string): void {
     const { table } = this.#pins
-    const key = `${id} ${userId}`
+    const cacheKey = `${id} ${userId}`
     const isUnknownKey = table.get(userId) !== undefined && table.withKey(id) === undefined
-    if (!isUnknownKey || this.#checkedKeys.has(key)) {
+    if (!isUnknownKey || this.#checkedKeys.has(cacheKey)) {
       return
     }
 
-    this.#checkedKeys.set(key, true)
-    this.byUser(userId, { isFresh: true }).catch((error) => {
-      this.#checkedKeys.delete(key)
+    this.#checkedKeys.set(cacheKey, true)
+    this.findByUser(userId, { isFresh: true }).catch((error) => {
+      this.#checkedKeys.delete(cacheKey)
       this.#host.report.failure("checking a user's key")(error)
     })
   }
@@ -140,14 +140,17 @@ export class Lookups {
    * they resume in the order of their calls, and their messages stay in order.
    */
   #lookUp(query: Query): Promise<DirectoryAnswer> {
-    const key = JSON.stringify(query)
-    const recent = this.#recentLookups.get(key)
-    if (recent !== undefined && leaseClockMs() < recent.untilMs) {
+    const cacheKey = JSON.stringify(query)
+    const recent = this.#recentLookups.get(cacheKey)
+    if (recent !== undefined && leaseClockMs() < recent.expiresAtMs) {
       return recent.answer
     }
 
-    const lookup = { untilMs: leaseClockMs() + FOUND_CACHE_MS, answer: this.#queryOrUsePin(query) }
-    this.#recentLookups.set(key, lookup)
+    const lookup = {
+      expiresAtMs: leaseClockMs() + FOUND_CACHE_MS,
+      answer: this.#queryOrUsePin(query),
+    }
+    this.#recentLookups.set(cacheKey, lookup)
 
     // Only an answer that has left us with a pin is reused for the full time. An unknown key is
     // cached briefly, and an unknown user or a failure not at all.
@@ -155,11 +158,11 @@ export class Lookups {
       () => {
         if (this.#findPin(query) === undefined) {
           const notFoundMs = 'peer' in query ? NOT_FOUND_CACHE_MS : 0
-          lookup.untilMs = leaseClockMs() + notFoundMs
+          lookup.expiresAtMs = leaseClockMs() + notFoundMs
         }
       },
       () => {
-        lookup.untilMs = 0
+        lookup.expiresAtMs = 0
       },
     )
 

@@ -37,7 +37,7 @@ export async function passkeySecret(options: PasskeyOptions = {}): Promise<Uint8
   checkOptions('passkeySecret', options, ['create', 'rpId', 'signal'])
 
   if (typeof PublicKeyCredential === 'undefined') {
-    throw unsupported('passkeys are not available here')
+    throw unsupportedError('passkeys are not available here')
   }
 
   const { create, rpId = location.hostname, signal = new AbortController().signal } = options
@@ -71,7 +71,7 @@ export async function passkeySecret(options: PasskeyOptions = {}): Promise<Uint8
     }
 
     if (!prf?.enabled) {
-      throw unsupported('this passkey cannot produce encryption keys')
+      throw unsupportedError('this passkey cannot produce encryption keys')
     }
 
     // Some authenticators evaluate the PRF only when the passkey is used.
@@ -81,7 +81,7 @@ export async function passkeySecret(options: PasskeyOptions = {}): Promise<Uint8
   const publicKey = { challenge, extensions, rpId, userVerification, allowCredentials } as const
   const { secret } = await readPrfOutput(navigator.credentials.get({ publicKey, signal }))
   if (secret === undefined) {
-    throw unsupported('this passkey cannot produce encryption keys')
+    throw unsupportedError('this passkey cannot produce encryption keys')
   }
 
   return secret
@@ -108,7 +108,7 @@ function throwPromptError(cause: Error): never {
   throw identityError('secret-failed', `the passkey could not be used: ${cause.message}`, { cause })
 }
 
-function unsupported(problem: string): WaypostError {
+function unsupportedError(problem: string): WaypostError {
   const hint =
     "Passkey secrets need a secure page and WebAuthn's PRF extension. Offer a recovery phrase instead."
   return new WaypostError('unsupported', problem, { hint })

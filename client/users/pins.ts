@@ -75,7 +75,7 @@ export class Pins {
 
   setOwnUser(user: Omit<UserRecord, 'id'>): void {
     this.table.setOwnUser(user)
-    this.#changed()
+    this.#emitChange()
   }
 
   /** Returns the error with which sending to this user or key must fail, if it must. */
@@ -103,8 +103,8 @@ export class Pins {
 
       const pin = this.table.observe(record)
       if (pin !== undefined) {
-        this.#enterInTable(pin)
-        this.#changed()
+        this.#setInTable(pin)
+        this.#emitChange()
       }
     }
   }
@@ -121,12 +121,12 @@ export class Pins {
     })
   }
 
-  /** Catches up with the other tabs, and then stores the pin that `decide` returns, if any. */
-  #updateUnderLock(decide: () => Pin | undefined): Promise<void> {
+  /** Catches up with the other tabs, and then stores the pin that `computePin` returns, if any. */
+  #updateUnderLock(computePin: () => Pin | undefined): Promise<void> {
     return this.#queue.run(() =>
       withLock(this.#host.storage, 'pins', async () => {
         await this.#readNewRows()
-        const pin = decide()
+        const pin = computePin()
         if (pin !== undefined) {
           await this.#store(pin)
         }
@@ -147,7 +147,7 @@ export class Pins {
     await this.#host.storage.commit(changes)
     this.#obsoleteRows.clear()
     this.#setFromRow(row, pin)
-    this.#changed()
+    this.#emitChange()
     this.#otherTabs?.postMessage('changed')
   }
 
@@ -158,17 +158,17 @@ export class Pins {
     }
 
     if (rows.length > 0) {
-      this.#changed()
+      this.#emitChange()
     }
   }
 
   #setFromRow(row: string, pin: Pin): void {
     this.#lastRow = Number(row.slice(FOLDER.length))
     this.#rowByUser.set(pin.userId, row)
-    this.#enterInTable(pin)
+    this.#setInTable(pin)
   }
 
-  #enterInTable(pin: Pin): void {
+  #setInTable(pin: Pin): void {
     const { keyChange, evicted } = this.table.set(pin)
     if (keyChange !== undefined) {
       getAccount(this.#host).emitKeyChange(keyChange)
@@ -185,7 +185,7 @@ export class Pins {
     }
   }
 
-  #changed(): void {
+  #emitChange(): void {
     getAccount(this.#host).checkUsers()
     this.events.emit('change')
   }

@@ -16,9 +16,9 @@ const WORD_ALPHABETS = [CONSONANTS, VOWELS, CONSONANTS, VOWELS, CONSONANTS]
 const WORD_COUNT = 10
 const RANDOM_BYTES = 16
 /** The largest prime below 2^32. */
-const PRIME = 4_294_967_291
+const CHECKSUM_PRIME = 4_294_967_291
 /** Fills the secret up to the 32 bytes that `identity.secret` requires. */
-const LABEL = 'waypost/1 phrase'
+const SECRET_PADDING = 'waypost/1 phrase'
 
 /**
  * Generates a recovery phrase. Show it to the user once and ask them to write it down, because
@@ -57,7 +57,7 @@ export function recoveryPhraseSecret(phrase: string): Uint8Array {
 
   // Spelling the bytes again checks all letters and the checksum at once.
   if (spell(random).join('') === letters) {
-    return concat([random, utf8(LABEL)])
+    return concat([random, utf8(SECRET_PADDING)])
   }
 
   const isComplete = letters.length === WORD_COUNT * WORD_ALPHABETS.length
@@ -72,7 +72,7 @@ export function recoveryPhraseSecret(phrase: string): Uint8Array {
 
 /** Returns the words for the random bytes, followed by those for their checksum. */
 function spell(random: Uint8Array): string[] {
-  const checksum = random.reduce((remainder, byte) => (remainder * 256 + byte) % PRIME, 1)
+  const checksum = random.reduce((remainder, byte) => (remainder * 256 + byte) % CHECKSUM_PRIME, 1)
   const view = new DataView(concat([random, new Uint8Array(4)]).buffer)
   view.setUint32(RANDOM_BYTES, checksum)
 

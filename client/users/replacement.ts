@@ -54,8 +54,8 @@ export async function runReplacement(
   const account = getAccount(host)
   const { replaceIdentity, connectAs } = getReplacement(host)
 
-  const isFromServer = options.secret === undefined && account.login !== undefined
-  if (!isFromServer && typeof options.secret !== 'function') {
+  const usesServerSecret = options.secret === undefined && account.login !== undefined
+  if (!usesServerSecret && typeof options.secret !== 'function') {
     throw new TypeError('replaceIdentity: secret must be a function')
   }
 
@@ -67,8 +67,8 @@ export async function runReplacement(
   }
 
   // With `auth`, the server ends the user's other logins, and can supply the next secret.
-  const issued = await account.login?.beginReplacement({ wantsSecret: isFromServer })
-  const secret = options.secret ?? (issued?.secret as IdentitySecret)
+  const serverAnswer = await account.login?.beginReplacement({ wantsSecret: usesServerSecret })
+  const secret = options.secret ?? (serverAnswer?.secret as IdentitySecret)
 
   // This device must be in the directory before it can replace the identity. A thief may have
   // prevented that by using up the user's storage budget. Beginning the replacement has refilled
@@ -78,8 +78,8 @@ export async function runReplacement(
     await users.requireEnrolment()
   }
 
-  const isUser = (await users.enrolment()) !== undefined
-  if (isUser) {
+  const isEnrolled = (await users.enrolment()) !== undefined
+  if (isEnrolled) {
     await requireRightToReplace(edge)
   } else {
     await requireOpenEdge(edge)
@@ -93,14 +93,14 @@ export async function runReplacement(
       const moved = await moveDocuments?.(waypost, next)
 
       // The note tells the user's new devices to wait for the list of the moved documents.
-      const note = moved && { note: Uint8Array.of(1) }
-      const replace = isUser ? ({ identity: true, ...note } as const) : undefined
+      const noteOption = moved && { note: Uint8Array.of(1) }
+      const replace = isEnrolled ? ({ identity: true, ...noteOption } as const) : undefined
       const successor = await connectAs(next, replace)
       await Promise.resolve(moved?.finish(successor)).finally(() => successor.close())
 
       return { id: next.identity.id, lost: moved?.lost ?? [], unrotated: moved?.unrotated ?? [] }
     },
-    issued?.abandoned,
+    serverAnswer?.abandoned,
   )
 
   // The edge closes this client as soon as the directory has the new identity. We delay the closing

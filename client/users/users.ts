@@ -61,11 +61,11 @@ export class Users {
       ready: this.ready,
       hasPredecessor: () => Boolean(this.#enroller.user?.previousIds.length),
       isImpostor: (userId, id) => {
-        this.#lookups.noticeKey(userId, id)
+        this.#lookups.checkUnknownKey(userId, id)
         return this.pins.table.contradicts(userId, id)
       },
       checkKey: (to) => to && this.checkKey(to),
-      userOfKey: (id) => this.pins.table.userOf(id),
+      userOfKey: (id) => this.pins.table.findUser(id),
       leave: async () => this.#enroller.user && this.removeDevice(await this.deviceId()),
     })
 
@@ -101,20 +101,20 @@ export class Users {
    * it.
    */
   async deviceId(): Promise<PeerId> {
-    const key = await this.#deviceKey()
+    const key = await this.#getOrCreateDeviceKey()
     return peerIdText(await this.#host.suite.hash.sha256(key))
   }
 
   /** Resolves to what this device shows the edge to prove that a mailbox is its own. */
   async deviceCredentials(): Promise<DeviceCredentials> {
-    return { id: await this.deviceId(), key: toBase64url(await this.#deviceKey()) }
+    return { id: await this.deviceId(), key: toBase64url(await this.#getOrCreateDeviceKey()) }
   }
 
   /**
    * Resolves to this device's random secret, and creates it on first use. It is not included in
    * backups, and the user's other devices never learn it.
    */
-  async #deviceKey(): Promise<Uint8Array> {
+  async #getOrCreateDeviceKey(): Promise<Uint8Array> {
     const { storage, suite } = this.#host
     const known = await storage.get('device')
     if (known !== undefined) {
@@ -187,7 +187,7 @@ export class Users {
       throw keyChangedError(userId)
     }
 
-    return { userId, id: pin.id, previousIds: this.pins.table.formerKeysOf(pin) }
+    return { userId, id: pin.id, previousIds: this.pins.table.listFormerKeys(pin) }
   }
 
   /**
@@ -199,7 +199,7 @@ export class Users {
       throw new TypeError('userId must be a string')
     }
 
-    const pin = (await this.#lookups.byUser(userId, options)) ?? (await this.#addUser(userId))
+    const pin = (await this.#lookups.findByUser(userId, options)) ?? (await this.#addUser(userId))
     if (pin === undefined) {
       throw identityError('user-unknown', `the user '${userId}' has never connected`)
     }
@@ -218,7 +218,7 @@ export class Users {
     }
 
     await login.addUser(userId)
-    return this.#lookups.byUser(userId, { isFresh: true })
+    return this.#lookups.findByUser(userId, { isFresh: true })
   }
 
   /** Throws `key-changed` if this is a user, or a key of a user, whose new key awaits approval. */
@@ -229,18 +229,18 @@ export class Users {
     }
   }
 
-  senderOf(peer: PeerId): Promise<Sender> {
-    return this.#lookups.bySender(peer)
+  findSender(peer: PeerId): Promise<Sender> {
+    return this.#lookups.findSender(peer)
   }
 
   /** Resolves to the user whose pinned key this is, or to undefined if there is none. */
-  async userIdOf(peer: string): Promise<string | undefined> {
-    const holder = await this.#lookups.byKey(peer)
+  async findUserId(peer: string): Promise<string | undefined> {
+    const holder = await this.#lookups.findByKey(peer)
     return holder.kind === 'user' ? holder.userId : undefined
   }
 
   /** Resolves to the most recently seen device of a user's identity, according to the edge. */
-  async lastDeviceOf(peer: string): Promise<string | undefined> {
+  async findLastDevice(peer: string): Promise<string | undefined> {
     const path = `v1/users?peer=${peer}&withDevice=1`
     const { deviceId } = await request<{ deviceId?: string }>(this.#host.edge, path)
     return deviceId

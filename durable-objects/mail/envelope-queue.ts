@@ -78,7 +78,7 @@ export class EnvelopeQueue {
     const putCost = (put: Put) =>
       envelopeCost(put.envelope.length, put.ttlMs, wakesOwner(put) ? pushRows : 0)
     const paidCount = await budget.payInOrder(payer, puts.map(putCost))
-    const paid = puts.slice(0, paidCount)
+    const paidPuts = puts.slice(0, paidCount)
 
     sockets.closeExpired()
     this.#storeError = undefined
@@ -87,7 +87,7 @@ export class EnvelopeQueue {
     let refusal: Refused | undefined
     let needsPush = false
 
-    for (const put of paid) {
+    for (const put of paidPuts) {
       // After a refusal the remaining puts are not attempted, but they are still refunded.
       const outcome: PutOutcome =
         refusal ?? (this.#dispatch({ kind: 'put', put }).outcome as PutOutcome)
@@ -144,11 +144,11 @@ export class EnvelopeQueue {
     const { ctx, budget } = this.#parts
     const bytesBefore = this.stats().bytes
     const { deleted } = this.#dispatch({ kind: 'ack', ids })
-    const freed = bytesBefore - this.stats().bytes
+    const freedBytes = bytesBefore - this.stats().bytes
 
     // Only a large amount is worth the request that credits it to the budget.
-    if (freed >= RELEASED_BYTES_MIN) {
-      ctx.waitUntil(budget.release(freed))
+    if (freedBytes >= RELEASED_BYTES_MIN) {
+      ctx.waitUntil(budget.release(freedBytes))
     }
 
     return deleted
@@ -177,11 +177,11 @@ export class EnvelopeQueue {
 
   // ---- the owner's socket and the alarm ---------------------------------------------------------
 
-  ownerConnected(window: Window, cursor: Uint8Array): void {
+  attachOwner(window: Window, cursor: Uint8Array): void {
     this.#dispatch({ kind: 'hello', window, cursor })
   }
 
-  ownerLeft(): void {
+  detachOwner(): void {
     if (this.#machine !== undefined) {
       this.#dispatch({ kind: 'ownerLeft' })
     }

@@ -18,7 +18,7 @@ import { DeviceRegistry } from './device-registry.ts'
 const EXPIRY_PRECISION_MS = 7 * DAY_MS
 
 export interface MailboxNamespace {
-  getByName(name: string): { opened(): Promise<boolean> }
+  getByName(name: string): { acceptsMail(): Promise<boolean> }
 }
 
 const EXPIRY_KEY = 'abandonedAtMs'
@@ -130,7 +130,7 @@ export class MailboxExpiry {
     const { devices } = new DeviceRegistry(this.#ctx.storage).roster
     for (let slot = 1; slot < devices.length; slot++) {
       const other = this.#mailboxes.getByName(mailboxObjectName(mailbox.network, mailbox.id, slot))
-      if (await other.opened()) {
+      if (await other.acceptsMail()) {
         return true
       }
     }

@@ -53,12 +53,12 @@ export class ProofVerifier {
         break
       }
 
-      const proven = await verifyProof(context, request, rules, Date.now())
-      if (typeof proven === 'string') {
-        return { puts, refusal: proven }
+      const result = await verifyProof(context, request, rules, Date.now())
+      if (typeof result === 'string') {
+        return { puts, refusal: result }
       }
 
-      const { id, sender } = proven
+      const { id, sender } = result
       const { priority, ttlS, envelope } = request
       const source =
         sender === 'stranger' ? await senderSource(this.#hash, this.#mailbox, address) : undefined

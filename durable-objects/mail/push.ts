@@ -23,11 +23,11 @@ interface StoredSubscription extends Subscription {
   readonly quietUntilMs: number
 }
 
-const KEY = 'push'
+const SUBSCRIPTION_KEY = 'push'
 /** Stored in place of a deleted subscription, so that unsubscribing keeps the quiet period. */
 const UNSUBSCRIBED: Subscription = { endpoint: '', contact: '' }
 /** The statuses with which a push service reports that a subscription has ended. */
-const GONE = [404, 410]
+const GONE_STATUSES = [404, 410]
 
 export class Pusher {
   readonly #ctx: DurableObjectState
@@ -48,13 +48,13 @@ export class Pusher {
     }
 
     const { kv } = this.#ctx.storage
-    const quietUntilMs = kv.get<StoredSubscription>(KEY)?.quietUntilMs ?? 0
+    const quietUntilMs = kv.get<StoredSubscription>(SUBSCRIPTION_KEY)?.quietUntilMs ?? 0
     const isQuiet = quietUntilMs > Date.now()
 
     // The row must outlast the quiet period, or subscribing again would allow another push at once.
     if (subscription === null && !isQuiet) {
-      kv.delete(KEY)
-    } else if (this.#stored?.endpoint !== subscription?.endpoint) {
+      kv.delete(SUBSCRIPTION_KEY)
+    } else if (this.#subscription?.endpoint !== subscription?.endpoint) {
       this.#store(subscription ?? UNSUBSCRIBED, quietUntilMs)
     }
   }
@@ -64,12 +64,12 @@ export class Pusher {
    * shortening it after a failure, and ending it.
    */
   get rowsPerPush(): number {
-    return this.#stored === undefined ? 0 : 3
+    return this.#subscription === undefined ? 0 : 3
   }
 
   /** Sends a push, unless the device has no subscription or has recently been sent a push. */
   notify(): void {
-    const stored = this.#stored
+    const stored = this.#subscription
     if (stored === undefined || stored.quietUntilMs > Date.now()) {
       return
     }
@@ -79,31 +79,31 @@ export class Pusher {
   }
 
   /** Ends the quiet period, so that the next message after the owner leaves causes a push. */
-  ownerConnected(): void {
-    const stored = this.#stored
+  endQuietPeriod(): void {
+    const stored = this.#subscription
     if (stored !== undefined && stored.quietUntilMs > Date.now()) {
       this.#store(stored, 0)
     }
   }
 
   /** Deletes the subscription of a device that no longer owns this mailbox. */
-  deviceReplaced(): void {
-    if (this.#stored !== undefined) {
-      this.#ctx.storage.kv.delete(KEY)
+  deleteSubscription(): void {
+    if (this.#subscription !== undefined) {
+      this.#ctx.storage.kv.delete(SUBSCRIPTION_KEY)
     }
   }
 
-  get #stored(): StoredSubscription | undefined {
+  get #subscription(): StoredSubscription | undefined {
     if (!this.#settings.PUSH_SECRET) {
       return undefined
     }
 
-    const stored = this.#ctx.storage.kv.get<StoredSubscription>(KEY)
+    const stored = this.#ctx.storage.kv.get<StoredSubscription>(SUBSCRIPTION_KEY)
     return stored?.endpoint === UNSUBSCRIBED.endpoint ? undefined : stored
   }
 
   #store({ endpoint, contact }: Subscription, quietUntilMs: number): void {
-    this.#ctx.storage.kv.put(KEY, { endpoint, contact, quietUntilMs })
+    this.#ctx.storage.kv.put(SUBSCRIPTION_KEY, { endpoint, contact, quietUntilMs })
   }
 
   /** Sends a push. If that fails, it deletes a dead subscription or shortens the quiet period. */
@@ -111,14 +111,14 @@ export class Pusher {
     // An unreachable push service is treated like one that refuses: the next message tries again.
     const status = await this.#send(subscription).catch(() => undefined)
 
-    const isReplaced = this.#stored?.endpoint !== subscription.endpoint
+    const isReplaced = this.#subscription?.endpoint !== subscription.endpoint
     const isAccepted = status !== undefined && status < 300
     if (isReplaced || isAccepted) {
       return
     }
 
-    if (status !== undefined && GONE.includes(status)) {
-      this.#ctx.storage.kv.delete(KEY)
+    if (status !== undefined && GONE_STATUSES.includes(status)) {
+      this.#ctx.storage.kv.delete(SUBSCRIPTION_KEY)
     } else {
       this.#store(subscription, Date.now() + PUSH_RETRY_MS)
     }

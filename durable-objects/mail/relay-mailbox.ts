@@ -92,7 +92,7 @@ const OWNER_RATE: Rate = { perSecond: TOKENS_PER_SECOND, burst: TOKENS_BURST }
  * Maximum number of batches being verified at once. Their envelopes can take 64 MiB, half of an
  * isolate's memory. Further batches are refused as `rate-limited`.
  */
-const VERIFYING_MAX = 256
+const BATCHES_IN_FLIGHT_MAX = 256
 const BUSY_RETRY_MS = 250
 /**
  * The storage key for the number of prekey bytes that have already been charged to the owner's
@@ -125,7 +125,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   readonly #budget = new Budget(this.env, Date.now)
   readonly #pusher = new Pusher(this.ctx, this.env)
   readonly #envelopes: EnvelopeQueue
-  #payingToOpen: Promise<void> | undefined
+  #payingToCreate: Promise<void> | undefined
   /** The number of batches that are being verified or stored. */
   #batchesInFlight = 0
 
@@ -136,7 +136,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       binding: 'MAILBOXES',
       version: 1,
       silenceMs: 3 * KEEP_ALIVE_MS,
-      onClose: (socket) => this.#ownerLeft(this.sockets.tagsOf(socket).payer),
+      onClose: (socket) => this.#onOwnerLeft(this.sockets.tagsOf(socket).payer),
     })
 
     const source = {
@@ -173,7 +173,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return BAD_REQUEST
     }
 
-    await this.#open(upgrade.caller.payer)
+    await this.#createIfMissing(upgrade.caller.payer)
 
     if (!this.sockets.admits(upgrade.caller)) {
       return BUSY
@@ -190,8 +190,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.sockets.add(upgrade, { state: new Uint8Array() }, { leaseId: 'owner' })
     this.#sendToOwner(this.#openingFrames(upgrade, stored))
 
-    this.#pusher.ownerConnected()
-    this.#envelopes.ownerConnected(hello, hello.cursor)
+    this.#pusher.endQuietPeriod()
+    this.#envelopes.attachOwner(hello, hello.cursor)
     return undefined
   }
 
@@ -293,11 +293,11 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return refused('malformed')
     }
 
-    if (!this.opened()) {
+    if (!this.acceptsMail()) {
       return refused('no-such-mailbox')
     }
 
-    if (this.#batchesInFlight >= VERIFYING_MAX) {
+    if (this.#batchesInFlight >= BATCHES_IN_FLIGHT_MAX) {
       return refused('rate-limited', BUSY_RETRY_MS)
     }
 
@@ -345,14 +345,14 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    * effect.
    */
   async publish(publication: Uint8Array, payer?: Payer): Promise<number> {
-    await this.#open(payer)
+    await this.#createIfMissing(payer)
 
-    const split = splitPublication(publication)
-    if (split === undefined) {
+    const parts = splitPublication(publication)
+    if (parts === undefined) {
       throw new TypeError('the publication of prekeys is malformed')
     }
 
-    if (this.#prekeys.isNewest(split)) {
+    if (this.#prekeys.isNewest(parts)) {
       return this.#ownerStore.oneTimeLeft
     }
 
@@ -365,20 +365,20 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       kv.put(PAID_PREKEYS_KEY, paidBytes + cost.bytes)
     }
 
-    this.#prekeys.publish(split)
+    this.#prekeys.publish(parts)
     return this.#ownerStore.oneTimeLeft
   }
 
   /** Hands a sender the prekeys for a new session, and warns the owner if few are left. */
   draw(request: PrekeyDraw) {
-    if (!this.opened()) {
+    if (!this.acceptsMail()) {
       return undefined
     }
 
     const result = this.#prekeys.draw(request, Date.now())
-    const left = this.#ownerStore.oneTimeLeft
-    if (result.oneTime && left <= MAILBOX_PREKEYS_LOW) {
-      this.#sendToOwner([encodeMail({ kind: 'prekeysLeft', left })])
+    const oneTimeLeft = this.#ownerStore.oneTimeLeft
+    if (result.oneTime && oneTimeLeft <= MAILBOX_PREKEYS_LOW) {
+      this.#sendToOwner([encodeMail({ kind: 'prekeysLeft', left: oneTimeLeft })])
     }
 
     return result
@@ -389,7 +389,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    * still connect and read mail when their budget is used up.
    */
   async setAccess(rules: AccessRules, payer?: Payer): Promise<void> {
-    await this.#open(payer)
+    await this.#createIfMissing(payer)
 
     const serialize = ({ keys, strangers }: AccessRules) => `${strangers} ${keys}`
     if (serialize(rules) === serialize(this.#ownerStore.access())) {
@@ -407,7 +407,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    * Returns true if the mailbox exists for senders. Once a user has replaced their identity, the
    * old mailbox is reported as missing, which makes senders look the user up again.
    */
-  opened(): boolean {
+  acceptsMail(): boolean {
     return this.#ownerStore.opened && this.ctx.storage.kv.get(REPLACED_KEY) === undefined
   }
 
@@ -454,7 +454,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return preview
     }
 
-    await this.#open(payer)
+    await this.#createIfMissing(payer)
 
     if (preview.kind !== 'known') {
       await this.#budget.pay(payer, NEW_DEVICE_COST)
@@ -471,7 +471,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   /** Opens the mailbox of a user who has never logged in, so that mail can wait in it. */
   async prepareForFirstDevice(): Promise<void> {
-    await this.#open(undefined)
+    await this.#createIfMissing(undefined)
     this.#registry.markSignedOut()
   }
 
@@ -531,7 +531,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   /** Called when another of the owner's devices takes over this mailbox. */
   deletePrekeys(): void {
     this.#ownerStore.deletePrekeys()
-    this.#pusher.deviceReplaced()
+    this.#pusher.deleteSubscription()
   }
 
   subscribe(subscription: Subscription | null): void {
@@ -553,13 +553,13 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    * Called when the owner's socket closes. After hibernation, an old socket's close event can
    * arrive when the owner has already reconnected, so we do nothing if a socket is still open.
    */
-  #ownerLeft(payer: Payer): void {
+  #onOwnerLeft(payer: Payer): void {
     if (this.sockets.all.size > 0) {
       return
     }
 
     this.#expiry.noteOwnerSeen(this.#budget, payer)
-    this.#envelopes.ownerLeft()
+    this.#envelopes.detachOwner()
   }
 
   async #renewPass(socket: WebSocket): Promise<void> {
@@ -579,13 +579,13 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   /** Creates the mailbox if it does not exist. Only the creation is charged to the payer. */
-  async #open(payer: Payer): Promise<void> {
+  async #createIfMissing(payer: Payer): Promise<void> {
     if (!this.#ownerStore.opened) {
       // A new owner's first requests arrive concurrently, and share a single charge for creating
       // the mailbox.
-      this.#payingToOpen ??= this.#budget.pay(payer, NEW_MAILBOX_COST)
-      await this.#payingToOpen.finally(() => {
-        this.#payingToOpen = undefined
+      this.#payingToCreate ??= this.#budget.pay(payer, NEW_MAILBOX_COST)
+      await this.#payingToCreate.finally(() => {
+        this.#payingToCreate = undefined
       })
     }
 

@@ -123,30 +123,32 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
 
   remove(heads: readonly EnvelopeHead[], counts: Metrics): void {
     // The first row is emptied instead of deleted, so that the same write can store the counters.
-    const [emptied, ...deleted] = new Set(heads.flatMap(({ seq }) => this.#rowIds.get(seq) ?? []))
-    if (emptied === undefined) {
+    const [rowToEmpty, ...rowsToDelete] = new Set(
+      heads.flatMap(({ seq }) => this.#rowIds.get(seq) ?? []),
+    )
+    if (rowToEmpty === undefined) {
       return
     }
 
-    const countsRow = { rowId: emptied, revision: this.#countsRow.revision + 1 }
+    const countsRow = { rowId: rowToEmpty, revision: this.#countsRow.revision + 1 }
     const { empty, remove } = this.#tables.write()
     const write = () => {
       empty.run({ ...countsRow, counts: JSON.stringify(counts) })
-      for (const rowId of deleted) {
+      for (const rowId of rowsToDelete) {
         remove.run({ rowId })
       }
     }
 
     // A single statement needs no transaction, and the transaction's savepoint would double the
     // statement's cost.
-    if (deleted.length === 0) {
+    if (rowsToDelete.length === 0) {
       write()
     } else {
       this.#tables.transaction(write)
     }
 
     this.#countsRow = countsRow
-    this.#emptyRows.push(emptied)
+    this.#emptyRows.push(rowToEmpty)
 
     for (const { seq } of heads) {
       this.#rowIds.delete(seq)

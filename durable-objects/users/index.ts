@@ -35,8 +35,8 @@ import { markStored } from '../core/storage-events.ts'
 import { changeLogins, readLogins } from './logins.ts'
 import { type HolderBindings, SocketIndex } from './socket-index.ts'
 
-const SERVER_SECRET = 'server/secret'
-const SERVER_ROOMS = 'server/rooms/'
+const SERVER_SECRET_KEY = 'server/secret'
+const SERVER_ROOMS_PREFIX = 'server/rooms/'
 
 class DirectoryShard implements DirectoryService {
   readonly #storage: DurableObjectStorage
@@ -145,29 +145,32 @@ class DirectoryShard implements DirectoryService {
   }
 
   keepServerSecret(secret: string) {
-    const stored = this.#storage.kv.get<string>(SERVER_SECRET)
+    const stored = this.#storage.kv.get<string>(SERVER_SECRET_KEY)
     if (stored !== undefined) {
       return stored
     }
 
-    this.#put(SERVER_SECRET, secret)
+    this.#put(SERVER_SECRET_KEY, secret)
     return secret
   }
 
   addServerRoom(room: string) {
-    this.#put(SERVER_ROOMS + room, room)
+    this.#put(SERVER_ROOMS_PREFIX + room, room)
   }
 
   serverRooms() {
-    return Array.from(this.#storage.kv.list<string>({ prefix: SERVER_ROOMS }), ([, room]) => room)
+    return Array.from(
+      this.#storage.kv.list<string>({ prefix: SERVER_ROOMS_PREFIX }),
+      ([, room]) => room,
+    )
   }
 
   // ---- revocation -------------------------------------------------------------------------------
 
   standing(userId: string) {
     const entry = this.entry(userId)
-    const beforeEnrolment = this.#storage.kv.get<number>(revokedKey(userId)) ?? 0
-    const tokensFromMs = Math.max(beforeEnrolment, entry?.tokensFromMs ?? 0)
+    const unenrolledTokensFromMs = this.#storage.kv.get<number>(revokedKey(userId)) ?? 0
+    const tokensFromMs = Math.max(unenrolledTokensFromMs, entry?.tokensFromMs ?? 0)
 
     return { entry, tokensFromMs, logins: this.logins(userId) }
   }

@@ -31,12 +31,15 @@ interface Survey {
    * The objects that have registered a new socket during the survey. They may have answered before
    * that socket arrived, so they must stay on the list whatever they said.
    */
-  readonly added: ObjectAddress[]
+  readonly withNewSocket: ObjectAddress[]
 }
 
 const socketsKey = (userId: string) => `sockets/${JSON.stringify(userId)}`
 
-function isAmong(objects: readonly ObjectAddress[], { binding, name }: ObjectAddress): boolean {
+function includesObject(
+  objects: readonly ObjectAddress[],
+  { binding, name }: ObjectAddress,
+): boolean {
   return objects.some((object) => object.name === name && object.binding === binding)
 }
 
@@ -54,12 +57,12 @@ export class SocketIndex {
   add(userId: string, object: ObjectAddress): boolean {
     for (const survey of this.#surveys) {
       if (survey.userId === userId) {
-        survey.added.push(object)
+        survey.withNewSocket.push(object)
       }
     }
 
     const objects = this.#readList(userId)
-    if (isAmong(objects, object)) {
+    if (includesObject(objects, object)) {
       return true
     }
 
@@ -104,7 +107,7 @@ export class SocketIndex {
       return namespace !== undefined && retryOnce(() => hasSockets(namespace.getByName(name)))
     }
 
-    const survey: Survey = { userId, added: [] }
+    const survey: Survey = { userId, withNewSocket: [] }
     this.#surveys.add(survey)
 
     // An answer is undefined if the call failed or timed out. Such an object stays on the list, and
@@ -119,10 +122,10 @@ export class SocketIndex {
 
     // An object is dropped only if it has said that it has no socket, and has gained none since.
     const unused = objects.filter(
-      (object, index) => answers[index] === false && !isAmong(survey.added, object),
+      (object, index) => answers[index] === false && !includesObject(survey.withNewSocket, object),
     )
     if (unused.length > 0) {
-      const remaining = this.#readList(userId).filter((object) => !isAmong(unused, object))
+      const remaining = this.#readList(userId).filter((object) => !includesObject(unused, object))
       this.#kv.put(socketsKey(userId), remaining)
     }
 

@@ -56,18 +56,18 @@ export interface MailboxListener {
    * Called when the mailbox accepts a connection, with the number of stored envelopes and the
    * number of remaining one-time prekeys.
    */
-  ready(stored: number, prekeysLeft: number): void
+  onReady(stored: number, oneTimeLeft: number): void
   /**
    * Called with the new envelopes from one WebSocket message. You can acknowledge them at any time
    * and in any order.
    */
-  received(envelopes: readonly ReceivedEnvelope[]): void
+  onEnvelopes(envelopes: readonly ReceivedEnvelope[]): void
   /** Called when the mailbox is running out of one-time prekeys. */
-  prekeysLeft(left: number): void
-  /** Called after `ready`, with the signed prekey that the mailbox gives to senders. */
-  signedPrekey?(publicKey: Uint8Array): void
-  deviceReplaced?(frame: DeviceReplacedFrame): void
-  dropped(reason: DropReason): void
+  onPrekeysLow(oneTimeLeft: number): void
+  /** Called after `onReady`, with the signed prekey that the mailbox gives to senders. */
+  onSignedPrekey?(publicKey: Uint8Array): void
+  onDeviceReplaced?(frame: DeviceReplacedFrame): void
+  onDrop(reason: DropReason): void
 }
 
 /**
@@ -112,33 +112,33 @@ export class MailboxClient {
   }
 
   /** Call this for each attempt to connect. Returns the frame to send in the upgrade request. */
-  connecting(): HelloFrame {
+  beginConnection(): HelloFrame {
     this.#hasDroppedEnvelope = false
     return { kind: 'hello', version: WIRE_VERSION, ...this.#window, cursor: new Uint8Array() }
   }
 
   receive(bytes: Uint8Array): void {
     if (bytes.length > MAILBOX_FRAME_BYTES_MAX) {
-      return this.#listener.dropped('too-large')
+      return this.#listener.onDrop('too-large')
     }
 
     const frames = t.unlessMalformed(() => splitFrames(bytes))
     if (frames === undefined) {
-      return this.#listener.dropped('malformed')
+      return this.#listener.onDrop('malformed')
     }
 
-    const fresh: ReceivedEnvelope[] = []
+    const newEnvelopes: ReceivedEnvelope[] = []
     for (const encoded of frames) {
       const frame = tryDecodeMail(encoded) ?? tryDecode(encoded)
       if (frame === undefined) {
-        this.#listener.dropped('malformed')
+        this.#listener.onDrop('malformed')
       } else {
-        this.#receiveFrame(frame, fresh)
+        this.#receiveFrame(frame, newEnvelopes)
       }
     }
 
-    if (fresh.length > 0) {
-      this.#listener.received(fresh)
+    if (newEnvelopes.length > 0) {
+      this.#listener.onEnvelopes(newEnvelopes)
     }
 
     this.#sendAcks()
@@ -177,8 +177,8 @@ export class MailboxClient {
     }
   }
 
-  /** Handles one frame, and adds an envelope that the host has not seen yet to `fresh`. */
-  #receiveFrame(frame: MailFrame | Frame, fresh: ReceivedEnvelope[]): void {
+  /** Handles one frame, and adds an envelope that the host has not seen yet to `newEnvelopes`. */
+  #receiveFrame(frame: MailFrame | Frame, newEnvelopes: ReceivedEnvelope[]): void {
     if (frame.kind === 'refusal') {
       // We can ignore this frame. If the refusal is fatal, the mailbox also closes the socket, and
       // the close code gives the same reason.
@@ -188,30 +188,30 @@ export class MailboxClient {
     // A connection must begin with `ready`.
     if (!this.#socket.isAccepted) {
       if (frame.kind !== 'ready') {
-        return this.#listener.dropped('unexpected')
+        return this.#listener.onDrop('unexpected')
       }
 
       this.#socket.accepted(frame.keepAliveMs)
-      return this.#listener.ready(frame.stored, frame.oneTimeLeft)
+      return this.#listener.onReady(frame.stored, frame.oneTimeLeft)
     }
 
     switch (frame.kind) {
       case 'envelope':
-        return this.#receiveEnvelope(frame, fresh)
+        return this.#receiveEnvelope(frame, newEnvelopes)
       case 'prekeysLeft':
-        return this.#listener.prekeysLeft(frame.left)
+        return this.#listener.onPrekeysLow(frame.left)
       case 'signedPrekey':
-        return this.#listener.signedPrekey?.(frame.publicKey)
+        return this.#listener.onSignedPrekey?.(frame.publicKey)
       case 'deviceReplaced':
-        return this.#listener.deviceReplaced?.(frame)
+        return this.#listener.onDeviceReplaced?.(frame)
       case 'pass':
         return this.#socket.passRenewed(frame.pass)
       default:
-        return this.#listener.dropped('unexpected')
+        return this.#listener.onDrop('unexpected')
     }
   }
 
-  #receiveEnvelope(frame: EnvelopeFrame, fresh: ReceivedEnvelope[]): void {
+  #receiveEnvelope(frame: EnvelopeFrame, newEnvelopes: ReceivedEnvelope[]): void {
     const { id, priority, storedAtMs, envelope } = frame
     const key = toBase64url(id)
 
@@ -221,17 +221,17 @@ export class MailboxClient {
     }
 
     if (this.#acked.has(key) || this.held.has(key)) {
-      return this.#listener.dropped('duplicate')
+      return this.#listener.onDrop('duplicate')
     }
 
     if (!this.#canHold(envelope.length)) {
       this.#hasDroppedEnvelope = true
-      return this.#listener.dropped('over-window')
+      return this.#listener.onDrop('over-window')
     }
 
     this.held.set(key, envelope.length)
     this.#heldBytes += envelope.length
-    fresh.push({ id, priority, storedAtMs, envelope })
+    newEnvelopes.push({ id, priority, storedAtMs, envelope })
   }
 
   /**

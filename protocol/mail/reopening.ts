@@ -19,7 +19,11 @@ export const REOPEN_MAX_MS = 15 * MINUTE_MS
 export const REFUSAL_STANDS_MS = MINUTE_MS
 
 /** After these refusals the client closes, so there is nothing to retry. */
-const FINAL_ENDS: readonly SocketEnd[] = ['device-removed', 'identity-replaced', 'identity-foreign']
+const FINAL_REFUSALS: readonly SocketEnd[] = [
+  'device-removed',
+  'identity-replaced',
+  'identity-foreign',
+]
 
 /** `Mailbox` is whatever the host identifies a mailbox by. */
 export type ReopeningInput<Mailbox> =
@@ -37,8 +41,8 @@ interface MailboxBackoff {
   /** Why the last socket was refused. It is cleared once a socket is accepted. */
   reason: SocketEnd | undefined
   /** The number of recent refusals, which determines the backoff. */
-  count: number
-  lastAtMs: number
+  refusalCount: number
+  lastRefusedAtMs: number
   /** Set while the mailbox waits for its next attempt. */
   reopenAtMs: number | undefined
 }
@@ -66,7 +70,7 @@ export class ReopeningMachine<Mailbox>
         return []
 
       case 'refused':
-        this.#refused(this.#findOrAdd(input.mailbox), input.reason, nowMs)
+        this.#recordRefusal(this.#findOrAdd(input.mailbox), input.reason, nowMs)
         return []
 
       case 'retryNow':
@@ -78,23 +82,23 @@ export class ReopeningMachine<Mailbox>
     }
   }
 
-  #refused(backoff: MailboxBackoff, reason: SocketEnd, nowMs: number): void {
+  #recordRefusal(backoff: MailboxBackoff, reason: SocketEnd, nowMs: number): void {
     // Only the first of a series of refusals starts this wait, so retries cannot prolong it.
     if (backoff.reason === undefined) {
       this.#nextForgetAtMs = nowMs + REFUSAL_STANDS_MS
     }
 
     backoff.reason = reason
-    if (FINAL_ENDS.includes(reason)) {
+    if (FINAL_REFUSALS.includes(reason)) {
       return
     }
 
     // Being accepted does not reset the backoff, because two copies of one device would then take
     // the mailbox from each other in a tight loop.
-    const isRepeated = nowMs - backoff.lastAtMs < 2 * REOPEN_MAX_MS
-    backoff.count = isRepeated ? backoff.count + 1 : 0
-    backoff.lastAtMs = nowMs
-    backoff.reopenAtMs = nowMs + backoffMs(backoff.count, REOPEN_BASE_MS, REOPEN_MAX_MS)
+    const isRepeated = nowMs - backoff.lastRefusedAtMs < 2 * REOPEN_MAX_MS
+    backoff.refusalCount = isRepeated ? backoff.refusalCount + 1 : 0
+    backoff.lastRefusedAtMs = nowMs
+    backoff.reopenAtMs = nowMs + backoffMs(backoff.refusalCount, REOPEN_BASE_MS, REOPEN_MAX_MS)
   }
 
   #reopen(isDue: (backoff: MailboxBackoff) => boolean, nowMs: number): ReopeningEffect<Mailbox>[] {
@@ -120,7 +124,12 @@ export class ReopeningMachine<Mailbox>
   #findOrAdd(mailbox: Mailbox): MailboxBackoff {
     let backoff = this.#mailboxes.get(mailbox)
     if (backoff === undefined) {
-      backoff = { reason: undefined, count: 0, lastAtMs: -Infinity, reopenAtMs: undefined }
+      backoff = {
+        reason: undefined,
+        refusalCount: 0,
+        lastRefusedAtMs: -Infinity,
+        reopenAtMs: undefined,
+      }
       this.#mailboxes.set(mailbox, backoff)
     }
 

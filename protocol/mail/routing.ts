@@ -95,7 +95,7 @@ export class RoutingMachine<Endpoint>
   implements Machine<RoutingInput<Endpoint>, RoutingEffect<Endpoint>>
 {
   readonly #peers: PeerView<Endpoint>
-  /** The calls that have been routed are in the order in which they were. */
+  /** Routing moves a call to the end, so the routed calls are in the order of sending. */
   readonly #calls = new Map<string, Call>()
   /** The deadline of each call for which `send()` is still waiting. */
   readonly #deadlines = new Map<string, number>()
@@ -133,13 +133,13 @@ export class RoutingMachine<Endpoint>
       case 'mailCopy':
         return this.#mail(this.#add(input.message))
       case 'addressed':
-        return this.#addressed(input.id, input.to)
+        return this.#setRecipient(input.id, input.to)
       case 'sent':
         return this.#succeed(input.id, input.via)
       case 'rejected':
-        return this.#rejected(input.id, input.failure)
+        return this.#failIfInOutbox(input.id, input.failure)
       case 'receipt':
-        return this.#receipt(input.receipt, input.failure)
+        return this.#handleReceipt(input.receipt, input.failure)
       case 'linkFailed':
         return this.#fail(input.id, input.error)
       case 'aborted':
@@ -148,7 +148,7 @@ export class RoutingMachine<Endpoint>
       case 'ephemeral':
         return this.#divertToLink(input.peer)
       case 'storageFailed':
-        return this.#storageFailed(input.failure)
+        return this.#handleStorageFailure(input.failure)
       case 'leaderChanged':
         return this.#mailAgain()
       case 'close':
@@ -232,7 +232,7 @@ export class RoutingMachine<Endpoint>
 
   // ---- reports from the leader ------------------------------------------------------------------
 
-  #addressed(id: string, to: PeerId): void {
+  #setRecipient(id: string, to: PeerId): void {
     const call = this.#calls.get(id)
     if (call !== undefined && call.message.to === undefined) {
       call.message = { ...call.message, to }
@@ -240,17 +240,17 @@ export class RoutingMachine<Endpoint>
   }
 
   /** The outbox's failure does not matter if the message has meanwhile taken a link. */
-  #rejected(id: string, failure: Failure): void {
+  #failIfInOutbox(id: string, failure: Failure): void {
     const call = this.#calls.get(id)
     if (call?.route === 'outbox') {
       this.#fail(id, toError(failure, call.message))
     }
   }
 
-  #receipt(receipt: ChannelReceipt, failure: Failure | undefined): void {
+  #handleReceipt(receipt: ChannelReceipt, failure: Failure | undefined): void {
     const call = this.#calls.get(receipt.id)
     if (call !== undefined && failure !== undefined) {
-      return this.#outboxGaveUp(call, receipt, failure)
+      return this.#handleOutboxFailure(call, receipt, failure)
     }
 
     // A suspended tab may have missed the leader's `sent`. The receipt then ends the call, or we
@@ -262,7 +262,7 @@ export class RoutingMachine<Endpoint>
     this.#effects.push({ kind: 'reportReceipt', receipt })
   }
 
-  #outboxGaveUp(call: Call, receipt: ChannelReceipt, failure: Failure): void {
+  #handleOutboxFailure(call: Call, receipt: ChannelReceipt, failure: Failure): void {
     const { id, to } = receipt
 
     // A peer without a mailbox may be connected to this tab, and only have been slow to say so.
@@ -273,7 +273,7 @@ export class RoutingMachine<Endpoint>
     // No `receipt` event is due if the message now takes a link, or if `send()` can still reject.
     if (call.route === 'link' || this.#isAwaited(id)) {
       this.#effects.push({ kind: 'dismissReceipt', receipt })
-      this.#rejected(id, failure)
+      this.#failIfInOutbox(id, failure)
     } else {
       this.#endWithError(id, toError(failure, call.message))
       this.#effects.push({ kind: 'reportReceipt', receipt })
@@ -295,12 +295,12 @@ export class RoutingMachine<Endpoint>
    * Fails only the calls that are still awaited. A message whose `send()` has timed out may have
    * been stored by an earlier leader, so only the next leader can report its outcome.
    */
-  #storageFailed(failure: Failure): void {
+  #handleStorageFailure(failure: Failure): void {
     this.#storageFailure = failure
 
     for (const id of this.#calls.keys()) {
       if (this.#isAwaited(id)) {
-        this.#rejected(id, failure)
+        this.#failIfInOutbox(id, failure)
       }
     }
   }

@@ -63,7 +63,7 @@ export type UnaddressedEffect<Message> =
 
 export interface UnaddressedOptions<Message> {
   readonly stored: readonly Ordered<Message>[]
-  readonly dateOf: ToWallClock
+  readonly dateMs: ToWallClock
   readonly messagesMax: number
   readonly bytesMax: number
 }
@@ -120,10 +120,10 @@ export class UnaddressedMachine<Message extends WaitingMessage>
         return this.#delete(input.id)
 
       case 'found':
-        return this.#found(input.userId, input.user, nowMs)
+        return this.#releaseMessages(input.userId, input.user, nowMs)
 
       case 'lookupFailed':
-        return this.#lookupFailed(input.userId, input.failure)
+        return this.#handleLookupFailure(input.userId, input.failure)
 
       case 'retry':
         return this.#lookUpAll(RETRY_MIN_MS, nowMs)
@@ -166,8 +166,8 @@ export class UnaddressedMachine<Message extends WaitingMessage>
   }
 
   #insert(message: Ordered<Message>): void {
-    const ofUser = this.#byUser.get(message.userId) ?? new Set()
-    this.#byUser.set(message.userId, ofUser.add(message))
+    const userMessages = this.#byUser.get(message.userId) ?? new Set()
+    this.#byUser.set(message.userId, userMessages.add(message))
     this.#messages.set(message.id, message)
     this.#bytes += message.data.length
   }
@@ -182,9 +182,9 @@ export class UnaddressedMachine<Message extends WaitingMessage>
     this.#bytes -= message.data.length
     this.#effects.push({ kind: 'erase', id })
 
-    const ofUser = this.#byUser.get(message.userId)
-    ofUser?.delete(message)
-    if (ofUser?.size === 0) {
+    const userMessages = this.#byUser.get(message.userId)
+    userMessages?.delete(message)
+    if (userMessages?.size === 0) {
       this.#byUser.delete(message.userId)
     }
 
@@ -203,7 +203,7 @@ export class UnaddressedMachine<Message extends WaitingMessage>
   }
 
   #dropExpired(messages: Iterable<Ordered<Message>>, nowMs: number): void {
-    const dateMs = this.#options.dateOf(nowMs)
+    const dateMs = this.#options.dateMs(nowMs)
 
     for (const message of messages) {
       if (message.expiresAtMs <= dateMs) {
@@ -245,7 +245,7 @@ export class UnaddressedMachine<Message extends WaitingMessage>
     }
   }
 
-  #found(userId: string, user: FoundUser, nowMs: number): void {
+  #releaseMessages(userId: string, user: FoundUser, nowMs: number): void {
     this.#lookingUp.delete(userId)
     if (this.#isClosed) {
       return
@@ -258,7 +258,7 @@ export class UnaddressedMachine<Message extends WaitingMessage>
     }
   }
 
-  #lookupFailed(userId: string, failure: Failure | undefined): void {
+  #handleLookupFailure(userId: string, failure: Failure | undefined): void {
     this.#lookingUp.delete(userId)
     if (this.#isClosed || failure === undefined) {
       return

@@ -98,8 +98,8 @@ function isRecent(loggedInAtMs: number, nowMs: number): boolean {
  * recent one. Otherwise a thief with an old cookie could end each new login of the real user before
  * that has had time to lock the thief out.
  */
-export function mayEndLogin(logins: { callerMs: number; targetMs: number }, nowMs: number) {
-  return isRecent(logins.callerMs, nowMs) || !isRecent(logins.targetMs, nowMs)
+export function mayEndLogin(loginTimes: { callerMs: number; targetMs: number }, nowMs: number) {
+  return isRecent(loginTimes.callerMs, nowMs) || !isRecent(loginTimes.targetMs, nowMs)
 }
 
 /** True if this login has begun a replacement, and may still finish it. */

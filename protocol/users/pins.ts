@@ -50,14 +50,14 @@ export function newestRecord(pin: Pin): UserRecord {
 
 export class PinTable {
   readonly #ownId: PeerId
-  #own: Pin | undefined
+  #ownPin: Pin | undefined
   readonly #pins = new Map<string, Pin>()
   /** The user of each key that is pinned or awaits approval. */
-  readonly #owners = new Map<string, string>()
-  /** For each unverified user, the value of `#writes` when it was last set. The oldest is first. */
+  readonly #userByKey = new Map<string, string>()
+  /** For each unverified user, the `#writeCount` when it was last set. The oldest is first. */
   readonly #unverifiedWrittenAt = new Map<string, number>()
   /** Counts the writes of unverified pins, and so measures their age. */
-  #writes = 0
+  #writeCount = 0
 
   constructor(ownId: PeerId) {
     this.#ownId = ownId
@@ -65,21 +65,21 @@ export class PinTable {
 
   /** Names the device's own user, which is known once the device has enrolled. */
   setOwnUser({ userId, previousIds }: Omit<UserRecord, 'id'>): void {
-    this.#own = { userId, id: this.#ownId, previousIds, isVerified: true }
+    this.#ownPin = { userId, id: this.#ownId, previousIds, isVerified: true }
   }
 
   get(userId: string): Pin | undefined {
-    return userId === this.#own?.userId ? this.#own : this.#pins.get(userId)
+    return userId === this.#ownPin?.userId ? this.#ownPin : this.#pins.get(userId)
   }
 
   /** Returns the pin that has this key, either as its own or as a change that awaits approval. */
   withKey(id: string): Pin | undefined {
     if (id === this.#ownId) {
-      return this.#own
+      return this.#ownPin
     }
 
-    const userId = this.#owners.get(id)
-    if (userId === undefined || userId === this.#own?.userId) {
+    const userId = this.#userByKey.get(id)
+    if (userId === undefined || userId === this.#ownPin?.userId) {
       return undefined
     }
 
@@ -87,7 +87,7 @@ export class PinTable {
   }
 
   /** Returns the user who is pinned to this key. A key that awaits approval has no user yet. */
-  userOf(id: string): string | undefined {
+  findUser(id: string): string | undefined {
     const pin = this.withKey(id)
     return pin?.id === id ? pin.userId : undefined
   }
@@ -99,7 +99,7 @@ export class PinTable {
    * For a verified user, only the verified key counts, and only until the application approves its
    * successor. Otherwise the edge could backdate mail from a key of its own, or from a stolen one.
    */
-  formerUserOf(id: PeerId): string | undefined {
+  findFormerUser(id: PeerId): string | undefined {
     const pin = this.withKey(id)
     if (pin !== undefined) {
       const isReportedReplaced = pin.id === id && pin.change?.previousIds.includes(id)
@@ -121,7 +121,7 @@ export class PinTable {
   }
 
   /** Returns the user's former keys, without any that turned out to be somebody else's. */
-  formerKeysOf({ userId, previousIds }: UserRecord): PeerId[] {
+  listFormerKeys({ userId, previousIds }: UserRecord): PeerId[] {
     return previousIds.filter((id) => !this.#belongsToAnother(id, userId))
   }
 
@@ -147,7 +147,7 @@ export class PinTable {
 
   /** Returns the pin that follows from an answer of the directory, if any must be stored. */
   observe({ userId, id, previousIds }: UserRecord): Pin | undefined {
-    const concernsOwnUser = userId === this.#own?.userId || id === this.#ownId
+    const concernsOwnUser = userId === this.#ownPin?.userId || id === this.#ownId
     if (concernsOwnUser || this.#belongsToAnother(id, userId)) {
       return undefined
     }
@@ -202,12 +202,12 @@ export class PinTable {
     this.#delete(userId)
 
     this.#pins.set(userId, pin)
-    this.#owners.set(pin.id, userId)
-    this.#owners.set(newestRecord(pin).id, userId)
+    this.#userByKey.set(pin.id, userId)
+    this.#userByKey.set(newestRecord(pin).id, userId)
 
     if (!pin.isVerified) {
-      this.#writes += 1
-      this.#unverifiedWrittenAt.set(userId, this.#writes)
+      this.#writeCount += 1
+      this.#unverifiedWrittenAt.set(userId, this.#writeCount)
     }
 
     const evicted = this.#evictIfFull()
@@ -228,8 +228,8 @@ export class PinTable {
   #delete(userId: string): void {
     const pin = this.#pins.get(userId)
     if (pin !== undefined) {
-      this.#owners.delete(pin.id)
-      this.#owners.delete(newestRecord(pin).id)
+      this.#userByKey.delete(pin.id)
+      this.#userByKey.delete(newestRecord(pin).id)
     }
 
     this.#pins.delete(userId)
@@ -246,8 +246,8 @@ export class PinTable {
    * use is not stored again at every use, but only once it is halfway to being evicted.
    */
   #isHalfwayToEviction(userId: string): boolean {
-    const writtenAt = this.#unverifiedWrittenAt.get(userId) ?? this.#writes
-    return this.#writes - writtenAt >= UNVERIFIED_PINS_MAX / 2
+    const writtenAt = this.#unverifiedWrittenAt.get(userId) ?? this.#writeCount
+    return this.#writeCount - writtenAt >= UNVERIFIED_PINS_MAX / 2
   }
 }
 

@@ -42,13 +42,13 @@ export function addVoucher(
   nowMs: number,
 ) {
   const day = Math.floor(nowMs / DAY_MS)
-  const today = issued.filter((voucher) => voucher.day === day)
-  const isSpent = (account: string) =>
-    today.filter((voucher) => voucher.accounts.includes(account)).length >= quota
+  const issuedToday = issued.filter((voucher) => voucher.day === day)
+  const hasUsedQuota = (account: string) =>
+    issuedToday.filter((voucher) => voucher.accounts.includes(account)).length >= quota
 
-  if (today.length >= VOUCHERS_TOTAL_MAX || accounts.some(isSpent)) {
+  if (issuedToday.length >= VOUCHERS_TOTAL_MAX || accounts.some(hasUsedQuota)) {
     return undefined
   }
 
-  return [...today, { day, accounts }]
+  return [...issuedToday, { day, accounts }]
 }

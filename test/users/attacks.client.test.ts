@@ -119,7 +119,7 @@ it('shows a token only as much of the directory as it needs', async () => {
   const bob = await openUser(edge.url, bobId)
   const lookUp = async (access: Access) => {
     const users = getUsers(await openClient(edge.url, withAccess(access)))
-    const userId = await users.userIdOf(bob.id)
+    const userId = await users.findUserId(bob.id)
     return [
       userId,
       await users.find(bobId).then(

@@ -87,7 +87,7 @@ it('closes all tabs of a removed device, keeps refusing it, and delivers mail to
     { isCurrent: true },
   ])
 
-  expect(await getUsers(bob).lastDeviceOf(laptop.id)).toBe(await deviceOf(laptop))
+  expect(await getUsers(bob).findLastDevice(laptop.id)).toBe(await deviceOf(laptop))
 
   const closed = Promise.all([closing(phone), closing(tab)])
   await removeDevice(laptop, phoneId)

@@ -22,7 +22,7 @@ const open = (userId: string, device?: string, options?: TabOptions) =>
   team.device(userId, device).open(options)
 const find = (tab: Tab, userId: string) => tab.run((waypost) => team.sdk.findUser(waypost, userId))
 const identify = (tab: Tab, peer: Tab) =>
-  tab.run((waypost) => team.sdk.getUsers(waypost).userIdOf(peer.waypost.id))
+  tab.run((waypost) => team.sdk.getUsers(waypost).findUserId(peer.waypost.id))
 const joinLobby = (tab: Tab) => tab.run((waypost) => waypost.join('lobby'))
 const issuedAgo = (ms: number) => ({ issuedAt: new Date(team.world.nowMs - ms) })
 

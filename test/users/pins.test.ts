@@ -46,10 +46,10 @@ it("reports a verified user's change once, and uses the new key only once it is 
   expect(observe(table, 'bob', 'second')?.keyChange?.needsApproval).toBe(true)
   expect(observe(table, 'bob', 'second')).toBeUndefined()
   expect(table.approve('bob', 'first', { isVerified: false })).toBeUndefined()
-  expect(table.userOf('second')).toBeUndefined()
+  expect(table.findUser('second')).toBeUndefined()
 
   expect(verify(table, 'bob', 'second')?.keyChange).toBeUndefined()
-  expect(table.userOf('second')).toBe('bob')
+  expect(table.findUser('second')).toBe('bob')
   expect(table.changed).toEqual([])
 })
 
@@ -67,7 +67,7 @@ it('evicts neither a verified user nor one who is still being looked up', () => 
     observe(table, 'in use', 'key of in use')
   }
 
-  expect(table.userOf('key of verified')).toBe('verified')
+  expect(table.findUser('key of verified')).toBe('verified')
   expect(table.withKey('key of idle')).toBeUndefined()
 })
 
@@ -97,7 +97,7 @@ it('keeps its own and verified keys, and gives no key to two users, whatever it 
         expect(new Set(pinned).size).toBe(pinned.length)
 
         for (const [user, verifiedKey] of verified) {
-          expect(table.userOf(verifiedKey)).toBe(user)
+          expect(table.findUser(verifiedKey)).toBe(user)
           expect(table.contradicts(user, id)).toBe(id !== verifiedKey)
         }
       }

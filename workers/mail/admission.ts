@@ -97,8 +97,8 @@ export function withDeviceCheck(route: Route): Route {
     }
 
     // A request that names no device goes to the first mailbox, so it needs that device's key.
-    const named = c.req.query('device')
-    const [first] = named === undefined ? await addressedMailbox(c).stub.devices() : []
+    const namedDevice = c.req.query('device')
+    const [first] = namedDevice === undefined ? await addressedMailbox(c).stub.devices() : []
 
     // After its device has been removed, the first mailbox may collect mail for the user's next
     // device. The removed device could decrypt that mail, so it must not get in.
@@ -106,11 +106,13 @@ export function withDeviceCheck(route: Route): Route {
       return refuse(c, 403, 'not-allowed', "this mailbox's device has been removed")
     }
 
-    const device = named ?? first?.id
+    const device = namedDevice ?? first?.id
     const key = fromBase64url(presentedDeviceKey(c.req.raw.headers)) ?? new Uint8Array()
-    const isOwn = device === undefined || device === peerIdText(await hash.sha256(key))
+    const hasDeviceKey = device === undefined || device === peerIdText(await hash.sha256(key))
 
-    return isOwn ? route.handler(c) : refuse(c, 403, 'not-allowed', "this needs the device's key")
+    return hasDeviceKey
+      ? route.handler(c)
+      : refuse(c, 403, 'not-allowed', "this needs the device's key")
   }
 
   return { ...route, headers: { ...route.headers, ...OWNER_HEADERS }, handler }

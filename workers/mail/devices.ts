@@ -23,7 +23,7 @@ import { type DeviceStore, issuedAtMs, userRefusal } from '../users/index.ts'
 import type { Bindings } from './admission.ts'
 import type { MailboxStub } from './mailbox-stub.ts'
 
-function mailbox(c: EdgeContext, owner: PeerId, slot = 0) {
+function getMailbox(c: EdgeContext, owner: PeerId, slot = 0) {
   const name = mailboxObjectName(c.get('network'), owner, slot)
   return (c.env as Bindings).MAILBOXES.getByName(name)
 }
@@ -43,17 +43,17 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Adm
 
   // If the list is full, the new device may replace one that is offline. Finding those takes a call
   // to every device's mailbox, so we first try without them.
-  let admission = await mailbox(c, owner).addDevice({ ...request, offlineIds: [] }, payer)
+  let admission = await getMailbox(c, owner).addDevice({ ...request, offlineIds: [] }, payer)
   if (admission.kind === 'refused' && admission.reason === 'too-many-devices') {
     const offlineIds = await findOfflineDevices(c, owner)
-    admission = await mailbox(c, owner).addDevice({ ...request, offlineIds }, payer)
+    admission = await getMailbox(c, owner).addDevice({ ...request, offlineIds }, payer)
   }
 
   if (admission.kind === 'reused') {
     // The slot belonged to a device that was removed, so we delete that device's prekeys, the
     // public keys that senders encrypt to. The envelopes stay, because they were kept for the
     // user's next login.
-    await mailbox(c, owner, admission.slot).deletePrekeys()
+    await getMailbox(c, owner, admission.slot).deletePrekeys()
   }
 
   // A device that has replaced another must not find that one's mail in its mailbox. The device
@@ -61,24 +61,24 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Adm
   // step if it fails.
   if (admission.kind !== 'refused' && admission.roster.unclearedIds?.includes(id)) {
     const { enrolledAtMs } = admission.roster.devices[admission.slot] as ListedDevice
-    await mailbox(c, owner, admission.slot).clearFor(enrolledAtMs)
-    await mailbox(c, owner).markCleared(id)
+    await getMailbox(c, owner, admission.slot).clearFor(enrolledAtMs)
+    await getMailbox(c, owner).markCleared(id)
   }
 
   // Tell the user's connected devices, so that they can show what has happened.
   if (admission.kind === 'replaced') {
     const frame = encodeAnnouncement(admission.replacement)
     const slots = [...admission.roster.devices.keys()]
-    await Promise.all(slots.map((slot) => mailbox(c, owner, slot).announce(frame)))
+    await Promise.all(slots.map((slot) => getMailbox(c, owner, slot).announce(frame)))
   }
 
   return admission
 }
 
 async function findOfflineDevices(c: EdgeContext, owner: PeerId): Promise<string[]> {
-  const all = await mailbox(c, owner).devices()
+  const all = await getMailbox(c, owner).devices()
   const isOffline = await Promise.all(
-    all.map((_, slot) => mailbox(c, owner, slot).isOwnerOffline()),
+    all.map((_, slot) => getMailbox(c, owner, slot).isOwnerOffline()),
   )
 
   return all.filter((_, slot) => isOffline[slot]).map(({ id }) => id)
@@ -98,7 +98,7 @@ export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice |
   const owner = c.req.param('id') as PeerId
   const device = c.req.query('device')
   if (device === undefined) {
-    return { stub: mailbox(c, owner), announcements: [] }
+    return { stub: getMailbox(c, owner), announcements: [] }
   }
 
   const admission = await addDevice(c, owner, device)
@@ -108,12 +108,12 @@ export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice |
 
   const { roster, slot } = admission
   const announcements = replacementsFor(roster, slot).map(encodeAnnouncement)
-  return { stub: mailbox(c, owner, slot), announcements }
+  return { stub: getMailbox(c, owner, slot), announcements }
 }
 
 export const devices: DeviceStore = {
   async list(c, owner) {
-    const roster = await mailbox(c, owner).roster()
+    const roster = await getMailbox(c, owner).roster()
     return removableDevices(roster).map(({ isRegular: _, ...device }) => device)
   },
 
@@ -122,10 +122,10 @@ export const devices: DeviceStore = {
     return admission.kind === 'refused' ? admission.reason : undefined
   },
 
-  prepare: (c, owner) => mailbox(c, owner).prepareForFirstDevice(),
+  prepare: (c, owner) => getMailbox(c, owner).prepareForFirstDevice(),
 
   async remove(c, owner, device, reason) {
-    const slot = await mailbox(c, owner).removeDevice({
+    const slot = await getMailbox(c, owner).removeDevice({
       id: device,
       issuedAtMs: c.get('access')?.issuedAt?.getTime() ?? 0,
       isSelf: c.req.query('isSelf') === '1',
@@ -134,7 +134,7 @@ export const devices: DeviceStore = {
 
     const hadSlot = slot >= 0
     if (hadSlot) {
-      await mailbox(c, owner, slot).vacate(reason)
+      await getMailbox(c, owner, slot).vacate(reason)
     }
   },
 
@@ -142,7 +142,7 @@ export const devices: DeviceStore = {
     // The identity has been replaced, so none of its mailboxes may accept mail. Requests that name
     // no device go to the first mailbox. We close that one explicitly, because the loop below
     // misses it if its device was removed earlier.
-    await mailbox(c, owner).vacate('identity-replaced')
+    await getMailbox(c, owner).vacate('identity-replaced')
 
     for (const { id } of await devices.list(c, owner)) {
       await devices.remove(c, owner, id, 'identity-replaced')

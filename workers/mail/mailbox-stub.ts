@@ -53,7 +53,7 @@ export interface MailboxStub extends LeaseStub {
   publish(publication: Uint8Array, payer: Payer): Promise<number>
   isOwnerOffline(): Promise<boolean>
   /** True if the owner has opened the mailbox, and the identity has not been replaced since. */
-  opened(): Promise<boolean>
+  acceptsMail(): Promise<boolean>
   /** Hands out prekeys. Returns undefined if the mailbox does not exist. */
   draw(request: PrekeyDraw): Promise<PrekeyDrawResult | undefined>
   setAccess(rules: AccessRules, payer: Payer): Promise<void>

@@ -164,8 +164,8 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
 
   // The challenge gets harder under load. The application's server does no work.
   const nowMs = Date.now()
-  const extra = extraBits(c.env, limitedAddress(c.req.raw, c.env), network, nowMs)
-  const difficulty = isFromBackend(c) ? 0 : bits(nowMs, extra)
+  const loadBits = extraBits(c.env, limitedAddress(c.req.raw, c.env), network, nowMs)
+  const difficulty = isFromBackend(c) ? 0 : bits(nowMs, loadBits)
   const terms = { scope: SCOPE.mail, resource: await mailResource(hash, audience, id) }
   const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
 
@@ -183,12 +183,12 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
 
 /** Both ways of drawing resolve to undefined if the mailbox does not exist. */
 async function drawNothing(stub: MailboxStub): Promise<PrekeyDrawResult | undefined> {
-  return (await stub.opened()) ? {} : undefined
+  return (await stub.acceptsMail()) ? {} : undefined
 }
 
 /** The sender's storage budget is charged only if it gets a one-time prekey. */
-function drawAndCharge(c: EdgeContext, stub: MailboxStub, keys: ProofContext) {
-  const draw = async () => stub.draw(await readPrekeyDraw(c, keys))
+function drawAndCharge(c: EdgeContext, stub: MailboxStub, proofContext: ProofContext) {
+  const draw = async () => stub.draw(await readPrekeyDraw(c, proofContext))
   const usedOneTimePrekey = (result: PrekeyDrawResult | undefined) => result?.oneTime !== undefined
 
   return paidWrite(c, PREKEY_DRAW_COST, draw, usedOneTimePrekey)
@@ -198,8 +198,12 @@ function drawAndCharge(c: EdgeContext, stub: MailboxStub, keys: ProofContext) {
  * Reads a sender's request for a one-time prekey. An invalid proof of work is treated as if there
  * were none.
  */
-async function readPrekeyDraw(c: EdgeContext, keys: ProofContext): Promise<PrekeyDraw> {
-  const source = await senderSource(keys.hash, keys.mailbox, await addressTag(c.req.raw, c.env))
+async function readPrekeyDraw(c: EdgeContext, proofContext: ProofContext): Promise<PrekeyDraw> {
+  const source = await senderSource(
+    proofContext.hash,
+    proofContext.mailbox,
+    await addressTag(c.req.raw, c.env),
+  )
 
   const parts = (c.req.query('proofOfWork') ?? '').split('.')
   const [challenge, proofOfWork] = parts.map((part) => fromBase64url(part))
@@ -208,7 +212,7 @@ async function readPrekeyDraw(c: EdgeContext, keys: ProofContext): Promise<Preke
   }
 
   const proof = { kind: 'proofOfWork', challenge, proofOfWork } as const
-  const result = await verifyProofOfWork(keys, proof, PREKEY_PROOF_CONTENT, Date.now())
+  const result = await verifyProofOfWork(proofContext, proof, PREKEY_PROOF_CONTENT, Date.now())
   const isValid = typeof result !== 'string'
 
   return { source, challenge: isValid ? toBase64url(challenge) : undefined }

@@ -92,7 +92,7 @@ async function storeSubscription(
   subscription: Subscription | null,
 ): Promise<Response> {
   const mailbox = await deviceMailbox(c)
-  if (mailbox === undefined || !(await mailbox.opened())) {
+  if (mailbox === undefined || !(await mailbox.acceptsMail())) {
     return refuseUnknownDevice(c)
   }
 

@@ -91,9 +91,9 @@ export function callerMayReplace(c: EdgeContext): boolean {
 /** An entry takes up to about 8 kB, so this bounds each of the isolate's caches to 8 MB. */
 const CACHED_MAX = 1_000
 /** Each user's entry and revocations, by user id. */
-const standings = new SharedLoads<UserStanding>('the user directory', CACHED_MAX)
+const standingByUser = new SharedLoads<UserStanding>('the user directory', CACHED_MAX)
 /** The entry that has or had each identity, by peer id. */
-const owners = new SharedLoads<UserEntry | undefined>('the user directory', CACHED_MAX)
+const entryByPeer = new SharedLoads<UserEntry | undefined>('the user directory', CACHED_MAX)
 
 function readCached<Value>(
   c: EdgeContext,
@@ -114,9 +114,9 @@ export function invalidateCachedUser(
   userId: string,
   ids: readonly PeerId[] = [],
 ): void {
-  standings.delete(`${c.get('network')}/${userId}`)
+  standingByUser.delete(`${c.get('network')}/${userId}`)
   for (const id of ids) {
-    owners.delete(`${c.get('network')}/${id}`)
+    entryByPeer.delete(`${c.get('network')}/${id}`)
   }
 }
 
@@ -143,7 +143,7 @@ export async function admitUser(
 
   let standing: UserStanding | undefined
   if (userId !== undefined) {
-    standing = await readCached(c, standings, userId, () =>
+    standing = await readCached(c, standingByUser, userId, () =>
       getUserShard(c, userId).standing(userId),
     )
   }
@@ -152,7 +152,7 @@ export async function admitUser(
   // entry we already have, so the second lookup is rarely needed.
   let owner = standing?.entry
   if (owner?.id !== id) {
-    owner = await readCached(c, owners, id, () => findOwnerEntry(c, id))
+    owner = await readCached(c, entryByPeer, id, () => findOwnerEntry(c, id))
   }
 
   if (owner !== undefined && owner.id !== id) {

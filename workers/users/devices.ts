@@ -83,14 +83,14 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
   }
 
   const devices = await store?.list(c, identity)
-  const listed = devices?.find((device) => device.id === deviceId)
-  const wasListed = listed !== undefined
+  const listedDevice = devices?.find((device) => device.id === deviceId)
+  const wasListed = listedDevice !== undefined
 
   // Removing a device ends its login. A thief with an old login could use that to end each new
   // login of the owner, so a device that has just logged in can be removed only from a login that
   // is recent too.
   const callerMs = c.get('access')?.loggedInAt?.getTime()
-  const targetMs = listed?.loggedInAtMs
+  const targetMs = listedDevice?.loggedInAtMs
   if (callerMs && targetMs && !mayEndLogin({ callerMs, targetMs }, Date.now())) {
     const problem =
       'only a login of the last ten minutes can remove a device that has just logged in'
@@ -122,8 +122,8 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
   // The removed device may have used up the user's reserve of storage budget, or got the identity
   // banned, so we undo both. We do that only if the caller's token is newer than the previous
   // revocation. Otherwise a thief could refill the reserve repeatedly with one token.
-  const hasRevokedMore = entry !== undefined && entry.tokensFromMs < issuedAtMs(c)
-  if (wasListed && hasRevokedMore && !isSelf) {
+  const isNewRevocation = entry !== undefined && entry.tokensFromMs < issuedAtMs(c)
+  if (wasListed && isNewRevocation && !isSelf) {
     await restoreAllowances(c, entry.userId, { cause: 'tokens' })
   }
 

@@ -106,10 +106,10 @@ async function writeEntry(
 
   // The user's shard makes the real decision. We first apply the same rules to our copy of the
   // entry, so that a refused enrolment writes nothing and leaves no claim on the identity.
-  const expected = enrol(before, applicant, request, Date.now())
-  const isUnchanged = expected === before
-  if (isEnrolRefusal(expected) || isUnchanged) {
-    return expected
+  const predicted = enrol(before, applicant, request, Date.now())
+  const isUnchanged = predicted === before
+  if (isEnrolRefusal(predicted) || isUnchanged) {
+    return predicted
   }
 
   await pay(c, entryCost(c.get('bytes').length))

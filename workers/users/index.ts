@@ -24,7 +24,7 @@ export { enrolWithoutDevice } from './enrolment.ts'
 export { isEnrolled } from './lookup.ts'
 export { type Revocation, revokeAccess } from './revocation.ts'
 
-const record = { userId: s.text(), id: s.peerId, previousIds: s.list(s.peerId) }
+const userFields = { userId: s.text(), id: s.peerId, previousIds: s.list(s.peerId) }
 /** Data that a replacement of the identity leaves for the user's other devices, in base64url. */
 const note = s.optional(
   s.text({ pattern: '^[\\w-]*$', maxLength: Math.ceil((NOTE_BYTES_MAX * 4) / 3) }),
@@ -53,7 +53,7 @@ const routes: Routes = {
       200: s.json(
         'The user, if one has enrolled',
         s.object({
-          user: s.optional(s.object(record, 'User')),
+          user: s.optional(s.object(userFields, 'User')),
           isGuest: s.optional(s.described('The peer may send mail without a user', s.flag)),
           replacedAtMs: s.optional(s.described('When this peer id was replaced', s.ms)),
           keys,
@@ -86,7 +86,7 @@ const routes: Routes = {
     responses: {
       200: s.json(
         "The caller's entry, if it is a user",
-        s.object({ user: s.optional(s.object({ ...record, note })) }),
+        s.object({ user: s.optional(s.object({ ...userFields, note })) }),
       ),
     },
     errors: {

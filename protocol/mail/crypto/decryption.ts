@@ -103,13 +103,13 @@ export async function openEnvelope(
   }
 
   const prekeys = forgetOldPrekeys(me.prekeys, nowMs)
-  const found = await findPrekey(suite, me.id, prekeys, envelope)
-  if (found === undefined) {
+  const match = await findPrekey(suite, me.id, prekeys, envelope)
+  if (match === undefined) {
     return dropped('not-for-us')
   }
 
   const incoming = { envelope, salt: outside.salt, nowMs }
-  return openFirst(suite, me, prekeys, found, incoming).finally(() => found.shared.fill(0))
+  return openFirst(suite, me, prekeys, match, incoming).finally(() => match.sharedSecret.fill(0))
 }
 
 // ---- later messages -----------------------------------------------------------------------------
@@ -236,7 +236,7 @@ async function nextTurn(
 
   const turn = session.turn + 1
   const { root, chain } = await turnSecrets(suite.hash, session, turn, sharedSecret, header)
-  const begun: ReceivingChain = { turn, headerKeys, key: chain, next: 0, skipped: [] }
+  const newChain: ReceivingChain = { turn, headerKeys, key: chain, next: 0, skipped: [] }
 
   // The peer tells us when it created its session record, and we send in the sessions of its newest
   // record. We cap that time, or one in the far future would outrank every later session.
@@ -248,7 +248,7 @@ async function nextTurn(
     root,
     peerCreatedAtMs: session.peerCreatedAtMs || claimedCreatedAtMs,
     phase: { kind: 'receiving', peerKey: header.ratchetKey.slice(), before: phase.next },
-    receiving: previous === undefined ? [begun] : [begun, previous, ...older],
+    receiving: previous === undefined ? [newChain] : [newChain, previous, ...older],
   }
 }
 
@@ -305,12 +305,12 @@ async function openFirst(
   suite: Suite,
   me: Recipient,
   prekeys: Prekeys,
-  found: PrekeyMatch,
+  match: PrekeyMatch,
   incoming: IncomingEnvelope,
 ): Promise<OpenResult> {
   const { envelope, nowMs } = incoming
-  const { number } = found.address
-  const sessionId = found.address.session
+  const { number } = match.address
+  const sessionId = match.address.session
 
   // A sender repeats its introduction until we reply, so the session may already exist.
   for (const sessionRecord of me.sessionRecords) {
@@ -326,13 +326,13 @@ async function openFirst(
     return dropped('replayed')
   }
 
-  const accepted = await openIntroduction(suite, me.id, prekeys, found, envelope, nowMs)
+  const accepted = await openIntroduction(suite, me.id, prekeys, match, envelope, nowMs)
   if (typeof accepted === 'string') {
     return dropped(accepted)
   }
 
   const { from, mailbox, session } = accepted
-  const { oneTimeId } = found.address
+  const { oneTimeId } = match.address
 
   // Without a one-time prekey to erase, only remembering the session prevents a replay.
   const usesOneTimePrekey = !isZero(oneTimeId)
@@ -355,7 +355,7 @@ async function openFirst(
 
   return {
     ...opened,
-    prekeys: consumePrekey(prekeys, found.signed, oneTimeId, sessionId, from),
+    prekeys: consumePrekey(prekeys, match.signed, oneTimeId, sessionId, from),
     introduced: true,
   }
 }

@@ -17,7 +17,7 @@ import {
   TAG_BYTES,
   writeOutside,
 } from './envelope.ts'
-import { addressBox, encapsulateTo, introductionBox } from './initial-message.ts'
+import { deriveAddressKey, deriveIntroductionKey, encapsulateTo } from './initial-message.ts'
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { computeTag, type SendingStep } from './ratchet.ts'
 import type { Introduction } from './session.ts'
@@ -39,14 +39,21 @@ export async function sealFirst(
   const { ciphertext: slot, sharedSecret } = await encapsulateTo(suite, signedPrekey)
   const prefix = concat([outside, slot])
 
-  const addressKey = await addressBox(suite, sharedSecret, recipient)
+  const addressKey = await deriveAddressKey(suite, sharedSecret, recipient)
   const address = t.encode(ADDRESS, { oneTimeId, ciphertext, session: session.id, number })
   const sealedAddress = await addressKey.key.seal(addressKey.nonce, prefix, address)
   const withAddress = concat([prefix, sealedAddress])
 
-  const box = await introductionBox(suite, sharedSecret, recipient, { id: oneTimeId, key: psk })
+  const introductionKey = await deriveIntroductionKey(suite, sharedSecret, recipient, {
+    id: oneTimeId,
+    key: psk,
+  })
   sharedSecret.fill(0)
-  const sealedIntroduction = await box.key.seal(box.nonce, withAddress, initialMessage)
+  const sealedIntroduction = await introductionKey.key.seal(
+    introductionKey.nonce,
+    withAddress,
+    initialMessage,
+  )
   const withIntroduction = concat([withAddress, sealedIntroduction])
 
   const bodyKey = await deriveSaltedKey(suite, messageKey, SEAL_BODY, salt)

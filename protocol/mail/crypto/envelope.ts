@@ -46,11 +46,11 @@ const LENGTH_BYTES = 4
 /** Until the peer has replied, every message is of kind `first` and includes an introduction. */
 export type MessageKind = 'first' | 'later'
 export type EnvelopeSize = (typeof MAIL_ENVELOPE_CLASSES)[number]
-const [SMALLEST] = MAIL_ENVELOPE_CLASSES
+const [SMALLEST_SIZE] = MAIL_ENVELOPE_CLASSES
 
 /** Returns false for the smallest size, which has no room for the KEM ciphertext or its decoy. */
 export function hasSlot(size: number): boolean {
-  return size > SMALLEST
+  return size > SMALLEST_SIZE
 }
 
 export function headerOffset(size: number): number {
@@ -82,7 +82,7 @@ export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
     return size
   }
 
-  const max = contentMax(kind, MAIL_ENVELOPE_CLASSES.at(-1) ?? SMALLEST)
+  const max = contentMax(kind, MAIL_ENVELOPE_CLASSES.at(-1) ?? SMALLEST_SIZE)
   throw new RangeError(`a ${kind} message holds at most ${max} bytes, not ${contentBytes}`)
 }
 
@@ -134,8 +134,8 @@ export interface Outside {
 
 /** Returns the unencrypted fields. Returns undefined if the size or the version is unknown. */
 export function readOutside(envelope: Uint8Array): Outside | undefined {
-  const isClass = MAIL_ENVELOPE_CLASSES.some((size) => size === envelope.length)
-  if (!isClass || envelope[0] !== VERSION) {
+  const hasValidSize = MAIL_ENVELOPE_CLASSES.some((size) => size === envelope.length)
+  if (!hasValidSize || envelope[0] !== VERSION) {
     return undefined
   }
 
@@ -173,20 +173,20 @@ export async function deriveSaltedKey(
 }
 
 /**
- * Returns the whole envelope, which consists of `before` followed by the encrypted content. The
+ * Returns the whole envelope, which consists of `prefix` followed by the encrypted content. The
  * content is padded to fill `size` bytes.
  */
 export async function sealBody(
   { key, nonce }: SealingKey,
-  before: Uint8Array,
+  prefix: Uint8Array,
   content: Uint8Array,
   size: EnvelopeSize,
 ): Promise<Uint8Array> {
-  const padded = new Uint8Array(size - before.length - SIZES.tag)
+  const padded = new Uint8Array(size - prefix.length - SIZES.tag)
   padded.set(u32(content.length))
   padded.set(content, LENGTH_BYTES)
 
-  return concat([before, await key.seal(nonce, before, padded)])
+  return concat([prefix, await key.seal(nonce, prefix, padded)])
 }
 
 /** Decrypts the content that begins at `offset`, and removes its padding, which must be zeros. */

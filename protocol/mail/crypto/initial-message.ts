@@ -45,7 +45,7 @@ type InitialMessage = t.Infer<typeof INITIAL_MESSAGE>
  * The recipient and the prekeys to which a first message is encrypted. Both sides know these
  * values.
  */
-export interface Addressed {
+export interface RecipientKeys {
   readonly recipient: Uint8Array
   readonly signedPrekey: Uint8Array
   /** Undefined if no one-time prekey is used. */
@@ -62,7 +62,7 @@ const NO_KEY = new Uint8Array(SIZES.kemPublicKey)
 
 function hashTranscript(
   { hash }: Suite,
-  to: Addressed,
+  to: RecipientKeys,
   sender: Uint8Array,
   initialMessage: Omit<InitialMessage, 'publicKey' | 'signature'>,
 ): Promise<Uint8Array> {
@@ -78,12 +78,12 @@ function hashTranscript(
  * session and one-time prekey. The address is small, so the recipient can cheaply try to decrypt it
  * with each of its signed prekeys.
  */
-export function addressBox(
+export function deriveAddressKey(
   suite: Suite,
-  shared: Uint8Array,
+  sharedSecret: Uint8Array,
   recipient: Uint8Array,
 ): Promise<SealingKey> {
-  return schedule(suite, shared, { info: concat([BOX_ADDRESS, recipient]) })
+  return schedule(suite, sharedSecret, { info: concat([BOX_ADDRESS, recipient]) })
 }
 
 /**
@@ -97,13 +97,13 @@ export function introductionPsk({ hash }: Suite, secret: Uint8Array): Promise<Ui
 /**
  * Derives the key that encrypts the introduction. It depends on both of the recipient's prekeys.
  */
-export function introductionBox(
+export function deriveIntroductionKey(
   suite: Suite,
-  shared: Uint8Array,
+  sharedSecret: Uint8Array,
   recipient: Uint8Array,
   psk: Psk,
 ): Promise<SealingKey> {
-  return schedule(suite, shared, { info: concat([BOX_INTRODUCTION, recipient]), psk })
+  return schedule(suite, sharedSecret, { info: concat([BOX_INTRODUCTION, recipient]), psk })
 }
 
 /** Begins a session from the peer's prekeys. `createdAtMs` is that of our session record. */
@@ -116,7 +116,7 @@ export async function initiateSession(
 ): Promise<Session> {
   const prekey = bundle.oneTime?.publicKey ?? bundle.signedPrekey
   const { ciphertext, sharedSecret } = await encapsulateTo(suite, prekey)
-  const to: Addressed = {
+  const to: RecipientKeys = {
     recipient: bundle.owner,
     signedPrekey: bundle.signedPrekey,
     oneTimeKey: bundle.oneTime?.publicKey,
@@ -191,7 +191,7 @@ export interface AcceptedSession {
  */
 export async function acceptSession(
   suite: Suite,
-  to: Addressed,
+  to: RecipientKeys,
   id: Uint8Array,
   secret: Uint8Array,
   initialMessage: InitialMessage,

@@ -13,7 +13,12 @@ import {
   INTRODUCTION_OFFSET,
   SLOT_OFFSET,
 } from './envelope.ts'
-import { acceptSession, addressBox, introductionBox, introductionPsk } from './initial-message.ts'
+import {
+  acceptSession,
+  deriveAddressKey,
+  deriveIntroductionKey,
+  introductionPsk,
+} from './initial-message.ts'
 import { isZero } from './layout.ts'
 import {
   canRemember,
@@ -27,9 +32,9 @@ type Address = t.Infer<typeof ADDRESS>
 
 export interface PrekeyMatch {
   readonly signed: SignedPrekey
-  readonly signedKey: Uint8Array
+  readonly signedPublicKey: Uint8Array
   /** The secret that the envelope encapsulates to the signed prekey. */
-  readonly shared: Uint8Array
+  readonly sharedSecret: Uint8Array
   readonly address: Address
 }
 
@@ -39,23 +44,23 @@ export interface PrekeyMatch {
  */
 export async function findPrekey(
   suite: Suite,
-  id: Uint8Array,
+  ownId: Uint8Array,
   prekeys: Prekeys,
   envelope: Uint8Array,
 ): Promise<PrekeyMatch | undefined> {
   for (const signed of prekeys.signed) {
     const pair = await deriveKeyPair(suite, signed)
-    const shared = await pair.decapsulate(envelope.slice(SLOT_OFFSET, ADDRESS_OFFSET))
-    if (shared === undefined) {
+    const sharedSecret = await pair.decapsulate(envelope.slice(SLOT_OFFSET, ADDRESS_OFFSET))
+    if (sharedSecret === undefined) {
       continue
     }
 
-    const { key, nonce } = await addressBox(suite, shared, id)
+    const { key, nonce } = await deriveAddressKey(suite, sharedSecret, ownId)
     const sealed = envelope.slice(ADDRESS_OFFSET, INTRODUCTION_OFFSET)
     const bytes = await key.open(nonce, envelope.slice(0, ADDRESS_OFFSET), sealed)
     const address = bytes && t.tryDecode(ADDRESS, bytes)
     if (address !== undefined) {
-      return { signed, signedKey: pair.publicKey, shared, address }
+      return { signed, signedPublicKey: pair.publicKey, sharedSecret, address }
     }
   }
 
@@ -65,14 +70,14 @@ export async function findPrekey(
 /** Decrypts and verifies the introduction. Resolves to the new session, or to a reason to drop. */
 export async function openIntroduction(
   suite: Suite,
-  id: Uint8Array,
+  ownId: Uint8Array,
   prekeys: Prekeys,
-  { signed, signedKey, shared, address }: PrekeyMatch,
+  { signed, signedPublicKey, sharedSecret, address }: PrekeyMatch,
   envelope: Uint8Array,
   nowMs: number,
 ) {
   const { oneTimeId, ciphertext, session } = address
-  const pair = await oneTimePair(suite, prekeys, address)
+  const pair = await findOneTimePair(suite, prekeys, address)
   if (typeof pair === 'string') {
     return pair
   }
@@ -84,15 +89,15 @@ export async function openIntroduction(
   }
 
   const psk = { id: oneTimeId, key: await introductionPsk(suite, secret) }
-  const { key, nonce } = await introductionBox(suite, shared, id, psk)
+  const { key, nonce } = await deriveIntroductionKey(suite, sharedSecret, ownId, psk)
   const end = bodyOffset('first', envelope.length)
   const sealed = envelope.slice(INTRODUCTION_OFFSET, end)
   const bytes = await key.open(nonce, envelope.slice(0, INTRODUCTION_OFFSET), sealed)
   const initialMessage = bytes && t.tryDecode(INITIAL_MESSAGE, bytes)
 
   const to = {
-    recipient: id,
-    signedPrekey: signedKey,
+    recipient: ownId,
+    signedPrekey: signedPublicKey,
     oneTimeKey: pair?.publicKey,
     oneTimeId,
     ciphertext,
@@ -109,7 +114,7 @@ export async function openIntroduction(
 }
 
 /** Resolves to undefined if the message uses no one-time prekey, or to the reason for a drop. */
-async function oneTimePair(suite: Suite, prekeys: Prekeys, { oneTimeId }: Address) {
+async function findOneTimePair(suite: Suite, prekeys: Prekeys, { oneTimeId }: Address) {
   if (isZero(oneTimeId)) {
     return canRemember(prekeys) ? undefined : 'too-much-held'
   }

@@ -10,12 +10,12 @@ import { MAIL_ONE_TIME_MAX } from '../limits.ts'
 
 const TREE_DEPTH = Math.log2(MAIL_ONE_TIME_MAX)
 export const PATH_BYTES = TREE_DEPTH * SIZES.hash
-const LEAF = Uint8Array.of(0)
-const NODE = Uint8Array.of(1)
-const NONE = new Uint8Array(SIZES.hash)
+const LEAF_PREFIX = Uint8Array.of(0)
+const NODE_PREFIX = Uint8Array.of(1)
+const EMPTY_HASH = new Uint8Array(SIZES.hash)
 
 export function hashLeaf(hash: Hash, id: Uint8Array, publicKey: Uint8Array): Promise<Uint8Array> {
-  return hash.sha256(LEAF, id, publicKey)
+  return hash.sha256(LEAF_PREFIX, id, publicKey)
 }
 
 export interface Tree {
@@ -26,13 +26,13 @@ export interface Tree {
 
 /** Builds the tree over at most 64 leaves. */
 export async function buildTree(hash: Hash, leaves: readonly Uint8Array[]): Promise<Tree> {
-  let row = Array.from({ length: MAIL_ONE_TIME_MAX }, (_, index) => leaves[index] ?? NONE)
+  let row = Array.from({ length: MAIL_ONE_TIME_MAX }, (_, index) => leaves[index] ?? EMPTY_HASH)
   const levels = [row]
 
   while (row.length > 1) {
     const parents: Promise<Uint8Array>[] = []
     for (let left = 0; left < row.length; left += 2) {
-      parents.push(hash.sha256(NODE, row[left] ?? NONE, row[left + 1] ?? NONE))
+      parents.push(hash.sha256(NODE_PREFIX, row[left] ?? EMPTY_HASH, row[left + 1] ?? EMPTY_HASH))
     }
 
     row = await Promise.all(parents)
@@ -42,10 +42,10 @@ export async function buildTree(hash: Hash, leaves: readonly Uint8Array[]): Prom
   function path(index: number): Uint8Array {
     // Siblings differ only in the lowest bit of their index.
     const belowRoot = levels.slice(0, TREE_DEPTH)
-    return concat(belowRoot.map((nodes, level) => nodes[(index >> level) ^ 1] ?? NONE))
+    return concat(belowRoot.map((nodes, level) => nodes[(index >> level) ^ 1] ?? EMPTY_HASH))
   }
 
-  return { root: row[0] ?? NONE, path }
+  return { root: row[0] ?? EMPTY_HASH, path }
 }
 
 export async function isInTree(
@@ -59,7 +59,9 @@ export async function isInTree(
   for (let level = 0; level < TREE_DEPTH; level++) {
     const sibling = path.subarray(level * SIZES.hash, (level + 1) * SIZES.hash)
     const isRight = ((index >> level) & 1) === 1
-    node = await (isRight ? hash.sha256(NODE, sibling, node) : hash.sha256(NODE, node, sibling))
+    node = await (isRight
+      ? hash.sha256(NODE_PREFIX, sibling, node)
+      : hash.sha256(NODE_PREFIX, node, sibling))
   }
 
   return equalBytes(node, root)

@@ -18,13 +18,13 @@ import { ID_BYTES } from './layout.ts'
 import { buildTree, hashLeaf, isInTree, PATH_BYTES } from './merkle-tree.ts'
 
 const MAGIC = utf8('WPP1')
-const COVERED_BYTES = MAGIC.length + 1 + 4 + 4 + SIZES.kemPublicKey + SIZES.hash // 1261
-export const HEAD_BYTES = COVERED_BYTES + SIZES.signaturePublicKey + SIZES.signature // 6555
+const SIGNED_FIELDS_BYTES = MAGIC.length + 1 + 4 + 4 + SIZES.kemPublicKey + SIZES.hash // 1261
+export const HEAD_BYTES = SIGNED_FIELDS_BYTES + SIZES.signaturePublicKey + SIZES.signature // 6555
 export const ONE_TIME_BYTES = 1 + ID_BYTES + SIZES.kemPublicKey + PATH_BYTES // 1417
 export const PUBLICATION_BYTES_MAX = HEAD_BYTES + MAIL_ONE_TIME_MAX * ONE_TIME_BYTES // 97,243
 
 /** The fields that the owner signs. They come directly after the magic bytes. */
-const TERMS = {
+const SIGNED_FIELDS = {
   /** The number of one-time prekeys that the signature covers. */
   count: t.atMost(t.u8, MAIL_ONE_TIME_MAX),
   /** When the signed prekey was made and when it expires, in hours since 1970. */
@@ -37,7 +37,7 @@ const TERMS = {
 }
 const HEAD = t.record({
   magic: t.checked(t.bytes(MAGIC.length), (magic) => equalBytes(magic, MAGIC)),
-  ...TERMS,
+  ...SIGNED_FIELDS,
   ownerKey: t.bytes(SIZES.signaturePublicKey),
   signature: t.bytes(SIZES.signature),
 })
@@ -57,15 +57,15 @@ export const writeOneTime = (prekey: t.Infer<typeof ONE_TIME>) =>
   t.encode(ONE_TIME, prekey, ONE_TIME_BYTES)
 
 /**
- * Encodes the part of the head that the owner signs. `signedHead` prepends the owner's PeerId to
+ * Encodes the part of the head that the owner signs. `toSignedMessage` prepends the owner's PeerId to
  * form the signed message.
  */
-export function coveredHead(terms: t.RecordOf<typeof TERMS>): Uint8Array {
-  return concat([MAGIC, t.encode(t.record(TERMS), terms, COVERED_BYTES)])
+export function encodeSignedFields(fields: t.RecordOf<typeof SIGNED_FIELDS>): Uint8Array {
+  return concat([MAGIC, t.encode(t.record(SIGNED_FIELDS), fields, SIGNED_FIELDS_BYTES)])
 }
 
-export function signedHead(owner: Uint8Array, covered: Uint8Array): Uint8Array {
-  return concat([owner, covered])
+export function toSignedMessage(owner: Uint8Array, signedFields: Uint8Array): Uint8Array {
+  return concat([owner, signedFields])
 }
 
 export interface SplitPublication {
@@ -122,7 +122,7 @@ async function checkHead(
     return 'expired'
   }
 
-  const signed = signedHead(owner, coveredHead(head))
+  const signed = toSignedMessage(owner, encodeSignedFields(head))
   const isSigned = await signatures.verify(head.ownerKey, SIGN_PREKEYS, signed, head.signature)
   return isSigned ? undefined : 'signature'
 }

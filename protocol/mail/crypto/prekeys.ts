@@ -24,7 +24,7 @@ import {
 import { SIGN_PREKEYS } from './labels.ts'
 import { copied, ID_BYTES, isZero, SESSION_ID_BYTES, shortList, toHour } from './layout.ts'
 import { buildTree, hashLeaf } from './merkle-tree.ts'
-import { coveredHead, signedHead, writeOneTime } from './prekey-publication.ts'
+import { encodeSignedFields, toSignedMessage, writeOneTime } from './prekey-publication.ts'
 
 const VERSION = 1
 const seed = copied(SIZES.kemSeed)
@@ -71,7 +71,7 @@ export async function makePrekeys(
   suite: Suite,
   owner: Identity,
   nowMs: number,
-  before: Prekeys = NO_PREKEYS,
+  previous: Prekeys = NO_PREKEYS,
   count: number = MAIL_ONE_TIME_MAX,
 ): Promise<Published> {
   const madeHour = toHour(nowMs)
@@ -79,7 +79,7 @@ export async function makePrekeys(
   const seed = suite.random(SIZES.kemSeed)
   const signed = { seed, madeHour, endHour, eraseHour: endHour + LINGER_HOURS }
 
-  const retained = forgetOldPrekeys(before, nowMs)
+  const retained = forgetOldPrekeys(previous, nowMs)
   const allSigned = [signed, ...withEarlierErasure(retained.signed, madeHour)]
   const rotated = {
     signed: allSigned.slice(0, MAIL_SIGNED_RETAINED_MAX),
@@ -98,10 +98,10 @@ export async function replenish(
   suite: Suite,
   owner: Identity,
   nowMs: number,
-  before: Prekeys,
+  previous: Prekeys,
   count: number = MAIL_ONE_TIME_MAX,
 ): Promise<Published> {
-  const retained = forgetOldPrekeys(before, nowMs)
+  const retained = forgetOldPrekeys(previous, nowMs)
   const newest = retained.signed[0]
   if (newest === undefined || newest.endHour <= toHour(nowMs)) {
     throw new TypeError('cannot add one-time prekeys, because there is no valid signed prekey')
@@ -141,8 +141,8 @@ async function publish(
     generated.map((prekey) => hashLeaf(suite.hash, prekey.id, prekey.publicKey)),
   )
   const tree = await buildTree(suite.hash, leaves)
-  const covered = coveredHead({ ...signed, count, publicKey, root: tree.root })
-  const signature = await owner.key.sign(SIGN_PREKEYS, signedHead(owner.id, covered))
+  const signedFields = encodeSignedFields({ ...signed, count, publicKey, root: tree.root })
+  const signature = await owner.key.sign(SIGN_PREKEYS, toSignedMessage(owner.id, signedFields))
 
   const parts = generated.map((prekey, index) =>
     writeOneTime({ ...prekey, index, path: tree.path(index) }),
@@ -153,7 +153,7 @@ async function publish(
   ]
 
   return {
-    publication: concat([covered, owner.key.publicKey, signature, ...parts]),
+    publication: concat([signedFields, owner.key.publicKey, signature, ...parts]),
     prekeys: { ...retained, oneTime: oneTime.slice(0, MAIL_ONE_TIME_RETAINED_MAX) },
   }
 }
@@ -245,17 +245,17 @@ export function consumePrekey(
  * Caches key pairs by seed, because deriving them is slow. A pair is garbage-collected with its
  * seed.
  */
-const pairs = new WeakMap<Suite['kem'], WeakMap<Uint8Array, Promise<KemKeyPair>>>()
+const keyPairsByKem = new WeakMap<Suite['kem'], WeakMap<Uint8Array, Promise<KemKeyPair>>>()
 
 export function deriveKeyPair(
   { kem }: Suite,
   { seed }: { readonly seed: Uint8Array },
 ): Promise<KemKeyPair> {
-  const known = pairs.get(kem) ?? new WeakMap<Uint8Array, Promise<KemKeyPair>>()
-  pairs.set(kem, known)
+  const pairsBySeed = keyPairsByKem.get(kem) ?? new WeakMap<Uint8Array, Promise<KemKeyPair>>()
+  keyPairsByKem.set(kem, pairsBySeed)
 
-  const pair = known.get(seed) ?? kem.keyPair(seed)
-  known.set(seed, pair)
+  const pair = pairsBySeed.get(seed) ?? kem.keyPair(seed)
+  pairsBySeed.set(seed, pair)
 
   return pair
 }

@@ -73,8 +73,8 @@ export async function checkAccess(
 
   let matches = false
   for (const key of keys) {
-    const same = equalMacs(await accessMac(hash, key, mailbox, proof.day, digest), proof.mac)
-    matches = same || matches
+    const isMatch = equalMacs(await accessMac(hash, key, mailbox, proof.day, digest), proof.mac)
+    matches = isMatch || matches
   }
 
   return matches

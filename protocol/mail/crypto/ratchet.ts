@@ -38,11 +38,11 @@ export async function turnSecrets(
   { id, root }: Pick<Session, 'id' | 'root'>,
   turn: number,
   sharedSecret: Uint8Array,
-  carried: { readonly ciphertext: Uint8Array; readonly ratchetKey: Uint8Array },
+  header: { readonly ciphertext: Uint8Array; readonly ratchetKey: Uint8Array },
 ) {
   const prk = await hash.extract(root, sharedSecret)
-  const carriedHash = await hash.sha256(carried.ciphertext, carried.ratchetKey)
-  const context = [id, u32(turn), carriedHash]
+  const headerHash = await hash.sha256(header.ciphertext, header.ratchetKey)
+  const context = [id, u32(turn), headerHash]
   const secrets = {
     root: await expand(hash, prk, TURN_ROOT, context),
     chain: await expand(hash, prk, TURN_CHAIN, context),
@@ -226,11 +226,11 @@ export async function receivingKey(
     return 'too-far'
   }
 
-  const reached = await advanceTo(hash, chain, number, nowMs)
-  if (reached.key === undefined) {
+  const advanced = await advanceTo(hash, chain, number, nowMs)
+  if (advanced.key === undefined) {
     return 'unopened'
   }
 
-  const { messageKey, nextKey } = await stepChain(hash, reached.key)
-  return { chain: { ...reached, key: nextKey, next: number + 1 }, messageKey }
+  const { messageKey, nextKey } = await stepChain(hash, advanced.key)
+  return { chain: { ...advanced, key: nextKey, next: number + 1 }, messageKey }
 }

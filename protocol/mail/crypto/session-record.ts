@@ -55,9 +55,9 @@ export function sessionToSendOn(record: SessionRecord, nowMs: number): Session |
   const sessions = record.sessions.filter(({ isVerified }) => isVerified || !record.isStrict)
   const answered = sessions.filter(hasPeerWritten)
   const newestAtMs = Math.max(...answered.map(({ peerCreatedAtMs }) => peerCreatedAtMs))
-  const ofNewestRecord = answered.filter(({ peerCreatedAtMs }) => peerCreatedAtMs === newestAtMs)
-  if (ofNewestRecord.length > 0) {
-    return ofNewestRecord.reduce((smallest, session) =>
+  const inNewestRecord = answered.filter(({ peerCreatedAtMs }) => peerCreatedAtMs === newestAtMs)
+  if (inNewestRecord.length > 0) {
+    return inNewestRecord.reduce((smallest, session) =>
       isLess(session.id, smallest.id) ? session : smallest,
     )
   }
@@ -88,13 +88,15 @@ function isLess(one: Uint8Array, other: Uint8Array): boolean {
  * same device is in both, and it can then verify ours too (`withProof`).
  */
 export async function deviceProof({ hash }: Suite, record: SessionRecord, nowMs: number) {
-  const used = sessionToSendOn(record, nowMs)
-  const other = record.sessions.find((session) => session !== used && session.receiving.length > 0)
-  if (used === undefined || other === undefined) {
+  const current = sessionToSendOn(record, nowMs)
+  const other = record.sessions.find(
+    (session) => session !== current && session.receiving.length > 0,
+  )
+  if (current === undefined || other === undefined) {
     return undefined
   }
 
-  return hash.sha256(DEVICE_PROOF, other.id, used.id)
+  return hash.sha256(DEVICE_PROOF, other.id, current.id)
 }
 
 /**
@@ -111,10 +113,10 @@ export async function withProof(
   }
 
   // The session that has just received the message comes first.
-  const [used, ...others] = record.sessions as [Session, ...Session[]]
+  const [current, ...others] = record.sessions as [Session, ...Session[]]
   for (const { id, isVerified } of others) {
-    if (isVerified && equalBytes(proof, await hash.sha256(DEVICE_PROOF, id, used.id))) {
-      return { ...record, sessions: [{ ...used, isVerified: true }, ...others] }
+    if (isVerified && equalBytes(proof, await hash.sha256(DEVICE_PROOF, id, current.id))) {
+      return { ...record, sessions: [{ ...current, isVerified: true }, ...others] }
     }
   }
 
@@ -162,9 +164,9 @@ export function awaitsAnswer({ sessions: [session] }: SessionRecord): boolean {
  */
 export function forgetOtherSessions(record: SessionRecord, nowMs: number): SessionRecord {
   const [session, ...others] = record.sessions
-  const isShared =
+  const isUsedByBothSides =
     session !== undefined && session.turn > 0 && session === sessionToSendOn(record, nowMs)
-  return isShared && others.length > 0 ? { ...record, sessions: [session] } : record
+  return isUsedByBothSides && others.length > 0 ? { ...record, sessions: [session] } : record
 }
 
 /** Returns true if the next `seal` starts a session. */
@@ -219,17 +221,17 @@ export async function seal(
 
   const known = sessionToSendOn(sessionRecord, nowMs)
   const session = known ?? (await beginSession(suite, me, sessionRecord, bundle, nowMs))
-  const sent = await nextSendingKey(suite, session)
+  const step = await nextSendingKey(suite, session)
 
-  const { introduction } = sent.sending
+  const { introduction } = step.sending
   const envelope =
     introduction === undefined
-      ? await sealLater(suite, sessionRecord.createdAtMs, sent, content, size)
-      : await sealFirst(suite, sessionRecord.peer, introduction, sent, content, size)
+      ? await sealLater(suite, sessionRecord.createdAtMs, step, content, size)
+      : await sealFirst(suite, sessionRecord.peer, introduction, step, content, size)
 
   const sessions = sessionRecord.sessions.map((old) => withoutExpiredIntroduction(old, nowMs))
   return {
-    sessionRecord: withSession({ ...sessionRecord, sessions }, sent.session, nowMs),
+    sessionRecord: withSession({ ...sessionRecord, sessions }, step.session, nowMs),
     envelope,
   }
 }

@@ -60,7 +60,7 @@ const STREAMS_MAX = 4 * MAIL_PEERS_MAX
 const STREAM_IDLE_MS = MAIL_TTL_MAX_MS + MAIL_CLOCK_SKEW_MS
 
 /** A date in the past, for a message that waits for no earlier one. */
-const NOT_BLOCKED = 0
+const NO_WAIT = 0
 
 type MessagePosition = Pick<Heading, 'stream' | 'number'>
 type AssembledMessage = Pick<InboxMessage, 'data' | 'storedAtMs'>
@@ -138,7 +138,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     switch (input.kind) {
       case 'arrived':
         for (const arrival of input.arrivals) {
-          this.#arrived(arrival, this.#dateMs(nowMs))
+          this.#receivePart(arrival, this.#dateMs(nowMs))
         }
         break
 
@@ -147,7 +147,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
           this.#unheard.restartGrace()
         }
 
-        this.#finished(input.message, input.fate)
+        this.#finishMessage(input.message, input.fate)
         break
 
       case 'unheard':
@@ -158,7 +158,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
       case 'ackSettled':
       case 'ackEnded':
-        this.#ackAnswered(input, nowMs)
+        this.#recordAckOutcome(input, nowMs)
         break
 
       case 'linked':
@@ -173,7 +173,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   // ---- ordering ---------------------------------------------------------------------------------
 
-  #arrived(arrival: Arrival, dateMs: number): void {
+  #receivePart(arrival: Arrival, dateMs: number): void {
     const { from, via, part, storedAtMs } = arrival
     const { number, oldest, expiresAtMs } = part.heading
     const known = this.#streams.get(streamKey(from, part.heading.stream))
@@ -235,8 +235,8 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       }
 
       // A message is accepted once it is complete, and each earlier one has arrived or expired.
-      const unblockedAtMs = blockedUntilMs(heading, stream)
-      const assembled = unblockedAtMs <= dateMs ? this.#assemble(held) : undefined
+      const readyAtMs = predecessorDeadlineMs(heading, stream)
+      const assembled = readyAtMs <= dateMs ? this.#assemble(held) : undefined
 
       // The sender's clock may be behind ours, so an incomplete message gets some extra time.
       const dropAtMs = Math.max(heading.expiresAtMs, stream.usedAtMs + HOUR_MS)
@@ -246,7 +246,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       } else if (dropAtMs <= dateMs) {
         this.#dropPart(held)
       } else {
-        const nextDateMs = unblockedAtMs > dateMs ? Math.min(unblockedAtMs, dropAtMs) : dropAtMs
+        const nextDateMs = readyAtMs > dateMs ? Math.min(readyAtMs, dropAtMs) : dropAtMs
         this.#reviewHeldAtMs = Math.min(this.#reviewHeldAtMs, nowMs + nextDateMs - dateMs)
       }
     }
@@ -315,7 +315,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  #finished(message: InboxMessage, fate: 'handled' | 'refused'): void {
+  #finishMessage(message: InboxMessage, fate: 'handled' | 'refused'): void {
     this.#handling.delete(message)
     this.#unheard.messages.delete(message)
     this.#effects.push({ kind: 'saveMessage', key: messageKey(message.from, message) })
@@ -367,7 +367,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  #ackAnswered(input: AckOutcome, nowMs: number): void {
+  #recordAckOutcome(input: AckOutcome, nowMs: number): void {
     const stream = this.#streams.get(streamKey(input.from, input.stream))
     if (stream === undefined || !this.#acks.has(stream)) {
       return
@@ -394,7 +394,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     // earlier one, and only its remaining parts are still on their way.
     const firstPart = this.#heldParts.get(partKeyAt(from, { stream: id, number: newest }, 0))
     const isArriving =
-      firstPart !== undefined && blockedUntilMs(firstPart.part.heading, stream) === NOT_BLOCKED
+      firstPart !== undefined && predecessorDeadlineMs(firstPart.part.heading, stream) === NO_WAIT
     const hasGap = newest > lastNumber(runs) && !isArriving
 
     this.#effects.push({
@@ -467,10 +467,10 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   }
 }
 
-/** Returns the date at which the last missing predecessor expires, or `NOT_BLOCKED`. */
-function blockedUntilMs({ after }: Heading, { runs }: InboxStream): number {
+/** Returns the date at which the last missing predecessor expires, or `NO_WAIT`. */
+function predecessorDeadlineMs({ after }: Heading, { runs }: InboxStream): number {
   const missing = after.filter(({ number }) => number > lastNumber(runs))
-  return Math.max(NOT_BLOCKED, ...missing.map(({ expiresAtMs }) => expiresAtMs))
+  return Math.max(NO_WAIT, ...missing.map(({ expiresAtMs }) => expiresAtMs))
 }
 
 /** Streams are scoped to their sender, so that one peer cannot disturb those of another. */

@@ -42,11 +42,11 @@ export class ReadPosition {
   }
 
   /**
-   * Returns the next envelope to deliver, or undefined if all have been read. `first` finds the
+   * Returns the next envelope to deliver, or undefined if all have been read. `findFirst` finds the
    * first envelope of a priority after a sequence number. Of the priorities that have one, the
    * least served wins, and on a tie the most urgent.
    */
-  next<T>(first: (priority: Priority, afterSeq: number) => T | undefined): T | undefined {
+  next<T>(findFirst: (priority: Priority, afterSeq: number) => T | undefined): T | undefined {
     let next: T | undefined
     let lowestLead = Number.POSITIVE_INFINITY
 
@@ -56,7 +56,7 @@ export class ReadPosition {
         continue
       }
 
-      const found = first(priority, seq)
+      const found = findFirst(priority, seq)
       if (found !== undefined) {
         next = found
         lowestLead = lead
@@ -72,9 +72,9 @@ export class ReadPosition {
    */
   markRead({ priority, seq }: { readonly priority: Priority; readonly seq: number }): void {
     // Leads are relative, so we measure them from the priority that is being served.
-    const level = this.queues[priority].lead
+    const servedLead = this.queues[priority].lead
     for (const queue of Object.values(this.queues)) {
-      queue.lead = Math.max(0, queue.lead - level)
+      queue.lead = Math.max(0, queue.lead - servedLead)
     }
 
     this.queues[priority].lead += COST[priority]

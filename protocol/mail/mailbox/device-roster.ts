@@ -100,12 +100,12 @@ export function admitDevice(
   const known = devices.find((device) => device.id === id && !device.isRemoved)
   if (known !== undefined) {
     const slot = devices.indexOf(known)
-    const isCurrent =
+    const isUpToDate =
       known.loggedInAtMs === loggedInAtMs && nowMs - known.seenAtMs < SEEN_PRECISION_MS
     const isRegular = known.isRegular || nowMs - known.enrolledAtMs >= DAY_MS
-    const seen = { ...known, loggedInAtMs, seenAtMs: nowMs, isRegular }
+    const updated = { ...known, loggedInAtMs, seenAtMs: nowMs, isRegular }
 
-    return { kind: 'known', slot, roster: isCurrent ? roster : withDevice(roster, slot, seen) }
+    return { kind: 'known', slot, roster: isUpToDate ? roster : withDevice(roster, slot, updated) }
   }
 
   // A user's new device needs a fresh token, so that a removed one cannot enrol under another id.
@@ -142,13 +142,18 @@ export function admitDevice(
   const slot = devices.indexOf(replaced)
   const atMs = Math.max(nowMs, (replacements.at(-1)?.atMs ?? 0) + 1)
   const replacement = { atMs, device: replaced, by: { id, name } }
-  const next = {
+  const withReplacement = {
     ...roster,
     replacements: [...replacements, replacement].slice(-REPLACEMENTS_MAX),
     unclearedIds: [...unclearedExcept(roster, replaced.id), id],
   }
 
-  return { kind: 'replaced', slot, replacement, roster: withDevice(next, slot, newcomer) }
+  return {
+    kind: 'replaced',
+    slot,
+    replacement,
+    roster: withDevice(withReplacement, slot, newcomer),
+  }
 }
 
 /** Returns the roster's `unclearedIds` without this device. */
@@ -179,14 +184,14 @@ export function removeDevice(
     return roster
   }
 
-  const mark = (device: ListedDevice) =>
+  const markIfRemoved = (device: ListedDevice) =>
     device.id === id ? { ...device, isRemoved: true, seenAtMs: nowMs } : device
 
   return {
-    devices: roster.devices.map(mark),
+    devices: roster.devices.map(markIfRemoved),
     replacements: roster.replacements.map((replacement) => ({
       ...replacement,
-      device: mark(replacement.device),
+      device: markIfRemoved(replacement.device),
     })),
     tokensFromMs: Math.max(roster.tokensFromMs, issuedAtMs),
     removedAtMs: nowMs,

@@ -86,7 +86,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * The expiry times of recently deleted envelopes, so that a put that is retried is not stored
    * twice.
    */
-  readonly #deleted = new BoundedMap<string, number>(MAILBOX_DELETED_IDS_MAX)
+  readonly #deletedExpiries = new BoundedMap<string, number>(MAILBOX_DELETED_IDS_MAX)
   /** Expired envelopes that are still in the store. */
   readonly #expired = new Map<string, EnvelopeHead>()
   /** The envelopes that have been counted as delivered, so that a repeat is not counted again. */
@@ -226,7 +226,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
     const position = this.#decodeCursor(cursor)
     const envelopesMax = Math.min(Math.max(1, Math.floor(limit)), MAILBOX_PAGE_ENVELOPES_MAX)
-    const read: EnvelopeHead[] = []
+    const pageHeads: EnvelopeHead[] = []
     const envelopes: StoredEnvelope[] = []
     let bytes = 0
 
@@ -241,7 +241,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       if (envelope === undefined) {
         this.#unindex(head)
       } else {
-        read.push(head)
+        pageHeads.push(head)
         envelopes.push({ ...head, envelope })
         bytes += head.bytes
         position.markRead(head)
@@ -251,7 +251,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     }
 
     // Count only now, because the store may have thrown halfway through the page.
-    for (const delivered of read) {
+    for (const delivered of pageHeads) {
       this.#countDelivery(delivered)
     }
 
@@ -280,7 +280,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   #outcomeIfKnown({ id }: Put): PutOutcome | undefined {
     const key = toMapKey(id)
     const head = this.#heads.get(id) ?? this.#expired.get(key)
-    const expiresAtMs = head?.expiresAtMs ?? this.#deleted.get(key)
+    const expiresAtMs = head?.expiresAtMs ?? this.#deletedExpiries.get(key)
 
     return expiresAtMs === undefined ? undefined : { ok: true, known: true, expiresAtMs }
   }
@@ -358,10 +358,10 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   /**
-   * Sends envelopes to the owner until its flow control window is full. `fresh` is an envelope that
+   * Sends envelopes to the owner until its flow control window is full. `justStored` is an envelope that
    * has just been stored, and so does not have to be read back from storage.
    */
-  #push(nowMs: number, fresh?: Put): void {
+  #push(nowMs: number, justStored?: Put): void {
     const owner = this.#owner
     if (owner === undefined) {
       return
@@ -373,15 +373,17 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
         return
       }
 
-      const isFresh = fresh !== undefined && head.seq === this.#lastSeq
-      const stored = isFresh ? { ...head, envelope: fresh.envelope } : this.#load(head, nowMs)
+      const isJustStored = justStored !== undefined && head.seq === this.#lastSeq
+      const stored = isJustStored
+        ? { ...head, envelope: justStored.envelope }
+        : this.#load(head, nowMs)
 
       // Either the envelope has left the index, or delivery is paused and the loop ends above.
       if (stored === undefined) {
         continue
       }
 
-      owner.pushed(head)
+      owner.recordPush(head)
       this.#hasPositionMoved = true
       this.#countDelivery(head)
       this.#effects.push({ kind: 'push', stored, cursor: this.#encodeCursor(owner.position) })
@@ -399,7 +401,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
         return { ...head, envelope }
       }
     } catch (error) {
-      this.#storeFailed('read', error, nowMs)
+      this.#pauseAfterStoreFailure('read', error, nowMs)
       return undefined
     }
 
@@ -415,12 +417,14 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
   /** Returns the envelope to deliver next. An urgent one may overtake only so many others. */
   #nextToDeliver(position: ReadPosition): EnvelopeHead | undefined {
-    const unread = (priority: Priority) =>
+    const firstUnread = (priority: Priority) =>
       this.#heads.first(priority, position.queues[priority].seq)
-    const oldestSeq = Math.min(...PRIORITIES.map((priority) => unread(priority)?.seq ?? Infinity))
+    const oldestSeq = Math.min(
+      ...PRIORITIES.map((priority) => firstUnread(priority)?.seq ?? Infinity),
+    )
 
     return position.next((priority) => {
-      const head = unread(priority)
+      const head = firstUnread(priority)
       return head !== undefined && head.seq <= oldestSeq + OVERTAKEN_MAX ? head : undefined
     })
   }
@@ -494,7 +498,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     try {
       this.#store.remove(heads, counts)
     } catch (error) {
-      this.#storeFailed('remove', error, nowMs)
+      this.#pauseAfterStoreFailure('remove', error, nowMs)
       return false
     }
 
@@ -506,7 +510,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   /** Removes an acknowledged or expired envelope from the index, and remembers its id. */
   #forget(head: EnvelopeHead): void {
     this.#unindex(head)
-    this.#deleted.set(toMapKey(head.id), head.expiresAtMs)
+    this.#deletedExpiries.set(toMapKey(head.id), head.expiresAtMs)
   }
 
   #unindex(head: EnvelopeHead): void {
@@ -514,7 +518,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     this.#owner?.forget(head)
   }
 
-  #storeFailed(doing: 'remove' | 'read', error: unknown, nowMs: number): void {
+  #pauseAfterStoreFailure(doing: 'remove' | 'read', error: unknown, nowMs: number): void {
     this.#retryAtMs = nowMs + MAILBOX_STORE_RETRY_MS
     this.#effects.push({ kind: 'storeFailed', doing, error })
   }

@@ -20,8 +20,8 @@ export class OwnerConnection {
   readonly position: ReadPosition
   readonly #window: Window
   /** The number and total size of the envelopes in flight. */
-  #envelopes = 0
-  #bytes = 0
+  #envelopesInFlight = 0
+  #bytesInFlight = 0
 
   constructor(window: Window, position: ReadPosition, stored: Iterable<EnvelopeHead>) {
     this.#window = {
@@ -62,17 +62,17 @@ export class OwnerConnection {
    * once nothing else is in flight.
    */
   hasRoomFor({ bytes }: EnvelopeHead): boolean {
-    if (this.#envelopes >= this.#window.envelopes) {
+    if (this.#envelopesInFlight >= this.#window.envelopes) {
       return false
     }
 
-    return this.#envelopes === 0 || this.#bytes + bytes <= this.#window.bytes
+    return this.#envelopesInFlight === 0 || this.#bytesInFlight + bytes <= this.#window.bytes
   }
 
-  pushed(head: EnvelopeHead): void {
+  recordPush(head: EnvelopeHead): void {
     this.position.markRead(head)
-    this.#envelopes++
-    this.#bytes += head.bytes
+    this.#envelopesInFlight++
+    this.#bytesInFlight += head.bytes
   }
 
   /** Frees the window's space for a deleted envelope, if it had been pushed. */
@@ -81,8 +81,8 @@ export class OwnerConnection {
       return
     }
 
-    this.#envelopes--
-    this.#bytes -= head.bytes
+    this.#envelopesInFlight--
+    this.#bytesInFlight -= head.bytes
   }
 
   /**
@@ -98,16 +98,16 @@ export class OwnerConnection {
   }
 
   #countInFlight(stored: Iterable<EnvelopeHead>): void {
-    this.#envelopes = 0
-    this.#bytes = 0
+    this.#envelopesInFlight = 0
+    this.#bytesInFlight = 0
 
     for (const head of stored) {
       if (!this.position.has(head)) {
         continue
       }
 
-      this.#envelopes++
-      this.#bytes += head.bytes
+      this.#envelopesInFlight++
+      this.#bytesInFlight += head.bytes
     }
   }
 }

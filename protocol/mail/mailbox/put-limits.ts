@@ -58,9 +58,9 @@ export function checkSizes({ id, envelope }: Pick<Put, 'id' | 'envelope'>): Refu
  * up to the hour, so that one alarm deletes many envelopes.
  */
 export function computeExpiry(ttlMs: number, nowMs: number): number {
-  const inBounds = Math.min(Math.max(ttlMs, MAIL_TTL_MIN_MS), MAIL_TTL_MAX_MS)
-  const endMs = nowMs + inBounds
-  return inBounds < DAY_MS ? endMs : Math.ceil(endMs / HOUR_MS) * HOUR_MS
+  const clampedTtlMs = Math.min(Math.max(ttlMs, MAIL_TTL_MIN_MS), MAIL_TTL_MAX_MS)
+  const endMs = nowMs + clampedTtlMs
+  return clampedTtlMs < DAY_MS ? endMs : Math.ceil(endMs / HOUR_MS) * HOUR_MS
 }
 
 /**
@@ -103,18 +103,18 @@ export class RateLimits {
 
     // The put must fit the limit for its kind of sender, and that of its address. An address has
     // only a share of the rate, which we model by making each of its puts cost more.
-    const payers = source === undefined ? [sender] : [source, sender]
-    for (const payer of payers) {
-      const paid = this.#buckets.get(payer) ?? { envelopes: FULL, bytes: FULL }
-      const share = payer === sender ? 1 : MAILBOX_SOURCE_RATE_SHARE
-      const byCount = take(paid.envelopes, rates.envelopes, 1 / share, nowMs)
-      const byBytes = take(paid.bytes, rates.bytes, envelope.length / share, nowMs)
+    const bucketKeys = source === undefined ? [sender] : [source, sender]
+    for (const bucketKey of bucketKeys) {
+      const buckets = this.#buckets.get(bucketKey) ?? { envelopes: FULL, bytes: FULL }
+      const share = bucketKey === sender ? 1 : MAILBOX_SOURCE_RATE_SHARE
+      const byCount = take(buckets.envelopes, rates.envelopes, 1 / share, nowMs)
+      const byBytes = take(buckets.bytes, rates.bytes, envelope.length / share, nowMs)
       if (!byCount.ok || !byBytes.ok) {
-        const waits = [byCount, byBytes].map((taken) => (taken.ok ? 0 : taken.retryAfterMs))
+        const waits = [byCount, byBytes].map((result) => (result.ok ? 0 : result.retryAfterMs))
         return refused('rate-limited', Math.max(...waits))
       }
 
-      charge.set(payer, { envelopes: byCount.paidUntilMs, bytes: byBytes.paidUntilMs })
+      charge.set(bucketKey, { envelopes: byCount.paidUntilMs, bytes: byBytes.paidUntilMs })
     }
 
     return charge
@@ -122,13 +122,13 @@ export class RateLimits {
 
   /** Applies a charge, and drops the buckets that have filled up again. */
   commit(charge: Charge, nowMs: number): void {
-    for (const [payer, buckets] of charge) {
-      this.#buckets.set(payer, buckets)
+    for (const [bucketKey, buckets] of charge) {
+      this.#buckets.set(bucketKey, buckets)
     }
 
-    for (const [payer, { envelopes, bytes }] of this.#buckets) {
+    for (const [bucketKey, { envelopes, bytes }] of this.#buckets) {
       if (Math.max(envelopes, bytes) <= nowMs) {
-        this.#buckets.delete(payer)
+        this.#buckets.delete(bucketKey)
       }
     }
   }
@@ -204,14 +204,14 @@ export class Usage {
     })
   }
 
-  /** Adds the envelope if `by` is 1, and removes it if `by` is -1. */
-  change(head: QuotaFields, by: 1 | -1): void {
+  /** Adds the envelope if `sign` is 1, and removes it if `sign` is -1. */
+  change(head: QuotaFields, sign: 1 | -1): void {
     for (const { group } of listQuotas(head)) {
       const { envelopes, bytes } = this.#groups.get(group) ?? NOTHING
-      if (envelopes + by === 0) {
+      if (envelopes + sign === 0) {
         this.#groups.delete(group)
       } else {
-        this.#groups.set(group, { envelopes: envelopes + by, bytes: bytes + by * head.bytes })
+        this.#groups.set(group, { envelopes: envelopes + sign, bytes: bytes + sign * head.bytes })
       }
     }
   }

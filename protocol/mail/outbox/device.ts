@@ -1,6 +1,6 @@
 // Tracks how far one of a recipient's devices has got in a *stream* (our numbered messages to that
 // recipient at one priority). stream.ts reads this state to choose between the device's link and
-// its mailbox.
+// its mailbox, and sets `put`, `mustStartOver`, `retryAtMs`, `refusal` and `unansweredThrough`.
 //
 // Both paths begin after the last acknowledged message, and the receiver drops what it gets twice.
 // So either path can take over at any moment, without regard for what the other has in flight.
@@ -34,7 +34,7 @@ export class DeviceProgress {
   /** A `stalled` link has failed or gone unanswered, so the mailbox is used instead. */
   link: 'none' | 'working' | 'stalled' = 'none'
   /** The last message that was handed to the link. */
-  linkedThrough = 0
+  sentByLinkThrough = 0
   /** When the link counts as stalled, unless the device acknowledges more by then. */
   stallAtMs = NEVER
   /**
@@ -44,7 +44,7 @@ export class DeviceProgress {
   unansweredThrough = 0
   put: PutInFlight | undefined
   /** True until a put has begun to send the unacknowledged messages from the start. */
-  startsOver: boolean
+  mustStartOver: boolean
   /** The number of puts in a row that have failed. */
   failures = 0
   retryAtMs = 0
@@ -55,11 +55,11 @@ export class DeviceProgress {
 
   constructor(cursor: DeviceCursor) {
     this.cursor = cursor
-    this.startsOver = cursor.stored === 0
+    this.mustStartOver = cursor.stored === 0
   }
 
   /** The last message that the device or its mailbox has. */
-  get reached(): number {
+  get reachedThrough(): number {
     return Math.max(this.cursor.stored, this.cursor.acknowledged)
   }
 
@@ -70,19 +70,19 @@ export class DeviceProgress {
   /** Returns true if the mailbox has refused the message, and it cannot arrive in another way. */
   refuses(number: number): boolean {
     const mayArrive = this.link === 'working' || number <= this.unansweredThrough
-    const isRefused = number > this.reached && number <= (this.refusal?.through ?? 0)
+    const isRefused = number > this.reachedThrough && number <= (this.refusal?.through ?? 0)
 
     return isRefused && !mayArrive
   }
 
   resetLink(link: DeviceProgress['link']): void {
     this.link = link
-    this.linkedThrough = 0
+    this.sentByLinkThrough = 0
     this.stallAtMs = NEVER
   }
 
-  sentByLink(through: number, nowMs: number): void {
-    this.linkedThrough = through
+  recordLinkSend(through: number, nowMs: number): void {
+    this.sentByLinkThrough = through
     this.unansweredThrough = Math.max(this.unansweredThrough, through)
     this.stallAtMs = Math.min(this.stallAtMs, nowMs + MAIL_LINK_STALL_MS)
   }
@@ -107,7 +107,7 @@ export class DeviceProgress {
         this.cursor.repeatAtMs = undefined
       }
 
-      const awaitsMore = through < this.linkedThrough
+      const awaitsMore = through < this.sentByLinkThrough
       this.stallAtMs = awaitsMore ? nowMs + MAIL_LINK_STALL_MS : NEVER
       this.retryIfRefused()
     }
@@ -118,10 +118,10 @@ export class DeviceProgress {
    * unacknowledged ones again. The device repeats the report for every later message that it gets,
    * so we ignore further reports of the same gap for a while.
    */
-  reportGap(after: number, nowMs: number): void {
-    const isAnswered =
+  handleGap(after: number, nowMs: number): void {
+    const hasJustResent =
       this.#lastGap?.after === after && nowMs < this.#lastGap.atMs + MAIL_RETRY_MAX_MS
-    if (!isAnswered) {
+    if (!hasJustResent) {
       this.#lastGap = { after, atMs: nowMs }
       this.rewind()
     }
@@ -131,8 +131,8 @@ export class DeviceProgress {
   rewind(): void {
     this.cursor.stored = 0
     this.cursor.repeatAtMs = undefined
-    this.startsOver = true
-    this.linkedThrough = 0
+    this.mustStartOver = true
+    this.sentByLinkThrough = 0
 
     if (this.put !== undefined) {
       this.put.isObsolete = true
@@ -150,7 +150,7 @@ export class DeviceProgress {
    * Records the outcome of a put, and decides when the next one may start. `newest` is the stream's
    * last message, up to which a refusal applies.
    */
-  putEnded(outcome: PutOutcome, newest: number, nowMs: number, random: Random): void {
+  endPut(outcome: PutOutcome, newest: number, nowMs: number, random: Random): void {
     const isCurrent = this.put?.isObsolete === false
     if (outcome.kind === 'later' && !outcome.isAnswered) {
       this.unansweredThrough = Math.max(this.unansweredThrough, this.put?.through ?? 0)

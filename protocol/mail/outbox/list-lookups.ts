@@ -19,7 +19,7 @@ const LIST_PAUSE_FACTOR = 30
 const LIST_PAUSE_MAX_MS = 6 * HOUR_MS
 
 export class ListLookups {
-  /** True if the list must be fetched before anything more is put into a mailbox. */
+  /** True if the list must be fetched before more is put into a mailbox. stream.ts sets it. */
   isStale = false
   /** No lookup starts before this time. */
   retryAtMs = 0
@@ -75,7 +75,7 @@ export class ListLookups {
  * Returns the date on which a list that is not stale should be fetched again. `confirmedThrough` is
  * the last message that any device has acknowledged.
  */
-export function refreshDateMs(
+export function nextRefreshDateMs(
   { listedAtMs, listedThrough, usedAtMs, lastNumber }: Omit<StreamRecord, 'devices'>,
   confirmedThrough: number,
 ): number {

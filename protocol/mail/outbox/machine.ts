@@ -49,7 +49,7 @@ const OUTBOX_REQUESTS_MAX = 4
  */
 const NUMBERS_PER_MS = 1_000
 
-export const FULL: Failure = {
+export const OUTBOX_FULL: Failure = {
   code: 'queue-full',
   message: `the outbox is full (${OUTBOX_MESSAGES_MAX} messages, or ${OUTBOX_BYTES_MAX} bytes)`,
 }
@@ -182,20 +182,20 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
 
       case 'denied': {
         const streams = input.to === undefined ? this.#allStreams : this.#streamsTo(input.to)
-        return update(streams, (stream) => stream.deny(input.failure))
+        return updateEach(streams, (stream) => stream.deny(input.failure))
       }
 
       case 'caughtUp':
-        this.#caughtUp(input.isComplete, nowMs)
+        this.#endCatchUp(input.isComplete, nowMs)
         return this.#allStreams.filter((stream) => stream.needsCatchUp)
 
       case 'mailboxEmptied':
-        return update(this.#allStreams, (stream) => stream.repeatStored())
+        return updateEach(this.#allStreams, (stream) => stream.repeatStored())
 
       case 'networkChanged':
         this.#catchUpRetryAtMs = 0
         this.#caughtUpAtMs = 0 // The clock may have been set back.
-        return update(this.#allStreams, (stream) => stream.retryNow())
+        return updateEach(this.#allStreams, (stream) => stream.retryNow())
 
       case 'wake':
         return this.#allStreams.filter((stream) => stream.wakeAtMs <= nowMs)
@@ -209,7 +209,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
         }
 
         const streams = this.#allStreams.filter(({ record }) => record.id === input.stream)
-        return update(streams, (stream) => stream.receive(input, nowMs))
+        return updateEach(streams, (stream) => stream.receive(input, nowMs))
       }
 
       default:
@@ -220,14 +220,14 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
           this.#links.delete(`${input.to} ${input.device}`)
         }
 
-        return update(this.#streamsTo(input.to), (stream) => stream.receive(input, nowMs))
+        return updateEach(this.#streamsTo(input.to), (stream) => stream.receive(input, nowMs))
     }
   }
 
   #add(message: NewMessage, nowMs: number): void {
     if (!this.#makeRoom(message.bytes)) {
       this.#effects.push({ kind: 'erasePlaintext', id: message.id })
-      this.#effects.push({ kind: 'receipt', message, state: 'failed', failure: FULL })
+      this.#effects.push({ kind: 'receipt', message, state: 'failed', failure: OUTBOX_FULL })
       return
     }
 
@@ -243,7 +243,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
 
   #cancel(id: string): readonly OutboxStream[] {
     const streams = this.#allStreams.filter((stream) => stream.messages.has(id))
-    return update(streams, (stream) => stream.delete(stream.messages.get(id) as OutboxMessage))
+    return updateEach(streams, (stream) => stream.delete(stream.messages.get(id) as OutboxMessage))
   }
 
   /** Drops confirmed messages until another message fits. Returns false if it still does not. */
@@ -306,7 +306,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     return true
   }
 
-  #caughtUp(isComplete: boolean, nowMs: number): void {
+  #endCatchUp(isComplete: boolean, nowMs: number): void {
     if (isComplete) {
       this.#caughtUpAtMs = this.#catchUpInFlight?.beganAtMs ?? 0
       this.#catchUpFailures = 0
@@ -339,7 +339,7 @@ function streamKey({ to, priority }: Pick<NewMessage, 'to' | 'priority'>): strin
 }
 
 /** Applies a change to each of the streams, and returns them. */
-function update(streams: readonly OutboxStream[], change: (stream: OutboxStream) => void) {
+function updateEach(streams: readonly OutboxStream[], change: (stream: OutboxStream) => void) {
   streams.forEach(change)
   return streams
 }

@@ -18,7 +18,7 @@ import { MAIL_DEVICES_MAX, MAIL_ENVELOPE_CLASSES, MAIL_TTL_MAX_MS, MAIL_TTL_MS }
 import { findOrAddAckKey, lastTransmitted, retireAckKeys } from './ack-keys.ts'
 import { DeviceProgress } from './device.ts'
 import { EXPIRED, noMailbox, signedOut } from './failures.ts'
-import { ListLookups, refreshDateMs } from './list-lookups.ts'
+import { ListLookups, nextRefreshDateMs } from './list-lookups.ts'
 import {
   LINK_WINDOW,
   PROBE_WINDOW,
@@ -86,7 +86,7 @@ export class OutboxStream {
   /** The last message that any device has acknowledged. */
   #confirmedThrough = 0
   /** The token buckets for `START_OVER_RATE` and `GREETING_RATE`, which start full. */
-  readonly #paidUntilMs = { startsOver: -Infinity, greetings: -Infinity }
+  readonly #paidUntilMs = { startOvers: -Infinity, greetings: -Infinity }
 
   constructor({ devices, ...record }: StreamRecord, context: StreamContext) {
     this.record = record
@@ -182,13 +182,13 @@ export class OutboxStream {
 
   receive(input: StreamInput | DeviceInput, nowMs: number): void {
     if (input.kind === 'listed') {
-      this.#listed(input.listing, nowMs)
+      this.#applyListing(input.listing, nowMs)
     } else if (input.kind === 'putEnded') {
-      this.#putEnded(input, nowMs)
+      this.#endPut(input, nowMs)
     } else if (input.kind === 'acknowledged') {
-      this.#acknowledged(input, nowMs)
+      this.#applyAcknowledgement(input, nowMs)
     } else {
-      this.#deviceChanged(input, nowMs)
+      this.#applyDeviceInput(input, nowMs)
     }
 
     this.#save()
@@ -288,7 +288,7 @@ export class OutboxStream {
     const queued = [...this.messages.values()].filter(({ state }) => state === 'queued')
 
     this.#lookups.begin(lastNumber)
-    this.#context.emit({ kind: 'list', stream: id, to, userId: findUser(queued) })
+    this.#context.emit({ kind: 'list', stream: id, to, userId: findUserId(queued) })
   }
 
   /** Returns the date at which the recipient's devices should be looked up again. */
@@ -308,11 +308,11 @@ export class OutboxStream {
       return NEVER
     }
 
-    return refreshDateMs(this.record, this.#confirmedThrough)
+    return nextRefreshDateMs(this.record, this.#confirmedThrough)
   }
 
   /** Applies the answer to a lookup. Without any device, the messages wait for one or fail. */
-  #listed(listing: Listing | undefined, nowMs: number): void {
+  #applyListing(listing: Listing | undefined, nowMs: number): void {
     const through = this.#lookups.end()
     if (listing === undefined) {
       this.#lookups.backOff(nowMs, this.#context.random)
@@ -379,7 +379,7 @@ export class OutboxStream {
     return device
   }
 
-  #deviceChanged(input: DeviceInput, nowMs: number): void {
+  #applyDeviceInput(input: DeviceInput, nowMs: number): void {
     const { kind } = input
     const device = this.#devices.get(input.device)
 
@@ -388,7 +388,7 @@ export class OutboxStream {
     }
 
     if (device === undefined) {
-      this.#unknownDeviceChanged(input)
+      this.#applyUnknownDeviceInput(input)
     } else if (kind === 'linked') {
       device.resetLink('working')
     } else if (kind === 'unlinked') {
@@ -400,7 +400,7 @@ export class OutboxStream {
     }
   }
 
-  #unknownDeviceChanged({ kind, device }: DeviceInput): void {
+  #applyUnknownDeviceInput({ kind, device }: DeviceInput): void {
     // A device that we do not know has contacted us, so our list may be out of date.
     this.#lookups.isStale ||= kind === 'linked' || kind === 'seen'
 
@@ -418,12 +418,12 @@ export class OutboxStream {
       return true
     }
 
-    const taken = take(this.#paidUntilMs.greetings, GREETING_RATE, 1, nowMs)
-    if (taken.ok) {
-      this.#paidUntilMs.greetings = taken.paidUntilMs
+    const result = take(this.#paidUntilMs.greetings, GREETING_RATE, 1, nowMs)
+    if (result.ok) {
+      this.#paidUntilMs.greetings = result.paidUntilMs
     }
 
-    return taken.ok
+    return result.ok
   }
 
   // ---- transmitting -----------------------------------------------------------------------------
@@ -435,18 +435,18 @@ export class OutboxStream {
     const inWindow = selectMessages(this.messages.values(), this.record, request)
 
     // The window begins after the last acknowledged message, so part of it may be on its way.
-    const fresh = inWindow.filter(({ message }) => message.number > device.linkedThrough)
-    const last = fresh.at(-1)
+    const unsent = inWindow.filter(({ message }) => message.number > device.sentByLinkThrough)
+    const last = unsent.at(-1)
     if (last !== undefined) {
-      device.sentByLink(last.message.number, nowMs)
-      this.#context.emit({ kind: 'sendByLink', batch: this.#prepareBatch(device, fresh) })
+      device.recordLinkSend(last.message.number, nowMs)
+      this.#context.emit({ kind: 'sendByLink', batch: this.#prepareBatch(device, unsent) })
     }
   }
 
   #put(device: DeviceProgress, nowMs: number): void {
     const window = device.failures > 0 ? PROBE_WINDOW : PUT_WINDOW
     const dateMs = this.#context.dateMs(nowMs)
-    const request = { cursor: device.cursor, start: device.reached, window, dateMs }
+    const request = { cursor: device.cursor, start: device.reachedThrough, window, dateMs }
     const selected = selectMessages(this.messages.values(), this.record, request)
 
     const through = selected.at(-1)?.message.number
@@ -454,7 +454,7 @@ export class OutboxStream {
       return
     }
 
-    if (device.startsOver && !this.#tryToStartOver(device, nowMs)) {
+    if (device.mustStartOver && !this.#tryToStartOver(device, nowMs)) {
       return
     }
 
@@ -474,15 +474,15 @@ export class OutboxStream {
     }
 
     const cost = Math.min(1, backlogBytes / SMALL_BACKLOG_BYTES)
-    const taken = take(this.#paidUntilMs.startsOver, START_OVER_RATE, cost, nowMs)
-    if (taken.ok) {
-      this.#paidUntilMs.startsOver = taken.paidUntilMs
-      device.startsOver = false
+    const result = take(this.#paidUntilMs.startOvers, START_OVER_RATE, cost, nowMs)
+    if (result.ok) {
+      this.#paidUntilMs.startOvers = result.paidUntilMs
+      device.mustStartOver = false
     } else {
-      device.retryAtMs = nowMs + taken.retryAfterMs
+      device.retryAtMs = nowMs + result.retryAfterMs
     }
 
-    return taken.ok
+    return result.ok
   }
 
   #prepareBatch({ cursor }: DeviceProgress, selected: readonly SelectedMessage[]): Batch {
@@ -501,11 +501,11 @@ export class OutboxStream {
 
     this.#save()
 
-    const userId = findUser(selected.map(({ message }) => message))
+    const userId = findUserId(selected.map(({ message }) => message))
     return { to, device: cursor.id, stream, listVersion, userId, headings }
   }
 
-  #putEnded(input: Extract<StreamInput, { kind: 'putEnded' }>, nowMs: number): void {
+  #endPut(input: Extract<StreamInput, { kind: 'putEnded' }>, nowMs: number): void {
     const { outcome } = input
     const device = this.#devices.get(input.device)
     if (device?.put === undefined) {
@@ -522,13 +522,16 @@ export class OutboxStream {
     const mayBeGone =
       outcome.kind === 'refused' && !['quota', 'mailbox-full'].includes(outcome.failure.code)
     this.#lookups.isStale ||= mayBeGone || outcome.kind === 'devicesChanged'
-    device.putEnded(outcome, this.record.lastNumber, nowMs, this.#context.random)
+    device.endPut(outcome, this.record.lastNumber, nowMs, this.#context.random)
   }
 
   // ---- outcomes ---------------------------------------------------------------------------------
   // Turns acknowledgements and the answers of mailboxes into receipts for the application.
 
-  #acknowledged(input: Extract<StreamInput, { kind: 'acknowledged' }>, nowMs: number): void {
+  #applyAcknowledgement(
+    input: Extract<StreamInput, { kind: 'acknowledged' }>,
+    nowMs: number,
+  ): void {
     const { ackKey, runs, hasGap, via } = input
     const key = this.record.keys.find(({ key }) => key === ackKey)
     if (key === undefined) {
@@ -541,7 +544,7 @@ export class OutboxStream {
     device?.acknowledge(through, via, nowMs)
 
     if (hasGap) {
-      device?.reportGap(device.cursor.acknowledged, nowMs)
+      device?.handleGap(device.cursor.acknowledged, nowMs)
     }
 
     for (const message of this.messages.values()) {
@@ -556,8 +559,8 @@ export class OutboxStream {
       const fate = findFate(runs, message.number)
       // `fate` is what became of the message at the device. `skipped` confirms nothing, and a fate
       // that equals the message's state has already been reported.
-      const isNews = fate !== 'skipped' && fate !== message.state
-      if (isNews) {
+      const isUnreported = fate !== 'skipped' && fate !== message.state
+      if (isUnreported) {
         this.#reportFate(message, fate, via)
       }
     }
@@ -594,7 +597,7 @@ export class OutboxStream {
     const devices = [...this.#devices.values()]
     const failure = devices[0]?.refusal?.failure
     const isAwaited = (device: DeviceProgress) =>
-      device.reached < message.number && !device.isFailing
+      device.reachedThrough < message.number && !device.isFailing
     if (this.#isInAnyMailbox(message) && !devices.some(isAwaited)) {
       message.state = 'sent'
       this.#context.emit({ kind: 'saveMessage', message })
@@ -645,6 +648,6 @@ export class OutboxStream {
   }
 }
 
-function findUser(messages: readonly OutboxMessage[]): string | undefined {
+function findUserId(messages: readonly OutboxMessage[]): string | undefined {
   return messages.find(({ userId }) => userId !== undefined)?.userId
 }

@@ -53,18 +53,18 @@ class Owner {
     const context = { edges: this.edges, links: { hasSeenRights: false }, clock: deviceClock() }
     this.socket = createEdgeAccess(context, this.edges.configured[0]).createSocket({
       path: `v1/mailboxes/${id}`,
-      subprotocols: (pass) => mailSubprotocols(this.client.connecting(), pass),
+      subprotocols: (pass) => mailSubprotocols(this.client.beginConnection(), pass),
       received: (bytes) => this.client.receive(bytes),
       lost: () => record('interrupted'),
       ended: (_, reason) => record(`ended ${reason}`),
     })
 
     this.client = new MailboxClient(this.socket, {
-      ready: (stored, prekeysLeft) => record(`ready ${stored} ${prekeysLeft}`),
-      received: (envelopes) => this.envelopes.push(...envelopes),
-      prekeysLeft: (left) => record(`prekeysLeft ${left}`),
+      onReady: (stored, prekeysLeft) => record(`ready ${stored} ${prekeysLeft}`),
+      onEnvelopes: (envelopes) => this.envelopes.push(...envelopes),
+      onPrekeysLow: (left) => record(`prekeysLeft ${left}`),
 
-      dropped: (reason) => record(`drop ${reason}`),
+      onDrop: (reason) => record(`drop ${reason}`),
     })
 
     owners.push(this)

@@ -16,7 +16,7 @@ function toAda(id: string, expiresAtMs = Infinity): WaitingMessage {
 
 function createMachine(stored: Ordered<WaitingMessage>[] = []) {
   const limits = { messagesMax: 3, bytesMax: 100 }
-  return new UnaddressedMachine<WaitingMessage>({ stored, dateOf: (nowMs) => nowMs, ...limits })
+  return new UnaddressedMachine<WaitingMessage>({ stored, dateMs: (nowMs) => nowMs, ...limits })
 }
 
 it('keeps the order of sending across a restart, and leaves out what has expired', () => {

@@ -54,7 +54,7 @@ export class MailboxClientMachine {
     const socket = new ReconnectingSocket(random, NEVER, {
       do: emit,
       connect: (socket, pass) =>
-        emit({ kind: 'openSocket', socket, hello: this.#client.connecting(), pass }),
+        emit({ kind: 'openSocket', socket, hello: this.#client.beginConnection(), pass }),
       wantPass: () => this.#client.requestPass(),
       interrupted: () => {},
       ended: (reason) => emit({ kind: 'ended', reason }),
@@ -72,10 +72,10 @@ export class MailboxClientMachine {
         reconnect: () => socket.renew(this.#nowMs),
       },
       {
-        ready: (stored, oneTimeLeft) => emit({ kind: 'ready', stored, oneTimeLeft }),
-        received: (envelopes) => emit({ kind: 'envelopes', envelopes }),
-        prekeysLeft: (left) => emit({ kind: 'prekeysLeft', left }),
-        dropped: (reason) => emit({ kind: 'drop', reason }),
+        onReady: (stored, oneTimeLeft) => emit({ kind: 'ready', stored, oneTimeLeft }),
+        onEnvelopes: (envelopes) => emit({ kind: 'envelopes', envelopes }),
+        onPrekeysLow: (left) => emit({ kind: 'prekeysLeft', left }),
+        onDrop: (reason) => emit({ kind: 'drop', reason }),
       },
       window,
     )

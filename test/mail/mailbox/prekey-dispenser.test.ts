@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import {
-  coveredHead,
+  encodeSignedFields,
   HEAD_BYTES,
   type SplitPublication,
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
@@ -20,7 +20,9 @@ import { MemoryOwnerStore } from './memory-store.ts'
 function publicationOf(count: number, signedPrekey = 1): SplitPublication {
   const publicKey = new Uint8Array(1_216).fill(signedPrekey)
   const head = new Uint8Array(HEAD_BYTES)
-  head.set(coveredHead({ count, madeHour: 0, endHour: 1, publicKey, root: new Uint8Array(32) }))
+  head.set(
+    encodeSignedFields({ count, madeHour: 0, endHour: 1, publicKey, root: new Uint8Array(32) }),
+  )
 
   return { head, oneTime: Array.from({ length: count }, (_, index) => Uint8Array.of(index)) }
 }

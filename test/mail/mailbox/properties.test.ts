@@ -293,7 +293,7 @@ class Scenario {
     this.box.waits(0)
     expect(this.box.stored(), 'envelopes that were never delivered').toEqual([])
     expectReleased(this.box.machine, [
-      { '#owner': ['#envelopes', '#bytes'] },
+      { '#owner': ['#envelopesInFlight', '#bytesInFlight'] },
       { '#heads': ['#byId', { usage: ['#groups'] }] },
     ])
   }

@@ -19,8 +19,8 @@ import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id
 import { SIGN_PREKEYS } from '../../../protocol/mail/crypto/labels.ts'
 import { buildTree, hashLeaf } from '../../../protocol/mail/crypto/merkle-tree.ts'
 import {
-  coveredHead,
-  signedHead,
+  encodeSignedFields,
+  toSignedMessage,
   writeOneTime,
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import {
@@ -124,8 +124,8 @@ export async function publicationOf({ key, id }: MailOwner, count: number): Prom
   )
   const hour = Math.floor(Date.now() / HOUR_MS)
   const terms = { count, madeHour: hour, endHour: hour + 24, publicKey: random(SIZES.kemPublicKey) }
-  const covered = coveredHead({ ...terms, root: tree.root })
-  const signature = await key.sign(SIGN_PREKEYS, signedHead(id, covered))
+  const covered = encodeSignedFields({ ...terms, root: tree.root })
+  const signature = await key.sign(SIGN_PREKEYS, toSignedMessage(id, covered))
   const parts = oneTime.map((one, index) => writeOneTime({ ...one, index, path: tree.path(index) }))
 
   return concat([covered, key.publicKey, signature, ...parts])
