@@ -57,8 +57,8 @@ export const writeOneTime = (prekey: t.Infer<typeof ONE_TIME>) =>
   t.encode(ONE_TIME, prekey, ONE_TIME_BYTES)
 
 /**
- * Encodes the part of the head that the owner signs. `toSignedMessage` prepends the owner's PeerId to
- * form the signed message.
+ * Encodes the part of the head that the owner signs. `toSignedMessage` prepends the owner's PeerId
+ * to form the signed message.
  */
 export function encodeSignedFields(fields: t.RecordOf<typeof SIGNED_FIELDS>): Uint8Array {
   return concat([MAGIC, t.encode(t.record(SIGNED_FIELDS), fields, SIGNED_FIELDS_BYTES)])

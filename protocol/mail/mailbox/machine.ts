@@ -358,8 +358,8 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   /**
-   * Sends envelopes to the owner until its flow control window is full. `justStored` is an envelope that
-   * has just been stored, and so does not have to be read back from storage.
+   * Sends envelopes to the owner until its flow control window is full. The envelope of
+   * `justStored` is still in memory, and so does not have to be read back from storage.
    */
   #push(nowMs: number, justStored?: Put): void {
     const owner = this.#owner
