@@ -87,7 +87,9 @@ function subscriber(verdict: Verdict = 'valid') {
     of: (kind: GossipEffect['kind']) => effects.filter((effect) => effect.kind === kind),
     sent: () =>
       effects.flatMap((each) =>
-        each.kind === 'send' ? each.frames.map(({ kind }) => `${kind} ${each.to}`.trim()) : [],
+        each.kind === 'send'
+          ? each.frames.map(({ kind }) => (each.to === RELAY ? kind : `${kind} ${each.to}`))
+          : [],
       ),
   }
 }

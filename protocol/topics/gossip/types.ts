@@ -10,7 +10,7 @@ import type { PublisherKey, TopicMessage } from '../message.ts'
  * Identifies the relay as a source or destination. Neighbours are identified by their connection
  * ids.
  */
-export const RELAY = ''
+export const RELAY = 'the relay'
 
 /** Asks the host to verify `message`, or the publisher key itself if there is no message. */
 export interface Check {
