@@ -20,10 +20,9 @@ const RECOVERY_MS = 30_000
 
 /** What a subscriber must have released once the topic is quiet. */
 const GOSSIP: Resources = [
-  '#relayDeadlines',
-  { '#forwarder': ['#unannounced'] },
-  { '#outbox': ['#entries'], '#confirmations': ['pending'] },
-  { '#wants': ['#wanted', '#deadlines'], '#publisherKeys': ['#held', '#heldCost'] },
+  { '#mode': ['#relayDeadlines'], '#forwarder': ['#unannounced'] },
+  { '#outbox': ['#entries'], '#confirmations': ['#pending'] },
+  { '#wants': ['#wanted', '#deadlines'], '#publisherKeys': ['#waiting', '#waitingCost'] },
 ]
 
 /** Returns a topic without links, a publisher whose key is known, and another subscriber. */
