@@ -158,8 +158,8 @@ function mayOpenCircuit(
     return true
   }
 
-  // A relay peer can forge signals and drop records, so we open no circuit to a peer that is
-  // already reachable.
+  // A forwarder can forge signals and drop records, so we open no circuit to a peer that is already
+  // reachable.
   const isSamePeer = existing.id === endpoint.id
   const hasNoWorkingPath = existing.via === undefined || isCutOff
   return isSamePeer && hasNoWorkingPath
@@ -168,7 +168,7 @@ function mayOpenCircuit(
 function toLinkView(link: PeerLink, { links, allRooms, streams }: WaypostClient): LinkView {
   const { isReachable, isConnecting, roundTripMs, connectionId } = link
   const isInRoom = [...allRooms].some(
-    (room) => !roomsWithoutHold.has(room) && room.connection.machine.roster.of(connectionId),
+    (room) => !roomsWithoutHold.has(room) && room.connection.machine.roster.get(connectionId),
   )
   const hasStreams = (streams?.count(link) ?? 0) > 0
 

@@ -20,10 +20,9 @@ const RECOVERY_MS = 30_000
 
 /** What a subscriber must have released once the topic is quiet. */
 const GOSSIP: Resources = [
-  '#relayDeadlines',
-  { '#forwarder': ['#unannounced'] },
-  { '#outbox': ['#entries'], '#confirmations': ['pending'] },
-  { '#wants': ['#wanted', '#deadlines'], '#publisherKeys': ['#held', '#heldCost'] },
+  { '#mode': ['#relayDeadlines'], '#forwarder': ['#unannounced'] },
+  { '#outbox': ['#entries'], '#confirmations': ['#pending'] },
+  { '#wants': ['#wanted', '#deadlines'], '#publisherKeys': ['#waiting', '#waitingCost'] },
 ]
 
 /** Returns a topic without links, a publisher whose key is known, and another subscriber. */
@@ -155,7 +154,7 @@ it('neither reports a loss nor resends when a publisher leaves an idle topic', (
   expect(topic.report(RECOVERY_MS)).toMatchObject(COMPLETE)
   const { messages } = root.machine
   topic.wheel.run(200_000)
-  expect(root.machine.messages).toBe(messages)
+  expect(root.machine.messageCount).toBe(messages)
 })
 
 it.each([
