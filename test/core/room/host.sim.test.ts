@@ -117,3 +117,26 @@ it('steps down while it is disconnected, and returns if nobody else is left', as
   await team.until(() => adas.host.isSelf)
   expect(events).toEqual([false, true])
 })
+
+it('emits `change` for peers, presence, the host and the state', async () => {
+  const { team, ada, bob, adas, bobs } = await startGame()
+  let shown = {}
+  bobs.on('change', () => {
+    const names = [bobs.self, ...bobs.peers].map(({ presence }) => presence.name).join()
+    shown = { names, isHost: bobs.host.isSelf, state: bobs.state }
+  })
+  const shows = (names: string, isHost: boolean, state = 'connected') =>
+    team.until(() => JSON.stringify(shown) === JSON.stringify({ names, isHost, state }))
+
+  await bob.run(async () => bobs.updatePresence({ name: 'Bob' }))
+  await shows('Bob,Ada', false)
+
+  await ada.run(async () => adas.updatePresence({ name: 'Countess' }))
+  await shows('Bob,Countess', false)
+
+  await ada.run(() => adas.close())
+  await shows('Bob', true)
+
+  await bob.run(() => bobs.close())
+  await shows('Bob', false, 'closed')
+})
