@@ -12,10 +12,10 @@ import { IDENTITY_SECRET_PREFIX } from '../protocol/core/identity/secret-format.
 
 export type { Access }
 
-const LIFETIME_MS = 3_600_000
+const DEFAULT_LIFETIME_MS = 3_600_000
 
-// These are defined here, because importing the client's helpers would make a server load the whole
-// client.
+// protocol/core/base has the same helpers, but the package bundles them with `connect()`
+// (scripts/client-bundle.ts), which a server would then have to load.
 const utf8 = (text: string) => new TextEncoder().encode(text)
 const base64url = (bytes: Uint8Array) =>
   btoa(String.fromCharCode(...bytes))
@@ -43,9 +43,10 @@ export async function createToken(secret: string, access: Access): Promise<strin
   }
 
   const { userId, expiresAt, loggedInAt, issuedAt = new Date(), ...rights } = access
-  const expiresAtMs = expiresAt?.getTime() ?? Date.now() + LIFETIME_MS
+  const expiresAtMs = expiresAt?.getTime() ?? Date.now() + DEFAULT_LIFETIME_MS
 
-  // A JWT counts its times in seconds.
+  // A JWT counts its times in seconds. `iat` and `loggedInAt` keep their fraction, because the edge
+  // compares them with the exact time at which a device was removed or a login was ended.
   const header = { alg: 'HS256', typ: 'JWT' }
   const payload = {
     ...rights,

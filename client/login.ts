@@ -11,7 +11,7 @@ import type { WaypostClient } from './core/client.ts'
 import {
   type Auth,
   allowsOfflineStart,
-  answerTo,
+  awaitAnswer,
   callLoginHandler,
   checkAuth,
 } from './core/edge/login-handler.ts'
@@ -21,7 +21,7 @@ import {
   pageStorage,
   sendFirstRequest,
 } from './core/edge/login-request.ts'
-import { LoginSession, secretIn, signedOutError } from './core/edge/login-session.ts'
+import { LoginSession, requireSecret, signedOutError } from './core/edge/login-session.ts'
 import { identitiesIn, markOutdated } from './core/identity/identity-manager.ts'
 import { toIdentityName } from './core/identity/identity-name.ts'
 
@@ -99,7 +99,7 @@ export async function connectWithLogin(
 
 function secretFromServer(session: LoginSession, grant: LoginGrant | undefined): IdentitySecret {
   return async () =>
-    grant?.secret ?? secretIn(await session.request({ action: 'connect', wantsSecret: true }))
+    grant?.secret ?? requireSecret(await session.request({ action: 'connect', wantsSecret: true }))
 }
 
 function secretFromPage(
@@ -171,7 +171,7 @@ async function logIn(
   signal: AbortSignal | undefined,
 ): Promise<{ session: LoginSession; firstGrant?: LoginGrant }> {
   try {
-    const answer = await answerTo(request)
+    const answer = await awaitAnswer(request)
 
     // Instead of a grant, the answer can be a word that means that nobody is logged in.
     const isSignedOut = typeof answer === 'string'
@@ -256,11 +256,11 @@ class LastUser {
     }
   }
 
-  /** Calls `changed` when another tab changes the user. Returns a function that stops watching. */
-  watch(changed: () => void): () => void {
+  /** Calls `onChange` when another tab changes the user. Returns a function that stops watching. */
+  watch(onChange: () => void): () => void {
     const listener = ({ key }: StorageEvent) => {
       if (key === this.#key) {
-        changed()
+        onChange()
       }
     }
 

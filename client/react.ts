@@ -86,7 +86,7 @@ const CLIENTS: HandleKind<
     return connecting
   },
   showsOpening: true,
-  watch: (waypost, changed) => [waypost.on('close', changed), waypost.on('status', changed)],
+  watch: (waypost, onChange) => [waypost.on('close', onChange), waypost.on('status', onChange)],
   read: (waypost) =>
     closedClients.has(waypost)
       ? { state: 'closed', error: closedClients.get(waypost) }
@@ -205,8 +205,8 @@ const DOCUMENTS: HandleKind<
 > = {
   open: loadAndOpenDocument,
   openEarly: loadAndOpenDocument,
-  watch: (document, changed) =>
-    (['state', 'status', 'members'] as const).map((event) => document.on(event, changed)),
+  watch: (document, onChange) =>
+    (['state', 'status', 'members'] as const).map((event) => document.on(event, onChange)),
   read: ({ state, error, role, saved, members }) => ({
     state,
     error,
@@ -271,9 +271,9 @@ export function useContent<Value>(
   document: SharedDocument<object> | undefined,
   select: (doc: SharedDocument['doc']) => Value,
 ): Value | undefined {
-  const watch = (doc: SharedDocument['doc'], changed: () => void) => {
-    doc.on('update', changed)
-    return [() => doc.off('update', changed)]
+  const watch = (doc: SharedDocument['doc'], onChange: () => void) => {
+    doc.on('update', onChange)
+    return [() => doc.off('update', onChange)]
   }
 
   return useSelected(document?.doc, watch, select)
@@ -290,7 +290,7 @@ const HISTORIES: HandleKind<
     const { openMailHistory } = await loadDocuments()
     return openMailHistory<unknown>(waypost, name, options)
   },
-  watch: (history, changed) => [history.on('change', changed)],
+  watch: (history, onChange) => [history.on('change', onChange)],
   read: ({ state, error, messages }) => ({ state, error, messages }),
   isReadableWhenClosed: true,
 }
@@ -378,7 +378,7 @@ const TOPICS: HandleKind<Waypost, string, TopicOptions<unknown>, Topic, Pick<Top
     const { openTopic } = await loadCode(() => import('./topics/index.ts'))
     return openTopic(waypost, name, options)
   },
-  watch: (topic, changed) => [topic.on('state', changed), topic.on('size', changed)],
+  watch: (topic, onChange) => [topic.on('state', onChange), topic.on('size', onChange)],
   read: ({ state, error, size }) => ({ state, error, size }),
 }
 

@@ -10,7 +10,7 @@ import { WaypostClient } from './core/client.ts'
 import type { ClientParts, FirstParts } from './core/client-parts.ts'
 import { type Edge, loadRequests } from './core/edge/edge.ts'
 import { Edges } from './core/edge/edges.ts'
-import { BLOCKED, setBlocked } from './core/room/blocked-peers.ts'
+import { BLOCKED_PREFIX, setBlocked } from './core/room/blocked-peers.ts'
 import { loadWebRtc } from './core/webrtc/load.ts'
 import { type FeatureCode, type LoadedFeatures, loadUserChecks } from './load-features.ts'
 
@@ -94,9 +94,9 @@ function startBackgroundWork(client: WaypostClient): void {
 
 /** Blocks the peers that this identity has blocked in earlier sessions. */
 async function restoreBlocked(client: WaypostClient): Promise<void> {
-  const entries = await client.parts.storage?.list(BLOCKED)
+  const entries = await client.parts.storage?.list(BLOCKED_PREFIX)
   for (const [key] of entries ?? []) {
-    setBlocked(client, key.slice(BLOCKED.length), true)
+    setBlocked(client, key.slice(BLOCKED_PREFIX.length), true)
   }
 }
 

@@ -69,7 +69,7 @@ export class ApprovalRequests {
    * one, the default answers. Once a handle has had one, we abstain whenever none is registered.
    * Otherwise, closing the handle of a confirmation dialog would approve every value.
    */
-  addHandle(handle: Pick<OpenHandle, 'own'>, approve: AgreementOptions['approve']): void {
+  addHandle(handle: Pick<OpenHandle, 'addCleanup'>, approve: AgreementOptions['approve']): void {
     if (approve === undefined) {
       if (this.#answeredBy === 'nobody') {
         this.#repeatRequests()
@@ -81,8 +81,8 @@ export class ApprovalRequests {
     this.#repeatRequests()
     this.#answeredBy = 'application'
 
-    handle.own(this.#approvers.add('approve', (proposal) => approve(proposal)))
-    handle.own(this.#repeatRequests)
+    handle.addCleanup(this.#approvers.add('approve', (proposal) => approve(proposal)))
+    handle.addCleanup(this.#repeatRequests)
   }
 
   /** Starts the unanswered requests over, because the set of `approve` functions has changed. */

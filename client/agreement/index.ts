@@ -21,7 +21,7 @@ import {
   type Room,
   type Waypost,
 } from '../core/index.ts'
-import { getLinks, openSuite, subtleFor } from '../core/internals.ts'
+import { getLinks, openSuite, requireSubtle } from '../core/internals.ts'
 import { accessByHandle } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { toProposal } from './decisions.ts'
@@ -95,7 +95,7 @@ export async function openAgreement<Value = unknown>(
       // when they join or leave.
       if (room) {
         for (const event of ['join', 'leave'] as const) {
-          handle.own(room.on(event, () => agreement.updateState()))
+          handle.addCleanup(room.on(event, () => agreement.updateState()))
         }
       }
 
@@ -188,7 +188,12 @@ async function derivePasswordTag(
   room: string,
   password: string,
 ): Promise<string> {
-  const key = await roomPasswordKey(subtleFor('agreement passwords'), password, self.network, room)
+  const key = await roomPasswordKey(
+    requireSubtle('agreement passwords'),
+    password,
+    self.network,
+    room,
+  )
   return passwordTag(suite.hash, key)
 }
 

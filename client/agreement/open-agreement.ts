@@ -92,9 +92,9 @@ export class OpenAgreement {
     this.edge = host.edge.createSocket({
       path: `v1/agreements/${encodeURIComponent(scope.name)}${query}`,
       room: scope.name,
-      received: (bytes) => this.#receiveFromEdge(bytes),
-      lost: () => this.#enqueue(() => this.#setConnected(false)),
-      ended: (error) => void this.#resource.end(error),
+      onMessage: (bytes) => this.#receiveFromEdge(bytes),
+      onLost: () => this.#enqueue(() => this.#setConnected(false)),
+      onEnd: (error) => void this.#resource.end(error),
     })
   }
 
@@ -172,7 +172,7 @@ export class OpenAgreement {
       return this.#enqueue(() => this.#receiveBatch(frame.messages))
     }
 
-    this.edge.accepted(AGREEMENT_PING_MS, frame.pass)
+    this.edge.markAccepted(AGREEMENT_PING_MS, frame.pass)
     this.#enqueue(() => this.#receiveWelcome(frame))
   }
 

@@ -71,8 +71,8 @@ export class Proposals {
     this.#pendingCalls.set(vertex.id, call)
 
     const proposedAtMs = nowMs()
-    const late = () => voteTimeoutError(this.#member.machine, vertex)
-    const limits = { ...callOptions, closed: this.#closing.signal, late }
+    const timeoutError = () => voteTimeoutError(this.#member.machine, vertex)
+    const limits = { ...callOptions, closed: this.#closing.signal, timeoutError }
 
     try {
       const decision = await within(`deciding '${vertex.key}'`, limits, () => {

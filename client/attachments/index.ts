@@ -270,7 +270,7 @@ function withinLimits<Result>(
   { timeoutMs, signal }: AttachmentCallOptions,
   work: (signal: AbortSignal) => Promise<Result>,
 ): Promise<Result> {
-  const late = () => {
+  const timeoutError = () => {
     const cause = getAttachmentEdge(host).problem
     const reason = cause === undefined ? '' : `: ${cause.message}`
     const problem =
@@ -282,7 +282,11 @@ function withinLimits<Result>(
   }
 
   const progressAtMs = () => getProgress(host).atMs
-  return within(callName, { timeoutMs, signal, closed: host.signal, progressAtMs, late }, work)
+  return within(
+    callName,
+    { timeoutMs, signal, closed: host.signal, progressAtMs, timeoutError },
+    work,
+  )
 }
 
 function checkFile(callName: string, file: Blob): void {

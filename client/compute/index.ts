@@ -89,7 +89,7 @@ export async function openCompute<Presence extends object>(
       }
 
       for (const event of ['join', 'leave', 'state'] as const) {
-        handle.own(room.on(event, followRoom))
+        handle.addCleanup(room.on(event, followRoom))
       }
 
       followRoom()

@@ -37,7 +37,7 @@ export function describeRoomMembers(
         rooms: [...(earlier?.rooms ?? []), room.name],
         isCutOff: isCutOffInOtherRooms && room.isCutOff(member),
         directMs,
-        ...tuning.qualityOf(member),
+        ...tuning.getQuality(member),
       })
     }
   }

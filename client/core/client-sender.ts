@@ -16,7 +16,7 @@ import {
   type Endpoint,
   parseRecipient,
 } from './base/types.ts'
-import type { ChannelOwner, OwnerSendOptions } from './channels/messages.ts'
+import { type ChannelOwner, NO_ROOM, type OwnerSendOptions } from './channels/messages.ts'
 import { ROUTER_OPTIONS } from './extensions.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import type { ActiveRoom } from './room/active-room.ts'
@@ -34,8 +34,8 @@ interface SendingClient extends SenderServices {
 }
 
 export class ClientSender implements ChannelOwner {
-  readonly room = ''
-  readonly extraSendOptions = ROUTER_OPTIONS
+  readonly room = NO_ROOM
+  readonly extraOptions = ROUTER_OPTIONS
   readonly wantsReceipts: boolean
   readonly #client: SendingClient
 
@@ -76,6 +76,7 @@ export class ClientSender implements ChannelOwner {
       throwUnreachable(to, this.#client.hasFeature('mail') ? undefined : OFFLINE_HINT)
     }
 
+    // The link carries the application's ordered messages in its lane `control`.
     const lane = options.isUnordered ? 'replies' : 'control'
     const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS
     return link.send(lane, bytes, { ...options, timeoutMs })
@@ -91,7 +92,7 @@ export class ClientSender implements ChannelOwner {
     }
   }
 
-  endpointOf(to: To): Endpoint {
+  findEndpoint(to: To): Endpoint {
     return this.linkTo(to, 'request') ?? throwUnreachable(to)
   }
 
@@ -108,7 +109,7 @@ export class ClientSender implements ChannelOwner {
 
     const { links } = this.#client
     let link = links.all.get(connectionId)
-    const isNamedEndpoint = link?.isKnown && link.id === id
+    const isNamedEndpoint = link?.isInRoom && link.id === id
     if (!isNamedEndpoint) {
       link = what === undefined ? links.of(id) : links.find(id, what, adviceForUserId)
     }

@@ -35,8 +35,9 @@ import { ClientSender } from './client-sender.ts'
 import { foreignIdentityError } from './edge/socket-error.ts'
 import type { ClientFeatures, Monitor, Tracer } from './extensions.ts'
 import { routeMessage, routeServiceMessage } from './incoming.ts'
+import type { Handling } from './link/handling.ts'
 import { Links, type LinksListener } from './link/links.ts'
-import type { Handling, PeerLink } from './link/peer-link.ts'
+import type { PeerLink } from './link/peer-link.ts'
 import { ActiveRoom, type ActiveRoomOptions, type ActiveRoomOwner } from './room/active-room.ts'
 import { block } from './room/blocked-peers.ts'
 import { joinRoom } from './room/join-room.ts'
@@ -78,11 +79,11 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   readonly streamHandlers = new Map<string, StreamHandler>()
   /** Undefined until either side opens the first stream. */
   streams: Streams | undefined
-  /** Undefined until the first feature is open. */
+  /** host/feature-registry.ts sets this when the first feature opens. */
   features: ClientFeatures | undefined
-  /** Undefined until the reports have started. */
+  /** host/report-source.ts sets this when the reports start. */
   monitor: Monitor | undefined
-  /** Undefined unless the reports have loaded the code for traces. */
+  /** host/report-source.ts sets this if the reports have loaded the code for traces. */
   declare roomTracer: Tracer | undefined
   /** Numbers our presence updates and unreliable frames, across all rooms and joins. */
   updateCounter = 0
@@ -98,7 +99,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   readonly #openUsers: Lazy<void>
   readonly #stopWatching: readonly (() => void)[]
   /** When we last left a room, or failed to join one. */
-  #forgotRoomAtMs = Number.NEGATIVE_INFINITY
+  #lastRoomEndedAtMs = Number.NEGATIVE_INFINITY
   #isClosed = false
 
   constructor(parts: ClientParts, setup: FeatureSetup) {
@@ -118,7 +119,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     }
 
     this.#stopWatching = [
-      watchNetwork(() => this.#networkChanged('networkChanged')),
+      watchNetwork(() => this.#notifyConnections('networkChanged')),
       watchPageHide(() => {
         for (const { connection } of this.allRooms) {
           connection.dispatch({ kind: 'pageHidden' })
@@ -126,12 +127,12 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       }),
     ]
 
-    parts.edges.events.add('moved', () => this.#networkChanged('moved'))
-    parts.edges.events.add('online', this.#statusChanged)
+    parts.edges.events.add('moved', () => this.#notifyConnections('moved'))
+    parts.edges.events.add('online', this.#scheduleStatusEvent)
     parts.edges.events.add('wrongUser', () => this.close(foreignIdentityError()))
 
     if (parts.tokens) {
-      parts.tokens.onChange = this.#statusChanged
+      parts.tokens.onChange = this.#scheduleStatusEvent
     }
 
     this.api = this.#createApi()
@@ -176,7 +177,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   dropped = (reason: DropReason): void => this.drops.count(reason)
 
-  readonly #statusChanged = oncePerMicrotask(() => {
+  readonly #scheduleStatusEvent = oncePerMicrotask(() => {
     if (this.listeners.has('status')) {
       this.listeners.emit('status', buildStatus(this))
     }
@@ -207,7 +208,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   // ---- rooms ------------------------------------------------------------------------------------
 
   /** Lets `getClient` find this client by one of its rooms. */
-  registerHandle(room: Room<Fields>): void {
+  addHandle(room: Room<Fields>): void {
     clients.set(room, this)
   }
 
@@ -227,7 +228,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     // If we have recently left a room, a delayed connection attempt for it may still reach the
     // edge, which would then close the new socket as superseded. Tell the connection to expect
     // that.
-    if (nowMs() < this.#forgotRoomAtMs + LATE_ATTEMPT_MS) {
+    if (nowMs() < this.#lastRoomEndedAtMs + LATE_ATTEMPT_MS) {
       room.connection.dispatch({ kind: 'preceded' })
     }
 
@@ -251,10 +252,10 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       return
     }
 
-    this.#forgotRoomAtMs = nowMs()
+    this.#lastRoomEndedAtMs = nowMs()
     this.rooms.delete(room.name)
     this.views.delete(room.name)
-    this.#statusChanged()
+    this.#scheduleStatusEvent()
   }
 
   // ---- receiving --------------------------------------------------------------------------------
@@ -267,16 +268,16 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     from: PeerLink,
     lane: 'streams' | 'service',
     bytes: Uint8Array,
-    consumed: () => void,
+    finish: () => void,
   ): void {
     if (lane === 'service') {
-      return routeServiceMessage(this, from, bytes, consumed)
+      return routeServiceMessage(this, from, bytes, finish)
     }
 
     void this.#openStreams().then((streams) => {
-      consumed() // From here on, the streams' own flow control applies.
+      finish() // From here on, the streams' own flow control applies.
       streams.receive(from, bytes)
-    }, consumed)
+    }, finish)
   }
 
   // ---- streams ----------------------------------------------------------------------------------
@@ -314,10 +315,10 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       view.pathChanged(link.connectionId)
     }
 
-    this.#statusChanged()
+    this.#scheduleStatusEvent()
 
     // The endpoint is in none of our rooms, and its last path has now closed too.
-    if (!link.isReachable && !link.isKnown) {
+    if (!link.isReachable && !link.isInRoom) {
       this.endpointLeft(link)
     }
   }
@@ -341,7 +342,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
    * `moved` means that the client has switched edges. The client then rejoins its rooms at the new
    * edge, but keeps its direct connections.
    */
-  #networkChanged(kind: 'networkChanged' | 'moved'): void {
+  #notifyConnections(kind: 'networkChanged' | 'moved'): void {
     for (const { connection } of this.allRooms) {
       connection.dispatch({ kind })
     }
@@ -388,16 +389,16 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
     // Rooms stop receiving now, but keep their sockets open until the peers have been notified that
     // our streams have ended.
-    const streams = this.streams?.close()
+    const streamsClosed = this.streams?.close()
     for (const view of this.views.values()) {
-      void view.close(streams, error)
+      void view.close(streamsClosed, error)
     }
 
     for (const room of this.allRooms) {
-      void room.leave(streams)
+      void room.leave(streamsClosed)
     }
 
-    await Promise.all([streams, ...this.#leaving.values()])
+    await Promise.all([streamsClosed, ...this.#leaving.values()])
 
     // If a feature cannot save its work, we release everything before we report that.
     const saved = this.features?.close()

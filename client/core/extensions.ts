@@ -9,7 +9,8 @@ import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import type { Contact, Fields, MailOptions, MailReceipt, Room, To, Via } from './api.ts'
 import type { Endpoint, FeatureStatus, PeerId } from './base/types.ts'
 import type { SignOutHooks } from './identity/identity.ts'
-import type { Handling, PeerLink } from './link/peer-link.ts'
+import type { Handling } from './link/handling.ts'
+import type { PeerLink } from './link/peer-link.ts'
 import type { Relay } from './link/relay-path.ts'
 import type { DirectExtensions } from './webrtc/direct-path.ts'
 
@@ -41,7 +42,7 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
    */
   isImpostor?(userId: string, id: string): boolean
   /** Called when the application has blocked or unblocked a peer. */
-  blockedPeersChanged?(): void
+  onBlockChange?(): void
   /** Throws if nothing may be sent to this recipient, because its user's key has changed. */
   checkKey?(to: To | undefined): void
   /**
@@ -153,7 +154,7 @@ export interface RouterPort {
    * `what` names a call of the application, this throws when `to` is invalid or the client is
    * closed.
    */
-  endpointOf(to: To, what?: string): Endpoint | undefined
+  findEndpoint(to: To, what?: string): Endpoint | undefined
   /** Sends a message over that link. Settles when the link has delivered it or given up. */
   sendByLink(to: To, data: Uint8Array, options: MailOptions): Promise<Via>
   /** Returns the names of the channels that have a listener for this event. */
@@ -194,10 +195,10 @@ export interface StreamShaper {
    */
   turn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined
   /**
-   * Called when the endpoint acknowledges stream data that we sent (`isOurs`), or sends stream data
-   * to us.
+   * Called when the endpoint acknowledges stream data that we sent (`isOutgoing`), or sends stream
+   * data to us.
    */
-  moved(endpoint: Endpoint, isOurs: boolean, bytes: number): void
+  moved(endpoint: Endpoint, isOutgoing: boolean, bytes: number): void
 }
 
 // ---- all features together ----------------------------------------------------------------------

@@ -12,10 +12,17 @@ import {
 import type { Contact, Via } from './api.ts'
 import type { Endpoint } from './base/types.ts'
 import type { Channels } from './channels/channels.ts'
-import { type ReceivedMessage, readMessage, reject, tryDecodeCbor } from './channels/messages.ts'
+import {
+  NO_ROOM,
+  type ReceivedMessage,
+  readMessage,
+  reject,
+  tryDecodeCbor,
+} from './channels/messages.ts'
 import type { ClientFeatures } from './extensions.ts'
 import { declineMail } from './link/decline-mail.ts'
-import type { Handling, PeerLink } from './link/peer-link.ts'
+import type { Handling } from './link/handling.ts'
+import type { PeerLink } from './link/peer-link.ts'
 import type { ActiveRoom } from './room/active-room.ts'
 import type { ClientServices } from './room/key-session-types.ts'
 import type { RoomView } from './room/room-view.ts'
@@ -45,7 +52,7 @@ export function routeMessage(
     return
   }
 
-  const isForRoom = message.room !== ''
+  const isForRoom = message.room !== NO_ROOM
   if (isForRoom) {
     return routeToRoom(client, message)
   }
@@ -100,7 +107,7 @@ export function checkMessage(
 
 /** True for a message or a request outside any room. */
 export function isForClientChannel(message: ReceivedMessage): boolean {
-  return message.room === '' && hasContent(message)
+  return message.room === NO_ROOM && hasContent(message)
 }
 
 function routeToRoom(client: Receivers, message: ReceivedMessage): void {
@@ -113,15 +120,15 @@ function routeToRoom(client: Receivers, message: ReceivedMessage): void {
   }
 }
 
-/** Calling `consumed` lets the sender send more. */
+/** Calling `finish` lets the sender send more. */
 export function routeServiceMessage(
   client: Receivers,
   from: PeerLink,
   bytes: Uint8Array,
-  consumed: () => void,
+  finish: () => void,
 ): void {
   if (bytes[0] !== SERVICE_FEATURE) {
-    consumed()
+    finish()
     return routeKeyMessage(client, from, bytes)
   }
 
@@ -131,7 +138,7 @@ export function routeServiceMessage(
   }
 
   client.features?.receive(from, bytes)
-  consumed()
+  finish()
 }
 
 function routeKeyMessage(client: Receivers, from: PeerLink, bytes: Uint8Array): void {
@@ -148,5 +155,5 @@ function routeKeyMessage(client: Receivers, from: PeerLink, bytes: Uint8Array): 
     return client.dropped('wrong-room')
   }
 
-  view.receiveKeyMessage(from, message)
+  view.frames.keys.receive(from, message)
 }

@@ -42,7 +42,7 @@ export { awaitCode } from './base/lazy-code.ts'
 // Identities, and what the tabs of one identity share.
 export { type Identity, type OpenIdentity, openSuite } from './identity/identity.ts'
 export type { Changes, StorageEntry, Processes } from './identity/storage.ts'
-export { isServer, lockLostError, openTabChannel, subtleFor } from './base/platform.ts'
+export { isServer, lockLostError, openTabChannel, requireSubtle } from './base/platform.ts'
 
 // Clocks that keep running while the device sleeps, and changes of the network.
 export { leaseClockMs, REAL_TIME, TIMER_MAX_MS, type Time, watchClock } from './base/clock.ts'
@@ -55,7 +55,7 @@ export { distinctRecipients, sendToEach } from './channels/recipients.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
 export { describeRecipient, parseRecipient, belongsTo, toContact } from './base/types.ts'
-export { type Handling, UNACKNOWLEDGED } from './link/peer-link.ts'
+export { type Handling, UNACKNOWLEDGED } from './link/handling.ts'
 
 // The details of talking to an edge.
 export type { EdgeClock } from './edge/edge-clock.ts'

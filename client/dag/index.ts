@@ -101,8 +101,8 @@ export async function openDag<Value = unknown, Entry = unknown>(
         }
       }
 
-      handle.own(on('decision', onDecision))
-      handle.own(on('state', () => dag.adoptState(agreement)))
+      handle.addCleanup(on('decision', onDecision))
+      handle.addCleanup(on('state', () => dag.adoptState(agreement)))
       dag.adoptState(agreement)
 
       const api: Omit<Dag, keyof Handle> = {

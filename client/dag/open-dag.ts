@@ -155,7 +155,11 @@ export class OpenDag {
       throw dagError('too-large')
     }
 
-    const limits = { ...options, closed: this.#resource.closed, late: () => dagError('timeout') }
+    const limits = {
+      ...options,
+      closed: this.#resource.closed,
+      timeoutError: () => dagError('timeout'),
+    }
     return within('appending', limits, (ended) => {
       const final = Promise.withResolvers<FinalVertex>()
       this.#signing.run(() => this.#signAndAppend(cbor, final, ended)).catch(final.reject)

@@ -15,7 +15,7 @@ export function callLimits(
   host: FeatureHost,
   { log }: Replica,
 ) {
-  const late = () => {
+  const timeoutError = () => {
     const { cause } = log
     const why = cause instanceof Error ? `: ${cause.message}` : ''
     const options = cause instanceof WaypostError ? { cause, hint: cause.hint } : { cause }
@@ -23,5 +23,5 @@ export function callLimits(
     return new WaypostError('timeout', `${what} did not finish in ${timeoutMs} ms${why}`, options)
   }
 
-  return { timeoutMs, signal, closed: host.signal, late }
+  return { timeoutMs, signal, closed: host.signal, timeoutError }
 }

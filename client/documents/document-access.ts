@@ -14,7 +14,7 @@ import {
 } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { type FeatureHost, loadCode } from '../core/index.ts'
-import { getReplacement, type Identity, subtleFor } from '../core/internals.ts'
+import { getReplacement, type Identity, requireSubtle } from '../core/internals.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { DocumentUrl } from './document-url.ts'
 
@@ -97,7 +97,7 @@ export async function derivePasswordSeed(
     return stored
   }
 
-  const seed = await passwordSeed(subtleFor('document passwords'), network, name, password)
+  const seed = await passwordSeed(requireSubtle('document passwords'), network, name, password)
   storage.commit(new Map([[key, seed]])).catch(host.report.failure('caching the key of a password'))
   return seed
 }

@@ -89,10 +89,12 @@ export function createDocumentApi(source: DocumentSource, handle: DocumentHandle
 
 function forwardPresenceEvents({ events }: DocumentPresence, handle: DocumentHandle): void {
   for (const event of ['join', 'leave', 'update'] as const) {
-    handle.own(events.add(event, (peer) => handle.listeners.emit(event, peer)))
+    handle.addCleanup(events.add(event, (peer) => handle.listeners.emit(event, peer)))
   }
 
-  handle.own(events.add('presence', (presence) => handle.listeners.emit('presence', presence)))
+  handle.addCleanup(
+    events.add('presence', (presence) => handle.listeners.emit('presence', presence)),
+  )
 }
 
 function createMemberCalls(source: DocumentSource, whenOpen: WhenOpen): DocumentMembers {

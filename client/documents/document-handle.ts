@@ -137,8 +137,10 @@ export function createHandleApi(
 
   const api = createDocumentApi(source, handle)
   documentsOfHandles.set(api, opened)
-  handle.own(document.on('status', () => handle.listeners.emit('status', api as SharedDocument)))
-  handle.own(document.on('members', (members) => handle.listeners.emit('members', members)))
+  handle.addCleanup(
+    document.on('status', () => handle.listeners.emit('status', api as SharedDocument)),
+  )
+  handle.addCleanup(document.on('members', (members) => handle.listeners.emit('members', members)))
 
   return api
 }

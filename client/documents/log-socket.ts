@@ -27,17 +27,17 @@ export function openLogSocket(
       ...forJoin,
       READ_SUBPROTOCOL_PREFIX + toBase64url(listener.connecting()),
     ],
-    received: (bytes) => {
+    onMessage: (bytes) => {
       const frame = parseDocumentFrame(bytes)
       if (frame === undefined) {
         return
       }
 
-      socket.accepted(DOCUMENT_PING_MS)
+      socket.markAccepted(DOCUMENT_PING_MS)
       listener.received(frame)
     },
-    lost: () => listener.lost(),
-    ended: (error, reason) =>
+    onLost: () => listener.lost(),
+    onEnd: (error, reason) =>
       listener.lost({
         error,
         isPermanent: !TEMPORARY.includes(reason),

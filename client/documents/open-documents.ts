@@ -110,7 +110,7 @@ export class OpenDocuments {
     })
 
     extendCore(host, {
-      blockedPeersChanged: () => {
+      onBlockChange: () => {
         for (const { replica } of this.#open.values()) {
           replica.presenceSync.refilter()
         }

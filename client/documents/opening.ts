@@ -64,7 +64,7 @@ export async function openFound(
         },
       )
       resource.timeoutError = (timeoutMs) =>
-        callLimits('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).late()
+        callLimits('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).timeoutError()
 
       // If every caller has given up, this closes the replica again.
       const document = await documents.connect(

@@ -159,7 +159,7 @@ export class Calls {
         : { to: peer, userId: undefined, formerIds: [] }
 
     if (recipient !== undefined) {
-      port.endpointOf(recipient.to, 'send') // This throws if the recipient is invalid.
+      port.findEndpoint(recipient.to, 'send') // This throws if the recipient is invalid.
     }
 
     host.signal.throwIfAborted()
@@ -204,7 +204,7 @@ export class Calls {
   async #route(call: Call, to: RoutedMessage['to']): Promise<void> {
     const { port, links } = this.#context
     const { message, options } = call
-    const endpoint = port.endpointOf(to)
+    const endpoint = port.findEndpoint(to)
     const isNamed = endpoint?.connectionId === parseRecipient(to).connectionId
     const namedTab = isNamed ? endpoint : undefined
 
@@ -229,7 +229,7 @@ export class Calls {
    * endpoint must also be logged in as that user, because a removed device still has the key.
    */
   #findEndpoint({ to, userId }: MessageSummary): Endpoint | undefined {
-    const endpoint = to && this.#context.port.endpointOf(to)
+    const endpoint = to && this.#context.port.findEndpoint(to)
     return userId === undefined || endpoint?.access?.userId === userId ? endpoint : undefined
   }
 

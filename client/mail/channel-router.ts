@@ -97,7 +97,7 @@ class ChannelRouter implements MessageRouter {
     }
 
     // Mail could not be opened, but a peer in one of our rooms can still be reached over a link.
-    if (this.port.endpointOf(to, 'send') !== undefined) {
+    if (this.port.findEndpoint(to, 'send') !== undefined) {
       return this.port.sendByLink(to, data, options)
     }
 

@@ -206,12 +206,12 @@ export class Deliveries {
   #storedHandling({ from, id }: MessageName): Handling {
     const key = messageKey({ from, id })
     const forget = () => this.#unheard.delete(key)
-    const unheard = (withdraw: () => void) => {
+    const onNoListener = (withdraw: () => void) => {
       this.#unheard.set(key, { from, id, withdraw })
       this.reportUnheard([{ from, id }])
     }
 
-    return { isStored: true, unheard, accept: forget, refuse: forget, finish: forget }
+    return { isStored: true, onNoListener, accept: forget, refuse: forget, finish: forget }
   }
 
   /** Passes a message to its channel, and resolves when it has been handled or refused. */

@@ -57,7 +57,7 @@ async function lookUp(context: TabContext, userId: string): Promise<Recipient | 
 
 /** Looks for the user among the members of our rooms. If the user has a pin, it must match. */
 function findInRooms(context: TabContext, userId: string): Recipient | undefined {
-  const endpoint = context.port.endpointOf({ userId })
+  const endpoint = context.port.findEndpoint({ userId })
 
   const pin = context.users.pins.table.get(userId)
   const newKeyAwaitsApproval = pin?.change !== undefined
@@ -73,6 +73,6 @@ function findInRooms(context: TabContext, userId: string): Recipient | undefined
 async function hasDevice({ port, links }: TabContext, peer: PeerId): Promise<boolean> {
   await links.greet(peer)
 
-  const endpoint = port.endpointOf(peer)
+  const endpoint = port.findEndpoint(peer)
   return endpoint !== undefined && links.hasDevice(endpoint)
 }

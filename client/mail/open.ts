@@ -55,9 +55,9 @@ export function open(waypost: Waypost): void {
     },
     // `signOut()` calls this to learn whether it would erase unsent mail. It reads storage
     // directly, so that it also works if mail has failed to open.
-    async describeUnsent(storageOf) {
+    async describeUnsent(getStorage) {
       const { describeUnsentMail } = await loadMail()
-      return describeUnsentMail(storageOf('mail'))
+      return describeUnsentMail(getStorage('mail'))
     },
   })
 

@@ -88,10 +88,10 @@ export class OwnMailbox {
         deviceSubprotocol(this.#device),
       ],
       leaseHeaders: deviceHeaders(this.#device),
-      received: (bytes) => client.receive(bytes),
-      passWanted: () => client.requestPass(),
-      lost: () => this.#disconnected(socket.cause),
-      ended: (error, reason) => {
+      onMessage: (bytes) => client.receive(bytes),
+      requestPass: () => client.requestPass(),
+      onLost: () => this.#disconnected(socket.cause),
+      onEnd: (error, reason) => {
         this.#disconnected(socket.cause ?? `the connection to the mailbox ended: ${reason}`)
         this.#listener.refused(error, reason)
       },

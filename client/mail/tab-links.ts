@@ -67,7 +67,7 @@ export class TabLinks {
 
   /** Greets the peer if it is connected, and resolves when it has had time to answer. */
   async greet(peer: PeerId): Promise<void> {
-    const endpoint = this.#port.endpointOf(peer)
+    const endpoint = this.#port.findEndpoint(peer)
     if (endpoint === undefined) {
       return
     }
@@ -217,7 +217,7 @@ export class TabLinks {
    * feature must not carry mail, or strangers could use it to avoid the mailbox's proof of work.
    */
   #isVisible(endpoint: Endpoint): boolean {
-    return this.#port.endpointOf(endpoint)?.connectionId === endpoint.connectionId
+    return this.#port.findEndpoint(endpoint)?.connectionId === endpoint.connectionId
   }
 
   #remember(endpoint: Endpoint): GreetedEndpoint {

@@ -33,7 +33,7 @@ export class CallEvents {
   #theirStreams: readonly StreamDetails[] = []
   #ourStreams: readonly ListedStream[] = []
   /** The names of all rooms in which either side has ever shared a stream. */
-  readonly #allRooms = new Set<string>()
+  readonly #roomsEverUsed = new Set<string>()
   /** The names of the rooms in which each blockage has been reported. */
   readonly #announcedBlockages = new WeakMap<Blockage, Set<string>>()
 
@@ -59,8 +59,8 @@ export class CallEvents {
 
   /** True if the endpoint is in none of the rooms in which either side has shared a stream. */
   get hasLeft(): boolean {
-    const isInAnyRoom = [...this.#allRooms].some((name) => this.#findSharedRoom(name))
-    return this.#allRooms.size > 0 && !isInAnyRoom
+    const isInAnyRoom = [...this.#roomsEverUsed].some((name) => this.#findSharedRoom(name))
+    return this.#roomsEverUsed.size > 0 && !isInAnyRoom
   }
 
   setOurStreams(streams: readonly ListedStream[]): void {
@@ -151,7 +151,7 @@ export class CallEvents {
 
   #rememberRooms(streams: readonly ListedStream[]): void {
     for (const { room } of streams) {
-      this.#allRooms.add(room)
+      this.#roomsEverUsed.add(room)
     }
   }
 

@@ -54,7 +54,7 @@ export class Call {
   readonly #machine: CallMachine<Outgoing>
   readonly #tracks = new OutgoingTracks()
   /** Notices when the call should be connected, but has found no path for too long. */
-  readonly #blockage = new BlockageWatch(
+  readonly #blockageWatch = new BlockageWatch(
     () => this.#findBlockedReason(),
     () => this.events.announceBlockage(),
   )
@@ -65,7 +65,7 @@ export class Call {
   constructor(endpoint: Endpoint, host: FeatureHost) {
     this.#endpoint = endpoint
     this.#host = host
-    this.events = new CallEvents(endpoint, host, () => this.#blockage.current)
+    this.events = new CallEvents(endpoint, host, () => this.#blockageWatch.current)
     this.#machine = new CallMachine({
       number: ++lastCallNumber,
       isPolite: host.self.connectionId < endpoint.connectionId,
@@ -78,7 +78,7 @@ export class Call {
 
   get status(): CallStatus {
     const endpoint = { peer: this.#endpoint.id, connectionId: this.#endpoint.connectionId }
-    const blockage = this.#blockage.current
+    const blockage = this.#blockageWatch.current
     if (blockage !== undefined) {
       return { ...endpoint, state: 'blocked', reason: blockage.reason, problem: blockage.hint }
     }
@@ -95,7 +95,7 @@ export class Call {
    * Sets the streams to send, with their current tracks. `receiverCount` is the total number of
    * endpoints that we send to.
    */
-  send(shared: ReadonlyMap<MediaStream, SharedStream>, receiverCount: number): void {
+  setStreams(shared: ReadonlyMap<MediaStream, SharedStream>, receiverCount: number): void {
     this.events.setOurStreams([...shared.values()].map(toListedStream))
     this.#watchBlockage()
 
@@ -123,13 +123,13 @@ export class Call {
     this.#dispatch({ kind: 'networkChanged' })
   }
 
-  linkReturned(): void {
+  onLinkRestored(): void {
     this.#dispatch({ kind: 'linkReturned' })
   }
 
   close(): void {
     this.#isClosed = true
-    this.#blockage.clear()
+    this.#blockageWatch.clear()
     this.#connection?.close()
     this.#connection = undefined
     this.events.close()
@@ -160,8 +160,8 @@ export class Call {
       // If we have reported `no-answer`, this change of state means that an answer has arrived
       // after all. Restart the timeout, so that a call that still cannot connect gets a fresh
       // diagnosis.
-      if (this.#blockage.current?.reason === 'no-answer') {
-        this.#blockage.clear()
+      if (this.#blockageWatch.current?.reason === 'no-answer') {
+        this.#blockageWatch.clear()
       }
 
       this.#watchBlockage()
@@ -201,7 +201,7 @@ export class Call {
     } else if (effect.kind === 'offer') {
       void this.#offer(connection)
     } else {
-      void this.#run(connection, effect.operation)
+      void this.#runOperation(connection, effect.operation)
         .catch((error) => this.#reportFailure(effect.operation, error))
         .then(() => this.#dispatch({ kind: 'finished' }))
     }
@@ -220,7 +220,10 @@ export class Call {
     }
   }
 
-  async #run(connection: RTCPeerConnection, operation: Operation<Outgoing>): Promise<void> {
+  async #runOperation(
+    connection: RTCPeerConnection,
+    operation: Operation<Outgoing>,
+  ): Promise<void> {
     switch (operation.kind) {
       case 'updateTracks':
         return this.#tracks.update(connection, operation.streams)
@@ -297,7 +300,7 @@ export class Call {
     // `withLowHostPriority` works around a problem with ICE restarts between Firefox and Chromium.
     const bytes = utf8(withLowHostPriority(JSON.stringify(this.#machine.address(content))))
 
-    // A lost signal needs no handling here, because `linkReturned` repeats what is still needed.
+    // A lost signal needs no handling here, because `onLinkRestored` repeats what is still needed.
     this.#host.peers.send(this.#endpoint, bytes).catch(() => {})
   }
 
@@ -309,9 +312,9 @@ export class Call {
    */
   #watchBlockage(): void {
     if (!this.events.hasStreams || this.#connection?.connectionState === 'connected') {
-      this.#blockage.clear()
+      this.#blockageWatch.clear()
     } else if (this.#connection?.localDescription) {
-      this.#blockage.start()
+      this.#blockageWatch.start()
     }
   }
 

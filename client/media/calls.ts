@@ -17,7 +17,7 @@ import { Call, type SharedStream } from './call.ts'
  * How often we look for changed tracks. A `MediaStream` fires no event when a script adds or
  * removes one.
  */
-const TRACK_CHECK_MS = 100
+const TRACK_CHECK_INTERVAL_MS = 100
 
 /** An endpoint, and the streams that are meant for it. */
 interface Receiver {
@@ -47,7 +47,7 @@ export class Calls {
     // Signals that we sent while the link was interrupted are lost.
     host.peers.onChange(({ connectionId }, isConnected) => {
       if (isConnected) {
-        this.#calls.get(connectionId)?.linkReturned()
+        this.#calls.get(connectionId)?.onLinkRestored()
       }
     })
   }
@@ -63,7 +63,7 @@ export class Calls {
       if (hasNewTrack || tracks.length !== previousTracks.length) {
         this.updateCalls()
       }
-    }, TRACK_CHECK_MS)
+    }, TRACK_CHECK_INTERVAL_MS)
 
     this.#sharedStreams.add(shared)
     this.updateCalls()
@@ -136,13 +136,13 @@ export class Calls {
   updateCalls(): void {
     const receivers = this.#findReceivers()
     for (const { endpoint, streams } of receivers.values()) {
-      this.#getCall(endpoint).send(streams, receivers.size)
+      this.#getCall(endpoint).setStreams(streams, receivers.size)
     }
 
     for (const [connectionId, call] of this.#calls) {
       if (!receivers.has(connectionId)) {
         // We have nothing for this endpoint, but the call stays, because it may be sending to us.
-        call.send(new Map(), receivers.size)
+        call.setStreams(new Map(), receivers.size)
       }
 
       const isInNoRoom = this.#findMemberships(connectionId).length === 0

@@ -6,7 +6,7 @@
  */
 const VIDEO_BITS_PER_SECOND = 3_000_000
 /** Video is unusable below this rate. */
-const VIDEO_BITS_MIN = 150_000
+const VIDEO_BITS_PER_SECOND_MIN = 150_000
 
 export interface Outgoing {
   readonly streams: readonly MediaStream[]
@@ -127,7 +127,7 @@ async function replaceOrRemoveTracks(
  * Lowers the resolution and bitrate as the number of receivers grows, because we send a copy to
  * each receiver. The browser adapts both settings further to each connection.
  */
-async function scaleVideo(sender: RTCRtpSender, receivers: number): Promise<void> {
+async function scaleVideo(sender: RTCRtpSender, receiverCount: number): Promise<void> {
   if (sender.track?.kind !== 'video') {
     return
   }
@@ -138,9 +138,9 @@ async function scaleVideo(sender: RTCRtpSender, receivers: number): Promise<void
     return // Firefox has no encodings before the first offer.
   }
 
-  encoding.maxBitrate = Math.max(VIDEO_BITS_MIN, VIDEO_BITS_PER_SECOND / receivers)
+  encoding.maxBitrate = Math.max(VIDEO_BITS_PER_SECOND_MIN, VIDEO_BITS_PER_SECOND / receiverCount)
   // The factor applies to both width and height, so the pixels fall in step with the bitrate.
-  encoding.scaleResolutionDownBy = Math.sqrt(Math.max(1, receivers))
+  encoding.scaleResolutionDownBy = Math.sqrt(Math.max(1, receiverCount))
 
   // This fails during a negotiation. The parameters are set again when the streams or receivers
   // next change.

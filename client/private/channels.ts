@@ -57,7 +57,7 @@ export class PrivateChannels {
       // peer that a request was cancelled.
       cancelsSilently: true,
       send: (bytes, options, id) => this.#send(bytes, options, id),
-      endpointOf: (to) => toRecipient(this.#resolveAddress(to), 'message'),
+      findEndpoint: (to) => toRecipient(this.#resolveAddress(to), 'message'),
       checkRight: () => {},
       openStream: () => Promise.reject(new TypeError('private routes have no streams')),
       dropped: context.host.report.dropped,

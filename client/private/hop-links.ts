@@ -80,7 +80,7 @@ export class HopLinks {
 
     // The recipient is either a hop whose room we have joined, or a member of our own hop's room.
     const ownRoom = this.#rooms.get(this.#host.self.id)?.room
-    const endpoint = this.#rooms.get(to)?.endpoint ?? ownRoom?.endpointOf(to)
+    const endpoint = this.#rooms.get(to)?.endpoint ?? ownRoom?.findEndpoint(to)
 
     this.#host.peers
       .send(endpoint ?? to, encodeRouteFrame(frame), { priority: 'high' })

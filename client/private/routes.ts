@@ -115,8 +115,8 @@ export class Routes {
       return toBase64url(encodeAddress(book.address))
     }
 
-    const late = () => this.#user.timeoutError('address')
-    return within('address', { timeoutMs, signal, closed, late }, waitForAddress)
+    const timeoutError = () => this.#user.timeoutError('address')
+    return within('address', { timeoutMs, signal, closed, timeoutError }, waitForAddress)
   }
 
   #receive(from: PeerId, bytes: Uint8Array): void {

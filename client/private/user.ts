@@ -123,8 +123,8 @@ export class RunningUser {
     const item = this.#add({ ...message, resolve, deadlineMs: Infinity }, this.#messages)
 
     try {
-      const late = () => this.timeoutError('send')
-      return await within('send', { timeoutMs, signal, closed, late }, () => promise)
+      const timeoutError = () => this.timeoutError('send')
+      return await within('send', { timeoutMs, signal, closed, timeoutError }, () => promise)
     } finally {
       this.#messages.delete(item)
       this.runner.dispatch({ kind: 'remove', item })

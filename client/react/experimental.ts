@@ -30,9 +30,9 @@ const AGREEMENTS: HandleKind<
     const code = await loadCode(() => import('../agreement/index.ts'))
     return code.openAgreement(scope, options)
   },
-  watch: (agreement, changed) => [
-    agreement.on('state', changed),
-    agreement.on('decision', changed),
+  watch: (agreement, onChange) => [
+    agreement.on('state', onChange),
+    agreement.on('decision', onChange),
   ],
   read: ({ state, error, members, canVote }) => ({ state, error, members, canVote }),
   // The hook keeps returning a closed agreement, so that its decisions can still be shown.

@@ -41,7 +41,7 @@ export { useSelected } from './values.ts'
  * Measurements, such as round-trip times and the number of unsent messages, change without an
  * event. We read them at this interval.
  */
-const MEASURE_MS = 1_000
+const STATUS_POLL_INTERVAL_MS = 1_000
 
 // These are constants, so that a hook returns the same object in each render.
 const NO_PEERS: never[] = []
@@ -60,7 +60,7 @@ const ROOMS: HandleKind<
     const waypost = 'join' in connecting ? (connecting as Pick<Waypost, 'join'>) : await connecting
     return waypost.join<Fields>(name, options)
   },
-  watch: (room, changed) => [room.on('state', changed)],
+  watch: (room, onChange) => [room.on('state', onChange)],
   read: ({ state, error }) => ({ state, error }),
 }
 
@@ -99,17 +99,17 @@ export function useStatus<Selected = Omit<Status, 'report'>>(
   const [client, error] = useResolved(waypost)
   const withoutReport = ({ report: _, ...status }: Status) => status as Selected
   const read = select ?? withoutReport
-  const watch = (client: Waypost, changed: () => void) => {
-    const timer = setInterval(changed, MEASURE_MS)
-    return [client.on('status', changed), () => clearInterval(timer)]
+  const watch = (client: Waypost, onChange: () => void) => {
+    const timer = setInterval(onChange, STATUS_POLL_INTERVAL_MS)
+    return [client.on('status', onChange), () => clearInterval(timer)]
   }
 
   const status = useSelected(client, watch, (client) => read(client.status()))
   return [status, { error }]
 }
 
-function watchOwnPresence(scope: Pick<PresenceScope, 'on'>, changed: () => void) {
-  return [scope.on('presence', changed)]
+function watchOwnPresence(scope: Pick<PresenceScope, 'on'>, onChange: () => void) {
+  return [scope.on('presence', onChange)]
 }
 
 /**
@@ -188,8 +188,8 @@ export function usePeers<Presence extends object, Selected = Peer<Presence>>(
   scope: PresenceScope<Presence> | undefined,
   select?: (peer: Peer<Presence>) => Selected,
 ): Selected[] {
-  const watch = (scope: PresenceScope<Presence>, changed: () => void) =>
-    PEER_EVENTS.map((event) => scope.on(event, changed))
+  const watch = (scope: PresenceScope<Presence>, onChange: () => void) =>
+    PEER_EVENTS.map((event) => scope.on(event, onChange))
   const read = ({ peers }: PresenceScope<Presence>) =>
     peers.map((peer) => (select ? select(peer) : (peer as Selected)))
 
@@ -287,7 +287,7 @@ export function useValue<Events, Source, Value>(
   const [emitter] = useResolved(source)
   return useSelected(
     emitter,
-    (emitter, changed) => [emitter.on(event, changed as never)],
+    (emitter, onChange) => [emitter.on(event, onChange as never)],
     select,
     event,
   )

@@ -48,7 +48,7 @@ export function useAttachment(
   const [download, setDownload] = useState<Download>()
   const isOffline = useSelected(
     waypost,
-    (source, changed) => [source.on('status', changed)],
+    (source, onChange) => [source.on('status', onChange)],
     (source) => !source.status().online,
   )
 

@@ -175,7 +175,7 @@ function useRequest<Parent, Name, Options>(
   return request
 }
 
-interface OpenRequest<Parent, Name, Options> {
+interface OpenArguments<Parent, Name, Options> {
   readonly parent: Parent | Promise<Parent>
   readonly name: Name
   readonly latestOptions: () => Options
@@ -185,7 +185,7 @@ interface OpenRequest<Parent, Name, Options> {
 /** Calls `updateResult` with the fields of the hook's result that change in the meantime. */
 async function openWithRetries<Parent, Name, Options, Opened>(
   kind: HandleKind<Parent, Name, Options, Opened, unknown>,
-  { parent, name, latestOptions, signal }: OpenRequest<Parent, Name, Options>,
+  { parent, name, latestOptions, signal }: OpenArguments<Parent, Name, Options>,
   updateResult: (fields: Partial<OpenResult<Opened>>) => void,
 ): Promise<Opened> {
   // In StrictMode, React mounts a new component, unmounts it at once, and mounts it again. This
@@ -218,8 +218,8 @@ async function prepareOpen<Parent, Name, Options, Opened>(
     return (name, options) => openEarly(parent, name, options)
   }
 
-  const ready = await parent
-  return (name, options) => open(ready, name, options)
+  const resolvedParent = await parent
+  return (name, options) => open(resolvedParent, name, options)
 }
 
 /** Copies the options, with each callback replaced by one that calls its latest version. */

@@ -132,12 +132,12 @@ class TransferList {
     const transfer = new TrackedTransfer(details, {
       run,
       decline,
-      changed: () => {
+      onChange: () => {
         if (this.#transfers.get(details.key) === transfer) {
           this.#renderRows()
         }
       },
-      removed: () => {
+      onRemove: () => {
         this.#transfers.delete(details.key)
         this.#renderRows()
       },
@@ -159,8 +159,8 @@ interface TransferActions {
   readonly run: RunTransfer
   /** Undefined for a file that we send. */
   readonly decline: (() => void) | undefined
-  changed(): void
-  removed(): void
+  onChange(): void
+  onRemove(): void
 }
 
 /** Runs one transfer, and replaces its immutable row whenever it makes progress. */
@@ -217,11 +217,11 @@ class TrackedTransfer {
     }
 
     this.#removal.abort()
-    this.#actions.removed()
+    this.#actions.onRemove()
   }
 
   #update(changes: Partial<FileTransfer>): void {
     this.row = { ...this.row, ...changes }
-    this.#actions.changed()
+    this.#actions.onChange()
   }
 }

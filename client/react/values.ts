@@ -5,8 +5,8 @@
 import { useEffect, useMemo, useRef, useState, useSyncExternalStore } from 'react'
 import type { HookError, Pending } from './types.ts'
 
-/** Calls `changed` whenever the source may have changed. Returns the functions that unsubscribe. */
-export type Watch<Source> = (source: Source, changed: () => void) => readonly (() => void)[]
+/** Calls `onChange` whenever the source may have changed. Returns functions that unsubscribe. */
+export type Watch<Source> = (source: Source, onChange: () => void) => readonly (() => void)[]
 
 interface Settled<Value> {
   readonly promise: Promise<Value>
@@ -69,13 +69,13 @@ export function useSelected<Source, Value>(
   // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for `watch`, which is a new function in each render
   const store = useMemo(() => {
     const subscribe = (notify: () => void) => {
-      const changed = () => {
+      const onChange = () => {
         store.version++
         notify()
       }
       store.version++ // The source may have changed between rendering and subscribing.
 
-      const stops = source === undefined ? [] : watch(source, changed)
+      const stops = source === undefined ? [] : watch(source, onChange)
       return () => {
         for (const stop of stops) {
           stop()

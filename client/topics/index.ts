@@ -13,7 +13,7 @@ import {
   openHandle,
   type Waypost,
 } from '../core/index.ts'
-import { subtleFor } from '../core/internals.ts'
+import { requireSubtle } from '../core/internals.ts'
 import type { Topic, TopicEvents, TopicOptions } from './api.ts'
 import { Subscription } from './subscription.ts'
 
@@ -48,7 +48,7 @@ export async function openTopic<Message = unknown>(
   const cipher =
     password === undefined
       ? Promise.resolve(PUBLIC)
-      : topicCipher(subtleFor('topic passwords'), suite, { network, name, password })
+      : topicCipher(requireSubtle('topic passwords'), suite, { network, name, password })
 
   // Calls with the same key share one subscription, and must agree on its settings. The tag is
   // derived from the password.

@@ -154,8 +154,13 @@ export class Publisher {
       isAcceptedByRelay: false,
     }
 
-    const late = () => timeoutError(timeoutMs, outgoing)
-    const sent = within('send', { timeoutMs, signal, closed, late }, (ended) => {
+    const limits = {
+      timeoutMs,
+      signal,
+      closed,
+      timeoutError: () => timeoutError(timeoutMs, outgoing),
+    }
+    const sent = within('send', limits, (ended) => {
       outgoing.ended = ended
       this.#signInTurn(outgoing)
       return outgoing.promise

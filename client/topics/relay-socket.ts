@@ -12,7 +12,7 @@ import { type FeatureHost, type FeatureSocket, nowMs, wallClockMs } from '../cor
 import type { FeatureSocketOptions } from '../core/internals.ts'
 
 interface RelayListener
-  extends Pick<FeatureSocketOptions, 'withPing' | 'answered' | 'lost' | 'ended'> {
+  extends Pick<FeatureSocketOptions, 'getPingMessage' | 'onPong' | 'onLost' | 'onEnd'> {
   received(frames: readonly TopicFrame[]): void
 }
 
@@ -44,7 +44,7 @@ export class RelaySocket {
       ...listener,
       path: `v1/topics/${encodeURIComponent(name)}${query}`,
       room: name,
-      received: (bytes) => this.receive(bytes),
+      onMessage: (bytes) => this.receive(bytes),
     })
   }
 
@@ -94,7 +94,7 @@ export class RelaySocket {
     // written to the socket, workerd 1.20261208.1 reports that close ten seconds late. Most
     // subscribers never write, so we treat the refusal itself as the close.
     if (this.socket.isAccepted && bytes[0] === FRAME.refusal) {
-      return this.socket.refused(bytes[1] ?? 0)
+      return this.socket.handleRefusal(bytes[1] ?? 0)
     }
 
     const frames = decodeFrames(bytes, 'relay')
@@ -113,6 +113,6 @@ export class RelaySocket {
   #onWelcome(welcome: Extract<TopicFrame, { kind: 'welcome' }>): void {
     this.#skewMs = wallClockMs() - nowMs()
     this.#endTimeWait()
-    this.socket.accepted(TOPIC_PING_MS, welcome.pass)
+    this.socket.markAccepted(TOPIC_PING_MS, welcome.pass)
   }
 }

@@ -78,13 +78,13 @@ export class Subscription {
     this.#codec = new TopicCodec(host, name, cipher, options.schema)
     this.#relay = new RelaySocket(host, name, cipher.tag, {
       received: (frames) => this.#onRelayFrames(frames),
-      withPing: () => this.#sweepRequest(),
-      answered: (pingedAtMs) => this.#runner.dispatch({ kind: 'pong', pingedAtMs }),
-      lost: () => {
+      getPingMessage: () => this.#sweepRequest(),
+      onPong: (pingedAtMs) => this.#runner.dispatch({ kind: 'pong', pingedAtMs }),
+      onLost: () => {
         this.#runner.dispatch({ kind: 'relayLost' })
         this.#resource.setState('reconnecting')
       },
-      ended: (error) => void resource.end(error),
+      onEnd: (error) => void resource.end(error),
     })
 
     const settings = { ...GOSSIP_DEFAULTS, ...options.gossip }
@@ -122,7 +122,7 @@ export class Subscription {
       this.#runner.dispatch({ kind: 'moved' })
     })
 
-    resource.timeoutError = () => this.#relay.socket.errorOf('unreachable')
+    resource.timeoutError = () => this.#relay.socket.toError('unreachable')
 
     // After a normal close, pending messages get a moment to be accepted before the socket closes.
     resource.onEnd = async (error) => {

@@ -234,7 +234,7 @@ export class Enroller {
     // An open edge has no directory.
     if (!hasToken) {
       const info = await edge.info()
-      if (info?.isClosed === false) {
+      if (info?.checksAccess === false) {
         return
       }
     }

@@ -252,6 +252,6 @@ export class Lookups {
       return 'peer' in query
     }
 
-    return !info.isClosed
+    return !info.checksAccess
   }
 }

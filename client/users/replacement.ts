@@ -133,7 +133,7 @@ async function requireOpenEdge(edge: EdgeAccess): Promise<void> {
     throw new WaypostError('edge-unreachable', `${edge.url.origin} did not answer`)
   }
 
-  if (info.isClosed) {
+  if (info.checksAccess) {
     const message = 'on a closed edge, only a logged-in user can replace an identity'
     throw new WaypostError('not-allowed', message)
   }

@@ -45,8 +45,8 @@ export type ReceivedEnvelope = Omit<EnvelopeFrame, 'kind' | 'cursor'>
 export interface MailboxSocket {
   readonly isAccepted: boolean
   /** Reports that the mailbox has accepted the connection, and how often it wants a ping. */
-  accepted(pingMs: number): void
-  passRenewed(pass: string): void
+  markAccepted(pingMs: number): void
+  storePass(pass: string): void
   send(message: Uint8Array): void
   reconnect(): void
 }
@@ -191,7 +191,7 @@ export class MailboxClient {
         return this.#listener.dropped('unexpected')
       }
 
-      this.#socket.accepted(frame.keepAliveMs)
+      this.#socket.markAccepted(frame.keepAliveMs)
       return this.#listener.ready(frame.stored, frame.oneTimeLeft)
     }
 
@@ -205,7 +205,7 @@ export class MailboxClient {
       case 'deviceReplaced':
         return this.#listener.deviceReplaced?.(frame)
       case 'pass':
-        return this.#socket.passRenewed(frame.pass)
+        return this.#socket.storePass(frame.pass)
       default:
         return this.#listener.dropped('unexpected')
     }

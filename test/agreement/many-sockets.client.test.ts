@@ -76,7 +76,7 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
       const socket = host.edge.createSocket({
         path: 'v1/agreements/hall',
         room: 'hall',
-        received(bytes) {
+        onMessage(bytes) {
           const frame = tryDecode(EDGE_FRAME, bytes)
           if (frame?.kind === 'batch') {
             for (const { length } of frame.messages) {
@@ -88,11 +88,11 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
             return
           }
 
-          socket.accepted(AGREEMENT_PING_MS, frame.pass)
+          socket.markAccepted(AGREEMENT_PING_MS, frame.pass)
           Object.assign(seen, { edgeKey: frame.edge, welcomes: seen.welcomes + 1 })
         },
-        lost: () => seen.lost++,
-        ended: () => seen.lost++,
+        onLost: () => seen.lost++,
+        onEnd: () => seen.lost++,
       })
 
       socket.start()

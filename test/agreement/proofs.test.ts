@@ -185,7 +185,7 @@ it("still requires approval of a proposal in a room, even if the edge claims the
   const given: unknown[] = []
   const member = { machine: { self: cy, ledger }, dispatch: (input: unknown) => given.push(input) }
   const approvals = new ApprovalRequests(member as never)
-  approvals.addHandle({ own: (cleanup) => cleanup }, () => false)
+  approvals.addHandle({ addCleanup: (cleanup) => cleanup }, () => false)
   await Promise.resolve()
   await approvals.request({ ...vertex, proposer: bob })
   expect(given).toEqual([{ kind: 'refused', vertex: vertex.id }])

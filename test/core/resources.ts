@@ -42,10 +42,10 @@ export const MEMBERSHIP: Resources = [{ '#held': ['#bySender', '#bytes'] }, '#aw
 const CHANNELS: Resources = [
   'unsent',
   '#waitingBytes',
-  '#waitingBytesOf',
+  '#waitingBytesByPeer',
   '#chargedTo',
   '#busy',
-  { '#requests': ['#waiting', '#unanswered'] },
+  { '#requests': ['#outgoing', '#incoming'] },
 ]
 
 const ROOM_DELIVERY: Resources = [
@@ -56,16 +56,16 @@ const ROOM_DELIVERY: Resources = [
 ]
 
 const PEER_LINK: Resources = [
-  { '#deliveries': ['#open'] },
-  { '#link': ['bytesInFlight', { '#incoming.#unread.*': ['bytes'] }] },
-  { '#secure': ['#held', '#heldBytes', '#openingBytes'] },
+  { '#deliveries': ['#pending'] },
+  { '#machine': ['bytesInFlight', { '#incoming.#unread.*': ['bytes'] }] },
+  { '#secure': ['#held', '#heldBytes', '#decryptingBytes'] },
 ]
 
 /** A client that is still in its rooms, and whose calls have all settled. */
 export const IDLE_CLIENT: Resources = [
   '#leaving',
   { 'views.*': [{ channels: CHANNELS, delivery: ROOM_DELIVERY, '#machine': MEMBERSHIP }] },
-  { 'allRooms.*.connection': ['#sealing', { 'machine.outgoing': SEND_QUEUE }] },
+  { 'allRooms.*.connection': ['#encrypting', { 'machine.outgoing': SEND_QUEUE }] },
   { 'links.all.*': PEER_LINK },
   { 'streams.#links.*': ['#open', { '#machine': STREAMS }] },
 ]

@@ -1,7 +1,7 @@
 // The first request to the login handler leaves long before the code that reads its answer arrives.
 
 import { afterEach, expect, test, vi } from 'vitest'
-import { allowsOfflineStart, answerTo } from '../../client/core/edge/login-handler.ts'
+import { allowsOfflineStart, awaitAnswer } from '../../client/core/edge/login-handler.ts'
 import { sendFirstRequest } from '../../client/core/edge/login-request.ts'
 
 afterEach(() => vi.restoreAllMocks())
@@ -15,7 +15,7 @@ async function readLate(handler: () => Promise<Response>) {
   await new Promise((resolve) => setImmediate(resolve))
   timeouts.abort(new DOMException('timed out', 'TimeoutError'))
 
-  return answerTo(request).catch((error) => ({ startsOffline: allowsOfflineStart(error) }))
+  return awaitAnswer(request).catch((error) => ({ startsOffline: allowsOfflineStart(error) }))
 }
 
 test('keeps an answer that names another user', async () => {

@@ -32,8 +32,8 @@ async function attacker(name: string, access: Access) {
   const state = { losses: 0 }
   const relay = new RelaySocket(host, name, '', {
     received: (got) => frames.push(...got),
-    lost: () => state.losses++,
-    ended: () => {},
+    onLost: () => state.losses++,
+    onEnd: () => {},
   })
 
   onTestFinished(() => relay.close())
@@ -133,8 +133,8 @@ it('refuses a tag that would redirect a subscription from an allowed topic to a 
     '/acme',
     {
       received: ([frame]) => seen.push(`${frame?.kind}`),
-      lost: () => {},
-      ended: () => seen.push('refused'),
+      onLost: () => {},
+      onEnd: () => seen.push('refused'),
     },
   )
 

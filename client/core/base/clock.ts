@@ -39,7 +39,7 @@ export function wallClockMs(): number {
  * If the wall clock and the monotonic clock drift apart by less than this, we treat it as routine
  * time synchronization.
  */
-const CLOCK_JUMP_MS = 5_000
+const CLOCK_JUMP_MIN_MS = 5_000
 
 /** The sum of the wall clock's forward jumps. */
 let sleptMs = 0
@@ -57,7 +57,7 @@ export function leaseClockMs(): number {
   // Normally both clocks advance together, and their distance stays at `dateAheadMs`. If the
   // monotonic clock stood still during sleep, the distance has grown by the length of that sleep.
   const jumpMs = wallClockMs() - atMs - dateAheadMs
-  if (Math.abs(jumpMs) >= CLOCK_JUMP_MS) {
+  if (Math.abs(jumpMs) >= CLOCK_JUMP_MIN_MS) {
     dateAheadMs += jumpMs
     sleptMs += Math.max(0, jumpMs)
   }
@@ -106,7 +106,7 @@ function fire(alarm: PendingAlarm): void {
 }
 
 /** The source code of a Worker that sends us a message every second. */
-const HIDDEN_TICKER = 'setInterval(() => postMessage(0), 1000)'
+const TICKER_SOURCE = 'setInterval(() => postMessage(0), 1000)'
 let ticker: Worker | undefined
 
 /**
@@ -120,7 +120,7 @@ function startTickerIfHidden(): void {
   }
 
   try {
-    const url = URL.createObjectURL(new Blob([HIDDEN_TICKER], { type: 'text/javascript' }))
+    const url = URL.createObjectURL(new Blob([TICKER_SOURCE], { type: 'text/javascript' }))
     ticker = new Worker(url)
     URL.revokeObjectURL(url)
 
@@ -156,15 +156,15 @@ function fireDueAlarms(): void {
 /**
  * How often the clocks are compared. This is also the maximum delay before a wake-up is detected.
  */
-const CLOCK_CHECK_MS = 2_000
+const CLOCK_CHECK_INTERVAL_MS = 2_000
 /**
  * If two clock checks are at least this far apart, the page or process was suspended. A busy event
  * loop can cause shorter gaps.
  */
-const SUSPENDED_MS = 15_000
+const SUSPENSION_MIN_MS = 15_000
 
 const clockWatchers = new Set<() => void>()
-let clockCheck: ReturnType<typeof setInterval> | undefined
+let clockCheckTimer: ReturnType<typeof setInterval> | undefined
 let checkedAtMs = 0
 let checkedAtWallMs = 0
 
@@ -177,16 +177,16 @@ export function watchClock(onJump: () => void): () => void {
   if (clockWatchers.size === 0) {
     checkedAtMs = nowMs()
     checkedAtWallMs = wallClockMs()
-    clockCheck = setInterval(checkClock, CLOCK_CHECK_MS)
+    clockCheckTimer = setInterval(checkClock, CLOCK_CHECK_INTERVAL_MS)
     // In Node, watching must not keep the process alive.
-    ;(clockCheck as { unref?(): void }).unref?.()
+    ;(clockCheckTimer as { unref?(): void }).unref?.()
   }
 
   clockWatchers.add(onJump)
   return () => {
     clockWatchers.delete(onJump)
     if (clockWatchers.size === 0) {
-      clearInterval(clockCheck)
+      clearInterval(clockCheckTimer)
     }
   }
 }
@@ -209,8 +209,8 @@ function checkClock(): void {
   checkedAtMs += elapsedMs
   checkedAtWallMs += wallElapsedMs
 
-  const wasSuspended = elapsedMs >= SUSPENDED_MS
-  const hasDateJumped = Math.abs(wallElapsedMs - elapsedMs) >= CLOCK_JUMP_MS
+  const wasSuspended = elapsedMs >= SUSPENSION_MIN_MS
+  const hasDateJumped = Math.abs(wallElapsedMs - elapsedMs) >= CLOCK_JUMP_MIN_MS
   if (!wasSuspended && !hasDateJumped) {
     return
   }

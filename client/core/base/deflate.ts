@@ -10,7 +10,7 @@ import { readStream } from '../../../protocol/core/base/read-stream.ts'
  * Maximum decompression ratio. The limit is needed because rate limits and flow control count
  * compressed bytes. If a body compresses by more than this ratio, the sender pads it.
  */
-const INFLATION_MAX = 32
+const RATIO_MAX = 32
 /**
  * A body is compressed only if that saves at least this fraction of its size, because every
  * receiver has to decompress it.
@@ -30,7 +30,7 @@ export async function compress(plain: Uint8Array): Promise<Uint8Array | undefine
     return undefined
   }
 
-  const lengthMin = Math.ceil(plain.length / INFLATION_MAX)
+  const lengthMin = Math.ceil(plain.length / RATIO_MAX)
   const padding = new Uint8Array(Math.max(0, lengthMin - deflated.length))
 
   return new Writer().u32(deflated.length).bytes(deflated).bytes(padding).done()
@@ -41,7 +41,7 @@ export async function decompress(body: Uint8Array, bytesMax: number): Promise<Ui
   const reader = new Reader(body)
   const deflated = reader.bytes(reader.u32())
 
-  const limit = Math.min(bytesMax, body.length * INFLATION_MAX)
+  const limit = Math.min(bytesMax, body.length * RATIO_MAX)
   const plain = await transform(deflated, new DecompressionStream('deflate-raw'), limit)
 
   if (plain === undefined) {

@@ -17,9 +17,9 @@ import { checkOptions } from './options.ts'
  * How long the calls that are pending on a closed handle may take to finish, so that `send()`
  * followed by `close()` still delivers.
  */
-const FINISH_MS = 1_000
+const FINISH_TIMEOUT_MS = 1_000
 
-export type HandleOf<Events> = Omit<Handle, 'on'> & { readonly on: On<Events> }
+export type HandleWithEvents<Events> = Omit<Handle, 'on'> & { readonly on: On<Events> }
 
 type AsyncMethod = (...args: unknown[]) => Promise<unknown>
 
@@ -98,7 +98,8 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   /** Aborted when the handle closes. Its reason is the `closed` error that further calls throw. */
   readonly signal = this.#closing.signal
   /**
-   * Called shortly after a listener has been added, to emit the events that were waiting for one.
+   * Called shortly after a listener has been added. Whoever creates the handle may replace this, to
+   * emit the events that were waiting for a listener.
    */
   onListener = () => {}
   readonly #shared: Shared<Events>
@@ -118,7 +119,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   }
 
   /** Adds the members of `Handle` to the object that the application gets. */
-  expose<Api extends object>(api: Api): Api & HandleOf<Events> {
+  expose<Api extends object>(api: Api): Api & HandleWithEvents<Events> {
     const close = () => this.close()
     const on: On<Events> = (event, listener) => {
       queueMicrotask(this.onListener)
@@ -137,12 +138,15 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
 
   /**
    * Ties asynchronous methods to this handle, so that they reject with `closed` once it has closed.
-   * `calls` maps each method's name to the index of its `options` argument, through which the
-   * method receives a signal.
+   * `optionsIndexes` maps each method's name to the index of its `options` argument, through
+   * which the method receives a signal.
    */
-  guard<Api extends object>(api: Api, calls: { readonly [Name in keyof Api]?: number }): Api {
+  guard<Api extends object>(
+    api: Api,
+    optionsIndexes: { readonly [Name in keyof Api]?: number },
+  ): Api {
     const methods = api as Record<string, AsyncMethod>
-    for (const [name, optionsIndex] of Object.entries(calls) as [string, number][]) {
+    for (const [name, optionsIndex] of Object.entries(optionsIndexes) as [string, number][]) {
       methods[name] = this.#guardMethod(name, methods[name] as AsyncMethod, optionsIndex)
     }
 
@@ -178,7 +182,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   }
 
   /** Runs `cleanup` when the handle closes. Returns a function that runs it earlier instead. */
-  own(cleanup: () => void): () => void {
+  addCleanup(cleanup: () => void): () => void {
     if (this.signal.aborted) {
       cleanup()
     } else {
@@ -217,7 +221,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     }
 
     const pendingCalls = Promise.allSettled(this.#pending.values())
-    this.#finished = withDeadline(pendingCalls, FINISH_MS, () => {
+    this.#finished = withDeadline(pendingCalls, FINISH_TIMEOUT_MS, () => {
       for (const call of this.#pending.keys()) {
         call.abort(this.signal.reason)
       }

@@ -8,7 +8,7 @@ import { sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
  * How often a download is tried by default. The delays between these attempts add up to less than a
  * second, after which the caller gets the error.
  */
-const ATTEMPTS = 3
+const DEFAULT_ATTEMPTS = 3
 const RETRY_BASE_MS = 250
 const RETRY_MAX_MS = 5_000
 
@@ -39,7 +39,7 @@ export async function loadCode<Code>(
     try {
       return await download()
     } catch (cause) {
-      const shouldRetry = retryWhile?.() ?? failures < ATTEMPTS
+      const shouldRetry = retryWhile?.() ?? failures < DEFAULT_ATTEMPTS
       if (!shouldRetry) {
         throw new WaypostError('edge-unreachable', `a part of the client did not load: ${cause}`, {
           cause,

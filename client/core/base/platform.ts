@@ -22,7 +22,7 @@ export function openTabChannel(name: string): BroadcastChannel | undefined {
  * Returns WebCrypto, or throws `unsupported`. `what` is the plural subject of the error message,
  * such as 'room passwords'.
  */
-export function subtleFor(what: string): Subtle {
+export function requireSubtle(what: string): Subtle {
   const subtle = globalThis.crypto?.subtle as unknown as Subtle | undefined
   if (subtle !== undefined) {
     return subtle

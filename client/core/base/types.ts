@@ -45,12 +45,12 @@ export function toContact({ id, access }: Endpoint): Contact {
  * `id` and `userId` is set.
  */
 export function parseRecipient(to: To): Partial<Endpoint & Contact> {
-  const address = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint & Contact>
-  if (typeof (address?.id ?? address?.userId) !== 'string') {
+  const recipient = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint & Contact>
+  if (typeof (recipient?.id ?? recipient?.userId) !== 'string') {
     throw new TypeError('`to` must be a peer, its id or { userId }')
   }
 
-  return address
+  return recipient
 }
 
 /** Advice for a caller who may have passed a user's id as if it were a peer's. */

@@ -17,7 +17,7 @@ export interface CallLimits {
   /** For long operations: returns the time of the latest progress, as a reading of `nowMs`. */
   readonly progressAtMs?: (() => number) | undefined
   /** Creates the timeout error, for features that can report a more specific cause. */
-  readonly late?: () => Error | undefined
+  readonly timeoutError?: () => Error | undefined
 }
 
 /**
@@ -26,7 +26,7 @@ export interface CallLimits {
  */
 export async function within<Result>(
   what: string,
-  { timeoutMs, signal, closed, progressAtMs, late }: CallLimits,
+  { timeoutMs, signal, closed, progressAtMs, timeoutError }: CallLimits,
   work: (signal: AbortSignal) => Promise<Result>,
 ): Promise<Result> {
   const abortedError = () =>
@@ -45,19 +45,21 @@ export async function within<Result>(
     signal: AbortSignal.any(signal === undefined ? [closed] : [closed, signal]),
   }
 
-  const errorFor = (reason: 'timeout' | 'aborted'): unknown => {
+  const toError = (reason: 'timeout' | 'aborted'): unknown => {
     if (reason === 'aborted') {
       return closed.aborted ? closed.reason : abortedError()
     }
 
     const problem = deadline.progressAtMs ? 'made no progress for' : 'did not finish in'
-    return late?.() ?? new WaypostError('timeout', `${what} ${problem} ${deadline.timeoutMs} ms`)
+    return (
+      timeoutError?.() ?? new WaypostError('timeout', `${what} ${problem} ${deadline.timeoutMs} ms`)
+    )
   }
 
   const workController = new AbortController()
   const endedEarly = Promise.withResolvers<never>()
   const cancelDeadline = setDeadline(deadline, (reason) => {
-    const error = errorFor(reason)
+    const error = toError(reason)
     endedEarly.reject(error)
     workController.abort(error)
   })

@@ -21,12 +21,18 @@ import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
 import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { ChannelOptions, Contact, Receipt, RoomChannel, SendOptions, To } from '../api.ts'
+import type { ChannelOptions, Contact, Receipt, RoomChannel, SendOptions, To, Via } from '../api.ts'
 import { wallClockMs } from '../base/clock.ts'
 import { checkChoice, checkOptions } from '../base/options.ts'
 import { belongsTo, type Endpoint, parseRecipient } from '../base/types.ts'
-import type { Handling } from '../link/peer-link.ts'
-import { type ChannelMessage, type ChannelOwner, reject } from './messages.ts'
+import type { Handling } from '../link/handling.ts'
+import {
+  type ChannelMessage,
+  type ChannelOwner,
+  NO_ROOM,
+  type OwnerSendOptions,
+  reject,
+} from './messages.ts'
 import {
   type ChannelCalls,
   type ChannelHandle,
@@ -44,14 +50,14 @@ import { Requests } from './requests.ts'
  * Further messages are rejected. The limit for one peer is smaller, so that a single peer cannot
  * fill the whole buffer.
  */
-const WAITING_BYTES_OF_PEER_MAX = 20 * MIB
+const WAITING_BYTES_PER_PEER_MAX = 20 * MIB
 const WAITING_BYTES_MAX = 64 * MIB
 /**
  * Peers can send to any channel name, and each name takes memory. For a channel that the
  * application has not opened, we therefore charge this size to the buffer limit of the peer that
  * first used it.
  */
-const CHANNEL_BYTES = 8_192
+const CHANNEL_OVERHEAD_BYTES = 8_192
 
 export type SendListener = (
   channel: string,
@@ -77,7 +83,7 @@ export class Channels<From extends Contact> {
    */
   readonly #chargedTo = new Map<string, From>()
   /** The buffer space that is reserved for each peer, by peer id. */
-  readonly #waitingBytesOf = new Map<string, number>()
+  readonly #waitingBytesByPeer = new Map<string, number>()
   /**
    * Messages whose listeners have not finished yet. They still occupy their link's flow control
    * window.
@@ -124,7 +130,7 @@ export class Channels<From extends Contact> {
     // From now on the channel is the application's, so no peer is charged for its memory.
     const chargedTo = this.#chargedTo.get(name)
     if (chargedTo !== undefined) {
-      this.#reserve(chargedTo, -CHANNEL_BYTES)
+      this.#reserve(chargedTo, -CHANNEL_OVERHEAD_BYTES)
       this.#chargedTo.delete(name)
     }
 
@@ -212,7 +218,7 @@ export class Channels<From extends Contact> {
     reject(this.#owner, message, reason)
 
     if (reason === 'overloaded') {
-      this.#owner.overflowed?.(message)
+      this.#owner.onOverflow?.(message)
     }
   }
 
@@ -222,7 +228,7 @@ export class Channels<From extends Contact> {
    */
   admit(name: string, from: From): NamedChannel<From> | undefined {
     if (!this.byName.has(name)) {
-      if (!this.#reserve(from, CHANNEL_BYTES)) {
+      if (!this.#reserve(from, CHANNEL_OVERHEAD_BYTES)) {
         return undefined
       }
 
@@ -237,18 +243,18 @@ export class Channels<From extends Contact> {
    * there is not enough space.
    */
   #reserve({ id }: From, bytes: number): boolean {
-    const peerBytes = (this.#waitingBytesOf.get(id) ?? 0) + bytes
+    const peerBytes = (this.#waitingBytesByPeer.get(id) ?? 0) + bytes
     const totalBytes = this.#waitingBytes + bytes
-    if (peerBytes > WAITING_BYTES_OF_PEER_MAX || totalBytes > WAITING_BYTES_MAX) {
+    if (peerBytes > WAITING_BYTES_PER_PEER_MAX || totalBytes > WAITING_BYTES_MAX) {
       return false
     }
 
     this.#waitingBytes = totalBytes
 
     if (peerBytes > 0) {
-      this.#waitingBytesOf.set(id, peerBytes)
+      this.#waitingBytesByPeer.set(id, peerBytes)
     } else {
-      this.#waitingBytesOf.delete(id)
+      this.#waitingBytesByPeer.delete(id)
     }
 
     return true
@@ -265,7 +271,7 @@ export class Channels<From extends Contact> {
     // Messages whose listeners are still running occupy the flow control window of their links.
     // Other rooms share those links, so we release the messages now instead of waiting for the
     // listeners of a room that has closed.
-    const belongsToRoom = this.#owner.room !== ''
+    const belongsToRoom = this.#owner.room !== NO_ROOM
     if (belongsToRoom) {
       for (const handling of this.#busy) {
         handling.finish()
@@ -311,7 +317,7 @@ export class Channels<From extends Contact> {
     const encodedId = toBase64url(id)
 
     const send = async (): Promise<Receipt> => {
-      checkSendOptions('send', options, this.#owner.extraSendOptions)
+      checkSendOptions('send', options, this.#owner.extraOptions)
       this.#owner.checkRight(options.to)
 
       const bytes = encodeMessage(this.#owner.room, {
@@ -327,7 +333,7 @@ export class Channels<From extends Contact> {
         this.unsent += 1
       }
 
-      const sending = this.#transmit(channel, bytes, options, id, channel)
+      const sending = this.#transmit(channel, bytes, options, id)
       this.#owner.tracer?.traceMessage({ kind: 'message', channel, id }, bytes.length, sending)
 
       const via = await sending.finally(() => {
@@ -358,7 +364,8 @@ export class Channels<From extends Contact> {
       throw new TypeError('request: `to` is missing; name a peer')
     }
 
-    const endpoint = this.#owner.findOwnEndpoint?.(options.to) ?? this.#owner.endpointOf(options.to)
+    const endpoint =
+      this.#owner.findOwnEndpoint?.(options.to) ?? this.#owner.findEndpoint(options.to)
     const requestNumber = ++this.#lastRequestNumber
     const id = newMessageId({ isForAllEndpoints: false, wantsReceipt: false })
     const bytes = encodeMessage(this.#owner.room, {
@@ -381,12 +388,16 @@ export class Channels<From extends Contact> {
   /** Passes the message to the owner, after compressing it if the channel asks for that. */
   #transmit(
     name: string,
-    ...args: Parameters<ChannelOwner['send']>
-  ): ReturnType<ChannelOwner['send']> {
+    bytes: Uint8Array,
+    options: OwnerSendOptions,
+    id?: Uint8Array,
+  ): Promise<Via> {
     const channel = this.#getChannel(name)
     return channel.compresses
-      ? loadCompression().then((code) => code.sendCompressed(this.#owner, channel, ...args))
-      : this.#owner.send(...args)
+      ? loadCompression().then((code) =>
+          code.sendCompressed(this.#owner, channel, bytes, options, id, name),
+        )
+      : this.#owner.send(bytes, options, id, name)
   }
 }
 

@@ -25,7 +25,7 @@ import { within } from '../base/within.ts'
 import type { ChannelOwner, ReceivedMessage } from './messages.ts'
 
 /** Smaller messages are sent as they are, because they rarely shrink. */
-const COMPRESS_FROM_BYTES = 256
+const PLAIN_BYTES_MIN = 256
 /**
  * Maximum size of one sender's messages that wait to be decompressed. Further ones are rejected. A
  * link's flow control stays below this limit, so it affects only a flood of unreliable messages.
@@ -76,7 +76,7 @@ export async function sendCompressed(
 
 /** Returns the same bytes if the message is small, or if it does not shrink. */
 async function compressMessage(bytes: Uint8Array): Promise<Uint8Array> {
-  const message = bytes.length < COMPRESS_FROM_BYTES ? undefined : decodeMessage(bytes)
+  const message = bytes.length < PLAIN_BYTES_MIN ? undefined : decodeMessage(bytes)
   if (message === undefined || !hasContent(message)) {
     return bytes
   }
@@ -103,7 +103,7 @@ export async function validateCompressed<Result>(
   const cost = body.length + BACKLOG_OVERHEAD_BYTES
   queue.bytes += cost
 
-  const inflating = queue.tasks.run(async () => {
+  const decompressing = queue.tasks.run(async () => {
     const plain = await decompress(body, LINK_MESSAGE_BYTES_MAX).finally(() => {
       queue.bytes -= cost
     })
@@ -114,7 +114,7 @@ export async function validateCompressed<Result>(
     return decodeCbor(plain)
   })
 
-  return inflating.then(
+  return decompressing.then(
     ([value]) => validate(value),
     (error) => ({ issues: error }),
   )

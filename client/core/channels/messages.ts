@@ -13,8 +13,11 @@ import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Peer, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { Tracer } from '../extensions.ts'
-import type { Handling } from '../link/peer-link.ts'
+import type { Handling } from '../link/handling.ts'
 import type { PeerStream } from '../streams/stream.ts'
+
+/** Stands in for the name of a room in the messages of the client's own channels. */
+export const NO_ROOM = ''
 
 export interface OwnerSendOptions extends SendOptions {
   readonly to?: To
@@ -23,10 +26,10 @@ export interface OwnerSendOptions extends SendOptions {
 }
 
 export interface ChannelOwner {
-  /** The first value of every message: the room's name, or '' for the client's own channels. */
+  /** The first value of every message: the room's name, or `NO_ROOM`. */
   readonly room: string
   /** The options that `send()` accepts in addition to `SendOptions`. */
-  readonly extraSendOptions?: readonly string[]
+  readonly extraOptions?: readonly string[]
   /** True if reliable messages ask their receiver for receipts. */
   readonly wantsReceipts?: boolean
   /** True if a peer is not notified when we stop waiting for its reply. */
@@ -43,8 +46,8 @@ export interface ChannelOwner {
   readonly isClosed?: boolean
   /**
    * Sends to one peer, or to everyone in the room if `to` is missing. Resolves with the route that
-   * the message took. `id` and `channel` are passed for messages, which may travel as mail, but not
-   * for requests and replies.
+   * the message took. `id` is passed for messages, which may travel as mail, but not for requests
+   * and replies. `channel` is set whenever `id` is.
    */
   send(
     bytes: Uint8Array,
@@ -56,7 +59,7 @@ export interface ChannelOwner {
    * Returns the endpoint to which a request or a stream for this peer is sent. Throws if the peer
    * has no endpoint.
    */
-  endpointOf(to: To): Endpoint
+  findEndpoint(to: To): Endpoint
   /**
    * Returns our own endpoint if `to` names this very tab. A tab can send requests to itself, but
    * cannot open streams to itself.
@@ -68,18 +71,18 @@ export interface ChannelOwner {
    * Returns the endpoints that receive a file that is sent to everyone in a room, or undefined if
    * they are not known right now.
    */
-  audience?(): readonly Endpoint[] | undefined
+  listEveryone?(): readonly Endpoint[] | undefined
   /**
    * Called when a message is rejected because too many messages are already waiting for a listener.
    */
-  overflowed?(message: ReceivedMessage): void
+  onOverflow?(message: ReceivedMessage): void
   openStream(endpoint: Endpoint): Promise<PeerStream>
   /** Counts a discarded message for `status()`. */
   dropped(reason: DropReason): void
 }
 
 /** How a message reached us. */
-interface Transport {
+interface TransportInfo {
   readonly endpoint: Endpoint
   readonly via: Via
   readonly size: number
@@ -89,7 +92,7 @@ interface Transport {
 
 export type ReceivedMessage<Body extends MessageBody = MessageBody> = Body &
   MessageHeader &
-  Transport
+  TransportInfo
 
 /**
  * An incoming message, stream or call for a room. It can arrive before the edge has announced its

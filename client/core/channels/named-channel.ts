@@ -21,7 +21,7 @@ import type { ChannelEvents, RoomChannel, Schema, SendOptions, To } from '../api
 import type { OpenHandle } from '../base/handles.ts'
 import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
 import { isThenable, Listeners, report } from '../base/listeners.ts'
-import type { Handling } from '../link/peer-link.ts'
+import type { Handling } from '../link/handling.ts'
 import type { ChannelMessage } from './messages.ts'
 import { reportDeclined } from './requests.ts'
 
@@ -65,17 +65,17 @@ interface WaitingMessage<From> {
    * How many bytes the message counts against the buffer limits. Undefined until it has to wait for
    * a listener.
    */
-  cost?: number
+  bufferedBytes?: number
 }
 
-export type ChannelHandle = Pick<OpenHandle, 'signal' | 'guard' | 'own'>
+export type ChannelHandle = Pick<OpenHandle, 'signal' | 'guard' | 'addCleanup'>
 
 export class NamedChannel<From> {
   readonly api: RoomChannel<unknown, unknown, From>
   #schema: Schema<unknown> | undefined
   /**
-   * True if outgoing messages are compressed. Once set, this stays set, because an uncompressed
-   * message could otherwise overtake one that is being compressed.
+   * True if outgoing messages are compressed. `Channels.open` sets this. It stays set, because an
+   * uncompressed message could otherwise overtake one that is being compressed.
    */
   compresses: boolean | undefined
   /** The open handles that have asked for the schema. */
@@ -89,7 +89,7 @@ export class NamedChannel<From> {
     'file',
     'receipt',
   ])
-  /** Undefined until the first stream or file arrives. See waiting-streams.ts. */
+  /** waiting-streams.ts sets this when the first stream or file arrives. */
   streams: { deliver(): void } | undefined
   /**
    * In order of arrival: messages that wait for a listener, for their schema, or for an earlier
@@ -149,7 +149,7 @@ export class NamedChannel<From> {
     this.#schema = schema
 
     if (handle && !this.#schemaUsers.has(handle)) {
-      handle.own(() => this.#schemaUsers.delete(handle))
+      handle.addCleanup(() => this.#schemaUsers.delete(handle))
       this.#schemaUsers.add(handle)
     }
   }
@@ -165,7 +165,7 @@ export class NamedChannel<From> {
       // Two handles may add the same function, which the set of listeners would store only once.
       // Each adds a copy made with `bind`, so that closing one handle leaves the other's listener.
       const copy = typeof listener === 'function' ? (listener.bind(undefined) as never) : listener
-      return handle.own(this.api.on(event, copy))
+      return handle.addCleanup(this.api.on(event, copy))
     }
 
     // The position of each method's `options` argument, through which `guard` passes a signal.
@@ -185,7 +185,7 @@ export class NamedChannel<From> {
     // The message will have to wait for a listener. We give its transport a callback with which it
     // can withdraw the message in the meantime.
     if (!this.listeners.has('message')) {
-      message.handling.unheard?.(() => this.#reject(waiting, 'overloaded'))
+      message.handling.onNoListener?.(() => this.#reject(waiting, 'overloaded'))
     }
 
     // Stored messages, such as mail, count only against their transport's limits, which measure the
@@ -209,9 +209,9 @@ export class NamedChannel<From> {
 
       waiting.validation = validation
 
-      // A message with a `cost` was buffered earlier, and is being validated again for a new
-      // schema. It has already left the flow control window, so it must not be added again.
-      const isBuffered = waiting.cost !== undefined
+      // A message that was buffered earlier is being validated again for a new schema. It
+      // has already left the flow control window, so it must not be added again.
+      const isBuffered = waiting.bufferedBytes !== undefined
       if (validation.issues !== undefined) {
         this.#reject(waiting, 'invalid')
       } else if (!isBuffered) {
@@ -249,12 +249,12 @@ export class NamedChannel<From> {
       return
     }
 
-    const cost = size + WAITING_OVERHEAD_BYTES
-    if (!this.#port.reserve(from, cost)) {
+    const bufferedBytes = size + WAITING_OVERHEAD_BYTES
+    if (!this.#port.reserve(from, bufferedBytes)) {
       return this.#reject(waiting, 'overloaded')
     }
 
-    waiting.cost = cost
+    waiting.bufferedBytes = bufferedBytes
 
     // Release the message from the link's window, so that a channel without a listener cannot fill
     // the window and block all other channels.
@@ -270,8 +270,8 @@ export class NamedChannel<From> {
     this.#waiting.delete(waiting)
     this.#inWindow.delete(waiting)
 
-    if (waiting.cost !== undefined) {
-      this.#port.reserve(waiting.message.from, -waiting.cost)
+    if (waiting.bufferedBytes !== undefined) {
+      this.#port.reserve(waiting.message.from, -waiting.bufferedBytes)
     }
   }
 
@@ -387,13 +387,13 @@ function validate(
     return { value }
   }
 
-  const failed = (error: unknown) => ({ issues: report(error) })
+  const reportAsIssue = (error: unknown) => ({ issues: report(error) })
   try {
     const result = schema['~standard'].validate(value) as Validation | PromiseLike<Validation>
     return isThenable(result)
-      ? Promise.resolve(result as PromiseLike<Validation>).catch(failed)
+      ? Promise.resolve(result as PromiseLike<Validation>).catch(reportAsIssue)
       : result
   } catch (error) {
-    return failed(error)
+    return reportAsIssue(error)
   }
 }

@@ -53,15 +53,15 @@ const EARLY_CANCELLATIONS_MAX = 1_000
  * Identifies a peer's request. Without a number, the result is the prefix of all of the endpoint's
  * keys.
  */
-const requestKey = ({ id, connectionId }: Endpoint, number: unknown = '') =>
-  `${id} ${connectionId} ${number}`
+const requestKey = ({ id, connectionId }: Endpoint, requestNumber: unknown = '') =>
+  `${id} ${connectionId} ${requestNumber}`
 
 export class Requests {
   readonly #owner: ChannelOwner
   /** Our requests that have no reply yet, by number. */
-  readonly #waiting = new Map<number, PendingRequest>()
+  readonly #outgoing = new Map<number, PendingRequest>()
   /** The requests of peers that still need an answer, by `requestKey`. */
-  readonly #unanswered = new Map<string, AbortController>()
+  readonly #incoming = new Map<string, AbortController>()
   readonly #cancelledEarly = new BoundedMap<string, true>(EARLY_CANCELLATIONS_MAX)
 
   constructor(owner: ChannelOwner) {
@@ -87,7 +87,7 @@ export class Requests {
       }
     })
 
-    this.#waiting.set(requestNumber, { endpoint, resolve, reject })
+    this.#outgoing.set(requestNumber, { endpoint, resolve, reject })
     sending.catch(reject)
 
     try {
@@ -102,7 +102,7 @@ export class Requests {
       throw error
     } finally {
       cancelDeadline()
-      this.#waiting.delete(requestNumber)
+      this.#outgoing.delete(requestNumber)
     }
   }
 
@@ -111,7 +111,7 @@ export class Requests {
     const { endpoint, requestNumber, hasFailed, value, handling } = reply
     handling.finish()
 
-    const request = this.#waiting.get(requestNumber)
+    const request = this.#outgoing.get(requestNumber)
     const isFromAddressee =
       request?.endpoint.id === endpoint.id &&
       request.endpoint.connectionId === endpoint.connectionId
@@ -137,7 +137,7 @@ export class Requests {
     if (this.#cancelledEarly.get(key)) {
       controller.abort()
     } else {
-      this.#unanswered.set(key, controller)
+      this.#incoming.set(key, controller)
     }
 
     return controller.signal
@@ -145,7 +145,7 @@ export class Requests {
 
   /** Stops tracking a peer's request, because it has been answered or rejected. */
   forget({ endpoint, requestNumber }: ReceivedMessage<Request>): void {
-    this.#unanswered.delete(requestKey(endpoint, requestNumber))
+    this.#incoming.delete(requestKey(endpoint, requestNumber))
   }
 
   /** Handles a peer's cancellation of its request. */
@@ -153,7 +153,7 @@ export class Requests {
     handling.finish()
 
     const key = requestKey(endpoint, requestNumber)
-    if (this.#unanswered.has(key)) {
+    if (this.#incoming.has(key)) {
       this.#abort(key, 'aborted', 'the peer has stopped waiting for an answer')
     } else {
       // The request may still be on its way. `begin` then finds it cancelled.
@@ -164,8 +164,8 @@ export class Requests {
   #abort(key: string, code: WaypostError['code'], problem: string): void {
     const reason = new WaypostError(code, problem, { hint: 'The request needs no answer.' })
     cancellations.add(reason)
-    this.#unanswered.get(key)?.abort(reason)
-    this.#unanswered.delete(key)
+    this.#incoming.get(key)?.abort(reason)
+    this.#incoming.delete(key)
   }
 
   /** Replies to a request with the first listener result that is not undefined. */
@@ -211,13 +211,13 @@ export class Requests {
 
   endpointLeft(departed: Endpoint): void {
     const prefix = requestKey(departed)
-    for (const { endpoint, reject } of this.#waiting.values()) {
+    for (const { endpoint, reject } of this.#outgoing.values()) {
       if (requestKey(endpoint) === prefix) {
         reject(new WaypostError('peer-unreachable', 'request: the peer left before it answered'))
       }
     }
 
-    for (const key of this.#unanswered.keys()) {
+    for (const key of this.#incoming.keys()) {
       if (key.startsWith(prefix)) {
         this.#abort(key, 'peer-unreachable', 'the peer has left')
       }
@@ -225,11 +225,11 @@ export class Requests {
   }
 
   close(error: WaypostError): void {
-    for (const { reject } of this.#waiting.values()) {
+    for (const { reject } of this.#outgoing.values()) {
       reject(error)
     }
 
-    for (const key of this.#unanswered.keys()) {
+    for (const key of this.#incoming.keys()) {
       this.#abort(key, 'closed', error.message)
     }
   }

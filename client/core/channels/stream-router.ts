@@ -22,6 +22,7 @@ import { LinkStreams, type StreamsListener } from '../streams/link-streams.ts'
 import type { PeerStream, Remote } from '../streams/stream.ts'
 import { admitContent, type MemberGate } from './admit-content.ts'
 import { Downloads } from './files/receive.ts'
+import { NO_ROOM } from './messages.ts'
 import { type IncomingStream, notConnectedError, receiveStream } from './transfers.ts'
 import { passToChannel, type StreamChannels } from './waiting-streams.ts'
 
@@ -87,9 +88,9 @@ export class Streams {
       return
     }
 
-    const isOurs = false
-    this.#owner.features?.extensions.streamShaper?.moved(link, isOurs, message.length)
-    this.#getStreams(link).message(message)
+    const isOutgoing = false
+    this.#owner.features?.extensions.streamShaper?.moved(link, isOutgoing, message.length)
+    this.#getStreams(link).receive(message)
   }
 
   count(link: PeerLink): number {
@@ -99,8 +100,8 @@ export class Streams {
   // ---- changes of links, and closing ------------------------------------------------------------
 
   /** Fails the streams of a link that stays open, but has dropped some of their data. */
-  abandoned(link: PeerLink): void {
-    this.#links.get(link)?.abandoned()
+  failAll(link: PeerLink): void {
+    this.#links.get(link)?.failAll()
   }
 
   /** Fails the link's streams. */
@@ -168,7 +169,7 @@ export class Streams {
     this.#links.set(link, streams)
 
     if (machine !== undefined) {
-      streams.abandoned() // This notifies the endpoint, which the old link could no longer do.
+      streams.failAll() // This notifies the endpoint, which the old link could no longer do.
     }
 
     return streams
@@ -183,14 +184,14 @@ export class Streams {
         // out. Each stream has its own timeout instead.
         await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
 
-        const isOurs = true
-        this.#owner.features?.extensions.streamShaper?.moved(link, isOurs, length)
+        const isOutgoing = true
+        this.#owner.features?.extensions.streamShaper?.moved(link, isOutgoing, length)
       },
-      turn: (share, bytes) =>
+      requestTurn: (share, bytes) =>
         this.#owner.features?.extensions.streamShaper?.turn(link, share, bytes),
       remote: createRemote(link, this.#owner.links),
       isReachable: () => link.isReachable,
-      opened: (stream) => this.#opened(stream, link),
+      onStream: (stream) => this.#receiveStream(stream, link),
       dropped: (reason) => this.#owner.dropped(reason),
     }
   }
@@ -198,7 +199,7 @@ export class Streams {
   // ---- routing incoming streams -----------------------------------------------------------------
 
   /** Passes a stream that the peer has opened to the channels, or to the feature with its label. */
-  #opened(stream: PeerStream, from: PeerLink): void {
+  #receiveStream(stream: PeerStream, from: PeerLink): void {
     if (stream.label === CHANNEL_STREAM) {
       void this.#receiveForChannel(stream, from)
       return
@@ -222,7 +223,7 @@ export class Streams {
 
     try {
       incoming = await receiveStream(stream, (offer) =>
-        this.#downloads.offered(stream, from, offer),
+        this.#downloads.receiveOffer(stream, from, offer),
       )
     } catch (error) {
       if (error instanceof WaypostError) {
@@ -234,11 +235,11 @@ export class Streams {
       return stream.refuse('malformed')
     }
 
-    this.#route(incoming, from)
+    this.#routeToChannel(incoming, from)
   }
 
   /** Applies the rules of the room that the stream names, or those of the client's own channels. */
-  #route(incoming: IncomingStream, from: PeerLink): void {
+  #routeToChannel(incoming: IncomingStream, from: PeerLink): void {
     const { views, links, channels } = this.#owner
     const { stream } = incoming
 
@@ -260,7 +261,7 @@ export class Streams {
     }
 
     // Refuse it if it names a room that we are not in, or if we share no room with the sender.
-    const isForClientChannel = incoming.room === ''
+    const isForClientChannel = incoming.room === NO_ROOM
     if (!isForClientChannel || !from.isVisible) {
       return stream.refuse('not-a-member')
     }
@@ -291,7 +292,7 @@ function createRemote(firstLink: PeerLink, links: Links): Remote {
 
   const probe = async () => {
     // An endpoint that is in none of our rooms cannot be probed.
-    if (!currentLink().isKnown) {
+    if (!currentLink().isInRoom) {
       return false
     }
 
@@ -305,9 +306,9 @@ function createRemote(firstLink: PeerLink, links: Links): Remote {
   }
 
   return {
-    hasLeft: () => currentLink().hasLeft && !currentLink().isKnown,
+    hasLeft: () => currentLink().hasLeft && !currentLink().isInRoom,
     probe,
     siblings: () =>
-      [...links.all.values()].filter(({ id, isKnown }) => id === firstLink.id && isKnown),
+      [...links.all.values()].filter(({ id, isInRoom }) => id === firstLink.id && isInRoom),
   }
 }

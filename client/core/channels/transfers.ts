@@ -15,7 +15,7 @@ import { checkChoice, checkOptions } from '../base/options.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { CallLimits } from '../base/within.ts'
 import type { PeerStream } from '../streams/stream.ts'
-import type { ChannelOwner } from './messages.ts'
+import { type ChannelOwner, NO_ROOM } from './messages.ts'
 
 /**
  * A header holds the names of a room, a channel and a file, and the file's metadata. A stream with
@@ -43,11 +43,11 @@ export interface IncomingStream {
 }
 
 /** The fields that an `IncomingStream` has if it carries a file. */
-export type FilePart = Pick<IncomingStream, 'file' | 'resume'>
+export type FileFields = Pick<IncomingStream, 'file' | 'resume'>
 
 export type TransferOwner = Pick<
   ChannelOwner,
-  'room' | 'audience' | 'endpointOf' | 'checkRight' | 'openStream'
+  'room' | 'listEveryone' | 'findEndpoint' | 'checkRight' | 'openStream'
 >
 
 /** Implements `channel.open()`. Resolves when the peer has accepted the stream. */
@@ -95,12 +95,13 @@ export function findRecipient(owner: TransferOwner, to: To): Endpoint {
   owner.checkRight(to)
 
   try {
-    return owner.endpointOf(to)
+    return owner.findEndpoint(to)
   } catch (cause) {
     // A room's error already explains why the peer cannot be reached. The client's own channels
-    // (whose room is '') give advice that suits only messages, so we replace their error.
-    const isVague = owner.room === '' && (cause as WaypostError).code === 'peer-unreachable'
-    throw isVague ? notConnectedError({ cause }) : cause
+    // give advice that suits only messages, so we replace their error.
+    const hasUnsuitableHint =
+      owner.room === NO_ROOM && (cause as WaypostError).code === 'peer-unreachable'
+    throw hasUnsuitableHint ? notConnectedError({ cause }) : cause
   }
 }
 
@@ -140,7 +141,7 @@ export async function openWithHeader(
  */
 export async function receiveStream(
   stream: PeerStream,
-  readOffer: (offer: unknown) => Promise<FilePart>,
+  readOffer: (offer: unknown) => Promise<FileFields>,
 ): Promise<IncomingStream> {
   const reader = stream.readable.getReader()
   let bytes = new Uint8Array()
@@ -184,8 +185,8 @@ export async function receiveStream(
     return { room, channel, stream }
   }
 
-  const filePart = await readOffer(offer)
-  return { room, channel, stream, ...filePart }
+  const fileFields = await readOffer(offer)
+  return { room, channel, stream, ...fileFields }
 }
 
 /**

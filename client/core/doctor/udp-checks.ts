@@ -79,7 +79,7 @@ export async function checkTurn(examination: Examination): Promise<Findings> {
 
   const offersTurn = bootstrap.turn === true || includesTurn(bootstrap.iceServers)
   if (!offersTurn) {
-    return withoutTurn(examination.nat)
+    return missingTurnFinding(examination.nat)
   }
 
   if (credentials === undefined) {
@@ -103,7 +103,7 @@ function includesTurn(servers: readonly IceServer[]): boolean {
 }
 
 /** The lack of a TURN server deserves a warning only on a network that needs one. */
-function withoutTurn(type: NatType | undefined): Finding {
+function missingTurnFinding(type: NatType | undefined): Finding {
   if (type === 'symmetric' || type === 'udp-blocked') {
     return turn.warn(
       `This edge has no TURN server, but this network needs one for WebRTC. ${RELAYED}`,

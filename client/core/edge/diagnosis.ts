@@ -15,18 +15,18 @@ interface Edge extends EdgeAddress {
   tunnel: TunnelTransport | undefined
   fetchInfo(): Promise<unknown>
   refreshInfo(signal: AbortSignal): Promise<unknown>
-  refuse(error: WaypostError): void
+  setRefusal(error: WaypostError): void
   openWebSocket(url: URL): WebSocket
   closeSocket(socket: WebSocket): void
 }
 
 /** How long the diagnosis waits for each probe. Sockets do not reconnect in the meantime. */
-const PROBE_WAIT_MS = 3_000
+const PROBE_TIMEOUT_MS = 3_000
 /**
  * How many test WebSockets must fail before we switch to HTTP, because a single one may fail by
  * chance.
  */
-const SOCKET_PROBES = 2
+const SOCKET_PROBE_COUNT = 2
 
 const loadTunnel = () => loadCode(() => import('./tunnel-transport.ts'))
 
@@ -84,8 +84,8 @@ async function blocksWebSockets(edge: Edge): Promise<boolean> {
     }
   }
 
-  for (let count = 0; count < SOCKET_PROBES; count++) {
-    await withDeadline(probe(), PROBE_WAIT_MS, () => {})
+  for (let count = 0; count < SOCKET_PROBE_COUNT; count++) {
+    await withDeadline(probe(), PROBE_TIMEOUT_MS, () => {})
     if (hasAnswered || !(await answersHttp(edge))) {
       return false
     }
@@ -97,12 +97,12 @@ async function blocksWebSockets(edge: Edge): Promise<boolean> {
 /** Stops further sockets to this edge, unless the problem is temporary. */
 function recordRefusal(edge: Edge, problem: unknown): void {
   if (problem instanceof WaypostError && !['edge-unreachable', 'quota'].includes(problem.code)) {
-    edge.refuse(problem)
+    edge.setRefusal(problem)
   }
 }
 
 function answersHttp(edge: Edge): Promise<boolean> {
-  return edge.refreshInfo(AbortSignal.timeout(PROBE_WAIT_MS)).then(
+  return edge.refreshInfo(AbortSignal.timeout(PROBE_TIMEOUT_MS)).then(
     () => true,
     () => false, // `edge.problem` has the cause.
   )

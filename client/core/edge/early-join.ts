@@ -58,7 +58,7 @@ export class EarlyJoin {
   readonly pass: Promise<string>
   /** True once the socket has been adopted or abandoned. */
   isOver = false
-  #opened: EarlySocket | undefined
+  #earlySocket: EarlySocket | undefined
   /** The subprotocols with which the socket was opened, joined into one string. */
   #subprotocols = ''
   #abandonTimer: ReturnType<typeof setTimeout> | undefined
@@ -83,9 +83,9 @@ export class EarlyJoin {
    */
   adopt(edge: Edge, subprotocols: readonly string[]): EarlySocket | undefined {
     const isSameRequest = edge === this.edge && subprotocols.join() === this.#subprotocols
-    const adopted = isSameRequest ? this.#opened : undefined
+    const adopted = isSameRequest ? this.#earlySocket : undefined
     if (adopted !== undefined) {
-      this.#opened = undefined
+      this.#earlySocket = undefined
     }
 
     // This ends the wait in both cases, and closes the socket only if we still have it.
@@ -98,8 +98,8 @@ export class EarlyJoin {
     this.isOver = true
     clearTimeout(this.#abandonTimer)
 
-    const socket = this.#opened?.socket
-    this.#opened = undefined
+    const socket = this.#earlySocket?.socket
+    this.#earlySocket = undefined
 
     if (socket !== undefined) {
       socket.onmessage = null
@@ -129,21 +129,21 @@ export class EarlyJoin {
     const subprotocols = joinSubprotocols({ kind: 'join', ...join }, pass)
 
     const socket = edge.openWebSocket(edge.socketAddress(roomPath(room)), subprotocols)
-    const opened: EarlySocket = { socket, messages: [] }
-    this.#opened = opened
+    const earlySocket: EarlySocket = { socket, messages: [] }
+    this.#earlySocket = earlySocket
     this.#subprotocols = subprotocols.join()
     this.#abandonTimer = setTimeout(() => this.abandon(), EARLY_JOIN_WAIT_MS)
 
-    this.#bufferEvents(opened)
+    this.#bufferEvents(earlySocket)
   }
 
-  #bufferEvents(opened: EarlySocket): void {
-    const { socket } = opened
+  #bufferEvents(earlySocket: EarlySocket): void {
+    const { socket } = earlySocket
     let bufferedBytes = 0
 
     socket.binaryType = 'arraybuffer'
     socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => {
-      opened.messages.push({ data, receivedAtMs: nowMs() })
+      earlySocket.messages.push({ data, receivedAtMs: nowMs() })
 
       const size = typeof data === 'string' ? data.length : data.byteLength
       bufferedBytes += MESSAGE_OVERHEAD_BYTES + size
@@ -154,7 +154,7 @@ export class EarlyJoin {
     }
 
     socket.onclose = (event) => {
-      opened.closeEvent = event
+      earlySocket.closeEvent = event
     }
   }
 }

@@ -19,14 +19,14 @@ import type { Edges } from './edges.ts'
  * Minimum clock skew that we correct. A smaller skew cannot be measured reliably, because the edge
  * states its time in whole seconds and its response takes time to arrive.
  */
-const TOLERANCE_MS = 30_000
+const CORRECTION_MIN_MS = 30_000
 /**
  * Maximum clock correction. It covers any wrong time zone, and a date that is off by one day. A
  * larger offset is not corrected, but error messages then mention the device's clock.
  */
 const CORRECTION_MAX_MS = 48 * HOUR_MS
 /** How long the first call waits for the edge's time before it falls back on the device's clock. */
-const FIRST_WAIT_MS = 1_000
+const FIRST_SYNC_TIMEOUT_MS = 1_000
 
 export class EdgeClock {
   readonly #edges: Pick<Edges, 'configured' | 'current'>
@@ -90,11 +90,11 @@ export class EdgeClock {
   }
 
   /**
-   * Resolves when the clock has been set for the first time, or after `FIRST_WAIT_MS` if the edge
-   * has not responded.
+   * Resolves when the clock has been set for the first time, or after `FIRST_SYNC_TIMEOUT_MS` if
+   * the edge has not responded.
    */
   ready(): Promise<void> {
-    this.#ready ??= withDeadline(this.synchronize(), FIRST_WAIT_MS, () => {})
+    this.#ready ??= withDeadline(this.synchronize(), FIRST_SYNC_TIMEOUT_MS, () => {})
     return this.#ready
   }
 
@@ -125,7 +125,7 @@ export class EdgeClock {
 
   /** What to add to the device's date: the skew, unless it is too small or too large. */
   get #correctionMs(): number {
-    const isCorrected = Math.abs(this.#skewMs) > TOLERANCE_MS && this.problem === undefined
+    const isCorrected = Math.abs(this.#skewMs) > CORRECTION_MIN_MS && this.problem === undefined
     return isCorrected ? this.#skewMs : 0
   }
 

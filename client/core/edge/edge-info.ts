@@ -30,8 +30,8 @@ import { memoryStorage } from '../identity/memory-storage.ts'
 import { type EdgeAddress, noAnswerError } from './edge-address.ts'
 
 export interface EdgeInfo {
-  /** True for a closed edge, on which the application decides who is admitted. */
-  readonly isClosed: boolean
+  /** True if the application decides whom the edge admits. Such an edge is also called *closed*. */
+  readonly checksAccess: boolean
   readonly iceServers: readonly IceServer[]
   /** True if GET /v1/turn provides additional ICE servers with credentials. */
   readonly turn: boolean
@@ -150,7 +150,7 @@ function parseInfo(body: unknown, url: URL): EdgeInfo {
   }
 
   return {
-    isClosed: access === 'token' || access === 'hook',
+    checksAccess: access === 'token' || access === 'hook',
     iceServers: servers,
     turn: turn === true,
     paths: parsePathInfo(paths),
@@ -179,15 +179,15 @@ function isRegion(region: unknown): region is string {
 }
 
 /** Skips entries that are not the URL of another edge. */
-function parseOtherEdges(list: unknown, own: URL): string[] {
+function parseOtherEdges(list: unknown, ownUrl: URL): string[] {
   const entries: unknown[] = Array.isArray(list) ? list : []
-  const isSecure = own.protocol === 'https:'
+  const isSecure = ownUrl.protocol === 'https:'
   const others = new Set<string>()
 
   for (const entry of entries) {
     const text = typeof entry === 'string' ? entry : (entry as { url?: unknown } | null)?.url
     const url = edgeUrl(text, isSecure)
-    if (url !== undefined && url !== `${own.origin}/`) {
+    if (url !== undefined && url !== `${ownUrl.origin}/`) {
       others.add(url)
     }
   }

@@ -3,11 +3,11 @@
 // back to the machine. It also remembers why the last attempt failed, for error messages.
 //
 // The machine decides when to connect, retry and give up. Each attempt passes through this class in
-// the same order: `obtainPass`, then `open`, then `accepted` once the edge has welcomed the socket.
-// `lost` ends an attempt at any of these steps, and `stop` ends the final attempt.
+// the same order: `obtainPass`, then `open`, then `onAccepted` once the edge has welcomed the
+// socket. `onLost` ends an attempt at any of these steps, and `stop` ends the final attempt.
 //
 // The *pass* is the edge's credential for this client, and the *token* is the application's
-// credential for the user. A *lease* is the time for which a closed edge keeps a socket open
+// credential for the user. A *lease* is the time for which the edge keeps a socket open
 // without checking the user again. An *early socket* was opened before the core had loaded.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -74,7 +74,7 @@ export class EdgeSocket {
   #leaseRenewal = new AbortController()
   #socket: WebSocket | TunnelSocket | undefined
   /** Whether the edge has accepted the current socket, only an earlier one, or none so far. */
-  #accepted: 'current' | 'earlier' | 'none' = 'none'
+  #acceptedSocket: 'current' | 'earlier' | 'none' = 'none'
   /**
    * True if the newest socket has received neither a message nor a close code from the edge, or if
    * the machine has abandoned it. Diagnosis and failover use this to tell silence from a refusal.
@@ -82,11 +82,11 @@ export class EdgeSocket {
   #isSilent = false
   #isFirstSocket = true
   /**
-   * The key under which `Edge.rejections` remembers that the edge has refused this kind of
+   * The key under which `Edge.denials` remembers that the edge has denied access to this kind of
    * background socket. Undefined for a room or topic that the application opened itself, whose
-   * refusals are not remembered.
+   * denials are not remembered.
    */
-  readonly #rejectionKey: string | undefined
+  readonly #denialKey: string | undefined
 
   constructor(options: EdgeSocketOptions) {
     this.#options = options
@@ -95,9 +95,9 @@ export class EdgeSocket {
     // The rooms of one feature, whose names begin with `waypost/FEATURE`, share a key.
     const { path, room } = options
     if (room === undefined) {
-      this.#rejectionKey = path
+      this.#denialKey = path
     } else if (isReservedName(room)) {
-      this.#rejectionKey = room.split('/', 2).join('/')
+      this.#denialKey = room.split('/', 2).join('/')
     }
   }
 
@@ -117,8 +117,8 @@ export class EdgeSocket {
     this.#closeError = error
   }
 
-  /** Opens a socket, which the machine knows by its number. The subprotocols carry the pass. */
-  open(socket: number, subprotocols: string[]): void {
+  /** Opens a socket, which the machine knows as `socketId`. The subprotocols carry the pass. */
+  open(socketId: number, subprotocols: string[]): void {
     const { path, earlyJoin, dispatch } = this.#options
     const url = this.edge.socketAddress(path)
 
@@ -145,7 +145,7 @@ export class EdgeSocket {
       // the machine as a failed connection.
       const problem = `could not open a WebSocket: ${cause}`
       this.#admissionError = new WaypostError('edge-unreachable', problem, { cause })
-      queueMicrotask(() => this.#onClosed(socket, { code: CLOSE_ABNORMAL, reason: '' }))
+      queueMicrotask(() => this.#onClosed(socketId, { code: CLOSE_ABNORMAL, reason: '' }))
       return
     }
 
@@ -157,18 +157,18 @@ export class EdgeSocket {
 
       if (typeof data !== 'string') {
         const bytes = new Uint8Array(data)
-        return dispatch({ kind: 'socketMessage', socket, bytes, receivedAtMs })
+        return dispatch({ kind: 'socketMessage', socket: socketId, bytes, receivedAtMs })
       }
 
-      dispatch({ kind: 'socketText', socket, text: data })
+      dispatch({ kind: 'socketText', socket: socketId, text: data })
 
       if (data.startsWith(RENEW_LEASE) && this.#socket === opened) {
-        void this.#renewLease(socket, data)
+        void this.#renewLease(socketId, data)
       }
     }
 
     this.#socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => onMessage(data)
-    this.#socket.onclose = (event: CloseEvent) => this.#onClosed(socket, event)
+    this.#socket.onclose = (event: CloseEvent) => this.#onClosed(socketId, event)
 
     // Replay what the early socket has received so far.
     for (const { data, receivedAtMs } of early?.messages ?? []) {
@@ -176,11 +176,11 @@ export class EdgeSocket {
     }
 
     if (early?.closeEvent !== undefined) {
-      this.#onClosed(socket, early.closeEvent)
+      this.#onClosed(socketId, early.closeEvent)
     }
   }
 
-  #onClosed(socket: number, { code, reason }: { code: number; reason: string }): void {
+  #onClosed(socketId: number, { code, reason }: { code: number; reason: string }): void {
     // A ban is first announced in a frame, from which the owner has recorded a better `cause`.
     if (code !== CLOSE_CODE_BASE + REFUSAL.blacklisted) {
       this.#closeError = closeError(this.edge.url, code, reason)
@@ -188,11 +188,11 @@ export class EdgeSocket {
 
     // Any code other than `CLOSE_ABNORMAL` comes from the edge, which is therefore not silent.
     this.#isSilent &&= code === CLOSE_ABNORMAL
-    this.#options.dispatch({ kind: 'socketClosed', socket, code, reason })
+    this.#options.dispatch({ kind: 'socketClosed', socket: socketId, code, reason })
   }
 
   /** Handles the edge's message `renew ID DELAY_MS`, which replaces any earlier one. */
-  async #renewLease(socket: number, message: string): Promise<void> {
+  async #renewLease(socketId: number, message: string): Promise<void> {
     const [, , delayMs] = message.split(' ')
     const isImmediate = Number(delayMs) === 0
     if (isImmediate) {
@@ -206,9 +206,9 @@ export class EdgeSocket {
 
     // If the renewal is refused, close the socket at once. The attempt to reconnect then reports
     // the cause.
-    const refused = () => {
+    const onRefused = () => {
       this.#close(CLOSE_REVOKED)
-      this.#onClosed(socket, { code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
+      this.#onClosed(socketId, { code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
     }
 
     // The code that renews leases loads on demand. Its download is retried until this renewal is
@@ -217,7 +217,7 @@ export class EdgeSocket {
       () => undefined,
     )
     if (!signal.aborted) {
-      requests?.scheduleRenewal(message, { ...this.#options, edge: this.edge, signal, refused })
+      requests?.scheduleRenewal(message, { ...this.#options, edge: this.edge, signal, onRefused })
     }
   }
 
@@ -227,7 +227,7 @@ export class EdgeSocket {
         this.#obtainPass()
         return
       case 'passRefused':
-        return this.edge.refused(effect.pass, effect.challenge)
+        return this.edge.dropPass(effect.pass, effect.challenge)
       case 'closeSocket':
         return this.#close(effect.isLeaving ? CLOSE_NORMAL : CLOSE_RECONNECTING)
       case 'sendText':
@@ -238,13 +238,13 @@ export class EdgeSocket {
   }
 
   /** Called when the edge has accepted the socket. */
-  accepted(): void {
+  onAccepted(): void {
     const { edges } = this.#options
-    const previously = this.#accepted
-    this.#accepted = 'current'
+    const previously = this.#acceptedSocket
+    this.#acceptedSocket = 'current'
 
     if (previously !== 'current') {
-      edges.socketChanged(true)
+      edges.countSocket(true)
     }
 
     this.#closeError = undefined
@@ -252,24 +252,24 @@ export class EdgeSocket {
 
     // The edge has just admitted the user to one of the application's rooms or topics, so the user
     // may have signed in. Background work that was refused earlier may therefore try again.
-    const isOfApplication = this.#rejectionKey === undefined
+    const isOfApplication = this.#denialKey === undefined
     if (previously === 'none' && isOfApplication) {
       edges.forgetRefusal()
     }
 
-    edges.socketEvent(this.edge, 'accepted')
+    edges.recordOutcome(this.edge, 'accepted')
   }
 
   /** Called when an attempt has failed, or an accepted socket has broken. */
-  lost(): void {
-    const outcome = this.#accepted === 'current' ? 'lost' : 'refused'
-    this.#disconnected()
-    this.#options.edges.socketEvent(this.edge, outcome, this.#isSilent)
+  onLost(): void {
+    const outcome = this.#acceptedSocket === 'current' ? 'lost' : 'refused'
+    this.#markDisconnected()
+    this.#options.edges.recordOutcome(this.edge, outcome, this.#isSilent)
   }
 
   /** Stores a new pass that the edge sent on this socket. */
-  renewed(pass: string): void {
-    this.edge.renewed(pass)
+  setPass(pass: string): void {
+    this.edge.setPass(pass)
     this.#options.dispatch({ kind: 'pass', pass, renewAtMs: this.edge.renewAtMs })
   }
 
@@ -278,7 +278,7 @@ export class EdgeSocket {
    * socket.
    */
   stop(reason?: string): void {
-    this.#disconnected()
+    this.#markDisconnected()
     this.#admission?.abort()
     this.#options.earlyJoin?.abandon()
 
@@ -287,23 +287,23 @@ export class EdgeSocket {
       edges.events.emit('wrongUser')
     }
 
-    // Remember the refusal, so that background work of the same kind does not keep trying.
-    const key = this.#rejectionKey
+    // Remember the denial, so that background work of the same kind does not keep trying.
+    const key = this.#denialKey
     const error = this.#closeError
     if (reason === 'not-allowed' && key !== undefined && error instanceof WaypostError) {
-      this.edge.rejections.set(key, error)
+      this.edge.denials.set(key, error)
     }
   }
 
-  #disconnected(): void {
+  #markDisconnected(): void {
     this.#leaseRenewal.abort()
 
-    if (this.#accepted !== 'current') {
+    if (this.#acceptedSocket !== 'current') {
       return
     }
 
-    this.#accepted = 'earlier'
-    this.#options.edges.socketChanged(false)
+    this.#acceptedSocket = 'earlier'
+    this.#options.edges.countSocket(false)
   }
 
   /** Begins an attempt: gets a pass and a token, and reports `pass` or `noPass` to the machine. */
@@ -316,13 +316,13 @@ export class EdgeSocket {
     this.edge = edge
     this.#isSilent = false
 
-    const rejection = edge.rejections.get(this.#rejectionKey ?? '')
+    const denial = edge.denials.get(this.#denialKey ?? '') // No entry has an empty key.
     try {
       // The diagnosis of the last failure may switch to a tunnel, or find that the edge refuses us.
       await edge.diagnosis
 
-      if (rejection !== undefined) {
-        throw rejection
+      if (denial !== undefined) {
+        throw denial
       }
 
       const canUseEarlyPass = earlyJoin?.edge === edge && !earlyJoin.isOver
@@ -348,7 +348,7 @@ export class EdgeSocket {
       }
 
       this.#admissionError = error
-      dispatch({ kind: 'noPass', isPermanent: error === rejection || this.#isPermanent(error) })
+      dispatch({ kind: 'noPass', isPermanent: error === denial || this.#isPermanent(error) })
     }
   }
 

@@ -88,7 +88,7 @@ const EXPIRY_MARGIN_MS = 300_000
  * How long a permanent refusal is remembered. This is long enough for every reconnecting socket to
  * make an attempt, see the refusal and stop. After that, new calls contact the edge again.
  */
-const REFUSAL_MS = 2 * RECONNECT_MAX_MS
+const REFUSAL_LIFETIME_MS = 2 * RECONNECT_MAX_MS
 
 const INFO_TIMEOUT_MS = 10_000
 
@@ -107,23 +107,24 @@ export class Edge {
    * which reports no cause of its own. Cleared when the edge answers or accepts a socket.
    */
   problem: WaypostError | undefined
-  /** Why the last of the other HTTP requests failed. Cleared when one succeeds. */
+  /** Why the last of the other HTTP requests failed. edge-fetch.ts sets and clears this. */
   declare lastFailure: WaypostError | undefined
-  /** Set while the network blocks WebSockets. Opens sockets over HTTP. */
+  /** Opens sockets over HTTP. diagnosis.ts sets this while the network blocks WebSockets. */
   tunnel: TunnelTransport | undefined
   /**
-   * Pending while the client investigates why the last socket failed. The next connection attempt
+   * `Edges` sets this while it investigates why the last socket failed. The next connection attempt
    * waits for the result.
    */
   diagnosis: Promise<unknown> | undefined
   /**
-   * The kinds of background work for which this edge has rejected a fresh token, with the edge's
-   * reason. Further attempts fail immediately, without sending a request or calling `token()`. Each
-   * kind of work has its own entry, because a token may lack just one right.
+   * The kinds of background work for which this edge has denied access despite a fresh token, with
+   * its reason. Further attempts fail at once, without sending a request or calling `token()`. Each
+   * kind of work has its own entry, because a token may lack just one right. edge-fetch.ts and
+   * edge-socket.ts add the entries.
    */
-  readonly rejections = new Map<string, WaypostError>()
+  readonly denials = new Map<string, WaypostError>()
   client: EdgeClient
-  /** Set by `refuse`. Until it expires, `pass` rejects with its error. */
+  /** Set by `setRefusal`. Until it expires, `pass` rejects with its error. */
   #refusal: { readonly error: WaypostError; readonly untilMs: number } | undefined
   #heldPass: HeldPass | undefined
   /** Resolves when the pass stored by an earlier session of this identity has been loaded. */
@@ -181,7 +182,7 @@ export class Edge {
     // The first call loads the pass that an earlier page has stored.
     this.#restored ??= this.client.passes?.get(this.#storageKey).then((stored) => {
       if (stored !== undefined) {
-        this.#setPass(stored)
+        this.#holdPass(stored)
       }
     })
     await this.#restored
@@ -198,8 +199,8 @@ export class Edge {
       return toBase64url(await this.signRequest({ room, signal }))
     }
 
-    const { sharedPass } = await loadRequests()
-    return sharedPass(this, signal)
+    const { requestPass } = await loadRequests()
+    return requestPass(this, signal)
   }
 
   /**
@@ -241,17 +242,17 @@ export class Edge {
   }
 
   /** Stores a new pass from the edge. The pass is opaque to the client. */
-  renewed(pass: string): void {
+  setPass(pass: string): void {
     // We compute the expiry from the pass's lifetime, because our clock may differ from the edge's.
-    this.#setPass({ pass, untilMs: Date.now() + PASS_LIFETIME_MS - EXPIRY_MARGIN_MS })
-    this.#storePass()
+    this.#holdPass({ pass, untilMs: Date.now() + PASS_LIFETIME_MS - EXPIRY_MARGIN_MS })
+    this.#persistPass()
   }
 
   /**
-   * Called when the edge has refused this pass or pass request. The next request must answer
+   * Forgets a pass or pass request that the edge has refused. The next request must answer
    * `challenge`.
    */
-  refused(pass: string, challenge?: string): void {
+  dropPass(pass: string, challenge?: string): void {
     this.#challenge = challenge
 
     // Another socket may have obtained a newer pass in the meantime, which we keep.
@@ -261,7 +262,7 @@ export class Edge {
     }
 
     this.#heldPass = undefined
-    this.#storePass()
+    this.#persistPass()
   }
 
   /** Stores a challenge from the edge, which the next request for a pass will answer. */
@@ -311,16 +312,16 @@ export class Edge {
    * Records that the server at this URL cannot serve this client, so that no further sockets are
    * opened to it.
    */
-  refuse(error: WaypostError): void {
-    this.#refusal = { error, untilMs: nowMs() + REFUSAL_MS }
+  setRefusal(error: WaypostError): void {
+    this.#refusal = { error, untilMs: nowMs() + REFUSAL_LIFETIME_MS }
   }
 
-  #storePass(): void {
+  #persistPass(): void {
     const { passes, failures } = this.client
     passes?.set(this.#storageKey, this.#heldPass).catch(failures.reporter('storing a pass'))
   }
 
-  #setPass(held: HeldPass): void {
+  #holdPass(held: HeldPass): void {
     this.#heldPass = held
 
     // Plan the renewal for between half of `PASS_RENEWAL_MS` and all of it before the pass expires.

@@ -1,9 +1,9 @@
 // Manages a client's edges, one of which is in use at a time. Without the feature `failover`, there
 // is only one.
 //
-// Every socket reports its outcome to `socketEvent`. After a failure, this class starts a diagnosis
-// (diagnosis.ts) and informs failover (failover.ts), which may switch to another edge with
-// `moveTo`. The rest of the client follows these changes through `events`.
+// Every socket reports its outcome to `recordOutcome`. After a failure, this class starts a
+// diagnosis (diagnosis.ts) and informs failover (failover.ts), which may switch to another edge
+// with `moveTo`. The rest of the client follows these changes through `events`.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
@@ -46,12 +46,12 @@ export class Edges {
    * Edge URLs recommended by peers, in order of preference. They are used when no other edge
    * responds.
    */
-  referred: readonly string[] = []
+  recommended: readonly string[] = []
   failover: Failover | undefined
   /**
    * What `status()` shows if peers have recommended other edges, but failover has not started.
    */
-  statusBeforeFailover: readonly EdgeStatus[] | undefined
+  initialStatus: readonly EdgeStatus[] | undefined
   readonly events = new Listeners<EdgeEvents>('edges', [
     'moved',
     'outage',
@@ -98,7 +98,7 @@ export class Edges {
 
   /** Undefined while the client knows only one edge. */
   get status(): readonly EdgeStatus[] | undefined {
-    return this.failover?.status ?? this.statusBeforeFailover
+    return this.failover?.status ?? this.initialStatus
   }
 
   /**
@@ -108,7 +108,7 @@ export class Edges {
   forgetRefusal(): void {
     this.client.tokens?.forgetRefusal()
     for (const edge of [this.current, ...this.configured]) {
-      edge.rejections.clear()
+      edge.denials.clear()
     }
   }
 
@@ -118,7 +118,7 @@ export class Edges {
   }
 
   /** Counts a socket that an edge has accepted, or an accepted socket that has closed. */
-  socketChanged(isOpen: boolean): void {
+  countSocket(isOpen: boolean): void {
     this.#openSockets += isOpen ? 1 : -1
     this.events.emit('online', this.isOnline, this.hasOutage)
 
@@ -144,7 +144,7 @@ export class Edges {
    * Records the outcome of a socket, and starts diagnosis and failover if it failed. `isSilent`
    * means that the edge sent nothing, or stopped answering pings.
    */
-  socketEvent(edge: Edge, outcome: SocketOutcome, isSilent = false): void {
+  recordOutcome(edge: Edge, outcome: SocketOutcome, isSilent = false): void {
     if (outcome === 'accepted') {
       this.hasOutage = false
     } else {
@@ -152,7 +152,7 @@ export class Edges {
     }
 
     if (this.failover !== undefined) {
-      return this.failover.socketEvent(edge, outcome, isSilent)
+      return this.failover.recordOutcome(edge, outcome, isSilent)
     }
 
     if (outcome === 'accepted') {
@@ -170,17 +170,17 @@ export class Edges {
       if (failover === undefined) {
         this.reportOutage()
       } else {
-        failover.socketEvent(edge, outcome, isSilent)
+        failover.recordOutcome(edge, outcome, isSilent)
       }
     })
   }
 
   /**
    * Starts failover during an outage in which no other edge was known so far. Call this after
-   * setting `referred`.
+   * setting `recommended`.
    */
   async retryFailover(): Promise<void> {
-    await this.#startingFailover // An attempt that is under way may have read `referred` already.
+    await this.#startingFailover // An attempt that is under way may have read `recommended` already.
     if (this.hasOutage && this.failover === undefined) {
       await this.#startFailover()
     }

@@ -2,7 +2,7 @@
 // This class does everything else: it gets passes, pings, reconnects with backoff, and reacts to
 // network changes and to failover.
 //
-// A state machine, `ReconnectingSocket` (`#connection`), decides when to connect, ping and retry,
+// A state machine, `ReconnectingSocket` (`#machine`), decides when to connect, ping and retry,
 // and `EdgeSocket` (`#socket`) carries that out. Socket events and timers reach the machine through
 // `#runner` and `#receive`. A *pass* is the edge's credential for this client.
 
@@ -35,36 +35,33 @@ export interface FeatureSocketOptions {
   readonly room?: string
   /** If set, the socket needs the token of a shared document. See `DOCUMENT_SCOPE`. */
   readonly scope?: string | undefined
-  /**
-   * Returns the subprotocols for a connection attempt. The default is `forJoin`, which are those
-   * for joining a room.
-   */
-  subprotocols?(pass: string, forJoin: string[]): string[]
+  /** Returns the subprotocols for a connection attempt. `defaults` are those of a room's join. */
+  subprotocols?(pass: string, defaults: string[]): string[]
   /** If the subprotocols carry credentials of the feature, the same ones as headers. */
   readonly leaseHeaders?: Record<string, string>
   /**
-   * Receives each binary message. Call `accepted` here as soon as a frame shows that the edge has
-   * accepted the socket.
+   * Receives each binary message. Call `markAccepted` here as soon as a frame shows that the edge
+   * has accepted the socket.
    */
-  received(bytes: Uint8Array): void
+  onMessage(bytes: Uint8Array): void
   /** Called before each ping. It may return a message to send along with the ping. */
-  withPing?(): Uint8Array | undefined
+  getPingMessage?(): Uint8Array | undefined
   /**
    * Called when the edge has answered the ping that we sent at `pingedAtMs`. Everything that the
    * edge sent before that time has arrived.
    */
-  answered?(pingedAtMs: number): void
+  onPong?(pingedAtMs: number): void
   /**
    * Called shortly before the pass expires. If its protocol supports this, the feature requests a
-   * new pass here, and calls `passRenewed` when the pass arrives.
+   * new pass here, and calls `storePass` when the pass arrives.
    */
-  passWanted?(): void
+  requestPass?(): void
   /**
    * Called when the connection is lost or an attempt fails. The socket reconnects automatically.
    */
-  lost(): void
+  onLost(): void
   /** Called when the edge has permanently refused the socket, which is now closed. */
-  ended(error: WaypostError, reason: SocketEnd): void
+  onEnd(error: WaypostError, reason: SocketEnd): void
 }
 
 type Input =
@@ -82,7 +79,7 @@ const SLOW_BYTES_PER_MS = 8
 export class FeatureSocket {
   readonly #options: FeatureSocketOptions
   readonly #socket: EdgeSocket
-  readonly #connection: ReconnectingSocket
+  readonly #machine: ReconnectingSocket
   readonly #runner: MachineRunner<Input, never>
   readonly #stopWatching: (() => void)[]
   /** When each unanswered ping on the current connection was sent. */
@@ -90,7 +87,7 @@ export class FeatureSocket {
 
   /** Without `edge`, the socket follows the edge in use. */
   constructor(edges: Edges, edge: Edge | undefined, options: FeatureSocketOptions) {
-    const { path, room, scope, subprotocols = (_pass, forJoin) => forJoin } = options
+    const { path, room, scope, subprotocols = (_pass, defaults) => defaults } = options
     const dispatch = (input: Input) => this.#runner.dispatch(input)
     const socket = new EdgeSocket({
       edges,
@@ -104,37 +101,37 @@ export class FeatureSocket {
       dispatch,
     })
 
-    const connection = new ReconnectingSocket(Math.random, NEVER, {
+    const machine = new ReconnectingSocket(Math.random, NEVER, {
       do: (effect) => this.#perform(effect),
       connect: (socketId, pass) => {
         this.#pingsAtMs = []
         socket.open(socketId, subprotocols(pass, defaultSubprotocols(edges, pass)))
       },
-      wantPass: () => options.passWanted?.(),
+      wantPass: () => options.requestPass?.(),
       interrupted: () => {
-        socket.lost()
-        options.lost()
+        socket.onLost()
+        options.onLost()
       },
       ended: (reason) => this.#onEnded(reason),
     })
 
     // `MachineRunner` provides the timer and keeps inputs in order, but it expects a machine that
-    // returns its effects. `connection` uses the callbacks above instead, so this adapter returns
+    // returns its effects. `machine` uses the callbacks above instead, so this adapter returns
     // none.
-    const machine = {
+    const adapter = {
       receive: (input: Input, atMs: number) => {
         this.#receive(input, atMs)
         return []
       },
       get wakeAtMs() {
-        return connection.wakeAtMs === NEVER ? undefined : connection.wakeAtMs
+        return machine.wakeAtMs === NEVER ? undefined : machine.wakeAtMs
       },
     }
 
     this.#options = options
     this.#socket = socket
-    this.#connection = connection
-    this.#runner = new MachineRunner<Input, never>(machine, () => {})
+    this.#machine = machine
+    this.#runner = new MachineRunner<Input, never>(adapter, () => {})
     this.#stopWatching = [watchNetwork(() => dispatch({ kind: 'networkChanged' }))]
 
     // A socket that is not pinned to an edge moves when the client fails over.
@@ -144,7 +141,7 @@ export class FeatureSocket {
   }
 
   get state(): SocketState {
-    return this.#connection.state
+    return this.#machine.state
   }
 
   get isAccepted(): boolean {
@@ -160,7 +157,7 @@ export class FeatureSocket {
    * Converts the reason into an error for the application. Use `unreachable` when a caller has
    * waited too long for the socket.
    */
-  errorOf(reason: SocketEnd): WaypostError {
+  toError(reason: SocketEnd): WaypostError {
     const { room, path } = this.#options
     const name = room ?? path.slice(path.lastIndexOf('/') + 1)
     return toRoomError(reason, name, this.cause, this.#socket.edge.url)
@@ -173,28 +170,28 @@ export class FeatureSocket {
 
   /**
    * Marks the connection as working, and pings it at this interval from now on. `pass` is a new
-   * pass, if the edge's welcome has one.
+   * pass, if the edge's welcome has one. Repeated calls on one connection do nothing.
    */
-  accepted(pingMs: number, pass?: string): void {
+  markAccepted(pingIntervalMs: number, pass?: string): void {
     if (this.state !== 'connecting') {
       return
     }
 
-    this.#connection.joined(pingMs, nowMs())
-    this.#socket.accepted()
+    this.#machine.joined(pingIntervalMs, nowMs())
+    this.#socket.onAccepted()
 
     if (pass) {
-      this.passRenewed(pass)
+      this.storePass(pass)
     }
   }
 
-  passRenewed(pass: string): void {
-    this.#socket.renewed(pass)
+  storePass(pass: string): void {
+    this.#socket.setPass(pass)
   }
 
   /** Handles a refusal frame as if the socket had already closed with this code. */
-  refused(code: number): void {
-    const { socket } = this.#connection
+  handleRefusal(code: number): void {
+    const { socket } = this.#machine
     if (socket !== undefined) {
       this.#runner.dispatch({ kind: 'socketClosed', socket, code: CLOSE_CODE_BASE + code })
     }
@@ -219,7 +216,7 @@ export class FeatureSocket {
    * response can be large.
    */
   send(message: Uint8Array, responseBytes = 0): void {
-    const { socket } = this.#connection
+    const { socket } = this.#machine
     if (socket === undefined) {
       return
     }
@@ -234,45 +231,45 @@ export class FeatureSocket {
     }
 
     this.#runner.stop()
-    this.#connection.close()
+    this.#machine.close()
     this.#socket.stop()
   }
 
   #receive(input: Input, atMs: number): void {
-    const connection = this.#connection
+    const machine = this.#machine
 
     switch (input.kind) {
       case 'wake':
-        return connection.wake(atMs)
+        return machine.wake(atMs)
 
       case 'reconnect':
         if (this.isAccepted) {
-          connection.renew(atMs)
+          machine.renew(atMs)
         }
         return
 
       case 'sent':
         if (this.isAccepted) {
           const transferMs = Math.floor(input.bytes / SLOW_BYTES_PER_MS)
-          connection.sent(atMs + transferMs)
+          machine.sent(atMs + transferMs)
         }
         return
 
       case 'socketMessage':
         // `received` returns false for a late message from a socket that has been replaced.
-        if (connection.received(input.socket)) {
-          this.#options.received(input.bytes)
+        if (machine.received(input.socket)) {
+          this.#options.onMessage(input.bytes)
         }
         return
 
       case 'socketText':
-        if (input.text === KEEP_ALIVE_PONG && input.socket === connection.socket) {
+        if (input.text === KEEP_ALIVE_PONG && input.socket === machine.socket) {
           this.#onPong()
         }
-        return connection.receive(input, atMs)
+        return machine.receive(input, atMs)
 
       default:
-        return connection.receive(input, atMs)
+        return machine.receive(input, atMs)
     }
   }
 
@@ -281,7 +278,7 @@ export class FeatureSocket {
     if (effect.kind === 'sendText') {
       this.#pingsAtMs.push(nowMs())
 
-      const message = this.#options.withPing?.()
+      const message = this.#options.getPingMessage?.()
       if (message) {
         this.#socket.perform({ kind: 'sendMessage', socket: effect.socket, message })
       }
@@ -291,17 +288,17 @@ export class FeatureSocket {
   }
 
   #onEnded(reason: SocketEnd): void {
-    const error = this.errorOf(reason)
+    const error = this.toError(reason)
     this.#socket.stop(reason)
     this.close()
-    this.#options.ended(error, reason)
+    this.#options.onEnd(error, reason)
   }
 
   /** Pongs arrive in order, so each one answers the oldest unanswered ping. */
   #onPong(): void {
     const pingedAtMs = this.#pingsAtMs.shift()
     if (pingedAtMs !== undefined) {
-      this.#options.answered?.(pingedAtMs)
+      this.#options.onPong?.(pingedAtMs)
     }
   }
 }

@@ -10,7 +10,7 @@ import { fetchFromEdge, type RequestTarget, readDenial } from './edge-fetch.ts'
  * Initial and maximum backoff after a failed renewal. The initial delay is small, because a lease
  * can be as short as a second.
  */
-const RETRY_MS = 250
+const RETRY_BASE_MS = 250
 const RETRY_MAX_MS = 5_000
 /**
  * Timeout for a renewal request. It is short enough to allow several attempts in the 30 s before a
@@ -29,7 +29,7 @@ interface LeasedSocket {
    */
   readonly signal: AbortSignal
   /** Called if the edge or the application no longer admits the user. */
-  refused(): void
+  onRefused(): void
 }
 
 /**
@@ -38,7 +38,7 @@ interface LeasedSocket {
  */
 export function scheduleRenewal(
   message: string,
-  { edge, path, room, leaseHeaders = {}, signal, refused }: LeasedSocket,
+  { edge, path, room, leaseHeaders = {}, signal, onRefused }: LeasedSocket,
 ): void {
   const [, id = '', delayMs] = message.split(' ')
   const url = edge.address(path)
@@ -52,7 +52,7 @@ export function scheduleRenewal(
     // During a sign-out the edge would refuse the renewal, which a browser logs as an error. We
     // wait instead of stopping, because the sign-out may fail.
     if (edge.client.tokens?.isSigningOut) {
-      alarm = setAlarm(nowMs() + RETRY_MS, renew)
+      alarm = setAlarm(nowMs() + RETRY_BASE_MS, renew)
       return
     }
 
@@ -74,9 +74,9 @@ export function scheduleRenewal(
     }
 
     if (isRefused) {
-      refused()
+      onRefused()
     } else {
-      alarm = setAlarm(nowMs() + backoffMs(retries++, RETRY_MS, RETRY_MAX_MS), renew)
+      alarm = setAlarm(nowMs() + backoffMs(retries++, RETRY_BASE_MS, RETRY_MAX_MS), renew)
     }
   }
 

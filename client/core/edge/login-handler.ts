@@ -9,7 +9,7 @@ import { type Auth, type SentRequest, sendRequest } from './login-request.ts'
 
 export type { Auth }
 
-const CHECK_ROUTE = 'Check the route that `auth` names. It must accept POST.'
+const CHECK_ROUTE_HINT = 'Check the route that `auth` names. It must accept POST.'
 
 /** `done` confirms a sign-out, whereas `signed-out` means that nobody was logged in. */
 export type LoginAnswer = LoginGrant | 'done' | 'signed-out'
@@ -31,7 +31,7 @@ export function callLoginHandler(
   request: LoginRequest,
   cancel?: AbortSignal,
 ): Promise<LoginAnswer> {
-  return answerTo(sendRequest(auth, request, cancel))
+  return awaitAnswer(sendRequest(auth, request, cancel))
 }
 
 /**
@@ -43,7 +43,7 @@ const answers = new WeakMap<Promise<Response>, Promise<LoginAnswer>>()
 /**
  * Waits for the answer to a request that has been sent. Rejects in the same ways as a new request.
  */
-export async function answerTo({ response, signal, cancel }: SentRequest): Promise<LoginAnswer> {
+export async function awaitAnswer({ response, signal, cancel }: SentRequest): Promise<LoginAnswer> {
   const answer = answers.get(response) ?? readAnswer(response, signal)
   answers.set(response, answer)
 
@@ -97,7 +97,7 @@ async function readAnswer(pending: Promise<Response>, signal: AbortSignal): Prom
   }
 
   if (!ok) {
-    const hint = status >= 500 ? "Look for the cause in your server's log." : CHECK_ROUTE
+    const hint = status >= 500 ? "Look for the cause in your server's log." : CHECK_ROUTE_HINT
     throw new WaypostError('edge-unreachable', `the login handler answered ${status}`, { hint })
   }
 
@@ -119,6 +119,6 @@ function handlerError(cause: unknown): WaypostError {
   const why = cause instanceof Error ? cause.message : cause
   return new WaypostError('edge-unreachable', `the login handler failed: ${why}`, {
     cause,
-    hint: CHECK_ROUTE,
+    hint: CHECK_ROUTE_HINT,
   })
 }

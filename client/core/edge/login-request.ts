@@ -48,7 +48,7 @@ export function sendRequest(
   const response = send()
 
   // The code that reads the answer may load only after the timeout. So we download a copy of the
-  // body now, and disarm the timeout once that has finished. `answerTo` reports any failure.
+  // body now, and disarm the timeout once that has finished. `awaitAnswer` reports any failure.
   const stopTimeout = () => {
     timeout.onabort = null
   }

@@ -26,7 +26,7 @@ import { type TokenProvider, tokenSuffix } from './tokens.ts'
  * For how long new sockets reuse a token. It is less than five minutes, because the edge refuses an
  * older token when it registers a device for a user.
  */
-const SHARED_FOR_MS = 4 * MINUTE_MS
+const TOKEN_REUSE_MS = 4 * MINUTE_MS
 
 export function signedOutError(cause?: WaypostError): WaypostError {
   return new WaypostError('signed-out', cause?.message ?? 'nobody is logged in', {
@@ -102,7 +102,7 @@ export class LoginSession implements Login, TokenProvider {
 
   /** True if the current token is recent enough for a new socket, and covers its room. */
   #canReuseToken(room: string | undefined): boolean {
-    if (this.grant === undefined || leaseClockMs() - this.#grantedAtMs > SHARED_FOR_MS) {
+    if (this.grant === undefined || leaseClockMs() - this.#grantedAtMs > TOKEN_REUSE_MS) {
       return false
     }
 
@@ -154,11 +154,11 @@ export class LoginSession implements Login, TokenProvider {
 
   explain(error: WaypostError | undefined): WaypostError | undefined {
     // After these errors the user has to log in, or the client to connect, again.
-    const isEnding =
+    const needsNewLogin =
       error?.code === 'identity-conflict' ||
       error?.reason === 'device-removed' ||
       error?.reason === 'identity-replaced'
-    return isEnding ? signedOutError(error) : error
+    return needsNewLogin ? signedOutError(error) : error
   }
 
   async addUser(missingUserId: string): Promise<void> {
@@ -252,7 +252,7 @@ export class LoginSession implements Login, TokenProvider {
     await this.requireRevocable('replacing the identity')
 
     const grant = await this.request({ action: 'replace', wantsSecret })
-    return { secret: () => secretIn(grant), abandoned: grant.abandonedSecrets ?? [] }
+    return { secret: () => requireSecret(grant), abandoned: grant.abandonedSecrets ?? [] }
   }
 
   /** Keeps the grant without its secrets, so that they do not stay in memory. */
@@ -271,7 +271,7 @@ export class LoginSession implements Login, TokenProvider {
 }
 
 /** Returns the identity secret that the handler has issued, and throws if there is none. */
-export function secretIn({ secret }: LoginGrant): string {
+export function requireSecret({ secret }: LoginGrant): string {
   if (secret === undefined) {
     throw new WaypostError('identity-locked', 'the login handler issues no identity secrets', {
       reason: 'secret-failed',

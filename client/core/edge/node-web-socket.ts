@@ -20,13 +20,13 @@ interface NodeProcess {
 /** How long to wait for the last messages and the close frame to be sent. */
 const CLOSE_TIMEOUT_MS = 2_000
 
-const channels = (globalThis as { process?: NodeProcess }).process?.getBuiltinModule?.(
+const diagnostics = (globalThis as { process?: NodeProcess }).process?.getBuiltinModule?.(
   'diagnostics_channel',
 )
 /** The TCP socket of each HTTP request. */
 const tcpSockets = new WeakMap<object, RequestEvent['socket']>()
 /** The HTTP request that opened each WebSocket. */
-const upgrades = new WeakMap<object, object>()
+const upgradeRequests = new WeakMap<object, object>()
 let isSubscribed = false
 
 function recordTcpSocket({ request, socket }: RequestEvent): void {
@@ -34,28 +34,28 @@ function recordTcpSocket({ request, socket }: RequestEvent): void {
 }
 
 export function openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
-  if (channels === undefined) {
+  if (diagnostics === undefined) {
     return new WebSocket(url, subprotocols)
   }
 
   if (!isSubscribed) {
-    channels.subscribe('undici:client:sendHeaders', recordTcpSocket)
+    diagnostics.subscribe('undici:client:sendHeaders', recordTcpSocket)
     isSubscribed = true
   }
 
   // The request that undici creates while the constructor runs must be that of this WebSocket.
-  let upgrade = {}
+  let upgradeRequest = {}
   const captureRequest = ({ request }: RequestEvent) => {
-    upgrade = request
+    upgradeRequest = request
   }
-  channels.subscribe('undici:request:create', captureRequest)
+  diagnostics.subscribe('undici:request:create', captureRequest)
 
   try {
     const socket = new WebSocket(url, subprotocols)
-    upgrades.set(socket, upgrade)
+    upgradeRequests.set(socket, upgradeRequest)
     return socket
   } finally {
-    channels.unsubscribe('undici:request:create', captureRequest)
+    diagnostics.unsubscribe('undici:request:create', captureRequest)
   }
 }
 
@@ -69,8 +69,8 @@ export function closeWebSocket(
 ): void {
   // Closing a socket that is still connecting aborts its request, which is enough.
   const isConnecting = socket.readyState === WebSocket.CONNECTING
-  const upgrade = upgrades.get(socket)
-  const tcp = upgrade && tcpSockets.get(upgrade)
+  const upgradeRequest = upgradeRequests.get(socket)
+  const tcp = upgradeRequest && tcpSockets.get(upgradeRequest)
 
   socket.close(code)
   if (isConnecting || tcp === undefined) {

@@ -44,7 +44,7 @@ const INLINE_BITS_MAX = 10
  * Number of nonces to try between two checks of the clock. That takes less than a millisecond, so a
  * slice ends on time.
  */
-const SLICE_TRIES = 512
+const TRIES_PER_CLOCK_CHECK = 512
 
 /** A challenge and its proof of work, which may still be in progress. */
 export interface ChallengeAnswer {
@@ -182,7 +182,7 @@ async function solveInSlices(task: ProofOfWorkTask, signal: AbortSignal): Promis
     for (;;) {
       const untilMs = performance.now() + SLICE_MS
       while (performance.now() < untilMs) {
-        if (searcher.step(SLICE_TRIES)) {
+        if (searcher.step(TRIES_PER_CLOCK_CHECK)) {
           return searcher.proofOfWork()
         }
       }

@@ -62,9 +62,9 @@ export class Tokens implements TokenProvider {
   onChange = () => {}
   readonly #source: TokenSource
   /** These maps are keyed by the scope of a token (see `tokenScope`). */
-  readonly #latest = new Map<string | undefined, string>()
+  readonly #latestTokens = new Map<string | undefined, string>()
   /** Callers that need the same token at the same time share one call of `token()`. */
-  readonly #calls = new Map<string | undefined, Promise<string>>()
+  readonly #pendingCalls = new Map<string | undefined, Promise<string>>()
   /** Why the last call failed. Cleared when a call succeeds. */
   readonly #failures = new Map<string | undefined, WaypostError>()
   readonly #closing = new AbortController()
@@ -80,7 +80,7 @@ export class Tokens implements TokenProvider {
   }
 
   async cached(room?: string): Promise<string> {
-    return this.#latest.get(tokenScope(room)) ?? this.fresh(room)
+    return this.#latestTokens.get(tokenScope(room)) ?? this.fresh(room)
   }
 
   async fresh(room?: string): Promise<string> {
@@ -94,8 +94,9 @@ export class Tokens implements TokenProvider {
     }
 
     const call =
-      this.#calls.get(scope) ?? this.#requestToken(scope).finally(() => this.#calls.delete(scope))
-    this.#calls.set(scope, call)
+      this.#pendingCalls.get(scope) ??
+      this.#requestToken(scope).finally(() => this.#pendingCalls.delete(scope))
+    this.#pendingCalls.set(scope, call)
     return call
   }
 
@@ -106,7 +107,7 @@ export class Tokens implements TokenProvider {
   problem(room?: string): WaypostError | undefined {
     const scope = tokenScope(room)
     const failure = this.#failures.get(scope)
-    if (failure === undefined && this.#calls.has(scope)) {
+    if (failure === undefined && this.#pendingCalls.has(scope)) {
       return tokenError('it has not answered')
     }
 
@@ -140,7 +141,7 @@ export class Tokens implements TokenProvider {
       const token = await withDeadline(reading, TOKEN_TIMEOUT_MS, onTimeout)
 
       const suffix = tokenSuffix(token)
-      this.#latest.set(scope, suffix)
+      this.#latestTokens.set(scope, suffix)
       this.#failures.delete(scope)
       this.#setLoginError(undefined)
 
@@ -156,7 +157,7 @@ export class Tokens implements TokenProvider {
 
       // After a temporary failure, the cached token may still be valid.
       if (isRefusal) {
-        this.#latest.delete(scope)
+        this.#latestTokens.delete(scope)
       }
 
       if (error.cause instanceof Response && error.cause.status === 401) {

@@ -25,18 +25,18 @@ export interface WebSocketWatch {
 
 export class TunnelTransport {
   readonly #edge: EdgeAddress
-  readonly #webSockets: WebSocketWatch
+  readonly #webSocketWatch: WebSocketWatch
   readonly #tunnels = new Set<Tunnel>()
   /** The only tunnel to which new sockets are added. */
   #newest: Tunnel | undefined
-  readonly #probes = new ProbeMachine()
-  readonly #runner = new MachineRunner<ProbeInput, ProbeEffect>(this.#probes, (effect) =>
+  readonly #machine = new ProbeMachine()
+  readonly #runner = new MachineRunner<ProbeInput, ProbeEffect>(this.#machine, (effect) =>
     this.#perform(effect),
   )
 
-  constructor(edge: EdgeAddress, webSockets: WebSocketWatch) {
+  constructor(edge: EdgeAddress, webSocketWatch: WebSocketWatch) {
     this.#edge = edge
-    this.#webSockets = webSockets
+    this.#webSocketWatch = webSocketWatch
   }
 
   open(url: URL, subprotocols: readonly string[]): TunnelSocket {
@@ -55,7 +55,7 @@ export class TunnelTransport {
     }
 
     // While we waited, WebSockets may have begun to work, or the owner may have closed the socket.
-    if (this.#probes.isRestored || !socket.isWanted) {
+    if (this.#machine.isRestored || !socket.isWanted) {
       return socket.close(CLOSE_RECONNECTING)
     }
 
@@ -84,13 +84,13 @@ export class TunnelTransport {
 
   #perform(effect: ProbeEffect): void {
     if (effect.kind === 'probe') {
-      void this.#webSockets
+      void this.#webSocketWatch
         .probe()
         .then((gotThrough) => this.#runner.dispatch({ kind: 'probed', gotThrough }))
       return
     }
 
-    this.#webSockets.onRestored()
+    this.#webSocketWatch.onRestored()
     for (const tunnel of this.#tunnels) {
       tunnel.close(CLOSE_RECONNECTING)
     }

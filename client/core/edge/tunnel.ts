@@ -30,7 +30,7 @@ export class Tunnel {
   readonly #runner = new MachineRunner<TunnelInput, TunnelEffect>(this.#machine, (effect) =>
     this.#perform(effect),
   )
-  /** Every socket that the tunnel has carried. A socket's index is its number. */
+  /** Every socket that the tunnel has carried. A socket's index is its id in the machine. */
   readonly #sockets: TunnelSocket[] = []
   readonly #ended = new AbortController()
   readonly #started = Promise.withResolvers<void>()
@@ -54,10 +54,10 @@ export class Tunnel {
 
   /** Opens a socket. Wait for `started` before adding a second one. */
   add(socket: TunnelSocket, url: URL, subprotocols: readonly string[]): void {
-    const number = this.#sockets.push(socket) - 1
+    const socketId = this.#sockets.push(socket) - 1
     socket.port = {
-      send: (line) => this.#runner.dispatch({ kind: 'send', socket: number, line }),
-      close: (code) => this.#runner.dispatch({ kind: 'close', socket: number, code }),
+      send: (line) => this.#runner.dispatch({ kind: 'send', socket: socketId, line }),
+      close: (code) => this.#runner.dispatch({ kind: 'close', socket: socketId, code }),
     }
 
     const path = url.pathname.slice(this.#edge.url.pathname.length) + url.search

@@ -5,8 +5,8 @@ import { oncePer } from '../base/once-per.ts'
 import { getClient } from '../client.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { getFeatureName, getRegistry } from './feature-registry.ts'
-import { joinedRooms, type RoomLinks } from './link-measurements.ts'
-import { type ApplicationRoom, roomAccess } from './room-access.ts'
+import { listJoinedRooms, type RoomLinks } from './link-measurements.ts'
+import { type ApplicationRoom, createRoomAccess } from './room-access.ts'
 
 export interface ApplicationRooms {
   /** Returns the room with this name, or undefined if the application has not joined it. */
@@ -24,9 +24,9 @@ export const getRooms = /* @__PURE__ */ oncePer((host: FeatureHost): Application
   const client = getClient(host.waypost)
 
   return {
-    get: (name) => (client.views.has(name) ? roomAccess(client, name) : undefined),
+    get: (name) => (client.views.has(name) ? createRoomAccess(client, name) : undefined),
     get all() {
-      return [...client.views.keys()].map((name) => roomAccess(client, name))
+      return [...client.views.keys()].map((name) => createRoomAccess(client, name))
     },
     onMembersChange: (handler) => {
       getRegistry(client).memberHandlers.push(handler)
@@ -39,5 +39,5 @@ export const getRooms = /* @__PURE__ */ oncePer((host: FeatureHost): Application
  * meet, and the groups of topic meshes.
  */
 export function listRoomLinks(host: FeatureHost): RoomLinks[] {
-  return joinedRooms(getClient(host.waypost), getFeatureName(host))
+  return listJoinedRooms(getClient(host.waypost), getFeatureName(host))
 }

@@ -7,10 +7,11 @@ import { LINK_OVERHEAD_BYTES, STRANGER_WAITS_MS } from '../../../protocol/core/l
 import type { Via } from '../api.ts'
 import { reject } from '../channels/messages.ts'
 import type { WaypostClient } from '../client.ts'
-import type { Handling, PeerLink } from '../link/peer-link.ts'
+import type { Handling } from '../link/handling.ts'
+import type { PeerLink } from '../link/peer-link.ts'
 
 /** Maximum size of the messages that wait for their sender to join one of our rooms. */
-const STRANGER_BYTES_MAX = 65_536
+const HELD_BYTES_MAX = 65_536
 
 interface HeldMessages {
   readonly messages: { bytes: Uint8Array; via: Via; handling: Handling }[]
@@ -41,7 +42,7 @@ export class EarlyMessages {
     this.#held.set(from, held)
     held.totalBytes += bytes.length + LINK_OVERHEAD_BYTES
 
-    if (held.totalBytes > STRANGER_BYTES_MAX) {
+    if (held.totalBytes > HELD_BYTES_MAX) {
       reject(this.#client, { handling }, 'unwanted')
     } else {
       held.messages.push({ bytes: bytes.slice(), via, handling })

@@ -15,21 +15,21 @@ import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id
 import { openSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Waypost } from '../api.ts'
-import { subtleFor } from '../base/platform.ts'
-import { allowsOfflineStart, answerTo } from '../edge/login-handler.ts'
+import { requireSubtle } from '../base/platform.ts'
+import { allowsOfflineStart, awaitAnswer } from '../edge/login-handler.ts'
 import type { FirstRequest } from '../edge/login-request.ts'
 import { type PendingClient, pendingClients } from '../edge/pending-client.ts'
 import { watchEnd } from '../identity/announcements.ts'
 import type { Database } from '../identity/database.ts'
 import { encryptedStorage } from '../identity/encrypted-storage.ts'
 import { openSuite } from '../identity/identity.ts'
-import { FORMER, OUTDATED, storageOfKey } from '../identity/identity-lifecycle.ts'
+import { FORMER_PREFIX, OUTDATED_PREFIX, storageOfKey } from '../identity/identity-lifecycle.ts'
 import { toIdentityName } from '../identity/identity-name.ts'
 import { browserDevice, openExistingDatabase } from '../identity/indexeddb.ts'
 import { type Storage, storageBelow } from '../identity/storage.ts'
 
 /** The codes with which storage fails, is missing from the browser, or has been closed. */
-const STORAGE_FAILURES: readonly ErrorCode[] = ['storage-failed', 'unsupported', 'closed']
+const STORAGE_FAILURE_CODES: readonly ErrorCode[] = ['storage-failed', 'unsupported', 'closed']
 
 export interface EarlyStorage {
   readonly identityId: PeerId
@@ -57,7 +57,7 @@ export async function openEarlyStorage(
     return undefined
   }
 
-  const name = await expectedName(pending).catch(ignoreStorageFailure)
+  const name = await predictIdentityName(pending).catch(ignoreStorageFailure)
   if (name === undefined) {
     return undefined
   }
@@ -80,7 +80,8 @@ export async function openEarlyStorage(
 
 /** Returns undefined if the storage has failed or a row is damaged, and rethrows anything else. */
 export function ignoreStorageFailure(error: unknown): undefined {
-  const hasStorageFailed = error instanceof WaypostError && STORAGE_FAILURES.includes(error.code)
+  const hasStorageFailed =
+    error instanceof WaypostError && STORAGE_FAILURE_CODES.includes(error.code)
   if (hasStorageFailed || error instanceof WireError) {
     return undefined
   }
@@ -110,7 +111,7 @@ function hasSettled(promise: Promise<object>): Promise<boolean> {
 }
 
 /** Resolves to the name of the identity that `connect()` will open, if it can be opened early. */
-async function expectedName({
+async function predictIdentityName({
   options: { identity, replace },
   loginRequest,
 }: PendingClient): Promise<string | undefined> {
@@ -161,7 +162,9 @@ async function unlock(
 
   // These checks run while the feature reads ahead. They predict whether `connect()` will start
   // with this identity.
-  const isCurrentKey = identityStorage.get(OUTDATED + identityId).then((mark) => mark === undefined)
+  const isCurrentKey = identityStorage
+    .get(OUTDATED_PREFIX + identityId)
+    .then((mark) => mark === undefined)
   const isCurrentUser =
     loginRequest === undefined
       ? isRemoved(identityStorage, identityId, network).then((removed) => !removed)
@@ -192,7 +195,7 @@ async function unlock(
  * may need a download, so it loads only on use. Only a passphrase would use it.
  */
 function storageCryptography(): StorageCrypto {
-  const subtle = subtleFor('identities')
+  const subtle = requireSubtle('identities')
   const suite: StorageCrypto['suite'] = {
     hash: nativeHash(subtle),
     random: (length) => crypto.getRandomValues(new Uint8Array(length)),
@@ -204,7 +207,7 @@ function storageCryptography(): StorageCrypto {
 
 /** True if the feature `users` has marked this device as removed from its user's account. */
 async function isRemoved(identityStorage: Storage, id: PeerId, network: string): Promise<boolean> {
-  const hasFormer = (await identityStorage.list(FORMER)).length > 0
+  const hasFormer = (await identityStorage.list(FORMER_PREFIX)).length > 0
   const storage = await storageOfKey(identityStorage, id, hasFormer)
   return (await storage.get(`users/${network}/removed`)) !== undefined
 }
@@ -212,7 +215,7 @@ async function isRemoved(identityStorage: Storage, id: PeerId, network: string):
 /** True if `connect()` is going to start as this identity, whether online or offline. */
 async function isLoggedIn(request: FirstRequest, id: PeerId): Promise<boolean> {
   try {
-    const answer = await answerTo(request)
+    const answer = await awaitAnswer(request)
     if (answer === 'done' || answer === 'signed-out') {
       return false
     }

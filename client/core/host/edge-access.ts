@@ -40,9 +40,9 @@ export interface EdgeAccess {
    * const socket = host.edge.createSocket({
    *   path: `v1/polls/${name}`,
    *   room: name,
-   *   received: (bytes) => (isWelcome(bytes) ? socket.accepted(PING_MS) : poll.receive(bytes)),
-   *   lost: () => poll.setState('reconnecting'),
-   *   ended: (error) => poll.close(error),
+   *   onMessage: (bytes) => (isWelcome(bytes) ? socket.markAccepted(PING_MS) : poll.read(bytes)),
+   *   onLost: () => poll.setState('reconnecting'),
+   *   onEnd: (error) => poll.close(error),
    * })
    * socket.start()
    */
@@ -89,7 +89,7 @@ export function createEdgeAccess({ edges, links, clock }: EdgeContext, pinned?: 
         // working edges stays accurate.
         const hasEdgeFailed = !isAnswered && !init?.signal?.aborted
         if (pinned && hasEdgeFailed) {
-          edges.socketEvent(pinned, 'refused')
+          edges.recordOutcome(pinned, 'refused')
         }
       }
     },

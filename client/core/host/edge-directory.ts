@@ -59,12 +59,12 @@ export const getEdges = /* @__PURE__ */ oncePer((host: FeatureHost): EdgeDirecto
 export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
   // Clients of a closed edge ignore recommendations, because a third party's edge would admit users
   // whom the closed edge refuses.
-  const hasClosedEdge = edges.configured.some(({ info }) => info?.isClosed)
+  const hasClosedEdge = edges.configured.some(({ info }) => info?.checksAccess)
   if (!mayUseDiscoveredEdges(edges.client) || hasClosedEdge) {
     return false
   }
 
-  edges.referred = urls.filter((url) => edges.configured.every((edge) => edge.url.href !== url))
+  edges.recommended = urls.filter((url) => edges.configured.every((edge) => edge.url.href !== url))
 
   // Failover may not start until a socket fails, but `status()` should already list the recommended
   // edges. So we build that list here.
@@ -75,11 +75,11 @@ export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
     discovered: false,
   } as const
 
-  const others = edges.referred.map(
+  const others = edges.recommended.map(
     (url) => ({ url, state: 'untried', inUse: false, discovered: true }) as const,
   )
-  edges.statusBeforeFailover = others.length === 0 ? undefined : [current, ...others]
-  edges.failover?.learn(urls)
+  edges.initialStatus = others.length === 0 ? undefined : [current, ...others]
+  edges.failover?.setRecommended(urls)
 
   // If the page has started during an outage, its first socket may have failed before the feature
   // had read its stored recommendations. Failover then found no other edge, so we start it again.

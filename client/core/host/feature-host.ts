@@ -12,7 +12,7 @@ import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
 import type { Tracer } from '../extensions.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { Storage } from '../identity/storage.ts'
-import type { LinkSendOptions } from '../link/peer-link.ts'
+import type { LinkSendOptions } from '../link/send-options.ts'
 import type { EdgeAccess } from './edge-access.ts'
 
 export interface FeatureHost {

@@ -22,7 +22,8 @@ import { EdgeClock } from '../edge/edge-clock.ts'
 import type { ClientFeatures, Extensions } from '../extensions.ts'
 import { memoryStorage } from '../identity/memory-storage.ts'
 import { storageBelow } from '../identity/storage.ts'
-import type { Handling, PeerLink } from '../link/peer-link.ts'
+import type { Handling } from '../link/handling.ts'
+import type { PeerLink } from '../link/peer-link.ts'
 import type { Relay } from '../link/relay-path.ts'
 import { EarlyMessages } from './early-messages.ts'
 import { createEdgeAccess } from './edge-access.ts'
@@ -202,7 +203,7 @@ class FeatureRegistry implements ClientFeatures {
         const link = linkTo(client, to, name)
         const canHandshake = mayHandshake && link?.via !== undefined
         if (link === undefined || !(link.isReachable || canHandshake)) {
-          throw unreachable(to)
+          throw unreachableError(to)
         }
 
         const message = encodeFeatureMessage({ feature: name, bytes })
@@ -250,13 +251,13 @@ class FeatureRegistry implements ClientFeatures {
   }
 
   extend(feature: string, extensions: Extensions): void {
-    for (const part of Object.keys(extensions)) {
-      const supplier = this.#suppliers.get(part) ?? feature
+    for (const point of Object.keys(extensions)) {
+      const supplier = this.#suppliers.get(point) ?? feature
       if (supplier !== feature) {
-        throw new RangeError(`extend: the feature '${supplier}' already supplies ${part}`)
+        throw new RangeError(`extend: the feature '${supplier}' already supplies ${point}`)
       }
 
-      this.#suppliers.set(part, feature)
+      this.#suppliers.set(point, feature)
     }
 
     Object.assign(this.extensions, extensions)
@@ -401,7 +402,7 @@ export function linkTo(
   return typeof to === 'string' ? links.find(to, feature) : links.to(to)
 }
 
-export function unreachable(to: Endpoint | PeerId): WaypostError {
+export function unreachableError(to: Endpoint | PeerId): WaypostError {
   const peer = typeof to === 'string' ? to : to.id
   return new WaypostError('peer-unreachable', `the peer ${peer} is not connected`)
 }

@@ -10,7 +10,7 @@ import type { Relay } from '../link/relay-path.ts'
 import type { RoomView } from '../room/room-view.ts'
 
 /** Replaces the access of an impostor, so that its link carries nothing for the application. */
-const IMPOSTOR: MemberAccess = { denied: ALL_DENIED, user: '', isImpostor: true }
+const IMPOSTOR_ACCESS: MemberAccess = { denied: ALL_DENIED, user: '', isImpostor: true }
 
 /** Maps each access that we have assigned to the one that the edge had stated. */
 const statedAccess = new WeakMap<MemberAccess, MemberAccess>()
@@ -38,7 +38,7 @@ export function checkForImpostor(client: WaypostClient, room: Relay, member: Kno
     return
   }
 
-  member.access = isImpostor ? { ...IMPOSTOR, statedUserId: stated.userId } : stated
+  member.access = isImpostor ? { ...IMPOSTOR_ACCESS, statedUserId: stated.userId } : stated
   statedAccess.set(member.access, stated)
   room.machine.roster.access.set(connectionId, member.access)
 

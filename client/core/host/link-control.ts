@@ -167,7 +167,7 @@ function mayOpenCircuit(
 
 function toLinkView(link: PeerLink, { links, allRooms, streams }: WaypostClient): LinkView {
   const { isReachable, isConnecting, roundTripMs, connectionId } = link
-  const isInRoom = [...allRooms].some(
+  const isHeldByRoom = [...allRooms].some(
     (room) => !roomsWithoutHold.has(room) && room.connection.machine.roster.of(connectionId),
   )
   const hasStreams = (streams?.count(link) ?? 0) > 0
@@ -178,6 +178,6 @@ function toLinkView(link: PeerLink, { links, allRooms, streams }: WaypostClient)
     isConnecting,
     roundTripMs,
     receivedAtMs: links.direct?.receivedAtMs(link),
-    isUsed: link.isVisible || isInRoom || hasStreams,
+    isUsed: link.isVisible || isHeldByRoom || hasStreams,
   }
 }

@@ -34,7 +34,7 @@ export interface RoomLink extends LinkQuality {
  * The error codes that count against a link's reliability. They do not count if the error has a
  * `cause`, which means that the link delivered the message and the peer rejected it.
  */
-const LINK_FAILURES = ['timeout', 'peer-unreachable']
+const LINK_FAILURE_CODES = ['timeout', 'peer-unreachable']
 
 /** Starts measuring the link's reliability and bandwidth, unless that has already been done. */
 export function attachMeter(link: PeerLink, client: WaypostClient): void {
@@ -52,7 +52,7 @@ export function attachMeter(link: PeerLink, client: WaypostClient): void {
       sending.then(
         (via) => meter.settled(bytes, via, nowMs()),
         ({ code, cause }) => {
-          const hasFailed = LINK_FAILURES.includes(code) && !cause
+          const hasFailed = LINK_FAILURE_CODES.includes(code) && !cause
           meter.settled(bytes, hasFailed ? 'failed' : 'cancelled', nowMs())
           client.monitor?.linkUsed(link, hasFailed)
         },
@@ -68,16 +68,16 @@ export function measureLinkQuality(link: PeerLink | undefined): LinkQuality {
 }
 
 /** Lists the rooms that we are in, including the groups of topic meshes, with their links. */
-export function joinedRooms(client: WaypostClient, feature: string): RoomLinks[] {
+export function listJoinedRooms(client: WaypostClient, feature: string): RoomLinks[] {
   const groups = [...client.allRooms].filter(({ name }) => name.startsWith(GROUP_PREFIX))
   const all = [...client.rooms.values(), ...groups].map(({ connection }) => connection)
   // The edge assigns us an address when it accepts our join.
   const joined = all.filter(({ machine }) => machine.address !== undefined)
 
-  return joined.map((room) => roomLinks(room, client, feature))
+  return joined.map((room) => toRoomLinks(room, client, feature))
 }
 
-function roomLinks(
+function toRoomLinks(
   connection: RoomConnection,
   { links }: WaypostClient,
   feature: string,

@@ -4,7 +4,7 @@
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import type { Endpoint } from '../base/types.ts'
 import { getClient } from '../client.ts'
-import type { PeerLinkSettings } from '../link/peer-link.ts'
+import type { PeerLinkSettings } from '../link/send-options.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { measureLinkQuality } from './link-measurements.ts'
 
@@ -15,7 +15,7 @@ export interface LinkTuning {
    * Returns what has been measured on the link's current path. The relay has no jitter or loss,
    * because it is not pinged.
    */
-  qualityOf(endpoint: Endpoint): LinkQuality
+  getQuality(endpoint: Endpoint): LinkQuality
   readonly activity: LinkActivity
 }
 
@@ -40,7 +40,7 @@ export function getLinkTuning(host: FeatureHost): LinkTuning {
         link.wake()
       }
     },
-    qualityOf: (endpoint) => measureLinkQuality(links.to(endpoint)),
+    getQuality: (endpoint) => measureLinkQuality(links.to(endpoint)),
     get activity() {
       const datagramTimes = [...links.all.values()].map(({ datagramAtMs }) => datagramAtMs)
       return {

@@ -76,7 +76,7 @@ export class Meeting {
   /** The selection's answer to `accept` for each member. */
   readonly #acceptance = new WeakMap<KnownMember, Promise<boolean>>()
   /** Marks the selected members whose links use this room. */
-  readonly #linked = new WeakSet<KnownMember>()
+  readonly #linkedMembers = new WeakSet<KnownMember>()
   #hasLeft = false
 
   constructor(client: WaypostClient, name: string, selection?: MemberSelection) {
@@ -150,7 +150,7 @@ export class Meeting {
   }
 
   /** Returns the peer's most recently joined endpoint in this room. */
-  endpointOf(peer: PeerId): Endpoint | undefined {
+  findEndpoint(peer: PeerId): Endpoint | undefined {
     return this.members.findLast(({ id }) => id === peer)
   }
 
@@ -206,8 +206,8 @@ export class Meeting {
 
     // The room creates a link when it is told that a member has arrived. We have withheld that
     // event so far, or the member's earlier link has ended, so we pass it on now.
-    if (!this.#linked.has(member) || links.to(member) === undefined) {
-      this.#linked.add(member)
+    if (!this.#linkedMembers.has(member) || links.to(member) === undefined) {
+      this.#linkedMembers.add(member)
       this.#roomListener?.arrived(member)
     }
 
@@ -263,7 +263,7 @@ export class Meeting {
         activeSelection()?.interrupted?.(true)
       },
       departed: (member, departure) => {
-        if (this.#linked.has(member)) {
+        if (this.#linkedMembers.has(member)) {
           room.departed(member, departure)
         }
 

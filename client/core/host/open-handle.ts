@@ -7,7 +7,7 @@
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { CallOptions, Handle, HandleEvents } from '../api.ts'
-import { type HandleOf, OpenHandle, Shared } from '../base/handles.ts'
+import { type HandleWithEvents, OpenHandle, Shared } from '../base/handles.ts'
 import { oncePer } from '../base/once-per.ts'
 import { within } from '../base/within.ts'
 import type { FeatureHost } from './feature-host.ts'
@@ -75,15 +75,15 @@ interface OpenThing {
 export function openHandle<Events extends HandleEvents, Thing, Api extends object>(
   host: FeatureHost,
   opening: Opening<Events, Thing, Api>,
-): Promise<Api & HandleOf<Events>> {
+): Promise<Api & HandleWithEvents<Events>> {
   const { title, limits, parent, settings = {} } = opening
   const openThings = getOpenThings(host)
   const pendingKey = Promise.resolve(opening.key)
   pendingKey.catch(() => {}) // It is awaited below, unless the call has already failed.
 
   let entry: OpenThing | undefined
-  // `ended` aborts if this call times out or is cancelled, or if the client or the parent closes.
-  const open = async (ended: AbortSignal): Promise<Api & HandleOf<Events>> => {
+  // `callSignal` aborts if this call times out or is cancelled, or the client or parent closes.
+  const open = async (callSignal: AbortSignal): Promise<Api & HandleWithEvents<Events>> => {
     const key = await pendingKey
 
     // A thing that is closing must have released its resources before it is opened again.
@@ -91,7 +91,7 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
       await openThings.get(key)?.resource.released
     }
 
-    ended.throwIfAborted()
+    callSignal.throwIfAborted()
 
     const previous = openThings.get(key)
     const existing = previous?.resource.state === 'closed' ? undefined : previous
@@ -105,7 +105,7 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
     // The handle closes if the caller gives up, or if its parent closes.
     const resource = entry.resource as Resource<Events>
     const handle = new OpenHandle(resource)
-    ended.addEventListener('abort', () => void handle.close())
+    callSignal.addEventListener('abort', () => void handle.close())
     parent?.signal.addEventListener('abort', () => void handle.close(parent.error), {
       signal: handle.signal,
     })
@@ -131,7 +131,7 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
       // We have shared an earlier caller's `create`, and it has failed. The reason may be specific
       // to that caller, such as a used invitation, so we try again with our own arguments.
       if (existing !== undefined && hasResourceEnded) {
-        return open(ended)
+        return open(callSignal)
       }
 
       throw error
@@ -143,7 +143,7 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
 
   return within(
     `opening ${title}`,
-    { timeoutMs: limits.timeoutMs, signal: limits.signal, closed, late: timeoutError },
+    { timeoutMs: limits.timeoutMs, signal: limits.signal, closed, timeoutError },
     open,
   )
 }

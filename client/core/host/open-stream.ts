@@ -6,7 +6,7 @@ import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
 import { Streams } from '../channels/stream-router.ts'
 import { getClient } from '../client.ts'
 import type { FeatureHost } from './feature-host.ts'
-import { getFeatureName, linkTo, streamLabel, unreachable } from './feature-registry.ts'
+import { getFeatureName, linkTo, streamLabel, unreachableError } from './feature-registry.ts'
 
 /**
  * Opens a stream to the same feature on a peer, which receives it in `peers.onStream`. Throws if
@@ -24,7 +24,7 @@ export function openStream(
   const feature = getFeatureName(host)
   const link = linkTo(client, to, feature)
   if (link === undefined) {
-    throw unreachable(to)
+    throw unreachableError(to)
   }
 
   client.streams ??= new Streams(client)

@@ -10,7 +10,7 @@ import type { EdgeEvents } from '../edge/edges.ts'
 import type { Extensions, Monitor, Tracer } from '../extensions.ts'
 import type { DeliveryCounts } from '../link/deliveries.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import { attachMeter, joinedRooms, type RoomLinks } from './link-measurements.ts'
+import { attachMeter, listJoinedRooms, type RoomLinks } from './link-measurements.ts'
 
 export interface ReportSource {
   /** The bytes of this client's id. */
@@ -67,7 +67,7 @@ export function createReportSource(waypost: Waypost, feature: string): ReportSou
       return { ...links.counts }
     },
     get rooms() {
-      return joinedRooms(client, feature)
+      return listJoinedRooms(client, feature)
     },
     get extensions() {
       return client.features?.extensions

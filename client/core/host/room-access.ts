@@ -55,11 +55,15 @@ export function getApplicationRoom(
   }
 
   const isOpen = room.state !== 'closed'
-  return roomAccess(getClient(room), room.name, isOpen)
+  return createRoomAccess(getClient(room), room.name, isOpen)
 }
 
 /** The result stays valid for as long as any handle keeps the room open. */
-export function roomAccess(client: WaypostClient, name: string, isOpen = true): ApplicationRoom {
+export function createRoomAccess(
+  client: WaypostClient,
+  name: string,
+  isOpen = true,
+): ApplicationRoom {
   // After a room has closed, the application may have joined a new room with the same name.
   const view = isOpen ? client.views.get(name) : undefined
   const getMachine = () => client.rooms.get(name)?.connection.machine

@@ -8,7 +8,7 @@ import { reject } from '../channels/messages.ts'
 import type { WaypostClient } from '../client.ts'
 import type { RouterPort } from '../extensions.ts'
 import { checkMessage, isForClientChannel } from '../incoming.ts'
-import { BLOCKED } from '../room/blocked-peers.ts'
+import { BLOCKED_PREFIX } from '../room/blocked-peers.ts'
 
 export function createRouterPort(client: WaypostClient): RouterPort {
   return {
@@ -27,7 +27,7 @@ export function createRouterPort(client: WaypostClient): RouterPort {
         reject(client, message, 'invalid')
       }
     },
-    endpointOf: (to, what) => client.sender.linkTo(to, what),
+    findEndpoint: (to, what) => client.sender.linkTo(to, what),
     sendByLink: (to, data, options) => client.sender.send(data, { ...options, to }),
     channelsWithListener: (event) =>
       [...client.channels.byName]
@@ -42,7 +42,7 @@ export function createRouterPort(client: WaypostClient): RouterPort {
       }
 
       // A persistent identity keeps its blocked peers in the storage, which other tabs change too.
-      const mark = await storage?.get(BLOCKED + peer)
+      const mark = await storage?.get(BLOCKED_PREFIX + peer)
       return mark !== undefined
     },
   }

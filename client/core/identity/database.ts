@@ -43,7 +43,7 @@ export interface Database {
    */
   write(changes: Changes, fence?: Fence): Promise<boolean>
   /** Makes this the only valid fencing token with its name. */
-  raise(fence: Fence): Promise<void>
+  setFence(fence: Fence): Promise<void>
   /**
    * Acquires a lock, waiting until no other tab or process holds it. Rejects when the signal is
    * aborted.

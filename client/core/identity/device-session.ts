@@ -24,7 +24,7 @@ export const RECENT_CONNECTIONS_MAX = 500
 
 const COUNT_KEY = 'connections/count'
 const RECENT_FOLDER = 'connections/recent/'
-const NAMED_FOLDER = 'connections/named/'
+const PERMANENT_FOLDER = 'connections/named/'
 
 const FIRST_BIT = 0x80
 
@@ -84,14 +84,14 @@ async function storeConnection(storage: Storage, id: string): Promise<void> {
 
 /** Resolves to true if this device has used the id, and then keeps the id permanently. */
 async function recognizeConnection(storage: Storage, id: string): Promise<boolean> {
-  if ((await storage.get(NAMED_FOLDER + id)) !== undefined) {
+  if ((await storage.get(PERMANENT_FOLDER + id)) !== undefined) {
     return true
   }
 
   const recent = await storage.list(RECENT_FOLDER)
   const isOwn = recent.some(([key]) => key.endsWith(`/${id}`))
   if (isOwn) {
-    await storage.commit(new Map([[NAMED_FOLDER + id, NO_BYTES]]))
+    await storage.commit(new Map([[PERMANENT_FOLDER + id, NO_BYTES]]))
   }
 
   return isOwn

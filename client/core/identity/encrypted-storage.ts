@@ -57,7 +57,7 @@ export async function encryptedStorage(
 
   const commit = (changes: Changes, fence?: Fence) =>
     write(
-      () => sealAll(encryption, changes),
+      () => encryptChanges(encryption, changes),
       (rows) => database.write(rows, fence),
     )
 
@@ -73,7 +73,7 @@ export async function encryptedStorage(
         name: await encryption.encryptKey(name),
         token: toBase64url(cryptography.suite.random(16)),
       }
-      await write(async () => fence, database.raise.bind(database))
+      await write(async () => fence, database.setFence.bind(database))
 
       return async (changes) => {
         const isAccepted = await commit(changes, fence)
@@ -168,17 +168,17 @@ async function readFolder(
  * Encrypts the changes. The values are copied synchronously, so the caller may modify them without
  * awaiting the result.
  */
-async function sealAll(encryption: EntryEncryption, changes: Changes): Promise<Changes> {
+async function encryptChanges(encryption: EntryEncryption, changes: Changes): Promise<Changes> {
   // An undefined value is a deletion, which needs only the encrypted key.
   const entries = [...changes].map(
     ([key, value]) => [key, value && encodeEntry(key, value)] as const,
   )
-  const sealed = entries.map(async ([key, entry]) => {
+  const encrypted = entries.map(async ([key, entry]) => {
     const rowKey = await encryption.encryptKey(key)
     return [rowKey, entry && (await encryption.seal(rowKey, entry))] as const
   })
 
-  return new Map(await Promise.all(sealed))
+  return new Map(await Promise.all(encrypted))
 }
 
 /**

@@ -14,18 +14,18 @@ import { type Changes, type Storage, storageBelow } from './storage.ts'
 // The next four constants are prefixes of storage keys, each followed by a peer id.
 
 /** The root of a key that has been replaced. */
-export const FORMER = 'identity/former/'
+export const FORMER_PREFIX = 'identity/former/'
 /** The root that an unfinished replacement was moving documents to. */
-export const ATTEMPTED = 'identity/attempted/'
+export const ATTEMPTED_PREFIX = 'identity/attempted/'
 /** Marks a key that the edge has refused, so that the next `connect()` calls `secret()` again. */
-export const OUTDATED = 'identity/outdated/'
+export const OUTDATED_PREFIX = 'identity/outdated/'
 
 /**
  * Marks the identity's first key, whose data is not in a folder. If `secret()` gives a wrong
  * answer, another key replaces it for a while. The mark lets it find its data again when it
  * returns.
  */
-export const FIRST = 'identity/first/'
+export const FIRST_PREFIX = 'identity/first/'
 
 /**
  * The data that belongs to the user rather than to one key: documents, blocked peers, and the keys
@@ -36,14 +36,14 @@ const keyFolder = (id: string) => `key ${id}/`
 
 /** Returns the storage of one of the identity's keys. */
 export async function storageOfKey(storage: Storage, id: string, hasFormer: boolean) {
-  const isFirstKey = !hasFormer || (await storage.get(FIRST + id)) !== undefined
+  const isFirstKey = !hasFormer || (await storage.get(FIRST_PREFIX + id)) !== undefined
   return isFirstKey ? storage : storageBelow(storage, keyFolder(id), USER_DATA)
 }
 
 /** Returns the changes that delete all data that the key with this id cannot use. */
 export async function leftoverDeletions(storage: Storage, id: string): Promise<Changes> {
   const isUsable = (key: string) => {
-    const isLastingUserData = USER_DATA.test(key) && !key.startsWith(ATTEMPTED)
+    const isLastingUserData = USER_DATA.test(key) && !key.startsWith(ATTEMPTED_PREFIX)
     return isLastingUserData || key.startsWith(keyFolder(id))
   }
 

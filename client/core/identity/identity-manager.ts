@@ -17,7 +17,7 @@ import { checkIdentityChoice, checkName } from './argument-checks.ts'
 import type { Database, Device, StoredIdentity } from './database.ts'
 import type { IdentityLifecycle, ManagedClient, OpenIdentity } from './identity.ts'
 import { exportBackup, importBackup } from './identity-backup.ts'
-import { FORMER, OUTDATED, storageOfKey } from './identity-lifecycle.ts'
+import { FORMER_PREFIX, OUTDATED_PREFIX, storageOfKey } from './identity-lifecycle.ts'
 import { exchangeRoot, replace, SECRET_LOCK, successors } from './identity-replacement.ts'
 import { rootFromSecret } from './identity-secret.ts'
 import {
@@ -40,24 +40,24 @@ import { attemptAtEdge, waitUntilSent } from './unsent-work.ts'
  * has refused its key.
  */
 export async function openPersistentIdentity(
-  chosen: IdentityChoice,
+  choice: IdentityChoice,
   signal = new AbortController().signal,
   device?: Device,
 ): Promise<OpenIdentity> {
   // During a replacement, a second client connects with the new identity before it is stored.
-  // `chosen` is then that open identity rather than a name.
-  if (successors.has(chosen as object)) {
-    return chosen as unknown as OpenIdentity
+  // `choice` is then that open identity rather than a name.
+  if (successors.has(choice as object)) {
+    return choice as unknown as OpenIdentity
   }
 
-  const { name, passphrase, secret, directory } = checkIdentityChoice('connect: identity', chosen)
+  const { name, passphrase, secret, directory } = checkIdentityChoice('connect: identity', choice)
   const location = { ...(await openDevice(directory, device)), name, passphrase }
   const database = await location.device.open(name)
 
   try {
     const unlocked = await unlockOrCreate(location, database, secret, signal)
     const { id, secrets, storage } = unlocked
-    const opened = await deriveKeys(location, unlocked, await readRoots(storage, FORMER))
+    const opened = await deriveKeys(location, unlocked, await readRoots(storage, FORMER_PREFIX))
     wipe(secrets)
 
     const { ended, stop } = watchEnd(location.device, database, name, id)
@@ -70,7 +70,7 @@ export async function openPersistentIdentity(
       const isKeyRefused =
         error?.reason === 'identity-replaced' || error?.code === 'identity-conflict'
       if (isKeyRefused) {
-        await storage.commit(new Map([[OUTDATED + id, NO_BYTES]])).catch(() => {})
+        await storage.commit(new Map([[OUTDATED_PREFIX + id, NO_BYTES]])).catch(() => {})
       }
 
       await storage.close()
@@ -106,7 +106,7 @@ async function unlockOrCreate(
 
   // Without `secret`, an outdated key cannot be derived again, so it is used as it is.
   const isUsable = async ({ id, storage }: UnlockedIdentity) =>
-    !secret || !(await storage.get(OUTDATED + id))
+    !secret || !(await storage.get(OUTDATED_PREFIX + id))
 
   let unlocked = await unlockStored()
   if (unlocked && (await isUsable(unlocked))) {
@@ -158,7 +158,7 @@ export async function markOutdated(options: {
   }
 
   await withUnlocked(location, ({ storage }) =>
-    storage.commit(new Map([[OUTDATED + storedId, NO_BYTES]])),
+    storage.commit(new Map([[OUTDATED_PREFIX + storedId, NO_BYTES]])),
   )
 }
 
@@ -179,7 +179,7 @@ async function signOut(
   const keepsUnsent = options.discardUnsent !== true
   if (keepsUnsent && (await readIdentity(device, name)) !== undefined) {
     await withUnlocked(location, async ({ id, storage }) => {
-      const hasFormer = (await storage.list(FORMER)).length > 0
+      const hasFormer = (await storage.list(FORMER_PREFIX)).length > 0
       await waitUntilSent(client, await storageOfKey(storage, id, hasFormer), options.timeoutMs)
     })
   }

@@ -11,7 +11,13 @@ import type { IdentitySecret } from '../api.ts'
 import { announce, replacedError } from './announcements.ts'
 import type { Database, StoredIdentity } from './database.ts'
 import type { OpenIdentity } from './identity.ts'
-import { ATTEMPTED, FIRST, FORMER, leftoverDeletions, OUTDATED } from './identity-lifecycle.ts'
+import {
+  ATTEMPTED_PREFIX,
+  FIRST_PREFIX,
+  FORMER_PREFIX,
+  leftoverDeletions,
+  OUTDATED_PREFIX,
+} from './identity-lifecycle.ts'
 import { rootFromSecret } from './identity-secret.ts'
 import type { Storage } from './storage.ts'
 import {
@@ -51,27 +57,27 @@ export async function exchangeRoot(
   const id = peerIdText(peer.id)
   if (id === old.id) {
     // The secret gives the same key as before, so we only remove the mark that calls it outdated.
-    return old.storage.commit(new Map([[OUTDATED + id, undefined]]))
+    return old.storage.commit(new Map([[OUTDATED_PREFIX + id, undefined]]))
   }
 
   const changes = new Map(isAccepted ? await leftoverDeletions(old.storage, id) : [])
 
   // The identity's first key stores its data at the top level, and later keys in folders. If we are
   // replacing the first key, we mark it, so that it finds its data if it returns.
-  const formerRoots = await old.storage.list(FORMER)
+  const formerRoots = await old.storage.list(FORMER_PREFIX)
   if (formerRoots.length === 0) {
-    changes.set(FIRST + old.id, NO_BYTES)
+    changes.set(FIRST_PREFIX + old.id, NO_BYTES)
   }
 
   // Unfinished replacements may have moved documents to other roots, so those become former roots.
-  for (const [key, attempted] of await old.storage.list(ATTEMPTED)) {
-    if (key !== ATTEMPTED + id) {
-      changes.set(key.replace(ATTEMPTED, FORMER), attempted)
+  for (const [key, attemptedRoot] of await old.storage.list(ATTEMPTED_PREFIX)) {
+    if (key !== ATTEMPTED_PREFIX + id) {
+      changes.set(key.replace(ATTEMPTED_PREFIX, FORMER_PREFIX), attemptedRoot)
     }
   }
 
-  changes.set(FORMER + old.id, old.secrets.root)
-  changes.set(OUTDATED + id, undefined)
+  changes.set(FORMER_PREFIX + old.id, old.secrets.root)
+  changes.set(OUTDATED_PREFIX + id, undefined)
   await old.storage.commit(changes)
 
   const secrets = { ...old.secrets, root, isOriginal: false }
@@ -102,8 +108,8 @@ export function replace<Result>(
     }
 
     const root = await rootFromSecret(location.cryptography.suite.hash, secret)
-    const used = [old.secrets.root, ...(await readRoots(storage, FORMER))]
-    if (used.some((usedRoot) => equalBytes(usedRoot, root))) {
+    const usedRoots = [old.secrets.root, ...(await readRoots(storage, FORMER_PREFIX))]
+    if (usedRoots.some((usedRoot) => equalBytes(usedRoot, root))) {
       throw new WaypostError('identity-locked', 'the new secret has been used before', {
         reason: 'secret-failed',
         hint: 'Raise the `version` of `createIdentitySecret`, or create a new passkey or recovery phrase.',
@@ -119,10 +125,13 @@ export function replace<Result>(
       await storeAttempt(location, storage, abandonedSecret)
     }
 
-    const attempted = await readRoots(storage, ATTEMPTED)
-    const keys = await deriveKeys(location, { storage, secrets, peer }, [...used, ...attempted])
+    const attemptedRoots = await readRoots(storage, ATTEMPTED_PREFIX)
+    const keys = await deriveKeys(location, { storage, secrets, peer }, [
+      ...usedRoots,
+      ...attemptedRoots,
+    ])
     // Store the new root before any document moves to it, in case we are interrupted.
-    await storage.commit(new Map([[ATTEMPTED + keys.identity.id, root]]))
+    await storage.commit(new Map([[ATTEMPTED_PREFIX + keys.identity.id, root]]))
 
     const next = { ...keys, release: async () => {} }
     successors.add(next)
@@ -137,5 +146,5 @@ export function replace<Result>(
 async function storeAttempt({ cryptography }: IdentityLocation, storage: Storage, secret: string) {
   const root = await rootFromSecret(cryptography.suite.hash, () => secret)
   const { id } = await identityFromRoot(cryptography.suite, root)
-  await storage.commit(new Map([[ATTEMPTED + peerIdText(id), root]]))
+  await storage.commit(new Map([[ATTEMPTED_PREFIX + peerIdText(id), root]]))
 }

@@ -128,7 +128,7 @@ export interface SignOutHooks {
    * Describes the stored messages that have not left this device, if there are any. It is also
    * called after the client has closed.
    */
-  describeUnsent?(storageOf: (feature: string) => Storage): Promise<string | undefined>
+  describeUnsent?(getStorage: (feature: string) => Storage): Promise<string | undefined>
   /** Tells the edge that this device no longer has the identity. */
   leave?(): Promise<unknown>
 }

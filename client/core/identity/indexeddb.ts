@@ -24,8 +24,8 @@ import {
 } from './database.ts'
 import type { LockOptions } from './storage.ts'
 
-const PREFIX = 'waypost identity '
-const STORE = 'rows'
+const NAME_PREFIX = 'waypost identity '
+const ROW_STORE = 'rows'
 
 /** The errors with which browsers report a closed or broken connection. */
 const CONNECTION_ERRORS = ['InvalidStateError', 'UnknownError', 'AbortError']
@@ -49,28 +49,30 @@ export const browserDevice: Device = {
   extractable: false,
   names: async () => {
     const all = await attempt('IndexedDB', () => indexedDB.databases())
-    return all.flatMap(({ name }) => (name?.startsWith(PREFIX) ? [name.slice(PREFIX.length)] : []))
+    return all.flatMap(({ name }) =>
+      name?.startsWith(NAME_PREFIX) ? [name.slice(NAME_PREFIX.length)] : [],
+    )
   },
   open: (name) =>
     attempt('IndexedDB', async () => {
-      const request = indexedDB.open(PREFIX + name)
+      const request = indexedDB.open(NAME_PREFIX + name)
       request.onupgradeneeded = () => {
         request.result.createObjectStore(`tag ${Math.random()}`)
         request.result
-          .createObjectStore(STORE, { keyPath: 'rowKey' })
+          .createObjectStore(ROW_STORE, { keyPath: 'rowKey' })
           .createIndex('fence', 'fence', { unique: true })
       }
 
       return new IndexedDb(name, await waitForRequest(request))
     }),
   erase: async (name) => {
-    await attempt('IndexedDB', () => waitForRequest(indexedDB.deleteDatabase(PREFIX + name)))
+    await attempt('IndexedDB', () => waitForRequest(indexedDB.deleteDatabase(NAME_PREFIX + name)))
   },
 }
 
 /** Resolves to undefined, and creates nothing, if the identity has no database. */
 export async function openExistingDatabase(name: string): Promise<Database | undefined> {
-  const connection = await attempt('IndexedDB', () => openExisting(PREFIX + name, NO_RETRIES))
+  const connection = await attempt('IndexedDB', () => openExisting(NAME_PREFIX + name, NO_RETRIES))
   return connection && new IndexedDb(name, connection)
 }
 
@@ -100,7 +102,7 @@ class IndexedDb implements Database {
       overwrites ? store.put(row) : store.add(row),
     )
 
-    return isAccepted(writing)
+    return passesConstraints(writing)
   }
 
   async read(from: string, to: string, limit?: number): Promise<readonly Row[]> {
@@ -131,11 +133,11 @@ class IndexedDb implements Database {
       return fence && store.put(toFenceRow(fence))
     })
 
-    return isAccepted(writing)
+    return passesConstraints(writing)
   }
 
   /** Replaces the row of the fence's previous token with that of this one. */
-  async raise(fence: Fence): Promise<void> {
+  async setFence(fence: Fence): Promise<void> {
     await this.#transact('readwrite', (store) => {
       const prefix = `${FENCE_ROW}${fence.name} `
       store.delete(IDBKeyRange.bound(prefix, `${prefix}~`))
@@ -159,7 +161,7 @@ class IndexedDb implements Database {
       // The request can also reject after the lock was granted: when the lock is stolen, or in
       // WebKit when the page enters the back/forward cache.
       navigator.locks
-        .request(`${PREFIX}${this.#name} ${name}`, steal ? { steal } : { signal }, hold)
+        .request(`${NAME_PREFIX}${this.#name} ${name}`, steal ? { steal } : { signal }, hold)
         .catch((problem) => (isGranted ? onLost?.() : reject(problem)))
     })
   }
@@ -213,7 +215,7 @@ class IndexedDb implements Database {
   }
 
   async #openSameDatabase(): Promise<IDBDatabase> {
-    const connection = await attempt('IndexedDB', () => openExisting(PREFIX + this.#name))
+    const connection = await attempt('IndexedDB', () => openExisting(NAME_PREFIX + this.#name))
 
     // The database has been deleted, and another tab may have created a new one of the same name.
     if (connection === undefined || listStores(connection) !== this.#storeNames) {
@@ -259,11 +261,11 @@ function transact<Result>(
   act: StoreAction<Result>,
 ): Promise<Result> {
   const run = (resolve: (result: Result) => void, reject: (problem: unknown) => void) => {
-    const transaction = connection.transaction(STORE, mode, { durability: 'strict' })
+    const transaction = connection.transaction(ROW_STORE, mode, { durability: 'strict' })
     transaction.onabort = () => reject(transaction.error)
 
     try {
-      const request = act(transaction.objectStore(STORE))
+      const request = act(transaction.objectStore(ROW_STORE))
       const done = () => resolve(request?.result as Result)
 
       // Chromium completes a committed read before it has loaded values above 64 kB, so a read
@@ -334,7 +336,7 @@ function toFenceRow({ name, token }: Fence): object {
  * Resolves to false if the transaction was aborted because a key or an indexed value exists
  * already.
  */
-async function isAccepted(transaction: Promise<unknown>): Promise<boolean> {
+async function passesConstraints(transaction: Promise<unknown>): Promise<boolean> {
   try {
     await transaction
     return true

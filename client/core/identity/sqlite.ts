@@ -28,7 +28,7 @@ import { decodeIdentity, encodeIdentity } from './identity-row.ts'
 import type { Connection, Files, Process, Sqlite } from './node-modules.ts'
 import type { Processes } from './storage.ts'
 
-const SUFFIX = '.sqlite'
+const FILE_SUFFIX = '.sqlite'
 /** How long a call waits for the transaction of another process. */
 const BUSY_TIMEOUT_MS = 5_000
 /** How often a process retries a lock that another process holds. */
@@ -45,7 +45,7 @@ const DAMAGED_CODES = [11, 26]
 const BUSY_CODE = 5
 const NO_LIMIT = -1
 
-const SETUP = `
+const SETUP_SQL = `
   PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS};
   PRAGMA journal_mode = WAL;
   PRAGMA synchronous = FULL;
@@ -83,12 +83,12 @@ function createDevice(
     names: () =>
       attempt('SQLite', () =>
         listFiles()
-          .filter((file) => file.endsWith(SUFFIX))
-          .map((file) => unescapeName(file.slice(0, -SUFFIX.length))),
+          .filter((file) => file.endsWith(FILE_SUFFIX))
+          .map((file) => unescapeName(file.slice(0, -FILE_SUFFIX.length))),
       ),
     open: (name) =>
       attempt('SQLite', () => {
-        const path = `${directory}/${escapeName(name)}${SUFFIX}`
+        const path = `${directory}/${escapeName(name)}${FILE_SUFFIX}`
         files.mkdirSync(directory, { recursive: true, mode: 0o700 })
 
         // Closing any descriptor of a file drops all of this process's locks on it, so we must not
@@ -102,7 +102,7 @@ function createDevice(
     erase: (name) =>
       attempt('SQLite', () => {
         // The prefix also matches the write-ahead log and the lock files.
-        const prefix = escapeName(name) + SUFFIX
+        const prefix = escapeName(name) + FILE_SUFFIX
         for (const file of listFiles()) {
           if (file.startsWith(prefix)) {
             files.rmSync(`${directory}/${file}`, { force: true })
@@ -114,7 +114,7 @@ function createDevice(
 
 class SqliteDatabase implements Database {
   readonly processes: Processes = {
-    watch: (changed) => this.#watch(changed),
+    watch: (onChange) => this.#watch(onChange),
     tryLock: (name) => this.#tryLock(name),
   }
   readonly #files: Files
@@ -137,7 +137,7 @@ class SqliteDatabase implements Database {
     this.#inode = this.#currentInode()
 
     try {
-      this.#connection.exec(SETUP)
+      this.#connection.exec(SETUP_SQL)
     } catch (problem) {
       if (!DAMAGED_CODES.includes(sqliteErrorCode(problem))) {
         throw problem
@@ -177,7 +177,7 @@ class SqliteDatabase implements Database {
   }
 
   /** Makes this fencing token the only one of its name with which `write` succeeds. */
-  async raise({ name, token }: Fence): Promise<void> {
+  async setFence({ name, token }: Fence): Promise<void> {
     await this.write(new Map([[FENCE_ROW + name, utf8(token)]]))
   }
 
@@ -206,14 +206,14 @@ class SqliteDatabase implements Database {
     return attempt('SQLite', () => {
       this.#connection.exec('BEGIN IMMEDIATE')
       try {
-        const isValid = fence === undefined || this.#isCurrent(fence)
-        if (isValid) {
+        const isAccepted = fence === undefined || this.#isCurrent(fence)
+        if (isAccepted) {
           this.#applyChanges(changes)
         }
 
         this.#connection.exec('COMMIT')
         this.#purgeSoon()
-        return isValid
+        return isAccepted
       } catch (problem) {
         this.#connection.exec('ROLLBACK')
         throw problem
@@ -310,13 +310,13 @@ class SqliteDatabase implements Database {
     }
   }
 
-  #watch(changed: () => void): () => void {
+  #watch(onChange: () => void): () => void {
     let knownVersion = this.#dataVersion()
     const timer = setInterval(() => {
       const version = this.#dataVersion()
       if (version !== knownVersion) {
         knownVersion = version
-        changed()
+        onChange()
       }
     }, WATCH_INTERVAL_MS)
 

@@ -34,10 +34,10 @@ export interface Storage {
 
 export interface Processes {
   /**
-   * Calls `changed` soon after another client has committed anything. Returns a function that stops
-   * watching.
+   * Calls `onChange` soon after another client has committed anything. Returns a function that
+   * stops watching.
    */
-  watch(changed: () => void): () => void
+  watch(onChange: () => void): () => void
   /** Returns a function that releases the lock, or undefined if someone else holds it. */
   tryLock(name: string): (() => void) | undefined
 }
@@ -74,11 +74,11 @@ export interface EntryRange {
 
 /**
  * Returns a view of the storage that is limited to one folder. Keys in the view are relative to
- * that folder, except those that match `outside`, which are passed on unchanged.
+ * that folder, except those that match `unscopedKeys`, which are passed on unchanged.
  */
-export function storageBelow(storage: Storage, folder: string, outside?: RegExp): Storage {
+export function storageBelow(storage: Storage, folder: string, unscopedKeys?: RegExp): Storage {
   const { processes } = storage
-  const prefixFor = (key: string) => (outside?.test(key) ? '' : folder)
+  const prefixFor = (key: string) => (unscopedKeys?.test(key) ? '' : folder)
   const withPrefixes = (commit: Storage['commit']) => (changes: Changes) =>
     commit(new Map([...changes].map(([key, value]) => [prefixFor(key) + key, value])))
 

@@ -20,7 +20,7 @@ import {
   sealSecrets,
 } from '../../../protocol/core/identity/storage/identity-record.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
-import { subtleFor } from '../base/platform.ts'
+import { requireSubtle } from '../base/platform.ts'
 import { checkDirectory } from './argument-checks.ts'
 import type { Database, Device, StoredIdentity } from './database.ts'
 import { withDeviceSession } from './device-session.ts'
@@ -136,7 +136,7 @@ export async function openDevice(
   hosted?: Device,
 ): Promise<Pick<IdentityLocation, 'device' | 'cryptography'>> {
   checkDirectory('identities', directory)
-  const subtle = subtleFor('identities')
+  const subtle = requireSubtle('identities')
   const isBrowser = typeof indexedDB !== 'undefined'
   if (isBrowser && directory !== undefined) {
     throw new TypeError('identities: a browser has no directories; leave out the directory')

@@ -11,16 +11,16 @@ import { type Storage, storageBelow } from './storage.ts'
  * The default for how long `signOut()` waits for unsent work. An open document sends its edits
  * within five seconds.
  */
-const SIGN_OUT_WAIT_MS = 7_000
+const SIGN_OUT_TIMEOUT_MS = 7_000
 const UNSENT_POLL_MS = 100
 /** How long `signOut()` waits for each of its optional steps at the edge. */
-const EDGE_WAIT_MS = 3_000
+const EDGE_STEP_TIMEOUT_MS = 3_000
 
 /**
  * Waits for a step that needs the edge, but goes on without it, because signing out must also work
  * offline.
  */
-export const attemptAtEdge = (step: Promise<unknown> | undefined, ms = EDGE_WAIT_MS) =>
+export const attemptAtEdge = (step: Promise<unknown> | undefined, ms = EDGE_STEP_TIMEOUT_MS) =>
   withDeadline(Promise.allSettled([step]), ms, () => {})
 
 /**
@@ -30,10 +30,10 @@ export const attemptAtEdge = (step: Promise<unknown> | undefined, ms = EDGE_WAIT
 export async function waitUntilSent(
   client: ManagedClient,
   storage: Storage,
-  timeoutMs = SIGN_OUT_WAIT_MS,
+  timeoutMs = SIGN_OUT_TIMEOUT_MS,
 ): Promise<void> {
   const hooks = client.features?.extensions
-  const storageOf = (feature: string) =>
+  const getStorage = (feature: string) =>
     storageBelow(storage, `${feature}/${client.parts.network}/`)
 
   // If this page has the mail feature, it describes the unsent mail. Otherwise, another page of the
@@ -41,10 +41,10 @@ export async function waitUntilSent(
   // stored one as unconfirmed.
   const describeMail = async () => {
     if (hooks?.describeUnsent !== undefined) {
-      return hooks.describeUnsent(storageOf)
+      return hooks.describeUnsent(getStorage)
     }
 
-    const { length } = await storageOf('mail').list('plaintext/')
+    const { length } = await getStorage('mail').list('plaintext/')
     return length > 0 ? pluralize(length, 'unconfirmed message') : undefined
   }
 
@@ -52,7 +52,7 @@ export async function waitUntilSent(
 
   // Make the features send what they have, and then poll the storage until nothing is left.
   await Promise.all([
-    attemptAtEdge(hooks?.flush?.(), Math.min(EDGE_WAIT_MS, timeoutMs)),
+    attemptAtEdge(hooks?.flush?.(), Math.min(EDGE_STEP_TIMEOUT_MS, timeoutMs)),
     attemptAtEdge(hooks?.flushReceipts?.(), timeoutMs),
   ])
 
@@ -61,7 +61,7 @@ export async function waitUntilSent(
     // The first pause lets the features store what the application did just before signing out.
     await sleep(UNSENT_POLL_MS)
 
-    const edits = await describeUnsentEdits(storageOf('documents'))
+    const edits = await describeUnsentEdits(getStorage('documents'))
     const mail = await describeMail()
     unsent = [...edits, mail].filter(Boolean).join(' and ')
     if (unsent === '') {

@@ -91,9 +91,9 @@ export class Circuit implements Relay {
   /** Handles the bytes that the other end has forwarded. */
   receive(as: 'relay' | 'signal', bytes: Uint8Array): void {
     if (as === 'relay') {
-      this.#link.relayed(this, bytes)
+      this.#link.receiveRelayed(this, bytes)
     } else {
-      this.#link.signalled(bytes)
+      this.#link.receiveSignal(bytes)
     }
   }
 

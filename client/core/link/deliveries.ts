@@ -36,7 +36,7 @@ export interface DeliveryCounts {
 /** The messages that a link is delivering, each with the promise that its sender is waiting for. */
 export class Deliveries {
   readonly #counts: DeliveryCounts
-  readonly #open = new Map<number, Delivery>()
+  readonly #pending = new Map<number, Delivery>()
   #lastToken = 0
   #isClosing = false
 
@@ -57,14 +57,14 @@ export class Deliveries {
     const token = ++this.#lastToken
     return new Promise((resolve, reject) => {
       const abort = () => {
-        this.#open.delete(token)
+        this.#pending.delete(token)
         cancel(token)
         reject(new WaypostError('aborted', 'send was aborted; the message may still arrive'))
       }
 
       signal?.addEventListener('abort', abort, { once: true })
       const stopListening = () => signal?.removeEventListener('abort', abort)
-      this.#open.set(token, { lane, resolve, reject, stopListening })
+      this.#pending.set(token, { lane, resolve, reject, stopListening })
       start(token)
     })
   }
@@ -77,7 +77,7 @@ export class Deliveries {
    * it `hasLeft`, only the application's messages count as failed.
    */
   settle(token: number, outcome: Delivered | DeliveryFailure, hasLeft = false): void {
-    const delivery = this.#open.get(token)
+    const delivery = this.#pending.get(token)
     const isDelivered = typeof outcome === 'object'
     const isOfApplication = delivery?.lane === 'control'
     const wasNeeded = !hasLeft || isOfApplication
@@ -92,7 +92,7 @@ export class Deliveries {
       return // The sender has aborted the call.
     }
 
-    this.#open.delete(token)
+    this.#pending.delete(token)
     delivery.stopListening()
 
     if (isDelivered) {

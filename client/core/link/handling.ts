@@ -1,13 +1,11 @@
-// Defines `Handling`, which accompanies each received message. The code that delivers the message
-// to the application reports the outcome through it, and the transport, such as a link or mail, can
-// then acknowledge or reject the message.
+// Defines `Handling`, which accompanies each received message. Through it, the code that delivers
+// the message reports two things to the transport, such as a link or mail. The first is the
+// *verdict*: whether the message is accepted or refused. The second is that the message is
+// *finished*, so that it no longer counts against what the sender may have in flight.
 
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 
-/**
- * Reports the outcome of a received message to the transport that delivered it. Only the first
- * outcome counts.
- */
+/** Each method may be called several times. Only the first verdict counts. */
 export interface Handling {
   /**
    * True if the transport stores the message until `finish` is called, and limits that storage
@@ -18,13 +16,13 @@ export interface Handling {
    * Called if the message has to wait because its channel has no listener yet. While it waits, the
    * transport can call `withdraw` to take it back.
    */
-  unheard?(withdraw: () => void): void
+  onNoListener?(withdraw: () => void): void
   /** The application will get the message, so it can be acknowledged to the sender. */
   accept(): void
-  /** The application will not get the message, so the sender's call fails. */
+  /** The application will not get the message, so it is finished, and the sender's call fails. */
   refuse(reason: Rejection): void
   /**
-   * The application has handled the message, so the sender may send more. This implies `accept`.
+   * The application is done with the message. Without an earlier verdict, this also accepts it.
    */
   finish(): void
 }
@@ -34,35 +32,39 @@ export interface Handling {
  */
 export const UNACKNOWLEDGED: Handling = { accept() {}, refuse() {}, finish() {} }
 
-/**
- * The receiver may report several outcomes for one message. This calls `onVerdict` only for the
- * first, and `onConsumed` only once, when the message has been handled or refused.
- */
+/** Calls each callback at most once. `onVerdict` gets a reason if the message was refused. */
 export function createHandling(
-  onVerdict: (rejection?: Rejection) => void,
-  onConsumed: () => void,
+  onVerdict: (reason?: Rejection) => void,
+  onFinished: () => void,
 ): Handling {
-  let state: 'undecided' | 'decided' | 'finished' = 'undecided'
+  let hasVerdict = false
+  let isFinished = false
 
-  const decide = (rejection?: Rejection) => {
-    if (state !== 'undecided') {
-      return
+  const reportVerdict = (reason?: Rejection) => {
+    if (!hasVerdict) {
+      hasVerdict = true
+      onVerdict(reason)
     }
-
-    state = 'decided'
-    onVerdict(rejection)
   }
 
-  const finish = (rejection?: Rejection) => {
-    decide(rejection)
-
-    if (state === 'finished') {
-      return
+  const reportFinished = () => {
+    if (!isFinished) {
+      isFinished = true
+      onFinished()
     }
-
-    state = 'finished'
-    onConsumed()
   }
 
-  return { accept: () => decide(), refuse: finish, finish: () => finish() }
+  return {
+    accept() {
+      reportVerdict()
+    },
+    refuse(reason) {
+      reportVerdict(reason)
+      reportFinished()
+    },
+    finish() {
+      reportVerdict()
+      reportFinished()
+    },
+  }
 }

@@ -38,16 +38,16 @@ export class HandshakeLimit {
    */
   admits(peer: string): boolean {
     const nowMs = this.#nowMs()
-    const forPeer = take(this.#peerBuckets.get(peer) ?? FULL, PEER_RATE, 1, nowMs)
-    const total = take(this.#totalBucket, TOTAL_RATE, 1, nowMs)
+    const peerCharge = take(this.#peerBuckets.get(peer) ?? FULL, PEER_RATE, 1, nowMs)
+    const totalCharge = take(this.#totalBucket, TOTAL_RATE, 1, nowMs)
 
     // A refused handshake is charged to neither bucket.
-    if (!forPeer.ok || !total.ok) {
+    if (!peerCharge.ok || !totalCharge.ok) {
       return false
     }
 
-    this.#totalBucket = total.paidUntilMs
-    this.#peerBuckets.set(peer, forPeer.paidUntilMs)
+    this.#totalBucket = totalCharge.paidUntilMs
+    this.#peerBuckets.set(peer, peerCharge.paidUntilMs)
     return true
   }
 }

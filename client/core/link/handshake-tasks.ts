@@ -34,7 +34,7 @@ export interface LiveSession {
   /** When the handshake was completed. */
   readonly sinceMs: number
   /** Creates the keys for additional paths and key updates when they are first needed. */
-  later(): Promise<LaterKeys>
+  getLaterKeys(): Promise<LaterKeys>
 }
 
 export interface HandshakeOptions {
@@ -46,7 +46,7 @@ export interface HandshakeOptions {
   readonly admits: () => boolean
 }
 
-type Begin = Extract<KeyExchangeEffect, { kind: 'begin' }>
+type BeginEffect = Extract<KeyExchangeEffect, { kind: 'begin' }>
 
 export class HandshakeTasks {
   readonly #options: HandshakeOptions
@@ -74,7 +74,7 @@ export class HandshakeTasks {
   }
 
   /** Starts a task. If that fails, the machine gets the result `impossible`. */
-  begin(effect: Begin, path: Path): void {
+  begin(effect: BeginEffect, path: Path): void {
     // The failure is reported to the machine below, which tries again later.
     const task = this.#createTask(effect, path).catch(() => undefined)
     this.#tasks.set(effect.task, task)
@@ -146,14 +146,14 @@ export class HandshakeTasks {
   }
 
   /** Resolves to undefined if the task cannot be started. */
-  async #createTask(effect: Begin, path: Path): Promise<Task | undefined> {
+  async #createTask(effect: BeginEffect, path: Path): Promise<Task | undefined> {
     const { task } = effect
     // A handshake creates a session, whereas a join names the session that it extends.
     if (!('session' in effect)) {
       return effect.as === 'dial' ? this.#initiate(task, path) : this.#respond(task, path)
     }
 
-    const keys = await this.#sessions.get(effect.session)?.later()
+    const keys = await this.#sessions.get(effect.session)?.getLaterKeys()
     if (effect.as === 'accept') {
       return keys?.accept(path)
     }
@@ -224,20 +224,20 @@ export class HandshakeTasks {
     const { role } = session
     const layer = new RecordLayer(suite, session)
     const sinceMs = this.#nowMs()
-    const later = lazy(async () => new LaterKeys(suite, layer, session, sinceMs))
+    const getLaterKeys = lazy(async () => new LaterKeys(suite, layer, session, sinceMs))
 
     // Once `LaterKeys` exists, it owns the session's secrets and must erase them.
     const erase = () => eraseSession(session)
     const close = () => {
       layer.close()
-      if (later.promise === undefined) {
+      if (getLaterKeys.promise === undefined) {
         erase()
       } else {
-        void later.promise.then((keys) => keys.close(), erase)
+        void getLaterKeys.promise.then((keys) => keys.close(), erase)
       }
     }
 
-    this.#sessions.set(id, { id, role, layer, sinceMs, later, close })
+    this.#sessions.set(id, { id, role, layer, sinceMs, getLaterKeys, close })
     return { kind: 'established', role, reply }
   }
 }

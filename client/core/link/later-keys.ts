@@ -24,7 +24,7 @@ export interface RekeyRecord {
 /** The secure link's state of a path. `attached` is undefined while the path has no keys. */
 interface AttachedPath {
   readonly path: Path
-  readonly attached: { session: { layer: RecordLayer }; number: number } | undefined
+  readonly attached: { session: { layer: RecordLayer }; pathNumber: number } | undefined
 }
 
 /** Handles the messages of a handshake, or of adding a path to a session. */
@@ -110,7 +110,7 @@ export class LaterKeys {
       return undefined
     }
 
-    const channel = selectChannel(path, attached.number, 'control')
+    const channel = selectChannel(path, attached.pathNumber, 'control')
 
     // Sealing fails only if the session has ended, and then the record is no longer needed.
     const sealed = await layer

@@ -44,9 +44,6 @@ import type { Relay, RelayPath } from './relay-path.ts'
 import type { SecureLink, SecureLinkListener } from './secure-link.ts'
 import type { LinkSendOptions, PeerLinkSettings } from './send-options.ts'
 
-export { type Handling, UNACKNOWLEDGED } from './handling.ts'
-export type { LinkSendOptions, MessageShaper, PeerLinkSettings } from './send-options.ts'
-
 /** The bit mask of denied rights that denies everything. */
 export const ALL_DENIED = 255
 
@@ -73,13 +70,13 @@ export interface LinkListener {
   receive(from: PeerLink, bytes: Uint8Array, via: LinkVia, handling: Handling): void
   /**
    * Receives an internal message, which belongs to a stream or a service rather than to the
-   * application.
+   * application. Calling `finish` lets the sender send more.
    */
   receiveService(
     from: PeerLink,
     lane: 'streams' | 'service',
     bytes: Uint8Array,
-    consumed: () => void,
+    finish: () => void,
   ): void
   pathChanged(link: PeerLink): void
   /** Called when `isDirectAlive` has changed. */
@@ -95,7 +92,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   readonly settings: PeerLinkSettings
   /**
    * True once the application is in a room with the endpoint. Until then, only features use the
-   * link.
+   * link. `Links.reveal` sets this.
    */
   isVisible = false
   /** The rights that apply while the endpoint is in none of the application's rooms. */
@@ -104,11 +101,11 @@ export class PeerLink implements Endpoint, ConnectableLink {
   #lastAccess: Endpoint['access']
   readonly #options: PeerLinkOptions
   readonly #listener: LinkListener
-  /** True while the endpoint's id is known only from circuits, and has not been verified. */
+  /** True while only circuits vouch for the endpoint's id. `Links` and `Circuit` set this. */
   declare isUnverified: boolean
   /** Maps each room that the endpoint is in to the path through that room, if one is available. */
   readonly #rooms = new Map<Relay, RelayPath | undefined>()
-  readonly #link: LinkMachine
+  readonly #machine: LinkMachine
   readonly #runner: MachineRunner<LinkInput, LinkEffect>
   readonly #deliveries: Deliveries
   #secure: SecureLink | undefined
@@ -121,9 +118,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
   /** Until this time we make no offer, because we expect one from the endpoint. */
   #awaitsOfferUntilMs = 0
   isClosed = false
-  /** True if the endpoint's latest departure from a room was not caused by a lost connection. */
+  /** `ActiveRoom` sets this at each departure: true unless a lost connection was the cause. */
   hasLeft = false
-  /** The circuit through which the endpoint is known to answer, if there is one. */
+  /** The circuit through which the endpoint is known to answer. `Circuit.confirm` sets this. */
   declare confirmedCircuit: { unanswered(): void } | undefined
   /** When we last sent a datagram. */
   datagramAtMs = 0
@@ -143,8 +140,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.#listener = listener
 
     const { resumeAt, settings } = options
-    this.#link = new LinkMachine(newEpoch(), { needsVerdicts: true, resumeAt, settings })
-    this.#runner = new MachineRunner(this.#link, (effect) => this.#perform(effect))
+    this.#machine = new LinkMachine(newEpoch(), { needsVerdicts: true, resumeAt, settings })
+    this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#deliveries = new Deliveries(options.counts)
   }
 
@@ -154,7 +151,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
    */
   get secure(): SecureLink {
     if (this.#secure === undefined) {
-      this.#secure = this.#options.makeSecure(this.#secureListener())
+      this.#secure = this.#options.makeSecure(this.#createSecureListener())
 
       for (const path of this.#rooms.values()) {
         if (path !== undefined) {
@@ -191,31 +188,31 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   /** True if a path has keys, so that a message can be sent now. */
   get isReachable(): boolean {
-    return this.#link.path !== undefined
+    return this.#machine.path !== undefined
   }
 
   get isDirectAlive(): boolean {
-    return this.#link.isDirectAlive && !this.isClosed
+    return this.#machine.isDirectAlive && !this.isClosed
   }
 
   /** True while a received message has been neither accepted nor rejected. */
   get awaitsVerdict(): boolean {
-    return this.#link.awaitsVerdict
+    return this.#machine.awaitsVerdict
   }
 
   get readPosition(): ReadPosition | undefined {
-    return this.#link.readPosition
+    return this.#machine.readPosition
   }
 
   /**
    * True if the endpoint is a member of one of our rooms, even if it is unreachable at the moment.
    */
-  get isKnown(): boolean {
+  get isInRoom(): boolean {
     return this.#rooms.size > 0
   }
 
-  /** Like `isKnown`, but without hidden rooms. */
-  get isRoomMember(): boolean {
+  /** Like `isInRoom`, but counts only the application's rooms, and not hidden ones. */
+  get isInAppRoom(): boolean {
     return [...this.#rooms.keys()].some(({ name }) => !isReservedName(name))
   }
 
@@ -228,7 +225,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * endpoint, even before the handshake.
    */
   get via(): LinkVia | undefined {
-    const { path } = this.#link
+    const { path } = this.#machine
     if (path !== undefined) {
       return toLinkVia(path)
     }
@@ -237,7 +234,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   get roundTripMs(): number | undefined {
-    return this.#link.path === undefined ? undefined : this.#link.roundTripMs(this.#link.path)
+    return this.#machine.path === undefined
+      ? undefined
+      : this.#machine.roundTripMs(this.#machine.path)
   }
 
   /** True if a direct connection exists or is being made. */
@@ -246,11 +245,11 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   get waitingMessages(): number {
-    return this.#link.waitingMessages
+    return this.#machine.waitingMessages
   }
 
   queueDepth(priority: Priority): number {
-    return this.#link.queueDepth(priority)
+    return this.#machine.queueDepth(priority)
   }
 
   get #firstRelayPath(): RelayPath | undefined {
@@ -295,7 +294,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     // outside our rooms, and loses its direct connection when it has left the last of them.
     this.#accessOutsideRooms = { denied: ALL_DENIED, user: '' }
 
-    if (!this.isRoomMember) {
+    if (!this.isInAppRoom) {
       this.closeDirect()
     }
   }
@@ -329,7 +328,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
 
     // Messages may have been waiting for a path, and now need a handshake.
-    if (!this.#link.idle) {
+    if (!this.#machine.idle) {
       this.secure.want()
     }
 
@@ -337,7 +336,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   /** Receives a record or a handshake message that a room has forwarded. */
-  relayed(room: Relay, payload: Uint8Array): void {
+  receiveRelayed(room: Relay, payload: Uint8Array): void {
     const path = this.#rooms.get(room)
     if (path === undefined) {
       this.#listener.dropped('unknown-peer')
@@ -429,7 +428,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   /** See `LinkMachine.windowBytesMax`. */
   limitWindow(bytes: number): void {
-    this.#link.windowBytesMax = bytes
+    this.#machine.windowBytesMax = bytes
   }
 
   /** Sends whatever is due, and recomputes the link's timer. */
@@ -454,7 +453,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   get status(): Omit<LinkStatus, 'streams'> {
-    const link = this.#link
+    const machine = this.#machine
     const reason = this.#options.notDirect
     const beforeNegotiation: DirectStatus =
       reason === undefined ? { state: 'idle' } : { state: 'off', reason }
@@ -464,11 +463,11 @@ export class PeerLink implements Endpoint, ConnectableLink {
       connectionId: this.connectionId,
       via: this.via,
       direct: this.#negotiation?.status ?? beforeNegotiation,
-      roundTripMs: { direct: link.roundTripMs('webrtc'), relay: link.roundTripMs('relay') },
+      roundTripMs: { direct: machine.roundTripMs('webrtc'), relay: machine.roundTripMs('relay') },
       ...this.#negotiation?.health.quality,
       ...this.meter?.read(),
-      waitingMessages: link.waitingMessages,
-      unacknowledgedBytes: link.bytesInFlight,
+      waitingMessages: machine.waitingMessages,
+      unacknowledgedBytes: machine.bytesInFlight,
       isOfFeature: !this.isVisible,
     }
   }
@@ -503,7 +502,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       case 'settled': {
         const outcome =
           effect.outcome === 'acknowledged' ? { via: toLinkVia(effect.via) } : effect.outcome
-        const hasLeftAllRooms = this.hasLeft && !this.isKnown
+        const hasLeftAllRooms = this.hasLeft && !this.isInRoom
         return this.#deliveries.settle(effect.token, outcome, hasLeftAllRooms)
       }
 
@@ -535,20 +534,20 @@ export class PeerLink implements Endpoint, ConnectableLink {
   #deliver({ lane, data, via, ticket }: Extract<LinkEffect, { kind: 'deliver' }>): void {
     this.#options.counts.received++
     const bytes = data.length // Read the length now, so that the closures do not retain the data.
-    const consumed = () => this.#runner.dispatch({ kind: 'consumed', lane, bytes })
+    const finish = () => this.#runner.dispatch({ kind: 'consumed', lane, bytes })
 
     if (lane === 'streams' || lane === 'service') {
-      return this.#listener.receiveService(this, lane, data, consumed)
+      return this.#listener.receiveService(this, lane, data, finish)
     }
 
     this.settings.shaper?.received(this, bytes)
 
     const onVerdict = (rejection?: Rejection) =>
       this.#runner.dispatch({ kind: 'verdict', ticket, rejection })
-    this.#listener.receive(this, data, toLinkVia(via), createHandling(onVerdict, consumed))
+    this.#listener.receive(this, data, toLinkVia(via), createHandling(onVerdict, finish))
   }
 
-  #secureListener(): SecureLinkListener {
+  #createSecureListener(): SecureLinkListener {
     return {
       frame: (path, bytes) => {
         this.#options.counts.receivedBytes += bytes.length
@@ -564,7 +563,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         }
 
         this.#sendHeldDatagrams()
-        this.#negotiation?.secured()
+        this.#negotiation?.onSecured()
       },
       pathDown: (path) => this.#runner.dispatch({ kind: 'pathDown', path }),
       dropped: (reason) => this.dropped(reason),
@@ -597,9 +596,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * Receives the first handshake message of an endpoint that has just joined a small room. That
    * endpoint is about to offer a direct connection, so we delay our own offer to avoid a collision.
    */
-  greeted(room: Relay, hello: Uint8Array): void {
+  receiveHello(room: Relay, hello: Uint8Array): void {
     this.#awaitsOfferUntilMs = nowMs() + OFFER_AWAITED_MS
-    this.relayed(room, hello)
+    this.receiveRelayed(room, hello)
   }
 
   /** Closes the direct connection, so that messages go through the relay from now on. */
@@ -608,8 +607,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   /** Receives a signal from the endpoint. */
-  signalled(payload: Uint8Array): void {
-    this.#withNegotiation((negotiation) => negotiation.signalled(payload))
+  receiveSignal(payload: Uint8Array): void {
+    this.#withNegotiation((negotiation) => negotiation.receiveSignal(payload))
   }
 
   /** Runs `next` with the negotiation, loading its code first if necessary. Calls stay in order. */

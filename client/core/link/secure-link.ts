@@ -77,21 +77,21 @@ const HANDSHAKE_MARK = 0x57
  * Minimum delay before we repeat a key update that the peer has not answered. We repeat the update
  * only when we send data.
  */
-const REKEY_AGAIN_MS = 5_000
+const REKEY_RETRY_MS = 5_000
 
 interface PathState {
   /** Identifies the path to the machine. The peer never sees it. */
   readonly id: number
   readonly path: Path
   /** The path's session, and the number from which both peers derive its keys. */
-  attached: { readonly session: LiveSession; readonly number: number } | undefined
-  open: boolean
+  attached: { readonly session: LiveSession; readonly pathNumber: number } | undefined
+  isOpen: boolean
   /** The channels on which a record of the current session has arrived. */
   readonly receivedOn: Set<ChannelName>
   /**
    * True if an earlier session used this path. Records from that session may still be in transit.
    */
-  inherited: boolean
+  isReused: boolean
   readonly writers: Map<ChannelName, RecordWriter>
 }
 
@@ -112,7 +112,7 @@ export class SecureLink {
   #held: HeldRecord[] = []
   #heldBytes = 0
   /** Total size of the records that are being decrypted. */
-  #openingBytes = 0
+  #decryptingBytes = 0
   /** Fires when the keys that a key update has replaced expire. */
   #eraseAlarm: Alarm | undefined
   #lastPathId = 0
@@ -135,8 +135,8 @@ export class SecureLink {
       id,
       path,
       attached: undefined,
-      open: false,
-      inherited: false,
+      isOpen: false,
+      isReused: false,
       receivedOn: new Set(),
       writers: new Map(),
     })
@@ -242,13 +242,13 @@ export class SecureLink {
           return
         }
 
-        state.attached = { session, number: effect.pathNumber }
+        state.attached = { session, pathNumber: effect.pathNumber }
         return state.receivedOn.clear()
       }
 
       case 'open':
         if (state !== undefined) {
-          this.#open(state, effect)
+          this.#startSending(state, effect)
         }
         return
 
@@ -271,14 +271,14 @@ export class SecureLink {
   }
 
   /** Starts sending on the path. The listener hears only of the first open path of each kind. */
-  #open(state: PathState, effect: Extract<KeyExchangeEffect, { kind: 'open' }>): void {
-    if (state.open) {
+  #startSending(state: PathState, effect: Extract<KeyExchangeEffect, { kind: 'open' }>): void {
+    if (state.isOpen) {
       return
     }
 
     const { via } = state.path
     const isOnlyOpenPath = this.#findOpenPath(via) === undefined
-    state.open = true
+    state.isOpen = true
 
     if (isOnlyOpenPath) {
       this.#listener.pathUp(via, effect.roundTripMs)
@@ -295,10 +295,10 @@ export class SecureLink {
    * Takes the keys away from a path. The listener hears only of the last open path of each kind.
    */
   #detach(state: PathState): void {
-    const { attached, open, writers, path } = state
+    const { attached, isOpen, writers, path } = state
     if (attached !== undefined) {
-      attached.session.layer.closePath(attached.number)
-      state.inherited = true
+      attached.session.layer.closePath(attached.pathNumber)
+      state.isReused = true
     }
 
     for (const writer of writers.values()) {
@@ -307,9 +307,9 @@ export class SecureLink {
 
     writers.clear()
     state.attached = undefined
-    state.open = false
+    state.isOpen = false
 
-    if (open && this.#findOpenPath(path.via) === undefined) {
+    if (isOpen && this.#findOpenPath(path.via) === undefined) {
       this.#listener.pathDown(path.via)
     }
   }
@@ -318,7 +318,7 @@ export class SecureLink {
   #findOpenPath(via: PathName): PathState | undefined {
     let newest: PathState | undefined
     for (const state of this.#paths.values()) {
-      if (state.open && state.path.via === via) {
+      if (state.isOpen && state.path.via === via) {
         newest = state
       }
     }
@@ -348,7 +348,7 @@ export class SecureLink {
       send: (record) => path.send(name, record),
       expect: (next) => path.expect?.(next),
     }
-    const to = selectChannel(path, attached.number, name)
+    const to = selectChannel(path, attached.pathNumber, name)
     const writer = new RecordWriter(attached.session.layer, to, bytesMax, sink, this.#time.nowMs)
     writers.set(name, writer)
 
@@ -359,7 +359,7 @@ export class SecureLink {
   #rekeyIfDue(state: PathState): void {
     const session = state.attached?.session
     const nowMs = this.#time.nowMs()
-    if (session === undefined || nowMs - this.#rekeyOfferedAtMs < REKEY_AGAIN_MS) {
+    if (session === undefined || nowMs - this.#rekeyOfferedAtMs < REKEY_RETRY_MS) {
       return
     }
 
@@ -378,7 +378,7 @@ export class SecureLink {
    */
   #rekey(state: PathState, session: LiveSession, received?: RekeyRecord): void {
     const exchange = session
-      .later()
+      .getLaterKeys()
       .then((keys) => keys.rekey(state, session.layer, received, this.#time))
     void exchange
       .catch(() => 'stale' as const)
@@ -397,7 +397,7 @@ export class SecureLink {
       return this.#hold(path, channel, bytes)
     }
 
-    const from = selectChannel(path, attached.number, channel)
+    const from = selectChannel(path, attached.pathNumber, channel)
     void this.#decrypt(attached.session.layer, from, bytes)?.then((opened) => {
       // The path has lost these keys while the record was being decrypted.
       if (state.attached !== attached) {
@@ -413,7 +413,7 @@ export class SecureLink {
       // A record that cannot be decrypted breaks an ordered channel. The exception is a path that
       // had an earlier session: until the channel's first valid record, a bad one may just be a
       // late record of that session.
-      const isLeftOver = state.inherited && !state.receivedOn.has(channel)
+      const isLeftOver = state.isReused && !state.receivedOn.has(channel)
       if (from.ordered && !isLeftOver) {
         this.#runner.dispatch({ kind: 'broken', path: state.id })
       }
@@ -426,14 +426,14 @@ export class SecureLink {
    */
   #decrypt(layer: RecordLayer, from: RecordChannel, bytes: Uint8Array) {
     const cost = bytes.length + OPENING_OVERHEAD_BYTES
-    if (this.#openingBytes + cost > OPENING_BYTES_MAX) {
+    if (this.#decryptingBytes + cost > OPENING_BYTES_MAX) {
       this.#listener.dropped('over-window')
       return undefined
     }
 
-    this.#openingBytes += cost
+    this.#decryptingBytes += cost
     return layer.open(from, bytes, this.#time.nowMs()).then((opened) => {
-      this.#openingBytes -= cost
+      this.#decryptingBytes -= cost
       this.#eraseOldKeys(layer)
       return opened
     })

@@ -35,7 +35,7 @@ export interface ActiveRoomOwner extends ClientServices {
   /** Checks the member's key against its user. This must precede any use of its access. */
   checkUser(room: RoomConnection, member: KnownMember): void
   readonly streams:
-    | { closeRoom(room: string): Promise<void>; abandoned(link: PeerLink): void }
+    | { closeRoom(room: string): Promise<void>; failAll(link: PeerLink): void }
     | undefined
   /**
    * Called when we start leaving. From then on, joining the same name creates a new room. `leaving`
@@ -55,19 +55,22 @@ export interface ApplicationView {
   /** The member's entry in the roster changed. */
   described(member: KnownMember): void
   /** The member has sent us something through the relay. */
-  receivedRelayed(member: KnownMember): void
-  /** We have a new socket, and the entries of the room's log that we have missed follow. */
-  resumed(resumption: Resumption): void
-  /** The next entry of the log in which the edge orders joins, leaves and room-wide messages. */
-  logged(entry: LogEntry): void
-  receiveUnreliable(member: KnownMember, payload: Uint8Array): void
+  markAlive(member: KnownMember): void
+  /** Reads what is sent to the whole room through the edge. See sealed-frames.ts. */
+  readonly frames: {
+    /** We have a new socket, and the entries of the room's log that we have missed follow. */
+    resumed(resumption: Resumption): void
+    /** The next entry of the log in which the edge orders joins, leaves and room-wide messages. */
+    logged(entry: LogEntry): void
+    open(kind: 'unreliable', sender: KnownMember, frame: Uint8Array): Promise<void>
+    readonly keys: { receive(from: Endpoint, message: Uint8Array): void }
+  }
   /** Resolves when the members that were in the room before us are listed. */
   readonly ready: Promise<void>
   /** If the room closed although we did not leave it, `error` is the cause. */
   stateChanged(state: HandleState, error?: WaypostError): void
-  receiveKeyMessage(from: Endpoint, message: Uint8Array): void
   readonly delivery: {
-    throttled(): void
+    resend(): void
     end(error: WaypostError): void
   }
 }
@@ -93,6 +96,7 @@ export class ActiveRoom {
   /** Settles when we have entered the room for the first time, or cannot. */
   readonly #entering = Promise.withResolvers<void>()
   #isStarted = false
+  /** `joinRoom` sets this when the application joins the room. */
   view: ApplicationView | undefined
   /** Set once `leave` has been called. */
   #leaving: Promise<void> | undefined
@@ -230,8 +234,8 @@ export class ActiveRoom {
    */
   #timeoutError(timeoutMs: number): WaypostError {
     const { listener, problem, edge } = this.connection
-    if (listener.delayError) {
-      return listener.delayError
+    if (listener.timeoutError) {
+      return listener.timeoutError
     }
 
     // If deriving the key has used up more than half of the timeout, the edge is not to blame.
@@ -285,10 +289,10 @@ export class ActiveRoom {
     const { links, dropped } = this.#owner
 
     return {
-      entered: (isReconnect) => this.#entered(isReconnect),
-      interrupted: () => this.#interrupted(),
-      arrived: (member, hello) => this.#arrived(member, hello),
-      departed: (member, departure) => this.#departed(member, departure),
+      entered: (isRejoin) => this.#onEntered(isRejoin),
+      interrupted: () => this.#onInterrupted(),
+      arrived: (member, hello) => this.#onArrived(member, hello),
+      departed: (member, departure) => this.#onDeparted(member, departure),
       described: (member) => {
         this.#owner.checkUser(this.connection, member)
         this.view?.described(member)
@@ -297,24 +301,24 @@ export class ActiveRoom {
         links.roomChanged(member.connectionId)
         this.view?.reachChanged(member)
       },
-      resumed: (resumption) => this.view?.resumed(resumption),
-      logged: (entry) => this.view?.logged(entry),
-      throttled: () => this.view?.delivery.throttled(),
-      received: (as, member, payload) => this.#received(as, member, payload),
+      resumed: (resumption) => this.view?.frames.resumed(resumption),
+      logged: (entry) => this.view?.frames.logged(entry),
+      throttled: () => this.view?.delivery.resend(),
+      received: (as, member, payload) => this.#onReceived(as, member, payload),
       dropped,
-      ended: (reason, cause, edge) => this.#ended(reason, cause, edge),
+      ended: (reason, cause, edge) => this.#onEnded(reason, cause, edge),
     }
   }
 
-  #entered(isReconnect: boolean): void {
-    const isFirstJoinWithoutPassword = !isReconnect && this.password === undefined
+  #onEntered(isRejoin: boolean): void {
+    const isFirstJoinWithoutPassword = !isRejoin && this.password === undefined
     if (isFirstJoinWithoutPassword && this.#needsPassword()) {
       return this.fail(wrongPasswordError(this.name))
     }
 
     const { links } = this.#owner
     links.roomChanged()
-    if (!isReconnect && !this.isHidden) {
+    if (!isRejoin && !this.isHidden) {
       links.connectAll(this.members)
     }
 
@@ -336,7 +340,7 @@ export class ActiveRoom {
     )
   }
 
-  #interrupted(): void {
+  #onInterrupted(): void {
     // A newer instance of this room exists, so this one must not reconnect.
     if (this.#isReplaced) {
       this.connection.dispatch({ kind: 'leave' })
@@ -354,18 +358,18 @@ export class ActiveRoom {
     }
   }
 
-  #arrived(member: KnownMember, hello: Uint8Array | undefined): void {
+  #onArrived(member: KnownMember, hello: Uint8Array | undefined): void {
     this.#owner.checkUser(this.connection, member)
 
     const link = this.#owner.links.arrived(this.connection, member, !this.isHidden)
     if (hello !== undefined) {
-      link.greeted(this.connection, hello)
+      link.receiveHello(this.connection, hello)
     }
 
     this.view?.arrived(member)
   }
 
-  #departed(member: KnownMember, departure: Departure): void {
+  #onDeparted(member: KnownMember, departure: Departure): void {
     const { links } = this.#owner
     const link = links.all.get(member.connectionId)
     if (link !== undefined) {
@@ -385,15 +389,19 @@ export class ActiveRoom {
    * `relay` carries a link's encrypted traffic, `signal` its WebRTC negotiation, and `broadcast` an
    * unreliable message to the whole room.
    */
-  #received(as: 'relay' | 'signal' | 'broadcast', member: KnownMember, payload: Uint8Array): void {
+  #onReceived(
+    as: 'relay' | 'signal' | 'broadcast',
+    member: KnownMember,
+    payload: Uint8Array,
+  ): void {
     const link = this.#owner.links.all.get(member.connectionId)
     if (as === 'relay') {
-      this.view?.receivedRelayed(member)
-      link?.relayed(this.connection, payload)
+      this.view?.markAlive(member)
+      link?.receiveRelayed(this.connection, payload)
     } else if (as === 'signal') {
-      link?.signalled(payload)
+      link?.receiveSignal(payload)
     } else {
-      this.view?.receiveUnreliable(member, payload)
+      void this.view?.frames.open('unreliable', member, payload)
     }
   }
 
@@ -406,7 +414,7 @@ export class ActiveRoom {
     this.view?.stateChanged(state, error)
   }
 
-  #ended(endReason: EndReason, cause: unknown, edge: URL): void {
+  #onEnded(endReason: EndReason, cause: unknown, edge: URL): void {
     // If our own later join has replaced the socket, we have simply left.
     const reason = this.#isReplaced && endReason === 'superseded' ? 'left' : endReason
     const error = toRoomError(reason, this.name, cause, edge)

@@ -8,7 +8,7 @@ import type { Links } from '../link/links.ts'
 import type { RoomView } from './room-view.ts'
 
 /** Each storage key consists of this prefix and the id of a blocked peer. */
-export const BLOCKED = 'blocked/'
+export const BLOCKED_PREFIX = 'blocked/'
 
 interface BlockingClient {
   readonly parts: ClientParts
@@ -27,7 +27,7 @@ export async function block(
 
   // An empty value marks the peer, and undefined deletes the mark.
   const mark = isBlocked ? new Uint8Array() : undefined
-  await client.parts.storage?.commit(new Map([[BLOCKED + peer, mark]]))
+  await client.parts.storage?.commit(new Map([[BLOCKED_PREFIX + peer, mark]]))
 }
 
 /**
@@ -59,5 +59,5 @@ export function setBlocked(
     view.refilter()
   }
 
-  features?.extensions.blockedPeersChanged?.()
+  features?.extensions.onBlockChange?.()
 }

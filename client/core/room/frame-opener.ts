@@ -47,7 +47,7 @@ interface Sender {
   /** Undefined if the member's credentials do not belong to its id. */
   readonly verifier: Promise<CompactVerifier | undefined>
   /** Opens the sender's reliable frames in their order of arrival. */
-  readonly reliable: SerialQueue
+  readonly reliableQueue: SerialQueue
   isOpeningPresence: boolean
   /** The newest presence frame that arrived while another was being opened. */
   nextPresence?: { readonly frame: Frame; resolve(result: PendingResult): void } | undefined
@@ -63,7 +63,7 @@ export class FrameOpener {
   readonly #dispatch: (input: RoomKeyInput) => void
   readonly #senders = new WeakMap<KeyMember, Sender>()
   /** Keeps the epoch records, including ours, in the order of the log while they are verified. */
-  readonly #records = new SerialQueue()
+  readonly #epochRecordQueue = new SerialQueue()
   /** The callbacks of the frames that wait for a key, by token. */
   readonly #keyWaiters = new Map<number, (key: FrameKey | KeyFailure) => void>()
   /** All connections of a peer share one limit, including those that have left. */
@@ -71,7 +71,7 @@ export class FrameOpener {
   #lastToken = 0
   #waitingBytes = 0
   /** The number of unreliable frames whose signature is being checked. */
-  #verifyingUnreliable = 0
+  #unreliableCount = 0
   #isClosed = false
 
   constructor(suite: Suite, cipher: FrameCipher, dispatch: (input: RoomKeyInput) => void) {
@@ -110,12 +110,12 @@ export class FrameOpener {
   }
 
   /** Reports our own epoch record to the machine, after the earlier records of others. */
-  ownRecordLogged(at: LogPosition): void {
-    void this.#records.run(() => this.#dispatch({ kind: 'ownRecord', at }))
+  addOwnRecord(at: LogPosition): void {
+    void this.#epochRecordQueue.run(() => this.#dispatch({ kind: 'ownRecord', at }))
   }
 
   /** Receives the machine's answer to the request that `#decrypt` made with this token. */
-  keyChosen(token: number, key: FrameKey | KeyFailure): void {
+  setKey(token: number, key: FrameKey | KeyFailure): void {
     const callback = this.#keyWaiters.get(token)
     this.#keyWaiters.delete(token)
     callback?.(key)
@@ -124,7 +124,7 @@ export class FrameOpener {
   close(): void {
     this.#isClosed = true
     for (const token of this.#keyWaiters.keys()) {
-      this.keyChosen(token, 'key-unavailable')
+      this.setKey(token, 'key-unavailable')
     }
   }
 
@@ -133,7 +133,7 @@ export class FrameOpener {
       hash,
       peerId: member.id,
       verifier: compactVerifier(this.#suite, member.peer, readPreimage(member.credentials)),
-      reliable: new SerialQueue(),
+      reliableQueue: new SerialQueue(),
       isOpeningPresence: false,
     }
 
@@ -186,7 +186,7 @@ export class FrameOpener {
     // Signatures are checked concurrently, and only the decryption waits for earlier frames.
     const verifying = this.#verify(sender, frame)
 
-    return sender.reliable.run(async () => {
+    return sender.reliableQueue.run(async () => {
       const isSigned = await verifying
       return isSigned ? this.#decrypt(sender, frame, 'reliable', arrivedAtMs) : dropped('signature')
     })
@@ -216,13 +216,13 @@ export class FrameOpener {
   }
 
   async #openUnreliable(sender: Sender, frame: Frame): Promise<OpenResult> {
-    if (this.#verifyingUnreliable >= UNRELIABLE_FRAMES_MAX) {
+    if (this.#unreliableCount >= UNRELIABLE_FRAMES_MAX) {
       return dropped('overloaded')
     }
 
-    this.#verifyingUnreliable += 1
+    this.#unreliableCount += 1
     const isSigned = await this.#verify(sender, frame)
-    this.#verifyingUnreliable -= 1
+    this.#unreliableCount -= 1
 
     return isSigned ? this.#decrypt(sender, frame, 'unreliable') : dropped('signature')
   }
@@ -230,7 +230,7 @@ export class FrameOpener {
   #openRecord(sender: Sender, frame: Frame, at: LogPosition): Promise<OpenResult> {
     const verifying = this.#verify(sender, frame)
 
-    return this.#records.run(async () => {
+    return this.#epochRecordQueue.run(async () => {
       const isSigned = await verifying
       if (!isSigned) {
         return dropped('signature')

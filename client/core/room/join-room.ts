@@ -18,7 +18,7 @@ interface JoiningClient extends ViewServices {
   readonly rooms: ReadonlyMap<string, ActiveRoom>
   readonly views: Map<string, RoomView>
   makeRoom(name: string, options: ActiveRoomOptions): ActiveRoom
-  registerHandle(room: Room<Fields>): void
+  addHandle(room: Room<Fields>): void
 }
 
 export async function joinRoom(
@@ -67,7 +67,7 @@ export async function joinRoom(
   client.views.set(name, view)
 
   const handle = createRoomHandle(view, client)
-  client.registerHandle(handle)
+  client.addHandle(handle)
   room.view = view
   room.start(ongoingJoin?.hello)
 

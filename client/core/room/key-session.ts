@@ -62,7 +62,7 @@ type SealWith = Extract<RoomKeyEffect, { kind: 'sealWith' }>
 export class KeySession {
   readonly #owner: ClientServices
   readonly #port: KeySessionPort
-  readonly #room: string
+  readonly #roomName: string
   readonly #selfHash: string
   readonly #machine: RoomKeyMachine
   readonly #runner: MachineRunner<RoomKeyInput, RoomKeyEffect>
@@ -94,7 +94,7 @@ export class KeySession {
 
     this.#owner = owner
     this.#port = port
-    this.#room = name
+    this.#roomName = name
     this.#selfHash = selfHash
     this.#machine = new RoomKeyMachine({ tag, self: selfHash, random: Math.random, randomSecret })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
@@ -133,7 +133,7 @@ export class KeySession {
   }
 
   recordAppended(at: LogPosition): void {
-    this.#opener.ownRecordLogged(at)
+    this.#opener.addOwnRecord(at)
   }
 
   #getHash(member: KeyMember): string {
@@ -242,7 +242,7 @@ export class KeySession {
       return false
     }
 
-    const envelope = encodeCbor([this.#room, t.encode(KEY_MESSAGE, message)], 'room key')
+    const envelope = encodeCbor([this.#roomName, t.encode(KEY_MESSAGE, message)], 'room key')
     const bytes = concat([Uint8Array.of(SERVICE_ROOM_KEY), envelope])
 
     try {
@@ -273,11 +273,11 @@ export class KeySession {
         return
 
       case 'appendRecord':
-        void this.#cipher.signRecord(effect.record).then((frame) => this.#append(frame))
+        void this.#cipher.signRecord(effect.record).then((frame) => this.#appendRecord(frame))
         return
 
       case 'openWith':
-        return this.#opener.keyChosen(effect.token, effect.key)
+        return this.#opener.setKey(effect.token, effect.key)
 
       case 'sealWith':
         return this.#keyWaiters.get(effect.token)?.(effect)
@@ -294,7 +294,7 @@ export class KeySession {
     }
   }
 
-  #append(record: Uint8Array): void {
+  #appendRecord(record: Uint8Array): void {
     if (!this.#closing.signal.aborted) {
       this.#port.append(record)
     }

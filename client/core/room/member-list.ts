@@ -89,14 +89,18 @@ export class MemberList {
 
   /** Adds an entry that is not listed yet. It replaces the one from an earlier visit. */
   add(endpoint: KnownMember): void {
-    const peer = this.#snapshot(endpoint, 'connected', {})
+    const peer = this.#createSnapshot(endpoint, 'connected', {})
     this.#entries.set(endpoint.connectionId, { endpoint, peer, receivedAtMs: 0 })
   }
 
   /** Gives the member a new snapshot, and lists it. */
   show(member: TrackedMember, state: PeerState, presence: Fields): void {
     const { endpoint } = member
-    member.peer = this.#snapshot(endpoint, state, lacks(endpoint, DENIED.presence) ? {} : presence)
+    member.peer = this.#createSnapshot(
+      endpoint,
+      state,
+      lacks(endpoint, DENIED.presence) ? {} : presence,
+    )
     member.access = endpoint.access
     this.#peers = undefined
 
@@ -129,7 +133,7 @@ export class MemberList {
     return [...this.#entries.values()].filter(({ isListed }) => isListed).map(({ peer }) => peer)
   }
 
-  #snapshot(endpoint: Endpoint, state: PeerState, presence: Fields): Peer<Fields> {
+  #createSnapshot(endpoint: Endpoint, state: PeerState, presence: Fields): Peer<Fields> {
     const { connectionId } = endpoint
     const via = this.#findVia(connectionId)
     return { ...toContact(endpoint), connectionId, state, presence, via }

@@ -32,7 +32,8 @@ import type { Via } from '../api.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { Endpoint } from '../base/types.ts'
 import { type ReceivedMessage, readMessage, reject } from '../channels/messages.ts'
-import { type LinkSendOptions, UNACKNOWLEDGED } from '../link/peer-link.ts'
+import { UNACKNOWLEDGED } from '../link/handling.ts'
+import type { LinkSendOptions } from '../link/send-options.ts'
 import { endpointKey, parseConnectionId } from './endpoint-key.ts'
 import type { FormerRoom, FormerRooms } from './former-rooms.ts'
 import type { RoomConnection } from './room-connection.ts'
@@ -54,7 +55,7 @@ interface PendingSend {
   readonly options: TimedOptions
   readonly resolve: (via: Via) => void
   readonly reject: (error: unknown) => void
-  /** The error from the most recent failed attempt to send the message over a link. */
+  /** Why the most recent copy has failed. */
   error?: WaypostError
   /** The path of the most recent copy that a member has acknowledged. */
   via?: Via
@@ -107,7 +108,7 @@ export class MessageDelivery {
 
   // ---- members and the edge ---------------------------------------------------------------------
 
-  added({ connectionId, credentials }: KnownMember): void {
+  addMember({ connectionId, credentials }: KnownMember): void {
     // The credentials identify the membership, because they contain a random number that is new
     // for each join.
     this.#dispatchToOutbox({
@@ -118,7 +119,7 @@ export class MessageDelivery {
   }
 
   /** Stops sending to the member. */
-  removed(member: string, hasTimedOut: boolean): void {
+  removeMember(member: string, hasTimedOut: boolean): void {
     // If the edge has removed us, all members are reported as departed before the room closes. The
     // outbox must not mistake that for an empty room.
     if (this.#connection.machine.state === 'ended') {
@@ -156,18 +157,18 @@ export class MessageDelivery {
     this.#inbox.dispatch({ kind: 'online', isOnline })
   }
 
-  /** We could not read a part of the log. */
-  logGap(): void {
+  /** Tells the inbox that we could not read a part of the log. */
+  reportGap(): void {
     this.#inbox.dispatch({ kind: 'logGap' })
   }
 
-  /** The log has the frame with this id. */
-  appended(append: number): void {
-    this.#dispatchToOutbox({ kind: 'appended', append })
+  /** Tells the outbox that the log has the frame with this id. */
+  confirm(id: number): void {
+    this.#dispatchToOutbox({ kind: 'appended', append: id })
   }
 
-  /** The edge has dropped something that we sent, so the outbox repeats its unconfirmed frames. */
-  throttled(): void {
+  /** Appends the unconfirmed frames again, after the edge has dropped one over a rate limit. */
+  resend(): void {
     this.#frames.forgetAppends()
     this.#dispatchToOutbox({ kind: 'throttled' })
   }
@@ -235,7 +236,9 @@ export class MessageDelivery {
   #performOutbox(effect: OutboxEffect): void {
     switch (effect.kind) {
       case 'sendByLink':
-        return this.#sendByLink(effect.message, effect.bytes)
+        return effect.message.isRoomWide
+          ? this.#sendCopy(effect.message, effect.bytes)
+          : this.#sendToMember(effect.message, effect.bytes)
       case 'seal':
         void this.#seal(effect)
         return
@@ -254,14 +257,14 @@ export class MessageDelivery {
 
   /** Encrypts a message for the log, once the bandwidth limit allows it and there is a key. */
   async #seal(request: SealRequest): Promise<void> {
-    const { append, stream, number, withoutFormerMembers } = request
+    const { append, stream, number: counter, withoutFormerMembers } = request
     const { signal } = this.#sealAborter
     const presence = request.isIntroduction ? this.#listener.encodePresence() : undefined
     const plaintext = encodeLogged({ ...request, presence })
 
     await this.#client.links.settings.shaper?.broadcastTurn(plaintext.length)
 
-    const content = { kind: 'reliable', stream, counter: number, plaintext } as const
+    const content = { kind: 'reliable', stream, counter, plaintext } as const
     const frame = await this.#frames.keys.seal(content, { withoutFormerMembers, signal })
     if (frame !== undefined) {
       this.#dispatchToOutbox({ kind: 'sealed', append, frame })
@@ -269,52 +272,61 @@ export class MessageDelivery {
   }
 
   /**
-   * Sends a copy of a room-wide message, or a message to one member, and tells the outbox how that
-   * went. The link's result settles a message to one member. A room-wide one is settled by the
-   * outbox.
+   * Sends one member its copy of a room-wide message. The outbox decides when enough copies have
+   * arrived to settle the `send()` call, so a copy can outlive that call.
    */
-  #sendByLink(message: LinkMessage, bytes: Uint8Array): void {
-    const { member, token, stream, isRoomWide } = message
+  #sendCopy(message: LinkMessage, bytes: Uint8Array): void {
+    const pending = this.#pending.get(message.token)
 
-    // Each copy of a room-wide message can outlive the `send()` call, which resolves as soon as any
-    // member confirms the message.
-    const pending = isRoomWide ? this.#pending.get(token) : this.#takePending(token)
-    const ownOptions = isRoomWide ? undefined : pending?.options
-
-    // A message to one member uses its caller's options. A copy gets the link's default lifetime,
-    // or the caller's timeout if that is longer, so that it cannot expire while the caller is
-    // waiting.
-    const { links } = this.#client
-    const options = ownOptions ?? {
-      priority: PRIORITIES[stream] ?? 'normal',
-      timeoutMs: Math.max(links.settings.messageTtlMs, pending?.options.timeoutMs ?? 0),
-    }
-    const sending = sendOverLink(links, member, 'control', bytes, options)
-
-    const reportToOutbox = (outcome: LinkOutcome) =>
-      this.#dispatchToOutbox({ kind: 'linkSettled', message, outcome })
-    this.#track(sending).then(
+    this.#sendByLink(message, bytes, this.#defaultOptions(message, pending)).then(
       (via) => {
-        if (isRoomWide && pending !== undefined) {
-          pending.via = via // The outbox decides whether this copy is enough.
-        } else {
-          pending?.resolve(via)
+        if (pending !== undefined) {
+          pending.via = via
         }
 
-        reportToOutbox('delivered')
+        this.#reportOutcome(message, 'delivered')
       },
       (error: WaypostError) => {
         if (pending !== undefined) {
           pending.error = error
         }
 
-        reportToOutbox(toLinkOutcome(error))
-
-        if (!isRoomWide) {
-          pending?.reject(error)
-        }
+        this.#reportOutcome(message, toLinkOutcome(error))
       },
     )
+  }
+
+  /** Sends a message that is for one member. The link's result settles the `send()` call. */
+  #sendToMember(message: LinkMessage, bytes: Uint8Array): void {
+    const pending = this.#takePending(message.token)
+
+    this.#sendByLink(message, bytes, pending?.options ?? this.#defaultOptions(message)).then(
+      (via) => {
+        pending?.resolve(via)
+        this.#reportOutcome(message, 'delivered')
+      },
+      (error: WaypostError) => {
+        this.#reportOutcome(message, toLinkOutcome(error))
+        pending?.reject(error)
+      },
+    )
+  }
+
+  #sendByLink({ member }: LinkMessage, bytes: Uint8Array, options: LinkSendOptions): Promise<Via> {
+    return this.#track(sendOverLink(this.#client.links, member, 'control', bytes, options))
+  }
+
+  /** A message gets the link's usual lifetime, or more if its caller is going to wait longer. */
+  #defaultOptions({ stream }: LinkMessage, pending?: PendingSend): LinkSendOptions {
+    const { messageTtlMs } = this.#client.links.settings
+    return {
+      priority: PRIORITIES[stream] ?? 'normal',
+      timeoutMs: Math.max(messageTtlMs, pending?.options.timeoutMs ?? 0),
+    }
+  }
+
+  #reportOutcome(message: LinkMessage, outcome: LinkOutcome): void {
+    this.#dispatchToOutbox({ kind: 'linkSettled', message, outcome })
   }
 
   #settle(pending: PendingSend | undefined, outcome: SendOutcome): void {

@@ -32,7 +32,7 @@ import {
   type PasswordSignal,
 } from '../../../protocol/core/room/password/machine.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
-import { subtleFor } from '../base/platform.ts'
+import { requireSubtle } from '../base/platform.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { ClientServices, Membership } from './key-session-types.ts'
 import {
@@ -42,7 +42,7 @@ import {
 } from './room-connection.ts'
 
 interface FilterOwner extends ClientServices {
-  readonly streams: { abandoned(link: PeerLink): void } | undefined
+  readonly streams: { failAll(link: PeerLink): void } | undefined
 }
 
 interface ProtectedRoom {
@@ -59,7 +59,7 @@ export async function joinWithPassword(room: ProtectedRoom, owner: FilterOwner):
     throw new TypeError('join: password must be a non-empty string')
   }
 
-  const subtle = subtleFor('room passwords')
+  const subtle = requireSubtle('room passwords')
   const key = await roomPasswordKey(subtle, password, connection.network, connection.name)
 
   if (connection.machine.state === 'ended') {
@@ -89,7 +89,7 @@ class PasswordFilter implements ConnectionListener {
   readonly #room: ProtectedRoom
   readonly #owner: FilterOwner
   readonly #key: Uint8Array
-  readonly #listener: ConnectionListener
+  readonly #innerListener: ConnectionListener
   readonly #self: EndpointCredentials
   readonly #machine = new PasswordMachine()
   readonly #runner = new MachineRunner<PasswordInput, PasswordEffect>(this.#machine, (effect) =>
@@ -100,7 +100,7 @@ class PasswordFilter implements ConnectionListener {
     this.#room = room
     this.#owner = owner
     this.#key = key
-    this.#listener = room.connection.listener
+    this.#innerListener = room.connection.listener
 
     const { bytes: peer, session } = owner.parts.identity
     this.#self = { peer, session, credentials: room.membership.credentials }
@@ -110,7 +110,7 @@ class PasswordFilter implements ConnectionListener {
    * The error for a join that times out. If the edge has already admitted us, the join can only
    * have been waiting for the members to confirm our password.
    */
-  get delayError(): WaypostError | undefined {
+  get timeoutError(): WaypostError | undefined {
     const { machine, name } = this.#room.connection
     if (machine.state !== 'joined') {
       return undefined
@@ -135,13 +135,13 @@ class PasswordFilter implements ConnectionListener {
   // ---- events of the connection -----------------------------------------------------------------
 
   resumed(resumption: Resumption): void {
-    this.#listener.resumed?.(resumption)
+    this.#innerListener.resumed?.(resumption)
   }
 
   logged(entry: LogEntry): void {
     const isVisible = !('member' in entry) || this.proven.has(entry.member)
     if (isVisible) {
-      this.#listener.logged?.(entry)
+      this.#innerListener.logged?.(entry)
     } else if (entry.kind === 'frame') {
       this.dropped('not-a-member')
     }
@@ -165,7 +165,7 @@ class PasswordFilter implements ConnectionListener {
 
   interrupted(): void {
     this.#runner.dispatch({ kind: 'interrupted' })
-    this.#listener.interrupted()
+    this.#innerListener.interrupted()
   }
 
   arrived(member: KnownMember, hello?: Uint8Array): void {
@@ -176,7 +176,7 @@ class PasswordFilter implements ConnectionListener {
     this.#reportMember(member)
 
     if (this.proven.has(member)) {
-      this.#listener.arrived(member, hello)
+      this.#innerListener.arrived(member, hello)
     }
   }
 
@@ -187,10 +187,10 @@ class PasswordFilter implements ConnectionListener {
       const link = this.#owner.links.to(member)
       if (link !== undefined && !this.#machine.permitsLink(member.connectionId)) {
         link.abandon()
-        this.#owner.streams?.abandoned(link)
+        this.#owner.streams?.failAll(link)
       }
 
-      this.#listener.departed(member, departure)
+      this.#innerListener.departed(member, departure)
     }
 
     this.#runner.dispatch({ kind: 'departed', member: member.connectionId })
@@ -198,20 +198,20 @@ class PasswordFilter implements ConnectionListener {
 
   described(member: KnownMember): void {
     if (this.proven.has(member)) {
-      this.#listener.described(member)
+      this.#innerListener.described(member)
     }
   }
 
   reachChanged(member: KnownMember): void {
     if (this.proven.has(member)) {
-      this.#listener.reachChanged(member)
+      this.#innerListener.reachChanged(member)
     }
 
     this.#reportMember(member)
   }
 
   throttled(): void {
-    this.#listener.throttled?.()
+    this.#innerListener.throttled?.()
   }
 
   received(as: 'relay' | 'signal' | 'broadcast', from: KnownMember, payload: Uint8Array): void {
@@ -228,7 +228,7 @@ class PasswordFilter implements ConnectionListener {
         this.#requestLinkProof(from.connectionId)
       }
 
-      return this.#listener.received(as, from, payload)
+      return this.#innerListener.received(as, from, payload)
     }
 
     const expected = this.#encodeSignal(signal, from, this.#self)
@@ -240,12 +240,12 @@ class PasswordFilter implements ConnectionListener {
   }
 
   dropped(reason: DropReason): void {
-    this.#listener.dropped(reason)
+    this.#innerListener.dropped(reason)
   }
 
   ended(...end: Parameters<ConnectionListener['ended']>): void {
     this.#runner.stop()
-    this.#listener.ended(...end)
+    this.#innerListener.ended(...end)
   }
 
   // ---- proofs, and the password machine ---------------------------------------------------------
@@ -297,7 +297,7 @@ class PasswordFilter implements ConnectionListener {
     const { connection } = this.#room
     switch (effect.kind) {
       case 'enter':
-        return this.#listener.entered(effect.again)
+        return this.#innerListener.entered(effect.again)
 
       case 'refuse':
         return this.#room.fail(wrongPasswordError(connection.name))

@@ -35,7 +35,7 @@ export interface ConnectionListener {
    * The edge may have admitted us while the listener is still holding up the join, as it does to
    * check a password. This is then the error to report if the join times out.
    */
-  readonly delayError?: WaypostError | undefined
+  readonly timeoutError?: WaypostError | undefined
   /** Called on each new socket, before the missed entries are replayed. `entered` follows them. */
   resumed?(resumption: Resumption): void
   /** Called for each entry of the room's log, in order, whether it is live or replayed. */
@@ -45,8 +45,8 @@ export interface ConnectionListener {
    * proof, until the member has shown that it knows the room's password now.
    */
   permitsLink?(connectionId: string): boolean
-  /** We are in the room, and the roster is complete. `again` is true after a reconnect. */
-  entered(again: boolean): void
+  /** We are in the room, and the roster is complete. `isRejoin` is true after a reconnect. */
+  entered(isRejoin: boolean): void
   /** We have lost our socket, and are reconnecting. */
   interrupted(): void
   /** `hello` is the joining member's first handshake message. */
@@ -116,7 +116,7 @@ export class RoomConnection implements Relay {
    * Links send encrypted packets, called *records*, through this room's relay. These are the
    * records whose encryption has not finished yet.
    */
-  readonly #sealing = new Set<Promise<unknown>>()
+  readonly #encrypting = new Set<Promise<unknown>>()
   #isBatchScheduled = false
 
   constructor(options: RoomConnectionOptions, listener: ConnectionListener) {
@@ -203,8 +203,8 @@ export class RoomConnection implements Relay {
 
   /** Announces a record that a link is still encrypting, so that the next batch waits for it. */
   expect(record: Promise<unknown>): void {
-    const forget = () => this.#sealing.delete(record)
-    this.#sealing.add(record)
+    const forget = () => this.#encrypting.delete(record)
+    this.#encrypting.add(record)
     record.then(forget, forget) // The link handles a failure.
   }
 
@@ -220,7 +220,7 @@ export class RoomConnection implements Relay {
     }
 
     this.#isBatchScheduled = true
-    void Promise.allSettled(this.#sealing).then(() => {
+    void Promise.allSettled(this.#encrypting).then(() => {
       this.#isBatchScheduled = false
       this.#runner.dispatch({ kind: 'endOfTurn' })
     })
@@ -233,15 +233,15 @@ export class RoomConnection implements Relay {
       case 'openSocket':
         return this.#open(effect)
       case 'passRenewed':
-        return this.#socket.renewed(effect.pass)
+        return this.#socket.setPass(effect.pass)
       case 'resumed':
         return this.listener.resumed?.(effect.resumption)
       case 'logged':
         return this.listener.logged?.(effect.entry)
       case 'entered':
-        return this.#entered(effect)
+        return this.#onEntered(effect)
       case 'interrupted':
-        this.#socket.lost()
+        this.#socket.onLost()
         return this.listener.interrupted()
       case 'arrived':
         return this.listener.arrived(effect.member, effect.hello)
@@ -259,7 +259,7 @@ export class RoomConnection implements Relay {
       case 'drop':
         return this.listener.dropped(effect.reason)
       case 'blocked':
-        this.#socket.cause = blockedError(effect.retryAfterMs)
+        this.#socket.cause = banError(effect.retryAfterMs)
         return
       case 'ended':
         this.#runner.stop()
@@ -272,8 +272,8 @@ export class RoomConnection implements Relay {
     }
   }
 
-  #entered({ again, greeted }: Extract<RoomClientEffect, { kind: 'entered' }>): void {
-    this.#socket.accepted()
+  #onEntered({ again, greeted }: Extract<RoomClientEffect, { kind: 'entered' }>): void {
+    this.#socket.onAccepted()
 
     // The listener starts the links' handshakes, which read `sentHello`. Only then may we erase it.
     this.#wasHelloDelivered = greeted
@@ -295,7 +295,7 @@ export class RoomConnection implements Relay {
   }
 }
 
-function blockedError(retryAfterMs: number): WaypostError {
+function banError(retryAfterMs: number): WaypostError {
   const isPermanent = retryAfterMs === 0
   const until = isPermanent ? '' : ` until ${new Date(Date.now() + retryAfterMs).toISOString()}`
   const hint = 'An administrator of the edge can lift the ban.'

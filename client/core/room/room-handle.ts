@@ -42,12 +42,12 @@ export interface HandleSource {
   readonly presence: Fields
   updatePresence(changes: Fields): void
   /** Called when the application adds a listener for any event of the room. */
-  listenerAdded(): void
+  onListener(): void
 }
 
 export function createRoomHandle(view: HandleSource, client: HandleServices): Room<Fields> {
   const handle = new OpenHandle(view.shared)
-  handle.onListener = () => view.listenerAdded()
+  handle.onListener = () => view.onListener()
 
   const emptyList: never[] = []
   const room: Room<Fields> = handle.expose<Omit<Room<Fields>, keyof Handle>>({
@@ -81,7 +81,7 @@ export function createRoomHandle(view: HandleSource, client: HandleServices): Ro
       client.requireFeature('calls', 'addMedia')
 
       const stop = client.features?.extensions.addMedia?.(room, stream, options)
-      return handle.own(() => stop?.())
+      return handle.addCleanup(() => stop?.())
     },
   })
 

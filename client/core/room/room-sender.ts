@@ -51,14 +51,16 @@ export interface SendingRoom extends HandleSource {
   reportMissed(connectionId: string): void
 }
 
+/** The `ChannelOwner` of a room: its channels call this class to reach the members. */
 export class RoomSender implements ChannelOwner {
+  /** The name of the room. */
   readonly room: string
-  readonly #view: SendingRoom
+  readonly #room: SendingRoom
   readonly #client: SenderServices
 
-  constructor(view: SendingRoom, client: SenderServices) {
-    this.room = view.name
-    this.#view = view
+  constructor(room: SendingRoom, client: SenderServices) {
+    this.room = room.name
+    this.#room = room
     this.#client = client
   }
 
@@ -78,7 +80,7 @@ export class RoomSender implements ChannelOwner {
       return this.#sendUnreliable(bytes, to)
     }
 
-    const { delivery } = this.#view
+    const { delivery } = this.#room
     if (to === undefined) {
       return delivery.send(bytes, limits)
     }
@@ -86,7 +88,7 @@ export class RoomSender implements ChannelOwner {
     // The message goes to all endpoints that `to` names, and the first confirmation is enough.
     const sending = this.#findEndpoints(to).map(({ connectionId }) => {
       // The member holds our message until it has our presence, so the machine may send that first.
-      this.#view.dispatch({ kind: 'addressing', member: connectionId })
+      this.#room.dispatch({ kind: 'addressing', member: connectionId })
       return options.isUnordered
         ? delivery.sendUnordered(bytes, limits, connectionId)
         : delivery.send(bytes, limits, connectionId)
@@ -101,7 +103,7 @@ export class RoomSender implements ChannelOwner {
     await Promise.resolve()
     this.#checkOpen()
 
-    const { active, selfAndHost, presence, channels } = this.#view
+    const { active, selfAndHost, presence, channels } = this.#room
     const outcome = Promise.withResolvers<Via>()
     const cancelDeadline = setSendDeadline(active.connection, options, outcome.reject)
     const handling = createHandling(
@@ -124,11 +126,11 @@ export class RoomSender implements ChannelOwner {
   /** Returns the route to the first recipient. */
   #sendUnreliable(bytes: Uint8Array, to: To | undefined): Via {
     const { links } = this.#client
-    const endpoints = to === undefined ? this.#view.members.everyone : this.#findEndpoints(to)
+    const endpoints = to === undefined ? this.#room.members.everyone : this.#findEndpoints(to)
 
     if (to === undefined) {
-      const otherSenders = this.#view.active.connection.machine.activeSenders(nowMs())
-      this.#view.dispatch({ kind: 'unreliable', data: bytes, otherSenders })
+      const otherSenders = this.#room.active.connection.machine.activeSenders(nowMs())
+      this.#room.dispatch({ kind: 'unreliable', data: bytes, otherSenders })
     } else {
       for (const { connectionId } of endpoints) {
         sendDatagram(links, connectionId, bytes)
@@ -142,24 +144,24 @@ export class RoomSender implements ChannelOwner {
   // ---- finding recipients -----------------------------------------------------------------------
 
   findOwnEndpoint(to: To): Endpoint | undefined {
-    const { endpoint } = this.#view.selfAndHost
+    const { endpoint } = this.#room.selfAndHost
     const isThisTab = parseRecipient(to).connectionId === endpoint.connectionId
     return isThisTab && belongsTo(endpoint, to) ? endpoint : undefined
   }
 
-  audience(): readonly Endpoint[] | undefined {
+  listEveryone(): readonly Endpoint[] | undefined {
     this.#checkOpen()
 
-    const { everyone } = this.#view.members
+    const { everyone } = this.#room.members
 
     // While we are reconnecting, an empty list does not mean that the room is empty.
-    const isKnown = everyone.length > 0 || this.#view.state === 'connected'
-    return isKnown ? everyone : undefined
+    const knowsMembers = everyone.length > 0 || this.#room.state === 'connected'
+    return knowsMembers ? everyone : undefined
   }
 
   /** Returns the peer's reachable endpoint from which we most recently received something. */
-  endpointOf(to: To): Endpoint {
-    const { members } = this.#view
+  findEndpoint(to: To): Endpoint {
+    const { members } = this.#room
     const rank = (endpoint: KnownMember) => {
       const receivedAtMs = members.get(endpoint.connectionId)?.receivedAtMs ?? 0
 
@@ -176,7 +178,7 @@ export class RoomSender implements ChannelOwner {
   #findEndpoints(to: To): readonly KnownMember[] {
     this.#checkOpen()
 
-    const { members, selfAndHost } = this.#view
+    const { members, selfAndHost } = this.#room
     const { connectionId } = parseRecipient(to)
     const named = members.get(connectionId ?? '')?.endpoint
     if (named && belongsTo(named, to) && members.has(named.connectionId)) {
@@ -208,14 +210,16 @@ export class RoomSender implements ChannelOwner {
 
   checkRight(to?: To): void {
     this.#client.features?.extensions.checkKey?.(to)
-    this.#view.active.connection.machine.roster.requireRight(this.#client.parts.identity, 'send')
+
+    const { roster } = this.#room.active.connection.machine
+    roster.requireRight(this.#client.parts.identity, 'send')
   }
 
-  overflowed({ endpoint, position }: ReceivedMessage): void {
+  onOverflow({ endpoint, position }: ReceivedMessage): void {
     // The sender of a room-wide message is not notified when one member rejects it, so we report
     // the loss to our own application.
     if (position?.kind === 'roomWide') {
-      this.#view.reportMissed(endpoint.connectionId)
+      this.#room.reportMissed(endpoint.connectionId)
     }
   }
 
@@ -232,8 +236,8 @@ export class RoomSender implements ChannelOwner {
   }
 
   #checkOpen(): void {
-    if (this.#view.state === 'closed') {
-      throw this.#view.shared.closedError()
+    if (this.#room.state === 'closed') {
+      throw this.#room.shared.closedError()
     }
   }
 }

@@ -10,7 +10,7 @@ import type { FrameContent } from '../../../protocol/core/room/key/types.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import { oncePer } from '../base/once-per.ts'
 import { type Arrival, reject, tryDecodeCbor } from '../channels/messages.ts'
-import { UNACKNOWLEDGED } from '../link/peer-link.ts'
+import { UNACKNOWLEDGED } from '../link/handling.ts'
 import type { ActiveRoom } from './active-room.ts'
 import { FormerRooms } from './former-rooms.ts'
 import { type DeliveryListener, MessageDelivery } from './message-delivery.ts'
@@ -23,7 +23,7 @@ export interface TrafficListener extends DeliveryListener {
   admit(arrival: Arrival): void
   /** Without a connection id, we do not know whose messages are missing. */
   missed(connectionId?: string): void
-  presence(from: KnownMember, version: number, presence: object): void
+  onPresence(from: KnownMember, version: number, presence: object): void
   /** Our presence must be encrypted again, with a newer key. */
   resealPresence(): void
 }
@@ -40,9 +40,9 @@ export function openTraffic(
     opened: receiveFrame,
     unreadable: (sender, label, isForUs) =>
       admit(sender, 0, () => delivery.skipUnreadable(sender, label, isForUs)),
-    appended: (id) => delivery.appended(id),
-    gap: () => {
-      delivery.logGap()
+    appended: (id) => delivery.confirm(id),
+    onGap: () => {
+      delivery.reportGap()
       listener.missed()
     },
     resealPresence: () => listener.resealPresence(),
@@ -66,7 +66,7 @@ export function openTraffic(
     if (kind === 'presence') {
       const [presence] = tryDecodeCbor(plaintext)
       const isValid = typeof presence === 'object' && presence !== null
-      return isValid ? listener.presence(from, counter, presence) : client.dropped('malformed')
+      return isValid ? listener.onPresence(from, counter, presence) : client.dropped('malformed')
     }
 
     if (kind === 'unreliable') {
@@ -81,7 +81,7 @@ export function openTraffic(
     // A member's first message also carries its presence.
     const introduction = logged.presence && decodeMessage(logged.presence)
     if (introduction?.kind === 'presence') {
-      listener.presence(from, introduction.version, introduction.presence)
+      listener.onPresence(from, introduction.version, introduction.presence)
     }
 
     admit(from, plaintext.length, () => delivery.receiveLogged(from, frame, logged))

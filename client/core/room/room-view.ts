@@ -14,7 +14,6 @@
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { encodeMessage, hasContent } from '../../../protocol/core/channels/messages.ts'
-import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import {
   type Departure,
   type KnownMember,
@@ -77,7 +76,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   presence: Fields = {}
   #presenceVersion = 0
   /** Set by a feature that keeps certain endpoints out of the room. */
-  #isBanned: ((endpoint: Endpoint) => boolean) | undefined
+  #isExcludedByFeature: ((endpoint: Endpoint) => boolean) | undefined
   /** True if messages of an unknown sender were missed while nobody listened for `missed`. */
   #hasUnreportedGap = false
   /**
@@ -101,7 +100,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     const traffic = openTraffic(active, client, {
       holders: this.#keyHolders,
       admit: (arrival) => this.admit(arrival),
-      presence: (from, version, presence) => this.#receiveSealedPresence(from, version, presence),
+      onPresence: (from, version, presence) => this.#receiveSealedPresence(from, version, presence),
       resealPresence: () => this.dispatch({ kind: 'republish' }),
       deliver: (message) => this.#deliver(message),
       missed: (member) => this.reportMissed(member),
@@ -127,7 +126,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   }
 
   /** Reports a gap that has occurred while nobody listened for `missed`. */
-  listenerAdded(): void {
+  onListener(): void {
     if (this.#hasUnreportedGap) {
       this.reportMissed()
     }
@@ -162,7 +161,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     // Some of our earlier messages may be waiting for a key, and the newcomer must not be able to
     // read them. So the outbox, which sends our messages, hears of the member first, and can
     // withdraw those frames before the member becomes a holder of the key.
-    this.delivery.added(endpoint)
+    this.delivery.addMember(endpoint)
     this.#addKeyHolder(endpoint)
 
     // The member may have left and come back before we have emitted all events of its last visit.
@@ -207,7 +206,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   /** Takes a member that has departed, or that is now hidden, out of the application's view. */
   #remove(endpoint: KnownMember, departure: Departure): void {
     const member = endpoint.connectionId
-    this.delivery.removed(member, departure === 'timeout')
+    this.delivery.removeMember(member, departure === 'timeout')
 
     if (this.members.has(member)) {
       this.channels.endpointLeft(endpoint)
@@ -229,18 +228,10 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
    * Called when a member has sent us something through the relay. If `join()` is still waiting for
    * that member's presence, this shows that the member is alive, and extends the wait.
    */
-  receivedRelayed({ connectionId }: KnownMember): void {
+  markAlive({ connectionId }: KnownMember): void {
     if (this.#machine.isAwaited(connectionId)) {
       this.dispatch({ kind: 'heard', member: connectionId })
     }
-  }
-
-  resumed(resumption: Resumption): void {
-    this.frames.resumed(resumption)
-  }
-
-  logged(entry: LogEntry): void {
-    this.frames.logged(entry)
   }
 
   /** The member's entry in the roster has changed: its user, its rights or its presence. */
@@ -361,13 +352,13 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
 
       case 'silenced':
         // Nothing more will arrive over the member's link.
-        return this.#afterFrames(member, () =>
+        return this.#afterLastFrames(member, () =>
           this.delivery.forget(endpoint, this.#isHidden(endpoint)),
         )
 
       case 'forgotten':
         // This is the machine's last effect for the member.
-        return this.#afterFrames(member, () => this.members.delete(effect.member))
+        return this.#afterLastFrames(member, () => this.members.delete(effect.member))
 
       case 'sendPresence':
         return this.#sendPresence(effect.member, effect.as)
@@ -391,7 +382,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   }
 
   /** Calls `next` when a departed member's last frames have been opened, unless it is back. */
-  #afterFrames(member: TrackedMember, next: () => void): void {
+  #afterLastFrames(member: TrackedMember, next: () => void): void {
     const { connectionId } = member.endpoint
     this.frames.afterFrames(connectionId, () => {
       if (this.members.get(connectionId) === member) {
@@ -404,7 +395,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   reportMissed(connectionId?: string): void {
     if (connectionId === undefined) {
       // A gap can occur before `join()` resolves, when the application cannot have a listener yet.
-      // We then remember it, and `listenerAdded` reports it again.
+      // We then remember it, and `onListener` reports it again.
       const hasListener = [...this.shared.handles].some(({ listeners }) => listeners.has('missed'))
       this.#hasUnreportedGap = !hasListener
 
@@ -429,8 +420,8 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
    * Hides the endpoints that the application has blocked or a feature has excluded, and shows the
    * others again.
    */
-  refilter(isBanned = this.#isBanned): void {
-    this.#isBanned = isBanned
+  refilter(isExcludedByFeature = this.#isExcludedByFeature): void {
+    this.#isExcludedByFeature = isExcludedByFeature
     for (const endpoint of this.active.members) {
       if (this.#isExcluded(endpoint)) {
         this.departed(endpoint, 'revoked')
@@ -444,11 +435,11 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   }
 
   /**
-   * True if the member's key contradicts its user, or a feature has banned it. Unlike a member that
+   * True if the member's key contradicts its user, or a feature keeps it out. Unlike a member that
    * the application has blocked, it does not get the room's key.
    */
   #isExcluded(endpoint: Endpoint): boolean {
-    return Boolean(endpoint.access?.isImpostor || this.#isBanned?.(endpoint))
+    return Boolean(endpoint.access?.isImpostor || this.#isExcludedByFeature?.(endpoint))
   }
 
   #isHidden(endpoint: Endpoint): boolean {
@@ -535,14 +526,6 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
       proceed,
       refuse: (reason) => reject(this.#client, message, reason),
     })
-  }
-
-  receiveUnreliable(from: KnownMember, frame: Uint8Array): void {
-    void this.frames.open('unreliable', from, frame)
-  }
-
-  receiveKeyMessage(from: Endpoint, message: Uint8Array): void {
-    this.frames.keys.receive(from, message)
   }
 
   /**

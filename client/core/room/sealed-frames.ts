@@ -38,17 +38,17 @@ export interface FramesListener {
   /** The log has the frame that was passed to `append` with this id. */
   appended(id: number): void
   /** We may have missed messages, and do not know from whom. */
-  gap(): void
+  onGap(): void
   /** Our presence must be sealed again, with a newer key. */
   resealPresence(): void
 }
 
-interface FramesInProgress {
+interface OpeningFrames {
   /**
    * How many frames are being opened. We count them instead of chaining their promises, because one
    * stuck frame would keep the whole chain behind it in memory.
    */
-  frames: number
+  count: number
   readonly finished: PromiseWithResolvers<void>
 }
 
@@ -58,7 +58,7 @@ export class SealedFrames {
   readonly #client: FramesClient
   readonly #listener: FramesListener
   /** The senders whose frames from the log are being opened. */
-  readonly #opening = new Map<string, FramesInProgress>()
+  readonly #opening = new Map<string, OpeningFrames>()
   /**
    * We send each append to the log with a token, which the edge returns in its confirmation. This
    * maps each unconfirmed token to the id that the caller of `append` has chosen.
@@ -92,7 +92,7 @@ export class SealedFrames {
   resumed(resumption: Resumption): void {
     this.#resumption = resumption
     if (resumption.log === 'new' || resumption.hasGap) {
-      this.#listener.gap()
+      this.#listener.onGap()
     }
   }
 
@@ -114,7 +114,7 @@ export class SealedFrames {
       case 'frame':
         return this.#openLogged(entry.member, entry.payload, entry.position)
       case 'appended':
-        return this.#confirm(entry.token, entry.position)
+        return this.#confirmAppend(entry.token, entry.position)
       case 'revocation':
         return this.keys.outsiderRevoked()
     }
@@ -126,15 +126,15 @@ export class SealedFrames {
   #openLogged(sender: KnownMember, frame: Uint8Array, position: number): void {
     const { connectionId } = sender
     const opening = this.#opening.get(connectionId) ?? {
-      frames: 0,
+      count: 0,
       finished: Promise.withResolvers<void>(),
     }
-    opening.frames += 1
+    opening.count += 1
     this.#opening.set(connectionId, opening)
 
     void this.open('reliable', sender, frame, position).finally(() => {
-      opening.frames -= 1
-      if (opening.frames === 0) {
+      opening.count -= 1
+      if (opening.count === 0) {
         this.#opening.delete(connectionId)
         opening.finished.resolve()
       }
@@ -162,7 +162,7 @@ export class SealedFrames {
       // We had no memory for a message. Report the loss now, because there may be no later frame
       // whose number would reveal it.
       if (expectedKind === 'reliable' && result.reason === 'too-much-held') {
-        this.#listener.gap()
+        this.#listener.onGap()
       }
 
       return
@@ -230,7 +230,7 @@ export class SealedFrames {
    * The edge has appended one of our frames: a message, an epoch record, or a notice that nobody
    * waits for.
    */
-  #confirm(token: number, position: number): void {
+  #confirmAppend(token: number, position: number): void {
     const id = this.#appends.get(token)
     this.#appends.delete(token)
 

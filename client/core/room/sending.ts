@@ -5,7 +5,7 @@ import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import type { Via } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
 import type { Links } from '../link/links.ts'
-import type { LinkSendOptions } from '../link/peer-link.ts'
+import type { LinkSendOptions } from '../link/send-options.ts'
 import type { RoomConnection } from './room-connection.ts'
 
 export type TimedOptions = LinkSendOptions & { readonly timeoutMs: number }

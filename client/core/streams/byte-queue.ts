@@ -3,9 +3,9 @@
 
 import { Queue } from '../../../protocol/core/base/queue.ts'
 
-/** Pieces up to this size are copied into a shared buffer of `SHARED_BYTES`. */
-const SMALL_BYTES = 1_024
-const SHARED_BYTES = 4_096
+/** Pieces up to this size are copied into a buffer of `SHARED_BUFFER_BYTES`. */
+const SMALL_PIECE_BYTES_MAX = 1_024
+const SHARED_BUFFER_BYTES = 4_096
 
 export class ByteQueue {
   readonly #pieces = new Queue<Uint8Array<ArrayBuffer>>()
@@ -17,17 +17,17 @@ export class ByteQueue {
   }
 
   push(bytes: Uint8Array<ArrayBuffer>): void {
-    if (bytes.length > SMALL_BYTES) {
+    if (bytes.length > SMALL_PIECE_BYTES_MAX) {
       this.#flushShared()
       this.#pieces.push(bytes)
       return
     }
 
-    if (this.#shared !== undefined && this.#shared.length + bytes.length > SHARED_BYTES) {
+    if (this.#shared !== undefined && this.#shared.length + bytes.length > SHARED_BUFFER_BYTES) {
       this.#flushShared()
     }
 
-    this.#shared ??= { buffer: new Uint8Array(SHARED_BYTES), length: 0 }
+    this.#shared ??= { buffer: new Uint8Array(SHARED_BUFFER_BYTES), length: 0 }
     this.#shared.buffer.set(bytes, this.#shared.length)
     this.#shared.length += bytes.length
   }

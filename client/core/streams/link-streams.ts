@@ -23,11 +23,12 @@ export interface LinkStreamsOptions {
   readonly machine?: StreamsMachine | undefined
 }
 
-export interface StreamsListener extends Pick<StreamPort, 'turn' | 'isReachable' | 'remote'> {
+export interface StreamsListener
+  extends Pick<StreamPort, 'requestTurn' | 'isReachable' | 'remote'> {
   /** Resolves when the peer has the message. */
   send(message: Uint8Array): Promise<unknown>
   /** Called when the peer has opened a stream, which the listener must accept or refuse. */
-  opened(stream: PeerStream): void
+  onStream(stream: PeerStream): void
   dropped(reason: DropReason): void
 }
 
@@ -51,11 +52,11 @@ export class LinkStreams {
     this.#port = {
       dispatch: (input) => this.#runner.dispatch(input),
       remote: listener.remote,
-      turn: listener.turn,
+      requestTurn: listener.requestTurn,
       isFull: (stream) => this.#machine.isFull(stream),
       isReachable: listener.isReachable,
       progressAtMs: (stream, expectsData) => this.#machine.progressAtMs(stream, expectsData),
-      over: (stream) => {
+      release: (stream) => {
         // Check that this is still the same stream, because a peer reuses stream numbers after a
         // reload.
         if (this.#open.get(stream.id) === stream) {
@@ -83,12 +84,12 @@ export class LinkStreams {
   }
 
   /** Receives a message of the streams protocol from the peer. */
-  message(message: Uint8Array): void {
+  receive(message: Uint8Array): void {
     this.#runner.dispatch({ kind: 'message', message })
   }
 
   /** Fails all streams, because the link has dropped some of their data or is ending. */
-  abandoned(): void {
+  failAll(): void {
     this.#runner.dispatch({ kind: 'abandoned' })
   }
 
@@ -114,7 +115,7 @@ export class LinkStreams {
     this.#isClosing = true
 
     if (this.size > 0) {
-      this.abandoned()
+      this.failAll()
     }
 
     await this.#lastSending
@@ -122,14 +123,14 @@ export class LinkStreams {
 
   /** Fails all streams, and returns the machine with which a later link can continue. */
   detach(): StreamsMachine {
-    this.abandoned()
+    this.failAll()
     this.#runner.stop()
     return this.#machine
   }
 
   close(): void {
     this.#isClosing = true
-    this.abandoned()
+    this.failAll()
     this.#runner.stop()
   }
 
@@ -142,7 +143,7 @@ export class LinkStreams {
   #send(token: number, message: Uint8Array): void {
     this.#lastSending = this.#listener.send(message).then(
       () => this.#runner.dispatch({ kind: 'settled', token }),
-      () => {}, // The link has given up, and `abandoned` fails all streams at once.
+      () => {}, // The link has given up, and `failAll` fails all streams at once.
     )
   }
 
@@ -153,19 +154,19 @@ export class LinkStreams {
       case 'drop':
         return this.#listener.dropped(effect.reason)
       case 'opened':
-        return this.#listener.opened(this.#add(effect.stream, effect.label))
+        return this.#listener.onStream(this.#add(effect.stream, effect.label))
       case 'accepted':
-        return this.#open.get(effect.stream)?.accepted()
+        return this.#open.get(effect.stream)?.onAccepted()
       case 'data':
-        return this.#open.get(effect.stream)?.data(effect.bytes)
+        return this.#open.get(effect.stream)?.onData(effect.bytes)
       case 'ended':
-        return this.#open.get(effect.stream)?.ended()
+        return this.#open.get(effect.stream)?.onEnded()
       case 'drained':
-        return this.#open.get(effect.stream)?.drained()
+        return this.#open.get(effect.stream)?.onDrained()
       case 'acknowledged':
-        return this.#open.get(effect.stream)?.acknowledged()
+        return this.#open.get(effect.stream)?.onAcknowledged()
       case 'failed':
-        return this.#open.get(effect.stream)?.failed(effect.half, this.#toError(effect.failure))
+        return this.#open.get(effect.stream)?.fail(effect.half, this.#toError(effect.failure))
     }
   }
 

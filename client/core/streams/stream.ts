@@ -58,9 +58,9 @@ export interface StreamPort {
    * Asks the traffic shaper, which enforces bandwidth limits. Resolves to the number of bytes that
    * may be written now. Returns undefined if all of them may be written immediately.
    */
-  turn(share: Share, bytes: number): Promise<number> | undefined
-  /** Called when both directions have ended. */
-  over(stream: PeerStream): void
+  requestTurn(share: Share, bytes: number): Promise<number> | undefined
+  /** Forgets the stream, once both directions have ended. */
+  release(stream: PeerStream): void
 }
 
 export class PeerStream implements WaypostStream {
@@ -70,6 +70,8 @@ export class PeerStream implements WaypostStream {
   share: Share = 'bulk'
   readable: ReadableStream<Uint8Array<ArrayBuffer>>
   readonly writable: WritableStream<Uint8Array>
+  // Whoever opens or receives the stream sets the next three fields (see channels/transfers.ts).
+
   /** The room that the stream belongs to. The stream ends when that room is closed. */
   room: string | undefined
   /**
@@ -89,13 +91,13 @@ export class PeerStream implements WaypostStream {
   readonly #port: StreamPort
   readonly #received = new ByteQueue()
   /** True while a reader waits for data. */
-  #isReading = false
+  #isReaderWaiting = false
   #readController!: ReadableStreamDefaultController<Uint8Array<ArrayBuffer>>
   #writeController!: WritableStreamDefaultController
   /** A write that is waiting for buffer space, or a close that is waiting for confirmation. */
   #pendingWrite: PromiseWithResolvers<void> | undefined
-  /** `ended` means that all data has arrived, and `over` that it has been read or cancelled. */
-  #receiving: 'open' | 'ended' | 'over' | 'failed' = 'open'
+  /** `arrived` means that we have all data, and `over` that it has been read or cancelled. */
+  #receiving: 'open' | 'arrived' | 'over' | 'failed' = 'open'
   #sending: 'open' | 'over' = 'open'
   /** Why the sending direction has failed. */
   #error: WaypostError | undefined
@@ -254,7 +256,7 @@ export class PeerStream implements WaypostStream {
   breakOff(error: WaypostError, code = 0): void {
     this.#port.dispatch({ kind: 'reset', stream: this.id, code })
     this.#port.dispatch({ kind: 'stop', stream: this.id, code })
-    this.failed('both', error)
+    this.fail('both', error)
   }
 
   /**
@@ -262,8 +264,8 @@ export class PeerStream implements WaypostStream {
    * already arrived.
    */
   #discard(error: WaypostError, code: number): void {
-    // `failed` leaves a direction alone once it has ended, so we reopen it first.
-    if (this.#receiving === 'ended') {
+    // `fail` leaves a direction alone once its data has arrived, so we reopen it first.
+    if (this.#receiving === 'arrived') {
       this.#receiving = 'open'
     }
 
@@ -273,17 +275,17 @@ export class PeerStream implements WaypostStream {
   // ---- events of the streams machine ------------------------------------------------------------
 
   /** The peer has accepted the stream that we opened. */
-  accepted(): void {
+  onAccepted(): void {
     this.#isAccepted = true
     this.#accepting?.resolve()
   }
 
-  data(bytes: Uint8Array<ArrayBuffer>): void {
+  onData(bytes: Uint8Array<ArrayBuffer>): void {
     if (this.#receiving !== 'open') {
       return
     }
 
-    if (this.#isReading) {
+    if (this.#isReaderWaiting) {
       this.#enqueue(bytes)
     } else {
       this.#received.push(bytes)
@@ -291,34 +293,34 @@ export class PeerStream implements WaypostStream {
   }
 
   /** The peer has finished writing. The readable closes once everything has been read. */
-  ended(): void {
+  onEnded(): void {
     if (this.#receiving !== 'open') {
       return
     }
 
-    this.#receiving = 'ended'
+    this.#receiving = 'arrived'
     this.#closeIfRead()
     this.#releaseIfOver()
   }
 
   /** There is buffer space again, so a waiting write may finish. */
-  drained(): void {
+  onDrained(): void {
     this.#pendingWrite?.resolve()
     this.#pendingWrite = undefined
   }
 
   /** The peer has confirmed all of our data, and its end. */
-  acknowledged(): void {
+  onAcknowledged(): void {
     if (this.#sending === 'over') {
       return
     }
 
     this.#sending = 'over'
-    this.drained()
+    this.onDrained()
     this.#releaseIfOver()
   }
 
-  failed(half: 'sending' | 'receiving' | 'both', error: WaypostError): void {
+  fail(half: 'sending' | 'receiving' | 'both', error: WaypostError): void {
     const affectsSending = half !== 'receiving'
     if (affectsSending && this.#sending === 'open') {
       this.#sending = 'over'
@@ -344,7 +346,7 @@ export class PeerStream implements WaypostStream {
   #pull(): void {
     const bytes = this.#received.shift()
     if (bytes === undefined) {
-      this.#isReading = true
+      this.#isReaderWaiting = true
     } else {
       this.#enqueue(bytes)
     }
@@ -354,14 +356,14 @@ export class PeerStream implements WaypostStream {
 
   /** Hands bytes to the reader, and tells the machine, which then lets the peer send more. */
   #enqueue(bytes: Uint8Array<ArrayBuffer>): void {
-    this.#isReading = false
+    this.#isReaderWaiting = false
     const { length } = bytes // Read the length first, because the reader may transfer the buffer.
     this.#readController.enqueue(bytes)
     this.#port.dispatch({ kind: 'read', stream: this.id, bytes: length })
   }
 
   #closeIfRead(): void {
-    if (this.#receiving !== 'ended' || !this.#received.isEmpty) {
+    if (this.#receiving !== 'arrived' || !this.#received.isEmpty) {
       return
     }
 
@@ -380,7 +382,7 @@ export class PeerStream implements WaypostStream {
 
   #write(chunk: unknown): Promise<void> | undefined {
     const bytes = toBytes(chunk)
-    const turn = bytes.length === 0 ? undefined : this.#port.turn(this.share, bytes.length)
+    const turn = bytes.length === 0 ? undefined : this.#port.requestTurn(this.share, bytes.length)
     return turn === undefined ? this.#writeNow(bytes) : this.#writeInTurns(bytes, turn)
   }
 
@@ -400,7 +402,7 @@ export class PeerStream implements WaypostStream {
       offset += part.length
 
       if (offset < bytes.length) {
-        turn = this.#port.turn(this.share, bytes.length - offset)
+        turn = this.#port.requestTurn(this.share, bytes.length - offset)
       }
     }
   }
@@ -456,7 +458,7 @@ export class PeerStream implements WaypostStream {
     }
 
     this.#removeAbortListener?.()
-    this.#port.over(this)
+    this.#port.release(this)
   }
 }
 

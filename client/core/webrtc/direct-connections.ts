@@ -23,7 +23,7 @@ export interface ConnectableLink extends NegotiationLink {
   /** True if a direct connection exists or is being made. */
   readonly isConnecting: boolean
   /** True if the endpoint is in one of our rooms, apart from those reserved for features. */
-  readonly isRoomMember: boolean
+  readonly isInAppRoom: boolean
   closeDirect(): void
 }
 
@@ -128,7 +128,7 @@ export class DirectConnections {
    */
   async rtcConfiguration(): Promise<RTCConfiguration> {
     await this.#servers.ready()
-    const iceServers = [...this.#servers.now] as RTCIceServer[]
+    const iceServers = [...this.#servers.current] as RTCIceServer[]
     return {
       iceServers,
       iceTransportPolicy: this.#options.notDirect === undefined ? 'all' : 'relay',
@@ -181,14 +181,14 @@ export class DirectConnections {
    * no other.
    */
   #findReplaceable(link: ConnectableLink): ConnectableLink | undefined {
-    if (!link.isVisible || !link.isRoomMember) {
+    if (!link.isVisible || !link.isInAppRoom) {
       return undefined
     }
 
     const { links } = this.#options
     const formerMembers = [...links.all.values()].filter(
       (other) =>
-        other.isConnecting && other.isVisible && !other.isRoomMember && !links.hasStreams(other),
+        other.isConnecting && other.isVisible && !other.isInAppRoom && !links.hasStreams(other),
     )
 
     return formerMembers.find((other) => !links.isHeld(other)) ?? formerMembers[0]

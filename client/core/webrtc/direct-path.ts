@@ -51,7 +51,7 @@ export interface DirectPathListener {
   /** Returns the host of the only TURN server to use, if the peers have chosen one. */
   turnServer(): string | undefined
   /** Called when the connection turns out to use either peer's TURN server. */
-  usesTurn(): void
+  onTurnUsed(): void
   /** Abandons the attempt and returns true if the attempt is unlikely to succeed. */
   skipIfUnlikely(): boolean
 }

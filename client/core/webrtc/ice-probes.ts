@@ -55,19 +55,19 @@ export function timeTurnServer(server: IceServer): Promise<number | undefined> {
 }
 
 /**
- * Gathers ICE candidates on a connection without a peer. Resolves to the time until `watch` calls
+ * Gathers ICE candidates on a connection without a peer. Resolves to the time until `listen` calls
  * `done`, or to undefined after the timeout.
  */
 async function probe(
   configuration: RTCConfiguration,
-  watch: (connection: RTCPeerConnection, done: () => void) => void,
+  listen: (connection: RTCPeerConnection, done: () => void) => void,
 ): Promise<number | undefined> {
   const connection = new RTCPeerConnection(configuration)
   const { promise, resolve } = Promise.withResolvers<number | undefined>()
   let timer: ReturnType<typeof setTimeout> | undefined
 
   try {
-    watch(connection, () => resolve(performance.now()))
+    listen(connection, () => resolve(performance.now()))
     connection.createDataChannel('probe')
     await connection.setLocalDescription()
 

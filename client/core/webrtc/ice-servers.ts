@@ -28,7 +28,7 @@ import type { TurnStatus } from '../base/types.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import type { Edges } from '../edge/edges.ts'
 
-const TURN_ANSWER_MS = 10_000
+const TURN_REQUEST_TIMEOUT_MS = 10_000
 
 export interface IceSource {
   readonly edges: Edges
@@ -81,7 +81,7 @@ export class IceServers {
    * The best servers that we have now: the application's own, or else the edge's with valid TURN
    * credentials, or else only the edge's STUN servers.
    */
-  get now(): readonly IceServer[] {
+  get current(): readonly IceServer[] {
     const { custom, edges } = this.#source
     return custom ?? this.#validCredentials?.servers ?? edges.current.info?.iceServers ?? []
   }
@@ -97,7 +97,7 @@ export class IceServers {
     }
 
     const chosen = this.turnServers.find(({ host }) => host === turnHost)
-    return chosen === undefined ? this.now : [...stun, chosen.server]
+    return chosen === undefined ? this.current : [...stun, chosen.server]
   }
 
   get isCustom(): boolean {
@@ -185,16 +185,16 @@ export class IceServers {
   }
 
   /**
-   * Keeps the TURN credentials valid, and calls `renewed` after each renewal. Returns a function
+   * Keeps the TURN credentials valid, and calls `onRenewed` after each renewal. Returns a function
    * that unsubscribes.
    */
-  follow(renewed: () => void): () => void {
-    this.#renewalHandlers.add(renewed)
+  subscribe(onRenewed: () => void): () => void {
+    this.#renewalHandlers.add(onRenewed)
     this.#stopWatching ??= watchNetwork(() => this.#runner.dispatch({ kind: 'networkChanged' }))
     this.#runner.dispatch({ kind: 'connections', hasAny: true })
 
     return () => {
-      this.#renewalHandlers.delete(renewed)
+      this.#renewalHandlers.delete(onRenewed)
 
       if (this.#renewalHandlers.size > 0) {
         return
@@ -225,8 +225,8 @@ export class IceServers {
     }
 
     this.#successes++
-    for (const renewed of [...this.#renewalHandlers]) {
-      renewed()
+    for (const onRenewed of [...this.#renewalHandlers]) {
+      onRenewed()
     }
   }
 
@@ -234,7 +234,7 @@ export class IceServers {
     const { edges } = this.#source
 
     try {
-      const signal = AbortSignal.timeout(TURN_ANSWER_MS)
+      const signal = AbortSignal.timeout(TURN_REQUEST_TIMEOUT_MS)
       const request = { withPass: true, isBackground: true, cache: 'no-store', signal } as const
       const response = await fetchFromEdge(edges.current, 'v1/turn', request)
       const body = (await response.json()) as Record<string, unknown> | null

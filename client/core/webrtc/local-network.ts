@@ -27,7 +27,7 @@ export class LocalNetwork {
   nat: NatType | undefined
   readonly #edges: Edges
   readonly #servers: IceServers
-  readonly #connector: () => Connector | undefined
+  readonly #getConnector: () => Connector | undefined
   /** Undefined until the NAT of the current network is measured. */
   #currentNetwork: { readonly nat: NatType; readonly info: EdgeInfo | undefined } | undefined
   #measurement: Measurement<void> | undefined
@@ -38,8 +38,8 @@ export class LocalNetwork {
   /** We report each kind of attempt only once. */
   readonly #reportedKinds = new Set<string>()
 
-  constructor(edges: Edges, servers: IceServers, connector: () => Connector | undefined) {
-    this.#connector = connector
+  constructor(edges: Edges, servers: IceServers, getConnector: () => Connector | undefined) {
+    this.#getConnector = getConnector
     this.#edges = edges
     this.#servers = servers
   }
@@ -54,7 +54,7 @@ export class LocalNetwork {
     }
 
     // Only the connector of a Node peer detects the NAT itself.
-    const isNode = this.#connector()?.detectNat === undefined ? undefined : true
+    const isNode = this.#getConnector()?.detectNat === undefined ? undefined : true
 
     // Before the measurement, we know only our site, and after a change of network not even that.
     if (this.#currentNetwork === undefined) {
@@ -70,7 +70,7 @@ export class LocalNetwork {
   }
 
   /** The kinds of attempts that seldom succeed, according to the edge's statistics. */
-  get rarelyWorkingKinds(): readonly string[] {
+  get rarelyWorking(): readonly string[] {
     return this.#currentNetwork?.info?.attempts?.rarelyWorking ?? []
   }
 
@@ -156,7 +156,7 @@ export class LocalNetwork {
     const servers = this.#servers.forLinks()
 
     const detecting =
-      this.#connector()?.detectNat?.(stunUrls(servers)) ?? gather(servers).then(inferNatType)
+      this.#getConnector()?.detectNat?.(stunUrls(servers)) ?? gather(servers).then(inferNatType)
     const locating = isInfoOutdated
       ? edge.refreshInfo().catch(edge.client.failures.reporter('locating this client'))
       : edge.info

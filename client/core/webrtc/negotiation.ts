@@ -56,7 +56,7 @@ export class Negotiation {
   /** The current connection. */
   #path: DirectPath | undefined
   /** The same connection, as the secure link sees it. */
-  #bound: BoundPath | undefined
+  #boundPath: BoundPath | undefined
 
   constructor(
     link: NegotiationLink,
@@ -75,11 +75,11 @@ export class Negotiation {
     this.#network = network
     this.#profiles = new ProfileExchange(network, servers, {
       connectionId: link.connectionId,
-      leads: !config.polite,
+      isLeader: !config.polite,
       signal: (payload) => link.signal(payload),
       isAttempting: () => this.#machine.state.kind === 'attempting',
       skip: (reason) => this.dispatch({ kind: 'skip', reason }),
-      turnServerChosen: () => this.#reconnect(),
+      onTurnChosen: () => this.#switchTurnServer(),
     })
   }
 
@@ -124,14 +124,14 @@ export class Negotiation {
    * Called when the link has got its keys. A binding message that the peer sent before then can now
    * be processed.
    */
-  secured(): void {
-    this.#bound?.dispatch({ kind: 'wake' })
+  onSecured(): void {
+    this.#boundPath?.dispatch({ kind: 'wake' })
   }
 
   /** Receives a signal from the endpoint. */
-  signalled(payload: Uint8Array): void {
+  receiveSignal(payload: Uint8Array): void {
     if (isBindingMessage(payload)) {
-      this.#bound?.dispatch({ kind: 'received', bytes: payload.slice(), via: 'signal' })
+      this.#boundPath?.dispatch({ kind: 'received', bytes: payload.slice(), via: 'signal' })
     } else if (payload[0] === PROFILE_SIGNAL) {
       this.#receiveProfile(payload)
     } else {
@@ -224,8 +224,8 @@ export class Negotiation {
         return path?.addCandidates(effect.candidates)
 
       case 'destroy':
-        this.#bound?.close()
-        this.#bound = undefined
+        this.#boundPath?.close()
+        this.#boundPath = undefined
         path?.close()
         this.#path = undefined
         return
@@ -234,21 +234,21 @@ export class Negotiation {
         // Our profile goes ahead of the offer or answer, so that the peer can skip the attempt.
         const isOfferOrAnswer = 'sdp' in effect.frame
         if (isOfferOrAnswer && this.#machine.state.kind === 'attempting') {
-          this.#profiles.attempting()
+          this.#profiles.beginAttempt()
         }
 
         return this.#link.signal(encode(effect.frame))
       }
 
       case 'opened':
-        this.#profiles.ended(true)
-        return this.#bound?.dispatch({ kind: 'opened', ends: path?.readEnds() })
+        this.#profiles.endAttempt(true)
+        return this.#boundPath?.dispatch({ kind: 'opened', ends: path?.readEnds() })
 
       case 'failed':
         // The machine itself tries again later. We record the failure for the statistics only if
         // its reason says something about the two networks.
         if (effect.reason === 'no-path' || effect.reason === 'ice-failed') {
-          this.#profiles.ended(false)
+          this.#profiles.endAttempt(false)
         }
         return
 
@@ -275,7 +275,7 @@ export class Negotiation {
    * ICE restart would keep the old candidate pair if its priority is higher. The relay carries
    * messages in the meantime.
    */
-  #reconnect(): void {
+  #switchTurnServer(): void {
     if (!this.#path?.usesTurn) {
       return
     }
@@ -292,14 +292,14 @@ export class Negotiation {
         endpoint: this.#link,
         input: (input) => this.dispatch(input),
         turnServer: () => this.#profiles.turnServer,
-        usesTurn: () => this.#profiles.usesTurn(),
+        onTurnUsed: () => this.#profiles.sendTurnScores(),
         skipIfUnlikely: () => this.#profiles.skipIfUnlikely(),
         negotiated: () =>
-          this.#bound?.dispatch({ kind: 'described', ends: this.#path?.readEnds() }),
-        received: (channel, bytes) => this.#bound?.receive(channel, bytes),
+          this.#boundPath?.dispatch({ kind: 'described', ends: this.#path?.readEnds() }),
+        received: (channel, bytes) => this.#boundPath?.receive(channel, bytes),
       })
 
-      this.#bound = new BoundPath(this.#link, this.#path)
+      this.#boundPath = new BoundPath(this.#link, this.#path)
     } catch {
       // The browser refused to create the connection, because the page has too many connections or
       // an ICE server is invalid.

@@ -38,7 +38,7 @@ const XOR_MAPPED_ADDRESS = 0x0020
 /** The value of XOR-MAPPED-ADDRESS for IPv4: the family, the port and the address. */
 const IPV4_VALUE_BYTES = 8
 
-const REPEAT_MS = 500
+const RESEND_INTERVAL_MS = 500
 
 export interface NatObservation {
   readonly nat: NatType
@@ -135,7 +135,7 @@ export function exchange(
     }
 
     const send = () => socket.send(message, port, host, () => {})
-    const repeat = setInterval(send, REPEAT_MS)
+    const repeat = setInterval(send, RESEND_INTERVAL_MS)
     const timeout = setTimeout(end, timeoutMs)
     socket.on('message', (answer) => {
       if (equalBytes(transactionId(answer), transactionId(message))) {

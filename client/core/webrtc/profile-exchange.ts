@@ -22,12 +22,12 @@ import type { LocalNetwork } from './local-network.ts'
 export interface ProfileListener {
   readonly connectionId: string
   /** True on exactly one side, which makes the decisions on behalf of both peers. */
-  readonly leads: boolean
+  readonly isLeader: boolean
   signal(payload: Uint8Array): void
   isAttempting(): boolean
   skip(reason: SkipReason): void
   /** Called when both peers have chosen `turnServer`. */
-  turnServerChosen(): void
+  onTurnChosen(): void
 }
 
 export class ProfileExchange {
@@ -57,7 +57,7 @@ export class ProfileExchange {
   /** The NAT type in our latest profile. */
   #sentNat: Profile['nat']
   /** Set while the first NAT measurement is being put off. */
-  #probeAlarm: Alarm | undefined
+  #measurementAlarm: Alarm | undefined
 
   constructor(network: LocalNetwork, servers: IceServers, listener: ProfileListener) {
     this.#network = network
@@ -70,26 +70,26 @@ export class ProfileExchange {
    * connection of its own, which would slow the attempt down, so it starts only when the attempt
    * has ended or is taking long.
    */
-  attempting(): void {
+  beginAttempt(): void {
     this.#sendProfile()
     if (this.#network.nat === undefined) {
-      this.#probeAlarm ??= setAlarm(nowMs() + PROBE_DELAY_MS, () => this.#measureNat())
+      this.#measurementAlarm ??= setAlarm(nowMs() + PROBE_DELAY_MS, () => this.#measureNat())
     } else {
       this.#measureNat()
     }
   }
 
   close(): void {
-    this.#cancelProbe()
+    this.#cancelMeasurement()
   }
 
-  #cancelProbe(): void {
-    this.#probeAlarm?.cancel()
-    this.#probeAlarm = undefined
+  #cancelMeasurement(): void {
+    this.#measurementAlarm?.cancel()
+    this.#measurementAlarm = undefined
   }
 
   #measureNat(): void {
-    this.#cancelProbe()
+    this.#cancelMeasurement()
     void this.#network.measure().then(() => {
       if (this.#network.profile.nat !== this.#sentNat) {
         this.#sendProfile()
@@ -99,25 +99,25 @@ export class ProfileExchange {
     })
   }
 
-  /** Called when an attempt has ended. `opened` is true if it has succeeded. */
-  ended(opened: boolean): void {
-    this.#hasFirstAttemptOpened ??= opened
-    this.#hasEverOpened ||= opened
+  /** Called when an attempt has ended. `hasOpened` is true if it has succeeded. */
+  endAttempt(hasOpened: boolean): void {
+    this.#hasFirstAttemptOpened ??= hasOpened
+    this.#hasEverOpened ||= hasOpened
 
-    if (!opened) {
+    if (!hasOpened) {
       this.turnServer = undefined // The server may be down.
     }
 
     // The measurement that we have put off can no longer slow the attempt down.
-    if (this.#probeAlarm !== undefined) {
+    if (this.#measurementAlarm !== undefined) {
       this.#measureNat()
     }
 
     this.#actOnProfiles()
   }
 
-  /** The connection goes through a TURN server, so it is worth finding the best one. */
-  usesTurn(): void {
+  /** Begins the search for the best TURN server, once the connection is known to use TURN. */
+  sendTurnScores(): void {
     const hasChoice = this.#servers.turnServers.length >= 2
     if (this.#turnScores !== undefined || !hasChoice) {
       return
@@ -138,7 +138,7 @@ export class ProfileExchange {
 
     // The peer has begun to choose a TURN server, and needs our scores.
     if (profile.turnScores !== undefined) {
-      this.usesTurn()
+      this.sendTurnScores()
     }
 
     this.#actOnProfiles()
@@ -155,8 +155,8 @@ export class ProfileExchange {
 
     // Either side may skip an attempt that cannot work. The leading side also skips those that
     // rarely work according to the edge's statistics.
-    const usesStatistics = this.#listener.leads && !this.#triesUnlikelyAttempts
-    const rarelyWorking = usesStatistics ? this.#network.rarelyWorkingKinds : []
+    const usesStatistics = this.#listener.isLeader && !this.#triesUnlikelyAttempts
+    const rarelyWorking = usesStatistics ? this.#network.rarelyWorking : []
     const reason = skipReason(this.#network.profile, this.#peerProfile, rarelyWorking)
     if (reason === undefined) {
       return false
@@ -171,12 +171,12 @@ export class ProfileExchange {
 
   /** Takes every step that the two profiles now allow. It is called whenever we learn something. */
   #actOnProfiles(): void {
-    const { leads, connectionId } = this.#listener
+    const { isLeader, connectionId } = this.#listener
     if (this.#listener.isAttempting()) {
       this.skipIfUnlikely()
     }
 
-    if (leads && this.#hasFirstAttemptOpened !== undefined) {
+    if (isLeader && this.#hasFirstAttemptOpened !== undefined) {
       this.#network.report(this.#peerProfile, connectionId, this.#hasFirstAttemptOpened)
     }
 
@@ -198,8 +198,8 @@ export class ProfileExchange {
     this.#turnState = 'chosen'
     this.turnServer = fastestServer(this.#turnMs, peer.turnMs)
 
-    if (this.turnServer !== undefined && this.#listener.leads) {
-      this.#listener.turnServerChosen()
+    if (this.turnServer !== undefined && this.#listener.isLeader) {
+      this.#listener.onTurnChosen()
     }
   }
 
@@ -217,17 +217,17 @@ export class ProfileExchange {
   }
 
   #sendProfile(skip?: SkipReason): void {
-    const own = this.#network.profile
-    const profile = { ...own, skip, turnScores: this.#turnScores, turnMs: this.#turnMs }
+    const ownProfile = this.#network.profile
+    const profile = { ...ownProfile, skip, turnScores: this.#turnScores, turnMs: this.#turnMs }
 
     // A profile that says nothing is normally not sent. But after a change of network, it has to
     // replace the outdated one that the peer has from us.
-    const isEmpty = own.site === undefined && this.#turnScores === undefined
+    const isEmpty = ownProfile.site === undefined && this.#turnScores === undefined
     if (!isEmpty || this.#hasSentProfile) {
       this.#listener.signal(encodeProfile(profile))
     }
 
     this.#hasSentProfile ||= !isEmpty
-    this.#sentNat = own.nat
+    this.#sentNat = ownProfile.nat
   }
 }

@@ -69,7 +69,7 @@ class WebRtcPath implements DirectPath {
         iceServers: servers.forLinks(listener.turnServer()) as RTCIceServer[],
       })
 
-    this.#stopRenewingCredentials = servers.follow(() => this.#applyNewCredentials())
+    this.#stopRenewingCredentials = servers.subscribe(() => this.#applyNewCredentials())
     // An empty candidate means that gathering has finished.
     this.#connection.onicecandidate = ({ candidate }) => {
       this.#dispatch({
@@ -79,7 +79,7 @@ class WebRtcPath implements DirectPath {
       })
     }
 
-    this.#connection.onconnectionstatechange = () => this.#stateChanged()
+    this.#connection.onconnectionstatechange = () => this.#onStateChange()
     this.#channels = {
       control: this.#createChannel('control'),
       bulk: this.#createChannel('bulk'),
@@ -133,14 +133,14 @@ class WebRtcPath implements DirectPath {
       const answer = await this.#connection.createAnswer()
       await this.#connection.setLocalDescription(answer)
       this.#reportDescription('answer', round)
-      this.#roundApplied()
+      this.#reportNegotiated()
     })
   }
 
   acceptAnswer(sdp: string): void {
     this.#enqueue(async () => {
       await this.#connection.setRemoteDescription({ type: 'answer', sdp })
-      this.#roundApplied()
+      this.#reportNegotiated()
     })
   }
 
@@ -251,9 +251,9 @@ class WebRtcPath implements DirectPath {
     waiting.splice(0, sent)
   }
 
-  #trySend(channel: RTCDataChannel, frame: Uint8Array): void {
+  #trySend(channel: RTCDataChannel, record: Uint8Array): void {
     try {
-      channel.send(frame as Uint8Array<ArrayBuffer>)
+      channel.send(record as Uint8Array<ArrayBuffer>)
     } catch {
       // The channel has closed, or its buffer is full. The link retransmits whatever is not
       // acknowledged.
@@ -273,13 +273,13 @@ class WebRtcPath implements DirectPath {
     }
   }
 
-  #roundApplied(): void {
+  #reportNegotiated(): void {
     if (!this.#isClosed) {
       this.#listener.negotiated()
     }
   }
 
-  #stateChanged(): void {
+  #onStateChange(): void {
     const state = this.#connection.connectionState
     if (state === 'new' || state === 'connecting') {
       return
@@ -306,7 +306,7 @@ class WebRtcPath implements DirectPath {
     this.usesTurn = types.includes('relay')
 
     if (this.usesTurn && !this.#isClosed) {
-      this.#listener.usesTurn()
+      this.#listener.onTurnUsed()
     }
   }
 

@@ -149,7 +149,7 @@ export class PeerDiscovery implements HolderListener {
   }
 
   #connect(bits: Bits, peer: PeerId): void {
-    const endpoint = this.#rooms.get(bits)?.endpointOf(peer)
+    const endpoint = this.#rooms.get(bits)?.findEndpoint(peer)
     if (endpoint === undefined) {
       return this.#runner.dispatch({ kind: 'failed', peer })
     }
@@ -159,7 +159,7 @@ export class PeerDiscovery implements HolderListener {
   }
 
   #findEndpoints(peer: PeerId): readonly Endpoint[] {
-    return [...this.#rooms.values()].flatMap((room) => room.endpointOf(peer) ?? [])
+    return [...this.#rooms.values()].flatMap((room) => room.findEndpoint(peer) ?? [])
   }
 
   #encodePresence(isMarker: boolean): Uint8Array {
@@ -174,7 +174,7 @@ export class PeerDiscovery implements HolderListener {
       joined: () => this.#runner.dispatch({ kind: 'entered', room: bits }),
       memberLeft: ({ id }) => {
         // A peer with several tabs is gone only when its last tab has left.
-        if (room.endpointOf(id) === undefined) {
+        if (room.findEndpoint(id) === undefined) {
           this.#runner.dispatch({ kind: 'memberLeft', room: bits, peer: id })
         }
       },

@@ -8,7 +8,7 @@
 
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import type { MemberStore } from '../../../protocol/server/member.ts'
-import { type Changes, subtleFor } from '../../core/internals.ts'
+import { type Changes, requireSubtle } from '../../core/internals.ts'
 import {
   attempt,
   type Database,
@@ -35,7 +35,7 @@ export function objectDevice(store: MemberStore): Device {
 
 class ObjectDatabase implements Database {
   readonly #store: MemberStore
-  readonly #subtle = subtleFor('identities')
+  readonly #subtle = requireSubtle('identities')
   /** The valid token of each fence. */
   readonly #fences = new Map<string, string>()
   /** For each lock, a promise that resolves when everyone who has asked for it so far is done. */
@@ -77,7 +77,7 @@ class ObjectDatabase implements Database {
     return true
   }
 
-  async raise({ name, token }: Fence): Promise<void> {
+  async setFence({ name, token }: Fence): Promise<void> {
     this.#fences.set(name, token)
   }
 

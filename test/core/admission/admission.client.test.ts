@@ -45,12 +45,12 @@ describe('a pass', () => {
 
   it('is renewed by the room before it expires', async () => {
     const before = await passesGiven(edge)
-    const renewed = Edge.prototype.renewed
+    const { setPass } = Edge.prototype
     const passes: string[] = []
 
     // Makes the first pass due for renewal immediately.
-    vi.spyOn(Edge.prototype, 'renewed').mockImplementation(function (this: Edge, pass) {
-      renewed.call(this, pass)
+    vi.spyOn(Edge.prototype, 'setPass').mockImplementation(function (this: Edge, pass) {
+      setPass.call(this, pass)
       if (passes.push(pass) === 1) {
         this.renewAtMs = 0
       }

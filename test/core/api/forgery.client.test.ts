@@ -5,7 +5,7 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
-import { UNACKNOWLEDGED } from '../../../client/core/link/peer-link.ts'
+import { UNACKNOWLEDGED } from '../../../client/core/link/handling.ts'
 import type { Room, Waypost } from '../../../client/index.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'

@@ -46,7 +46,7 @@ function receiver() {
       ...more,
     }
 
-    const offered = await downloads.offered(stream as never, { id: 'eve' } as never, header)
+    const offered = await downloads.receiveOffer(stream as never, { id: 'eve' } as never, header)
     return (offered as { file: IncomingFile }).file
   }
 

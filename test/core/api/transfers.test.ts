@@ -57,8 +57,8 @@ class Pair {
   readonly bob: LinkStreams = this.#host(false, () => this.ada)
   readonly #owner = {
     room: 'room',
-    audience: () => [BOB],
-    endpointOf: () => {
+    listEveryone: () => [BOB],
+    findEndpoint: () => {
       if (this.state === 'reconnecting') {
         throw new WaypostError('peer-unreachable', 'Bob is not in the room')
       }
@@ -97,8 +97,8 @@ class Pair {
   giveUp(): void {
     this.state = 'reconnecting'
     this.#epoch++
-    this.ada.abandoned()
-    this.bob.abandoned()
+    this.ada.failAll()
+    this.bob.failAll()
   }
 
   async offer(): Promise<IncomingFile> {
@@ -138,16 +138,18 @@ class Pair {
             }
 
             if (epoch === this.#epoch) {
-              other().message(message)
+              other().receive(message)
             }
           })
 
           return queue
         },
-        turn: () => undefined,
+        requestTurn: () => undefined,
         isReachable: () => this.state !== 'reconnecting',
-        opened: (stream) =>
-          receiveStream(stream, (offer) => this.downloads.offered(stream, this.from, offer)).then(
+        onStream: (stream) =>
+          receiveStream(stream, (offer) =>
+            this.downloads.receiveOffer(stream, this.from, offer),
+          ).then(
             (incoming) => {
               if (incoming.resume) {
                 return incoming.resume()

@@ -30,7 +30,7 @@ class Room {
 
       return 'relay'
     },
-    endpointOf: () => bob,
+    findEndpoint: () => bob,
     checkRight: () => {},
     openStream: () => Promise.reject(new Error('this room has no streams')),
     dropped: () => {},

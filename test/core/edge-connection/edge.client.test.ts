@@ -149,7 +149,7 @@ describe('the pass of a first-time visitor', () => {
     const edge = edgeAt('http://127.0.0.1:9')
     const server = new FalseEdge()
     const challenge = await server.challenge()
-    edge.refused(await edge.pass({ room: 'lobby' }), challenge)
+    edge.dropPass(await edge.pass({ room: 'lobby' }), challenge)
     expect(toBase64url(challengeIn(await edge.pass({ room: 'lobby' }))?.bytes ?? random(1))).toBe(
       challenge,
     )
@@ -159,7 +159,7 @@ describe('the pass of a first-time visitor', () => {
   it('is replaced by the pass that the room issues', async () => {
     const edge = edgeAt('http://127.0.0.1:9')
     const pass = await passOf(identity.bytes)
-    edge.renewed(pass)
+    edge.setPass(pass)
     expect(await edge.pass({ room: 'lobby' })).toBe(pass)
   })
 })
@@ -170,7 +170,7 @@ describe('a pass', () => {
     vi.useFakeTimers({ toFake: ['Date', 'performance'] })
     const startMs = Date.now()
     const pass = await passOf(identity.bytes, startMs - 3 * PASS_LIFETIME_MS)
-    edge.renewed(pass)
+    edge.setPass(pass)
     expect(edge.renewAtMs - nowMs()).toBeGreaterThanOrEqual(PASS_LIFETIME_MS - PASS_RENEWAL_MS)
     expect(edge.renewAtMs - nowMs()).toBeLessThan(PASS_LIFETIME_MS - PASS_RENEWAL_MS / 2 + 1)
     vi.setSystemTime(startMs + PASS_LIFETIME_MS - 305_000)
@@ -182,12 +182,12 @@ describe('a pass', () => {
   it('is stored for the next client with the same identity, until the edge refuses it', async () => {
     const storage = memoryStorage()
     const pass = await passOf(identity.bytes)
-    edgeAt('http://127.0.0.1:9', storage).renewed(pass)
+    edgeAt('http://127.0.0.1:9', storage).setPass(pass)
     const next = edgeAt('http://127.0.0.1:9', storage)
     expect(await next.pass({ room: 'lobby' })).toBe(pass)
-    next.refused('another')
+    next.dropPass('another')
     expect(await next.pass({ room: 'lobby' })).toBe(pass)
-    next.refused(pass)
+    next.dropPass(pass)
     expect(await next.pass({ room: 'lobby' })).not.toBe(pass)
     expect(await edgeAt('http://127.0.0.1:9', storage).pass({ room: 'lobby' })).not.toBe(pass)
   })

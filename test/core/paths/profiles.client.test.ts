@@ -26,8 +26,10 @@ function answersOf(notDirect: 'relay-only' | undefined): unknown[] {
   const signal = (payload: Uint8Array) =>
     void answers.push(tryDecode(payload) ?? decodeProfile(payload))
   const negotiation = direct.negotiate({ isVisible: true, signal } as ConnectableLink, true)
-  negotiation.signalled(encodeProfile({ nat: 'udp-blocked', site: 'theirs' }))
-  negotiation.signalled(encode({ kind: 'offer', connection: 1, round: 1, sdp: 'm=application' }))
+  negotiation.receiveSignal(encodeProfile({ nat: 'udp-blocked', site: 'theirs' }))
+  negotiation.receiveSignal(
+    encode({ kind: 'offer', connection: 1, round: 1, sdp: 'm=application' }),
+  )
   negotiation.close()
 
   return answers

@@ -29,7 +29,7 @@ it('opens the frames of a member while those of others fill the shared limit', a
   const cipher = { verify: async () => true, decrypt: bob.cipher.decrypt.bind(bob.cipher) }
   const opener: FrameOpener = new FrameOpener(bob.suite, cipher as never, (input) => {
     if (input.kind === 'open' && input.sender === ada.hash) {
-      opener.keyChosen(input.token, key)
+      opener.setKey(input.token, key)
     }
   })
 

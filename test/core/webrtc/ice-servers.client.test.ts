@@ -65,7 +65,7 @@ afterAll(() => {
 const info = (turn: boolean): EdgeInfo => ({
   iceServers: STUN,
   turn,
-  isClosed: false,
+  checksAccess: false,
   paths: DEFAULT_PATH_INFO,
   attempts: undefined,
   reportEveryMs: 0,
@@ -76,7 +76,7 @@ const info = (turn: boolean): EdgeInfo => ({
 interface Terms {
   readonly turn?: boolean
   readonly paths?: EdgeInfo['paths']
-  readonly own?: IceServers['now']
+  readonly own?: IceServers['current']
   /** False if the client has not loaded the edge's bootstrap information yet. */
   readonly isKnown?: boolean
 }
@@ -109,18 +109,18 @@ function servers({
 /** Subscribes to changes of the ICE servers, as a connection does, and counts the renewals. */
 function connection(of: IceServers): { renewals: number } {
   const told = { renewals: 0 }
-  followed.push(of.follow(() => told.renewals++))
+  followed.push(of.subscribe(() => told.renewals++))
   return told
 }
 
 describe('TURN credentials', () => {
   it('are requested once, by the first connection, and shared with the others', async () => {
     const ice = servers()
-    expect([ice.now, ice.status?.state, asked.length]).toEqual([STUN, 'idle', 0])
+    expect([ice.current, ice.status?.state, asked.length]).toEqual([STUN, 'idle', 0])
     connection(ice)
     connection(ice)
     await Promise.all([ice.ready(), ice.ready()])
-    expect(ice.now).toEqual(turnServers(1))
+    expect(ice.current).toEqual(turnServers(1))
     expect(asked).toEqual([
       { url: '/v1/turn?network=demo', pass: 'Bearer a-pass', atMs: expect.any(Number) },
     ])
@@ -133,7 +133,7 @@ describe('TURN credentials', () => {
     const ice = servers({ paths: { centsMax: 1, turnCents: 5 } })
     expect([ice.ready('link'), asked.length]).toEqual([undefined, 0])
     await ice.ready('call')
-    expect([ice.forLinks(), ice.now]).toEqual([STUN, turnServers(1)])
+    expect([ice.forLinks(), ice.current]).toEqual([STUN, turnServers(1)])
   })
 
   it('are requested once the edge has announced that it offers TURN', async () => {
@@ -146,9 +146,9 @@ describe('TURN credentials', () => {
           )
 
     const ice = servers({ isKnown: false })
-    expect(ice.now).toEqual([])
+    expect(ice.current).toEqual([])
     await ice.ready()
-    expect(ice.now).toEqual(turnServers(2))
+    expect(ice.current).toEqual(turnServers(2))
     expect(asked.map(({ url }) => url)).toEqual([
       '/v1/bootstrap?network=demo&tab=me',
       '/v1/turn?network=demo',
@@ -168,7 +168,7 @@ describe('TURN credentials', () => {
       expect([ice.ready(), ice.status]).toEqual([undefined, undefined])
     }
 
-    expect(servers({ own }).now).toEqual(own)
+    expect(servers({ own }).current).toEqual(own)
     expect(asked).toEqual([])
   })
 
@@ -186,19 +186,19 @@ describe('TURN credentials', () => {
       expect(wait).toBeGreaterThanOrEqual(soonestMs)
     }
 
-    expect(ice.now).toEqual(turnServers(3))
+    expect(ice.current).toEqual(turnServers(3))
     followed.pop()?.()
     vi.useFakeTimers({ now: Date.now() + 2 * lifetimeMs })
     await vi.advanceTimersByTimeAsync(10 * lifetimeMs)
     expect(asked).toHaveLength(3)
 
     // The old credentials have expired by the time that the next connection opens.
-    expect([ice.now, ice.status?.state]).toEqual([STUN, 'idle'])
+    expect([ice.current, ice.status?.state]).toEqual([STUN, 'idle'])
     vi.useRealTimers()
     vi.setSystemTime(Date.now() + 100 * lifetimeMs)
     connection(ice)
     await ice.ready()
-    expect(ice.now).toEqual(turnServers(4))
+    expect(ice.current).toEqual(turnServers(4))
   })
 
   it('are not renewed if they never expire', async () => {
@@ -208,7 +208,7 @@ describe('TURN credentials', () => {
     await ice.ready()
     vi.useFakeTimers()
     await vi.advanceTimersByTimeAsync(1_000_000_000)
-    expect([asked.length, ice.now]).toEqual([1, turnServers(1)])
+    expect([asked.length, ice.current]).toEqual([1, turnServers(1)])
   })
 
   it.each<[string, (response: ServerResponse) => void]>([
@@ -237,7 +237,7 @@ describe('TURN credentials', () => {
       expiresInMs: undefined,
     })
 
-    expect([ice.now, told.renewals]).toEqual([STUN, 0])
+    expect([ice.current, told.renewals]).toEqual([STUN, 0])
 
     // Right after a failure, a connection does not wait for credentials again.
     expect(ice.ready()).toBeUndefined()
@@ -258,9 +258,9 @@ describe('TURN credentials', () => {
     const beforeMs = Date.now()
     await ice.ready()
     expect(Date.now() - beforeMs).toBeGreaterThanOrEqual(TURN_AWAITED_MS - 20)
-    expect([ice.now, ice.status?.state]).toEqual([STUN, 'requesting'])
+    expect([ice.current, ice.status?.state]).toEqual([STUN, 'requesting'])
     give()
     await expect.poll(() => told.renewals).toBe(1)
-    expect(ice.now).toEqual(turnServers(1))
+    expect(ice.current).toEqual(turnServers(1))
   })
 })

@@ -54,9 +54,9 @@ class Owner {
     this.socket = createEdgeAccess(context, this.edges.configured[0]).createSocket({
       path: `v1/mailboxes/${id}`,
       subprotocols: (pass) => mailSubprotocols(this.client.connecting(), pass),
-      received: (bytes) => this.client.receive(bytes),
-      lost: () => record('interrupted'),
-      ended: (_, reason) => record(`ended ${reason}`),
+      onMessage: (bytes) => this.client.receive(bytes),
+      onLost: () => record('interrupted'),
+      onEnd: (_, reason) => record(`ended ${reason}`),
     })
 
     this.client = new MailboxClient(this.socket, {

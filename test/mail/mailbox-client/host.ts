@@ -66,8 +66,8 @@ export class MailboxClientMachine {
         get isAccepted() {
           return socket.state === 'joined'
         },
-        accepted: (pingMs) => socket.joined(pingMs, this.#nowMs),
-        passRenewed: (pass) => emit({ kind: 'passRenewed', pass }),
+        markAccepted: (pingMs) => socket.joined(pingMs, this.#nowMs),
+        storePass: (pass) => emit({ kind: 'passRenewed', pass }),
         send: (message) => emit({ kind: 'sendMessage', socket: socket.socket as number, message }),
         reconnect: () => socket.renew(this.#nowMs),
       },

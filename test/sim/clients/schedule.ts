@@ -577,8 +577,8 @@ export class Schedule implements Stage {
     const peerCount = new Set(peers.map(({ connectionId }) => connectionId)).size
     const { links } = this.#product.getClient(waypost) as WaypostClient
     const all = [...links.all.values()]
-    const members = all.filter(({ isRoomMember }) => isRoomMember)
-    const unused = all.filter((link) => !link.isKnown && !links.isHeld(link))
+    const members = all.filter(({ isInAppRoom }) => isInAppRoom)
+    const unused = all.filter((link) => !link.isInRoom && !links.isHeld(link))
     const connections = openPeerConnections(page)
 
     if (members.length > peerCount) {

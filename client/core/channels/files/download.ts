@@ -24,10 +24,10 @@ export class Download {
    */
   #nextStream: PeerStream | undefined
   /** Ends the wait for the next stream. */
-  #wake: (() => void) | undefined
+  #stopWaiting: (() => void) | undefined
   /** Set when we have given up, or may no longer wait for another stream. */
   #error: unknown
-  readonly #abort = () => this.#fail(abortedError(this.#options.signal))
+  readonly #onAbort = () => this.#fail(abortedError(this.#options.signal))
 
   constructor(
     stream: PeerStream,
@@ -52,10 +52,10 @@ export class Download {
       )
     }
 
-    options.signal?.addEventListener('abort', this.#abort)
+    options.signal?.addEventListener('abort', this.#onAbort)
 
     if (options.signal?.aborted) {
-      this.#abort()
+      this.#onAbort()
     } else {
       sendOffset(stream, offset)
     }
@@ -71,7 +71,7 @@ export class Download {
           controller.enqueue(bytes)
         }
       },
-      cancel: this.#abort,
+      cancel: this.#onAbort,
     })
   }
 
@@ -117,7 +117,7 @@ export class Download {
 
     // This fails a read that is still waiting on the old stream.
     this.#stream.reset()
-    this.#wake?.()
+    this.#stopWaiting?.()
   }
 
   /**
@@ -126,7 +126,7 @@ export class Download {
    */
   close(error: WaypostError): void {
     this.#error ??= error
-    this.#wake?.()
+    this.#stopWaiting?.()
   }
 
   /** Reads from the current stream. If that has been lost, waits for the sender to resume. */
@@ -145,7 +145,7 @@ export class Download {
       // Wait for `resume` or `close`, unless one of them has been called already.
       if (this.#nextStream === undefined && this.#error === undefined) {
         await new Promise<void>((resolve) => {
-          this.#wake = resolve
+          this.#stopWaiting = resolve
         })
       }
 
@@ -178,7 +178,7 @@ export class Download {
       sendOffset(this.#nextStream, this.#size)
     }
 
-    this.#options.signal?.removeEventListener('abort', this.#abort)
+    this.#options.signal?.removeEventListener('abort', this.#onAbort)
     this.#onEnd(isComplete)
   }
 }

@@ -25,11 +25,11 @@ const INDEX_PREFIX = 'files/index/'
 interface IndexEntry {
   readonly writtenAtMs: number
   /** How many parts of this file may be stored. */
-  readonly storedMax: number
+  readonly storedPartsMax: number
   /** How many parts are stored. */
-  readonly stored: number
+  readonly storedParts: number
   /** The name and type under which the user accepted the file. */
-  readonly label: string
+  readonly nameAndType: string
 }
 
 export interface FileStorage {
@@ -39,10 +39,10 @@ export interface FileStorage {
 
 export class PartialFile {
   /** Undefined if nothing is stored: the identity is ephemeral, or the file has a single part. */
-  readonly #store: FileStorage | undefined
+  readonly #cache: FileStorage | undefined
   readonly #id: string
   readonly #size: number
-  readonly #label: string
+  readonly #nameAndType: string
   /** How many parts may be stored. The last part never is, because it completes the file. */
   readonly #storedPartsMax: number
   /** The complete parts so far. */
@@ -53,12 +53,12 @@ export class PartialFile {
   /** The write of the latest part. The next write waits for it. */
   #writing: Promise<void> | undefined
 
-  constructor(store: FileStorage | undefined, id: string, { name, type, size }: FileOffer) {
+  constructor(cache: FileStorage | undefined, id: string, { name, type, size }: FileOffer) {
     this.#storedPartsMax = Math.min(STORED_PARTS_MAX, Math.ceil(size / PART_BYTES) - 1)
-    this.#store = this.#storedPartsMax > 0 ? store : undefined
+    this.#cache = this.#storedPartsMax > 0 ? cache : undefined
     this.#id = id
     this.#size = size
-    this.#label = JSON.stringify([name, type])
+    this.#nameAndType = JSON.stringify([name, type])
   }
 
   /**
@@ -68,14 +68,14 @@ export class PartialFile {
    */
   async storedBytes(): Promise<number> {
     const entry = await this.#readEntry()
-    return entry?.label === this.#label ? entry.stored * PART_BYTES : 0
+    return entry?.nameAndType === this.#nameAndType ? entry.storedParts * PART_BYTES : 0
   }
 
   /** Loads the stored parts, and resolves to their size. */
   async load(): Promise<number> {
     while (this.#parts.length < this.#storedPartsMax) {
       const key = partKey(this.#id, this.#parts.length)
-      const part = await this.#store?.storage.get(key).catch(this.#store.onFailure)
+      const part = await this.#cache?.storage.get(key).catch(this.#cache.onFailure)
       if (part === undefined) {
         break
       }
@@ -101,7 +101,7 @@ export class PartialFile {
     const part = this.#buffer
     this.#bufferedBytes = 0
 
-    if (this.#store !== undefined) {
+    if (this.#cache !== undefined) {
       // The storage will still be reading this buffer while the next part arrives. Without a
       // storage, we can reuse it, because the Blob makes a copy.
       this.#buffer = undefined
@@ -111,8 +111,8 @@ export class PartialFile {
     this.#parts.push(new Blob([part]))
     await this.#writing
 
-    if (this.#store !== undefined && index < this.#storedPartsMax) {
-      this.#writing = this.#write(this.#store.storage, index, part).catch(this.#store.onFailure)
+    if (this.#cache !== undefined && index < this.#storedPartsMax) {
+      this.#writing = this.#write(this.#cache.storage, index, part).catch(this.#cache.onFailure)
     }
 
     return this.append(bytes.subarray(fitting.length))
@@ -132,17 +132,17 @@ export class PartialFile {
     })
 
     await this.#writing
-    await this.#store?.storage
+    await this.#cache?.storage
       .commit(deletionChanges(this.#id, this.#storedPartsMax))
-      .catch(this.#store.onFailure)
+      .catch(this.#cache.onFailure)
 
     return file
   }
 
   async #readEntry(): Promise<IndexEntry | undefined> {
-    const bytes = await this.#store?.storage
+    const bytes = await this.#cache?.storage
       .get(INDEX_PREFIX + this.#id)
-      .catch(this.#store.onFailure)
+      .catch(this.#cache.onFailure)
     return bytes && decodeEntry(bytes)
   }
 
@@ -152,8 +152,8 @@ export class PartialFile {
    */
   async #write(storage: Storage, index: number, part: Uint8Array): Promise<void> {
     const previous = await this.#readEntry()
-    const stored = previous?.stored ?? 0
-    if (index > stored) {
+    const storedParts = previous?.storedParts ?? 0
+    if (index > storedParts) {
       // A download can only continue from parts that have no gap. Some earlier parts of this file
       // are not in the storage, so this one would be useless.
       return
@@ -161,9 +161,9 @@ export class PartialFile {
 
     const entry = encodeEntry({
       writtenAtMs: wallClockMs(),
-      storedMax: this.#storedPartsMax,
-      stored: Math.max(stored, index + 1),
-      label: this.#label,
+      storedPartsMax: this.#storedPartsMax,
+      storedParts: Math.max(storedParts, index + 1),
+      nameAndType: this.#nameAndType,
     })
     await storage.commit(
       new Map([
@@ -184,22 +184,27 @@ async function deleteOldFiles(storage: Storage): Promise<void> {
     .sort((a, b) => b.writtenAtMs - a.writtenAtMs)
 
   let totalParts = 0
-  for (const { id, writtenAtMs, storedMax, stored } of newestFirst) {
-    totalParts += stored
+  for (const { id, writtenAtMs, storedPartsMax, storedParts } of newestFirst) {
+    totalParts += storedParts
     const hasExpired = wallClockMs() > writtenAtMs + EXPIRY_MS
     if (totalParts > STORED_PARTS_MAX || hasExpired) {
-      await storage.commit(deletionChanges(id, storedMax))
+      await storage.commit(deletionChanges(id, storedPartsMax))
     }
   }
 }
 
-function encodeEntry({ writtenAtMs, storedMax, stored, label }: IndexEntry): Uint8Array {
-  return encodeCbor([writtenAtMs, storedMax, stored, label], 'index')
+function encodeEntry({
+  writtenAtMs,
+  storedPartsMax,
+  storedParts,
+  nameAndType,
+}: IndexEntry): Uint8Array {
+  return encodeCbor([writtenAtMs, storedPartsMax, storedParts, nameAndType], 'index')
 }
 
 function decodeEntry(bytes: Uint8Array): IndexEntry {
-  const [writtenAtMs, storedMax, stored, label] = tryDecodeCbor(bytes)
-  return { writtenAtMs, storedMax, stored, label } as IndexEntry
+  const [writtenAtMs, storedPartsMax, storedParts, nameAndType] = tryDecodeCbor(bytes)
+  return { writtenAtMs, storedPartsMax, storedParts, nameAndType } as IndexEntry
 }
 
 function partKey(id: string, index: number): string {

@@ -11,7 +11,7 @@ import type { IncomingFile, Transfer } from '../../api.ts'
 import { checkOptions } from '../../base/options.ts'
 import type { Endpoint } from '../../base/types.ts'
 import type { PeerStream } from '../../streams/stream.ts'
-import type { FilePart } from '../transfers.ts'
+import type { FileFields } from '../transfers.ts'
 import { Download, sendOffset } from './download.ts'
 import { DECLINED, type FileOffer, isOffset, parseOffer } from './offer.ts'
 import { type FileStorage, PartialFile } from './partial-file.ts'
@@ -25,7 +25,7 @@ const FINISHED_MAX = 1_000
 /** The downloads of one client. */
 export class Downloads {
   readonly #storage: FileStorage | undefined
-  /** This map and the next are keyed by `transferKey` (see `offered`). */
+  /** This map and the next are keyed by `transferKey` (see `receiveOffer`). */
   readonly #active = new Map<string, Download>()
   readonly #finished = new BoundedMap<string, true>(FINISHED_MAX)
 
@@ -35,7 +35,7 @@ export class Downloads {
   }
 
   /** Interprets the offer in the header of a stream. Throws a RangeError if it is malformed. */
-  async offered(stream: PeerStream, from: Endpoint, header: unknown): Promise<FilePart> {
+  async receiveOffer(stream: PeerStream, from: Endpoint, header: unknown): Promise<FileFields> {
     const offer = parseOffer(header)
 
     // `fileId` identifies the contents, and stays the same when either page reloads. `transferKey`
@@ -44,7 +44,7 @@ export class Downloads {
     const transferKey = `${fileId} ${from.connectionId} ${offer.call}`
 
     if (!offer.isResumed) {
-      return { file: await this.#incomingFile(stream, offer, fileId, transferKey) }
+      return { file: await this.#createIncomingFile(stream, offer, fileId, transferKey) }
     }
 
     const resume = () => {
@@ -78,7 +78,7 @@ export class Downloads {
   }
 
   /** Creates the object that the application gets with the `file` event. */
-  async #incomingFile(
+  async #createIncomingFile(
     stream: PeerStream,
     offer: FileOffer,
     id: string,

@@ -50,7 +50,7 @@ export async function sendFile(
 
   const { to } = options
   if (to === undefined) {
-    const endpoints = listEveryone(owner)
+    const endpoints = requireEveryone(owner)
     owner.checkRight(endpoints[0])
 
     const uploadTo = await prepareUploads(owner, channel, file, options)
@@ -74,12 +74,12 @@ export async function sendFile(
   return undefined
 }
 
-function listEveryone(owner: TransferOwner): readonly Endpoint[] {
-  if (owner.audience === undefined) {
+function requireEveryone(owner: TransferOwner): readonly Endpoint[] {
+  if (owner.listEveryone === undefined) {
     throw new TypeError('sendFile: `to` is missing; name a peer')
   }
 
-  const endpoints = owner.audience()
+  const endpoints = owner.listEveryone()
   if (endpoints === undefined) {
     const problem = `the room '${owner.room}' is reconnecting, so we do not know who is in it`
     throw new WaypostError('edge-unreachable', problem, {

@@ -15,7 +15,7 @@ export function stalledError(ms: number): WaypostError {
   return new WaypostError('timeout', `the file transfer made no progress for ${ms} ms`)
 }
 
-export function leftError(peerRole: 'sender' | 'receiver'): WaypostError {
+export function peerLeftError(peerRole: 'sender' | 'receiver'): WaypostError {
   const hint =
     'Send the file again when the peer is back. Between persistent identities, it continues where it stopped.'
   return new WaypostError('peer-unreachable', `the ${peerRole} left before the file was complete`, {
@@ -66,7 +66,7 @@ export function waitForStep<Result>(
         return
 
       case 'peerLeft':
-        return failure.reject(leftError(peerRole))
+        return failure.reject(peerLeftError(peerRole))
 
       case 'stalled':
         return failure.reject(stalledError(effect.forMs))

@@ -19,7 +19,7 @@ import type { PeerStream } from '../../streams/stream.ts'
 import { tryDecodeCbor } from '../messages.ts'
 import { checkSignal, findRecipient, openWithHeader, type TransferOwner } from '../transfers.ts'
 import { DECLINED, type FileOffer, isOffset, PART_BYTES } from './offer.ts'
-import { explainReset, leftError, stalledError, waitForStep } from './transfer-steps.ts'
+import { explainReset, peerLeftError, stalledError, waitForStep } from './transfer-steps.ts'
 
 /** The size of one write, and so the step in which progress is reported. */
 const WRITE_BYTES = 64 * 1_024
@@ -173,7 +173,7 @@ export class Upload {
     for (let sinceLeftMs = 0; sinceLeftMs < RECONNECT_GRACE_MS; await sleep(TICK_MS)) {
       checkSignal(options.signal)
 
-      const remainingMs = this.#checkTimeout()
+      const remainingMs = this.#requireRemainingMs()
       sinceLeftMs = remote.hasLeft() ? sinceLeftMs + TICK_MS : 0
 
       const isBack = this.#isInRoom(this.#endpoint)
@@ -199,7 +199,8 @@ export class Upload {
         // We try again after another outage, and while the receiver does not list us as a member
         // yet. Any other error is final.
         const isOutage = code === 'peer-unreachable'
-        if (!isOutage && cause === 'not-a-member' && refusals < REFUSALS_MAX) {
+        const isNotListedYet = !isOutage && cause === 'not-a-member'
+        if (isNotListedYet && refusals < REFUSALS_MAX) {
           refusals += 1
         } else if (!isOutage) {
           throw error
@@ -212,11 +213,11 @@ export class Upload {
       }
     }
 
-    throw leftError('receiver')
+    throw peerLeftError('receiver')
   }
 
   /** Returns what is left of the caller's timeout, if it has set one. Throws if nothing is. */
-  #checkTimeout(): number | undefined {
+  #requireRemainingMs(): number | undefined {
     const { timeoutMs } = this.#call.options
     if (timeoutMs === undefined) {
       return undefined
@@ -233,7 +234,7 @@ export class Upload {
   /** Throws if the room or the client is closed. */
   #isInRoom(endpoint: Endpoint): boolean {
     try {
-      return this.#call.owner.endpointOf(endpoint).connectionId === endpoint.connectionId
+      return this.#call.owner.findEndpoint(endpoint).connectionId === endpoint.connectionId
     } catch (error) {
       if ((error as WaypostError).code === 'peer-unreachable') {
         return false

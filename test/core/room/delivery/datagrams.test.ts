@@ -3,7 +3,7 @@
 import { expect, it } from 'vitest'
 import type { Endpoint } from '../../../../client/core/base/types.ts'
 import { type ReceivedMessage, readMessage } from '../../../../client/core/channels/messages.ts'
-import { UNACKNOWLEDGED } from '../../../../client/core/link/peer-link.ts'
+import { UNACKNOWLEDGED } from '../../../../client/core/link/handling.ts'
 import { FormerRooms } from '../../../../client/core/room/former-rooms.ts'
 import { MessageDelivery } from '../../../../client/core/room/message-delivery.ts'
 import { encodeMessage } from '../../../../protocol/core/channels/messages.ts'
