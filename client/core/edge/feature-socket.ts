@@ -102,17 +102,17 @@ export class FeatureSocket {
     })
 
     const machine = new ReconnectingSocket(Math.random, NEVER, {
-      do: (effect) => this.#perform(effect),
+      emit: (effect) => this.#perform(effect),
       connect: (socketId, pass) => {
         this.#pingsAtMs = []
         socket.open(socketId, subprotocols(pass, defaultSubprotocols(edges, pass)))
       },
-      wantPass: () => options.requestPass?.(),
-      interrupted: () => {
+      requestPass: () => options.requestPass?.(),
+      onLost: () => {
         socket.onLost()
         options.onLost()
       },
-      ended: (reason) => this.#onEnded(reason),
+      onEnded: (reason) => this.#onEnded(reason),
     })
 
     // `MachineRunner` provides the timer and keeps inputs in order, but it expects a machine that
@@ -177,7 +177,7 @@ export class FeatureSocket {
       return
     }
 
-    this.#machine.joined(pingIntervalMs, nowMs())
+    this.#machine.onJoined(pingIntervalMs, nowMs())
     this.#socket.onAccepted()
 
     if (pass) {
@@ -244,20 +244,20 @@ export class FeatureSocket {
 
       case 'reconnect':
         if (this.isAccepted) {
-          machine.renew(atMs)
+          machine.reconnect(atMs)
         }
         return
 
       case 'sent':
         if (this.isAccepted) {
           const transferMs = Math.floor(input.bytes / SLOW_BYTES_PER_MS)
-          machine.sent(atMs + transferMs)
+          machine.onSent(atMs + transferMs)
         }
         return
 
       case 'socketMessage':
-        // `received` returns false for a late message from a socket that has been replaced.
-        if (machine.received(input.socket)) {
+        // `markAlive` returns false for a late message from a socket that has been replaced.
+        if (machine.markAlive(input.socket)) {
           this.#options.onMessage(input.bytes)
         }
         return
