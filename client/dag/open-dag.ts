@@ -156,7 +156,11 @@ export class OpenDag {
       throw dagError('too-large')
     }
 
-    const limits = { ...options, closed: this.#resource.closed, late: () => dagError('timeout') }
+    const limits = {
+      ...options,
+      closed: this.#resource.closed,
+      timeoutError: () => dagError('timeout'),
+    }
     return within('appending', limits, (signal) => {
       const call = Promise.withResolvers<FinalVertex>()
       this.#signing.run(() => this.#signAndAppend(cbor, call, signal)).catch(call.reject)

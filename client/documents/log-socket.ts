@@ -27,18 +27,18 @@ export function openLogSocket(
       const firstFrame = listener.beginAttempt()
       return [...joinSubprotocols, READ_SUBPROTOCOL_PREFIX + toBase64url(firstFrame)]
     },
-    received: (bytes) => {
+    onMessage: (bytes) => {
       const frame = parseDocumentFrame(bytes)
       if (frame === undefined) {
         return
       }
 
       // The edge sends no welcome, so any valid frame shows that it has accepted the socket.
-      socket.accepted(PING_INTERVAL_MS)
+      socket.markAccepted(PING_INTERVAL_MS)
       listener.onFrame(frame)
     },
-    lost: () => listener.onLost(),
-    ended: (error, reason) =>
+    onLost: () => listener.onLost(),
+    onEnd: (error, reason) =>
       listener.onLost({
         error,
         isPermanent: !TEMPORARY_ENDS.includes(reason),
