@@ -140,6 +140,13 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
    * seconds.
    */
   leave(peer: Peer<Presence>): void
+  /**
+   * `peers`, `self`, `presence`, `host` or `state` has changed. Use it to draw the room again.
+   *
+   * @example
+   * room.on('change', () => console.log(room.state, room.peers.length))
+   */
+  change(): void
   /** Your server arrived or left, so `room.servers` has changed. */
   server(server: Peer<Presence>): void
   /** `room.unapproved` has changed. */

@@ -16,9 +16,9 @@ import {
   MESSAGE_ID_BYTES,
   type MessageFlags,
   messageId,
+  PREFIX_BYTES_MAX,
 } from '../../../protocol/core/channels/messages.ts'
 import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
-import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ChannelOptions, Contact, Receipt, RoomChannel, SendOptions, To, Via } from '../api.ts'
@@ -404,8 +404,7 @@ export class Channels<From extends Contact> {
 type AddressedOptions<Recipients> = SendOptions & { readonly to?: Recipients }
 
 function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptions): void {
-  // A room adds a sequence position to each reliable message, so we leave space for that.
-  const reliableMax = LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX
+  const reliableMax = LINK_MESSAGE_BYTES_MAX - PREFIX_BYTES_MAX
   const max = reliable === false ? DATAGRAM_BYTES_MAX : reliableMax
   if (length > max) {
     const problem = `${what}: the message has ${length} bytes; ${max} are allowed`

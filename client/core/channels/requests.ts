@@ -8,11 +8,11 @@ import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import {
   type Cancel,
   encodeMessage,
+  PREFIX_BYTES_MAX,
   type Reply as ReplyMessage,
   type Request,
 } from '../../../protocol/core/channels/messages.ts'
 import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
-import { POSITION_BYTES_MAX } from '../../../protocol/core/room/delivery/messages.ts'
 import type { CallOptions } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
 import { cancellations, FAILED, report } from '../base/listeners.ts'
@@ -196,7 +196,7 @@ export class Requests {
    */
   #send(to: Endpoint, body: ReplyMessage | Cancel): void {
     const bytes = encodeMessage(this.#owner.room, body)
-    if (bytes.length > LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX) {
+    if (bytes.length > LINK_MESSAGE_BYTES_MAX - PREFIX_BYTES_MAX) {
       const problem = `the reply has ${bytes.length} bytes, which is more than a message can hold`
       throw new WaypostError('too-large', problem)
     }

@@ -47,8 +47,6 @@ export interface DeliveryListener {
   deliver(message: ReceivedMessage): void
   /** Messages from this member were lost. */
   missed(connectionId: string): void
-  /** Returns our presence as a channel message. */
-  encodePresence(): Uint8Array
 }
 
 interface PendingSend {
@@ -259,8 +257,7 @@ export class MessageDelivery {
   async #seal(request: SealRequest): Promise<void> {
     const { append, stream, number: counter, withoutFormerMembers } = request
     const { signal } = this.#sealAborter
-    const presence = request.isIntroduction ? this.#listener.encodePresence() : undefined
-    const plaintext = encodeLogged({ ...request, presence })
+    const plaintext = encodeLogged(request)
 
     await this.#client.links.settings.shaper?.broadcastTurn(plaintext.length)
 
@@ -370,8 +367,16 @@ export class MessageDelivery {
     this.#inbox.dispatch({ kind: 'linkMessage', sender, position, message })
   }
 
-  /** Receives a decrypted frame from the log. */
-  receiveLogged(from: Endpoint, frame: FrameContent, logged: LoggedMessage): void {
+  /**
+   * Receives a decrypted frame from the log. One without a message is a placeholder, which tells us
+   * to wait for the copy over the link.
+   */
+  receiveLogged(
+    from: Endpoint,
+    frame: FrameContent,
+    logged: LoggedMessage,
+    message: ReceivedMessage | undefined,
+  ): void {
     const { stream, counter, plaintext } = frame
 
     // `previous` is the number of an earlier message of this sender, so it cannot exceed this
@@ -381,8 +386,6 @@ export class MessageDelivery {
       return this.#client.dropped('malformed')
     }
 
-    // A frame without data is a placeholder, which tells us to wait for the copy over the link.
-    const message = logged.data && this.#readChannelMessage(from, logged.data)
     const position = { kind: 'roomWide', stream, number: counter, isFirst: false } as const
     this.#inbox.dispatch({
       kind: 'frame',
@@ -397,7 +400,7 @@ export class MessageDelivery {
   }
 
   receiveUnreliable(from: Endpoint, { counter, plaintext }: FrameContent): void {
-    const message = this.#readChannelMessage(from, plaintext)
+    const message = this.readChannelMessage(from, plaintext)
     if (message !== undefined) {
       this.#inbox.dispatch({ kind: 'unreliable', sender: endpointKey(from), counter, message })
     }
@@ -414,7 +417,7 @@ export class MessageDelivery {
     }
   }
 
-  #readChannelMessage(from: Endpoint, bytes: Uint8Array): ReceivedMessage | undefined {
+  readChannelMessage(from: Endpoint, bytes: Uint8Array): ReceivedMessage | undefined {
     const message = readMessage(from, bytes, 'relay', UNACKNOWLEDGED)
     if (message?.kind === 'message' && message.room === this.#connection.name) {
       return message

@@ -11,12 +11,12 @@ import type { ActiveRoom } from './active-room.ts'
 import type { MemberList } from './member-list.ts'
 import type { SelfAndHost } from './self-and-host.ts'
 
+/** Each of these also causes a `change` event. */
+const CHANGE_EVENTS = ['join', 'leave', 'update', 'presence', 'host', 'state'] as const
+
 export const ROOM_EVENTS = [
-  'join',
-  'leave',
-  'update',
-  'presence',
-  'host',
+  ...CHANGE_EVENTS,
+  'change',
   'missed',
   'media',
   'mediaBlocked',
@@ -48,6 +48,10 @@ export interface HandleSource {
 export function createRoomHandle(view: HandleSource, client: HandleServices): Room<Fields> {
   const handle = new OpenHandle(view.shared)
   handle.onListener = () => view.onListener()
+
+  for (const event of CHANGE_EVENTS) {
+    handle.listeners.add(event, () => handle.listeners.emit('change'))
+  }
 
   const emptyList: never[] = []
   const room: Room<Fields> = handle.expose<Omit<Room<Fields>, keyof Handle>>({

@@ -6,6 +6,7 @@
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
+import { withPresence } from '../../../protocol/core/channels/messages.ts'
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { MembershipInput } from '../../../protocol/core/room/membership/machine.ts'
@@ -46,6 +47,7 @@ export interface SenderServices extends ClientServices {
 export interface SendingRoom extends HandleSource {
   readonly state: HandleState
   readonly delivery: MessageDelivery
+  readonly presenceVersion: number
   /** Feeds the membership machine, which paces our presence and our unreliable broadcasts. */
   dispatch(input: MembershipInput<Arrival>): void
   reportMissed(connectionId: string): void
@@ -57,6 +59,8 @@ export class RoomSender implements ChannelOwner {
   readonly room: string
   readonly #room: SendingRoom
   readonly #client: SenderServices
+  /** The members that get our current presence before any further message of normal priority. */
+  #informed = new WeakSet<KnownMember>()
 
   constructor(room: SendingRoom, client: SenderServices) {
     this.room = room.name
@@ -80,21 +84,51 @@ export class RoomSender implements ChannelOwner {
       return this.#sendUnreliable(bytes, to)
     }
 
-    const { delivery } = this.#room
     if (to === undefined) {
-      return delivery.send(bytes, limits)
+      return this.#sendReliable(bytes, limits)
     }
 
     // The message goes to all endpoints that `to` names, and the first confirmation is enough.
-    const sending = this.#findEndpoints(to).map(({ connectionId }) => {
-      // The member holds our message until it has our presence, so the machine may send that first.
-      this.#room.dispatch({ kind: 'addressing', member: connectionId })
-      return options.isUnordered
-        ? delivery.sendUnordered(bytes, limits, connectionId)
-        : delivery.send(bytes, limits, connectionId)
-    })
-
+    const sending = this.#findEndpoints(to).map((member) =>
+      this.#sendReliable(bytes, limits, member),
+    )
     return firstSuccess(sending)
+  }
+
+  /** Makes our next message to each member carry our presence. */
+  resendPresence(): void {
+    this.#informed = new WeakSet()
+  }
+
+  /**
+   * Sends to one member or to everyone. Presence is paced and takes other paths, so a message could
+   * overtake it. Messages therefore carry our presence until one of them is confirmed, which later
+   * ones cannot overtake. That holds only within one priority, so the others always carry it.
+   */
+  async #sendReliable(
+    message: Uint8Array,
+    options: OwnerSendOptions & TimedOptions,
+    to?: KnownMember,
+  ): Promise<Via> {
+    const { delivery, members, presence, presenceVersion, state } = this.#room
+    const recipients = to === undefined ? members.everyone : [to]
+    const informed = this.#informed
+
+    const canRemember = state === 'connected' && (options.priority ?? 'normal') === 'normal'
+    const isKnown = canRemember && recipients.every((member) => informed.has(member))
+    const bytes = isKnown ? message : withPresence(presenceVersion, presence, message)
+
+    const via = await (to !== undefined && options.isUnordered
+      ? delivery.sendUnordered(bytes, options, to.connectionId)
+      : delivery.send(bytes, options, to?.connectionId))
+
+    if (canRemember) {
+      for (const member of recipients) {
+        informed.add(member)
+      }
+    }
+
+    return via
   }
 
   /** Passes a message to our own channels, as if it had arrived over a direct link. */

@@ -3,7 +3,6 @@
 // edge. `MessageDelivery` puts messages in order. In between, each decrypted frame is decoded here,
 // and waits until its sender is a member.
 
-import { decodeMessage } from '../../../protocol/core/channels/messages.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { decodeLogged } from '../../../protocol/core/room/delivery/logged-message.ts'
 import type { FrameContent } from '../../../protocol/core/room/key/types.ts'
@@ -78,13 +77,13 @@ export function openTraffic(
       return client.dropped('malformed')
     }
 
-    // A member's first message also carries its presence.
-    const introduction = logged.presence && decodeMessage(logged.presence)
-    if (introduction?.kind === 'presence') {
-      listener.onPresence(from, introduction.version, introduction.presence)
+    // The presence comes first, because the sender's `join` event may be waiting for it.
+    const message = logged.data && delivery.readChannelMessage(from, logged.data)
+    if (message?.senderPresence !== undefined) {
+      listener.presence(from, message.senderPresence.version, message.senderPresence.presence)
     }
 
-    admit(from, plaintext.length, () => delivery.receiveLogged(from, frame, logged))
+    admit(from, plaintext.length, () => delivery.receiveLogged(from, frame, logged, message))
   }
 
   /** Calls `proceed` once the sender's `join` event has been emitted. */

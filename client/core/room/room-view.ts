@@ -74,7 +74,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   readonly channels: Channels<Peer<Fields>>
   readonly sender: RoomSender
   presence: Fields = {}
-  #presenceVersion = 0
+  presenceVersion = 0
   /** Set by a feature that keeps certain endpoints out of the room. */
   #isExcludedByFeature: ((endpoint: Endpoint) => boolean) | undefined
   /** True if messages of an unknown sender were missed while nobody listened for `missed`. */
@@ -104,7 +104,6 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
       resealPresence: () => this.dispatch({ kind: 'republish' }),
       deliver: (message) => this.#deliver(message),
       missed: (member) => this.reportMissed(member),
-      encodePresence: () => this.#encodePresence(),
     })
 
     this.delivery = traffic.delivery
@@ -274,6 +273,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     }
 
     this.state = state
+    this.sender.resendPresence() // The members may have seen us leave.
 
     if (state === 'closed') {
       this.#shutDown(error ?? this.shared.closedError())
@@ -316,7 +316,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
       case 'refuse':
         return effect.message.refuse(effect.reason)
       case 'publishPresence':
-        void this.frames.publishPresence(this.#presenceVersion, this.presence)
+        void this.frames.publishPresence(this.presenceVersion, this.presence)
         return
       case 'sendDatagrams':
         for (const { connectionId } of this.members.everyone) {
@@ -459,22 +459,17 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
 
   #setPresence(changes: Fields): void {
     this.presence = mergePresence(this.presence, changes)
-    this.#presenceVersion = ++this.#client.updateCounter
-  }
-
-  #encodePresence(): Uint8Array {
-    const version = this.#presenceVersion
-    return encodeMessage(this.name, { kind: 'presence', version, presence: this.presence })
+    this.presenceVersion = ++this.#client.updateCounter
+    this.sender.resendPresence()
   }
 
   #sendPresence(member: string, as: 'datagram' | 'message'): void {
-    const bytes = this.#encodePresence()
+    const { presenceVersion: version, presence } = this
+    const bytes = encodeMessage(this.name, { kind: 'presence', version, presence })
     if (as === 'datagram') {
       return sendDatagram(this.#client.links, member, bytes)
     }
 
-    // Presence is sent ahead of all other messages, so that peers already have our presence when
-    // our first message arrives.
     const tracked = this.members.get(member)
     const settle = (isDelivered: boolean) => {
       // Ignore the result if the member's entry has been removed or replaced by then.
@@ -508,24 +503,34 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
 
   /** Receives a message from a link. */
   receive(message: ReceivedMessage): void {
-    const proceed = () => {
-      if (message.kind !== 'presence') {
-        return this.delivery.receiveByLink(message)
-      }
-
-      const { endpoint, version, presence, handling } = message
-      const member = endpoint.connectionId
-      handling.finish()
-      this.dispatch({ kind: 'presence', member, version, presence, source: 'link' })
+    const { endpoint, size, handling } = message
+    const arrival: Arrival = {
+      from: endpoint,
+      bytes: size,
+      followsJoin: true,
+      proceed: () => this.delivery.receiveByLink(message),
+      refuse: (reason) => reject(this.#client, message, reason),
     }
 
-    this.admit({
-      from: message.endpoint,
-      bytes: message.size,
-      followsJoin: message.kind !== 'presence',
-      proceed,
-      refuse: (reason) => reject(this.#client, message, reason),
-    })
+    const update = message.kind === 'presence' ? message : message.senderPresence
+    if (update === undefined) {
+      return this.admit(arrival)
+    }
+
+    // Presence does not wait for its sender's `join` event, because that event waits for it.
+    const proceed = () => {
+      const { version, presence } = update
+      const member = endpoint.connectionId
+      this.dispatch({ kind: 'presence', member, version, presence, source: 'link' })
+
+      if (message.kind === 'presence') {
+        handling.finish()
+      } else {
+        this.admit(arrival)
+      }
+    }
+
+    this.admit({ ...arrival, followsJoin: false, proceed })
   }
 
   /**

@@ -1,16 +1,19 @@
 // The messages of channels. Each one is decoded once, here, and all other layers work with its
 // named fields. WIRE.md shows the encodings under "Messages of channels".
 //
-// A message is a sequence of CBOR values: its optional position, the room's name, and then the
-// fields of its kind.
+// A message is a sequence of CBOR values: its optional position, its sender's optional presence,
+// the room's name, and then the fields of its kind.
 
 import { unlessMalformed } from '../base/basic-codecs.ts'
+import { concat } from '../base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../base/cbor.ts'
 import { type Position, readPosition } from '../room/delivery/messages.ts'
 
 /** Maximum length of a channel's name. Every message carries that name. */
 export const CHANNEL_NAME_LENGTH_MAX = 128
 export const MESSAGE_ID_BYTES = 16
+/** Maximum size of what a room puts in front of a reliable message: a position and a presence. */
+export const PREFIX_BYTES_MAX = 1_000
 
 /** Presence takes the place of a channel, under a name that no channel can have. */
 const PRESENCE_CHANNEL = ''
@@ -62,6 +65,8 @@ export interface MessageHeader {
   readonly room: string
   /** The message's position in its sender's order. Only reliable messages in a room have one. */
   readonly position?: Position | undefined
+  /** The sender's presence at the time of sending, unless the receiver is known to have it. */
+  readonly senderPresence?: PresenceUpdate | undefined
 }
 
 export function hasContent<Message extends MessageBody>(
@@ -74,6 +79,11 @@ export function hasContent<Message extends MessageBody>(
 export function encodeMessage(room: string, body: MessageBody): Uint8Array {
   const description = body.kind === 'request' ? 'message' : body.kind
   return encodeCbor([room, ...toWireValues(body)], description)
+}
+
+/** Prefixes an encoded message with its sender's presence. */
+export function withPresence(version: number, presence: object, message: Uint8Array): Uint8Array {
+  return concat([encodeCbor([version, presence], 'presence'), message])
 }
 
 /** Lists a message's fields in their order on the wire. Unused trailing fields are left out. */
@@ -102,14 +112,17 @@ export function decodeMessage(bytes: Uint8Array): (MessageHeader & MessageBody) 
 
   // The position is optional, and comes first.
   const position = readPosition(decoded[0])
-  const [room, ...values] = position === undefined ? decoded : decoded.slice(1)
+  const afterPosition = position === undefined ? decoded : decoded.slice(1)
+
+  const senderPresence = readPresence(afterPosition)
+  const [room, ...values] = senderPresence === undefined ? afterPosition : afterPosition.slice(2)
 
   const body = readBody(values)
   if (typeof room !== 'string' || body === undefined) {
     return undefined
   }
 
-  return { room, position, ...body }
+  return { room, position, senderPresence, ...body }
 }
 
 /** The inverse of `toWireValues`. The type of the first value shows which kind of message it is. */
@@ -124,11 +137,11 @@ function readBody(values: readonly unknown[]): MessageBody | undefined {
     return { kind: 'cancel', requestNumber: second }
   }
 
-  return first === PRESENCE_CHANNEL ? readPresence(values) : readContent(values)
+  return first === PRESENCE_CHANNEL ? readPresence(values.slice(1)) : readContent(values)
 }
 
 function readPresence(values: readonly unknown[]): PresenceUpdate | undefined {
-  const [, version, presence] = values
+  const [version, presence] = values
   if (!Number.isSafeInteger(version) || typeof presence !== 'object' || presence === null) {
     return undefined
   }

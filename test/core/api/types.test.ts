@@ -32,6 +32,7 @@ async function useTypes(waypost: Waypost): Promise<void> {
       | 'leave'
       | 'update'
       | 'presence'
+      | 'change'
       | 'server'
       | 'unapproved'
       | 'host'

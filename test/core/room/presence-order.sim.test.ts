@@ -30,28 +30,31 @@ async function startGame(players: number) {
   return { team, bob, positions }
 }
 
-it.each([2, 12])('shows the presence that preceded a message, among %i players', async (players) => {
-  const { team, bob, positions } = await startGame(players)
-  const { room, tab } = bob
-  const moves = room.channel('moves')
-  const calls = [
-    () => moves.request('grab', { to: room.host }),
-    () => moves.send('grab', { to: room.host }),
-    () => moves.send('grab'),
-    () => moves.send('grab', { priority: 'critical' }),
-    () => moves.request('grab', { to: room.host }),
-  ]
+it.each([2, 12])(
+  'shows the presence that preceded a message, among %i players',
+  async (players) => {
+    const { team, bob, positions } = await startGame(players)
+    const { room, tab } = bob
+    const moves = room.channel('moves')
+    const calls = [
+      () => moves.request('grab', { to: room.host }),
+      () => moves.send('grab', { to: room.host }),
+      () => moves.send('grab'),
+      () => moves.send('grab', { priority: 'critical' }),
+      () => moves.request('grab', { to: room.host }),
+    ]
 
-  for (const [index, call] of calls.entries()) {
-    await tab.run(async () => {
-      // The first update uses up the sender's turn, so the second one is paced.
-      room.updatePresence({ x: -1 })
-      await Promise.resolve()
-      room.updatePresence({ x: index })
-      await call()
-    })
-    await team.until(() => positions.length > index, 5 * SECOND)
-  }
+    for (const [index, call] of calls.entries()) {
+      await tab.run(async () => {
+        // The first update uses up the sender's turn, so the second one is paced.
+        room.updatePresence({ x: -1 })
+        await Promise.resolve()
+        room.updatePresence({ x: index })
+        await call()
+      })
+      await team.until(() => positions.length > index, 5 * SECOND)
+    }
 
-  expect(positions).toEqual([0, 1, 2, 3, 4])
-})
+    expect(positions).toEqual([0, 1, 2, 3, 4])
+  },
+)

@@ -24,8 +24,8 @@ import {
   remainingAddressees,
 } from './outbox-state.ts'
 
-/** Leaves space in a frame for its other fields, including our presence. */
-export const FRAME_DATA_BYTES_MAX = ROOM_PLAINTEXT_BYTES_MAX - 1_280
+/** Leaves space in a frame for its other fields. */
+export const FRAME_DATA_BYTES_MAX = ROOM_PLAINTEXT_BYTES_MAX - 256
 /** Limits on the frames that are being sealed or are on their way to the edge. */
 const APPENDS_MAX = 64
 const APPEND_BYTES_MAX = 128 * KIB
@@ -53,8 +53,6 @@ export class LogWriter {
   readonly #attempts = new Map<number, AppendAttempt>()
   #attemptBytes = 0
   #lastAttemptId = 0
-  /** True once a frame with our presence is on its way to the log. */
-  #hasSentPresence = false
   /** True if the room has a member that we have blocked. It could read whatever we log. */
   #hasBlockedMember = false
 
@@ -101,10 +99,7 @@ export class LogWriter {
       number: message.number,
       ...content,
       withoutFormerMembers: message.isCopied,
-      isIntroduction: !this.#hasSentPresence,
     })
-
-    this.#hasSentPresence = true
   }
 
   /** Sends a sealed frame to the edge, unless its attempt has been abandoned. */
@@ -208,12 +203,6 @@ export class LogWriter {
     }
   }
 
-  /** The members may have seen us leave, so our next frame carries our presence again. */
-  onRejoined(): void {
-    this.restartAll()
-    this.#hasSentPresence = false
-  }
-
   restartAll(): void {
     this.#abandon([...this.#attempts.values()])
   }
@@ -222,7 +211,6 @@ export class LogWriter {
   #abandon(attempts: readonly AppendAttempt[]): void {
     for (const { message } of attempts) {
       this.endAttempt(message)
-      this.#hasSentPresence = false
     }
 
     this.#outbox.emit({ kind: 'cancelSeals' })

@@ -12,8 +12,6 @@ import { concat } from '../../base/bytes.ts'
 import { encodeCbor } from '../../base/cbor.ts'
 import { PRIORITIES } from '../../base/priority-queue.ts'
 
-/** Maximum encoded size of a position. */
-export const POSITION_BYTES_MAX = 17
 /** Maximum encoded size of one entry in `byLink`. */
 export const RECIPIENT_BYTES_MAX = 24
 
@@ -64,11 +62,6 @@ export interface LoggedMessage {
   readonly byLink: readonly Recipient[]
   /** Undefined in a loss report, and in a placeholder for a message that takes only links. */
   readonly data: Uint8Array | undefined
-  /**
-   * The sender's encoded presence, in its first frame. The log does not hold presence, so a member
-   * that reads the frame after its sender has left could not learn it otherwise.
-   */
-  readonly presence?: Uint8Array | undefined
 }
 
 /**

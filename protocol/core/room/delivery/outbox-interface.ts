@@ -60,8 +60,6 @@ export interface SealRequest extends LoggedMessage {
   readonly number: number
   /** True if the frame must be encrypted under a key that no former member holds. */
   readonly withoutFormerMembers: boolean
-  /** True for the first frame since we entered the room, which should carry our presence. */
-  readonly isIntroduction: boolean
 }
 
 export type OutboxEffect =

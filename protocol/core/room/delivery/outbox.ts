@@ -278,7 +278,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     // Frames that reached the edge before we lost the socket have been confirmed by the replay of
     // the log. We append again any that remain unconfirmed.
-    this.#logWriter.onRejoined()
+    this.#logWriter.restartAll()
     this.#inheritedFirstNumbers.clear()
 
     for (const send of this.#deferredSends.splice(0)) {

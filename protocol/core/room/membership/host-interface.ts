@@ -55,8 +55,6 @@ export type MembershipInput<Message> =
   | { readonly kind: 'republish' }
   /** The application wants to send an unreliable broadcast. */
   | { readonly kind: 'unreliable'; readonly data: Uint8Array; readonly otherSenders: number }
-  /** We are about to send a message over the member's link. */
-  | { readonly kind: 'addressing'; readonly member: string }
   /** A message from a sender that is unknown or still arriving. */
   | {
       readonly kind: 'hold'

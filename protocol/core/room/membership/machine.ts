@@ -229,9 +229,6 @@ export class MembershipMachine<Message>
 
       case 'presenceSettled':
         return this.#ownPresence.onSettled(member, input.isDelivered)
-
-      case 'addressing':
-        return this.#ownPresence.sendBeforeMessage(member)
     }
   }
 

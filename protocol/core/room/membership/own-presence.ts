@@ -124,16 +124,6 @@ export class OwnPresence {
     }
   }
 
-  /**
-   * A member holds back our messages until it has our presence. It may lack the room key that it
-   * needs to read our presence from the roster, so we send that over the link first.
-   */
-  sendBeforeMessage(member: PresenceRecipient): void {
-    if (member.ourPresence === 'unsent') {
-      this.#sendPresenceReliably(member)
-    }
-  }
-
   #queueIfUnsent(member: PresenceRecipient): void {
     if (member.ourPresence === 'unsent' && !this.#isLarge) {
       this.#dueRecipients.add(member)
