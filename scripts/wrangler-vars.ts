@@ -6,7 +6,10 @@ import {
   isAddressAllowed,
   parseAddressList,
 } from '../protocol/core/edge/settings/address-list.ts'
-import { problemsIn, type SettingTable } from '../protocol/core/edge/settings/setting-types.ts'
+import {
+  findSettingProblems,
+  type SettingTable,
+} from '../protocol/core/edge/settings/setting-types.ts'
 import type { Env } from '../workers/core/feature.ts'
 import { withCore } from '../workers/core/index.ts'
 import { FEATURES } from '../workers/core/optional-features.ts'
@@ -33,7 +36,7 @@ export function problemsInVars(vars: Readonly<Record<string, unknown>>): readonl
       (name) =>
         `${name} is a secret and must be in no file: \`npx wrangler secret put ${name}\` sets it`,
     ),
-    ...problemsIn(Object.fromEntries(others), vars),
+    ...findSettingProblems(Object.fromEntries(others), vars),
     // Secrets are not visible from here. The edge itself reports any that are missing.
     ...(vars.TURN_KEY_ID && vars.TURN_URLS ? [TWO_TURN_SERVICES] : []),
   ]
@@ -85,7 +88,7 @@ export const enabledFeatures = (value: string | undefined) => FEATURES.read('FEA
 /** Checks all settings and secrets of `waypost serve`. */
 export function selfHostingProblems(vars: Readonly<Record<string, unknown>>): readonly string[] {
   const mistakes = Object.keys(vars).flatMap((name) => mistakeIn(name, vars) ?? [])
-  const invalid = [...mistakes, ...problemsIn(SETTINGS, vars)]
+  const invalid = [...mistakes, ...findSettingProblems(SETTINGS, vars)]
   if (invalid.length > 0) {
     return invalid.map(withoutWranglerAdvice)
   }

@@ -3,8 +3,8 @@
 // first few relays, and slightly stale loads.
 
 import {
-  BOUNDED_LOAD,
   cheapestHealthy,
+  LOAD_FACTOR_MAX,
   type Strategy,
   type Target,
 } from '../../protocol/core/edge/balancing-strategies.ts'
@@ -116,7 +116,7 @@ export class Crowd {
     let known: readonly Relay[] = now.map((relay) => ({ ...relay }))
     const [chosen, ratios]: [number[], number[]] = [[], []]
     const shares = sharesOf(now, clients)
-    const prices = method === 'oracle, bounded' ? this.#prices(BOUNDED_LOAD) : undefined
+    const prices = method === 'oracle, bounded' ? this.#prices(LOAD_FACTOR_MAX) : undefined
     const knows = method !== 'nearest-of-six, loads unknown'
 
     for (let client = 0; client < clients; client++) {

@@ -82,7 +82,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   })
   readonly #outbox = new Outbox({
     findSource: (socket) => {
-      const peer = this.sockets.of(socket)?.peer
+      const peer = this.sockets.getState(socket)?.peer
       return peer && (this.sockets.tagsOf(socket).address ?? peer)
     },
     send: (socket, frame) => this.sockets.send(socket, frame),
@@ -172,7 +172,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   override async alarm(): Promise<void> {
-    this.#alarm.fired()
+    this.#alarm.onFired()
     this.sockets.closeExpired()
 
     if (this.#bans.hasUnsent()) {
@@ -195,7 +195,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       }
 
       await deleteEverything(this.ctx.storage)
-      this.#alarm.fired()
+      this.#alarm.onFired()
       this.#log = undefined
     })
   }
@@ -245,7 +245,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   async #receive(log: StoredLog, socket: WebSocket, bytes: Uint8Array): Promise<void> {
-    const peer = this.sockets.of(socket)?.peer
+    const peer = this.sockets.getState(socket)?.peer
     if (peer === undefined) {
       return
     }

@@ -22,15 +22,15 @@ export class Admissions implements PeerAdmission {
     return Promise.all(answers).then((known) => known.find(isRefusal))
   }
 
-  peerActive(peer: Uint8Array): void {
+  onPeerActive(peer: Uint8Array): void {
     for (const admission of this.#all) {
-      admission.peerActive(peer)
+      admission.onPeerActive(peer)
     }
   }
 
-  dropped(peer: Uint8Array, reason: string): void {
+  onDropped(peer: Uint8Array, reason: string): void {
     for (const admission of this.#all) {
-      admission.dropped(peer, reason)
+      admission.onDropped(peer, reason)
     }
   }
 }

@@ -36,7 +36,7 @@ export class Alarm {
   }
 
   /** Call this at the start of the object's `alarm()` handler. */
-  fired(): void {
+  onFired(): void {
     this.#atMs = Number.POSITIVE_INFINITY
   }
 }

@@ -115,27 +115,27 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   async recheckSockets({ userId }: RevokedUser): Promise<boolean> {
     this.grants.noteRevocation(userId)
 
-    await Promise.all(this.socketsOf(userId).map((socket) => this.closeIfRevoked(socket)))
+    await Promise.all(this.findUserSockets(userId).map((socket) => this.closeIfRevoked(socket)))
     return this.hasSocketsOf(userId)
   }
 
   protected async closeIfRevoked(socket: WebSocket): Promise<void> {
-    const grant = this.grantOf(socket)
+    const grant = this.getGrant(socket)
     if (grant !== undefined) {
       await this.checkGrant(socket, grant)
     }
   }
 
-  protected override grantOf(socket: WebSocket): Grant | undefined {
-    return this.of(socket)?.grant
+  protected override getGrant(socket: WebSocket): Grant | undefined {
+    return this.getState(socket)?.grant
   }
 
-  savedOf(socket: WebSocket): Saved | undefined {
-    return this.of(socket)?.saved
+  getSaved(socket: WebSocket): Saved | undefined {
+    return this.getState(socket)?.saved
   }
 
   saveValue(socket: WebSocket, saved: Saved): void {
-    const state = this.of(socket)
+    const state = this.getState(socket)
     if (state !== undefined) {
       state.saved = saved
     }
@@ -219,7 +219,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
    * Call this before forwarding one frame to many sockets. It charges the copies to the sender's
    * address, and returns false if the frame must be dropped.
    */
-  mayCopy(from: WebSocket, copies: number, length: number): boolean {
+  chargeFanOut(from: WebSocket, copies: number, length: number): boolean {
     const cost = copies * Math.ceil(length / (4 * KIB))
     const bucket = this.#bucketName(from)
     return this.#fanOutBuckets.take(bucket, COPIES_RATE, Date.now(), WHOLE_BURST, cost).ok
@@ -260,7 +260,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     super.close(socket, code)
   }
 
-  protected override countFrom(address: string): number {
+  protected override countSocketsFrom(address: string): number {
     return this.find('address', address).length
   }
 
@@ -277,7 +277,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
 
   /** Returns the socket's state, or closes the socket if its access has expired. */
   #stateUnlessExpired(socket: WebSocket, nowMs: number): CompatState<Saved> | undefined {
-    const state = this.of(socket)
+    const state = this.getState(socket)
     if (state === undefined) {
       return undefined
     }

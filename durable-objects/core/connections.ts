@@ -31,6 +31,7 @@ import { LeasedSockets, type LeaseOptions } from './leased-sockets.ts'
 import type { SocketSettings } from './sockets.ts'
 import type { Upgrade } from './upgrade.ts'
 
+/** A member and its socket. Most of the mutable fields are updated by frame-batcher.ts. */
 export interface Connection {
   readonly member: ConnectedMember
   socket: WebSocket
@@ -42,7 +43,7 @@ export interface Connection {
   /** Frames waiting to be sent as one message (see frame-batcher.ts). */
   queue: Uint8Array[]
   /** True if the next flush includes this connection. */
-  isWaiting: boolean
+  isInNextFlush: boolean
   /** The sequence number of the last event in which a frame was sent to the member. */
   lastEventNumber: number
   /** True if the member's record has changed since it was last saved to the attachment. */
@@ -97,7 +98,7 @@ export class Connections implements MemberDirectory {
 
     return this.sockets
       .find('peer', toBase64url(peer))
-      .flatMap((socket) => this.sockets.of(socket)?.member ?? [])
+      .flatMap((socket) => this.sockets.getState(socket)?.member ?? [])
   }
 
   isSlotTaken(slot: number): boolean {
@@ -131,7 +132,7 @@ export class Connections implements MemberDirectory {
   /** Returns the frame that announces the member's rights, or no bytes if it has no lease. */
   getAccess(member: ConnectedMember): Uint8Array {
     const lease = this.leaseOf(member)
-    return lease === undefined ? NO_BYTES : accessFrame(member, lease)
+    return lease === undefined ? NO_BYTES : encodeAccessFrame(member, lease)
   }
 
   maySend(member: ConnectedMember): boolean {
@@ -229,7 +230,7 @@ export class Connections implements MemberDirectory {
     }
 
     const [socket] = this.sockets.find('slot', slot)
-    return socket && this.sockets.of(socket)
+    return socket && this.sockets.getState(socket)
   }
 
   #createConnection(member: ConnectedMember, socket: WebSocket): Connection {
@@ -238,7 +239,7 @@ export class Connections implements MemberDirectory {
       socket,
       unreadBytes: 0,
       queue: [],
-      isWaiting: false,
+      isInNextFlush: false,
       lastEventNumber: 0,
       needsSaving: false,
       record: undefined,
@@ -250,7 +251,7 @@ export class Connections implements MemberDirectory {
   }
 }
 
-export function accessFrame(
+export function encodeAccessFrame(
   { session }: Pick<ConnectedMember, 'session'>,
   lease: Lease,
 ): Uint8Array {

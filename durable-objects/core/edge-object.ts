@@ -16,7 +16,8 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
     for (const { name, attach } of EdgeObject.features) {
-      const part = attach?.(ctx, env, new.target)
+      const objectClass = new.target
+      const part = attach?.(ctx, env, objectClass)
       if (part !== undefined) {
         this.#parts.set(name, part)
       }
@@ -29,22 +30,20 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
   }
 
   /**
-   * Calls a method and measures how long it takes. The Worker calls `timed` only for traced
-   * requests.
+   * Calls one of this object's methods by name, and measures how long it takes. In a traced
+   * request, the Worker makes its RPC calls through this method, and turns the times into a span.
    */
   async timed(method: string, args: readonly unknown[]): Promise<TimedAnswer> {
     const beganAtMs = Date.now()
-    const implementation = (this as unknown as Record<string, Method | undefined>)[method]
+    const implementation: unknown = Reflect.get(this, method)
     if (typeof implementation !== 'function') {
       throw new TypeError(`this object has no method ${method}`)
     }
 
-    const answer = await implementation.apply(this, [...args])
+    const answer: unknown = await implementation.apply(this, [...args])
     return { answer, beganAtMs, endedAtMs: Date.now() }
   }
 }
-
-type Method = (...args: readonly unknown[]) => unknown
 
 interface TimedAnswer {
   readonly answer: unknown

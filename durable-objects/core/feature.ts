@@ -87,9 +87,9 @@ export interface PeerAdmission {
    */
   admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined>
   /** Called when a connected peer sends something to other peers. */
-  peerActive(peer: Uint8Array): void
+  onPeerActive(peer: Uint8Array): void
   /** Called when a peer's message is dropped, or causes its connection to be closed. */
-  dropped(peer: Uint8Array, reason: string): void
+  onDropped(peer: Uint8Array, reason: string): void
 }
 
 /** Returns true if this peer is to be banned. There is no lease on an open edge. */

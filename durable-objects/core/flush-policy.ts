@@ -19,6 +19,7 @@ const MESSAGES_SAVED_MIN = 2
  * trying the next timer. This is the maximum number of events to wait for.
  */
 const BACKOFF_EVENTS_MAX = 64
+
 export class FlushPolicy {
   #usesTimer = false
   /** How many closely spaced events must arrive before we try a timer again. */

@@ -123,7 +123,7 @@ export class FrameBatcher {
    * Marks the member's record to be saved at the next flush, so that several changes cost one
    * write.
    */
-  save(connection: Connection): void {
+  scheduleSave(connection: Connection): void {
     this.#includeInNextFlush(connection)
     connection.needsSaving = true
   }
@@ -147,7 +147,7 @@ export class FrameBatcher {
   }
 
   /** Flushes the member's queued frames. Call this before its socket is replaced or closed. */
-  finish(connection: Connection): void {
+  flushBeforeClose(connection: Connection): void {
     if (connection.queue.length > 0) {
       this.#flush(connection)
     }
@@ -210,11 +210,11 @@ export class FrameBatcher {
   }
 
   #includeInNextFlush(connection: Connection): void {
-    if (connection.isWaiting) {
+    if (connection.isInNextFlush) {
       return
     }
 
-    connection.isWaiting = true
+    connection.isInNextFlush = true
 
     if (this.#waiting.length === 0) {
       this.#waitingSinceMs = this.#eventAtMs
@@ -235,7 +235,7 @@ export class FrameBatcher {
     this.#waiting = []
 
     for (const connection of waiting) {
-      connection.isWaiting = false
+      connection.isInNextFlush = false
 
       if (connection.queue.length > 0) {
         this.#flush(connection)
@@ -271,9 +271,9 @@ export class FrameBatcher {
 
   /** Most members receive the same broadcast frames, so those frames are packed only once. */
   #pack(frames: readonly Uint8Array[]): readonly Uint8Array[] {
-    const before = this.#packedFrames
+    const previous = this.#packedFrames
     const isSame =
-      frames.length === before.length && frames.every((frame, i) => frame === before[i])
+      frames.length === previous.length && frames.every((frame, i) => frame === previous[i])
     if (!isSame) {
       this.#packedFrames = frames
       this.#packedMessages = packMessages(frames)

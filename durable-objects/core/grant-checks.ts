@@ -26,7 +26,7 @@ export class GrantChecks {
    * Resolves to the grant's status, and never rejects. If the check fails, the status is `busy`,
    * which tells the client to try again.
    */
-  async statusOf(grant: Grant): Promise<GrantStatus> {
+  async fetchStatus(grant: Grant): Promise<GrantStatus> {
     for (;;) {
       const check = { userId: grant.userId, isOutdated: false }
       this.#pending.add(check)

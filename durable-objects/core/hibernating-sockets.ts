@@ -80,7 +80,7 @@ export class HibernatingSockets<State> {
   // ---- finding sockets
 
   /** Returns the socket's state, or undefined if the socket has been removed. */
-  of(socket: WebSocket): State | undefined {
+  getState(socket: WebSocket): State | undefined {
     return this.#open.get(socket) ?? this.#restore(socket)
   }
 
@@ -95,8 +95,8 @@ export class HibernatingSockets<State> {
       return
     }
 
-    for (const socket of this.held()) {
-      this.of(socket)
+    for (const socket of this.listPlatformSockets()) {
+      this.getState(socket)
     }
 
     this.#isRestored = true
@@ -111,13 +111,13 @@ export class HibernatingSockets<State> {
    * False if the sockets were admitted by a Worker whose settings differ from this object's. In
    * that case, the object must not renew the clients' passes, which prove their peer ids.
    */
-  get areCurrent(): boolean {
+  get matchOwnSettings(): boolean {
     return this.#fingerprint === admissionFingerprint(this.#env)
   }
 
   /** Returns the open sockets that have this tag. */
   find(name: string, value: string | number): WebSocket[] {
-    return this.held(name, value).filter((socket) => this.isOpen(socket))
+    return this.listPlatformSockets(name, value).filter((socket) => this.isOpen(socket))
   }
 
   tagsOf(socket: WebSocket): Tags {
@@ -131,7 +131,7 @@ export class HibernatingSockets<State> {
   }
 
   protected isOpen(socket: WebSocket): boolean {
-    return this.of(socket) !== undefined
+    return this.getState(socket) !== undefined
   }
 
   /** Like `isOpen`, but false for a socket that has not been restored since the object woke. */
@@ -141,7 +141,7 @@ export class HibernatingSockets<State> {
 
   /** Returns one of the open sockets, without restoring the rest. */
   protected findAny(): WebSocket | undefined {
-    return this.held().find((socket) => this.isOpen(socket))
+    return this.listPlatformSockets().find((socket) => this.isOpen(socket))
   }
 
   // ---- accepting sockets
@@ -181,14 +181,14 @@ export class HibernatingSockets<State> {
     }
 
     this.ctx.acceptWebSocket(socket, encodeTags(allTags))
-    this.attach(socket, attachment)
+    this.writeAttachment(socket, attachment)
     this.track(socket, state)
   }
 
   /** Writes the attachment, unless the socket has been removed. */
   save(socket: WebSocket, attachment: unknown = this.#open.get(socket)): void {
     if (this.#open.has(socket)) {
-      this.attach(socket, attachment)
+      this.writeAttachment(socket, attachment)
     }
   }
 
@@ -196,7 +196,7 @@ export class HibernatingSockets<State> {
 
   /** Closes a socket, sends the reason to the client, and notifies the object. */
   close(socket: WebSocket, code: RefusalCode, retryAfterMs = 0): void {
-    const state = this.of(socket)
+    const state = this.getState(socket)
     if (state !== undefined) {
       this.#closeAndNotify(socket, state, { refusal: code, retryAfterMs })
     }
@@ -210,7 +210,7 @@ export class HibernatingSockets<State> {
       return
     }
 
-    this.detach(socket)
+    this.clearAttachment(socket)
 
     if (code !== undefined) {
       this.sendClose(socket, code, retryAfterMs)
@@ -218,10 +218,10 @@ export class HibernatingSockets<State> {
   }
 
   /** Call this when the client has closed the socket, or the connection has broken. */
-  closed(socket: WebSocket, code: number, reason: string, wasClean = false): void {
+  handleClose(socket: WebSocket, code: number, reason: string, wasClean = false): void {
     // If this event woke the object, workerd 1.20261208.1 leaves the socket out of `getWebSockets`,
     // so we restore the socket here.
-    const state = this.of(socket)
+    const state = this.getState(socket)
     if (state !== undefined) {
       this.#closeAndNotify(socket, state, { code, wasClean })
     }
@@ -239,7 +239,7 @@ export class HibernatingSockets<State> {
    * Returns the sockets that the platform knows of, including removed ones whose clients have not
    * yet answered the close frame. With `name`, only those whose tag has this value are returned.
    */
-  protected held(name?: string, value?: string | number): WebSocket[] {
+  protected listPlatformSockets(name?: string, value?: string | number): WebSocket[] {
     return this.ctx.getWebSockets(name && `${name}:${value}`)
   }
 
@@ -247,7 +247,7 @@ export class HibernatingSockets<State> {
     return decodeTags(this.ctx.getTags(socket))
   }
 
-  protected attachmentOf(socket: WebSocket): unknown {
+  protected readAttachment(socket: WebSocket): unknown {
     return socket.deserializeAttachment()
   }
 
@@ -257,11 +257,11 @@ export class HibernatingSockets<State> {
     return restore === undefined ? (attachment as State) : restore(attachment, socket)
   }
 
-  protected attach(socket: WebSocket, attachment: unknown): void {
+  protected writeAttachment(socket: WebSocket, attachment: unknown): void {
     socket.serializeAttachment(attachment)
   }
 
-  protected detach(socket: WebSocket): void {
+  protected clearAttachment(socket: WebSocket): void {
     socket.serializeAttachment(null)
   }
 
@@ -290,13 +290,13 @@ export class HibernatingSockets<State> {
 
   /** Rebuilds a socket's state after waking. Returns undefined if it was removed or is stale. */
   #restore(socket: WebSocket): State | undefined {
-    const attachment = this.attachmentOf(socket)
+    const attachment = this.readAttachment(socket)
     if (attachment === null) {
       return undefined
     }
 
     if (!this.#areKnownToBeFresh) {
-      const freshness = this.#freshnessOf(socket)
+      const freshness = this.#checkFreshness(socket)
       this.#areKnownToBeFresh = freshness === 'fresh'
 
       // Later sockets are still checked, because `#closeUnrestored` can miss some: the platform
@@ -316,7 +316,7 @@ export class HibernatingSockets<State> {
   }
 
   /** A socket is stale if it was admitted under other settings, or has another version. */
-  #freshnessOf(socket: WebSocket): 'fresh' | 'stale' | 'unknown' {
+  #checkFreshness(socket: WebSocket): 'fresh' | 'stale' | 'unknown' {
     const { fingerprint, version } = this.tagsOf(socket)
     if (version !== this.#options.version) {
       return 'stale'
@@ -333,12 +333,12 @@ export class HibernatingSockets<State> {
 
   /** Closes a stale socket, and with it every other socket that has not been restored. */
   #closeUnrestored(staleSocket: WebSocket): void {
-    for (const socket of new Set([staleSocket, ...this.held()])) {
-      if (this.#open.has(socket) || this.attachmentOf(socket) === null) {
+    for (const socket of new Set([staleSocket, ...this.listPlatformSockets()])) {
+      if (this.#open.has(socket) || this.readAttachment(socket) === null) {
         continue
       }
 
-      this.detach(socket)
+      this.clearAttachment(socket)
       this.sendClose(socket, 'edge-changed')
     }
 

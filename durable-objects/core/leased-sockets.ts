@@ -98,7 +98,7 @@ export class LeasedSockets<State> extends Sockets<State> {
    * A new socket is accepted before its grant has been checked. While that check is pending, this
    * returns its promise. By the time it resolves, the socket is closed unless the grant is valid.
    */
-  firstCheckOf(socket: WebSocket): Promise<void> | undefined {
+  getPendingCheck(socket: WebSocket): Promise<void> | undefined {
     return this.#firstChecks.get(socket)
   }
 
@@ -117,7 +117,7 @@ export class LeasedSockets<State> extends Sockets<State> {
     // After a revocation, the new token must be checked too. If that check fails for any reason,
     // the lease is left to expire.
     if (renewal.current.isInDoubt && lease.grant !== undefined) {
-      const status = await this.grants.statusOf(lease.grant)
+      const status = await this.grants.fetchStatus(lease.grant)
       if (status !== 'valid') {
         return status === 'revoked' ? 'revoked' : 'not-renewed'
       }
@@ -158,7 +158,7 @@ export class LeasedSockets<State> extends Sockets<State> {
 
   #completeRenewal({ socket, current }: Renewal, lease: Lease): RenewalOutcome {
     // A socket has no state once it has closed, which it may have while we were checking the grant.
-    const state = this.of(socket)
+    const state = this.getState(socket)
     if (state === undefined) {
       return 'not-renewed'
     }
@@ -182,7 +182,7 @@ export class LeasedSockets<State> extends Sockets<State> {
     this.closeExpired()
     this.grants.noteRevocation(user.userId)
 
-    const sockets = this.socketsOf(user.userId)
+    const sockets = this.findUserSockets(user.userId)
     for (const socket of sockets) {
       const lease = this.#leases.get(socket) as ActiveLease
       const untilMs = Math.min(lease.untilMs, Date.now() + RENEWAL_GRACE_MS)
@@ -254,13 +254,13 @@ export class LeasedSockets<State> extends Sockets<State> {
     }
   }
 
-  protected override grantOf(socket: WebSocket): Grant | undefined {
+  protected override getGrant(socket: WebSocket): Grant | undefined {
     return this.#leases.get(socket)?.grant
   }
 
   /** The lease is stored beside the object's own attachment, so that it survives hibernation. */
-  protected override attach(socket: WebSocket, attachment: unknown): void {
-    super.attach(socket, [attachment, this.#leases.get(socket)])
+  protected override writeAttachment(socket: WebSocket, attachment: unknown): void {
+    super.writeAttachment(socket, [attachment, this.#leases.get(socket)])
   }
 
   protected override restoreState(stored: unknown, socket: WebSocket): State | undefined {
@@ -278,9 +278,9 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 
   #replaceLease(socket: WebSocket, lease: ActiveLease): void {
-    const { attachment } = unwrapAttachment(this.attachmentOf(socket))
+    const { attachment } = unwrapAttachment(this.readAttachment(socket))
     this.#setLease(socket, lease)
-    this.attach(socket, attachment)
+    this.writeAttachment(socket, attachment)
   }
 
   /** Tells the client its lease's id, and when to renew that lease. */
@@ -295,7 +295,7 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 }
 
-/** Separates the two values that `LeasedSockets.attach` has stored. */
+/** Separates the two values that `LeasedSockets.writeAttachment` has stored. */
 function unwrapAttachment(stored: unknown): { attachment: unknown; lease?: ActiveLease } {
   if (!Array.isArray(stored)) {
     return { attachment: stored }

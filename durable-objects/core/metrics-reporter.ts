@@ -1,5 +1,5 @@
 // Sends the state of an object to the metrics service. The object, called a *source*, calls
-// `changed` whenever its state changes, and changes in quick succession share one report.
+// `scheduleReport` whenever its state changes, and changes in quick succession share one report.
 //
 // A timer keeps an object awake, and one second of awake time costs about as much as one report. If
 // only a few changes come in a row, each is therefore sent immediately. Reports are delayed only if
@@ -25,7 +25,7 @@ const DELAY_PER_CHANGE_MS = 1_000
  * An allowance that is subtracted from the accumulated delay, so that three consecutive reports
  * need no timer.
  */
-const DELAY_FREE_MS = 2_000
+const DELAY_ALLOWANCE_MS = 2_000
 /**
  * A change reaches the service within this time, or within the reporting period if that is shorter.
  */
@@ -34,7 +34,7 @@ const DELAY_MAX_MS = 30_000
  * Delays between retries of a failed report. If the last retry fails too, the report is sent with
  * the next change.
  */
-const RETRY_MS = [1_000, 5_000]
+const RETRY_DELAYS_MS = [1_000, 5_000]
 
 export class MetricsReporter {
   /** The reporting period. If metrics are turned off, the period is 0 and nothing is sent. */
@@ -44,7 +44,7 @@ export class MetricsReporter {
   #unreportedChanges = 0
   /** The account of whoever caused the latest change. The next report is charged to it. */
   #payer: Payer
-  /** When the accumulated delay ends. A report may be sent `DELAY_FREE_MS` before that. */
+  /** When the accumulated delay ends. A report may be sent `DELAY_ALLOWANCE_MS` before that. */
   #delayedUntilMs = 0
   #isSending = false
 
@@ -62,7 +62,7 @@ export class MetricsReporter {
    * already paid for as part of a write. A large source passes a `weight` above 1, so that it
    * reports less often.
    */
-  changed(payer: Payer, weight = 1): void {
+  scheduleReport(payer: Payer, weight = 1): void {
     this.#payer = payer
     this.#unreportedChanges += weight
 
@@ -87,7 +87,7 @@ export class MetricsReporter {
 
     let failures = 0
     while (this.#unreportedChanges > 0) {
-      const waitMs = this.#delayedUntilMs - DELAY_FREE_MS - Date.now()
+      const waitMs = this.#delayedUntilMs - DELAY_ALLOWANCE_MS - Date.now()
 
       // Awaiting even when there is no delay lets the event that caused the change finish first.
       const delay = waitMs > 0 ? scheduler.wait(Math.min(waitMs, this.everyMs)) : undefined
@@ -101,7 +101,7 @@ export class MetricsReporter {
       } catch {
         // No caller waits for a report, so the error cannot be returned to anyone. A failing
         // metrics service is visible in /health and in the routes that read from it.
-        const retryMs = RETRY_MS[failures]
+        const retryMs = RETRY_DELAYS_MS[failures]
         failures++
 
         if (retryMs === undefined) {
@@ -110,7 +110,7 @@ export class MetricsReporter {
 
         // Counting the failure as a change makes the loop send the report again.
         this.#unreportedChanges++
-        this.#delayedUntilMs = Date.now() + DELAY_FREE_MS + retryMs
+        this.#delayedUntilMs = Date.now() + DELAY_ALLOWANCE_MS + retryMs
       }
     }
 
@@ -120,7 +120,7 @@ export class MetricsReporter {
   /** Adds the delay for the changes in this report to what is left of the earlier delays. */
   #delayNextReport(): void {
     const nowMs = Date.now()
-    const remainingMs = Math.min(Math.max(this.#delayedUntilMs - nowMs, 0), DELAY_FREE_MS)
+    const remainingMs = Math.min(Math.max(this.#delayedUntilMs - nowMs, 0), DELAY_ALLOWANCE_MS)
     const addedMs = Math.min(this.#unreportedChanges * DELAY_PER_CHANGE_MS, DELAY_MAX_MS)
 
     this.#delayedUntilMs = nowMs + remainingMs + addedMs

@@ -43,13 +43,13 @@ export class RoomObservers {
 
   /** Hands a member's message to the feature that it names. Returns a reason if it is dropped. */
   deliver(from: ConnectedMember, message: Uint8Array, nowMs: number): DropReason | undefined {
-    const { feature = '', bytes = message } = tryDecodeFeatureMessage(message) ?? {}
-    const observer = this.#byFeature.get(feature)
-    if (observer?.receive === undefined) {
+    const decoded = tryDecodeFeatureMessage(message)
+    const observer = decoded && this.#byFeature.get(decoded.feature)
+    if (decoded === undefined || observer?.receive === undefined) {
       return 'unexpected'
     }
 
-    return observer.receive(from, bytes, nowMs)
+    return observer.receive(from, decoded.bytes, nowMs)
   }
 
   call(feature: string, data: unknown): void {

@@ -9,7 +9,7 @@ import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { RoomInput } from '../../protocol/core/room/server/host-interface.ts'
 import { tryDecode } from '../../protocol/core/wire/frames.ts'
-import { accessFrame, type Connection, type Connections } from './connections.ts'
+import { type Connection, type Connections, encodeAccessFrame } from './connections.ts'
 import type { BanTest, Refusal } from './feature.ts'
 import type { FrameBatcher } from './frame-batcher.ts'
 
@@ -34,11 +34,11 @@ export class RoomRights {
    * the new member. This must happen before the join is announced and the roster is sent.
    */
   announceJoiner(joiner: Connection, lease: Lease): void {
-    this.#batcher.sendAll(joiner, accessFrame(joiner.member, lease))
+    this.#batcher.sendAll(joiner, encodeAccessFrame(joiner.member, lease))
     for (const [socket, { member }] of this.#connections.sockets.all) {
       const memberLease = this.#connections.sockets.leaseOf(socket)
       if (memberLease !== undefined) {
-        this.#batcher.send(joiner, accessFrame(member, memberLease))
+        this.#batcher.send(joiner, encodeAccessFrame(member, memberLease))
       }
     }
   }
@@ -46,7 +46,7 @@ export class RoomRights {
   /** Tells everyone that a member's rights have changed with the renewal of its lease. */
   announceChange(connection: Connection, lease: Lease): void {
     this.#batcher.begin(Date.now())
-    this.#batcher.sendAll(undefined, accessFrame(connection.member, lease))
+    this.#batcher.sendAll(undefined, encodeAccessFrame(connection.member, lease))
     this.#batcher.end()
   }
 

@@ -2,9 +2,9 @@
 // (protocol/core/room/server/machine.ts) and performs the resulting effects. All state lives in the
 // sockets' attachments, so the room writes nothing to storage.
 //
-// A *pass* proves a peer's identity to the edge. On a closed edge, each socket also has a *lease*,
-// which says what its user may do and until when. Features such as monitoring follow the room's
-// effects through *observers*.
+// A *pass* proves a peer's identity to the edge. If the edge has access control, each socket also
+// has a *lease*, which says what its user may do and until when. Features such as monitoring follow
+// the room's effects through *observers*.
 
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
@@ -27,7 +27,7 @@ import { RoomMachine } from '../../protocol/core/room/server/machine.ts'
 import type { ConnectedMember, Endpoint } from '../../protocol/core/room/server/member.ts'
 import { JOIN_HEADER, NEW_PASS_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { encode, type JoinFrame, tryDecode } from '../../protocol/core/wire/frames.ts'
-import { accessFrame, type Connection, Connections } from './connections.ts'
+import { type Connection, Connections, encodeAccessFrame } from './connections.ts'
 import type { ObservedRoom, Refusal } from './feature.ts'
 import { FrameBatcher } from './frame-batcher.ts'
 import type { LeasedSockets } from './leased-sockets.ts'
@@ -96,13 +96,16 @@ export class SignalingRoom extends SocketObject<Settings> {
       return refusal
     }
 
-    const access = lease && accessFrame(join, lease)
-    this.#dispatch({ kind: 'join', join, access, source: this.#describeSource(upgrade) }, upgrade)
+    const access = lease && encodeAccessFrame(join, lease)
+    this.#dispatch(
+      { kind: 'join', join, access, source: this.#describeAddressLimit(upgrade) },
+      upgrade,
+    )
     return undefined
   }
 
   /** Tells the machine how many more sockets the client's IP address may open, if it is limited. */
-  #describeSource({ caller: { address } }: Upgrade): JoinSource | undefined {
+  #describeAddressLimit({ caller: { address } }: Upgrade): JoinSource | undefined {
     const limit = getSocketsPerAddressMax(this.env)
     if (address === undefined || limit === 0) {
       return undefined
@@ -118,7 +121,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
     this.sockets.closeExpired()
 
-    const connection = this.sockets.of(socket)
+    const connection = this.sockets.getState(socket)
     if (connection === undefined) {
       return
     }
@@ -149,7 +152,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /** Lists the members that have a live socket, in the order in which they connected. */
-  connected(): { readonly peer: Uint8Array; readonly user: string }[] {
+  listConnected(): { readonly peer: Uint8Array; readonly user: string }[] {
     this.sockets.closeExpired()
     const connections = this.#connections
     const silentBeforeMs = Date.now() - readConfig(this.env).presenceTimeoutMs
@@ -226,7 +229,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       case 'save': {
         const connection = this.#connections.connectionOf(effect.member)
         if (connection !== undefined) {
-          this.#batcher.save(connection)
+          this.#batcher.scheduleSave(connection)
         }
 
         return
@@ -257,7 +260,7 @@ export class SignalingRoom extends SocketObject<Settings> {
           return
         }
 
-        this.#batcher.finish(connection)
+        this.#batcher.flushBeforeClose(connection)
         this.#connections.remove(connection, effect.code, effect.retryAfterMs)
         return
       }
@@ -280,7 +283,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     // A member that resumes first gets the frames that were queued for its previous socket.
     const previous = this.#connections.connectionOf(member)
     if (previous !== undefined) {
-      this.#batcher.finish(previous)
+      this.#batcher.flushBeforeClose(previous)
     }
 
     const connection = this.#connections.add(member, upgrade)
@@ -297,7 +300,7 @@ export class SignalingRoom extends SocketObject<Settings> {
 
   /** Renews a member's pass. The member may leave while the pass is being signed. */
   async #renewPass(member: ConnectedMember): Promise<void> {
-    if (!this.sockets.areCurrent) {
+    if (!this.sockets.matchOwnSettings) {
       return
     }
 
@@ -369,16 +372,16 @@ export class SignalingRoom extends SocketObject<Settings> {
       isActive ||= effect.kind === 'send' || effect.kind === 'sendAll' || effect.kind === 'drop'
 
       if (effect.kind === 'drop') {
-        this.sockets.admissions.dropped(peer, effect.reason)
+        this.sockets.admissions.onDropped(peer, effect.reason)
       }
 
       if (effect.kind === 'remove' && effect.code === 'flooding') {
-        this.sockets.admissions.dropped(peer, effect.code)
+        this.sockets.admissions.onDropped(peer, effect.code)
       }
     }
 
     if (isActive) {
-      this.sockets.admissions.peerActive(peer)
+      this.sockets.admissions.onPeerActive(peer)
     }
   }
 
@@ -396,7 +399,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
 
     this.#countDrop(reason, 1, nowMs)
-    this.sockets.admissions.dropped(from.peer, reason)
+    this.sockets.admissions.onDropped(from.peer, reason)
   }
 }
 

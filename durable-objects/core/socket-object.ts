@@ -23,7 +23,7 @@ interface Leases {
 
 /** Only the Worker calls `fetch`, after it has admitted the client. */
 export abstract class SocketObject<Settings extends SocketSettings> extends EdgeObject<Settings> {
-  protected abstract readonly sockets: Pick<Sockets<unknown>, 'closed' | 'admissions'> &
+  protected abstract readonly sockets: Pick<Sockets<unknown>, 'handleClose' | 'admissions'> &
     SocketHolder &
     Partial<Leases>
   /**
@@ -40,11 +40,13 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
 
   /** Stays synchronous where possible, so that sockets are accepted in arrival order. */
   override fetch(request: Request): Response | Promise<Response> {
-    return tracedFetch(this.ctx, this.env, this.className, request, () => this.#open(request))
+    return tracedFetch(this.ctx, this.env, this.className, request, () =>
+      this.#handleUpgrade(request),
+    )
   }
 
   /** Checks that the peer is not banned, and then lets the subclass accept or refuse the socket. */
-  #open(request: Request): Response | Promise<Response> {
+  #handleUpgrade(request: Request): Response | Promise<Response> {
     this.sockets.closeExpired?.()
 
     const upgrade = new Upgrade(request)
@@ -80,7 +82,7 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
     wasClean: boolean,
   ): void {
     this.sockets.closeExpired?.()
-    this.sockets.closed(socket, code, reason, wasClean)
+    this.sockets.handleClose(socket, code, reason, wasClean)
   }
 
   override webSocketError(socket: WebSocket): void {

@@ -39,10 +39,10 @@ export interface SocketOptions<State> extends HibernationOptions<State> {
 interface SocketDetails {
   readonly peer: Uint8Array | undefined
   /**
-   * The socket's token buckets, which are not persisted. They start full after hibernation, but an
-   * object hibernates only after ten idle seconds.
+   * The socket's token buckets, each stored as the time at which it is full again. They start full
+   * after hibernation, but an object hibernates only after ten idle seconds.
    */
-  readonly paidUntilMs: Map<Rate, number>
+  readonly buckets: Map<Rate, number>
 }
 
 /** The close code of a connection that broke. */
@@ -97,12 +97,12 @@ export class Sockets<State> extends HibernatingSockets<State> {
 
     // A setting of 0 disables the limit.
     const socketsMax = getSocketsPerAddressMax(this.env) || Infinity
-    return this.countFrom(address) < socketsMax
+    return this.countSocketsFrom(address) < socketsMax
   }
 
   /** Counts the sockets of one IP address, including closed ones that are still connected. */
-  protected countFrom(address: string): number {
-    return this.held('address', address).length
+  protected countSocketsFrom(address: string): number {
+    return this.listPlatformSockets('address', address).length
   }
 
   // ---- limits on what clients send and leave unread
@@ -112,10 +112,10 @@ export class Sockets<State> extends HibernatingSockets<State> {
    * few tokens.
    */
   spend(socket: WebSocket, rate: Rate, cost: number, nowMs = Date.now()): boolean {
-    const { paidUntilMs } = this.#getDetails(socket)
-    const result = take(paidUntilMs.get(rate) ?? FULL, rate, cost, nowMs)
+    const { buckets } = this.#getDetails(socket)
+    const result = take(buckets.get(rate) ?? FULL, rate, cost, nowMs)
     if (result.ok) {
-      paidUntilMs.set(rate, result.paidUntilMs)
+      buckets.set(rate, result.paidUntilMs)
     }
 
     return result.ok
@@ -146,7 +146,7 @@ export class Sockets<State> extends HibernatingSockets<State> {
   noteActive(socket: WebSocket): void {
     const { peer } = this.#getDetails(socket)
     if (peer !== undefined) {
-      this.admissions.peerActive(peer)
+      this.admissions.onPeerActive(peer)
     }
   }
 
@@ -154,7 +154,7 @@ export class Sockets<State> extends HibernatingSockets<State> {
   noteDropped(socket: WebSocket, reason: string): void {
     const { peer } = this.#getDetails(socket)
     if (peer !== undefined) {
-      this.admissions.dropped(peer, reason)
+      this.admissions.onDropped(peer, reason)
     }
   }
 
@@ -247,16 +247,16 @@ export class Sockets<State> extends HibernatingSockets<State> {
   }
 
   hasSocketsOf(userId: string): boolean {
-    return this.socketsOf(userId).length > 0
+    return this.findUserSockets(userId).length > 0
   }
 
-  protected socketsOf(userId: string): WebSocket[] {
-    return [...this.all.keys()].filter((socket) => this.grantOf(socket)?.userId === userId)
+  protected findUserSockets(userId: string): WebSocket[] {
+    return [...this.all.keys()].filter((socket) => this.getGrant(socket)?.userId === userId)
   }
 
   /** Closes the socket unless its grant is valid. Resolves to the grant's status. */
   protected async checkGrant(socket: WebSocket, grant: Grant): Promise<GrantStatus> {
-    const status = await this.grants.statusOf(grant)
+    const status = await this.grants.fetchStatus(grant)
     if (status !== 'valid') {
       this.close(socket, status === 'revoked' ? 'token-expired' : 'edge-busy')
     }
@@ -265,7 +265,7 @@ export class Sockets<State> extends HibernatingSockets<State> {
   }
 
   /** Returns the record of the token that admitted the socket. Only subclasses store one. */
-  protected grantOf(_socket: WebSocket): Grant | undefined {
+  protected getGrant(_socket: WebSocket): Grant | undefined {
     return undefined
   }
 
@@ -273,7 +273,7 @@ export class Sockets<State> extends HibernatingSockets<State> {
     let details = this.#details.get(socket)
     if (details === undefined) {
       const { peer } = this.tagsOf(socket)
-      details = { peer: peer ? fromBase64url(peer) : undefined, paidUntilMs: new Map() }
+      details = { peer: peer ? fromBase64url(peer) : undefined, buckets: new Map() }
       this.#details.set(socket, details)
     }
 

@@ -71,13 +71,13 @@ export class StoredBudget implements BudgetService {
     this.#save()
   }
 
-  restored(bytes: number): void {
-    this.#ledger.restored(bytes, Date.now())
+  recordRestored(bytes: number): void {
+    this.#ledger.recordRestored(bytes, Date.now())
     this.#save()
   }
 
   status(): BudgetStatus {
-    const exhausted = this.#ledger.exhausted(Date.now())
+    const exhausted = this.#ledger.describeExhausted(Date.now())
     if (Date.now() - this.#savedAtMs >= this.#writeCheckMs) {
       this.#save()
     }

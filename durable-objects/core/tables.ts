@@ -57,8 +57,8 @@ export class Tables {
    * Returns the database, or undefined if nothing was ever written. It does not create the tables.
    */
   read(): Database | undefined {
-    const applied = this.#storage.kv.get<number>(this.#versionKey)
-    return applied === undefined ? undefined : this.#migrate(applied)
+    const appliedCount = this.#storage.kv.get<number>(this.#versionKey)
+    return appliedCount === undefined ? undefined : this.#migrate(appliedCount)
   }
 
   /**
@@ -71,11 +71,11 @@ export class Tables {
   }
 
   /** Applies the missing migrations in order. If one fails, all of them are rolled back. */
-  #migrate(applied: number): Database {
+  #migrate(appliedCount: number): Database {
     const storage = this.#storage
-    if (applied < this.#steps.length) {
+    if (appliedCount < this.#steps.length) {
       storage.transactionSync(() => {
-        for (const step of this.#steps.slice(applied)) {
+        for (const step of this.#steps.slice(appliedCount)) {
           for (const statement of step.split(BREAKPOINT)) {
             storage.sql.exec(statement)
           }

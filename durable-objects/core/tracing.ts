@@ -61,12 +61,11 @@ export function tracedFetch(
 }
 
 /**
- * Sends spans to the collector, if there is one. `name` is the service under which the collector
- * lists them.
+ * Sends spans to the collector, if there is one. The collector lists them under `serviceName`.
  */
 export async function exportSpans(
   settings: TraceSettings,
-  name: string,
+  serviceName: string,
   spans: Span[],
 ): Promise<void> {
   const { TRACE_COLLECTOR, TRACE_HEADERS = '' } = settings
@@ -75,7 +74,7 @@ export async function exportSpans(
   }
 
   // Tracing is best effort, so a lost span is ignored.
-  const service = { 'service.name': name, 'service.version': VERSION }
+  const service = { 'service.name': serviceName, 'service.version': VERSION }
   const body = exportRequest(service, spans)
   await postJson(TRACE_COLLECTOR, body, EXPORT_TIMEOUT_MS, parseJsonFields(TRACE_HEADERS))
 }

@@ -17,7 +17,7 @@ const UNREAD_MAX = MIB
  * While an object's total unread bytes exceed this threshold, each socket is limited to
  * `UNREAD_MAX_CROWDED`.
  */
-const UNREAD_CROWDED_AT = 8 * MIB
+const CROWDED_THRESHOLD_BYTES = 8 * MIB
 const UNREAD_MAX_CROWDED = 32 * KIB
 /**
  * How long an object may stay above `objectUnreadMax` before it restarts. A restart is the only way
@@ -30,7 +30,7 @@ const UNREAD_RESTART_MS = 5_000
  */
 const UNREAD_ADDRESS_SHARE = 0.25
 /** Number of sent bytes after which an object recounts the unread bytes of all its sockets. */
-const UNREAD_COUNT_EVERY = 2 * MIB
+const RECOUNT_EVERY_BYTES = 2 * MIB
 
 /** One socket that may have unread bytes. */
 interface Backlog {
@@ -67,11 +67,11 @@ export class UnreadBytes {
   readonly #addressMax: number
   readonly #addresses = new Map<string | undefined, AddressBacklogs>()
   readonly #backlogs = new WeakMap<WebSocket, Backlog>()
-  #sentSinceCount = 0
-  #countedAtMs = 0
+  #sentSinceRecount = 0
+  #recountedAtMs = 0
   #currentSocketMax = UNREAD_MAX
   /** Set while the unread bytes of all sockets exceed `#objectMax`. */
-  #fullSinceMs: number | undefined
+  #overLimitSinceMs: number | undefined
 
   constructor(ctx: DurableObjectState, objectMax: number) {
     this.#ctx = ctx
@@ -85,12 +85,12 @@ export class UnreadBytes {
    */
   add(socket: WebSocket, address: string | undefined, length: number, nowMs: number): boolean {
     // While the object is over its limit, recount whenever time has passed, to notice a recovery.
-    const mayHaveDrained = this.#fullSinceMs !== undefined && nowMs !== this.#countedAtMs
-    if (this.#sentSinceCount > UNREAD_COUNT_EVERY || mayHaveDrained) {
+    const mayHaveDrained = this.#overLimitSinceMs !== undefined && nowMs !== this.#recountedAtMs
+    if (this.#sentSinceRecount > RECOUNT_EVERY_BYTES || mayHaveDrained) {
       this.#recountAll(nowMs)
     }
 
-    if (this.#fullSinceMs !== undefined || this.isAtAddressLimit(address)) {
+    if (this.#overLimitSinceMs !== undefined || this.isAtAddressLimit(address)) {
       return false
     }
 
@@ -101,7 +101,7 @@ export class UnreadBytes {
 
     backlog.largestFrame = Math.max(backlog.largestFrame, length)
     backlog.address.upperBound += length
-    this.#sentSinceCount += length + FRAME_OVERHEAD
+    this.#sentSinceRecount += length + FRAME_OVERHEAD
 
     return true
   }
@@ -139,17 +139,17 @@ export class UnreadBytes {
       sum += this.#recountAddress(address)
     }
 
-    this.#sentSinceCount = 0
-    this.#countedAtMs = nowMs
-    this.#currentSocketMax = sum > UNREAD_CROWDED_AT ? UNREAD_MAX_CROWDED : UNREAD_MAX
+    this.#sentSinceRecount = 0
+    this.#recountedAtMs = nowMs
+    this.#currentSocketMax = sum > CROWDED_THRESHOLD_BYTES ? UNREAD_MAX_CROWDED : UNREAD_MAX
 
     if (sum <= this.#objectMax) {
-      this.#fullSinceMs = undefined
+      this.#overLimitSinceMs = undefined
       return
     }
 
-    this.#fullSinceMs ??= nowMs
-    if (nowMs - this.#fullSinceMs > UNREAD_RESTART_MS) {
+    this.#overLimitSinceMs ??= nowMs
+    if (nowMs - this.#overLimitSinceMs > UNREAD_RESTART_MS) {
       this.#ctx.abort('too many unread bytes')
     }
   }

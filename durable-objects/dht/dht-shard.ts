@@ -123,7 +123,7 @@ export class DhtShard extends EdgeObject<Settings> {
 
   /** Sweeps expired rows a page at a time, and repeats any split report that is due. */
   override async alarm(): Promise<void> {
-    this.#alarm.fired()
+    this.#alarm.onFired()
     for (let page = 0; page < SHARD_SWEEP_PAGES; page++) {
       this.#dispatch({ kind: 'wake' })
 
@@ -186,7 +186,7 @@ export class DhtShard extends EdgeObject<Settings> {
     this.#alarm.noLaterThan(machine.wakeAtMs)
 
     if (monitor.takeDue(machine, Date.now())) {
-      this.#reporter.changed(payer)
+      this.#reporter.scheduleReport(payer)
     }
   }
 
@@ -201,7 +201,7 @@ export class DhtShard extends EdgeObject<Settings> {
 
       const writer = findWriter(requests[index])
       if (writer !== undefined) {
-        this.#admissions.dropped(writer, answer.reason)
+        this.#admissions.onDropped(writer, answer.reason)
       }
     }
   }

@@ -168,7 +168,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
   #receive(socket: WebSocket, bytes: Uint8Array): Promise<void> | undefined {
     this.sockets.closeExpired()
 
-    const client = this.sockets.of(socket)
+    const client = this.sockets.getState(socket)
     if (client === undefined) {
       return
     }
@@ -197,7 +197,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     // A live edit is relayed without being stored, but the members who receive it may append it to
     // the log, even if it came from a revoked device. An edit on a new socket therefore waits until
     // we know that the socket's token has not been revoked.
-    const firstCheck = frame.kind === 'edit' ? this.sockets.firstCheckOf(socket) : undefined
+    const firstCheck = frame.kind === 'edit' ? this.sockets.getPendingCheck(socket) : undefined
     if (firstCheck !== undefined) {
       return firstCheck.then(() => this.#passToServer(socket, client, frame))
     }
@@ -212,7 +212,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
   ): Promise<void> | undefined {
     // A socket is "in doubt" from the revocation of one of its user's tokens until it has shown a
     // valid one. Its live edits are dropped during that time.
-    const mayBeRevoked = this.sockets.of(socket) === undefined || this.sockets.isInDoubt(socket)
+    const mayBeRevoked =
+      this.sockets.getState(socket) === undefined || this.sockets.isInDoubt(socket)
     if (frame.kind === 'edit' && mayBeRevoked) {
       return undefined
     }
@@ -362,7 +363,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
    * that has been idle for too long.
    */
   override async alarm(): Promise<void> {
-    this.#alarm.fired()
+    this.#alarm.onFired()
     this.sockets.closeExpired()
 
     const freedBytes = await this.#server.eraseIfDue()

@@ -107,7 +107,7 @@ export class EnvelopeQueue {
     // `#dispatch` reports to the metrics service only if the machine's `changes` counter has moved.
     // Refusals and duplicates change the metrics without moving it, so we report them here.
     if (refusal !== undefined || stored.some(({ known }) => known)) {
-      reporter.changed(payer)
+      reporter.scheduleReport(payer)
     }
 
     if (needsPush && isOwnerOffline()) {
@@ -129,7 +129,7 @@ export class EnvelopeQueue {
   /** Counts a put whose proof was refused, and which therefore never reaches `payAndStore`. */
   countRefusal(reason: MailRefusal, payer: Payer): void {
     this.#loadMachine().countRefusal(reason)
-    this.#parts.reporter.changed(payer)
+    this.#parts.reporter.scheduleReport(payer)
   }
 
   /** Returns undefined if the cursor is malformed. */
@@ -274,7 +274,7 @@ export class EnvelopeQueue {
   #reportChanges(): void {
     const { changes } = this.#loadMachine()
     if (changes !== this.#reportedChanges) {
-      this.#parts.reporter.changed(undefined)
+      this.#parts.reporter.scheduleReport(undefined)
     }
 
     this.#reportedChanges = changes

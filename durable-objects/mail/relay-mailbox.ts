@@ -219,7 +219,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
     this.sockets.closeExpired()
 
-    const owner = this.sockets.of(socket)
+    const owner = this.sockets.getState(socket)
     if (owner === undefined) {
       return
     }
@@ -254,7 +254,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   override async alarm(): Promise<void> {
-    this.#alarm.fired()
+    this.#alarm.onFired()
     this.sockets.closeExpired()
     this.#envelopes.wake()
 
@@ -563,7 +563,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   async #renewPass(socket: WebSocket): Promise<void> {
-    if (this.#mailbox !== undefined && this.sockets.areCurrent) {
+    if (this.#mailbox !== undefined && this.sockets.matchOwnSettings) {
       sendTo(socket, await renewedPassFrame(this.env, this.#mailbox.network, this.#mailbox.id))
     }
   }
@@ -596,6 +596,6 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     this.#ownerStore.open()
-    this.#reporter.changed(undefined)
+    this.#reporter.scheduleReport(undefined)
   }
 }

@@ -92,7 +92,7 @@ export class Alerting {
 
   /** Handles the object's alarm: sends the notices that are due, and sets the next alarm. */
   async sendDue(): Promise<void> {
-    this.#alarm.fired()
+    this.#alarm.onFired()
 
     // Count this alarm against `ALARM_RATE`. It has fired already, so it takes a token even if the
     // bucket is empty, which `take` would refuse to do.

@@ -12,7 +12,10 @@
 // sixteen is chosen at random and counted sixteen times.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { METRICS_ALLOWANCE_ROWS, NOBODY } from '../../protocol/core/edge/budget/limits.ts'
+import {
+  METRICS_ALLOWANCE_ROWS,
+  UNATTRIBUTED_PAYER,
+} from '../../protocol/core/edge/budget/limits.ts'
 import { utcDayNumber } from '../../protocol/core/edge/budget/machine.ts'
 import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import type { Alert } from '../../protocol/monitoring/alerts.ts'
@@ -79,7 +82,7 @@ export class Backlog {
     }
 
     const spent = state.spent.get(payer) ?? 0
-    if (payer === NOBODY || spent >= this.#allowance) {
+    if (payer === UNATTRIBUTED_PAYER || spent >= this.#allowance) {
       return false
     }
 

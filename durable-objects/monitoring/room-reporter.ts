@@ -75,7 +75,7 @@ export class RoomReporter implements RoomObserver {
 
     // The room lost its members on waking, without any effect that would trigger a report.
     if (room.hasClosedStale()) {
-      this.#reporter.changed(undefined)
+      this.#reporter.scheduleReport(undefined)
     }
   }
 
@@ -164,7 +164,7 @@ export class RoomReporter implements RoomObserver {
   /** Schedules a report of the room, and charges it to the budget of the member that caused it. */
   #scheduleReport(member: ConnectedMember): void {
     const weight = 1 + Math.floor(this.#room.memberCount / MEMBERS_PER_WEIGHT)
-    this.#reporter.changed(this.#room.payerOf(member), weight)
+    this.#reporter.scheduleReport(this.#room.payerOf(member), weight)
   }
 
   observe(effects: readonly RoomEffect[], nowMs: number): void {

@@ -11,7 +11,7 @@ import { secretBytes } from '../../protocol/core/admission/keys.ts'
 import { type PassSecrets, passSecret } from '../../protocol/core/admission/pass-secret.ts'
 import { lazy, SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
 import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
-import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
+import { UNATTRIBUTED_PAYER } from '../../protocol/core/edge/budget/limits.ts'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import {
@@ -235,7 +235,7 @@ export class TopicRelay extends SocketObject<Settings> {
   }
 
   override alarm(): void {
-    this.#alarm.fired()
+    this.#alarm.onFired()
     this.sockets.closeExpired()
     this.#dispatch({ kind: 'wake' })
   }
@@ -343,7 +343,7 @@ export class TopicRelay extends SocketObject<Settings> {
       }
     }
 
-    const payer = 'socket' in input ? this.sockets.tagsOf(input.socket).payer : NOBODY
+    const payer = 'socket' in input ? this.sockets.tagsOf(input.socket).payer : UNATTRIBUTED_PAYER
     const isActivity = input.kind !== 'frame' || !isSweep(input.frame)
     if (isActivity) {
       this.#reporter?.observe(this.#machine, payer, nowMs)

@@ -77,6 +77,6 @@ export class TopicReporter {
       reportedAtMs: nowMs,
     }
 
-    this.#reporter.changed(payer)
+    this.#reporter.scheduleReport(payer)
   }
 }

@@ -94,7 +94,7 @@ export class Ledger {
   }
 
   /** Returns Cloudflare's error message if one of these meters has reached its daily limit. */
-  exceeded(nowMs: number, ...meters: readonly (keyof Usage)[]): string | undefined {
+  findLimitError(nowMs: number, ...meters: readonly (keyof Usage)[]): string | undefined {
     const used = toUsage(this.#totalsOfDay(nowMs))
     const meter = meters.find(
       (name) => used[name] >= (this.limits[name] ?? Number.POSITIVE_INFINITY),

@@ -70,7 +70,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'client/users/recovery-phrase.ts',
     'protocol/core/admission/keys.ts#parseSecret',
     'protocol/core/edge/settings/address-list.ts',
-    'protocol/core/edge/settings/filter-lists.ts#parseAllowed',
+    'protocol/core/edge/settings/filter-lists.ts#parseFilterList',
     'protocol/core/edge/settings/filter-lists.ts#parseOrigins',
     'protocol/core/edge/settings/setting-types.ts',
     'protocol/core/identity/peer-id-codec.ts#parsePeerId',

@@ -55,7 +55,7 @@ export const agreement: EdgeFeature = {
       path,
       query,
       handler: openLog,
-      objectOf: findLog,
+      findObject: findLog,
     }),
     'DELETE /v1/agreements/:room': {
       summary: "Delete a room's agreement and lift its bans, so that the room can found a new one",

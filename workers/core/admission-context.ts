@@ -7,7 +7,7 @@
 
 import type { KeyRing } from '../../protocol/core/admission/keys.ts'
 import {
-  PASSES_PER_SECOND_CALM,
+  CALM_PASSES_PER_SECOND,
   PROOF_OF_WORK_BITS_MAX,
 } from '../../protocol/core/admission/limits.ts'
 import type { PassIssuer } from '../../protocol/core/admission/pass-issuer.ts'
@@ -24,8 +24,8 @@ import { settings } from './settings/settings.ts'
 
 export interface AdmissionContext extends PassIssuer {
   readonly random: (length: number) => Uint8Array
-  /** Returns the current proof-of-work difficulty, plus any `extra` bits for a busy address. */
-  readonly bits: (nowMs: number, extra?: number) => number
+  /** Returns the current proof-of-work difficulty, plus any `extraBits` bits for a busy address. */
+  readonly bits: (nowMs: number, extraBits?: number) => number
   /** Measures how many passes this isolate issues per second. */
   readonly load: PassLoad
   /**
@@ -35,9 +35,9 @@ export interface AdmissionContext extends PassIssuer {
   readonly isCalm: (nowMs: number) => boolean
 }
 
-// `spent` remembers the challenges that have been answered, so that they cannot be replayed. Both
-// values are per isolate, so each isolate sees only its share of the challenges and of the load.
-const spent = new ReplayCache()
+// Both values are per isolate, so each isolate sees only its share of the challenges and of the
+// load.
+const replayCache = new ReplayCache()
 const load = new PassLoad()
 
 interface CachedRing {
@@ -49,7 +49,7 @@ interface CachedRing {
 // We cache values instead of promises, because in workerd a promise created by one request may
 // never resolve for another.
 let suite: AdmissionSuite | undefined
-let cached: CachedRing | undefined
+let cachedRing: CachedRing | undefined
 
 const subtle = crypto.subtle as unknown as Subtle
 /**
@@ -64,13 +64,13 @@ export const hashText = (text: string) => hash.sha256(utf8(text))
 export async function getPassKeys(env: Env): Promise<Pick<PassIssuer, 'hash' | 'ring'>> {
   const { PASS_SECRET: secret, PASS_SECRET_PREVIOUS: previous } = env
 
-  let current = cached
-  if (current === undefined || current.secret !== secret || current.previous !== previous) {
-    current = { secret, previous, ring: await keyRing(hash, env) }
-    cached = current
+  let entry = cachedRing
+  if (entry === undefined || entry.secret !== secret || entry.previous !== previous) {
+    entry = { secret, previous, ring: await keyRing(hash, env) }
+    cachedRing = entry
   }
 
-  return { hash, ring: current.ring }
+  return { hash, ring: entry.ring }
 }
 
 export async function admissionContext(env: Env): Promise<AdmissionContext> {
@@ -81,12 +81,12 @@ export async function admissionContext(env: Env): Promise<AdmissionContext> {
   return {
     ...suite,
     ring,
-    spent,
+    replayCache,
     load,
     random: (length) => crypto.getRandomValues(new Uint8Array(length)),
-    isCalm: (nowMs) => load.perSecond(nowMs) <= PASSES_PER_SECOND_CALM,
-    bits: (nowMs, extra = 0) =>
-      Math.min(PROOF_OF_WORK_BITS_MAX, difficulty(load.perSecond(nowMs), baseBits) + extra),
+    isCalm: (nowMs) => load.perSecond(nowMs) <= CALM_PASSES_PER_SECOND,
+    bits: (nowMs, extraBits = 0) =>
+      Math.min(PROOF_OF_WORK_BITS_MAX, difficulty(load.perSecond(nowMs), baseBits) + extraBits),
   }
 }
 

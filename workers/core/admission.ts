@@ -16,7 +16,7 @@ import type { EdgeContext } from './feature.ts'
 import { minProofOfWorkBits } from './feature-hooks.ts'
 import { limitedAddress } from './middleware/client-address.ts'
 import { hasFreePass, takeFreePass } from './middleware/free-passes.ts'
-import { extraBits } from './middleware/rate-limit.ts'
+import { extraBitsForCaller } from './middleware/rate-limit.ts'
 
 /**
  * Returns a challenge for a new pass. No proof of work is required while the load is low and the
@@ -32,11 +32,11 @@ export async function passChallenge(
   const address = limitedAddress(c.req.raw, env)
 
   const isFree = isCalm(nowMs) && hasFreePass(env, address, nowMs)
-  const bitsForLoad = isFree ? 0 : bits(nowMs, extraBits(env, address, network, nowMs))
+  const bitsForLoad = isFree ? 0 : bits(nowMs, extraBitsForCaller(env, address, network, nowMs))
   const difficulty = Math.max(bitsForLoad, minProofOfWorkBits(c))
 
-  const terms = { scope: SCOPE.pass, resource: await proofOfWorkAudience(c) }
-  const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
+  const purpose = { scope: SCOPE.pass, resource: await proofOfWorkAudience(c) }
+  const challenge = await makeChallenge(hash, ring.current, purpose, difficulty, nowMs, random)
 
   return { challenge: toBase64url(challenge), difficulty }
 }
@@ -48,9 +48,9 @@ export async function passChallenge(
 export async function makeVoucher(c: EdgeContext, peer: Uint8Array): Promise<string> {
   const { ring, random } = await admissionContext(c.env)
   const audience = await proofOfWorkAudience(c)
-  const terms = { scope: SCOPE.voucher, resource: await proofOfWorkBinding(hash, audience, peer) }
+  const purpose = { scope: SCOPE.voucher, resource: await proofOfWorkBinding(hash, audience, peer) }
 
-  return toBase64url(await makeChallenge(hash, ring.current, terms, 0, Date.now(), random))
+  return toBase64url(await makeChallenge(hash, ring.current, purpose, 0, Date.now(), random))
 }
 
 /**

@@ -32,7 +32,7 @@ const pendingWrites = new WeakMap<EdgeContext, { readonly atMs: number; details:
  */
 const recordedReads = new BoundedMap<string, number>(256)
 
-const auditLog = (c: EdgeContext) => serviceClient<AuditService>(c.env, 'audit')
+const getAuditLog = (c: EdgeContext) => serviceClient<AuditService>(c.env, 'audit')
 
 /** Records a write before it runs. Identical reads are recorded at most once in each interval. */
 export async function recordAdminRequest(c: EdgeContext): Promise<void> {
@@ -47,7 +47,7 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
 
   const isRead = c.req.method === 'GET' || c.req.method === 'HEAD'
   if (!isRead) {
-    const atMs = await auditLog(c).record(entry, isRead)
+    const atMs = await getAuditLog(c).record(entry, isRead)
     pendingWrites.set(c, { atMs, details })
     return
   }
@@ -58,7 +58,7 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
     return
   }
 
-  const recorded = auditLog(c)
+  const recorded = getAuditLog(c)
     .record(entry, isRead)
     .then((atMs) => {
       recordedReads.set(key, atMs)
@@ -102,7 +102,7 @@ export async function completeAudit(c: EdgeContext, next: Next): Promise<void> {
 
   const write = pendingWrites.get(c)
   if (write !== undefined) {
-    await auditLog(c)
+    await getAuditLog(c)
       .complete(write.atMs, c.res.status, write.details)
       .catch(logFailure('completing an audit entry'))
   }
@@ -143,7 +143,7 @@ export const auditRoute: Route = {
   },
   async handler(c) {
     const beforeMs = Number(c.req.query('before') ?? Number.MAX_SAFE_INTEGER)
-    const entries = await auditLog(c).entries(beforeMs)
+    const entries = await getAuditLog(c).entries(beforeMs)
 
     return c.json({ entries })
   },

@@ -12,7 +12,7 @@ import { TrieRouter } from 'hono/router/trie-router'
 import { LOCAL_EDGE, type LocalEdge } from '../../protocol/core/access/server.ts'
 import { noteAuthorizeHook } from '../../protocol/core/admission/fingerprint.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
-import { memoized, problemsIn } from '../../protocol/core/edge/settings/setting-types.ts'
+import { findSettingProblems, memoized } from '../../protocol/core/edge/settings/setting-types.ts'
 import { markLocal } from './access/local-requests.ts'
 import { completeAudit } from './audit.ts'
 import { errorResponse, refuseUnrouted } from './error-responses.ts'
@@ -155,7 +155,7 @@ function contextMiddleware({ features, routes, authorize, findProblem, fetchSelf
     }
 
     c.set('features', features)
-    c.set('bareEnv', env)
+    c.set('unmeteredEnv', env)
     c.set('route', route)
     c.set('fetchSelf', (request) => fetchSelf(request, env, c.executionCtx))
     c.set('priority', route?.priority ?? DEFAULT_PRIORITIES[method] ?? 'low')
@@ -230,7 +230,7 @@ function settingsChecker(features: readonly EdgeFeature[]): (env: Env) => string
   const names = Object.keys(table) as (keyof Env)[]
 
   return memoized(names, (env: Env) => {
-    const [invalidSetting] = problemsIn(table, env as unknown as Record<string, unknown>)
+    const [invalidSetting] = findSettingProblems(table, env as unknown as Record<string, unknown>)
     return invalidSetting ?? turnProblem(settings(env)) ?? missingBinding(env)
   })
 }

@@ -4,22 +4,22 @@
 import type { EdgeContext } from './feature.ts'
 
 export const admitPeer = (c: EdgeContext, peer: Uint8Array) =>
-  firstRefusal(c.get('features'), (feature) => feature.admit?.(c, peer))
+  firstRefusal(c.get('features'), (feature) => feature.admitPeer?.(c, peer))
 
 export const checkGrantedAccess = (c: EdgeContext, peer: Uint8Array) =>
-  firstRefusal(c.get('features'), (feature) => feature.checkAccess?.(c, peer))
+  firstRefusal(c.get('features'), (feature) => feature.checkGrantedAccess?.(c, peer))
 
 export const admitNewPeer = (c: EdgeContext) =>
   firstRefusal(c.get('features'), (feature) => feature.admitNewPeer?.(c))
 
 export function minProofOfWorkBits(c: EdgeContext): number {
-  return Math.max(...c.get('features').map((feature) => feature.proofOfWorkBits?.(c) ?? 0))
+  return Math.max(...c.get('features').map((feature) => feature.minProofOfWorkBits?.(c) ?? 0))
 }
 
 /** Notifies all features that an authenticated peer misbehaved. */
 export function reportOffence(c: EdgeContext, peer: Uint8Array, reason: string): void {
   for (const feature of c.get('features')) {
-    feature.offended?.(c, peer, reason)
+    feature.reportOffence?.(c, peer, reason)
   }
 }
 

@@ -7,10 +7,10 @@ import { Unavailable } from './refusal.ts'
 
 /**
  * Maximum time that a request waits for a value that another request is loading. It polls every
- * `LOAD_CHECK_MS`.
+ * `POLL_MS`.
  */
-const LOAD_MS_MAX = 10_000
-const LOAD_CHECK_MS = 20
+const WAIT_MS_MAX = 10_000
+const POLL_MS = 20
 
 export interface Loaded<T> {
   /**
@@ -62,12 +62,12 @@ export class SharedLoads<T> {
 
     // If another request is loading the value, we poll for its outcome. We cannot await its
     // promise, because the runtime ties each promise to the request that created it.
-    for (let waitedMs = 0; entry.outcome === undefined; waitedMs += LOAD_CHECK_MS) {
-      if (waitedMs >= LOAD_MS_MAX) {
+    for (let waitedMs = 0; entry.outcome === undefined; waitedMs += POLL_MS) {
+      if (waitedMs >= WAIT_MS_MAX) {
         throw new Unavailable(`${this.#source} did not answer in time`, maxAgeMs)
       }
 
-      await sleep(LOAD_CHECK_MS)
+      await sleep(POLL_MS)
     }
 
     if ('error' in entry.outcome) {

@@ -73,7 +73,7 @@ export const documents: EdgeFeature = {
       query: { ...query, room: roomOfDocument },
       handler: openLog,
       onDenied: (c) => reportRoomDenial(c, requestedRoom(c)),
-      objectOf: getLog,
+      findObject: getLog,
     }),
     ...attachmentRoutes({
       access: { right: 'join', scope: requiredScope },
@@ -119,7 +119,7 @@ export function requestedRoom(c: EdgeContext): string | undefined {
  * user's access to this room.
  */
 export function reportRoomDenial(c: EdgeContext, room: string | undefined): void {
-  const { userId, networks } = c.get('access') ?? c.get('signed') ?? {}
+  const { userId, networks } = c.get('access') ?? c.get('tokenAccess') ?? {}
   if (userId === undefined || room === undefined || !matches(networks, c.get('network'))) {
     return
   }

@@ -68,7 +68,7 @@ export const mailboxRoutes: Routes = {
     path,
     query,
     handler: openMailbox,
-    objectOf: deviceMailbox,
+    findObject: deviceMailbox,
   }),
   'GET /v1/mailboxes/:id/devices': {
     summary: "List the devices of a mailbox's owner",

@@ -25,7 +25,7 @@ import { admissionContext } from '../core/admission-context.ts'
 import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressTag, limitedAddress } from '../core/middleware/client-address.ts'
-import { extraBits } from '../core/middleware/rate-limit.ts'
+import { extraBitsForCaller } from '../core/middleware/rate-limit.ts'
 import { type HttpRefusal, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import {
@@ -164,7 +164,7 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
 
   // The challenge gets harder under load. The application's server does no work.
   const nowMs = Date.now()
-  const extra = extraBits(c.env, limitedAddress(c.req.raw, c.env), network, nowMs)
+  const extra = extraBitsForCaller(c.env, limitedAddress(c.req.raw, c.env), network, nowMs)
   const difficulty = isFromBackend(c) ? 0 : bits(nowMs, extra)
   const terms = { scope: SCOPE.mail, resource: await mailResource(hash, audience, id) }
   const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)

@@ -6,7 +6,7 @@
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
-import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
+import { UNATTRIBUTED_PAYER } from '../../protocol/core/edge/budget/limits.ts'
 import { addMetric } from '../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
 import type { RaisedAlert } from '../../protocol/monitoring/alerts.ts'
@@ -102,7 +102,7 @@ function scheduleReport({ request, env, context }: Exchange): void {
     // Storing the report is charged to the storage budget of the request that scheduled it.
     // Determining that request's account, its *payer*, fails only if the edge's settings are
     // invalid.
-    const payer = await getRequestPayer(request, env).catch(() => NOBODY)
+    const payer = await getRequestPayer(request, env).catch(() => UNATTRIBUTED_PAYER)
 
     // An operator's request may have sent the report early.
     if (flushAtMs === atMs) {

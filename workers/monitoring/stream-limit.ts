@@ -3,7 +3,7 @@
 import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { limitedAddress } from '../core/middleware/client-address.ts'
-import { connectionWaitMs } from '../core/middleware/rate-limit.ts'
+import { newSocketWaitMs } from '../core/middleware/rate-limit.ts'
 
 interface OpenStream {
   readonly address: string
@@ -40,7 +40,7 @@ export function admitStream(c: EdgeContext): StreamAdmission {
     }
   }
 
-  const retryAfterMs = count >= max ? WATCH_FOR_MS : connectionWaitMs(c.env, address, nowMs)
+  const retryAfterMs = count >= max ? WATCH_FOR_MS : newSocketWaitMs(c.env, address, nowMs)
   if (retryAfterMs > 0) {
     return { kind: 'refused', retryAfterMs }
   }

@@ -25,7 +25,9 @@ export const onlineRoute: Route = {
 
 async function listOnline(c: EdgeContext): Promise<Response> {
   const { room } = c.get('body') as s.TypeOf<typeof OnlineBody>
-  const members = await c.env.ROOMS.getByName(roomObjectName(c.get('network'), room)).connected()
+  const members = await c.env.ROOMS.getByName(
+    roomObjectName(c.get('network'), room),
+  ).listConnected()
 
   // A user with several tabs or devices is listed once, and so is a guest's peer id. The
   // application's own server is left out.

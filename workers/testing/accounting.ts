@@ -39,7 +39,7 @@ export function count(counter: Counter, label: string, amount = 1): void {
 
 /** Throws Cloudflare's error if one of these meters has reached its daily limit. */
 export function checkLimits(...meters: readonly (keyof Usage)[]): void {
-  const message = ledger.exceeded(Date.now(), ...meters)
+  const message = ledger.findLimitError(Date.now(), ...meters)
   if (message !== undefined) {
     throw new Error(message)
   }
@@ -99,7 +99,7 @@ export class ObjectRecord {
   }
 
   /** Called when the instance has been destroyed, together with its timers and sockets. */
-  stopped(): void {
+  markStopped(): void {
     this.billAwakeTime()
     this.#holds.clear()
     this.version = undefined

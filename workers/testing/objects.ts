@@ -158,7 +158,7 @@ export class ObjectHost extends DurableObject {
   constructor(ctx: DurableObjectState, { className, binding, Class, env, version }: ObjectCode) {
     super(ctx, {})
     const object = getRecord(className, binding, ctx.id)
-    object.stopped()
+    object.markStopped()
     object.version = version
     count('wakeUps', object.label)
 

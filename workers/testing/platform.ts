@@ -38,10 +38,10 @@ const HIBERNATE_AFTER_MS = 10_000
 /** How long Cloudflare lets a busy object run its old code after a deferred update. */
 const UPDATE_DELAY_MS = 300_000
 /**
- * Timeout for calls to settle. A call that takes longer is blocked on something, or belongs to a
- * cancelled request.
+ * How long we wait for calls to finish. One that takes longer is blocked on something, or belongs
+ * to a cancelled request.
  */
-const SETTLE_MS = 2_000
+const CALLS_TIMEOUT_MS = 2_000
 const REQUESTS_MAX = 1_000
 
 type EdgeModule = Readonly<Record<string, unknown>> & {
@@ -111,7 +111,7 @@ export class Platform implements Controls, Housekeeping {
       return this.#control(request)
     }
 
-    const refusal = ledger.exceeded(Date.now(), 'workerRequests')
+    const refusal = ledger.findLimitError(Date.now(), 'workerRequests')
     if (refusal !== undefined) {
       return new Response(refusal, { status: 429 })
     }
@@ -135,7 +135,7 @@ export class Platform implements Controls, Housekeeping {
   }
 
   async advance(ms: number, { assumePings = true } = {}): Promise<void> {
-    await settle()
+    await waitForCalls()
 
     // The clock stops at each alarm and timer on the way, so that they run in order.
     const aheadMs = clock.aheadMs + ms
@@ -150,12 +150,12 @@ export class Platform implements Controls, Housekeeping {
 
       await clock.jumpTo(atMs)
       await this.#catchUp()
-      await settle()
+      await waitForCalls()
     } while (clock.aheadMs < aheadMs)
   }
 
   async meters(): Promise<Meters> {
-    await settle()
+    await waitForCalls()
 
     for (const object of objects.values()) {
       object.billAwakeTime()
@@ -171,12 +171,12 @@ export class Platform implements Controls, Housekeeping {
   }
 
   async requests(): Promise<readonly RequestRecord[]> {
-    await settle()
+    await waitForCalls()
     return this.#requests
   }
 
   async evict(className?: string): Promise<number> {
-    await settle()
+    await waitForCalls()
 
     // A service's label is its class, followed by `#` and the name of the service.
     return this.#hibernate(
@@ -189,7 +189,7 @@ export class Platform implements Controls, Housekeeping {
   }
 
   async deploy({ vars = {}, deferred }: Parameters<Controls['deploy']>[0] = {}): Promise<void> {
-    await settle()
+    await waitForCalls()
 
     const changed = new Map(this.#vars)
     for (const [name, value] of Object.entries(vars)) {
@@ -288,7 +288,7 @@ export class Platform implements Controls, Housekeeping {
         // This call resets the object, and therefore always fails.
         await this.#getStub(object)
           .reset()
-          .catch(() => object.stopped())
+          .catch(() => object.markStopped())
       }
 
       // Until the clock has jumped, workerd fires alarms on time by itself.
@@ -313,7 +313,7 @@ export class Platform implements Controls, Housekeeping {
         continue
       }
 
-      object.stopped()
+      object.markStopped()
 
       try {
         await unsafe.evict(this.#getStub(object))
@@ -344,8 +344,8 @@ function isIdle(object: ObjectRecord): boolean {
 }
 
 /** Waits until no call to an object is in progress. */
-async function settle(): Promise<void> {
-  const deadlineMs = system.now() + SETTLE_MS
+async function waitForCalls(): Promise<void> {
+  const deadlineMs = system.now() + CALLS_TIMEOUT_MS
   while (callsInProgress.size > 0 && system.now() < deadlineMs) {
     await system.sleep(2)
   }

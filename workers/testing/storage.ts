@@ -89,7 +89,7 @@ function meterSql(storage: DurableObjectStorage, bill: Bill): void {
       return cursor
     }
 
-    const isLimited = ledger.exceeded(Date.now(), 'rowsWritten', 'storedBytes') !== undefined
+    const isLimited = ledger.findLimitError(Date.now(), 'rowsWritten', 'storedBytes') !== undefined
     const cursor = isLimited ? storage.transactionSync(runWithinLimits) : run()
     bill('rowsRead', () => cursor.rowsRead)
     bill('rowsWritten', () => cursor.rowsWritten)

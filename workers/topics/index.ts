@@ -98,7 +98,7 @@ export const topics: EdgeFeature = {
       query,
       errors: { 400: ['bad-name'] },
       handler: subscribe,
-      objectOf: (c) => {
+      findObject: (c) => {
         // A subscriber must renew its socket's authorization, its *lease*, at the relay object that
         // holds the socket. The lease's id begins with that object's node.
         const [node = ''] = (c.req.query('lease') ?? '').split(':')

@@ -136,5 +136,5 @@ export const users: EdgeFeature = {
   name: 'users',
   routes,
   settings: VOUCHER_SETTINGS,
-  checkAccess: admitUser,
+  checkGrantedAccess: admitUser,
 }

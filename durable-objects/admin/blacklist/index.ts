@@ -58,7 +58,7 @@ class BlacklistAdmission implements PeerAdmission {
     const refusal = this.#findRefusal(peer)
     if (!this.#needsFetch(COPY_FRESH_MS)) {
       // The peer may have been banned since the copy was made. Marking the object as busy makes
-      // `peerActive` fetch the list at the first message after the copy stops being fresh.
+      // `onPeerActive` fetch the list at the first message after the copy stops being fresh.
       this.#messagesSinceFetch = MESSAGES_PER_CHECK
       return refusal
     }
@@ -75,7 +75,7 @@ class BlacklistAdmission implements PeerAdmission {
   }
 
   /** Called for each message. A busy object keeps its copy fresher than a quiet one. */
-  peerActive(): void {
+  onPeerActive(): void {
     this.#messagesSinceFetch++
 
     const isBusy = this.#messagesSinceFetch >= MESSAGES_PER_CHECK
@@ -89,7 +89,7 @@ class BlacklistAdmission implements PeerAdmission {
   }
 
   /** Counts a dropped frame against its sender, and reports the peer once its offences add up. */
-  dropped(peer: Uint8Array, reason: string): void {
+  onDropped(peer: Uint8Array, reason: string): void {
     const offence = toOffence(reason)
     const report = offence && this.#offences.count(peer, offence)
     if (report !== undefined) {

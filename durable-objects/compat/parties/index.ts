@@ -101,13 +101,13 @@ class PartySockets extends CompatSockets<never> {
   /** The attachments belong to partyserver, so we save nothing. */
   override save(): void {}
 
-  protected override grantOf(socket: WebSocket): Grant | undefined {
+  protected override getGrant(socket: WebSocket): Grant | undefined {
     const { uri } = socket as Connection
     return uri ? getSocketCaller(uri).grant : undefined
   }
 
   /** Returns all sockets, or those whose tag `name` has this value. */
-  protected override held(name?: string, value?: string | number): WebSocket[] {
+  protected override listPlatformSockets(name?: string, value?: string | number): WebSocket[] {
     if (name === undefined) {
       return [...this.#party.getConnections()]
     }
@@ -125,11 +125,11 @@ class PartySockets extends CompatSockets<never> {
    * real attachments. We return a fresh state instead, or null if the socket was removed. Once all
    * sockets are restored, an unknown socket is a new one, which `adopt` will track.
    */
-  protected override attachmentOf(socket: WebSocket): unknown {
+  protected override readAttachment(socket: WebSocket): unknown {
     return this.isRestored || this.#removed.has(socket) ? null : { activeAtMs: Date.now() }
   }
 
-  protected override detach(socket: WebSocket): void {
+  protected override clearAttachment(socket: WebSocket): void {
     this.#removed.add(socket)
   }
 }

@@ -86,7 +86,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     this.#updateAutoResponse()
 
     for (const socket of this.sockets.all.keys()) {
-      this.#socketById.set(this.sockets.savedOf(socket)?.id ?? '', socket)
+      this.#socketById.set(this.sockets.getSaved(socket)?.id ?? '', socket)
     }
   }
 
@@ -131,7 +131,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
       return undefined
     }
 
-    const signal = peerjsSignalFrom(this.sockets.savedOf(socket)?.id ?? '', fields)
+    const signal = peerjsSignalFrom(this.sockets.getSaved(socket)?.id ?? '', fields)
     return signal === undefined ? undefined : this.#forward(signal)
   }
 
@@ -167,7 +167,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
   #findOwner(id: string): string | undefined {
     const socket = this.#socketById.get(id)
     if (socket !== undefined && this.sockets.isAlive(socket)) {
-      return this.sockets.savedOf(socket)?.owner
+      return this.sockets.getSaved(socket)?.owner
     }
 
     return this.#reservations.ownerOf(id)

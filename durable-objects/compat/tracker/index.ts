@@ -73,7 +73,7 @@ export class Tracker extends SocketObject<Bindings> {
   constructor(ctx: DurableObjectState, env: Bindings) {
     super(ctx, env)
     for (const socket of this.sockets.all.keys()) {
-      this.#socketById.set(this.sockets.savedOf(socket)?.id ?? '', socket)
+      this.#socketById.set(this.sockets.getSaved(socket)?.id ?? '', socket)
     }
   }
 
@@ -90,7 +90,7 @@ export class Tracker extends SocketObject<Bindings> {
     data: string | ArrayBuffer,
   ): Promise<void> | undefined {
     const fields = this.sockets.readJson(socket, data)
-    const saved = this.sockets.savedOf(socket)
+    const saved = this.sockets.getSaved(socket)
     if (fields === undefined || saved === undefined) {
       return undefined
     }
@@ -139,7 +139,7 @@ export class Tracker extends SocketObject<Bindings> {
     const entries: SwarmEntry[] = []
 
     for (const [id, socket] of [...this.#socketById]) {
-      const state = this.sockets.isAlive(socket) ? this.sockets.savedOf(socket) : undefined
+      const state = this.sockets.isAlive(socket) ? this.sockets.getSaved(socket) : undefined
       for (const [hash, membership] of state?.joined ?? []) {
         if (shardIndex(hash, this.#shardCount) === shard) {
           entries.push({ hash, socket: id, membership })

@@ -32,7 +32,7 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
     ctx.setWebSocketAutoResponse(new WebSocketRequestResponsePair(Y_WEBRTC_PING, Y_WEBRTC_PONG))
 
     for (const socket of this.sockets.all.keys()) {
-      this.#addSubscriber(socket, this.sockets.savedOf(socket) ?? [])
+      this.#addSubscriber(socket, this.sockets.getSaved(socket) ?? [])
     }
   }
 
@@ -77,7 +77,7 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
     }
 
     // One frame becomes a copy for each subscriber, so the copies have a limit of their own.
-    if (!this.sockets.mayCopy(from, subscribers.size, topic.length + dataJson.length)) {
+    if (!this.sockets.chargeFanOut(from, subscribers.size, topic.length + dataJson.length)) {
       return
     }
 
@@ -95,7 +95,7 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
   }
 
   #subscribe(socket: WebSocket, topics: readonly string[]): void {
-    const all = [...new Set([...(this.sockets.savedOf(socket) ?? []), ...topics])]
+    const all = [...new Set([...(this.sockets.getSaved(socket) ?? []), ...topics])]
     if (areTopicsWithinLimits(all)) {
       this.sockets.saveValue(socket, all)
       this.#addSubscriber(socket, all)
@@ -114,7 +114,7 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
       }
     }
 
-    const saved = this.sockets.savedOf(socket) ?? []
+    const saved = this.sockets.getSaved(socket) ?? []
     const remaining = saved.filter((topic) => this.#subscribers.get(topic)?.has(socket))
     this.sockets.saveValue(socket, remaining)
   }

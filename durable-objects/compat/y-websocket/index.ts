@@ -90,7 +90,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
     for (const socket of this.sockets.all.keys()) {
-      this.#awareness.restore(socket, this.sockets.savedOf(socket) ?? [])
+      this.#awareness.restore(socket, this.sockets.getSaved(socket) ?? [])
     }
   }
 
@@ -119,7 +119,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     // We use a close code that stops the client from reconnecting. After the usual refusal, it
     // would reconnect and send the same oversized update again.
     if (bytes.length > Y_WEBSOCKET_LIMITS.frameLengthMax) {
-      return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, 'too-large')
+      return this.sockets.handleClose(socket, CLOSE_DOCUMENT_FULL, 'too-large')
     }
 
     if (!this.sockets.charge(socket, bytes.length)) {
@@ -202,7 +202,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
             throw error
           }
 
-          this.sockets.closed(socket, CLOSE_QUOTA, `quota ${quota}`)
+          this.sockets.handleClose(socket, CLOSE_QUOTA, `quota ${quota}`)
         })
       }
 
@@ -229,7 +229,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     }
 
     if (applied === 'too-large') {
-      return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, applied)
+      return this.sockets.handleClose(socket, CLOSE_DOCUMENT_FULL, applied)
     }
 
     if (applied.change !== undefined) {
@@ -248,7 +248,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
   /** Awareness is the short-lived state of each Yjs client, such as its name and cursor. */
   #receiveAwareness(socket: WebSocket, entries: readonly AwarenessEntry[]): void {
-    const isFirst = this.sockets.savedOf(socket) === undefined
+    const isFirst = this.sockets.getSaved(socket) === undefined
     const changed = this.#awareness.receive(socket, entries, Date.now())
     if (isFirst || changed.length > 0) {
       this.sockets.saveValue(socket, this.#awareness.clocksOf(socket))

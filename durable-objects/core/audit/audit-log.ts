@@ -19,7 +19,7 @@ import { entries } from './schema.ts'
  * Number of recent entries that are searched for a duplicate when a read is recorded. The number is
  * small because a backup adds thousands of entries, and Cloudflare bills each row read.
  */
-const COMPARED_MAX = 20
+const DUPLICATE_SEARCH_ROWS = 20
 
 type NewEntry = Parameters<AuditService['record']>[0]
 
@@ -38,7 +38,12 @@ export class AuditLog implements AuditService {
   record(entry: NewEntry, isRead: boolean): number {
     const db = this.#tables.write()
     const nowMs = Date.now()
-    const newest = db.select().from(entries).orderBy(desc(entries.atMs)).limit(COMPARED_MAX).all()
+    const newest = db
+      .select()
+      .from(entries)
+      .orderBy(desc(entries.atMs))
+      .limit(DUPLICATE_SEARCH_ROWS)
+      .all()
 
     // A read that repeats a recent entry is not recorded again.
     const content = serializeContent(entry)

@@ -29,13 +29,13 @@ import {
  * Allowance for clock skew between the edge's servers. A challenge timestamped further in the
  * future also counts as `expired`.
  */
-const CHALLENGE_EARLY_MS = 30_000
+const EDGE_CLOCK_SKEW_MS = 30_000
 /**
  * Maximum difference between the timestamp of a client-made challenge and the edge's clock. It
  * allows for a slow connection or a clock set by hand. Beyond that, the challenge is `expired`, and
  * the client signs again with a challenge from the edge.
  */
-const CLIENT_CHALLENGE_MS = 60_000
+const CLIENT_CLOCK_SKEW_MS = 60_000
 
 type Scope = (typeof SCOPE)[keyof typeof SCOPE]
 
@@ -72,7 +72,7 @@ export interface Challenge {
 }
 
 /** The purpose of a challenge. It must be the same when the challenge is made and verified. */
-export interface ChallengeFor {
+export interface ChallengePurpose {
   readonly scope: Scope
   /**
    * A 32-byte hash of what the proof of work will pay for, as far as the edge knows that in
@@ -84,7 +84,7 @@ export interface ChallengeFor {
 export async function makeChallenge(
   hash: Hash,
   keys: EdgeKeys,
-  { scope, resource }: ChallengeFor,
+  { scope, resource }: ChallengePurpose,
   bits: number,
   nowMs: number,
   random: (length: number) => Uint8Array,
@@ -136,7 +136,7 @@ export async function checkChallenge(
   hash: Hash,
   ring: KeyRing,
   bytes: Uint8Array,
-  { scope, resource }: ChallengeFor,
+  { scope, resource }: ChallengePurpose,
   nowMs: number,
 ): Promise<Challenge | AdmissionRefusal> {
   const challenge = readChallenge(bytes)
@@ -147,7 +147,7 @@ export async function checkChallenge(
   // A client may create its own challenge for a pass. That has no MAC, so only its time is checked.
   const isClientMade = challenge.scope === SCOPE.client && challenge.bits === 0
   if (isClientMade && scope === SCOPE.pass) {
-    return Math.abs(nowMs - challenge.timeMs) <= CLIENT_CHALLENGE_MS ? challenge : 'expired'
+    return Math.abs(nowMs - challenge.timeMs) <= CLIENT_CLOCK_SKEW_MS ? challenge : 'expired'
   }
 
   const tag = bytes.subarray(PREFIX_BYTES - TAG_BYTES, PREFIX_BYTES)
@@ -157,7 +157,7 @@ export async function checkChallenge(
   }
 
   const ageMs = nowMs - challenge.timeMs
-  const isFromFuture = ageMs < -CHALLENGE_EARLY_MS
+  const isFromFuture = ageMs < -EDGE_CLOCK_SKEW_MS
   if (isFromFuture || ageMs > CHALLENGE_LIFETIME_MS) {
     return 'expired'
   }

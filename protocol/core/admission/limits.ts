@@ -36,7 +36,7 @@ export const PROOF_OF_WORK_BITS_MAX = 22
  * Above this number of passes per second in one isolate, every client needs a proof of work. An
  * ordinary traffic spike stays below this rate.
  */
-export const PASSES_PER_SECOND_CALM = 64
+export const CALM_PASSES_PER_SECOND = 64
 
 /** The lifetime of a pass, which is also how long a banned peer may still hold a valid one. */
 export const PASS_LIFETIME_MS = 3_600_000

@@ -34,7 +34,7 @@ export const EPHEMERAL_PASS_REQUEST_BYTES =
 export interface PassIssuer extends Pick<Suite, 'hash' | 'signatures' | 'ed25519'> {
   readonly ring: KeyRing
   /** The challenges that this isolate has seen recently. */
-  readonly spent: ReplayCache
+  readonly replayCache: ReplayCache
 }
 
 export interface IssuedPass {
@@ -70,7 +70,7 @@ interface PassRequest {
   /** The peer id that the request claims. */
   readonly subject: Uint8Array
   /** Verifies the request's signature, which must be by the subject and cover this message. */
-  hasSigned(message: Uint8Array): Promise<boolean>
+  isSignedBySubject(message: Uint8Array): Promise<boolean>
 }
 
 /** A parsed request, with everything that its checks need. */
@@ -124,7 +124,7 @@ export async function decidePass(
 
 /** Checks a request that answers an ordinary challenge, and counts that challenge as used. */
 async function redeemChallenge(
-  { hash, ring, spent }: PassIssuer,
+  { hash, ring, replayCache }: PassIssuer,
   attempt: Attempt,
 ): Promise<AdmissionRefusal | undefined> {
   const { request, terms, audience, triesMax, nowMs } = attempt
@@ -143,12 +143,12 @@ async function redeemChallenge(
     return 'expired'
   }
 
-  if (spent.isSpent(challengeBytes, triesMax)) {
+  if (replayCache.isSpent(challengeBytes, triesMax)) {
     return 'spent'
   }
 
   if (challenge.bits > 0) {
-    if (!(await hasWorked(hash, challenge, attempt))) {
+    if (!(await verifyProofOfWork(hash, challenge, attempt))) {
       return 'wrong-proof-of-work'
     }
   } else if (!takeFree()) {
@@ -157,16 +157,16 @@ async function redeemChallenge(
   }
 
   // Count the attempt before the expensive signature check.
-  if (!spent.recordUse(challengeBytes, nowMs, triesMax)) {
+  if (!replayCache.recordUse(challengeBytes, nowMs, triesMax)) {
     return 'spent'
   }
 
-  return (await isSigned(attempt)) ? undefined : 'wrong-signature'
+  return (await verifySignature(attempt)) ? undefined : 'wrong-signature'
 }
 
 /** Checks a request that presents a voucher, and counts that voucher as used. */
 async function redeemVoucher(
-  { hash, ring, spent }: PassIssuer,
+  { hash, ring, replayCache }: PassIssuer,
   attempt: Attempt,
 ): Promise<AdmissionRefusal | undefined> {
   const { request, terms, audience, triesMax, nowMs } = attempt
@@ -180,38 +180,44 @@ async function redeemVoucher(
     return voucher
   }
 
-  if (spent.isSpent(challengeBytes, triesMax)) {
+  if (replayCache.isSpent(challengeBytes, triesMax)) {
     return 'spent'
   }
 
-  if (voucher.bits > 0 && !(await hasWorked(hash, voucher, attempt))) {
+  if (voucher.bits > 0 && !(await verifyProofOfWork(hash, voucher, attempt))) {
     return 'wrong-proof-of-work'
   }
 
   // Count the attempt before the expensive signature check. Others may see a voucher and must not
   // be able to use it up, so these attempts are counted for each address separately.
   const voucherAtAddress = concat([challengeBytes, utf8(` ${terms.address}`)])
-  if (!spent.recordUse(voucherAtAddress, nowMs, triesMax)) {
+  if (!replayCache.recordUse(voucherAtAddress, nowMs, triesMax)) {
     return 'spent'
   }
 
-  if (!(await isSigned(attempt))) {
+  if (!(await verifySignature(attempt))) {
     return 'wrong-signature'
   }
 
   // The signature shows that this is the voucher's owner, so now the voucher itself counts as used.
-  return spent.recordUse(challengeBytes, nowMs, triesMax) ? undefined : 'spent'
+  return replayCache.recordUse(challengeBytes, nowMs, triesMax) ? undefined : 'spent'
 }
 
 /** The claimed peer id is part of the binding, so a proof that was made for another peer fails. */
-async function hasWorked(hash: Hash, challenge: Challenge, attempt: Attempt): Promise<boolean> {
+async function verifyProofOfWork(
+  hash: Hash,
+  challenge: Challenge,
+  attempt: Attempt,
+): Promise<boolean> {
   const { subject, proofOfWork } = attempt.request
   const binding = await proofOfWorkBinding(hash, attempt.audience, subject)
   return isValidProofOfWork(hash, challenge, binding, proofOfWork)
 }
 
-function isSigned({ request, audience, terms }: Attempt): Promise<boolean> {
-  return request.hasSigned(concat([request.challengeBytes, audience, terms.socket ?? NO_SOCKET]))
+function verifySignature({ request, audience, terms }: Attempt): Promise<boolean> {
+  return request.isSignedBySubject(
+    concat([request.challengeBytes, audience, terms.socket ?? NO_SOCKET]),
+  )
 }
 
 /**
@@ -238,10 +244,10 @@ async function readPassRequest(
     const publicKey = reader.bytes(SIZES.signaturePublicKey)
     const signature = reader.rest()
     const subject = await derivePeerId(issuer.hash, publicKey)
-    const hasSigned = (message: Uint8Array) =>
+    const isSignedBySubject = (message: Uint8Array) =>
       issuer.signatures.verify(publicKey, CONTEXTS.pass, message, signature)
 
-    return { challengeBytes, proofOfWork, subject, hasSigned }
+    return { challengeBytes, proofOfWork, subject, isSignedBySubject }
   }
 
   // An ephemeral identity sends the preimage of its id, and signs with Ed25519.
@@ -252,11 +258,11 @@ async function readPassRequest(
 
   const signature = reader.rest()
   const subject = await peerIdOfPreimage(issuer.hash, preimage)
-  const hasSigned = async (message: Uint8Array) => {
+  const isSignedBySubject = async (message: Uint8Array) => {
     const verifier = await compactVerifier(issuer, subject, preimage)
     const isValid = await verifier?.verify(CONTEXTS.pass, message, signature)
     return isValid === true
   }
 
-  return { challengeBytes, proofOfWork, subject, hasSigned }
+  return { challengeBytes, proofOfWork, subject, isSignedBySubject }
 }

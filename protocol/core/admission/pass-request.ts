@@ -65,13 +65,13 @@ export async function encodePassRequest(
 ): Promise<Uint8Array<ArrayBuffer>> {
   const signed = concat([challenge.bytes, audience, socket])
   const isCompact = isEphemeral(key.preimage)
-  const [signature, work] = await Promise.all([
+  const [signature, proof] = await Promise.all([
     isCompact ? key.signCompact(CONTEXTS.pass, signed) : key.sign(CONTEXTS.pass, signed),
     proofOfWork,
   ])
 
   const signer = isCompact ? key.preimage : key.publicKey
-  return concat([challenge.bytes, work, signer, signature])
+  return concat([challenge.bytes, proof, signer, signature])
 }
 
 /**

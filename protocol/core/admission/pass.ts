@@ -49,7 +49,7 @@ export async function mintPass(
   return toBase64url(writer.done())
 }
 
-export interface PassFor {
+export interface PassExpectation {
   readonly network: string
   /**
    * The peer that must own the pass. Omit it if the caller learns the peer's id only from the pass.
@@ -62,7 +62,7 @@ export async function checkPass(
   hash: Hash,
   ring: KeyRing,
   text: string,
-  { network, subject }: PassFor,
+  { network, subject }: PassExpectation,
   nowMs: number,
 ): Promise<Pass | AdmissionRefusal> {
   const bytes = text.length === PASS_LENGTH ? fromBase64url(text) : undefined
@@ -71,7 +71,7 @@ export async function checkPass(
   }
 
   const reader = new Reader(bytes.subarray(1))
-  const owner = reader.bytes(SIZES.hash)
+  const presentedSubject = reader.bytes(SIZES.hash)
   const tag = reader.bytes(NETWORK_TAG_BYTES)
   const expiresAtMs = reader.u32() * 1_000
   const presentedMac = reader.rest()
@@ -92,11 +92,11 @@ export async function checkPass(
       continue
     }
 
-    if (subject !== undefined && !equalBytes(subject, owner)) {
+    if (subject !== undefined && !equalBytes(subject, presentedSubject)) {
       return 'wrong-key'
     }
 
-    return { subject: owner, expiresAtMs }
+    return { subject: presentedSubject, expiresAtMs }
   }
 
   return 'forged'

@@ -18,9 +18,9 @@ export function sha256Block(): Sha256Block {
   const initial = new Int32Array(8)
   const constants = new Int32Array(64)
 
-  const isPrime = (number: number) => {
-    for (let divisor = 2; divisor * divisor <= number; divisor++) {
-      if (number % divisor === 0) {
+  const isPrime = (candidate: number) => {
+    for (let divisor = 2; divisor * divisor <= candidate; divisor++) {
+      if (candidate % divisor === 0) {
         return false
       }
     }
@@ -28,15 +28,15 @@ export function sha256Block(): Sha256Block {
   }
 
   // The standard defines its constants as the fractional parts of the roots of the first primes.
-  for (let number = 2, index = 0; index < 64; number++) {
-    if (!isPrime(number)) {
+  for (let candidate = 2, index = 0; index < 64; candidate++) {
+    if (!isPrime(candidate)) {
       continue
     }
 
     if (index < 8) {
-      initial[index] = (number ** (1 / 2) % 1) * 2 ** 32
+      initial[index] = (candidate ** (1 / 2) % 1) * 2 ** 32
     }
-    constants[index] = (number ** (1 / 3) % 1) * 2 ** 32
+    constants[index] = (candidate ** (1 / 3) % 1) * 2 ** 32
     index++
   }
 
@@ -145,7 +145,7 @@ export function nonceSearcher(
   const lastBindingByte = (binding[31] as number) << 24
   return {
     step: (tries) => {
-      for (let left = tries; left > 0 && solved < puzzles; left--) {
+      for (let triesLeft = tries; triesLeft > 0 && solved < puzzles; triesLeft--) {
         // The second block begins with the binding's last byte, the nonce, and the padding bit.
         w[0] = lastBindingByte | (nonce >>> 8)
         w[1] = (nonce << 24) | 0x800000

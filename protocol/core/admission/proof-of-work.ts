@@ -10,7 +10,7 @@ import { utf8 } from '../base/bytes.ts'
 import type { Hash } from '../crypto/suite.ts'
 import type { Challenge } from './challenge.ts'
 import {
-  PASSES_PER_SECOND_CALM,
+  CALM_PASSES_PER_SECOND,
   PROOF_OF_WORK_BITS,
   PROOF_OF_WORK_BITS_MAX,
   PROOF_OF_WORK_BYTES,
@@ -21,27 +21,27 @@ const PROOF_OF_WORK_LABEL = utf8('waypost/1 proof of work')
 const NONCE_BYTES = 4
 
 /** The half-life of the moving average that measures the load. */
-const LOAD_WINDOW_MS = 10_000
+const LOAD_HALF_LIFE_MS = 10_000
 
 /**
- * Returns the number of leading zero bits to require per puzzle. Above `PASSES_PER_SECOND_CALM`,
+ * Returns the number of leading zero bits to require per puzzle. Above `CALM_PASSES_PER_SECOND`,
  * each doubling of the load adds one bit, which doubles the work. Only issued passes count as load,
  * because anyone can request challenges.
  */
 export function difficulty(passesPerSecond: number, base: number = PROOF_OF_WORK_BITS): number {
-  const overload = Math.max(1, passesPerSecond / PASSES_PER_SECOND_CALM)
+  const overload = Math.max(1, passesPerSecond / CALM_PASSES_PER_SECOND)
   const doublings = Math.ceil(Math.log2(overload))
   return Math.min(PROOF_OF_WORK_BITS_MAX, base + doublings)
 }
 
 /**
  * Estimates how many passes are issued per second, as a moving average with a half-life of
- * `LOAD_WINDOW_MS`.
+ * `LOAD_HALF_LIFE_MS`.
  */
 export class PassLoad {
   /**
    * The sum of the weights of all passes at the time `#atMs`. A pass starts with a weight of 1,
-   * which halves every `LOAD_WINDOW_MS`.
+   * which halves every `LOAD_HALF_LIFE_MS`.
    */
   #weight = 0
   #atMs = 0
@@ -53,12 +53,12 @@ export class PassLoad {
 
   perSecond(nowMs: number): number {
     // At a steady rate of one event per half-life, the weight settles at 1 / ln 2.
-    return (this.#weightAt(nowMs) * Math.LN2 * 1_000) / LOAD_WINDOW_MS
+    return (this.#weightAt(nowMs) * Math.LN2 * 1_000) / LOAD_HALF_LIFE_MS
   }
 
   #weightAt(nowMs: number): number {
     const elapsedMs = Math.max(0, nowMs - this.#atMs)
-    return this.#weight * 2 ** (-elapsedMs / LOAD_WINDOW_MS)
+    return this.#weight * 2 ** (-elapsedMs / LOAD_HALF_LIFE_MS)
   }
 }
 

@@ -29,7 +29,7 @@ export class ReplayCache {
 
   /** Returns true if the challenge has already been submitted as often as is allowed. */
   isSpent(challenge: Uint8Array, triesMax = CHALLENGE_TRIES_MAX): boolean {
-    return this.#count(toBase64url(challenge)) >= triesMax
+    return this.#countUses(toBase64url(challenge)) >= triesMax
   }
 
   /**
@@ -45,7 +45,7 @@ export class ReplayCache {
     this.#rotateIfDue(nowMs)
 
     const key = toBase64url(challenge)
-    this.#newer.set(key, this.#count(key) + 1)
+    this.#newer.set(key, this.#countUses(key) + 1)
     return true
   }
 
@@ -61,7 +61,7 @@ export class ReplayCache {
     }
   }
 
-  #count(key: string): number {
+  #countUses(key: string): number {
     return this.#newer.get(key) ?? this.#older.get(key) ?? 0
   }
 }

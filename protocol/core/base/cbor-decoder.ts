@@ -4,25 +4,25 @@
 import type { Reader } from './bytes.ts'
 import {
   ARRAY,
-  BIGINT,
-  BINARY,
+  BIGINT_TAG,
+  BINARY_TAGS,
   BYTES,
   COUNT_16_BITS,
   COUNT_64_BITS,
-  DATE,
+  DATE_TAG,
   DEPTH_MAX,
   FIRST_SIMPLE,
   FLOAT64,
   INLINE_COUNT_LIMIT,
   INTEGER,
-  MAP,
+  MAP_TAG,
   NEGATIVE,
-  NEGATIVE_BIGINT,
+  NEGATIVE_BIGINT_TAG,
   OBJECT,
-  OTHER,
-  SET,
-  SHORT_TEXT,
-  SIMPLE,
+  SET_TAG,
+  SHORT_TEXT_LENGTH_MAX,
+  SIMPLE_OR_FLOAT,
+  SIMPLE_VALUES,
   TAG,
   TEXT,
 } from './cbor-format.ts'
@@ -57,8 +57,8 @@ export function readValue(from: Reader, depth: number, head = from.u8()): unknow
     return from.bytes(count).slice()
   }
 
-  if (type === OTHER && count >= FIRST_SIMPLE && count < INLINE_COUNT_LIMIT) {
-    return SIMPLE[count - FIRST_SIMPLE]
+  if (type === SIMPLE_OR_FLOAT && count >= FIRST_SIMPLE && count < INLINE_COUNT_LIMIT) {
+    return SIMPLE_VALUES[count - FIRST_SIMPLE]
   }
 
   // A tag is not a level of nesting, because the encoder allows a bigint at any depth.
@@ -66,7 +66,7 @@ export function readValue(from: Reader, depth: number, head = from.u8()): unknow
     return readTagged(from, count, depth)
   }
 
-  if (depth === DEPTH_MAX || type === OTHER) {
+  if (depth === DEPTH_MAX || type === SIMPLE_OR_FLOAT) {
     throw new RangeError()
   }
 
@@ -132,7 +132,7 @@ function readTagged(from: Reader, tag: number, depth: number): unknown {
   const head = from.u8()
 
   // A Map has the layout of an object, but its keys may be of any type.
-  if (tag === MAP && head >> 5 === OBJECT && depth < DEPTH_MAX) {
+  if (tag === MAP_TAG && head >> 5 === OBJECT && depth < DEPTH_MAX) {
     return readMap(from, readCount(from, head), depth)
   }
 
@@ -142,13 +142,13 @@ function readTagged(from: Reader, tag: number, depth: number): unknown {
   }
 
   const value = readValue(from, depth, head)
-  if (tag === DATE && typeof value === 'number') {
+  if (tag === DATE_TAG && typeof value === 'number') {
     // Rounding the fraction separately restores the exact millisecond.
     const seconds = Math.floor(value)
     return new Date(seconds * 1_000 + Math.round((value - seconds) * 1_000))
   }
 
-  if (tag === SET && Array.isArray(value)) {
+  if (tag === SET_TAG && Array.isArray(value)) {
     return new Set(value)
   }
 
@@ -157,22 +157,22 @@ function readTagged(from: Reader, tag: number, depth: number): unknown {
     throw new RangeError()
   }
 
-  if (tag === BIGINT || tag === NEGATIVE_BIGINT) {
+  if (tag === BIGINT_TAG || tag === NEGATIVE_BIGINT_TAG) {
     const magnitude = BigInt(`0x0${toHex(value)}`)
-    return tag === BIGINT ? magnitude : ~magnitude
+    return tag === BIGINT_TAG ? magnitude : ~magnitude
   }
 
-  const type = BINARY.find((binary) => binary.tag === tag)?.type
-  if (type === undefined) {
+  const BinaryClass = BINARY_TAGS.find((binary) => binary.tag === tag)?.type
+  if (BinaryClass === undefined) {
     throw new RangeError()
   }
 
-  return type === ArrayBuffer ? value.buffer : new type(value.buffer as ArrayBuffer)
+  return BinaryClass === ArrayBuffer ? value.buffer : new BinaryClass(value.buffer as ArrayBuffer)
 }
 
 function readText(from: Reader, count: number): string {
   const bytes = from.bytes(count)
-  const ascii = count <= SHORT_TEXT ? readAscii(bytes) : undefined
+  const ascii = count <= SHORT_TEXT_LENGTH_MAX ? readAscii(bytes) : undefined
   return ascii ?? decoder.decode(bytes)
 }
 

@@ -3,25 +3,25 @@
 
 import {
   ARRAY,
-  BIGINT,
-  BINARY,
+  BIGINT_TAG,
+  BINARY_TAGS,
   BYTES,
   COUNT_16_BITS,
   COUNT_64_BITS,
-  DATE,
+  DATE_TAG,
   DEPTH_MAX,
   FIRST_SIMPLE,
   FLOAT64,
   INLINE_COUNT_LIMIT,
   INTEGER,
-  MAP,
+  MAP_TAG,
   NEGATIVE,
-  NEGATIVE_BIGINT,
+  NEGATIVE_BIGINT_TAG,
   OBJECT,
-  OTHER,
-  SET,
-  SHORT_TEXT,
-  SIMPLE,
+  SET_TAG,
+  SHORT_TEXT_LENGTH_MAX,
+  SIMPLE_OR_FLOAT,
+  SIMPLE_VALUES,
   TAG,
   TEXT,
 } from './cbor-format.ts'
@@ -61,12 +61,12 @@ export class Encoder {
       this.#writeBigint(value)
     } else {
       // What is left is a boolean, null or undefined, or else a function or a symbol.
-      const simple = SIMPLE.indexOf(value as undefined)
+      const simple = SIMPLE_VALUES.indexOf(value as undefined)
       if (simple < 0) {
-        throw this.#unsupported(value, `is a ${typeof value}`)
+        throw this.#createError(value, `is a ${typeof value}`)
       }
 
-      this.#writeHead(OTHER, FIRST_SIMPLE + simple)
+      this.#writeHead(SIMPLE_OR_FLOAT, FIRST_SIMPLE + simple)
     }
   }
 
@@ -86,7 +86,7 @@ export class Encoder {
   }
 
   /**
-   * Writes the header of a CBOR item, using a field that is wide enough for any count up to `max`.
+   * Writes the head of a CBOR item, using a field that is wide enough for any count up to `max`.
    */
   #writeHead(type: number, count: number, max = count): void {
     if (max < INLINE_COUNT_LIMIT) {
@@ -128,7 +128,7 @@ export class Encoder {
    */
   #writeShortText(text: string): boolean {
     const { length } = text
-    if (length > SHORT_TEXT) {
+    if (length > SHORT_TEXT_LENGTH_MAX) {
       return false
     }
 
@@ -173,18 +173,18 @@ export class Encoder {
     // CBOR stores a negative number n as -1 - n, which is `~n`.
     const digits = (value < 0n ? ~value : value).toString(16)
     const hex = digits.length % 2 === 0 ? digits : `0${digits}`
-    this.#writeHead(TAG, value < 0n ? NEGATIVE_BIGINT : BIGINT)
+    this.#writeHead(TAG, value < 0n ? NEGATIVE_BIGINT_TAG : BIGINT_TAG)
     this.#writeBytes(fromHex(hex))
   }
 
   #writeObject(value: object): void {
     const parents = this.#parents
     if (parents.includes(value)) {
-      throw this.#unsupported(value, 'contains itself')
+      throw this.#createError(value, 'contains itself')
     }
 
     if (parents.length === DEPTH_MAX) {
-      throw this.#unsupported(value, `is nested more than ${DEPTH_MAX} deep`)
+      throw this.#createError(value, `is nested more than ${DEPTH_MAX} deep`)
     }
 
     const prototype: unknown = Object.getPrototypeOf(value)
@@ -195,13 +195,13 @@ export class Encoder {
     } else if (isPlainPrototype(prototype)) {
       this.#writeFields(value)
     } else if (value instanceof Map) {
-      this.#writeHead(TAG, MAP)
+      this.#writeHead(TAG, MAP_TAG)
       this.#writeItems(OBJECT, value.size, [...value].flat())
     } else if (value instanceof Set) {
-      this.#writeHead(TAG, SET)
+      this.#writeHead(TAG, SET_TAG)
       this.#writeItems(ARRAY, value.size, value)
     } else if (value instanceof Date) {
-      this.#writeHead(TAG, DATE)
+      this.#writeHead(TAG, DATE_TAG)
       this.#writeNumber(value.getTime() / 1_000)
     } else {
       this.#writeBinary(value)
@@ -224,7 +224,7 @@ export class Encoder {
     for (const key of keys) {
       const value = (object as Record<string, unknown>)[key]
       if (key === '__proto__') {
-        throw this.#unsupported(value, 'is not allowed')
+        throw this.#createError(value, 'is not allowed')
       }
 
       this.#writeText(key)
@@ -234,13 +234,13 @@ export class Encoder {
 
   /** Writes a typed array or an ArrayBuffer, and throws for an instance of any other class. */
   #writeBinary(value: object): void {
-    const tag = BINARY.find(({ type }) => value instanceof type)?.tag
+    const tag = BINARY_TAGS.find(({ type }) => value instanceof type)?.tag
     if (tag !== undefined) {
       this.#writeHead(TAG, tag)
     } else if (!(value instanceof Uint8Array)) {
       // `#writeObject` has already pushed the value, which must appear only once in the path.
       this.#parents.pop()
-      throw this.#unsupported(value, `is an instance of ${value.constructor.name}`)
+      throw this.#createError(value, `is an instance of ${value.constructor.name}`)
     }
 
     // An ArrayBuffer has neither a `buffer` nor an offset.
@@ -249,14 +249,14 @@ export class Encoder {
   }
 
   /** Creates an error that names the path from the outermost value to this one. */
-  #unsupported(value: unknown, problem: string): TypeError {
+  #createError(value: unknown, problem: string): TypeError {
     const path = [...this.#parents, value]
-    const steps = path.slice(1).map((child, i) => stepTo(path[i] as object, child))
+    const segments = path.slice(1).map((child, i) => describePathSegment(path[i] as object, child))
     const advice = / (Blob|File)$/.test(problem)
       ? 'Send a file with `sendFile`'
       : 'Send text, numbers, bytes, Date, Map, Set, plain objects and arrays'
 
-    return new TypeError(`${this.#name}${steps.join('')} ${problem}. ${advice}.`)
+    return new TypeError(`${this.#name}${segments.join('')} ${problem}. ${advice}.`)
   }
 }
 
@@ -266,7 +266,7 @@ function isPlainPrototype(prototype: unknown): boolean {
 }
 
 /** Returns the path segment that leads to the child, such as `.name` or `[0]`. */
-function stepTo(parent: object, child: unknown): string {
+function describePathSegment(parent: object, child: unknown): string {
   for (const [key, value] of listEntries(parent)) {
     if (value !== child && key !== child) {
       continue

@@ -18,7 +18,7 @@ export const TEXT = 3
 export const ARRAY = 4
 export const OBJECT = 5
 export const TAG = 6
-export const OTHER = 7
+export const SIMPLE_OR_FLOAT = 7
 
 // A count below this limit is part of the head. Larger ones follow in 16 or 64 bits.
 export const INLINE_COUNT_LIMIT = 24
@@ -26,23 +26,23 @@ export const COUNT_16_BITS = 25
 export const COUNT_64_BITS = 27
 
 /** The simple values of major type 7, which are numbered from `FIRST_SIMPLE`. */
-export const SIMPLE = [false, true, null, undefined]
+export const SIMPLE_VALUES = [false, true, null, undefined]
 export const FIRST_SIMPLE = 20
 /** The head of a floating-point number. */
 export const FLOAT64 = 0xfb
 
 // The tags.
-export const DATE = 1
-export const BIGINT = 2
-export const NEGATIVE_BIGINT = 3
-export const SET = 258
-export const MAP = 259
+export const DATE_TAG = 1
+export const BIGINT_TAG = 2
+export const NEGATIVE_BIGINT_TAG = 3
+export const SET_TAG = 258
+export const MAP_TAG = 259
 
 /**
  * The tags of little-endian typed arrays (RFC 8746). A Uint8Array is encoded as an untagged byte
  * string, which leaves its tag (64) free for ArrayBuffer.
  */
-export const BINARY = [
+export const BINARY_TAGS = [
   { tag: 64, type: ArrayBuffer },
   { tag: 68, type: Uint8ClampedArray },
   { tag: 69, type: Uint16Array },
@@ -57,4 +57,4 @@ export const BINARY = [
 ] as const
 
 /** Strings up to this length are faster to read and write one character at a time. */
-export const SHORT_TEXT = 15
+export const SHORT_TEXT_LENGTH_MAX = 15

@@ -19,12 +19,12 @@ const PREALLOCATED_BYTES_MAX = 64 * KIB
  */
 export class FrameSplitter {
   readonly #header: Uint8Array
-  readonly #frameLength: (header: Uint8Array) => number | undefined
+  readonly #readFrameLength: (header: Uint8Array) => number | undefined
   #frame = NO_BYTES
   /** The length of the current frame. It is undefined while the header is incomplete. */
-  #length: number | undefined
+  #currentLength: number | undefined
   /** How many bytes of the current frame have been consumed. */
-  #received = 0
+  #receivedBytes = 0
 
   /**
    * @param frameLength Receives the first bytes of a frame, between 1 and `headerBytesMax` of them.
@@ -33,12 +33,12 @@ export class FrameSplitter {
    */
   constructor(headerBytesMax: number, frameLength: (header: Uint8Array) => number | undefined) {
     this.#header = new Uint8Array(headerBytesMax)
-    this.#frameLength = frameLength
+    this.#readFrameLength = frameLength
   }
 
   /** True while a frame has begun but is not complete. */
   get hasPartialFrame(): boolean {
-    return this.#received > 0
+    return this.#receivedBytes > 0
   }
 
   /**
@@ -49,23 +49,23 @@ export class FrameSplitter {
     let unread = chunk
 
     while (unread.length > 0) {
-      const length = this.#length ?? this.#readHeader(unread)
+      const length = this.#currentLength ?? this.#readHeader(unread)
       if (length === undefined) {
         return
       }
 
-      const part = unread.subarray(0, length - this.#received)
+      const part = unread.subarray(0, length - this.#receivedBytes)
       unread = unread.subarray(part.length)
       this.#append(part, length)
 
-      if (this.#received < length) {
+      if (this.#receivedBytes < length) {
         return
       }
 
       const frame = this.#frame
       this.#frame = NO_BYTES
-      this.#length = undefined
-      this.#received = 0
+      this.#currentLength = undefined
+      this.#receivedBytes = 0
       yield frame
     }
   }
@@ -75,35 +75,35 @@ export class FrameSplitter {
    * consumed and buffered as a partial header.
    */
   #readHeader(unread: Uint8Array): number | undefined {
-    const part = unread.subarray(0, this.#header.length - this.#received)
-    this.#header.set(part, this.#received)
+    const part = unread.subarray(0, this.#header.length - this.#receivedBytes)
+    this.#header.set(part, this.#receivedBytes)
 
-    const headerBytes = this.#received + part.length
-    this.#length = this.#frameLength(this.#header.subarray(0, headerBytes))
+    const headerBytes = this.#receivedBytes + part.length
+    this.#currentLength = this.#readFrameLength(this.#header.subarray(0, headerBytes))
 
-    if (this.#length !== undefined) {
+    if (this.#currentLength !== undefined) {
       // Copy only the header bytes of earlier chunks. `push` appends those of the current one.
-      this.#frame = new Uint8Array(Math.min(this.#length, PREALLOCATED_BYTES_MAX))
-      this.#frame.set(this.#header.subarray(0, this.#received))
+      this.#frame = new Uint8Array(Math.min(this.#currentLength, PREALLOCATED_BYTES_MAX))
+      this.#frame.set(this.#header.subarray(0, this.#receivedBytes))
     } else if (headerBytes === this.#header.length) {
       // Even the longest possible header does not tell us the length.
       throw new WireError('bad-value')
     } else {
-      this.#received = headerBytes
+      this.#receivedBytes = headerBytes
     }
 
-    return this.#length
+    return this.#currentLength
   }
 
   #append(part: Uint8Array, length: number): void {
-    const needed = this.#received + part.length
+    const needed = this.#receivedBytes + part.length
     if (needed > this.#frame.length) {
       const larger = new Uint8Array(Math.min(length, 4 * needed))
       larger.set(this.#frame)
       this.#frame = larger
     }
 
-    this.#frame.set(part, this.#received)
-    this.#received = needed
+    this.#frame.set(part, this.#receivedBytes)
+    this.#receivedBytes = needed
   }
 }

@@ -41,7 +41,7 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
    * The priority that is served next. The choice is fixed until its item is removed, because that
    * item may be partly sent.
    */
-  #next: Priority | undefined
+  #nextPriority: Priority | undefined
   readonly #settings: PrioritySettings | undefined
 
   /**
@@ -70,19 +70,19 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
 
   /** Returns the item that `shift` will return, without removing it. */
   first(): T | undefined {
-    this.#next ??= this.#cheapest()
-    return this.#next === undefined ? undefined : this.#queues[this.#next].at(0)
+    this.#nextPriority ??= this.#findCheapest()
+    return this.#nextPriority === undefined ? undefined : this.#queues[this.#nextPriority].at(0)
   }
 
   shift(): T | undefined {
     const item = this.first()
-    const priority = this.#next
+    const priority = this.#nextPriority
     if (priority === undefined) {
       return undefined
     }
 
     this.#queues[priority].shift()
-    this.#next = undefined
+    this.#nextPriority = undefined
 
     // Charge the priority for this item. Each lower priority costs `ratio` times as much.
     const ratio = this.#settings?.priorityRatio ?? COST.high
@@ -100,8 +100,8 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     }
 
     // If the item that was to be served next has been removed, we are free to choose again.
-    if (this.#next !== undefined && this.#queues[this.#next].at(0) !== first) {
-      this.#next = undefined
+    if (this.#nextPriority !== undefined && this.#queues[this.#nextPriority].at(0) !== first) {
+      this.#nextPriority = undefined
     }
   }
 
@@ -110,7 +110,7 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
       this.#queues[priority].clear()
     }
 
-    this.#next = undefined
+    this.#nextPriority = undefined
   }
 
   /** Iterates from the highest priority to the lowest. */
@@ -123,7 +123,7 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
   /**
    * Returns the non-empty priority with the lowest total cost. A tie goes to the higher priority.
    */
-  #cheapest(): Priority | undefined {
+  #findCheapest(): Priority | undefined {
     let cheapest: Priority | undefined
     for (const priority of PRIORITIES) {
       if (this.#queues[priority].length === 0) {

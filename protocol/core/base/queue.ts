@@ -5,7 +5,7 @@
  * The array is compacted once at least this many items have been removed, and the removed items
  * make up half of it.
  */
-const GAP_MIN = 256
+const COMPACT_AFTER_REMOVALS = 256
 
 export class Queue<T> {
   #items: (T | undefined)[] = []
@@ -34,7 +34,7 @@ export class Queue<T> {
     this.#head++
 
     const isHalfEmpty = this.#head * 2 >= this.#items.length
-    if (this.#head >= GAP_MIN && isHalfEmpty) {
+    if (this.#head >= COMPACT_AFTER_REMOVALS && isHalfEmpty) {
       this.#items = this.#items.slice(this.#head)
       this.#head = 0
     }

@@ -17,7 +17,7 @@ export interface Psk {
 }
 
 /** The context of a message. It must be the same for `seal` and `open`. */
-export interface Sealing {
+export interface MessageContext {
   readonly info: Uint8Array
   readonly aad?: Uint8Array
   readonly psk?: Psk | undefined
@@ -31,7 +31,7 @@ export async function seal(
   suite: Suite,
   recipient: Uint8Array,
   plaintext: Uint8Array,
-  options: Sealing,
+  options: MessageContext,
 ): Promise<Uint8Array | undefined> {
   const encapsulated = await suite.kem.encapsulate(recipient)
   if (encapsulated === undefined) {
@@ -52,7 +52,7 @@ export async function open(
   suite: Suite,
   recipient: KemKeyPair,
   sealed: Uint8Array,
-  options: Sealing,
+  options: MessageContext,
 ): Promise<Uint8Array | undefined> {
   const sharedSecret = await recipient.decapsulate(sealed.subarray(0, SIZES.kemCiphertext))
   if (sharedSecret === undefined) {
@@ -68,7 +68,11 @@ export async function open(
  * The key schedule of RFC 9180, section 5.1, without the exporter. It erases what it derives, and
  * the caller erases `sharedSecret`.
  */
-export async function schedule(suite: Suite, sharedSecret: Uint8Array, { info, psk }: Sealing) {
+export async function schedule(
+  suite: Suite,
+  sharedSecret: Uint8Array,
+  { info, psk }: MessageContext,
+) {
   const { hash, aead } = suite
 
   const labeledExtract = (salt: Uint8Array, label: string, secret: Uint8Array) => {

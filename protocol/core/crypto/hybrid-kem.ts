@@ -2,24 +2,23 @@
 // X-Wing. X25519 comes from WebCrypto, which is twenty times faster than JavaScript. ML-KEM comes
 // from WebCrypto or noble.
 //
-// An X-Wing public key or ciphertext is the ML-KEM part (the *lattice*) followed by the X25519 part
-// (the *curve*).
+// An X-Wing public key or ciphertext is the ML-KEM part followed by the X25519 part.
 
 import { concat } from '../base/bytes.ts'
 import { fromBase64url, fromHex } from '../base/encoding.ts'
-import { combineKem, expandKemSeed, type Lattice } from './noble.ts'
+import { combineKem, expandKemSeed, type MlKem } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { CryptoError, type Kem, SIZES, type Suite } from './suite.ts'
 import { rawPublicKey } from './webcrypto.ts'
 
-const LATTICE_PUBLIC_KEY_BYTES = 1184
-const LATTICE_CIPHERTEXT_BYTES = 1088
-const CURVE_BYTES = 32
+const ML_KEM_PUBLIC_KEY_BYTES = 1184
+const ML_KEM_CIPHERTEXT_BYTES = 1088
+const X25519_BYTES = 32
 
 const MLKEM = 'ML-KEM-768'
 
 /** Returns the platform's ML-KEM-768. */
-export function nativeLattice(subtle: Subtle): Lattice {
+export function nativeMlKem(subtle: Subtle): MlKem {
   // Throws if the platform has no such method.
   const decapsulateBits = subtle.decapsulateBits.bind(subtle)
   return {
@@ -40,30 +39,30 @@ export function nativeLattice(subtle: Subtle): Lattice {
 }
 
 /** Returns X-Wing, built from the given ML-KEM and the platform's X25519. */
-export function mixedKem(subtle: Subtle, mlkem: Lattice, random: Suite['random']): Kem {
+export function mixedKem(subtle: Subtle, mlKem: MlKem, random: Suite['random']): Kem {
   return {
     keyPair: async (seed) => {
       const seeds = expandKemSeed(seed)
-      const lattice = await mlkem.keyPair(seeds.lattice)
-      const curve = await curveKey(subtle, seeds.curve)
+      const mlKemPair = await mlKem.keyPair(seeds.mlKem)
+      const x25519Pair = await importX25519Key(subtle, seeds.x25519)
 
       return {
-        publicKey: concat([lattice.publicKey, curve.publicKey]),
+        publicKey: concat([mlKemPair.publicKey, x25519Pair.publicKey]),
         decapsulate: async (ciphertext) => {
           if (ciphertext.length !== SIZES.kemCiphertext) {
             return undefined
           }
 
-          const latticeCiphertext = ciphertext.subarray(0, LATTICE_CIPHERTEXT_BYTES)
-          const curveCiphertext = ciphertext.subarray(LATTICE_CIPHERTEXT_BYTES)
+          const mlKemCiphertext = ciphertext.subarray(0, ML_KEM_CIPHERTEXT_BYTES)
+          const x25519Ciphertext = ciphertext.subarray(ML_KEM_CIPHERTEXT_BYTES)
 
-          const latticeSecret = await lattice.decapsulate(latticeCiphertext)
-          const curveSecret = await deriveCurveSecret(subtle, curve.key, curveCiphertext)
-          if (curveSecret === undefined) {
+          const mlKemSecret = await mlKemPair.decapsulate(mlKemCiphertext)
+          const x25519Secret = await deriveX25519Secret(subtle, x25519Pair.key, x25519Ciphertext)
+          if (x25519Secret === undefined) {
             return undefined
           }
 
-          return combineKem(latticeSecret, curveSecret, curveCiphertext, curve.publicKey)
+          return combineKem(mlKemSecret, x25519Secret, x25519Ciphertext, x25519Pair.publicKey)
         },
       }
     },
@@ -73,27 +72,27 @@ export function mixedKem(subtle: Subtle, mlkem: Lattice, random: Suite['random']
         return undefined
       }
 
-      const latticePublicKey = publicKey.subarray(0, LATTICE_PUBLIC_KEY_BYTES)
-      const curvePublicKey = publicKey.subarray(LATTICE_PUBLIC_KEY_BYTES)
+      const mlKemPublicKey = publicKey.subarray(0, ML_KEM_PUBLIC_KEY_BYTES)
+      const x25519PublicKey = publicKey.subarray(ML_KEM_PUBLIC_KEY_BYTES)
 
       try {
-        const lattice = await mlkem.encapsulate(latticePublicKey)
+        const encapsulated = await mlKem.encapsulate(mlKemPublicKey)
 
         // We import random bytes, because WebKitGTK's `generateKey` fails whenever it draws one of
-        // the keys that `curveKey` avoids.
-        const ephemeral = await curveKey(subtle, random(CURVE_BYTES))
-        const curveSecret = await deriveCurveSecret(subtle, ephemeral.key, curvePublicKey)
-        if (curveSecret === undefined) {
+        // the keys that `importX25519Key` avoids.
+        const ephemeral = await importX25519Key(subtle, random(X25519_BYTES))
+        const x25519Secret = await deriveX25519Secret(subtle, ephemeral.key, x25519PublicKey)
+        if (x25519Secret === undefined) {
           return undefined
         }
 
         return {
-          ciphertext: concat([lattice.ciphertext, ephemeral.publicKey]),
+          ciphertext: concat([encapsulated.ciphertext, ephemeral.publicKey]),
           sharedSecret: combineKem(
-            lattice.secret,
-            curveSecret,
+            encapsulated.secret,
+            x25519Secret,
             ephemeral.publicKey,
-            curvePublicKey,
+            x25519PublicKey,
           ),
         }
       } catch {
@@ -111,7 +110,7 @@ export function mixedKem(subtle: Subtle, mlkem: Lattice, random: Suite['random']
 const PKCS8_PREFIX = '302e020100300506032b656e04220420'
 
 /** Imports an X25519 private key. Rejects if the platform lacks the algorithm. */
-export async function curveKey(
+export async function importX25519Key(
   subtle: Subtle,
   secret: Uint8Array,
 ): Promise<{ key: object; publicKey: Uint8Array }> {
@@ -123,7 +122,7 @@ export async function curveKey(
 
   const jwk = await subtle.exportKey('jwk', key)
   const publicKey = 'x' in jwk && jwk.x !== undefined ? fromBase64url(jwk.x) : undefined
-  if (publicKey?.length !== CURVE_BYTES) {
+  if (publicKey?.length !== X25519_BYTES) {
     throw new CryptoError('the platform did not export a valid X25519 public key')
   }
 
@@ -131,13 +130,13 @@ export async function curveKey(
 }
 
 /** Returns undefined if the public key is of small order. */
-async function deriveCurveSecret(
+async function deriveX25519Secret(
   subtle: Subtle,
   key: object,
   peerPublicKey: Uint8Array,
 ): Promise<Uint8Array | undefined> {
   const peerKey = await subtle.importKey('raw', peerPublicKey, 'X25519', false, [])
-  return subtle.deriveBits({ name: 'X25519', public: peerKey }, key, 8 * CURVE_BYTES).then(
+  return subtle.deriveBits({ name: 'X25519', public: peerKey }, key, 8 * X25519_BYTES).then(
     (bits) => new Uint8Array(bits),
     () => undefined,
   )

@@ -1,6 +1,6 @@
 // JavaScript implementations of the algorithms that are new to WebCrypto, from the noble libraries.
 // They are loaded only if the platform lacks an algorithm, or by tests that need fixed randomness.
-// *Pure* means written in JavaScript. In X-Wing, the *lattice* is ML-KEM and the *curve* is X25519.
+// The prefix `pure` distinguishes them from their `native` counterparts.
 
 import { chacha20poly1305 } from '@noble/ciphers/chacha.js'
 import { sha3_256, shake256 } from '@noble/hashes/sha3.js'
@@ -59,24 +59,24 @@ export function pureMlDsa(random: (length: number) => Uint8Array): MlDsa {
   }
 }
 
-// ---- parts of X-Wing, for hybrid-kem.ts ------------------------------------------------
+// ---- parts of X-Wing, which combines ML-KEM and X25519, for hybrid-kem.ts
 
 // The ASCII string \.//^\ from the X-Wing specification
 const XWING_LABEL = Uint8Array.of(0x5c, 0x2e, 0x2f, 0x2f, 0x5e, 0x5c)
-const LATTICE_SEED_BYTES = 64
-const CURVE_SEED_BYTES = 32
+const ML_KEM_SEED_BYTES = 64
+const X25519_SEED_BYTES = 32
 
 /** Derives the ML-KEM seed and the X25519 seed from an X-Wing seed. */
 export function expandKemSeed(seed: Uint8Array): {
-  readonly lattice: Uint8Array
-  readonly curve: Uint8Array
+  readonly mlKem: Uint8Array
+  readonly x25519: Uint8Array
 } {
   checkSize(seed, SIZES.kemSeed)
-  const expanded = shake256(seed, { dkLen: LATTICE_SEED_BYTES + CURVE_SEED_BYTES })
+  const expanded = shake256(seed, { dkLen: ML_KEM_SEED_BYTES + X25519_SEED_BYTES })
 
   return {
-    lattice: expanded.slice(0, LATTICE_SEED_BYTES),
-    curve: expanded.slice(LATTICE_SEED_BYTES),
+    mlKem: expanded.slice(0, ML_KEM_SEED_BYTES),
+    x25519: expanded.slice(ML_KEM_SEED_BYTES),
   }
 }
 
@@ -85,15 +85,15 @@ export function expandKemSeed(seed: Uint8Array): {
  * erases both.
  */
 export function combineKem(
-  latticeSecret: Uint8Array,
-  curveSecret: Uint8Array,
-  curveCiphertext: Uint8Array,
-  curvePublicKey: Uint8Array,
+  mlKemSecret: Uint8Array,
+  x25519Secret: Uint8Array,
+  x25519Ciphertext: Uint8Array,
+  x25519PublicKey: Uint8Array,
 ): Uint8Array {
-  const input = concat([latticeSecret, curveSecret, curveCiphertext, curvePublicKey, XWING_LABEL])
+  const input = concat([mlKemSecret, x25519Secret, x25519Ciphertext, x25519PublicKey, XWING_LABEL])
   const sharedSecret = sha3_256(input)
 
-  for (const used of [latticeSecret, curveSecret, input]) {
+  for (const used of [mlKemSecret, x25519Secret, input]) {
     used.fill(0)
   }
 
@@ -101,7 +101,7 @@ export function combineKem(
 }
 
 /** ML-KEM-768, implemented by WebCrypto or noble. */
-export interface Lattice {
+export interface MlKem {
   keyPair(
     seed: Uint8Array,
   ): Promise<{ publicKey: Uint8Array; decapsulate(ciphertext: Uint8Array): Promise<Uint8Array> }>
@@ -109,7 +109,7 @@ export interface Lattice {
 }
 
 /** Implements ML-KEM-768 in JavaScript, for platforms that provide X25519 but not ML-KEM. */
-export function nobleLattice(random: (length: number) => Uint8Array): Lattice {
+export function pureMlKem(random: (length: number) => Uint8Array): MlKem {
   return {
     keyPair: async (seed) => {
       const { publicKey, secretKey } = ml_kem768.keygen(seed)

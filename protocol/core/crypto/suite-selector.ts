@@ -2,9 +2,9 @@
 // platform supports, and JavaScript for the rest. These backends are called *native* and *pure*.
 
 import { type Ed25519, nativeEd25519 } from './ed25519.ts'
-import { curveKey, mixedKem, nativeLattice } from './hybrid-kem.ts'
+import { importX25519Key, mixedKem, nativeMlKem } from './hybrid-kem.ts'
 import { identitySignatures } from './identity-keys.ts'
-import { nobleLattice, pureAead, pureMlDsa } from './noble.ts'
+import { pureAead, pureMlDsa, pureMlKem } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { type Backend, type Hash, type Kem, type MlDsa, PROBE, type Suite } from './suite.ts'
 import { nativeAead, nativeHash, nativeKem, nativeMlDsa } from './webcrypto.ts'
@@ -122,13 +122,13 @@ async function chooseKem(
     return { implementation: native, backend: 'native' }
   }
 
-  const withNativeLattice = (subtle: Subtle) => mixedKem(subtle, nativeLattice(subtle), random)
-  let mixed = await tryPlatform(subtle, withNativeLattice, makeKeyPair)
+  const withNativeMlKem = (subtle: Subtle) => mixedKem(subtle, nativeMlKem(subtle), random)
+  let mixed = await tryPlatform(subtle, withNativeMlKem, makeKeyPair)
 
   // With noble's ML-KEM, only the X25519 half needs a test. Creating an ML-KEM key in JavaScript
   // would delay the first message on a slow phone.
-  const withNobleLattice = (subtle: Subtle) => mixedKem(subtle, nobleLattice(random), random)
-  mixed ??= await tryPlatform(subtle, withNobleLattice, () => curveKey(subtle as Subtle, PROBE))
+  const withPureMlKem = (subtle: Subtle) => mixedKem(subtle, pureMlKem(random), random)
+  mixed ??= await tryPlatform(subtle, withPureMlKem, () => importX25519Key(subtle as Subtle, PROBE))
 
   if (mixed !== undefined) {
     return { implementation: mixed, backend: 'mixed' }

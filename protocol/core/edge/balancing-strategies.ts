@@ -56,14 +56,14 @@ export const STRATEGIES: Readonly<Record<BalancerStrategy, (random: Random) => S
  * Maximum load of a target under consistent hashing, as a multiple of its fair share. Beyond that,
  * a key goes to its next target.
  */
-export const BOUNDED_LOAD = 1.25
+export const LOAD_FACTOR_MAX = 1.25
 /** A target in an unknown region counts as being on the other side of the Earth. */
 const UNKNOWN_MILES = 12_500
 /** The load counts as at most this distance, so it only breaks ties within a region. */
 const LOAD_MILES_MAX = 100
 /** These penalties exceed any ordinary cost, so such targets are chosen only as a last resort. */
-const FULL_COST = 1e6
-const UNHEALTHY_COST = 1e9
+const OVERLOADED_PENALTY = 1e6
+const UNHEALTHY_PENALTY = 1e9
 
 function leastConnections(random: Random): Strategy {
   // The random fraction breaks ties.
@@ -118,15 +118,15 @@ function geographic(targets: readonly Target[], caller: Caller): number {
  */
 function consistentHash(targets: readonly Target[], { key }: Caller): number {
   const requests = 1 + sum(targets.map(({ inFlight }) => inFlight))
-  const weights = sum(targets.map(({ weight }) => weight))
+  const totalWeight = sum(targets.map(({ weight }) => weight))
 
   return cheapestHealthy(targets, ({ id, weight, inFlight }) => {
-    const loadMax = Math.ceil((BOUNDED_LOAD * requests * weight) / weights)
-    const isFull = inFlight + 1 > loadMax
+    const loadMax = Math.ceil((LOAD_FACTOR_MAX * requests * weight) / totalWeight)
+    const isOverloaded = inFlight + 1 > loadMax
 
     // The logarithm of a uniform hash makes each target win in proportion to its weight.
     const fraction = (hash(`${key}\n${id}`) + 1) / (2 ** 32 + 1)
-    return -Math.log(fraction) / weight + (isFull ? FULL_COST : 0)
+    return -Math.log(fraction) / weight + (isOverloaded ? OVERLOADED_PENALTY : 0)
   })
 }
 
@@ -135,7 +135,7 @@ export function cheapestHealthy(
   targets: readonly Target[],
   cost: (target: Target) => number,
 ): number {
-  const costs = targets.map((target) => cost(target) + (target.isHealthy ? 0 : UNHEALTHY_COST))
+  const costs = targets.map((target) => cost(target) + (target.isHealthy ? 0 : UNHEALTHY_PENALTY))
   return costs.indexOf(Math.min(...costs))
 }
 

@@ -19,24 +19,31 @@ export interface RelayFacts {
 }
 
 /** The values at which a server gets half of the points for each criterion. */
-const HALF = { latencyMs: 100, bandwidthMbps: 50, miles: 3_000 } as const
+const HALF_POINTS_AT = { latencyMs: 100, bandwidthMbps: 50, miles: 3_000 } as const
 /** The rating of a criterion whose value we do not know. */
-const UNKNOWN = 0.5
+const UNKNOWN_RATING = 0.5
 
 /**
  * Returns 0 to 100 points: 40 for latency, 25 for bandwidth, 20 for distance, 10 for load, 5 for
  * reliability.
  */
 export function relayScore(relay: RelayFacts, client: Region | undefined): number {
-  const { region, latencyMs, bandwidthMbps, load, reliability = UNKNOWN } = relay
+  const { region, latencyMs, bandwidthMbps, load, reliability = UNKNOWN_RATING } = relay
   const isLocated = client !== undefined && region !== undefined
 
   // Each criterion is rated from 0 to 1.
-  const latency = latencyMs === undefined ? UNKNOWN : HALF.latencyMs / (HALF.latencyMs + latencyMs)
+  const latency =
+    latencyMs === undefined
+      ? UNKNOWN_RATING
+      : HALF_POINTS_AT.latencyMs / (HALF_POINTS_AT.latencyMs + latencyMs)
   const bandwidth =
-    bandwidthMbps === undefined ? UNKNOWN : bandwidthMbps / (HALF.bandwidthMbps + bandwidthMbps)
-  const near = isLocated ? HALF.miles / (HALF.miles + milesBetween(client, region)) : UNKNOWN
-  const idle = load === undefined ? UNKNOWN : 1 - Math.min(1, Math.max(0, load))
+    bandwidthMbps === undefined
+      ? UNKNOWN_RATING
+      : bandwidthMbps / (HALF_POINTS_AT.bandwidthMbps + bandwidthMbps)
+  const proximity = isLocated
+    ? HALF_POINTS_AT.miles / (HALF_POINTS_AT.miles + milesBetween(client, region))
+    : UNKNOWN_RATING
+  const spareCapacity = load === undefined ? UNKNOWN_RATING : 1 - Math.min(1, Math.max(0, load))
 
-  return 40 * latency + 25 * bandwidth + 20 * near + 10 * idle + 5 * reliability
+  return 40 * latency + 25 * bandwidth + 20 * proximity + 10 * spareCapacity + 5 * reliability
 }

@@ -100,7 +100,7 @@ describe('a table of rate limit buckets', () => {
 
   it('reports the fraction of the burst that has been used', () => {
     const buckets = new BucketTable(10)
-    const used = (nowMs: number) => buckets.used('a', rate, nowMs)
+    const used = (nowMs: number) => buckets.usedFraction('a', rate, nowMs)
     expect(used(NOW)).toBe(0)
 
     for (let n = 0; n < 5; n++) {
@@ -109,7 +109,7 @@ describe('a table of rate limit buckets', () => {
 
     expect([used(NOW), used(NOW + 100), used(NOW + 9_999)]).toEqual([0.25, 0.2, 0])
     buckets.take('b', rate, NOW, 1, 40)
-    expect(buckets.used('b', rate, NOW)).toBe(1)
+    expect(buckets.usedFraction('b', rate, NOW)).toBe(1)
   })
 
   it('evicts the least recently used bucket', () => {
@@ -118,7 +118,7 @@ describe('a table of rate limit buckets', () => {
       buckets.take(name, rate, NOW)
     }
 
-    expect(['a', 'b', 'c'].map((name) => buckets.used(name, rate, NOW) > 0)).toEqual([
+    expect(['a', 'b', 'c'].map((name) => buckets.usedFraction(name, rate, NOW) > 0)).toEqual([
       true,
       false,
       true,

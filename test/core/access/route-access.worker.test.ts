@@ -187,7 +187,7 @@ describe('a route for peers', () => {
     const admit = vi.fn(async () => [403, 'blacklisted', ''] as const)
     const peer = crypto.getRandomValues(new Uint8Array(32))
     const env = { ...CLOSED, TEST_RATE_LIMIT_LOCAL: 'true', TEST_RATE_PEER_PER_SECOND: 1 }
-    const variables = { features: [{ name: 'blacklist', admit }] }
+    const variables = { features: [{ name: 'blacklist', admitPeer: admit }] }
     expect(await outcomeOf({}, { env, variables, bearer: await passFor(peer) })).toBe(
       '403 not-allowed',
     )
@@ -235,7 +235,7 @@ describe('on a closed edge', () => {
     expect(await asUser(access, 'lobby')).toMatchObject({
       lease,
       access,
-      signed: access,
+      tokenAccess: access,
       userId: 'ada',
     })
 
@@ -281,7 +281,7 @@ describe('on a closed edge', () => {
   })
 
   it("a request's token is verified only once", async () => {
-    const variables = { signed: { userId: 'verified earlier' } }
+    const variables = { tokenAccess: { userId: 'verified earlier' } }
     expect((await asUser({}, '', {}, { variables })).userId).toBe('verified earlier')
   })
 
@@ -427,7 +427,7 @@ describe("a route for another library's clients", () => {
     const how = {
       ...(await withToken({ userId })),
       env,
-      variables: { features: [{ name: 'blacklist', admit }] },
+      variables: { features: [{ name: 'blacklist', admitPeer: admit }] },
     }
 
     expect(await outcomeOf(rule, how)).toBe('403 blacklisted')

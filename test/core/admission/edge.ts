@@ -47,7 +47,7 @@ export function solveProofOfWork(challenge: Challenge, binding: Uint8Array): Uin
 }
 
 export async function createIssuer(keys: EdgeKeys, previous?: EdgeKeys): Promise<PassIssuer> {
-  return { ...suite, ring: { current: keys, previous }, spent: new ReplayCache() }
+  return { ...suite, ring: { current: keys, previous }, replayCache: new ReplayCache() }
 }
 
 export interface RequestOptions {

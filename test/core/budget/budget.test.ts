@@ -39,7 +39,7 @@ describe('the ledger', () => {
       exhausted: expect.stringContaining('this address'),
     })
     expect(ledger.draw(2, WRITE, NOTHING, DAY_MS)).toEqual({ advance: NOTHING })
-    expect(ledger.exhausted(DAY_MS)).toBeUndefined()
+    expect(ledger.describeExhausted(DAY_MS)).toBeUndefined()
   })
 
   it('refuses everyone until the next day once the deployment’s budget is reached, even after a restart', () => {
@@ -50,9 +50,9 @@ describe('the ledger', () => {
 
     expect(ledger.state.total.rows).toBeLessThanOrEqual(DEPLOYMENT_BUDGET.rows)
     const restarted = new Ledger(1, ledger.state)
-    expect(restarted.exhausted(2 * DAY_MS - 1)).toContain("the edge's daily")
-    expect(new Ledger(2, ledger.state).exhausted(2 * DAY_MS - 1)).toBeUndefined()
-    expect(restarted.exhausted(2 * DAY_MS)).toBeUndefined()
+    expect(restarted.describeExhausted(2 * DAY_MS - 1)).toContain("the edge's daily")
+    expect(new Ledger(2, ledger.state).describeExhausted(2 * DAY_MS - 1)).toBeUndefined()
+    expect(restarted.describeExhausted(2 * DAY_MS)).toBeUndefined()
   })
 
   it('stays within the storage limit and has capacity left every day, even if ten addresses store all they can for a year', () => {
@@ -60,10 +60,10 @@ describe('the ledger', () => {
     const large = { rows: 2, bytes: 500_000, retentionDays: 180 }
 
     for (let day = 1; day <= 365; day++) {
-      expect(ledger.exhausted(day * DAY_MS), `day ${day}`).toBeUndefined()
+      expect(ledger.describeExhausted(day * DAY_MS), `day ${day}`).toBeUndefined()
       expect(drain(ledger, 0, large, day * DAY_MS).grants).toBeGreaterThan(0)
       expect(
-        ledger.exhausted(day * DAY_MS),
+        ledger.describeExhausted(day * DAY_MS),
         'after one address has used up its budget',
       ).toBeUndefined()
 
@@ -176,10 +176,10 @@ it('reports how far the budgets of payers have shrunk', () => {
     drain(ledger, payer, WRITE, 0)
   }
 
-  expect(ledger.exhausted(0)).toBeUndefined()
+  expect(ledger.describeExhausted(0)).toBeUndefined()
   expect(ledger.payerShare(0)).toBeLessThan(0.5)
   expect(ledger.payerShare(DAY_MS)).toBe(1)
 
-  ledger.restored(STORED_BYTES_MAX, DAY_MS)
+  ledger.recordRestored(STORED_BYTES_MAX, DAY_MS)
   expect(ledger.payerShare(DAY_MS)).toBeLessThan(0.02)
 })

@@ -40,7 +40,7 @@ it.each([
           expect(isGranted(ledger, LIGHT_USER - user, LIGHT_DAY), `user ${user}`).toBe(true)
         }
 
-        expect(ledger.exhausted(0)).toBeUndefined()
+        expect(ledger.describeExhausted(0)).toBeUndefined()
       }
     }
   },

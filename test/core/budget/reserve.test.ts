@@ -24,7 +24,7 @@ function drain(ledger: Ledger, payer: number | undefined, nowMs = 0): number {
 
 function exhaustedLedger(): Ledger {
   const ledger = new Ledger(1)
-  for (let payer = 100; ledger.exhausted(0) === undefined; payer++) {
+  for (let payer = 100; ledger.describeExhausted(0) === undefined; payer++) {
     drain(ledger, payer)
   }
 

@@ -108,9 +108,9 @@ describe('the breaker table', () => {
 
     one.nowMs += 1_000
     one.call('bad')
-    expect(one.table.objects()['half-open']).toBe(1)
+    expect(one.table.countFailingObjects()['half-open']).toBe(1)
     one.call('bad')
-    expect([one.table.state, one.table.objects()['half-open']]).toEqual(['closed', 0])
+    expect([one.table.state, one.table.countFailingObjects()['half-open']]).toEqual(['closed', 0])
     expect(one.table.counts(one.nowMs)).toMatchObject({ calls: 2, failed: 0 })
   })
 
@@ -119,7 +119,7 @@ describe('the breaker table', () => {
     const call = one.begins('slow') as ObjectCall
     one.nowMs += 60_000
     one.table.record(call, 'inconclusive', one.nowMs)
-    expect(one.table.objects().closed).toBe(0)
+    expect(one.table.countFailingObjects().closed).toBe(0)
   })
 
   it('refuses all calls when every object is failing, and allows them again after successful probes', () => {
@@ -158,7 +158,7 @@ describe('the breaker table', () => {
     expect([one.refusedBy('bad'), one.refusedBy('bad')]).toEqual(['class', 'class'])
     one.table.record(probe, 'succeeded', one.nowMs)
     expect([one.call('third'), one.call('bad'), one.call('bad')]).toEqual([true, true, true])
-    expect(one.table.objects().open).toBe(0)
+    expect(one.table.countFailingObjects().open).toBe(0)
   })
 
   it('keeps state only for objects that failed recently, up to a limit', () => {
@@ -167,19 +167,19 @@ describe('the breaker table', () => {
       one.call(`good ${i}`)
     }
 
-    expect(one.table.objects()).toEqual({ closed: 0, 'half-open': 0, open: 0 })
+    expect(one.table.countFailingObjects()).toEqual({ closed: 0, 'half-open': 0, open: 0 })
 
     for (const name of ['a', 'b', 'c', 'd']) {
       one.call(name, 'failed')
     }
 
-    expect(one.table.objects().closed).toBe(3)
+    expect(one.table.countFailingObjects().closed).toBe(3)
     one.nowMs += 10_000
 
     for (const name of ['b', 'c', 'd']) {
       one.call(name)
     }
 
-    expect(one.table.objects()).toEqual({ closed: 0, 'half-open': 0, open: 0 })
+    expect(one.table.countFailingObjects()).toEqual({ closed: 0, 'half-open': 0, open: 0 })
   })
 })

@@ -5,7 +5,7 @@ import { createCipheriv, createHmac } from 'node:crypto'
 import { expect, it } from 'vitest'
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
-import { open, type Sealing, seal } from '../../../protocol/core/crypto/hpke.ts'
+import { type MessageContext, open, seal } from '../../../protocol/core/crypto/hpke.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { random, suiteOf } from './suites.ts'
 
@@ -16,7 +16,7 @@ const psk = { id: utf8('id'), key: random(32) }
 
 function referenceCiphertext(
   sharedSecret: Uint8Array,
-  { info, aad = NONE, psk }: Sealing,
+  { info, aad = NONE, psk }: MessageContext,
 ): Uint8Array {
   const hmac = (key: Uint8Array, ...parts: Uint8Array[]) =>
     createHmac('sha256', key).update(concat(parts)).digest()
@@ -42,7 +42,7 @@ function referenceCiphertext(
   return concat([cipher.update(text), cipher.final(), cipher.getAuthTag()])
 }
 
-it.each<[string, Sealing]>([
+it.each<[string, MessageContext]>([
   ['base mode', { info }],
   ['PSK mode with associated data', { info, aad, psk }],
 ])('follows RFC 9180 in %s', async (_, how) => {

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { ml_dsa65 } from '@noble/post-quantum/ml-dsa.js'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { concat } from '../../../protocol/core/base/bytes.ts'
-import { nobleLattice, pureMlDsa } from '../../../protocol/core/crypto/noble.ts'
+import { pureMlDsa, pureMlKem } from '../../../protocol/core/crypto/noble.ts'
 import { pureHash } from '../../../protocol/core/crypto/noble-classical.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Backend, Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -71,7 +71,7 @@ describe('public test vectors', needs('the public test vectors'), () => {
   })
 
   it('ML-KEM-768 generates keys and decapsulates', async () => {
-    const { keyPair } = nobleLattice(() => new Uint8Array())
+    const { keyPair } = pureMlKem(() => new Uint8Array())
     for (const { test } of cases('mlkem_768_keygen_seed_test')) {
       expect((await keyPair(hex(test.seed))).publicKey).toEqual(hex(test.ek))
     }
@@ -88,7 +88,7 @@ describe('public test vectors', needs('the public test vectors'), () => {
 
   it('ML-KEM-768 encapsulates, and refuses invalid keys', async () => {
     for (const { test } of cases('mlkem_768_encaps_test')) {
-      const encapsulated = nobleLattice(() => hex(test.m)).encapsulate(hex(test.ek))
+      const encapsulated = pureMlKem(() => hex(test.m)).encapsulate(hex(test.ek))
       if (test.result === 'valid') {
         expect(await encapsulated).toEqual({ ciphertext: hex(test.c), secret: hex(test.K) })
       } else {

@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import {
   BROKEN,
   encodeEvent,
-  TUNNEL_ADMITS_MS,
+  TUNNEL_ADMISSION_PERIOD_MS,
   TUNNEL_HEARTBEAT_MS,
   TUNNEL_POST_LENGTH_MAX,
   type TunnelEvent,
@@ -149,7 +149,7 @@ describe('ending', () => {
   })
 
   it('takes no socket whose request could reach the edge too late', () => {
-    const lastMs = TUNNEL_ADMITS_MS - POST_TIMEOUT_MS - 1
+    const lastMs = TUNNEL_ADMISSION_PERIOD_MS - POST_TIMEOUT_MS - 1
     expect(openTunnel().acceptsSockets(lastMs)).toBe(true)
     expect(openTunnel().acceptsSockets(lastMs + 1)).toBe(false)
   })

@@ -6,11 +6,11 @@ import {
   encodeEvent,
   GOODBYE,
   LineSplitter,
-  TUNNEL_ADMITS_MS,
+  TUNNEL_ADMISSION_PERIOD_MS,
   TUNNEL_EVENT_LENGTH_MAX,
   TUNNEL_POST_LENGTH_MAX,
   TUNNEL_SOCKETS_MAX,
-  TUNNELS_HELD_MAX,
+  TUNNELS_BUFFERED_MAX,
   type TunnelEvent,
 } from '../../../protocol/core/edge/tunnel/events.ts'
 import {
@@ -123,7 +123,7 @@ it('a key stops working when a deploy changes who is admitted', async () => {
 it('an old tunnel opens no more sockets', async () => {
   const clock = freezeClock()
   const { next, key } = await join('old')
-  clock.advance(TUNNEL_ADMITS_MS + 1)
+  clock.advance(TUNNEL_ADMISSION_PERIOD_MS + 1)
 
   await addSocket(key, 1, 'v1/rooms/late')
   expect(await next((event) => event.socket === 1)).toBe(undefined)
@@ -284,7 +284,7 @@ it('a tunnel is closed if its client stops reading, and stays open if the client
   new Tunnel(slow[0])
   const next = readerOf(new Tunnel(fast[0]).events)
   const closed = new Promise((resolve) => slow[1].addEventListener('close', resolve))
-  const message = 'x'.repeat(TUNNELS_HELD_MAX / 32)
+  const message = 'x'.repeat(TUNNELS_BUFFERED_MAX / 32)
 
   for (let sent = 0; sent <= 32; sent++) {
     slow[1].send(message)

@@ -6,8 +6,8 @@ import {
   isAsn,
   isCountry,
   isOrigin,
-  parseAllowed,
   parseEdges,
+  parseFilterList,
   parseOrigins,
 } from '../../../protocol/core/edge/settings/filter-lists.ts'
 import {
@@ -87,9 +87,9 @@ describe('setting types', () => {
 
 describe('lists', () => {
   it('a filter list is either an allow-list or a deny-list, and cannot mix the two', () => {
-    const only = parseAllowed('DE, FR', isCountry)
-    const except = parseAllowed('!DE,!FR', isCountry)
-    const any = parseAllowed(' ', isCountry)
+    const only = parseFilterList('DE, FR', isCountry)
+    const except = parseFilterList('!DE,!FR', isCountry)
+    const any = parseFilterList(' ', isCountry)
     if (only === undefined || except === undefined || any === undefined) {
       throw new Error('all three lists should have been parsed')
     }
@@ -100,13 +100,13 @@ describe('lists', () => {
     expect(names.map((name) => isAllowed(any, name))).toEqual([true, true, true])
 
     for (const wrong of ['DE,!FR', 'de', 'Germany', '!!DE', '!']) {
-      expect(parseAllowed(wrong, isCountry)).toBeUndefined()
+      expect(parseFilterList(wrong, isCountry)).toBeUndefined()
     }
 
-    expect(parseAllowed('!64496,!13335', isAsn)?.names).toEqual(new Set(['64496', '13335']))
+    expect(parseFilterList('!64496,!13335', isAsn)?.names).toEqual(new Set(['64496', '13335']))
 
     for (const wrong of ['AS64496', '0', '-1', '1e3']) {
-      expect(parseAllowed(wrong, isAsn)).toBeUndefined()
+      expect(parseFilterList(wrong, isAsn)).toBeUndefined()
     }
   })
 

@@ -2,7 +2,7 @@
 // Each proof is valid for one envelope in one mailbox.
 
 import { describe, expect, it } from 'vitest'
-import { type ChallengeFor, makeChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { type ChallengePurpose, makeChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys } from '../../../protocol/core/admission/keys.ts'
 import {
   CHALLENGE_LIFETIME_MS,
@@ -55,7 +55,7 @@ async function access(key = keys[0] as Uint8Array, on = day, to = mailbox): Prom
 interface Proving {
   readonly on?: Uint8Array
   readonly to?: Uint8Array
-  readonly scope?: ChallengeFor['scope']
+  readonly scope?: ChallengePurpose['scope']
 }
 
 async function proven({

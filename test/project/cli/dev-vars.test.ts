@@ -16,7 +16,7 @@ import { afterEach, beforeEach, expect, it } from 'vitest'
 import { CommandError } from '../../../cli/command-error.ts'
 import { DEV_VARS, ensureDevVars, refuseAccidentalOpening } from '../../../cli/dev-vars.ts'
 import { parseSecret } from '../../../protocol/core/admission/keys.ts'
-import { problemsIn } from '../../../protocol/core/edge/settings/setting-types.ts'
+import { findSettingProblems } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { SETTINGS } from '../../../scripts/wrangler-vars.ts'
 import { read } from '../repository/repository-files.ts'
 
@@ -76,7 +76,7 @@ it('generates settings that the edge accepts', () => {
     'REPORT_EVERY_MS',
   ])
 
-  expect(problemsIn(SETTINGS, vars)).toEqual([])
+  expect(findSettingProblems(SETTINGS, vars)).toEqual([])
 })
 
 it('writes the settings to a file that git ignores', () =>

@@ -1,5 +1,5 @@
-// Enforces the blacklist in the Worker. The core calls `admit` for each request of a peer, and
-// `offended` when a peer commits an *offence*, such as flooding, which can lead to a ban.
+// Enforces the blacklist in the Worker. The core calls `admitPeer` for each request of a peer, and
+// `reportOffence` when a peer commits an *offence*, such as flooding, which can lead to a ban.
 //
 // Each network's list is stored in a Durable Object. Peers are checked against this isolate's copy
 // of it, so that most requests need not wait for that object.
@@ -26,7 +26,10 @@ const copies = new BlacklistCache()
 export const getBlacklist = (c: EdgeContext, network: string) => blacklistClient(c.env, network)
 
 /** Resolves to a refusal if the peer is banned. */
-export async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | undefined> {
+export async function admitPeer(
+  c: EdgeContext,
+  peer: Uint8Array,
+): Promise<HttpRefusal | undefined> {
   const network = c.get('network')
   const copy = copies.getOrCreate(network)
 
@@ -75,7 +78,7 @@ function isCheckedByObject(c: EdgeContext): boolean {
 }
 
 /** Reports an offence in the background. The answer also refreshes this isolate's copy. */
-export function offended(c: EdgeContext, peer: Uint8Array, reason: string): void {
+export function reportOffence(c: EdgeContext, peer: Uint8Array, reason: string): void {
   const offence = toOffence(reason)
   if (offence === undefined) {
     return

@@ -13,7 +13,14 @@ import { addAuditDetails } from '../../core/audit.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
-import { admit, getBlacklist, notifyRooms, offended, pardon, refreshList } from './enforcement.ts'
+import {
+  admitPeer,
+  getBlacklist,
+  notifyRooms,
+  pardon,
+  refreshList,
+  reportOffence,
+} from './enforcement.ts'
 
 export { getBlacklist }
 
@@ -63,8 +70,8 @@ const query = { network: s.networkName }
 
 export const blacklist: EdgeFeature = {
   name: 'blacklist',
-  admit,
-  offended,
+  admitPeer,
+  reportOffence,
   pardon,
   routes: {
     'GET /network/blacklist': {

@@ -6,7 +6,7 @@
 // proof of work.
 //
 // index.ts registers three hooks from this file. `countRequest` sees every response.
-// `proofOfWorkBits` and `refuseAttack` apply what the detector has found to later requests.
+// `minProofOfWorkBits` and `refuseAttack` apply what the detector has found to later requests.
 
 import {
   type Attack,
@@ -131,7 +131,7 @@ function alertOfFlood(exchange: Exchange, nowMs: number): void {
  * Returns the minimum difficulty of the caller's proof of work. It is the maximum if the caller's
  * fingerprint matches an ongoing attack, and 0 otherwise.
  */
-export function proofOfWorkBits(c: EdgeContext): number {
+export function minProofOfWorkBits(c: EdgeContext): number {
   const isAttacker =
     detector.hasAttacks && detector.isAttacker(clientFingerprint(c.req.raw), Date.now())
   return isAttacker ? PROOF_OF_WORK_BITS_MAX : 0

@@ -5,7 +5,7 @@ import { PROTECTION_SETTINGS } from '../../../protocol/admin/protection/limits.t
 import { isAddressAllowed } from '../../../protocol/core/edge/settings/address-list.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
-import { countRequest, proofOfWorkBits, refuseAttack } from './attacks.ts'
+import { countRequest, minProofOfWorkBits, refuseAttack } from './attacks.ts'
 import { admitNewPeer } from './cap.ts'
 import { protectionSettings } from './settings.ts'
 
@@ -21,7 +21,7 @@ export const protection: EdgeFeature = {
     return refuseAddress(c) ?? refuseAttack(c)
   },
   onResponse: countRequest,
-  proofOfWorkBits,
+  minProofOfWorkBits,
   admitNewPeer,
 }
 

@@ -107,8 +107,8 @@ function objectRoute(
       )
     }
 
-    // `bareEnv` has the bindings without their circuit breakers.
-    const objects = Reflect.get(c.get('bareEnv'), binding) as Objects
+    // `unmeteredEnv` has the bindings without their circuit breakers.
+    const objects = Reflect.get(c.get('unmeteredEnv'), binding) as Objects
     try {
       return await handle(c, (query) => objects.getByName(name).requestFeature('recovery', query))
     } catch (error) {
@@ -182,7 +182,7 @@ async function writePage(c: EdgeContext, send: SendToObject): Promise<Response> 
   // Restored data occupies storage, so we charge it to the budget.
   const { binding = '', name = '' } = c.req.query()
   if (outcome !== 'skipped' && !SEPARATELY_BUDGETED.includes(storeName({ binding, name }))) {
-    await serviceClient<BudgetService>(c.env, 'budget').restored(content.length)
+    await serviceClient<BudgetService>(c.env, 'budget').recordRestored(content.length)
   }
 
   return c.json({ outcome })

@@ -15,7 +15,7 @@ import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { hashText } from '../../core/admission-context.ts'
 import type { EdgeContext, EdgeFeature, Env } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
-import { COMPAT_SOCKET, type CompatObjects, passSocket } from '../../core/routes/socket.ts'
+import { COMPAT_SOCKET, type CompatObjects, forwardCompatSocket } from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
 
 interface Bindings extends Env {
@@ -81,7 +81,7 @@ async function openSocket(c: EdgeContext): Promise<Response> {
   // keeps its id when its access token is renewed.
   const userId = c.get('compat').access?.userId
   const owner = await hashText(userId === undefined ? `token ${token}` : `user ${userId}`)
-  return passSocket(c, (c.env as Bindings).PEERJS_SHARDS, `${peerjsShardIndex(id)}`, {
+  return forwardCompatSocket(c, (c.env as Bindings).PEERJS_SHARDS, `${peerjsShardIndex(id)}`, {
     [PEERJS_ID_HEADER]: id,
     [PEERJS_OWNER_HEADER]: toBase64url(owner),
   })

@@ -7,7 +7,7 @@ import {
   COMPAT_QUERY,
   COMPAT_SOCKET,
   type CompatObjects,
-  passSocket,
+  forwardCompatSocket,
 } from '../../core/routes/socket.ts'
 
 interface Bindings extends Env {
@@ -40,5 +40,5 @@ async function openSocket(c: EdgeContext): Promise<Response> {
   const shardCount = TRACKER_SHARDS.read('TRACKER_SHARDS', env.TRACKER_SHARDS)
   const shard = shardIndex(client.address ?? crypto.randomUUID(), shardCount)
 
-  return passSocket(c, env.TRACKERS, `${shard}`)
+  return forwardCompatSocket(c, env.TRACKERS, `${shard}`)
 }

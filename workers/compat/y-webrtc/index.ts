@@ -5,7 +5,7 @@ import {
   COMPAT_QUERY,
   COMPAT_SOCKET,
   type CompatObjects,
-  passSocket,
+  forwardCompatSocket,
 } from '../../core/routes/socket.ts'
 
 interface Bindings extends Env {
@@ -24,7 +24,7 @@ export const yWebrtc: EdgeFeature = {
       // We refuse with an HTTP error instead of closing the socket, because the client reconnects
       // without any backoff if its socket was open even briefly.
       socketRefusal: 'status',
-      handler: (c) => passSocket(c, (c.env as Bindings).Y_WEBRTC_HUBS, 'compat/y-webrtc'),
+      handler: (c) => forwardCompatSocket(c, (c.env as Bindings).Y_WEBRTC_HUBS, 'compat/y-webrtc'),
     },
   },
 }

@@ -5,7 +5,7 @@ import {
   COMPAT_QUERY,
   COMPAT_SOCKET,
   type CompatObjects,
-  passSocket,
+  forwardCompatSocket,
 } from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
 
@@ -25,7 +25,7 @@ export const yWebsocket: EdgeFeature = {
       ...COMPAT_SOCKET,
       socketRefusal: 'close',
       handler: (c) =>
-        passSocket(c, (c.env as Bindings).Y_WEBSOCKET_ROOMS, c.req.param('room') ?? ''),
+        forwardCompatSocket(c, (c.env as Bindings).Y_WEBSOCKET_ROOMS, c.req.param('room') ?? ''),
     },
   },
 }

@@ -30,7 +30,7 @@ export const ACCESS_MODES = ['open', 'token', 'hook'] as const
  * The error for a client that presents a token to an open edge. Together with its error code, the
  * text must fit into the 123 bytes of a socket's close reason.
  */
-export const OPEN_EDGE =
+export const UNEXPECTED_TOKEN_MESSAGE =
   "this client has a token, but the edge is open to everyone; set the edge's TOKEN_SECRET, or remove `token`"
 
 export function accessMode(c: EdgeContext): (typeof ACCESS_MODES)[number] {
@@ -109,29 +109,29 @@ export async function decideAccess(
   need: AccessNeed,
 ): Promise<Access | string> {
   // The application's server in this Worker passes its access directly, and needs no token.
-  const local = getLocalAccess(c.req.raw)
-  if (local !== undefined) {
-    c.set('access', local)
-    return local
+  const localAccess = getLocalAccess(c.req.raw)
+  if (localAccess !== undefined) {
+    c.set('access', localAccess)
+    return localAccess
   }
 
   // First the token is verified, unless an earlier decision about this request has done so.
-  let signed: Access | string | undefined
+  let tokenAccess: Access | string | undefined
   if (needsToken(c)) {
-    signed = c.get('signed') ?? (await verifyToken(token, c.get('settings')))
+    tokenAccess = c.get('tokenAccess') ?? (await verifyToken(token, c.get('settings')))
   }
 
-  if (typeof signed === 'string') {
-    return signed
+  if (typeof tokenAccess === 'string') {
+    return tokenAccess
   }
 
-  c.set('signed', signed)
+  c.set('tokenAccess', tokenAccess)
 
   // Then the hook, if there is one, has the last word.
   const authorize = c.get('authorize')
   const { network, room, document } = need
-  const question = { peer, network, room, document, token, access: signed, request: c.req.raw }
-  const decision = authorize === undefined ? signed : await authorize(question)
+  const question = { peer, network, room, document, token, access: tokenAccess, request: c.req.raw }
+  const decision = authorize === undefined ? tokenAccess : await authorize(question)
   if (!decision) {
     return 'the application refused this user'
   }
@@ -141,7 +141,7 @@ export async function decideAccess(
     return `authorize(): ${problem}`
   }
 
-  const access = applyDecision(signed, decision)
+  const access = applyDecision(tokenAccess, decision)
   if (c.get('settings').TOKENS_REVOKED.has(access.userId)) {
     return 'the user was revoked'
   }
@@ -154,9 +154,9 @@ export async function decideAccess(
  * A field that the hook leaves undefined keeps the token's value. Overwriting it would widen the
  * user's access, because a missing list allows everything.
  */
-function applyDecision(signed: Access | undefined, decision: Access): Access {
+function applyDecision(tokenAccess: Access | undefined, decision: Access): Access {
   const defined = Object.entries(decision).filter(([, value]) => value !== undefined)
-  return { ...signed, ...Object.fromEntries(defined) }
+  return { ...tokenAccess, ...Object.fromEntries(defined) }
 }
 
 /**

@@ -16,7 +16,7 @@ import { admitPeer, checkGrantedAccess } from '../feature-hooks.ts'
 import { hashAddress } from '../middleware/client-address.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
 import type { HttpRefusal } from '../refusal.ts'
-import { accessMode, decideAccess, OPEN_EDGE } from './authorization.ts'
+import { accessMode, decideAccess, UNEXPECTED_TOKEN_MESSAGE } from './authorization.ts'
 
 /** Maximum lifetime of a socket, and so the longest delay before its access is decided again. */
 const SOCKET_LIFETIME_MS = 3_600_000
@@ -31,33 +31,33 @@ export async function admitCompatClient(
   c: EdgeContext,
   { compatRoom, hasOwnToken }: CompatAccess,
 ): Promise<HttpRefusal | undefined> {
-  const isOpen = accessMode(c) === 'open'
+  const isOpenEdge = accessMode(c) === 'open'
 
   // An application that sends access tokens relies on the edge to keep strangers out.
-  if (isOpen && !hasOwnToken && c.req.query('token')) {
-    return [403, 'not-allowed', OPEN_EDGE, { detail: OPEN_EDGE }]
+  if (isOpenEdge && !hasOwnToken && c.req.query('token')) {
+    return [403, 'not-allowed', UNEXPECTED_TOKEN_MESSAGE, { detail: UNEXPECTED_TOKEN_MESSAGE }]
   }
 
   const room = compatRoom(c)
-  const access = isOpen ? undefined : await decideRoomAccess(c, room)
+  const access = isOpenEdge ? undefined : await decideRoomAccess(c, room)
   if (typeof access === 'string') {
     return [403, 'not-allowed', `${access} (room ${room})`]
   }
 
   const address = await hashAddress(c.req.raw, c.env, 'a compat client')
-  const user = access?.userId === undefined ? undefined : await compatUserPeer(access.userId)
+  const userPeer = access?.userId === undefined ? undefined : await compatUserPeer(access.userId)
 
-  const revocation = user && (await checkGrantedAccess(c, user))
+  const revocation = userPeer && (await checkGrantedAccess(c, userPeer))
   if (revocation !== undefined) {
     return revocation
   }
 
-  const retryAfterMs = user === undefined ? 0 : peerWaitMs(c, user)
+  const retryAfterMs = userPeer === undefined ? 0 : peerWaitMs(c, userPeer)
   if (retryAfterMs > 0) {
     return [429, 'rate-limited', 'too many requests from this user', { retryAfterMs }]
   }
 
-  const peer = user ?? address
+  const peer = userPeer ?? address
   const refusal = peer && (await admitPeer(c, peer))
   if (refusal !== undefined) {
     return refusal

@@ -12,7 +12,7 @@ const REFRESH_MS = 60_000
 /** While downloads keep failing, cached keys stay usable up to this age. */
 const AGE_MAX_MS = 3_600_000
 /** Both the timeout of a download and the minimum interval between two downloads. */
-const DOWNLOAD_MS = 5_000
+const DOWNLOAD_PERIOD_MS = 5_000
 const POLL_MS = 50
 
 /** Shared by all requests of this isolate. */
@@ -62,13 +62,13 @@ class PublicKeys {
         return this.#findInCache(...token)
       }
 
-      throw unavailable()
+      throw unavailableError()
     }
   }
 
   #findInCache(...token: Parameters<JWTVerifyGetKey>) {
     if (this.#keys === undefined || Date.now() - this.#loadedAtMs > AGE_MAX_MS) {
-      throw unavailable()
+      throw unavailableError()
     }
 
     return this.#keys(...token)
@@ -79,24 +79,24 @@ class PublicKeys {
    * outcome instead of starting another.
    */
   async #download(): Promise<boolean> {
-    const before = this.#keys
-    if (Date.now() - this.#downloadStartedAtMs < DOWNLOAD_MS) {
+    const previousKeys = this.#keys
+    if (Date.now() - this.#downloadStartedAtMs < DOWNLOAD_PERIOD_MS) {
       // We poll instead of sharing a promise, because in workerd a promise created by one request
       // may never resolve for another.
       while (Date.now() < this.#downloadingUntilMs) {
         await sleep(POLL_MS)
       }
 
-      return this.#keys !== before
+      return this.#keys !== previousKeys
     }
 
     this.#downloadStartedAtMs = Date.now()
-    this.#downloadingUntilMs = this.#downloadStartedAtMs + DOWNLOAD_MS
+    this.#downloadingUntilMs = this.#downloadStartedAtMs + DOWNLOAD_PERIOD_MS
 
     try {
       const response = await fetch(this.url, {
         redirect: 'manual',
-        signal: AbortSignal.timeout(DOWNLOAD_MS),
+        signal: AbortSignal.timeout(DOWNLOAD_PERIOD_MS),
       })
       if (!response.ok) {
         await response.body?.cancel()
@@ -115,9 +115,9 @@ class PublicKeys {
   }
 }
 
-function unavailable(): Unavailable {
+function unavailableError(): Unavailable {
   return new Unavailable(
     'the key for this token could not be loaded; check TOKEN_JWKS_URL, or try again later',
-    DOWNLOAD_MS,
+    DOWNLOAD_PERIOD_MS,
   )
 }

@@ -17,9 +17,10 @@ import { authenticateRequest, authenticateSocket } from '../authentication.ts'
 import type { EdgeContext, PeerAccess, Route } from '../feature.ts'
 import { admitPeer, checkGrantedAccess } from '../feature-hooks.ts'
 import { counters } from '../metrics/counters.ts'
+import { NO_LABELS } from '../metrics/prometheus.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
 import { type HttpRefusal, readBearer, refuse } from '../refusal.ts'
-import { accessMode, grantLease, OPEN_EDGE } from './authorization.ts'
+import { accessMode, grantLease, UNEXPECTED_TOKEN_MESSAGE } from './authorization.ts'
 import { admitCompatClient } from './compat-clients.ts'
 import { admitServer } from './server-credential.ts'
 import { TOKEN_REVOKED } from './token.ts'
@@ -41,8 +42,8 @@ export async function checkAccess(c: EdgeContext, route: Route): Promise<Respons
 
   // What remains of the named rules is `admin`, `viewer`, and `viewerIfClosed` on a closed edge.
   if (typeof access === 'string') {
-    const isOpenToAll = access !== 'admin' && isViewOpen(c)
-    return isOpenToAll ? undefined : refuseUnlessAdmin(c)
+    const needsNoToken = access !== 'admin' && isViewOpen(c)
+    return needsNoToken ? undefined : refuseUnlessAdmin(c)
   }
 
   const refusal =
@@ -60,16 +61,16 @@ async function admitPassHolder(
   { responses, onDenied }: Route,
 ): Promise<HttpRefusal | undefined> {
   const isSocket = 101 in responses
-  const isOpen = accessMode(c) === 'open'
+  const isOpenEdge = accessMode(c) === 'open'
 
   // A client that sends a token expects the edge to keep strangers out, so an open edge refuses it
   // rather than leave the application unprotected. The client cannot check this alone, because the
   // edge may lose its TOKEN_SECRET after the client has fetched the edge's access mode.
-  if (isOpen && presentsToken(c.req.raw)) {
-    return [403, 'not-allowed', OPEN_EDGE, { detail: OPEN_EDGE }]
+  if (isOpenEdge && presentsToken(c.req.raw)) {
+    return [403, 'not-allowed', UNEXPECTED_TOKEN_MESSAGE, { detail: UNEXPECTED_TOKEN_MESSAGE }]
   }
 
-  if (anonymous && isOpen) {
+  if (anonymous && isOpenEdge) {
     return undefined
   }
 
@@ -83,7 +84,9 @@ async function admitPassHolder(
 
   const { pass, token } = caller
   const roomOrDocument = room ?? (await scope?.(c, pass.subject))
-  const lease = isOpen ? undefined : await grantLease(c, pass.subject, token, right, roomOrDocument)
+  const lease = isOpenEdge
+    ? undefined
+    : await grantLease(c, pass.subject, token, right, roomOrDocument)
   if (typeof lease === 'string') {
     return refuseDenied(c, pass.subject, lease, onDenied)
   }
@@ -99,7 +102,7 @@ async function admitPassHolder(
   }
 
   if (c.get('newPass') !== undefined) {
-    counters.passes.add('')
+    counters.passes.add(NO_LABELS)
   }
 
   // The users feature has set `grant` if this access can be revoked. The Durable Object gets it
@@ -125,7 +128,7 @@ async function refuseDenied(
   // The hook calls Durable Objects, which strangers must not be able to trigger at will. If the
   // edge requires tokens, we call it only for a token with a valid signature. Each call also counts
   // against the peer's rate limit.
-  const hasGenuineToken = c.get('signed') !== undefined || reason === TOKEN_REVOKED
+  const hasGenuineToken = c.get('tokenAccess') !== undefined || reason === TOKEN_REVOKED
   const isStranger = accessMode(c) === 'token' && !hasGenuineToken
   if (onDenied !== undefined && !isStranger) {
     const limitRefusal = await limitPeer(c, peer)

@@ -62,11 +62,15 @@ async function readSignedTime(request: Request, env: Env): Promise<number | unde
   }
 
   const signedAtMs = Number(time)
-  const isGenuine = await isSigned(secret, signedAtMs, signature)
+  const isGenuine = await verifySignature(secret, signedAtMs, signature)
   return isGenuine ? signedAtMs : undefined
 }
 
-async function isSigned(secret: string, signedAtMs: number, signature: string): Promise<boolean> {
+async function verifySignature(
+  secret: string,
+  signedAtMs: number,
+  signature: string,
+): Promise<boolean> {
   const algorithm = { name: 'HMAC', hash: 'SHA-256' }
   const keyBytes = utf8(secret).slice()
   const key = await crypto.subtle.importKey('raw', keyBytes, algorithm, false, ['verify'])

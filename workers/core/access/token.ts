@@ -5,8 +5,8 @@ import { errors, type JWTPayload, type JWTVerifyGetKey, jwtVerify } from 'jose'
 import {
   type Access,
   accessProblem,
+  TOKEN_AUDIENCE as DEFAULT_AUDIENCE,
   EXPIRED,
-  TOKEN_AUDIENCE as OWN_AUDIENCE,
 } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { Unavailable } from '../refusal.ts'
@@ -44,10 +44,10 @@ export async function verifyToken(
 
     // We check the audience, because the same key may also sign tokens for other purposes.
     // A token signed with TOKEN_SECRET may also have our default audience, or none.
-    const hasDefaultAudience = (aud ?? OWN_AUDIENCE) === OWN_AUDIENCE
-    const isOwn = protectedHeader.alg === 'HS256' && hasDefaultAudience
+    const hasDefaultAudience = (aud ?? DEFAULT_AUDIENCE) === DEFAULT_AUDIENCE
+    const isExemptFromAudience = protectedHeader.alg === 'HS256' && hasDefaultAudience
     const audiences = [aud].flat()
-    if (!isOwn && !audiences.includes(TOKEN_AUDIENCE)) {
+    if (!isExemptFromAudience && !audiences.includes(TOKEN_AUDIENCE)) {
       return 'the token is for another audience; its `aud` must be the TOKEN_AUDIENCE of this edge'
     }
 

@@ -8,7 +8,7 @@ import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { BreakerTable } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
 import { CLASS_CALLS_MIN } from '../../../protocol/core/edge/circuit-breaker/circuit-breaker.ts'
 import { addMetric, type Metrics } from '../../../protocol/core/edge/metrics.ts'
-import { Counter, Histogram, labels } from './prometheus.ts'
+import { Counter, Histogram, labels, NO_LABELS } from './prometheus.ts'
 
 const CALL_OUTCOMES = [
   'succeeded',
@@ -23,7 +23,7 @@ const CALL_OUTCOMES = [
  * `refused` means that the object rejected the arguments. `open-…` means that an open circuit
  * breaker prevented the call.
  */
-export type CallResult = (typeof CALL_OUTCOMES)[number]
+export type ObjectCallOutcome = (typeof CALL_OUTCOMES)[number]
 
 export const EXPORT_OUTCOMES = ['exported', 'failed', 'dropped'] as const
 
@@ -41,11 +41,9 @@ const newCounters = () => ({
   callDurations: new Histogram(),
   /** Requests refused by load shedding. */
   shed: new Counter(seriesFor('priority', PRIORITIES)),
-  /** This counter and `unlogged` have one series, with no labels. */
-  passes: new Counter(['']),
+  passes: new Counter([NO_LABELS]),
   exports: new Counter(seriesFor('outcome', EXPORT_OUTCOMES)),
-  /** Log lines dropped by the rate limit. */
-  unlogged: new Counter(['']),
+  suppressedLogLines: new Counter([NO_LABELS]),
 })
 
 export const counters: Readonly<ReturnType<typeof newCounters>> = newCounters()
@@ -58,14 +56,14 @@ export function countRefusal(code: string, over: 'http' | 'socket'): void {
   addMetric(unreported.counts, `refused ${code}`)
 }
 
-export function countCall(objectClass: string, outcome: CallResult): void {
+export function countCall(objectClass: string, outcome: ObjectCallOutcome): void {
   counters.calls.add(callLabels(objectClass, outcome))
   if (outcome !== 'succeeded' && outcome !== 'refused') {
     addMetric(unreported.counts, `failedClass ${objectClass}`)
   }
 }
 
-const callLabels = (objectClass: string, outcome: CallResult) =>
+const callLabels = (objectClass: string, outcome: ObjectCallOutcome) =>
   `class="${objectClass}",outcome="${outcome}"`
 
 const breakers = new Map<string, BreakerTable>()
@@ -107,7 +105,7 @@ export function resetCounters(): void {
 const SLOW_SHARE = 0.5
 
 /** Returns true if Durable Objects have recently been slow to respond to most calls. */
-export function isSlow(nowMs: number): boolean {
+export function areObjectsSlow(nowMs: number): boolean {
   let calls = 0
   let late = 0
   for (const table of breakers.values()) {

@@ -10,6 +10,7 @@ import {
   LOG_TEXT_MAX,
 } from '../../../protocol/core/edge/trace/limits.ts'
 import { counters } from './counters.ts'
+import { NO_LABELS } from './prometheus.ts'
 
 export interface LogLine {
   readonly level: 'error' | 'info'
@@ -19,13 +20,13 @@ export interface LogLine {
   readonly status: number
   readonly ms: number
   readonly traceId: string | undefined
-  /** `of` names what failed, such as a route or the method of an object. */
-  readonly failure: { readonly of: string; readonly error: unknown } | undefined
+  /** `activity` names what failed, such as a route or the method of an object. */
+  readonly failure: { readonly activity: string; readonly error: unknown } | undefined
 }
 
 const RATE = { perSecond: LOG_LINES_PER_SECOND, burst: LOG_LINES_BURST }
 /** The state of the token bucket that limits the lines, as the time at which it is full again. */
-let paidUntilMs = FULL
+let bucketFullAtMs = FULL
 /** The number of lines dropped since the last one that was written. The next line reports it. */
 let suppressed = 0
 
@@ -41,26 +42,26 @@ export function log({ requestId, failure, ...line }: LogLine, nowMs: number): vo
  */
 export function logFailure(activity: string): (error: unknown) => undefined {
   return (error) => {
-    write({ level: 'error' }, { of: activity, error }, Date.now())
+    write({ level: 'error' }, { activity, error }, Date.now())
     return undefined
   }
 }
 
 function write(line: object, failure: LogLine['failure'], nowMs: number): void {
-  const token = take(paidUntilMs, RATE, 1, nowMs)
-  if (!token.ok) {
+  const result = take(bucketFullAtMs, RATE, 1, nowMs)
+  if (!result.ok) {
     suppressed++
-    counters.unlogged.add('')
+    counters.suppressedLogLines.add(NO_LABELS)
     return
   }
 
-  paidUntilMs = token.paidUntilMs
+  bucketFullAtMs = result.paidUntilMs
 
   // JSON leaves out the fields that are undefined.
   const entry = {
     at: new Date(nowMs).toISOString(),
     ...line,
-    failed: failure?.of,
+    failed: failure?.activity,
     error: failure && errorText(failure.error),
     suppressed: suppressed > 0 ? suppressed : undefined,
   }

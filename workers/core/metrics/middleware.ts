@@ -74,7 +74,7 @@ function recordResponse(
     return
   }
 
-  const handlerFailure = c.error && { of: route, error: c.error }
+  const handlerFailure = c.error && { activity: route, error: c.error }
   const failure = meter.failure ?? handlerFailure
   const requestId = c.get('requestId') ?? ''
   const level = failed ? 'error' : 'info'

@@ -16,7 +16,7 @@ import {
 import { TRACE_HEADER } from '../../../protocol/core/edge/trace/trace-context.ts'
 import type { Env, Namespace } from '../feature.ts'
 import { Unavailable } from '../refusal.ts'
-import { type CallResult, countCall, counters, getBreakers } from './counters.ts'
+import { countCall, counters, getBreakers, type ObjectCallOutcome } from './counters.ts'
 import type { RequestMeter, TracedCall } from './request-meter.ts'
 
 const METER = Symbol('meter')
@@ -115,7 +115,7 @@ async function meteredCall(
 ): Promise<unknown> {
   const { objectClass, method, meter } = target
   const beganAtMs = Date.now()
-  const breakerCall = passBreakers(target, beganAtMs)
+  const breakerCall = checkBreakers(target, beganAtMs)
   const tracing = meter.beginCall()
   const call = { target, beganAtMs, breakerCall, tracing }
 
@@ -146,13 +146,13 @@ async function meteredCall(
     return answer
   } catch (error) {
     recordCall(call, classifyFailure(error))
-    meter.failure ??= { of: `${objectClass}.${method}`, error }
+    meter.failure ??= { activity: `${objectClass}.${method}`, error }
     throw error
   }
 }
 
 /** Throws `Unavailable` if the breaker of the object or of its class is open. */
-function passBreakers(
+function checkBreakers(
   { objectClass, name, method }: CallTarget,
   nowMs: number,
 ): ObjectCall | undefined {
@@ -170,7 +170,7 @@ function passBreakers(
   return verdict.call
 }
 
-function classifyFailure(error: unknown): CallResult {
+function classifyFailure(error: unknown): ObjectCallOutcome {
   // Inside a call, only `withCallTimeout` throws this error.
   if (error instanceof Unavailable) {
     return 'timeout'
@@ -188,7 +188,7 @@ function classifyFailure(error: unknown): CallResult {
 }
 
 /** Reports a finished call to the circuit breaker, the counters and the request's trace. */
-function recordCall(call: Call, outcome: CallResult, timing?: ObjectTiming): void {
+function recordCall(call: Call, outcome: ObjectCallOutcome, timing?: ObjectTiming): void {
   const { target, beganAtMs, breakerCall, tracing } = call
   const { objectClass, method, meter } = target
   const endedAtMs = Date.now()

@@ -8,6 +8,7 @@ import { LATENCY_BUCKETS } from '../../../protocol/core/edge/trace/limits.ts'
  * the key of the series.
  */
 export type Labels = string
+export const NO_LABELS: Labels = ''
 
 type MetricType = 'counter' | 'gauge' | 'histogram'
 
@@ -77,11 +78,11 @@ export class Histogram {
 
 export class MetricsPage {
   #text = ''
-  readonly #common: Labels
+  readonly #commonLabels: Labels
 
-  /** `common` is added to every series except those written with `sharedGauge`. */
-  constructor(common: Labels) {
-    this.#common = common
+  /** `commonLabels` is added to every series except those written with `sharedGauge`. */
+  constructor(commonLabels: Labels) {
+    this.#commonLabels = commonLabels
   }
 
   get text(): string {
@@ -134,7 +135,7 @@ export class MetricsPage {
   }
 
   #writeSample(name: string, labels: Labels, value: number): void {
-    const all = labels === '' ? this.#common : `${this.#common},${labels}`
+    const all = labels === NO_LABELS ? this.#commonLabels : `${this.#commonLabels},${labels}`
     this.#text += `${name}{${all}} ${value}\n`
   }
 }

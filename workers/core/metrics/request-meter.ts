@@ -17,7 +17,7 @@ export type TraceSettings = Pick<Settings, 'TRACE_SAMPLE' | 'TRACE_COLLECTOR' | 
 
 const TRACING_RATE = { perSecond: TRACED_PER_SECOND, burst: TRACED_PER_SECOND }
 /** The state of the token bucket that limits tracing, as the time at which it is full again. */
-let paidUntilMs = FULL
+let bucketFullAtMs = FULL
 
 /**
  * Creates the meter for a request. We trace a random sample of requests, plus the requests that the
@@ -39,12 +39,12 @@ export function createMeter(
     return new RequestMeter(nowMs)
   }
 
-  const token = take(paidUntilMs, TRACING_RATE, 1, nowMs)
-  if (!token.ok) {
+  const result = take(bucketFullAtMs, TRACING_RATE, 1, nowMs)
+  if (!result.ok) {
     return new RequestMeter(nowMs)
   }
 
-  paidUntilMs = token.paidUntilMs
+  bucketFullAtMs = result.paidUntilMs
 
   const traceId = parent?.traceId ?? newTraceId(randomBytes)
   const trace = { traceId, spanId: newSpanId(randomBytes), sampled: true }
@@ -75,10 +75,10 @@ export class RequestMeter {
   /** The span of the request, and its parent. Undefined if the request is not traced. */
   readonly trace: TraceContext | undefined
   readonly parentSpanId: string | undefined
-  /** The first call to an object that failed. `of` names its class and method. */
-  failure: { readonly of: string; readonly error: unknown } | undefined
+  /** The first call to an object that failed. object-calls.ts sets it. */
+  failure: { readonly activity: string; readonly error: unknown } | undefined
   /**
-   * True if the request was refused because of overload. Such refusals are counted but not logged.
+   * Set by load-shedding.ts if it refuses the request. Such refusals are counted but not logged.
    */
   wasShed = false
   readonly #spans: Span[] = []
@@ -122,13 +122,16 @@ export class RequestMeter {
   }
 
   /** Returns all spans, starting with the request's own. */
-  spans(own: Pick<Span, 'name' | 'endedAtMs' | 'failed' | 'attributes'>): readonly Span[] {
+  spans(requestSpan: Pick<Span, 'name' | 'endedAtMs' | 'failed' | 'attributes'>): readonly Span[] {
     const { trace, parentSpanId, beganAtMs } = this
     if (trace === undefined) {
       return []
     }
 
     const { traceId, spanId } = trace
-    return [{ ...own, traceId, spanId, parentSpanId, kind: 'server', beganAtMs }, ...this.#spans]
+    return [
+      { ...requestSpan, traceId, spanId, parentSpanId, kind: 'server', beganAtMs },
+      ...this.#spans,
+    ]
   }
 }

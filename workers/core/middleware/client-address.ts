@@ -12,6 +12,8 @@ import { getLocalAccess } from '../access/local-requests.ts'
 import type { Env } from '../feature.ts'
 
 const TAG_BYTES = 12
+/** Part of the hashed text, so that a socket's tag differs from other hashes of its address. */
+const SOCKET_TAG_PURPOSE = 'a socket'
 const subtle = crypto.subtle as unknown as Subtle
 const hash = nativeHash(subtle, cachedHmacKeys(subtle, 1))
 
@@ -39,7 +41,10 @@ export function limitedAddress(request: Request, env: Env): string | undefined {
  */
 function limitsLocalRequests(env: Env): boolean {
   const isSelfHosted = 'SELF_HOSTED' in env
-  return fixedLimits({ RATE_LIMIT_LOCAL: isSelfHosted }, env).RATE_LIMIT_LOCAL
+
+  // `fixedLimits` returns its first argument, unless a test has overridden the value.
+  const { RATE_LIMIT_LOCAL } = fixedLimits({ RATE_LIMIT_LOCAL: isSelfHosted }, env)
+  return RATE_LIMIT_LOCAL
 }
 
 /**
@@ -47,7 +52,7 @@ function limitsLocalRequests(env: Env): boolean {
  * local requests.
  */
 export async function addressTag(request: Request, env: Env): Promise<string | undefined> {
-  const mac = await hashAddress(request, env, 'a socket')
+  const mac = await hashAddress(request, env, SOCKET_TAG_PURPOSE)
   return mac && toBase64url(mac.subarray(0, TAG_BYTES))
 }
 

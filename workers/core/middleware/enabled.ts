@@ -24,7 +24,7 @@ export const exportLine = (name: string) => `export * from 'waypost/edge/${name}
 export function refuseDisabled(c: EdgeContext): Response | undefined {
   const { path } = c.req
   const match = Object.entries(OPTIONAL_FEATURES).find(([, { paths }]) => paths.test(path))
-  const [name, optional] = match ?? []
+  const [name, optionalFeature] = match ?? []
   if (name === undefined || name in exportedFeatures) {
     return undefined
   }
@@ -35,8 +35,8 @@ export function refuseDisabled(c: EdgeContext): Response | undefined {
     return undefined
   }
 
-  if (optional?.socketRefusal !== undefined) {
-    setSocketRefusal(c.req.raw, optional.socketRefusal)
+  if (optionalFeature?.socketRefusal !== undefined) {
+    setSocketRefusal(c.req.raw, optionalFeature.socketRefusal)
   }
 
   // The advice depends on how the edge was deployed. Every configuration that our CLI generates
@@ -65,10 +65,10 @@ export function missingBinding(env: object): string | undefined {
     return undefined
   }
 
-  const [binding, name] = missing
+  const [binding, className] = missing
   return (
-    `in your wrangler configuration, add { "name": "${binding}", "class_name": "${name}" } to durable_objects.bindings, ` +
-    `and "${name}": { "type": "durable-object", "storage": "sqlite" } to exports`
+    `in your wrangler configuration, add { "name": "${binding}", "class_name": "${className}" } to durable_objects.bindings, ` +
+    `and "${className}": { "type": "durable-object", "storage": "sqlite" } to exports`
   )
 }
 

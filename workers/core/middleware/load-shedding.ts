@@ -24,7 +24,7 @@ import { getLocalAccess } from '../access/local-requests.ts'
 import { hasServerCredential } from '../access/server-credential.ts'
 import { getPassKeys } from '../admission-context.ts'
 import type { EdgeContext, Env } from '../feature.ts'
-import { counters, isSlow } from '../metrics/counters.ts'
+import { areObjectsSlow, counters } from '../metrics/counters.ts'
 import { readBearer, refuse } from '../refusal.ts'
 import { settingsIfValid } from '../settings/settings.ts'
 import { limitedAddress, splitAddress } from './client-address.ts'
@@ -132,7 +132,7 @@ export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | u
     return undefined
   }
 
-  const refusal = enter(c)
+  const refusal = addInFlight(c)
   if (refusal !== undefined) {
     return refusal
   }
@@ -140,17 +140,17 @@ export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | u
   try {
     await next()
   } finally {
-    leave(c)
+    removeInFlight(c)
   }
 
   return undefined
 }
 
 /** Counts the request as in flight, or returns a refusal if there is no room for it. */
-function enter(c: EdgeContext): Response | undefined {
+function addInFlight(c: EdgeContext): Response | undefined {
   const priority = c.get('priority')
   const nowMs = Date.now()
-  const retryAfterMs = shedder.enter(priority, isSlow(nowMs), nowMs, IN_FLIGHT_MAX)
+  const retryAfterMs = shedder.enter(priority, areObjectsSlow(nowMs), nowMs, IN_FLIGHT_MAX)
   if (retryAfterMs === 0) {
     inFlight.add(c)
     return undefined
@@ -164,7 +164,7 @@ function enter(c: EdgeContext): Response | undefined {
 }
 
 /** Stops counting the request as in flight. Returns false if it was not counted. */
-function leave(c: EdgeContext): boolean {
+function removeInFlight(c: EdgeContext): boolean {
   const wasCounted = inFlight.delete(c)
   if (wasCounted) {
     shedder.leave(c.get('priority'))
@@ -179,35 +179,35 @@ function leave(c: EdgeContext): boolean {
  */
 export async function awaitBody<Body>(
   c: EdgeContext,
-  arriving: Promise<Body>,
+  pendingBody: Promise<Body>,
   bytes: number,
 ): Promise<Body | Response> {
-  const wasInFlight = leave(c)
+  const wasInFlight = removeInFlight(c)
   if (!wasInFlight) {
-    return arriving
+    return pendingBody
   }
 
   // Most bodies arrive at once. Only the others count against the limits on slow uploads.
-  const promptBody = await withDeadline(arriving, PROMPT_BODY_MS, () => STILL_ARRIVING)
+  const promptBody = await withDeadline(pendingBody, PROMPT_BODY_MS, () => STILL_ARRIVING)
   const body =
-    promptBody === STILL_ARRIVING ? await awaitSlowBody(c, arriving, bytes) : await arriving
+    promptBody === STILL_ARRIVING ? await awaitSlowBody(c, pendingBody, bytes) : await pendingBody
   if (body instanceof Response) {
     return body
   }
 
-  const refusal = enter(c)
+  const refusal = addInFlight(c)
   return refusal ?? body
 }
 
 /** Limits the number of slow uploads, and gives each a deadline that depends on its size. */
 async function awaitSlowBody<Body>(
   c: EdgeContext,
-  arriving: Promise<Body>,
+  pendingBody: Promise<Body>,
   bytes: number,
 ): Promise<Body | Response> {
   const address = limitedAddress(c.req.raw, c.env)
   if (address === undefined) {
-    return arriving
+    return pendingBody
   }
 
   const nowMs = Date.now()
@@ -221,7 +221,7 @@ async function awaitSlowBody<Body>(
   }
 
   try {
-    return await withDeadline(arriving, deadlineMs, () =>
+    return await withDeadline(pendingBody, deadlineMs, () =>
       refuse(c, 408, 'timeout', `the request's body did not arrive within ${deadlineMs} ms`),
     )
   } finally {

@@ -3,7 +3,7 @@
 // binding is configured, it adds a limit across the whole data centre.
 //
 // `checkRates` runs for every request, and `peerWaitMs` once the caller is authenticated.
-// `extraBits` makes the proof of work harder for a caller that is close to its limits.
+// `extraBitsForCaller` makes the proof of work harder for a caller that is close to its limits.
 
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
@@ -37,16 +37,16 @@ const RATE_BURST_SECONDS = 10
 const RATE_SHARES = { critical: 1, high: 0.9, normal: 0.75, low: 0.5 } as const
 const REQUEST_REFUSALS_PER_SECOND = 5
 /** How long an address's allowance of new sockets takes to refill. */
-const CONNECTIONS_REFILL_SECONDS = 60
+const NEW_SOCKETS_REFILL_SECONDS = 60
 
 // Each table holds one token bucket for each address, peer or network.
-const addresses = new BucketTable(RATE_BUCKETS_MAX)
-const peers = new BucketTable(RATE_BUCKETS_MAX)
-const networks = new BucketTable(RATE_BUCKETS_MAX)
-const connections = new BucketTable(RATE_BUCKETS_MAX)
+const addressBuckets = new BucketTable(RATE_BUCKETS_MAX)
+const peerBuckets = new BucketTable(RATE_BUCKETS_MAX)
+const networkBuckets = new BucketTable(RATE_BUCKETS_MAX)
+const newSocketBuckets = new BucketTable(RATE_BUCKETS_MAX)
 /** How many refusals a peer may cause before it counts as flooding. */
-const refusalBudget = new BucketTable(RATE_BUCKETS_MAX)
-const floodReports = new BucketTable(RATE_BUCKETS_MAX)
+const refusalBuckets = new BucketTable(RATE_BUCKETS_MAX)
+const floodReportBuckets = new BucketTable(RATE_BUCKETS_MAX)
 
 /** Milliseconds until the request may be retried, or 0 if it is allowed now. */
 type WaitMs = number
@@ -82,7 +82,7 @@ async function checkAddressAndNetwork(
   const priority = c.get('priority')
   const nowMs = Date.now()
   const { RATE_ADDRESS_PER_SECOND } = settings(env)
-  let retryAfterMs = takeOrWaitMs(addresses, address, RATE_ADDRESS_PER_SECOND, priority, nowMs)
+  let retryAfterMs = takeOrWaitMs(addressBuckets, address, RATE_ADDRESS_PER_SECOND, priority, nowMs)
 
   // Cloudflare's binding is unaware of priorities, so critical requests skip it.
   if (retryAfterMs === 0 && priority !== 'critical') {
@@ -93,7 +93,7 @@ async function checkAddressAndNetwork(
     return refuseRateLimited(c, 'too many requests from this address', retryAfterMs)
   }
 
-  const socketWaitMs = isUpgrade(req.raw) ? connectionWaitMs(env, address, nowMs) : 0
+  const socketWaitMs = isUpgrade(req.raw) ? newSocketWaitMs(env, address, nowMs) : 0
   if (socketWaitMs > 0) {
     return refuse(c, 429, 'edge-busy', 'too many new sockets from this address', {
       retryAfterMs: socketWaitMs,
@@ -108,7 +108,7 @@ async function checkAddressAndNetwork(
 
   const { RATE_NETWORK_PER_SECOND } = fixedLimits(REQUEST_LIMITS, env)
   const networkWaitMs = takeOrWaitMs(
-    networks,
+    networkBuckets,
     network,
     RATE_NETWORK_PER_SECOND,
     priority,
@@ -133,10 +133,16 @@ export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
   const nowMs = Date.now()
   const name = `${c.get('network')}/${peerIdText(peer)}`
   const { RATE_PEER_PER_SECOND } = fixedLimits(REQUEST_LIMITS, c.env)
-  const retryAfterMs = takeOrWaitMs(peers, name, RATE_PEER_PER_SECOND, c.get('priority'), nowMs)
+  const retryAfterMs = takeOrWaitMs(
+    peerBuckets,
+    name,
+    RATE_PEER_PER_SECOND,
+    c.get('priority'),
+    nowMs,
+  )
 
-  const isFlooding = retryAfterMs > 0 && !refusalBudget.take(name, REFUSAL_RATE, nowMs).ok
-  if (isFlooding && floodReports.take(name, FLOOD_REPORT_RATE, nowMs).ok) {
+  const isFlooding = retryAfterMs > 0 && !refusalBuckets.take(name, REFUSAL_RATE, nowMs).ok
+  if (isFlooding && floodReportBuckets.take(name, FLOOD_REPORT_RATE, nowMs).ok) {
     reportOffence(c, peer, 'flooding')
   }
 
@@ -147,14 +153,14 @@ export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
  * Limits how fast an address opens sockets. Durable Objects limit how many sockets the address
  * keeps open.
  */
-export function connectionWaitMs(env: Env, address: string, nowMs: number): WaitMs {
+export function newSocketWaitMs(env: Env, address: string, nowMs: number): WaitMs {
   const max = settings(env).SOCKETS_PER_ADDRESS_MAX
   if (max === 0) {
     return 0
   }
 
-  const rate = { perSecond: max / CONNECTIONS_REFILL_SECONDS, burst: max }
-  return connections.takeOrWaitMs(address, rate, nowMs)
+  const rate = { perSecond: max / NEW_SOCKETS_REFILL_SECONDS, burst: max }
+  return newSocketBuckets.takeOrWaitMs(address, rate, nowMs)
 }
 
 /**
@@ -179,7 +185,7 @@ async function bindingWaitMs(env: Env, address: string): Promise<WaitMs> {
  * Returns how many bits to add to the proof of work because this address or network has used much
  * of its rate limit.
  */
-export function extraBits(
+export function extraBitsForCaller(
   env: Env,
   address: string | undefined,
   network: string,
@@ -190,11 +196,11 @@ export function extraBits(
   }
 
   const usedShare = (buckets: BucketTable, name: string, perSecond: number) =>
-    perSecond === 0 ? 0 : buckets.used(name, withBurst(perSecond), nowMs)
+    perSecond === 0 ? 0 : buckets.usedFraction(name, withBurst(perSecond), nowMs)
 
   const { RATE_NETWORK_PER_SECOND } = fixedLimits(REQUEST_LIMITS, env)
-  const usedByAddress = usedShare(addresses, address, settings(env).RATE_ADDRESS_PER_SECOND)
-  const usedByNetwork = usedShare(networks, network, RATE_NETWORK_PER_SECOND)
+  const usedByAddress = usedShare(addressBuckets, address, settings(env).RATE_ADDRESS_PER_SECOND)
+  const usedByNetwork = usedShare(networkBuckets, network, RATE_NETWORK_PER_SECOND)
 
   return extraWorkBits(Math.max(usedByAddress, usedByNetwork))
 }

@@ -104,11 +104,11 @@ export function bootstrapRoute(features: readonly EdgeFeature[]): Route {
         s.object(fields, 'Bootstrap'),
       ),
     },
-    handler: bootstrap,
+    handler: serveBootstrap,
   }
 }
 
-async function bootstrap(c: EdgeContext): Promise<Response> {
+async function serveBootstrap(c: EdgeContext): Promise<Response> {
   const { ICE_SERVERS, EDGES, ADMIN_TOKEN } = c.get('settings')
   const region = getRequestRegion(c.req.raw) || undefined
   const featureAnswers = c.get('features').map((feature) => feature.bootstrap?.answer(c))
@@ -151,15 +151,15 @@ async function pathInfo(c: EdgeContext): Promise<PathInfo> {
 }
 
 /**
- * Lists the edges that a client may use, best first. `own` is the edge that received this request,
- * so it is assumed to be near the client.
+ * Lists the edges that a client may use, best first. `ownUrl` is the edge that received this
+ * request, so it is assumed to be near the client.
  */
 function rankRelays(
-  own: string,
-  named: readonly NamedEdge[],
+  ownUrl: string,
+  configured: readonly NamedEdge[],
   clientRegion: Region | undefined,
 ): Relay[] {
-  const others = named.filter(({ url }) => url !== own)
+  const others = configured.filter(({ url }) => url !== ownUrl)
   const totalWeight = 1 + others.reduce((sum, { weight = 1 }) => sum + weight, 0)
   const meanWeight = totalWeight / (1 + others.length)
 
@@ -167,7 +167,7 @@ function rankRelays(
   const relativeLoad = (weight = 1) => meanWeight / (meanWeight + weight)
   const edges = [
     {
-      relay: { url: own },
+      relay: { url: ownUrl },
       score: relayScore({ region: clientRegion, load: relativeLoad() }, clientRegion),
     },
     ...others.map(({ url, region, weight }) => ({

@@ -77,12 +77,12 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
       503: s.json('A quota is used up, an object did not answer, or the edge is overloaded', body),
     },
     errors: ADMIN_ERRORS,
-    handler: (c) => health(c, objects),
+    handler: (c) => serveHealth(c, objects),
   }
 }
 
 /** The outcome of one call to a Durable Object. */
-interface Check<Value> {
+interface CheckResult<Value> {
   readonly status: 'ok' | 'quota' | 'unavailable'
   readonly reason?: string
   readonly latencyMs: number
@@ -90,9 +90,11 @@ interface Check<Value> {
 }
 
 /** The last check for anonymous callers. */
-let cached: { readonly atMs: number; readonly check: Promise<Check<BudgetStatus>> } | undefined
+let cached:
+  | { readonly atMs: number; readonly check: Promise<CheckResult<BudgetStatus>> }
+  | undefined
 
-async function health(c: EdgeContext, classes: Classes): Promise<Response> {
+async function serveHealth(c: EdgeContext, classes: Classes): Promise<Response> {
   const { startedAtMs } = isolate()
   const uptimeMs = Date.now() - startedAtMs
 
@@ -126,14 +128,14 @@ async function health(c: EdgeContext, classes: Classes): Promise<Response> {
 }
 
 /** Builds the response from the deciding check and this isolate's recent load shedding. */
-function respond(c: EdgeContext, checked: Check<unknown>, details: object): Response {
-  const cause = shedder.shedding(Date.now())
+function respond(c: EdgeContext, result: CheckResult<unknown>, details: object): Response {
+  const cause = shedder.findRecentCause(Date.now())
   const shedding = cause && SHEDDING_REASONS[cause]
 
   // Only too many requests in flight make the edge count as overloaded. The other causes of
   // shedding affect only the addresses that send too much.
-  const isOverloaded = checked.status === 'ok' && cause === 'in-flight'
-  const { status, reason } = isOverloaded ? { status: 'overloaded', reason: shedding } : checked
+  const isOverloaded = result.status === 'ok' && cause === 'in-flight'
+  const { status, reason } = isOverloaded ? { status: 'overloaded', reason: shedding } : result
 
   const body = { status, reason, shedding, version: VERSION, ...details }
   return c.json(body, status === 'ok' ? 200 : 503)
@@ -144,7 +146,7 @@ function respond(c: EdgeContext, checked: Check<unknown>, details: object): Resp
  * that created it has ended. Sharing this one is safe, because the metrics middleware (`measure`)
  * keeps that request alive until its handler has finished.
  */
-function checkBudgetCached(c: EdgeContext): Promise<Check<BudgetStatus>> {
+function checkBudgetCached(c: EdgeContext): Promise<CheckResult<BudgetStatus>> {
   if (cached === undefined || Date.now() - cached.atMs >= CHECK_CACHE_MS) {
     cached = { atMs: Date.now(), check: checkBudget(c) }
   }
@@ -154,11 +156,11 @@ function checkBudgetCached(c: EdgeContext): Promise<Check<BudgetStatus>> {
 
 async function probeClass(c: EdgeContext, binding: string, name: string) {
   const bindings = c.env as unknown as Readonly<Record<string, ProbedNamespace>>
-  const checked = await check(() =>
+  const result = await timeCall(() =>
     (bindings[binding] as ProbedNamespace).getByName(PROBED_NAME).probe(),
   )
 
-  return { name, ...checked }
+  return { name, ...result }
 }
 
 function budgetWarning(budget: BudgetStatus | undefined): string | undefined {
@@ -170,14 +172,14 @@ function budgetWarning(budget: BudgetStatus | undefined): string | undefined {
   return `each address or user gets only ${percent}% of its daily storage budget, because the edge's own budget or storage is running out`
 }
 
-async function checkBudget(c: EdgeContext): Promise<Check<BudgetStatus>> {
-  const checked = await check(() => serviceClient<BudgetService>(c.env, 'budget').status())
-  const reason = checked.value?.exhausted
-  return reason === undefined ? checked : { ...checked, status: 'quota', reason }
+async function checkBudget(c: EdgeContext): Promise<CheckResult<BudgetStatus>> {
+  const result = await timeCall(() => serviceClient<BudgetService>(c.env, 'budget').status())
+  const reason = result.value?.exhausted
+  return reason === undefined ? result : { ...result, status: 'quota', reason }
 }
 
 /** Makes a call and times it. Never rejects. */
-async function check<Value>(call: () => Promise<Value>): Promise<Check<Value>> {
+async function timeCall<Value>(call: () => Promise<Value>): Promise<CheckResult<Value>> {
   const beganAtMs = Date.now()
 
   const succeeding = Promise.resolve()
@@ -189,7 +191,7 @@ async function check<Value>(call: () => Promise<Value>): Promise<Check<Value>> {
   return { ...outcome, latencyMs: Date.now() - beganAtMs }
 }
 
-function describeFailure(error: unknown): Pick<Check<never>, 'status' | 'reason'> {
+function describeFailure(error: unknown): Pick<CheckResult<never>, 'status' | 'reason'> {
   const quotaProblem = findQuotaProblem(error)
   if (quotaProblem !== undefined) {
     return { status: 'quota', reason: quotaProblem }

@@ -13,11 +13,10 @@ import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { admissionContext } from '../admission-context.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { counters, getBreakers, isolate, objectClasses } from '../metrics/counters.ts'
-import { type Labels, labels, MetricsPage } from '../metrics/prometheus.ts'
+import { type Labels, labels, MetricsPage, NO_LABELS } from '../metrics/prometheus.ts'
 import { shedder } from '../middleware/load-shedding.ts'
 import * as s from '../schema.ts'
 
-const NO_LABELS: Labels = ''
 const CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
 export const metricsRoutes: Routes = {
@@ -39,11 +38,11 @@ export const metricsRoutes: Routes = {
       },
     },
     errors: { 400: ['bad-name'] },
-    handler: metrics,
+    handler: serveMetrics,
   },
 }
 
-async function metrics(c: EdgeContext): Promise<Response> {
+async function serveMetrics(c: EdgeContext): Promise<Response> {
   const networks = [...new Set(c.req.queries('network') ?? [])]
   const nowMs = Date.now()
   const { name, startedAtMs } = isolate()
@@ -77,7 +76,8 @@ async function metrics(c: EdgeContext): Promise<Response> {
 }
 
 function writeRequests(page: MetricsPage): void {
-  const { requests, durations, refusals, upgrades, shed, passes, exports, unlogged } = counters
+  const { requests, durations, refusals, upgrades, shed, passes, exports, suppressedLogLines } =
+    counters
   page.counter(
     'waypost_http_requests_total',
     'HTTP requests handled, by method, route and status.',
@@ -114,7 +114,7 @@ function writeRequests(page: MetricsPage): void {
   page.counter(
     'waypost_log_lines_suppressed_total',
     'Log lines dropped by the rate limit.',
-    unlogged,
+    suppressedLogLines,
   )
 }
 
@@ -140,7 +140,7 @@ function writeObjects(page: MetricsPage, nowMs: number): void {
   page.gauge(
     'waypost_failing_objects',
     'Objects that failed recently, by the state of their circuit breakers.',
-    perClass('state', (breakers) => breakers.objects()),
+    perClass('state', (breakers) => breakers.countFailingObjects()),
   )
 
   page.gauge(

@@ -12,6 +12,7 @@ import { issuePass } from '../admission.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { admitNewPeer, admitPeer } from '../feature-hooks.ts'
 import { counters } from '../metrics/counters.ts'
+import { NO_LABELS } from '../metrics/prometheus.ts'
 import { type ErrorStatus, refuse } from '../refusal.ts'
 import * as s from '../schema.ts'
 
@@ -103,7 +104,7 @@ async function servePass(c: EdgeContext): Promise<Response> {
     return refuse(c, ...refusal)
   }
 
-  counters.passes.add('')
+  counters.passes.add(NO_LABELS)
 
   const answer: s.TypeOf<typeof Pass> = { pass: issued.pass, expiresAt: issued.expiresAtMs }
   return c.json(answer)

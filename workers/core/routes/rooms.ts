@@ -32,7 +32,7 @@ export const roomRoutes: Routes = socketRoute('/v1/rooms/:room', {
   query,
   errors: { 400: ['bad-name'] },
   handler: joinRoom,
-  objectOf: getRoom,
+  findObject: getRoom,
   onDenied: revokeMembership,
 })
 

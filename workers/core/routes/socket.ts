@@ -24,7 +24,7 @@ export type CompatObjects = Namespace<{ fetch(request: Request): Promise<Respons
  * Hands a third-party client's socket to the object called `name` in its network. The client's
  * query is removed, because it contains the token.
  */
-export async function passSocket(
+export async function forwardCompatSocket(
   c: EdgeContext,
   objects: CompatObjects,
   name: string,
@@ -71,7 +71,7 @@ interface SocketRoute
   extends Required<Pick<Route, 'summary' | 'access' | 'path' | 'query' | 'handler'>>,
     Pick<Route, 'description' | 'errors' | 'onDenied'> {
   /** Returns the object that holds the socket whose lease is being renewed. */
-  readonly objectOf: Parameters<typeof leaseRoute>[1]
+  readonly findObject: Parameters<typeof leaseRoute>[1]
 }
 
 /**
@@ -79,13 +79,13 @@ interface SocketRoute
  *
  * @example
  * socketRoute('/v1/boards/:room', {
- *   summary: 'Open a board', access: { right: 'join' }, path, query, objectOf: boardOf,
- *   handler: async (c) => boardOf(c).fetch(await socketRequest(c, {})),
+ *   summary: 'Open a board', access: { right: 'join' }, path, query, findObject: getBoard,
+ *   handler: async (c) => getBoard(c).fetch(await socketRequest(c, {})),
  * })
  */
 export function socketRoute(
   pattern: `/${string}`,
-  { objectOf, errors, ...route }: SocketRoute,
+  { findObject, errors, ...route }: SocketRoute,
 ): Routes {
   const { access, path, query } = route
   const open: Route = {
@@ -97,7 +97,7 @@ export function socketRoute(
 
   return {
     [`GET ${pattern}`]: open,
-    [`POST ${pattern}/lease`]: leaseRoute({ access, path, query }, objectOf),
+    [`POST ${pattern}/lease`]: leaseRoute({ access, path, query }, findObject),
   }
 }
 

@@ -59,7 +59,7 @@ export const turnRoutes: Routes = {
       200: s.json('All ICE servers, including those from the bootstrap response', Credentials),
     },
     errors: { 502: ['turn-refused'], 503: ['turn-unavailable'] },
-    handler: turn,
+    handler: serveTurn,
   },
 }
 
@@ -67,7 +67,7 @@ export const turnRoutes: Routes = {
 const buckets = new BucketTable(TURN_BUCKETS_MAX)
 const RATE = { perSecond: TURN_REQUESTS_PER_SECOND, burst: TURN_REQUESTS_BURST }
 
-async function turn(c: EdgeContext): Promise<Response> {
+async function serveTurn(c: EdgeContext): Promise<Response> {
   const settings = c.get('settings')
   const { subject } = c.get('pass')
   const configured = settings.ICE_SERVERS

@@ -15,7 +15,7 @@ export const isStunUrl = (url: string) => matchesWithValidPort(STUN.exec(url))
 export const isTurnUrl = (url: string) => matchesWithValidPort(TURN.exec(url))
 
 /** Returns undefined unless every browser accepts the list of servers. */
-export function parseNamedIceServers(value: unknown): readonly IceServer[] | undefined {
+export function parseIceServersSetting(value: unknown): readonly IceServer[] | undefined {
   const servers = parseIceServers(value)
   return servers?.every(isValidIceServer) ? servers : undefined
 }
@@ -24,11 +24,11 @@ export function parseNamedIceServers(value: unknown): readonly IceServer[] | und
  * Browsers refuse TURN servers without a user name and a password. Unknown fields are invalid, too,
  * because they are probably mistakes.
  */
-function isValidIceServer({ urls, username, credential, ...unknown }: IceServer): boolean {
+function isValidIceServer({ urls, username, credential, ...unknownFields }: IceServer): boolean {
   const hasCredentials = Boolean(username && credential)
   const isValid = (url: string) => isStunUrl(url) || (hasCredentials && isTurnUrl(url))
 
-  return [urls].flat().every(isValid) && Object.keys(unknown).length === 0
+  return [urls].flat().every(isValid) && Object.keys(unknownFields).length === 0
 }
 
 function matchesWithValidPort(match: RegExpExecArray | null): boolean {

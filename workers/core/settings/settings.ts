@@ -17,8 +17,8 @@ import {
   isAsn,
   isCountry,
   type NamedEdge,
-  parseAllowed,
   parseEdges,
+  parseFilterList,
   parseOrigins,
 } from '../../../protocol/core/edge/settings/filter-lists.ts'
 import {
@@ -40,7 +40,7 @@ import {
   parseCents,
   parseCollector,
   parseHeaders,
-  parseNamedIceServers,
+  parseIceServersSetting,
   parseShare,
   parseTurnRegions,
   parseTurnUrls,
@@ -89,7 +89,7 @@ export const SETTINGS = {
     'STUN and TURN servers, as a JSON list of `{ urls, username?, credential? }`. STUN connects most peers directly, and the rest use the relay. Detecting the NAT type takes two STUN servers. Set `[]` for none',
     { default: [{ urls: STUN_URLS }], shown: STUN_URLS.map((url) => `\`${url}\``).join(', ') },
     'must be a list of { urls, username?, credential? }: stun: addresses, or turn: with a username and a credential',
-    parseNamedIceServers,
+    parseIceServersSetting,
   ),
   PATH_CENTS_MAX: text<number>(
     "Highest cost of a path that links will choose, in cents per GB. The default keeps Cloudflare's TURN for calls, and 5 lets messages and files use it too. Values below 0.1 use the relay only when nothing else works",
@@ -144,13 +144,13 @@ export const SETTINGS = {
     'Countries to allow, as two-letter codes separated by commas. Prefix each with `!` to deny them instead',
     '',
     allowListRule('countries, of two capital letters each'),
-    (raw) => parseAllowed(raw, isCountry),
+    (raw) => parseFilterList(raw, isCountry),
   ),
   ASNS: text(
     'Autonomous system numbers to allow, separated by commas. Prefix each with `!` to deny them instead',
     '',
     allowListRule('numbers of autonomous systems'),
-    (raw) => parseAllowed(raw, isAsn),
+    (raw) => parseFilterList(raw, isAsn),
   ),
 
   // Monitoring.
@@ -223,7 +223,7 @@ const parseSettings = memoized(
   NAMES,
   (raw: RawCoreSettings): Settings => readSettings(SETTINGS, raw),
 )
-let last: { readonly raw: RawCoreSettings; readonly settings: Settings } | undefined
+let lastParsed: { readonly raw: RawCoreSettings; readonly settings: Settings } | undefined
 
 /**
  * Returns the parsed settings, and throws a RangeError that names any invalid one. A request calls
@@ -231,11 +231,11 @@ let last: { readonly raw: RawCoreSettings; readonly settings: Settings } | undef
  * last time. Comparing every setting instead would take 3 µs per call.
  */
 export function settings(raw: RawCoreSettings): Settings {
-  if (last?.raw !== raw) {
-    last = { raw, settings: parseSettings(raw) }
+  if (lastParsed?.raw !== raw) {
+    lastParsed = { raw, settings: parseSettings(raw) }
   }
 
-  return last.settings
+  return lastParsed.settings
 }
 
 /**

@@ -109,7 +109,7 @@ async function openTunnel(c: EdgeContext): Promise<Response> {
  */
 async function addSocket(c: EdgeContext): Promise<Response> {
   const upgrade = buildUpgrade(c)
-  const { socket } = presentedKey(c)
+  const { socket } = parseAuthorization(c)
   if (upgrade === undefined || socket === GOODBYE) {
     return refuseMalformed(c)
   }
@@ -174,7 +174,7 @@ async function openInbox(c: EdgeContext): Promise<Inbox> {
 const AUTHORIZATION = /^Bearer (([\w-]{36})\.[\w-]+)\.(\d{1,3}|goodbye)$/
 
 /** All fields are empty if the header is malformed. */
-function presentedKey(c: EdgeContext): { key: string; id: string; socket: string } {
+function parseAuthorization(c: EdgeContext): { key: string; id: string; socket: string } {
   const header = c.req.header('Authorization') ?? ''
   const [, key = '', id = '', socket = ''] = AUTHORIZATION.exec(header) ?? []
 
@@ -185,14 +185,14 @@ const refuseClosed = (c: EdgeContext) =>
   refuse(c, 410, 'tunnel-closed', 'no open tunnel has this key; open a new one')
 
 async function checkKey(c: EdgeContext): Promise<Response | undefined> {
-  const { key, id } = presentedKey(c)
+  const { key, id } = parseAuthorization(c)
   const expected = await signTunnelKey(c, id)
 
   return equalMacs(utf8(key), utf8(expected)) ? undefined : refuseClosed(c)
 }
 
 function postEvents(c: EdgeContext): Promise<Response> {
-  const { socket } = presentedKey(c)
+  const { socket } = parseAuthorization(c)
   if (socket === GOODBYE) {
     return forward(c, { isGoodbye: true })
   }
@@ -202,7 +202,7 @@ function postEvents(c: EdgeContext): Promise<Response> {
 }
 
 async function forward(c: EdgeContext, message: InboxMessage): Promise<Response> {
-  const inbox = c.env.TUNNEL_INBOXES.getByName(presentedKey(c).id)
+  const inbox = c.env.TUNNEL_INBOXES.getByName(parseAuthorization(c).id)
   const isOpen = await inbox.forward(JSON.stringify(message))
   return isOpen ? c.body(null, 204) : refuseClosed(c)
 }

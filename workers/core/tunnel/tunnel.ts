@@ -15,11 +15,11 @@ import {
   decodeEvent,
   encodeEvent,
   LineSplitter,
-  TUNNEL_ADMITS_MS,
+  TUNNEL_ADMISSION_PERIOD_MS,
   TUNNEL_EVENT_LENGTH_MAX,
   TUNNEL_HEARTBEAT_MS,
   TUNNEL_SOCKETS_MAX,
-  TUNNELS_HELD_MAX,
+  TUNNELS_BUFFERED_MAX,
   type TunnelEvent,
 } from '../../../protocol/core/edge/tunnel/events.ts'
 import {
@@ -56,7 +56,7 @@ interface CarriedSocket {
   /** Undefined while the socket is being opened. */
   webSocket?: WebSocket
   /** Splits the text of the client's POST requests into events. */
-  readonly posted: LineSplitter
+  readonly postedLines: LineSplitter
 }
 
 interface SocketClosure {
@@ -95,7 +95,7 @@ export class Tunnel {
   /** The client refers to each socket by a number of its choice. The first one is 0. */
   readonly #sockets = new Map<number, CarriedSocket>()
   readonly #inbox: Inbox | undefined
-  readonly #acceptsSocketsUntilMs = Date.now() + TUNNEL_ADMITS_MS
+  readonly #acceptsSocketsUntilMs = Date.now() + TUNNEL_ADMISSION_PERIOD_MS
   #openedCount = 0
   #keptAliveUntilMs = 0
   #unread: string[] = []
@@ -110,8 +110,8 @@ export class Tunnel {
     inbox?.socket.addEventListener('message', ({ data }) =>
       this.#onInboxMessage(JSON.parse(`${data}`)),
     )
-    inbox?.socket.addEventListener('close', () => this.#close())
-    inbox?.socket.addEventListener('error', () => this.#close())
+    inbox?.socket.addEventListener('close', () => this.#closeTunnel())
+    inbox?.socket.addEventListener('error', () => this.#closeTunnel())
     inbox?.socket.accept()
 
     this.#reserveNumber(0)
@@ -120,49 +120,49 @@ export class Tunnel {
 
   #onInboxMessage(message: InboxMessage): void {
     if (this.#state !== 'open') {
-      this.#close()
+      this.#closeTunnel()
     } else if ('isGoodbye' in message) {
-      this.#close(CLOSE_NORMAL)
+      this.#closeTunnel(CLOSE_NORMAL)
     } else if ('text' in message) {
       this.#forwardPosted(message.socket, message.text)
     } else {
-      void this.#open(message.socket, message.upgrade)
+      void this.#openSocket(message.socket, message.upgrade)
     }
   }
 
   /** Opens another socket. A client that exceeds the limits or reuses a number loses its tunnel. */
-  async #open(number: number, upgrade: Upgrade): Promise<void> {
+  async #openSocket(socketNumber: number, upgrade: Upgrade): Promise<void> {
     const isExhausted =
       this.#openedCount >= TUNNEL_SOCKETS_MAX || Date.now() > this.#acceptsSocketsUntilMs
-    if (isExhausted || this.#sockets.has(number)) {
-      return this.#close()
+    if (isExhausted || this.#sockets.has(socketNumber)) {
+      return this.#closeTunnel()
     }
 
-    this.#reserveNumber(number)
+    this.#reserveNumber(socketNumber)
 
     let webSocket: WebSocket | null | undefined
     try {
       webSocket = await this.#inbox?.connect(upgrade)
     } finally {
       if (webSocket) {
-        this.#attach(number, webSocket)
+        this.#attach(socketNumber, webSocket)
       } else {
-        this.#closeSocket(number)
+        this.#closeSocket(socketNumber)
       }
     }
   }
 
-  #reserveNumber(number: number): void {
+  #reserveNumber(socketNumber: number): void {
     this.#openedCount += 1
-    this.#sockets.set(number, { posted: new LineSplitter() })
+    this.#sockets.set(socketNumber, { postedLines: new LineSplitter() })
   }
 
   /** Starts forwarding a socket's events, and tells the client that the socket is open. */
-  #attach(number: number, webSocket: WebSocket): void {
+  #attach(socketNumber: number, webSocket: WebSocket): void {
     webSocket.binaryType = 'arraybuffer'
     webSocket.accept()
 
-    const carried = this.#sockets.get(number)
+    const carried = this.#sockets.get(socketNumber)
     if (carried === undefined) {
       // The tunnel has closed in the meantime.
       return closeIfOpen(webSocket, CLOSE_RECONNECTING)
@@ -171,14 +171,14 @@ export class Tunnel {
     carried.webSocket = webSocket
     webSocket.addEventListener('message', ({ data }) => {
       const message = typeof data === 'string' ? data : new Uint8Array(data)
-      this.#sendToClient({ socket: number, message })
+      this.#sendToClient({ socket: socketNumber, message })
     })
 
     const onClosed = ({ code, reason } = BROKEN) => {
       // By the time that this event arrives, the client may have reused the number for a new
       // socket, which must stay open.
-      if (this.#sockets.get(number) === carried) {
-        this.#closeSocket(number, { toClient: { code, reason } })
+      if (this.#sockets.get(socketNumber) === carried) {
+        this.#closeSocket(socketNumber, { toClient: { code, reason } })
       }
     }
 
@@ -186,24 +186,24 @@ export class Tunnel {
     webSocket.addEventListener('error', () => onClosed())
 
     if (this.#inbox !== undefined) {
-      this.#sendToClient({ socket: number, key: this.#inbox.key })
+      this.#sendToClient({ socket: socketNumber, key: this.#inbox.key })
     }
   }
 
   /** Passes the events that the client has posted on to one of its sockets. */
-  #forwardPosted(number: number, text: string): void {
-    const carried = this.#sockets.get(number)
+  #forwardPosted(socketNumber: number, text: string): void {
+    const carried = this.#sockets.get(socketNumber)
     if (carried?.webSocket === undefined) {
       return // The request has crossed the socket's close event.
     }
 
     let hasPinged = false
-    for (const line of carried.posted.push(text)) {
+    for (const line of carried.postedLines.push(text)) {
       // Anything other than a message is a close event or malformed, and ends the socket.
       const event = decodeEvent(line)
       if (event === undefined || !('message' in event)) {
         const clientCode = event !== undefined && 'code' in event ? event.code : undefined
-        return this.#closeSocket(number, { clientCode })
+        return this.#closeSocket(socketNumber, { clientCode })
       }
 
       // The platform answers pings itself, bypassing the object's rate limits, so we forward at
@@ -223,8 +223,8 @@ export class Tunnel {
       }
     }
 
-    if (carried.posted.held > TUNNEL_EVENT_LENGTH_MAX) {
-      return this.#closeSocket(number)
+    if (carried.postedLines.bufferedLength > TUNNEL_EVENT_LENGTH_MAX) {
+      return this.#closeSocket(socketNumber)
     }
 
     this.#updateBufferedTotal()
@@ -233,7 +233,7 @@ export class Tunnel {
   /** Queues an event for the client. */
   #sendToClient(event: TunnelEvent): void {
     if (this.#state !== 'open') {
-      return this.#close()
+      return this.#closeTunnel()
     }
 
     const text = `data: ${encodeEvent(event)}\n`
@@ -268,7 +268,7 @@ export class Tunnel {
     const text = this.#unread.shift()
     if (text === undefined) {
       // The tunnel is no longer open, and the client has read everything.
-      this.#close()
+      this.#closeTunnel()
       return controller.close()
     }
 
@@ -281,19 +281,22 @@ export class Tunnel {
    * Closes a socket, and the tunnel with its last one. Unless the client has announced that it is
    * leaving, the close code tells a room to wait for the client to reconnect.
    */
-  #closeSocket(number: number, { toClient = BROKEN, clientCode }: SocketClosure = {}): void {
+  #closeSocket(socketNumber: number, { toClient = BROKEN, clientCode }: SocketClosure = {}): void {
     const isLeaving = clientCode === CLOSE_NORMAL || clientCode === CLOSE_REVOKED
-    closeIfOpen(this.#sockets.get(number)?.webSocket, isLeaving ? clientCode : CLOSE_RECONNECTING)
-    this.#sockets.delete(number)
-    this.#sendToClient({ socket: number, ...toClient })
+    closeIfOpen(
+      this.#sockets.get(socketNumber)?.webSocket,
+      isLeaving ? clientCode : CLOSE_RECONNECTING,
+    )
+    this.#sockets.delete(socketNumber)
+    this.#sendToClient({ socket: socketNumber, ...toClient })
 
     if (this.#sockets.size === 0) {
-      this.#close()
+      this.#closeTunnel()
     }
   }
 
   /** Ends the stream, which tells the client that all remaining sockets have broken. */
-  #close(code = CLOSE_RECONNECTING): void {
+  #closeTunnel(code = CLOSE_RECONNECTING): void {
     this.#state = 'closed'
 
     for (const { webSocket } of this.#sockets.values()) {
@@ -313,8 +316,8 @@ export class Tunnel {
    */
   #updateBufferedTotal(): void {
     let buffered = this.#unreadLength
-    for (const { posted } of this.#sockets.values()) {
-      buffered += posted.held
+    for (const { postedLines } of this.#sockets.values()) {
+      buffered += postedLines.bufferedLength
     }
 
     bufferedTotal += buffered - (bufferedByTunnel.get(this) ?? 0)
@@ -325,7 +328,7 @@ export class Tunnel {
       bufferedByTunnel.set(this, buffered)
     }
 
-    if (bufferedTotal > TUNNELS_HELD_MAX) {
+    if (bufferedTotal > TUNNELS_BUFFERED_MAX) {
       const longestBehind = bufferedByTunnel.keys().next().value as Tunnel
       longestBehind.#evict()
     }
@@ -348,7 +351,7 @@ export class Tunnel {
   #onClientGone(): void {
     const end = () => {
       this.#evict()
-      this.#close()
+      this.#closeTunnel()
     }
 
     if (this.#inbox === undefined) {
@@ -368,8 +371,8 @@ export class Tunnel {
     this.#unread = []
     this.#unreadLength = 0
 
-    for (const { posted } of this.#sockets.values()) {
-      posted.clear()
+    for (const { postedLines } of this.#sockets.values()) {
+      postedLines.clear()
     }
 
     this.#updateBufferedTotal()

@@ -48,7 +48,7 @@ export interface BudgetService {
   draw(payer: number, cost: Cost, advance: Amount): Draw
   refillReserve(payer: number, refill: Refill): void
   release(bytes: number): void
-  restored(bytes: number): void
+  recordRestored(bytes: number): void
   status(): BudgetStatus
 }
 
@@ -64,7 +64,7 @@ interface Allowance {
  * Allowances are shared by all requests and objects in this isolate, so they often survive an
  * object's hibernation.
  */
-const isolate = { day: 0, allowances: new Map<string, Allowance>() }
+const isolateState = { day: 0, allowances: new Map<string, Allowance>() }
 
 /** Subtracts `b` from `a`, but never goes below zero. */
 function minus(a: Amount, b: Amount): Amount {
@@ -109,7 +109,7 @@ export class Budget {
       return Promise.resolve()
     }
 
-    return this.#payments.run(() => this.#pay(payer, cost))
+    return this.#payments.run(() => this.#payFromAllowance(payer, cost))
   }
 
   /**
@@ -134,7 +134,8 @@ export class Budget {
       return Promise.resolve(0)
     }
 
-    const paySeparately = () => this.pay(payer, first).then(() => this.#payFrom(1, payer, costs))
+    const paySeparately = () =>
+      this.pay(payer, first).then(() => this.#payRemaining(1, payer, costs))
 
     const haveSameRetention = costs.every((cost) => cost.retentionDays === first.retentionDays)
     if (costs.length === 1 || !haveSameRetention) {
@@ -147,14 +148,14 @@ export class Budget {
   }
 
   /** Pays for the writes from `index` on, and resolves to the index of the first unpaid one. */
-  #payFrom(index: number, payer: Payer, costs: readonly Cost[]): number | Promise<number> {
+  #payRemaining(index: number, payer: Payer, costs: readonly Cost[]): number | Promise<number> {
     const cost = costs[index]
     if (cost === undefined) {
       return index
     }
 
     return this.tryToPay(payer, cost).then((isPaid) =>
-      isPaid ? this.#payFrom(index + 1, payer, costs) : index,
+      isPaid ? this.#payRemaining(index + 1, payer, costs) : index,
     )
   }
 
@@ -190,7 +191,7 @@ export class Budget {
    * Pays from the allowance, and draws whatever is missing from the ledger. Returns undefined if no
    * draw is needed.
    */
-  #pay(payer: number, cost: Cost): Promise<void> | undefined {
+  #payFromAllowance(payer: number, cost: Cost): Promise<void> | undefined {
     const allowance = this.#getAllowance(payer, cost)
     const { unspent, spent, refusal } = allowance
     const missing = minus(cost, unspent)
@@ -235,14 +236,14 @@ export class Budget {
   /** Allowances expire at 00:00 UTC, so that nobody can accumulate them over several days. */
   #getAllowance(payer: number, { retentionDays }: Cost): Allowance {
     const day = utcDayNumber(this.#nowMs())
-    if (day !== isolate.day) {
-      isolate.day = day
-      isolate.allowances = new Map()
+    if (day !== isolateState.day) {
+      isolateState.day = day
+      isolateState.allowances = new Map()
     }
 
     const key = `${payer}/${retentionDays}`
-    const allowance = isolate.allowances.get(key) ?? { unspent: NOTHING, spent: NOTHING }
-    isolate.allowances.set(key, allowance)
+    const allowance = isolateState.allowances.get(key) ?? { unspent: NOTHING, spent: NOTHING }
+    isolateState.allowances.set(key, allowance)
 
     return allowance
   }

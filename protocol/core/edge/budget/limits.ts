@@ -32,13 +32,13 @@ export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
  * is used, each payer's budget therefore begins to shrink. It falls with the square of what is
  * left, so each further heavy payer takes less than the one before.
  */
-export const SHRINK_FROM = 0.5
+export const SHRINK_THRESHOLD = 0.5
 /**
  * A payer's budget never shrinks below this fraction of `PAYER_BUDGET`, which pays for a new
  * mailbox and more than a dozen messages. The amount does not grow with `BUDGET_SCALE`, so it takes
  * more attackers to exhaust a larger deployment.
  */
-export const LIGHT_USE = 0.02
+export const PAYER_SHARE_MIN = 0.02
 /**
  * A payer's *reserve* is what it may still write after a budget is used up, but only to take access
  * away from someone or to recover from a theft. It is enough to move about 250 documents to a new
@@ -83,7 +83,7 @@ export const PAYERS = 4_096
  * The payer that is charged for a metrics report if no particular client caused it. This payer gets
  * no free metrics rows.
  */
-export const NOBODY = -1
+export const UNATTRIBUTED_PAYER = -1
 /**
  * Maximum amount that an isolate takes from the ledger in advance for one payer's later writes. An
  * unspent advance is wasted when the isolate ends.

@@ -22,11 +22,11 @@ import { DAY_MS } from '../../base/units.ts'
 import { type Amount, type Cost, covers, NOTHING, plus } from './amount.ts'
 import {
   DEPLOYMENT_BUDGET,
-  LIGHT_USE,
   PAYER_BUDGET,
+  PAYER_SHARE_MIN,
   PAYERS,
   RETENTION_DAYS_MAX,
-  SHRINK_FROM,
+  SHRINK_THRESHOLD,
   STORED_BYTES_MAX,
   STORED_RESERVE_BYTES,
   TYPICAL_WRITE,
@@ -91,14 +91,16 @@ export class Ledger {
    * Grants the cost if the budgets can cover it, and adds the requested advance if they can cover
    * both. The host must store the state before it reports a grant.
    */
-  draw(account: number, cost: Cost, wantedAdvance: Amount, nowMs: number): Draw {
+  draw(markedPayer: number, cost: Cost, wantedAdvance: Amount, nowMs: number): Draw {
     this.#advanceDay(nowMs)
-    const payer = account % PAYERS
+
+    // `withReserve` marks a payer by adding `PAYERS` to its number, so we remove that mark.
+    const payer = markedPayer % PAYERS
     const needed = plus(cost, LEDGER_ROW)
 
     const exhausted = this.#findExhaustedBudget(payer, needed)
     if (exhausted !== undefined) {
-      if (!hasReserve(account)) {
+      if (!hasReserve(markedPayer)) {
         return { exhausted }
       }
 
@@ -142,7 +144,7 @@ export class Ledger {
    * Counts bytes that an administrator has restored from a backup. They belong to no payer, and are
    * never refused.
    */
-  restored(bytes: number, nowMs: number): void {
+  recordRestored(bytes: number, nowMs: number): void {
     const { expiring } = this.state
     const expiresOn = utcDayNumber(nowMs) + RESTORED_DAYS
     expiring.set(expiresOn, (expiring.get(expiresOn) ?? 0) + bytes)
@@ -164,7 +166,7 @@ export class Ledger {
   }
 
   /** Describes the deployment budget that has run out, or returns undefined if none has. */
-  exhausted(nowMs: number): string | undefined {
+  describeExhausted(nowMs: number): string | undefined {
     this.#advanceDay(nowMs)
     return this.#findExhaustedBudget(undefined, TYPICAL_WRITE)
   }
@@ -178,15 +180,15 @@ export class Ledger {
     this.#advanceDay(nowMs)
     const { rows, bytes } = this.state.total
     const storageShare = this.#storageShare()
-    const deployment = this.#scaled(DEPLOYMENT_BUDGET, storageShare)
+    const deployment = this.#scaleBudget(DEPLOYMENT_BUDGET, storageShare)
 
-    const rowShare = this.#payerFraction(rows / deployment.rows)
-    const byteShare = storageShare * this.#payerFraction(bytes / deployment.bytes)
+    const rowShare = this.#shrunkShare(rows / deployment.rows)
+    const byteShare = storageShare * this.#shrunkShare(bytes / deployment.bytes)
     return Math.min(rowShare, byteShare)
   }
 
   /** Applies the deployment's `BUDGET_SCALE` to a budget, and reduces its bytes to `byteShare`. */
-  #scaled({ rows, bytes }: Amount, byteShare = 1): Amount {
+  #scaleBudget({ rows, bytes }: Amount, byteShare = 1): Amount {
     return { rows: rows * this.#scale, bytes: bytes * this.#scale * byteShare }
   }
 
@@ -207,7 +209,7 @@ export class Ledger {
     const storageNote =
       storageShare < 1 ? '; it has been reduced because storage is nearly full' : ''
 
-    const deploymentBudget = this.#scaled(DEPLOYMENT_BUDGET, storageShare)
+    const deploymentBudget = this.#scaleBudget(DEPLOYMENT_BUDGET, storageShare)
     const total = plus(this.state.total, amount)
     if (!covers(deploymentBudget, total)) {
       return `the edge's daily storage budget is used up${storageNote}`
@@ -218,7 +220,7 @@ export class Ledger {
     }
 
     const usedUp = 'the daily storage budget of this address or user is used up'
-    const payerBudget = this.#scaled(PAYER_BUDGET, storageShare)
+    const payerBudget = this.#scaleBudget(PAYER_BUDGET, storageShare)
     const used = plus(this.state.payers.get(payer) ?? NOTHING, amount)
     if (!covers(payerBudget, used)) {
       return usedUp + storageNote
@@ -226,8 +228,8 @@ export class Ledger {
 
     // The payer is within its usual budget, but that shrinks as the deployment's runs out.
     const shrunkBudget = {
-      rows: payerBudget.rows * this.#payerFraction(total.rows / deploymentBudget.rows),
-      bytes: payerBudget.bytes * this.#payerFraction(total.bytes / deploymentBudget.bytes),
+      rows: payerBudget.rows * this.#shrunkShare(total.rows / deploymentBudget.rows),
+      bytes: payerBudget.bytes * this.#shrunkShare(total.bytes / deploymentBudget.bytes),
     }
     if (!covers(shrunkBudget, used)) {
       return `${usedUp}; it has been reduced because the edge's own is running out`
@@ -237,10 +239,10 @@ export class Ledger {
   }
 
   /** Returns how much of its budget a payer gets when this much of the deployment's is used. */
-  #payerFraction(usedFraction: number): number {
-    // `left` is 1 until `SHRINK_FROM` is reached, and then falls to 0.
-    const left = Math.min(1, Math.max(0, 1 - usedFraction) / (1 - SHRINK_FROM))
-    return Math.max(left ** 2, LIGHT_USE / Math.max(1, this.#scale))
+  #shrunkShare(usedFraction: number): number {
+    // `headroom` is 1 until `SHRINK_THRESHOLD` is reached, and then falls to 0.
+    const headroom = Math.min(1, Math.max(0, 1 - usedFraction) / (1 - SHRINK_THRESHOLD))
+    return Math.max(headroom ** 2, PAYER_SHARE_MIN / Math.max(1, this.#scale))
   }
 
   /** On a new day, resets the daily budgets and forgets the bytes that have expired. */

@@ -35,7 +35,7 @@ interface Reserve {
   readonly refills: readonly Refill[]
 }
 
-const FULL_RESERVE: Reserve = { used: { rows: 0, bytes: 0 }, refills: [] }
+const UNUSED_RESERVE: Reserve = { used: { rows: 0, bytes: 0 }, refills: [] }
 
 /**
  * Marks a payer as allowed to draw on its reserve. Ordinary payers are numbered below `PAYERS`, and
@@ -46,8 +46,8 @@ export function withReserve(payer: number | undefined): number | undefined {
   return payer === undefined ? undefined : (payer % PAYERS) + PAYERS
 }
 
-export function hasReserve(account: number): boolean {
-  return account >= PAYERS
+export function hasReserve(payer: number): boolean {
+  return payer >= PAYERS
 }
 
 export function unusedReserves(): ReserveState {
@@ -61,7 +61,7 @@ export function drawReserve(
   amount: Amount,
   scale: number,
 ): boolean {
-  const reserve = state.reserves.get(payer) ?? FULL_RESERVE
+  const reserve = state.reserves.get(payer) ?? UNUSED_RESERVE
   const used = plus(reserve.used, amount)
   const total = plus(state.reserveTotal, amount)
 
@@ -96,14 +96,14 @@ export function resetReserve(state: ReserveState, payer: number, refill: Refill)
     return true
   }
 
-  const { used, refills } = state.reserves.get(payer) ?? FULL_RESERVE
+  const { used, refills } = state.reserves.get(payer) ?? UNUSED_RESERVE
   const sameCause = refills.filter(({ cause }) => cause === refill.cause)
   const isRepeated =
     refill.sparedLoginMs !== undefined &&
     sameCause.some(({ sparedLoginMs }) => sparedLoginMs === refill.sparedLoginMs)
-  const isAlreadyFull = used.rows === 0
+  const isUnused = used.rows === 0
   const hasNoRefillsLeft = sameCause.length >= REFILLS_PER_DAY
-  if (isAlreadyFull || isRepeated || hasNoRefillsLeft) {
+  if (isUnused || isRepeated || hasNoRefillsLeft) {
     return false
   }
 

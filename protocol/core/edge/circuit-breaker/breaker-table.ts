@@ -45,17 +45,17 @@ export class BreakerTable {
   readonly #random: Random | undefined
   readonly #classBreaker: CircuitBreaker
   /** The breakers of objects that failed recently, oldest first. */
-  readonly #objects: BoundedMap<string, CircuitBreaker>
+  readonly #objectBreakers: BoundedMap<string, CircuitBreaker>
 
   constructor(random?: Random, objectsMax: number = FAILING_OBJECTS_MAX) {
     this.#random = random
-    this.#objects = new BoundedMap(objectsMax)
+    this.#objectBreakers = new BoundedMap(objectsMax)
     this.#classBreaker = new CircuitBreaker(CLASS_CALLS_MIN, random)
   }
 
   /** A call may proceed only if both the object's breaker and the class's breaker let it pass. */
   tryCall(name: string, nowMs: number): ObjectVerdict {
-    const objectBreaker = this.#objects.get(name)
+    const objectBreaker = this.#objectBreakers.get(name)
     const objectVerdict = objectBreaker?.tryCall(nowMs)
     if (objectVerdict?.pass === false) {
       return { ...objectVerdict, by: 'object' }
@@ -78,7 +78,7 @@ export class BreakerTable {
   }
 
   record({ name, classCall, objectCall }: ObjectCall, outcome: CallOutcome, nowMs: number): void {
-    const objectBreaker = this.#objects.get(name)
+    const objectBreaker = this.#objectBreakers.get(name)
     const isBad = this.#classBreaker.isBad(classCall, outcome, nowMs)
 
     // Further failures of an object that is known to be broken say nothing about its class.
@@ -103,7 +103,7 @@ export class BreakerTable {
 
     const hasRecovered = objectBreaker.state === 'closed' && objectBreaker.counts(nowMs).bad === 0
     if (hasRecovered) {
-      this.#objects.delete(name)
+      this.#objectBreakers.delete(name)
     }
   }
 
@@ -120,9 +120,9 @@ export class BreakerTable {
   }
 
   /** Counts the objects that failed recently, grouped by the state of their breakers. */
-  objects(): Readonly<Record<BreakerState, number>> {
+  countFailingObjects(): Readonly<Record<BreakerState, number>> {
     const counts = { closed: 0, 'half-open': 0, open: 0 }
-    for (const { state } of this.#objects.values()) {
+    for (const { state } of this.#objectBreakers.values()) {
       counts[state]++
     }
 
@@ -131,7 +131,7 @@ export class BreakerTable {
 
   #addBreaker(name: string): CircuitBreaker {
     const breaker = new CircuitBreaker(OBJECT_CALLS_MIN, this.#random)
-    this.#objects.set(name, breaker)
+    this.#objectBreakers.set(name, breaker)
     return breaker
   }
 }

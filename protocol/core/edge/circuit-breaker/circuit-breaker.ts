@@ -95,8 +95,8 @@ export const BREAKER = {
   probeMs: CALL_TIMEOUT_MS,
 } as const
 
-/** Returns the number of the time slice that contains this moment. */
-const sliceAt = (nowMs: number) => Math.floor(nowMs / (BREAKER.windowMs / BREAKER_SLICES))
+/** Returns the index of the time slice that contains this moment. */
+const sliceIndexAt = (nowMs: number) => Math.floor(nowMs / (BREAKER.windowMs / BREAKER_SLICES))
 
 /** Identifies a call in progress. Pass it to `record` when the call ends. */
 export interface BreakerCall {
@@ -123,7 +123,7 @@ export class CircuitBreaker {
   readonly #random: Random
   readonly #timeouts: Timeouts
   /** The counts of the latest time slices that had calls, oldest first. */
-  #slices: { readonly number: number; counts: CallCounts }[] = []
+  #slices: { readonly index: number; counts: CallCounts }[] = []
   #state: BreakerState = 'closed'
   /** Counts the changes of state, so that we can recognize calls that began in an earlier one. */
   #epoch = 0
@@ -204,7 +204,7 @@ export class CircuitBreaker {
     }
 
     const isBad = this.isBad(call, outcome, nowMs)
-    this.#count(call, outcome, nowMs)
+    this.#addToCounts(call, outcome, nowMs)
 
     if (isProbe) {
       this.#onProbeResult(isBad, nowMs)
@@ -230,15 +230,15 @@ export class CircuitBreaker {
   }
 
   counts(nowMs: number): CallCounts {
-    const recent = this.#slices.filter(({ number }) => number > sliceAt(nowMs) - BREAKER_SLICES)
+    const recent = this.#slices.filter(({ index }) => index > sliceIndexAt(nowMs) - BREAKER_SLICES)
     return recent.reduce((total, { counts }) => addCounts(total, counts), NO_CALLS)
   }
 
   health(nowMs: number): Health {
-    return rateHealth(this.#state, this.counts(nowMs))
+    return classifyHealth(this.#state, this.counts(nowMs))
   }
 
-  #count(call: BreakerCall, outcome: CallOutcome, nowMs: number): void {
+  #addToCounts(call: BreakerCall, outcome: CallOutcome, nowMs: number): void {
     const hasFailed = outcome === 'failed'
     const isLate = hasFailed || nowMs - call.beganAtMs > BREAKER.fastMs
     const counts = {
@@ -249,12 +249,12 @@ export class CircuitBreaker {
     }
 
     // If the clock has gone backwards, the call is added to the newest slice.
-    const number = sliceAt(nowMs)
+    const index = sliceIndexAt(nowMs)
     const newest = this.#slices.at(-1)
-    if (newest !== undefined && newest.number >= number) {
+    if (newest !== undefined && newest.index >= index) {
       newest.counts = addCounts(newest.counts, counts)
     } else {
-      this.#slices = [...this.#slices.slice(1 - BREAKER_SLICES), { number, counts }]
+      this.#slices = [...this.#slices.slice(1 - BREAKER_SLICES), { index, counts }]
     }
   }
 
@@ -311,7 +311,7 @@ export class CircuitBreaker {
  * - healthy: at least 95 % of the calls succeeded within `fastMs`
  * - degraded: anything in between
  */
-function rateHealth(state: BreakerState, { calls, failed, late }: CallCounts): Health {
+function classifyHealth(state: BreakerState, { calls, failed, late }: CallCounts): Health {
   if (state !== 'closed') {
     return 'unhealthy'
   }

@@ -51,10 +51,10 @@ export class BucketTable {
   }
 
   /** Returns the fraction of the burst that has been used, from 0 to 1. */
-  used(name: string, { perSecond, burst }: Rate, nowMs: number): number {
+  usedFraction(name: string, { perSecond, burst }: Rate, nowMs: number): number {
     const untilFullMs = (this.#fullAtMs.get(name) ?? FULL) - nowMs
-    const usedFraction = (untilFullMs / 1_000) * (perSecond / burst)
-    return Math.min(1, Math.max(0, usedFraction))
+    const fraction = (untilFullMs / 1_000) * (perSecond / burst)
+    return Math.min(1, Math.max(0, fraction))
   }
 
   /** Returns the milliseconds until a token is available, without taking one. */

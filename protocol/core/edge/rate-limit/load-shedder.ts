@@ -45,7 +45,12 @@ export const IN_FLIGHT_MS_MAX = 60_000
  * Once the requests in flight reach this fraction of the limit, a request of this priority is
  * admitted only if the priority has not used up its guaranteed share.
  */
-const SHED_FROM = { critical: Number.POSITIVE_INFINITY, high: 1, normal: 0.75, low: 0.5 } as const
+const SHED_THRESHOLD = {
+  critical: Number.POSITIVE_INFINITY,
+  high: 1,
+  normal: 0.75,
+  low: 0.5,
+} as const
 /** How long a refused client should wait before it retries. Clients add their own jitter. */
 const RETRY_MS = { critical: 500, high: 1_000, normal: 2_000, low: 5_000 } as const
 
@@ -59,7 +64,7 @@ const guaranteedShare = (priority: Priority) => 1 / COST[priority] / TOTAL_WEIGH
 const CAUSES = ['in-flight', 'flood', 'slow-bodies'] as const
 export type ShedCause = (typeof CAUSES)[number]
 /** The health check reports a refusal for this long. */
-const REPORT_MS = 10_000
+const REPORT_PERIOD_MS = 10_000
 
 /**
  * The admission methods return 0 if the request is admitted, or else the number of milliseconds
@@ -69,7 +74,7 @@ export class LoadShedder {
   readonly #addresses = new BucketTable(RATE_BUCKETS_MAX)
   readonly #peers = new BucketTable(RATE_BUCKETS_MAX)
   /** The current second, and the number of requests that have arrived in it. */
-  #second = 0
+  #currentSecond = 0
   #arrivals = 0
   #floodedUntilMs = 0
   /** The start times of the requests in flight, oldest first. */
@@ -83,10 +88,10 @@ export class LoadShedder {
   }
 
   /** Returns the most serious reason for which a request was refused recently. */
-  shedding(nowMs: number): ShedCause | undefined {
+  findRecentCause(nowMs: number): ShedCause | undefined {
     return CAUSES.find((cause) => {
       const atMs = this.#shedAtMs.get(cause)
-      return atMs !== undefined && nowMs - atMs < REPORT_MS
+      return atMs !== undefined && nowMs - atMs < REPORT_PERIOD_MS
     })
   }
 
@@ -95,9 +100,9 @@ export class LoadShedder {
    * disables the check.
    */
   countArrival(perSecondMax: number, nowMs: number): boolean {
-    const second = Math.floor(nowMs / 1_000)
-    if (second !== this.#second) {
-      this.#second = second
+    const currentSecond = Math.floor(nowMs / 1_000)
+    if (currentSecond !== this.#currentSecond) {
+      this.#currentSecond = currentSecond
       this.#arrivals = 0
     }
 
@@ -125,16 +130,16 @@ export class LoadShedder {
   /**
    * Admits a request and counts it as in flight until `leave` is called.
    *
-   * `isSlow` means that Durable Objects are responding slowly. Reads and writes are then
+   * `areObjectsSlow` means that Durable Objects are responding slowly. Reads and writes are then
    * restricted, but joins are not. A burst of joins slows down only the room being joined, and
    * refused peers would just retry.
    */
-  enter(priority: Priority, isSlow: boolean, nowMs: number, inFlightMax: number): number {
+  enter(priority: Priority, areObjectsSlow: boolean, nowMs: number, inFlightMax: number): number {
     this.#forgetStuckRequests(nowMs)
 
     const totalInFlight = PRIORITIES.reduce((sum, level) => sum + this.inFlight(level), 0)
-    const isCrowded = totalInFlight >= inFlightMax * SHED_FROM[priority]
-    const isSlowedDown = isSlow && (priority === 'normal' || priority === 'low')
+    const isCrowded = totalInFlight >= inFlightMax * SHED_THRESHOLD[priority]
+    const isSlowedDown = areObjectsSlow && (priority === 'normal' || priority === 'low')
     const hasUsedShare = this.inFlight(priority) >= inFlightMax * guaranteedShare(priority)
 
     // Even under pressure, a priority is refused only once it has used its guaranteed share.

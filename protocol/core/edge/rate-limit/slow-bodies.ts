@@ -16,7 +16,7 @@ export const SLOW_BODIES_MAX = 256
  * Once half of `SLOW_BODIES_MAX` is in use, an address may have only this many slow bodies, so that
  * a few addresses cannot take the rest.
  */
-const FEW_BODIES = 2
+const CROWDED_PER_ADDRESS_MAX = 2
 
 const DEADLINE_MS = { min: 10_000, max: 300_000 }
 /** The slowest upload that meets its deadline. */
@@ -51,7 +51,7 @@ export class SlowBodies {
 
     const { size } = this.#bodies
     const isHalfFull = size >= SLOW_BODIES_MAX / 2
-    const addressMax = isHalfFull ? FEW_BODIES : SLOW_BODIES_PER_ADDRESS_MAX
+    const addressMax = isHalfFull ? CROWDED_PER_ADDRESS_MAX : SLOW_BODIES_PER_ADDRESS_MAX
     if (size >= SLOW_BODIES_MAX || sameAddressCount >= addressMax) {
       return false
     }

@@ -1,7 +1,7 @@
 // Parses and applies lists that allow or deny ranges of IPv4 and IPv6 addresses, such as the
 // ADDRESSES setting.
 
-import { type Allowed, parseAllowed } from './filter-lists.ts'
+import { type FilterList, parseFilterList } from './filter-lists.ts'
 
 interface Range {
   /** The number of low bits that vary within the range. */
@@ -10,7 +10,7 @@ interface Range {
 }
 
 export interface AddressList {
-  readonly kind: Allowed['kind']
+  readonly kind: FilterList['kind']
   readonly ranges: readonly Range[]
 }
 
@@ -23,7 +23,7 @@ const RANGE = /^([^/]+)(?:\/(\d{1,3}))?$/
 
 /** Returns undefined if a range is invalid, or if allowed and denied ranges are mixed. */
 export function parseAddressList(text: string): AddressList | undefined {
-  const list = parseAllowed(text, (name) => parseRange(name) !== undefined)
+  const list = parseFilterList(text, (name) => parseRange(name) !== undefined)
   if (list === undefined) {
     return undefined
   }
@@ -80,9 +80,10 @@ function parseIpv6(text: string): bigint | undefined {
     return undefined
   }
 
-  const [left = [], right = []] = halves
-  const zeros = halves.length === 1 ? 0 : Math.max(1, IPV6_GROUPS - left.length - right.length)
-  const groups = [...left, ...Array<string>(zeros).fill('0'), ...right]
+  const [leading = [], trailing = []] = halves
+  const zeros =
+    halves.length === 1 ? 0 : Math.max(1, IPV6_GROUPS - leading.length - trailing.length)
+  const groups = [...leading, ...Array<string>(zeros).fill('0'), ...trailing]
   if (groups.length !== IPV6_GROUPS || !groups.every((group) => IPV6_GROUP.test(group))) {
     return undefined
   }

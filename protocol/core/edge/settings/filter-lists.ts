@@ -7,7 +7,7 @@ import { isRegion, type Region } from '../regions.ts'
  * An allow-list (`only`), a deny-list whose entries start with `!` (`except`), or an empty list
  * that allows everything (`any`).
  */
-export interface Allowed {
+export interface FilterList {
   readonly kind: 'any' | 'only' | 'except'
   readonly names: ReadonlySet<string>
 }
@@ -15,7 +15,10 @@ export interface Allowed {
 /**
  * Parses `DE,FR` or `!DE,!FR`. Returns undefined if the two forms are mixed or a name is invalid.
  */
-export function parseAllowed(text: string, isName: (name: string) => boolean): Allowed | undefined {
+export function parseFilterList(
+  text: string,
+  isName: (name: string) => boolean,
+): FilterList | undefined {
   const words = splitAtCommas(text)
   const denied = words.filter((word) => word.startsWith('!'))
   const isMixed = denied.length > 0 && denied.length < words.length
@@ -39,7 +42,7 @@ export function parseAllowed(text: string, isName: (name: string) => boolean): A
  * Checks a name against a list. If the name is unknown, an allow-list rejects it and a deny-list
  * accepts it.
  */
-export function isAllowed({ kind, names }: Allowed, name: string | undefined): boolean {
+export function isAllowed({ kind, names }: FilterList, name: string | undefined): boolean {
   if (kind === 'any') {
     return true
   }

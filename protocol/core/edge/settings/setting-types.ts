@@ -186,7 +186,7 @@ export function readSettings<Table extends SettingTable>(
 }
 
 /** Returns an error message for each invalid setting. */
-export function problemsIn(
+export function findSettingProblems(
   table: SettingTable,
   env: Readonly<Record<string, unknown>>,
 ): readonly string[] {

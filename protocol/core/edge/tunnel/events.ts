@@ -21,7 +21,7 @@ export const TUNNEL_POST_LENGTH_MAX = 256 * KIB
  * Maximum number of bytes buffered by all tunnels of an isolate. Beyond that, the edge closes the
  * tunnel that has been lagging the longest.
  */
-export const TUNNELS_HELD_MAX = 16 * MIB
+export const TUNNELS_BUFFERED_MAX = 16 * MIB
 /**
  * How many sockets a tunnel opens in its lifetime. After that, the client starts another tunnel.
  * All of them belong to one request of the Worker, which may make 50 subrequests on the Free plan,
@@ -33,7 +33,7 @@ export const TUNNEL_SOCKETS_MAX = 24
  * settings that it started with, so without this limit it could admit sockets under the old rules
  * long after a deploy.
  */
-export const TUNNEL_ADMITS_MS = 300_000
+export const TUNNEL_ADMISSION_PERIOD_MS = 300_000
 /**
  * When a page closes, it sends this word in place of a socket's number, which closes all sockets of
  * its tunnel with one request.
@@ -97,7 +97,7 @@ export class LineSplitter {
   #partialLine = ''
 
   /** The length of the incomplete line that is currently buffered. */
-  get held(): number {
+  get bufferedLength(): number {
     return this.#partialLine.length
   }
 

@@ -13,7 +13,7 @@ import {
   decodeEvent,
   encodeEvent,
   LineSplitter,
-  TUNNEL_ADMITS_MS,
+  TUNNEL_ADMISSION_PERIOD_MS,
   TUNNEL_HEARTBEAT_MS,
   TUNNEL_POST_LENGTH_MAX,
   TUNNEL_SOCKETS_MAX,
@@ -60,7 +60,7 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
   /** Every socket that the tunnel has carried. A socket's index is its number. */
   readonly #sockets: Socket[] = []
   readonly #lines = new LineSplitter()
-  /** The edge admits sockets for `TUNNEL_ADMITS_MS`, and even a slow request must be in time. */
+  /** Earlier than the deadline at the edge, so that even a slow request arrives in time. */
   readonly #acceptsUntilMs: number
   /** Authorizes our requests. The edge sends it when the first socket has opened. */
   #key = ''
@@ -72,7 +72,7 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
   #effects: TunnelEffect[] = []
 
   constructor(nowMs: number) {
-    this.#acceptsUntilMs = nowMs + TUNNEL_ADMITS_MS - POST_TIMEOUT_MS
+    this.#acceptsUntilMs = nowMs + TUNNEL_ADMISSION_PERIOD_MS - POST_TIMEOUT_MS
   }
 
   /** The number of sockets that are open or opening. */
@@ -117,10 +117,10 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
         return this.#addSocket(input.body, nowMs)
 
       case 'send':
-        return this.#enqueue(this.#socket(input.socket), input.line)
+        return this.#enqueue(this.#getSocket(input.socket), input.line)
 
       case 'close': {
-        const socket = this.#socket(input.socket)
+        const socket = this.#getSocket(input.socket)
         this.#enqueue(socket, encodeEvent({ code: input.code, reason: '' }))
         socket.isWanted = false
         return this.#endIfUnused(nowMs)
@@ -197,7 +197,7 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
   }
 
   #onAnswer(answer: Extract<TunnelInput, { kind: 'answered' }>, nowMs: number): void {
-    const socket = this.#socket(answer.socket)
+    const socket = this.#getSocket(answer.socket)
     socket.timeoutAtMs = NEVER
 
     if (answer.status === 204) {
@@ -227,7 +227,7 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
 
     // While a long message for one socket is arriving, the others' pongs queue behind it. An empty
     // message shows each owner that the connection is alive, so that it does not time out.
-    if (this.#lines.held > 0) {
+    if (this.#lines.bufferedLength > 0) {
       for (const { number } of this.#sockets.filter(({ isOpenAtEdge }) => isOpenAtEdge)) {
         this.#effects.push({ kind: 'deliver', socket: number, event: { message: '' } })
       }
@@ -301,8 +301,8 @@ export class TunnelMachine implements Machine<TunnelInput, TunnelEffect> {
   }
 
   /** The host names only sockets that it has added. */
-  #socket(number: number): Socket {
-    return this.#sockets[number] as Socket
+  #getSocket(socketNumber: number): Socket {
+    return this.#sockets[socketNumber] as Socket
   }
 }
 

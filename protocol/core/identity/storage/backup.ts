@@ -1,8 +1,8 @@
 // The backup of an identity is its root seed, encrypted with a passphrase and encoded as text.
 //
-//   'waypost-backup-1-' base64url( rounds 4 ‖ salt 16 ‖ sealed root 48 ‖ check 4 )
+//   'waypost-backup-1-' base64url( rounds 4 ‖ salt 16 ‖ sealed root 48 ‖ checksum 4 )
 //
-// The check is a hash of the preceding bytes. It distinguishes a damaged backup from a wrong
+// The checksum is a hash of the preceding bytes. It distinguishes a damaged backup from a wrong
 // passphrase, and does not help an attacker to guess the passphrase.
 
 import { concat, equalBytes } from '../../base/bytes.ts'
@@ -17,7 +17,7 @@ import {
 } from './passphrase-encryption.ts'
 
 const PREFIX = 'waypost-backup-'
-const VERSION_1 = `${PREFIX}1-`
+const VERSION_1_PREFIX = `${PREFIX}1-`
 const CHECKSUM_BYTES = 4
 const BOX_BYTES = LOCKED_OVERHEAD_BYTES + ROOT_SEED_BYTES
 
@@ -33,8 +33,8 @@ export async function makeBackup(
 ): Promise<string> {
   checkSize(root, ROOT_SEED_BYTES)
   const box = await lockBox(storageCrypto, passphrase, IDENTITY_BACKUP_LABEL, root)
-  const check = await checksum(storageCrypto.suite.hash, box)
-  return VERSION_1 + toBase64url(concat([box, check]))
+  const boxChecksum = await checksum(storageCrypto.suite.hash, box)
+  return VERSION_1_PREFIX + toBase64url(concat([box, boxChecksum]))
 }
 
 /**
@@ -47,18 +47,18 @@ export async function openBackup(
   passphrase: string,
 ): Promise<Uint8Array | BackupProblem> {
   const compact = text.replace(/\s+/g, '')
-  if (!compact.startsWith(VERSION_1)) {
+  if (!compact.startsWith(VERSION_1_PREFIX)) {
     return /^waypost-backup-\d+-/.test(compact) ? 'newer' : 'damaged'
   }
 
-  const bytes = fromBase64url(compact.slice(VERSION_1.length))
+  const bytes = fromBase64url(compact.slice(VERSION_1_PREFIX.length))
   if (bytes?.length !== BOX_BYTES + CHECKSUM_BYTES) {
     return 'damaged'
   }
 
   const box = bytes.subarray(0, BOX_BYTES)
-  const expectedCheck = await checksum(storageCrypto.suite.hash, box)
-  if (!equalBytes(bytes.subarray(BOX_BYTES), expectedCheck)) {
+  const expectedChecksum = await checksum(storageCrypto.suite.hash, box)
+  if (!equalBytes(bytes.subarray(BOX_BYTES), expectedChecksum)) {
     return 'damaged'
   }
 

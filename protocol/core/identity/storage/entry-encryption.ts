@@ -1,5 +1,5 @@
-// Encrypts the entries that an identity stores on its device. A key is a path such as
-// `outbox/carol/17`.
+// Encrypts the entries that an identity stores on its device. As in any key-value store, each
+// entry has a *key*, which is a path such as `outbox/carol/17` and is not a cryptographic key.
 //
 //   key    each segment of the path is encoded separately, and the results are joined by '/':
 //          '0' ‖ 16 digits   for a whole number, so that numbers keep their order
@@ -35,7 +35,7 @@ export interface EntryEncryption {
 const SEGMENT_MAC_BYTES = 16
 const NUMBER_DIGITS = 16
 /** Larger numbers lose precision in JavaScript, so they are treated as text. */
-const NUMBER = /^(0|[1-9]\d{0,14})$/
+const WHOLE_NUMBER = /^(0|[1-9]\d{0,14})$/
 /** Each mail has a short-lived folder, so a larger cache would mostly hold deleted ones. */
 const CACHED_FOLDERS_MAX = 64
 
@@ -45,7 +45,7 @@ export async function entryEncryption(
 ): Promise<EntryEncryption> {
   const { hash, random } = suite
 
-  // Keys and values are encrypted under separate keys, which both derive from the storage key.
+  // One cryptographic key hides the paths, and another the values. Both derive from `storageKey`.
   const importKey = async (label: Uint8Array, algorithm: object, ...usages: string[]) => {
     const bytes = await hash.expand(storageKey, label, SIZES.aeadKey)
     const key = await subtle.importKey('raw', bytes, algorithm, false, usages)
@@ -109,7 +109,7 @@ function keyEncryptor(subtle: Subtle, hmacKey: SubtleKey): EntryEncryption['encr
 
   /** The MAC covers the whole path, so equal names in different folders look unrelated. */
   async function encryptSegment(path: string, segment: string): Promise<string> {
-    if (NUMBER.test(segment)) {
+    if (WHOLE_NUMBER.test(segment)) {
       return `0${segment.padStart(NUMBER_DIGITS, '0')}`
     }
 

@@ -58,7 +58,7 @@ export function newSecrets(random: (length: number) => Uint8Array, root?: Uint8A
 }
 
 /** Returns the length of an identity's encrypted secrets. */
-export function sealedBytes(locked: boolean): number {
+export function sealedSecretsLength(locked: boolean): number {
   return SIZES.nonce + SECRETS_BYTES + (locked ? LOCKED_OVERHEAD_BYTES : 0) + SIZES.tag
 }
 
@@ -99,7 +99,7 @@ export async function openSecrets(
   sealed: Uint8Array,
   passphrase: string | undefined,
 ): Promise<Secrets | OpenProblem> {
-  if (sealed.length !== sealedBytes(metadata.locked)) {
+  if (sealed.length !== sealedSecretsLength(metadata.locked)) {
     return 'damaged'
   }
 

@@ -14,7 +14,7 @@ import {
   type IdentityMetadata,
   newSecrets,
   openSecrets,
-  sealedBytes,
+  sealedSecretsLength,
   sealSecrets,
 } from '../../../../protocol/core/identity/storage/identity-record.ts'
 import {
@@ -180,7 +180,7 @@ describe('an identity record', () => {
     const secrets = newSecrets(keeping.suite.random, ROOT)
     const key = await deviceKey()
     const sealed = await sealSecrets(keeping, key, about, secrets, undefined)
-    expect(sealed.length).toBe(sealedBytes(false))
+    expect(sealed.length).toBe(sealedSecretsLength(false))
     expect(await openSecrets(keeping, key, about, sealed, undefined)).toEqual({
       ...secrets,
       root: ROOT,
@@ -193,7 +193,7 @@ describe('an identity record', () => {
     const secrets = newSecrets(keeping.suite.random)
     const key = await deviceKey()
     const sealed = await sealSecrets(keeping, key, locked, secrets, 'open')
-    expect(sealed.length).toBe(sealedBytes(true))
+    expect(sealed.length).toBe(sealedSecretsLength(true))
     expect(await openSecrets(keeping, key, locked, sealed, undefined)).toBe('locked')
     expect(await openSecrets(keeping, key, locked, sealed, 'opem')).toBe('wrong-passphrase')
     expect(await openSecrets(keeping, key, locked, sealed, 'open')).toEqual(secrets)
