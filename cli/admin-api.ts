@@ -9,12 +9,12 @@ import { findQuotaProblemInResponse } from '../protocol/core/edge/budget/quota.t
 import { CommandError } from './command-error.ts'
 import { DEV_VARS, readDevVars } from './dev-vars.ts'
 
-const LOOPBACK = ['localhost', '127.0.0.1', '[::1]']
+const LOOPBACK_HOSTS = ['localhost', '127.0.0.1', '[::1]']
 const RESPONSE_TIMEOUT_MS = 120_000
 /**
  * Maximum number of attempts for a failing request. Attempts that were rate limited do not count.
  */
-const TRIES_MAX = 5
+const ATTEMPTS_MAX = 5
 const RETRY_MS = 250
 
 type Query = Readonly<Record<string, string | number | boolean | undefined>>
@@ -27,7 +27,7 @@ interface ResponseBody {
   }
 }
 
-export const isLocal = ({ hostname }: URL) => LOOPBACK.includes(hostname)
+export const isLocal = ({ hostname }: URL) => LOOPBACK_HOSTS.includes(hostname)
 
 /**
  * Parses the address of an edge, and makes its path end with a slash. If the address is invalid,
@@ -149,7 +149,7 @@ export async function withRetries<Answer>(
     if (!isRateLimited) {
       failures++
 
-      if (!isTransient(response) || failures === TRIES_MAX) {
+      if (!isTransient(response) || failures === ATTEMPTS_MAX) {
         throw explainFailure(edge, response, body)
       }
     }

@@ -72,8 +72,8 @@ function parse(name: string, syntax: Syntax, args: string[]) {
 }
 
 function helpPage(name: string, { summary, args, details, options }: Syntax): string {
-  const listed = Object.entries<Option>({ ...options, help: { help: 'Show this page' } })
-  const lines = listed.map(([option, { help, value = '' }]) => {
+  const allOptions = Object.entries<Option>({ ...options, help: { help: 'Show this page' } })
+  const lines = allOptions.map(([option, { help, value = '' }]) => {
     const usage = `--${option} ${value}`
     return `  ${usage.padEnd(20)} ${help}`
   })

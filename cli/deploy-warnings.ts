@@ -1,7 +1,7 @@
 // What `npx waypost deploy` tells the developer about costs and risky settings. None of these
 // warnings stops a deploy.
 
-import { closingDevVar, closingSetting, DEV_VARS, ownDevVars } from './dev-vars.ts'
+import { DEV_VARS, findClosingDevVar, findClosingSetting, listAddedDevVars } from './dev-vars.ts'
 import { say } from './output.ts'
 import type { Project } from './project.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'
@@ -27,7 +27,7 @@ export function warnOfOpenEdge(
   production: Readonly<Record<string, unknown>>,
   command: string,
 ): void {
-  if (closingSetting(production) !== undefined) {
+  if (findClosingSetting(production) !== undefined) {
     return
   }
 
@@ -62,7 +62,7 @@ export function warnOfLocalSecrets(
   deployed: readonly string[],
   command: string,
 ): void {
-  const names = ownDevVars(project.folder).filter((name) => !deployed.includes(name))
+  const names = listAddedDevVars(project.folder).filter((name) => !deployed.includes(name))
   if (names.length > 0) {
     say(
       `\nA deploy does not upload ${DEV_VARS}, which sets ${names.join(', ')}.\n` +
@@ -76,8 +76,8 @@ export function warnOfPossibleOpening(
   project: Project,
   vars: Readonly<Record<string, unknown>>,
 ): void {
-  const name = closingDevVar(project.folder)
-  if (name !== undefined && closingSetting(vars) === undefined) {
+  const name = findClosingDevVar(project.folder)
+  if (name !== undefined && findClosingSetting(vars) === undefined) {
     say(
       `\nWarning: ${name} in ${DEV_VARS} closes this edge only in development.\n` +
         "A dry run cannot see the Worker's secrets. Without TOKEN_SECRET or TOKEN_JWKS_URL\n" +

@@ -46,11 +46,11 @@ export async function deploy(
     ? undefined
     : await writeWorker(project, project.workFolder('deploy'), site)
 
-  const settings = await readConfig(project, worker?.path ?? project.wranglerConfig)
-  warnOfInvocationLogs(settings)
+  const config = await readConfig(project, worker?.path ?? project.wranglerConfig)
+  warnOfInvocationLogs(config)
 
   const target: Target = {
-    ...describeWorker(settings, worker, options),
+    ...describeWorker(config, worker, options),
     assetFlags: project.hasWorker && folder !== undefined ? ['--assets', folder] : [],
   }
 
@@ -66,8 +66,9 @@ export async function deploy(
   }
 
   // Open tabs still need the files of earlier releases. This one is archived only if it succeeds.
-  const work = project.workFolder('deploy')
-  const release = worker && addEarlierReleases(join(work, 'site'), join(work, 'releases'))
+  const workFolder = project.workFolder('deploy')
+  const release =
+    worker && addEarlierReleases(join(workFolder, 'site'), join(workFolder, 'releases'))
   await publish(project, target, options)
   release?.record()
 }
@@ -85,20 +86,20 @@ interface Target {
 
 /** `generated` is the Worker that we wrote, if the application has none of its own. */
 function describeWorker(
-  settings: WranglerConfig,
+  config: WranglerConfig,
   generated: { readonly name: string; readonly path: string } | undefined,
   { isTemporary }: DeployOptions,
 ): Omit<Target, 'assetFlags'> {
   // As in wrangler, CLOUDFLARE_ENV selects one of the configuration's environments.
-  const environment = settings.env?.[process.env.CLOUDFLARE_ENV ?? ''] ?? settings
+  const environment = config.env?.[process.env.CLOUDFLARE_ENV ?? ''] ?? config
 
   const accountFlags = isTemporary ? ['--temporary'] : []
   const nameFlags = generated === undefined ? [] : ['--name', generated.name]
   const configFlags = generated === undefined ? [] : ['--config', generated.path]
 
   return {
-    name: environment.name ?? settings.name ?? 'edge',
-    accountId: environment.account_id ?? settings.account_id ?? process.env.CLOUDFLARE_ACCOUNT_ID,
+    name: environment.name ?? config.name ?? 'edge',
+    accountId: environment.account_id ?? config.account_id ?? process.env.CLOUDFLARE_ACCOUNT_ID,
     vars: { ...environment.vars },
     workerFlags: [...configFlags, ...accountFlags],
     commandToSet: (secret) =>

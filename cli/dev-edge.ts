@@ -63,13 +63,13 @@ function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
 async function startCloudEdge(project: Project, port: number, site?: string): Promise<LocalEdge> {
   // .dev.vars makes clients report every few seconds. We omit that setting, so that the meters show
   // what a deployment would be billed.
-  const { REPORT_EVERY_MS: _, ...local } = readDevVars(project.folder)
+  const { REPORT_EVERY_MS: _, ...devVars } = readDevVars(project.folder)
   const { vars = {} } = await readSettings(project)
   const { controls, close } = await startMiniflareEdge({
     ...(project.hasSiteOrFunctions(site) && { build: await buildForCloud(project, site) }),
     port,
     stateFolder: project.workFolder('state'),
-    vars: { ...(vars as Record<string, string>), ...local },
+    vars: { ...(vars as Record<string, string>), ...devVars },
     cloud: { evictionsPerSecond: 0.3 },
   })
 
@@ -98,21 +98,21 @@ async function wranglerOptions(
   site: string | undefined,
   isShared: boolean,
 ): Promise<string[]> {
-  const shared = isShared ? ['--ip', '0.0.0.0'] : []
+  const hostFlags = isShared ? ['--ip', '0.0.0.0'] : []
   if (!project.hasWorker) {
     const { path } = await writeWorker(project, project.workFolder('dev'), site)
     const secrets = join(project.folder, DEV_VARS)
     const state = project.workFolder('state')
-    return [...shared, '--config', path, '--env-file', secrets, '--persist-to', state]
+    return [...hostFlags, '--config', path, '--env-file', secrets, '--persist-to', state]
   }
 
   if (site !== undefined) {
-    return [...shared, '--assets', site]
+    return [...hostFlags, '--assets', site]
   }
 
   // wrangler fails to start if its assets folder does not exist.
   mkdirSync(await project.builtFolder('serve'), { recursive: true })
-  return shared
+  return hostFlags
 }
 
 /** Starts `wrangler dev`, and resolves once the Worker responds to requests. */

@@ -16,7 +16,7 @@ const SECRET_FILES = [`${DEV_VARS}*`, '**/.waypost/**', '**/.wrangler/**']
 export interface Page {
   readonly url: string
   /** The URLs at which other devices can reach the page. */
-  readonly elsewhere: readonly string[]
+  readonly networkUrls: readonly string[]
   close(): Promise<void>
 }
 
@@ -26,7 +26,7 @@ export interface Page {
  */
 export async function servePage(
   project: Project,
-  edge: string,
+  edgeUrl: string,
   port: number | undefined,
   isShared: boolean,
 ): Promise<Page> {
@@ -34,7 +34,7 @@ export async function servePage(
   const { root, server: defaults } = await vite.resolveConfig({ root: project.folder }, 'serve')
 
   // An application's own Worker does its own routing.
-  const functionsUrl = project.functions === undefined ? undefined : edge
+  const functionsUrl = project.functions === undefined ? undefined : edgeUrl
   const routing = project.hasWorker
     ? {}
     : { appType: 'mpa', plugins: [devRoutes(root, functionsUrl)] }
@@ -50,13 +50,13 @@ export async function servePage(
       host: isShared,
       ...address,
       fs: { deny: [...defaults.fs.deny, ...SECRET_FILES] },
-      proxy: proxyRules(project, edge),
+      proxy: proxyRules(project, edgeUrl),
     },
   })
 
   await server.listen()
   const { local = [], network = [] } = server.resolvedUrls ?? {}
-  return { url: local[0] ?? '', elsewhere: network, close: () => server.close() }
+  return { url: local[0] ?? '', networkUrls: network, close: () => server.close() }
 }
 
 /** Closing a tab resets its socket, for which Vite's own logger would print two stack traces. */
@@ -73,7 +73,7 @@ function quietLogger(vite: Vite) {
   return logger
 }
 
-function proxyRules(project: Project, edge: string) {
+function proxyRules(project: Project, edgeUrl: string) {
   const paths = ['^/edge($|[/?])']
   if (project.hasWorker || project.functions !== undefined) {
     paths.push('/api/')
@@ -83,7 +83,7 @@ function proxyRules(project: Project, edge: string) {
     paths.push('/parties/')
   }
 
-  return Object.fromEntries(paths.map((path) => [path, { target: edge, ws: true }]))
+  return Object.fromEntries(paths.map((path) => [path, { target: edgeUrl, ws: true }]))
 }
 
 type Middleware = (incoming: IncomingMessage, response: ServerResponse, next: () => void) => void
@@ -91,10 +91,10 @@ type Middleware = (incoming: IncomingMessage, response: ServerResponse, next: ()
 /**
  * Returns a plugin that makes Vite's development server route requests as a deployment would. A
  * request is served from a matching file, or by the Worker if no file matches. A page load that
- * neither handles gets 404.html or index.html. `worker` is the address of the application's
+ * neither handles gets 404.html or index.html. `functionsUrl` is the address of the application's
  * functions, if it has any.
  */
-function devRoutes(folder: string, worker: string | undefined) {
+function devRoutes(folder: string, functionsUrl: string | undefined) {
   const hasFile = (path: string) => existsSync(join(folder, path))
   const route: Middleware = (incoming, response, next) => {
     const { pathname, search } = new URL(incoming.url ?? '/', 'http://localhost')
@@ -118,20 +118,22 @@ function devRoutes(folder: string, worker: string | undefined) {
       next()
     }
 
-    if (worker === undefined) {
+    if (functionsUrl === undefined) {
       return serveFallback()
     }
 
     const { url: path, method, headers } = incoming
-    const forwarded = request(worker, { path, method, headers }, (answer) => {
+    const forwarded = request(functionsUrl, { path, method, headers }, (workerResponse) => {
       // The functions have no such route and no error page of their own, so the site answers.
-      const isHtml = answer.headers['content-type']?.startsWith('text/html')
-      if (answer.statusCode === 404 && wantsPage && !isHtml) {
-        answer.resume().on('end', serveFallback)
+      const isHtml = workerResponse.headers['content-type']?.startsWith('text/html')
+      if (workerResponse.statusCode === 404 && wantsPage && !isHtml) {
+        workerResponse.resume().on('end', serveFallback)
         return
       }
 
-      answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers))
+      workerResponse.pipe(
+        response.writeHead(workerResponse.statusCode ?? 502, workerResponse.headers),
+      )
     })
 
     incoming.pipe(forwarded).on('error', () => response.destroy())

@@ -88,7 +88,7 @@ export function readDevVars(folder: string): Record<string, string> {
 }
 
 /** Returns the names that the application has added to the file. */
-export function ownDevVars(folder: string): string[] {
+export function listAddedDevVars(folder: string): string[] {
   const names = existsSync(join(folder, DEV_VARS)) ? Object.keys(readDevVars(folder)) : []
   return names.filter((name) => !(name in DEFAULTS))
 }
@@ -97,13 +97,13 @@ export function ownDevVars(folder: string): string[] {
 const CLOSING_SETTINGS = ['TOKEN_SECRET', 'TOKEN_JWKS_URL']
 
 /** Returns the name of the setting that closes an edge with these settings, if there is one. */
-export function closingSetting(vars: Readonly<Record<string, unknown>>): string | undefined {
+export function findClosingSetting(vars: Readonly<Record<string, unknown>>): string | undefined {
   return CLOSING_SETTINGS.find((name) => vars[name])
 }
 
 /** Returns the name of the setting that closes the edge in development, if there is one. */
-export function closingDevVar(folder: string): string | undefined {
-  return existsSync(join(folder, DEV_VARS)) ? closingSetting(readDevVars(folder)) : undefined
+export function findClosingDevVar(folder: string): string | undefined {
+  return existsSync(join(folder, DEV_VARS)) ? findClosingSetting(readDevVars(folder)) : undefined
 }
 
 /**
@@ -116,11 +116,11 @@ export function refuseAccidentalOpening(
   howToSet: (name: string) => string,
 ): void {
   // This check comes first, because a service's user is usually not allowed to read the file.
-  if (closingSetting(production) !== undefined) {
+  if (findClosingSetting(production) !== undefined) {
     return
   }
 
-  const name = closingDevVar(folder)
+  const name = findClosingDevVar(folder)
   if (name === undefined) {
     return
   }

@@ -74,7 +74,7 @@ export async function dev(project: Project, options: DevOptions): Promise<void> 
   const origin = `http://localhost:${edge.port}`
   const page = usesVite ? await servePage(project, origin, pagePort, isShared) : undefined
   const hasApp = project.hasWorker || project.hasSiteOrFunctions(site)
-  const appAtEdge = hasApp ? { url: `${origin}/`, elsewhere: [] } : undefined
+  const appAtEdge = hasApp ? { url: `${origin}/`, networkUrls: [] } : undefined
   printAddresses(`${origin}/edge`, page ?? appAtEdge)
 
   await Promise.race([stopped, edge.ended.then(reportCrash)])
@@ -108,7 +108,7 @@ function printAddresses(edge: string, page: Omit<Page, 'close'> | undefined): vo
       ? [`dashboard  ${edge}/`, admin, `your code  connect('${edge}')`]
       : [
           `your app   ${page.url}   Open it in two tabs.`,
-          ...page.elsewhere.map(
+          ...page.networkUrls.map(
             (url) =>
               `           ${url}   On other devices. Without HTTPS, identities, passwords and the camera do not work there.`,
           ),

@@ -79,7 +79,8 @@ function checkLatency(timings: readonly Timing[], isAtCloudflare: boolean): Find
   const p95Ms = percentile(0.95)
 
   // We assume that the slowest connection started a new isolate, and the median one did not.
-  const coldStartMs = percentile(1) - medianMs
+  const slowestMs = percentile(1)
+  const coldStartMs = slowestMs - medianMs
 
   const isComplete = timings.length === CONNECTIONS
   const skipReason = isAtCloudflare ? undefined : NEEDS_CLOUDFLARE

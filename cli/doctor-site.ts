@@ -20,10 +20,10 @@ export async function checkSite(startPage: URL, isAtCloudflare: boolean): Promis
   const hasHints = isAtCloudflare && mayHaveHints && (await hasEarlyHints(startPage))
 
   // Each of these is a reason to skip a check, or undefined if it does not apply.
-  const noCloudflare = isAtCloudflare ? undefined : NEEDS_CLOUDFLARE
-  const noFiles =
+  const cloudflareSkipReason = isAtCloudflare ? undefined : NEEDS_CLOUDFLARE
+  const filesSkipReason =
     responses.length > 0 ? undefined : 'The start page has no script or style of its own.'
-  const noHints = mayHaveHints ? undefined : 'They need a site on your own domain.'
+  const hintsSkipReason = mayHaveHints ? undefined : 'They need a site on your own domain.'
 
   return [
     judge({
@@ -32,7 +32,7 @@ export async function checkSite(startPage: URL, isAtCloudflare: boolean): Promis
       measured: `${hits} of ${responses.length} requests.`,
       isMet: hits > CACHE_HITS_GOAL * FILE_REQUESTS,
       advice: 'Files must not pass the Worker. Check `run_worker_first` in wrangler.toml.',
-      skipReason: noCloudflare ?? noFiles,
+      skipReason: cloudflareSkipReason ?? filesSkipReason,
     }),
     judge({
       title: 'Compression',
@@ -40,7 +40,7 @@ export async function checkSite(startPage: URL, isAtCloudflare: boolean): Promis
       measured: encoding ? `Uses ${encoding}.` : 'None.',
       isMet: Boolean(encoding),
       advice: 'Check the compression rules of your domain at Cloudflare.',
-      skipReason: noCloudflare ?? noFiles,
+      skipReason: cloudflareSkipReason ?? filesSkipReason,
     }),
     judge({
       title: 'HTTP/3',
@@ -48,7 +48,7 @@ export async function checkSite(startPage: URL, isAtCloudflare: boolean): Promis
       measured: hasHttp3 ? 'Offered.' : 'Not offered.',
       isMet: hasHttp3,
       advice: 'Switch it on in the speed settings of your domain at Cloudflare.',
-      skipReason: noCloudflare,
+      skipReason: cloudflareSkipReason,
     }),
     judge({
       title: 'Early hints',
@@ -56,7 +56,7 @@ export async function checkSite(startPage: URL, isAtCloudflare: boolean): Promis
       measured: hasHints ? 'Received.' : 'Not received.',
       isMet: hasHints,
       advice: 'Switch them on in the speed settings of your domain at Cloudflare.',
-      skipReason: noCloudflare ?? noFiles ?? noHints,
+      skipReason: cloudflareSkipReason ?? filesSkipReason ?? hintsSkipReason,
     }),
   ]
 }

@@ -16,10 +16,10 @@ export const RELEASES_MAX = 20
  * release, named after its time. Call `record` once the site has been published.
  */
 export function addEarlierReleases(site: string, archive: string, nowMs = Date.now()) {
-  const ownFiles = hashedFiles(listFiles(site))
+  const newFiles = hashedFiles(listFiles(site))
 
   // A release's age counts from when the next one replaced it. The newest is being replaced now.
-  const times = releaseTimes(archive)
+  const times = listReleaseTimes(archive)
   const replacedAtMs = (index: number) => times[index + 1] ?? nowMs
   const retained = times
     .filter((_, index) => nowMs - replacedAtMs(index) < RELEASE_KEPT_MS)
@@ -39,21 +39,21 @@ export function addEarlierReleases(site: string, archive: string, nowMs = Date.n
       // Publishing the same files again must not push older releases out.
       const last = retained.at(-1)
       const lastFiles = last === undefined ? undefined : listFiles(join(archive, String(last)))
-      if (lastFiles?.join() === ownFiles.join()) {
+      if (lastFiles?.join() === newFiles.join()) {
         return
       }
 
       const folder = join(archive, String(nowMs))
       mkdirSync(folder, { recursive: true })
 
-      for (const file of ownFiles) {
+      for (const file of newFiles) {
         cpSync(join(site, file), join(folder, file))
       }
     },
   }
 }
 
-function releaseTimes(archive: string): number[] {
+function listReleaseTimes(archive: string): number[] {
   const names = existsSync(archive) ? readdirSync(archive) : []
 
   return names

@@ -15,7 +15,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 /** A SQLite file of one page holds only the header, because every table needs a page of its own. */
 const EMPTY_DATABASE_BYTES = 4_096
 /** One pause removes at most this many databases, and fewer than this are not worth a pause. */
-const BATCH = 500
+const BATCH_SIZE = 500
 const PAUSE_ATTEMPTS_MAX = 200
 const BETWEEN_PAUSES_MS = 100
 
@@ -25,15 +25,18 @@ const isEmpty = (path: string) =>
   fileSize(path) <= EMPTY_DATABASE_BYTES && fileSize(`${path}-wal`) === 0
 
 /**
- * Removes the empty databases under `state` that the running `workerd` does not have open. It works
- * only on Linux.
+ * Removes the empty databases under `stateFolder` that the running `workerd` does not have open. It
+ * works only on Linux.
  */
-export async function removeEmptyDatabases(state: string, workerd: ChildProcess): Promise<void> {
+export async function removeEmptyDatabases(
+  stateFolder: string,
+  workerd: ChildProcess,
+): Promise<void> {
   // Each database is named after its object's id, which has 64 hexadecimal digits.
-  const names = globSync(`*/${'?'.repeat(64)}.sqlite`, { cwd: state })
-  let empty = names.map((name) => join(state, name)).filter(isEmpty)
+  const names = globSync(`*/${'?'.repeat(64)}.sqlite`, { cwd: stateFolder })
+  let empty = names.map((name) => join(stateFolder, name)).filter(isEmpty)
 
-  while (empty.length >= BATCH) {
+  while (empty.length >= BATCH_SIZE) {
     const isRunning = workerd.kill('SIGSTOP')
     if (!isRunning) {
       return
@@ -42,11 +45,11 @@ export async function removeEmptyDatabases(state: string, workerd: ChildProcess)
     try {
       await waitUntilPaused(workerd)
 
-      const open = listOpenFiles(workerd)
-      empty = empty.filter((path) => !open.has(basename(path)))
+      const openFiles = listOpenFiles(workerd)
+      empty = empty.filter((path) => !openFiles.has(basename(path)))
 
       // An object may have stored something since we first looked.
-      const batch = empty.splice(0, BATCH).filter(isEmpty)
+      const batch = empty.splice(0, BATCH_SIZE).filter(isEmpty)
       for (const path of batch) {
         removeDatabase(path)
       }

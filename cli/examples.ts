@@ -20,14 +20,14 @@ const ALWAYS_COPIED = ['tsconfig.json', 'palette.css']
  * that it uses from examples/shared.
  */
 export function exampleFiles(example: string): ReadonlyMap<string, string> {
-  const own = readFolder(example)
+  const ownFiles = readFolder(example)
 
-  const ownText = [...own.values()].join('\n')
-  const shared = [...readFolder('shared')].filter(
+  const ownText = [...ownFiles.values()].join('\n')
+  const sharedFiles = [...readFolder('shared')].filter(
     ([name]) => ALWAYS_COPIED.includes(name) || ownText.includes(`../shared/${name}`),
   )
 
-  const hasServerConfig = own.has('tsconfig.worker.json')
+  const hasServerConfig = ownFiles.has('tsconfig.worker.json')
   const toStandalone = (text: string) => {
     // The shared files end up beside the others, and the app does not use our linter.
     const plain = text.replaceAll('../shared/', './').replace(/^.* biome-ignore .*\n/gm, '')
@@ -37,7 +37,7 @@ export function exampleFiles(example: string): ReadonlyMap<string, string> {
     return hasServerConfig ? plain : plain.replace(', "functions.ts", "worker.ts"]', ']')
   }
 
-  return new Map([...own, ...shared].map(([name, text]) => [name, toStandalone(text)]))
+  return new Map([...ownFiles, ...sharedFiles].map(([name, text]) => [name, toStandalone(text)]))
 }
 
 function readFolder(name: string): Map<string, string> {

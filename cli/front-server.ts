@@ -56,7 +56,7 @@ export type FrontServerLimits = Readonly<typeof LIMITS>
 /** These headers describe one connection, and do not apply to the next. */
 const HOP_BY_HOP = /^(connection|expect|keep-alive|proxy-.*|te|trailer|transfer-encoding)$/i
 /** These errors only mean that the other side has left. */
-const DEPARTURES = ['ECONNRESET', 'EPIPE', 'ERR_STREAM_PREMATURE_CLOSE']
+const DISCONNECT_CODES = ['ECONNRESET', 'EPIPE', 'ERR_STREAM_PREMATURE_CLOSE']
 
 /**
  * workerd closes the connection as soon as it has refused a large body. A failed write would
@@ -137,7 +137,7 @@ export class FrontServer {
       return
     }
 
-    client.on('error', (error) => this.#logUnlessDeparture("a client's connection failed", error))
+    client.on('error', (error) => this.#logUnlessDisconnect("a client's connection failed", error))
     client.on('close', () => {
       this.#connections.delete(client)
       this.#httpConnections.delete(client)
@@ -158,13 +158,13 @@ export class FrontServer {
     client.destroy()
   }
 
-  #logUnlessDeparture(message: string, error: NodeJS.ErrnoException | null | undefined): void {
-    if (error && !DEPARTURES.includes(error.code ?? '')) {
+  #logUnlessDisconnect(message: string, error: NodeJS.ErrnoException | null | undefined): void {
+    if (error && !DISCONNECT_CODES.includes(error.code ?? '')) {
       this.#log.warn(message, error)
     }
   }
 
-  /** Node refuses to write some of what it has agreed to read, and throws when it is asked to. */
+  /** Node parses some invalid requests and answers, but throws if we then try to send them on. */
   #dropOnThrow(client: Duplex, forward: () => void): void {
     try {
       forward()
@@ -178,7 +178,7 @@ export class FrontServer {
   /** Node emits pipelined requests all at once, but gives their responses the socket in turn. */
   #enqueue(incoming: IncomingMessage, response: ServerResponse): void {
     const client = incoming.socket
-    const unanswered = this.#httpConnections.unanswered(client)
+    const unanswered = this.#httpConnections.countUnanswered(client)
     if (unanswered === undefined) {
       return // The client has been dropped.
     }
@@ -223,7 +223,7 @@ export class FrontServer {
     }
 
     const headers = Object.entries(incoming.headers).filter(([name]) => !HOP_BY_HOP.test(name))
-    const forwarded = request({
+    const workerdRequest = request({
       host: '127.0.0.1',
       port: this.#workerdPort,
       // workerd may close a connection after it has refused a body, so we never reuse one.
@@ -238,27 +238,27 @@ export class FrontServer {
       },
     })
 
-    forwarded.setNoDelay()
-    return forwarded
+    workerdRequest.setNoDelay()
+    return workerdRequest
   }
 
   /** Passes one HTTP request to workerd, and streams its answer back. */
   #forward(incoming: IncomingMessage, response: ServerResponse): void {
     const client = incoming.socket
     const isChunked = 'transfer-encoding' in incoming.headers
-    const forwarded = this.#createWorkerdRequest(incoming, {
+    const workerdRequest = this.#createWorkerdRequest(incoming, {
       connection: 'keep-alive',
       ...(isChunked && { 'transfer-encoding': 'chunked' }),
     })
 
-    forwarded.on('response', (answer) =>
+    workerdRequest.on('response', (answer) =>
       this.#dropOnThrow(client, () => {
         response.writeHead(answer.statusCode ?? 502, endToEndHeaders(answer)).flushHeaders()
-        this.#sendBody(answer, response, () => forwarded.destroy())
+        this.#sendBody(answer, response, () => workerdRequest.destroy())
       }),
     )
 
-    forwarded.on('error', (error) => {
+    workerdRequest.on('error', (error) => {
       if (!response.headersSent && !client.destroyed) {
         this.#log.warn('workerd did not answer a request', error)
         response.writeHead(502).end()
@@ -266,20 +266,20 @@ export class FrontServer {
     })
 
     // If workerd has answered early, the rest of the body is discarded.
-    forwarded.on('close', () => incoming.unpipe(forwarded).resume())
-    forwarded.on('upgrade', (_, server) => {
-      server.destroy()
+    workerdRequest.on('close', () => incoming.unpipe(workerdRequest).resume())
+    workerdRequest.on('upgrade', (_, workerdSocket) => {
+      workerdSocket.destroy()
       this.#drop(client, 'workerd upgraded a request that did not ask for it')
     })
-    response.on('close', () => forwarded.destroy())
+    response.on('close', () => workerdRequest.destroy())
 
     // Either call writes the headers now, while an exception is still caught. The edge's deadline
     // for a body must also run if no byte of it arrives.
     if (hasBody(incoming)) {
-      forwarded.flushHeaders()
-      incoming.pipe(forwarded)
+      workerdRequest.flushHeaders()
+      incoming.pipe(workerdRequest)
     } else {
-      forwarded.end()
+      workerdRequest.end()
     }
   }
 
@@ -301,7 +301,7 @@ export class FrontServer {
 
     pipeline(answer, destination, (error) => {
       clearTimeout(unreadTimer)
-      this.#logUnlessDeparture('an answer was cut short', error)
+      this.#logUnlessDisconnect('an answer was cut short', error)
       onEnd()
     })
   }
@@ -311,57 +311,59 @@ export class FrontServer {
   /** Passes a WebSocket upgrade to workerd, which either accepts it or answers with a refusal. */
   #upgrade(incoming: IncomingMessage, client: Duplex, head: Buffer): void {
     // With a body, workerd and we would disagree about where the first frame begins.
-    const isIdle = this.#httpConnections.unanswered(client) === 0
+    const isIdle = this.#httpConnections.countUnanswered(client) === 0
     if (hasBody(incoming) || !isIdle) {
       this.#drop(client, 'dropped a WebSocket upgrade that was pipelined or had a body')
       return
     }
 
     this.#httpConnections.beginRequest(incoming)
-    const forwarded = this.#createWorkerdRequest(incoming, { connection: 'Upgrade' })
-    const abandon = () => forwarded.destroy()
+    const workerdRequest = this.#createWorkerdRequest(incoming, { connection: 'Upgrade' })
+    const abandon = () => workerdRequest.destroy()
     client.on('close', abandon)
     client.on('end', () => client.end(() => client.destroy()))
-    forwarded.on('error', (error) => {
+    workerdRequest.on('error', (error) => {
       if (!client.destroyed) {
         this.#drop(client, 'workerd did not answer a request', error)
       }
     })
 
     // Nothing more is read from a refused client, which could otherwise forge a second request.
-    forwarded.on('response', (answer) =>
+    workerdRequest.on('response', (answer) =>
       this.#dropOnThrow(client, () => {
         client.write(responseHead(answer, [...endToEndHeaders(answer), 'Connection', 'close']))
         this.#sendBody(answer, client, () => client.destroy())
       }),
     )
 
-    forwarded.on('upgrade', (answer, server, serverHead) =>
+    workerdRequest.on('upgrade', (answer, workerdSocket, serverHead) =>
       this.#dropOnThrow(client, () => {
         client.off('close', abandon)
         client.write(Buffer.concat([responseHead(answer, answer.rawHeaders), serverHead]))
         client.unshift(head)
-        this.#bridgeWebSocket(client, server)
+        this.#bridgeWebSocket(client, workerdSocket)
       }),
     )
 
-    forwarded.end()
+    workerdRequest.end()
   }
 
   /** Joins the two sides of an open WebSocket. Only whole messages reach workerd. */
-  #bridgeWebSocket(client: Duplex, server: Duplex): void {
+  #bridgeWebSocket(client: Duplex, workerdSocket: Duplex): void {
     this.#httpConnections.delete(client)
-    this.#pool.forward(client, server)
+    this.#pool.forward(client, workerdSocket)
 
     // Without a reader, we would not notice when workerd closes its side.
-    client.on('close', () => server.unpipe(client).resume())
+    client.on('close', () => workerdSocket.unpipe(client).resume())
 
-    server.pipe(client)
-    server.on('error', (error) => {
-      this.#logUnlessDeparture("a WebSocket's connection to workerd failed", error)
+    workerdSocket.pipe(client)
+    workerdSocket.on('error', (error) => {
+      this.#logUnlessDisconnect("a WebSocket's connection to workerd failed", error)
       client.destroy()
     })
-    server.on('close', () => setTimeout(() => client.destroy(), this.#limits.lingerMs).unref())
+    workerdSocket.on('close', () =>
+      setTimeout(() => client.destroy(), this.#limits.lingerMs).unref(),
+    )
   }
 }
 

@@ -13,7 +13,7 @@ import {
 } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
 import { SOCKET_HEADER } from '../protocol/testing/controls.ts'
-import { shortTextReader } from './websocket-frames.ts'
+import { createShortTextReader } from './websocket-frames.ts'
 
 /** The default for `request.cf`. */
 const LOCATION = {
@@ -67,7 +67,7 @@ export class Gateway {
   }
 
   setOnline(url: string, isOnline: boolean): void {
-    const { client } = this.#route(new URL(url).pathname)
+    const { client } = this.#splitPath(new URL(url).pathname)
     client.isOnline = isOnline
 
     if (!isOnline) {
@@ -90,11 +90,11 @@ export class Gateway {
 
   /** Returns the new client's number. `cf` replaces fields of its `request.cf`. */
   #addClient(chosenAddress?: string, cf?: object): number {
-    const number = this.#clients.length
+    const clientNumber = this.#clients.length
 
     // 198.18.0.0/15 is reserved for tests. The first 512 clients are each in a /24 of their own.
-    const subnet = `198.${18 + ((number >> 8) & 1)}.${number & 255}`
-    const generatedAddress = `${subnet}.${1 + (number >> 9)}`
+    const subnet = `198.${18 + ((clientNumber >> 8) & 1)}.${clientNumber & 255}`
+    const generatedAddress = `${subnet}.${1 + (clientNumber >> 9)}`
     const address = chosenAddress ?? (this.#hasPublicAddresses ? generatedAddress : undefined)
 
     const headers: Record<string, string> = {}
@@ -104,18 +104,18 @@ export class Gateway {
     }
 
     this.#clients.push({ headers, sockets: new Set(), isOnline: true })
-    return number
+    return clientNumber
   }
 
   /** Splits a path such as `/3/v1/bootstrap` into the client and the path that the edge sees. */
-  #route(url: string): { readonly client: Client; readonly path: string } {
-    const [prefix = '', number = 0] = /^\/(\d+)\/?/.exec(url) ?? ['/']
-    const client = this.#clients[Number(number)] ?? (this.#clients[0] as Client)
+  #splitPath(url: string): { readonly client: Client; readonly path: string } {
+    const [prefix = '', clientNumber = 0] = /^\/(\d+)\/?/.exec(url) ?? ['/']
+    const client = this.#clients[Number(clientNumber)] ?? (this.#clients[0] as Client)
     return { client, path: `/${url.slice(prefix.length)}` }
   }
 
   #forward(incoming: IncomingMessage, response: ServerResponse): void {
-    const { client, path } = this.#route(incoming.url ?? '/')
+    const { client, path } = this.#splitPath(incoming.url ?? '/')
     if (!client.isOnline) {
       incoming.socket.destroy()
       return
@@ -146,7 +146,7 @@ export class Gateway {
 
   /** Repeats a WebSocket upgrade to the edge, and then copies the bytes in both directions. */
   #upgrade(incoming: IncomingMessage, clientSocket: Socket, head: Buffer): void {
-    const { client, path } = this.#route(incoming.url ?? '/')
+    const { client, path } = this.#splitPath(incoming.url ?? '/')
     if (!client.isOnline) {
       clientSocket.destroy()
       return
@@ -182,7 +182,7 @@ export class Gateway {
       return
     }
 
-    const read = shortTextReader((text) => this.#onPing(socketId, text))
+    const read = createShortTextReader((text) => this.#onPing(socketId, text))
     clientSocket.on('data', read)
   }
 }

@@ -12,8 +12,8 @@ import {
   parseAddressList,
 } from '../protocol/core/edge/settings/address-list.ts'
 
-/** One subscriber may have a whole /48 of IPv6 addresses. */
-const IPV6_SUBSCRIBER_BITS = 80n
+/** One subscriber may have a whole /48 of IPv6 addresses, so we ignore the remaining bits. */
+const IPV6_IGNORED_BITS = 80n
 
 /** A bigint is the IPv4 address or IPv6 range of a busy connection. */
 type Group = bigint | 'idle' | 'unknown'
@@ -36,7 +36,7 @@ export class HttpConnections {
   }
 
   /** Returns how many requests await their answer, or undefined for a deleted connection. */
-  unanswered(client: Duplex): number | undefined {
+  countUnanswered(client: Duplex): number | undefined {
     return this.#states.get(client)?.unanswered
   }
 
@@ -46,7 +46,7 @@ export class HttpConnections {
 
   beginRequest(incoming: IncomingMessage): void {
     const client = incoming.socket
-    this.#moveTo(client, this.#findGroup(incoming), (this.unanswered(client) ?? 0) + 1)
+    this.#moveTo(client, this.#findGroup(incoming), (this.countUnanswered(client) ?? 0) + 1)
   }
 
   endRequest(client: Duplex): void {
@@ -108,7 +108,7 @@ export class HttpConnections {
       return 'unknown'
     }
 
-    const range = address >> IPV6_SUBSCRIBER_BITS
+    const range = address >> IPV6_IGNORED_BITS
     const isIpv4 = range === 0n
     return isIpv4 ? address : range
   }

@@ -8,7 +8,13 @@ import { EXAMPLES, exampleFiles } from './examples.ts'
 import { BUILT_EDGE } from './local-edge.ts'
 import { say } from './output.ts'
 import { type PackageJson, type Project, readPackageJson } from './project.ts'
-import { INSTALL_SCRIPTS, isNodeRecent, npmInstall, OWN_PACKAGE, testedVersion } from './tools.ts'
+import {
+  INSTALL_SCRIPTS,
+  isNodeRecent,
+  npmInstall,
+  testedVersion,
+  WAYPOST_FOLDER,
+} from './tools.ts'
 
 /**
  * These tools are pinned to the versions that Waypost is tested with, because npm would choose
@@ -17,7 +23,7 @@ import { INSTALL_SCRIPTS, isNodeRecent, npmInstall, OWN_PACKAGE, testedVersion }
 const TOOLS = ['miniflare', 'node', 'typescript', 'vite', 'wrangler']
 
 /** The secrets that an example's server needs for itself. */
-const OWN_SECRETS: Readonly<Record<string, readonly string[]>> = {
+const EXAMPLE_SECRETS: Readonly<Record<string, readonly string[]>> = {
   functions: ['JWT_SECRET'],
   workspace: ['SESSION_SECRET'],
 }
@@ -30,7 +36,7 @@ export function exampleSecrets(example: string): string[] {
   const hasBackend = sources.some((text) => text.includes("'waypost/server'"))
   const backendSecrets = hasBackend ? ['TOKEN_SECRET', 'IDENTITY_SECRET'] : []
 
-  return [...backendSecrets, ...(OWN_SECRETS[example] ?? [])]
+  return [...backendSecrets, ...(EXAMPLE_SECRETS[example] ?? [])]
 }
 
 const IGNORED = ['node_modules', 'dist', '.waypost', '.wrangler', '.dev.vars']
@@ -104,15 +110,15 @@ function install(folder: string): void {
 }
 
 /**
- * Generates wrangler.json if the example has a Worker, whose source is `worker`. The example does
- * not include that file, because its bindings depend on the edge's features. Each class that the
- * Worker defines is bound as a Durable Object.
+ * Generates wrangler.json if the example has a Worker, whose source is `workerSource`. The example
+ * does not include that file, because its bindings depend on the edge's features. Each class that
+ * the Worker defines is bound as a Durable Object.
  */
 export function writeWorkerConfig(
   { name, folder }: Pick<Project, 'name' | 'folder'>,
-  worker?: string,
+  workerSource?: string,
 ): void {
-  if (worker === undefined) {
+  if (workerSource === undefined) {
     return
   }
 
@@ -123,7 +129,7 @@ export function writeWorkerConfig(
   }
 
   const edge = JSON.parse(readFileSync(join(BUILT_EDGE, 'wrangler.json'), 'utf8'))
-  for (const [, className = ''] of worker.matchAll(/^export class (\w+)/gm)) {
+  for (const [, className = ''] of workerSource.matchAll(/^export class (\w+)/gm)) {
     edge.durable_objects.bindings.push({ name: className, class_name: className })
     edge.exports[className] = { type: 'durable-object', storage: 'sqlite' }
   }
@@ -144,25 +150,25 @@ function writePackageJson(
   packages: readonly string[],
   tools: readonly string[],
 ): void {
-  const own: PackageJson & { private?: true } = readPackageJson(folder) ?? { private: true }
+  const existing: PackageJson & { private?: true } = readPackageJson(folder) ?? { private: true }
 
   // Packages that the application already has keep their versions.
-  const installed = { ...own.dependencies, ...own.devDependencies }
+  const installed = { ...existing.dependencies, ...existing.devDependencies }
   const isMissing = (name: string) => !(name in installed)
   const missingVersions = (names: readonly string[]) =>
     Object.fromEntries(names.filter(isMissing).map((name) => [name, testedVersion(name)]))
   const merged = {
     name,
-    ...own,
+    ...existing,
     type: 'module',
-    scripts: { dev: 'waypost dev', deploy: 'waypost deploy', ...own.scripts },
+    scripts: { dev: 'waypost dev', deploy: 'waypost deploy', ...existing.scripts },
     dependencies: {
-      waypost: findOwnTarball(folder) ?? `^${readPackageJson(OWN_PACKAGE)?.version}`,
+      waypost: findWaypostTarball(folder) ?? `^${readPackageJson(WAYPOST_FOLDER)?.version}`,
       ...missingVersions(packages),
-      ...own.dependencies,
+      ...existing.dependencies,
     },
-    devDependencies: { ...missingVersions(tools), ...own.devDependencies },
-    allowScripts: { ...INSTALL_SCRIPTS, ...own.allowScripts },
+    devDependencies: { ...missingVersions(tools), ...existing.devDependencies },
+    allowScripts: { ...INSTALL_SCRIPTS, ...existing.allowScripts },
   }
 
   writeFileSync(join(folder, 'package.json'), `${JSON.stringify(merged, null, 2)}\n`)
@@ -172,8 +178,8 @@ function writePackageJson(
  * Returns the tarball that this package was installed from. Returns undefined if the package came
  * from a registry.
  */
-function findOwnTarball(folder: string): string | undefined {
-  const installedIn = join(OWN_PACKAGE, '..', '..')
+function findWaypostTarball(folder: string): string | undefined {
+  const installedIn = join(WAYPOST_FOLDER, '..', '..')
   const { dependencies, devDependencies } = readPackageJson(installedIn) ?? {}
   const specifier = dependencies?.waypost ?? devDependencies?.waypost
   if (!specifier?.startsWith('file:')) {

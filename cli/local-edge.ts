@@ -3,15 +3,15 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ClassConfig } from './edge-classes.ts'
-import { OWN_PACKAGE } from './tools.ts'
+import { WAYPOST_FOLDER } from './tools.ts'
 import { launchWorker, type Workerd, type WorkerOptions } from './workerd.ts'
 import type { WorkerConfig } from './workerd-config.ts'
 
-export const BUILT_EDGE = join(OWN_PACKAGE, 'dist', 'edge')
+export const BUILT_EDGE = join(WAYPOST_FOLDER, 'dist', 'edge')
 /** The file of BUILT_EDGE that holds the backend's client. Only the backend's object imports it. */
 export const BACKEND_MODULE = 'backend-client.js'
 /** Static assets that contain only the dashboard. */
-export const BUILT_ASSETS = join(OWN_PACKAGE, 'dist', 'assets')
+export const BUILT_ASSETS = join(WAYPOST_FOLDER, 'dist', 'assets')
 
 export interface EdgeConfig extends ClassConfig {
   readonly compatibility_date: string

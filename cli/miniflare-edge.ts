@@ -18,11 +18,11 @@ import { CommandError } from './command-error.ts'
 import { Gateway } from './gateway.ts'
 import { BUILT_ASSETS, BUILT_EDGE, type EdgeConfig, edgeConfig } from './local-edge.ts'
 import { PlatformClient } from './platform-client.ts'
-import { OWN_PACKAGE } from './tools.ts'
+import { WAYPOST_FOLDER } from './tools.ts'
 import { withPrivateYjs } from './yjs-marker.ts'
 
 /** The defaults of the production-like mode, which the option `cloud` turns on. */
-const CLOUD: Required<CloudOptions> = {
+const CLOUD_DEFAULTS: Required<CloudOptions> = {
   isolates: 3,
   requestsPerIsolate: 20,
   latencyMs: 20,
@@ -31,7 +31,7 @@ const CLOUD: Required<CloudOptions> = {
   plan: 'free',
 }
 /** Without `cloud`, there is one long-lived isolate, and no latency or daily quota. */
-const PLAIN: CloudOptions = {
+const PLAIN_OPTIONS: CloudOptions = {
   isolates: 1,
   requestsPerIsolate: Number.MAX_SAFE_INTEGER,
   latencyMs: 0,
@@ -125,7 +125,7 @@ async function importMiniflare(): Promise<typeof import('miniflare')> {
       throw error
     }
 
-    const manifest = readFileSync(join(OWN_PACKAGE, 'package.json'), 'utf8')
+    const manifest = readFileSync(join(WAYPOST_FOLDER, 'package.json'), 'utf8')
     const { peerDependencies } = JSON.parse(manifest)
     const command = `npm install --save-dev --save-exact miniflare@${peerDependencies.miniflare}`
     throw new CommandError(
@@ -231,8 +231,8 @@ export function mainModule({ config, edge }: EdgeBuild, cloud: EdgeOptions['clou
   const { bindings } = config.durable_objects
   const classes = Object.fromEntries(bindings.map(({ name, class_name }) => [name, class_name]))
   const overrides = typeof cloud === 'object' ? cloud : {}
-  const mode = cloud ? overrides : PLAIN
-  const options: PlatformOptions = { ...CLOUD, ...mode, classes }
+  const mode = cloud ? overrides : PLAIN_OPTIONS
+  const options: PlatformOptions = { ...CLOUD_DEFAULTS, ...mode, classes }
   const exports = bindings.map(
     ({ name, class_name }) => `export const ${class_name} = platform.objectClass('${name}')`,
   )

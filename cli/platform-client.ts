@@ -21,7 +21,7 @@ const CONTROL_METHODS = [
 ] as const
 
 export class PlatformClient {
-  /** Set this when the edge closes. It ends the ticks, and silences calls that are cut off. */
+  /** miniflare-edge.ts sets this on closing. It ends the ticks, and silences aborted calls. */
   isClosed = false
   readonly #origin: URL
   /** The pings that are still being counted. Controls wait for them, so that meters are exact. */

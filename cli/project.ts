@@ -8,7 +8,7 @@ import { CommandError } from './command-error.ts'
 import { toolFolder } from './tools.ts'
 
 const WRANGLER_CONFIGS = ['wrangler.json', 'wrangler.jsonc', 'wrangler.toml']
-const FUNCTIONS = ['functions.ts', 'functions.js']
+const FUNCTIONS_FILES = ['functions.ts', 'functions.js']
 /** Any of these files means that Vite can serve the application. */
 const VITE_FILES = [
   'index.html',
@@ -18,7 +18,7 @@ const VITE_FILES = [
   'vite.config.mts',
 ]
 
-const OWN_FOLDER = '.waypost'
+const WORK_ROOT = '.waypost'
 
 /** Matches the key `main` in both JSON and TOML. */
 const MAIN_KEY = /(?:^|[{,])\s*"?main"?\s*[=:]/m
@@ -79,15 +79,15 @@ export class Project {
    * so that commands can run at the same time.
    */
   workFolder(name: 'dev' | 'deploy' | 'serve' | 'state'): string {
-    const path = join(this.folder, OWN_FOLDER, name)
+    const path = join(this.folder, WORK_ROOT, name)
     mkdirSync(path, { recursive: true })
-    writeFileSync(join(this.folder, OWN_FOLDER, '.gitignore'), '*\n')
+    writeFileSync(join(this.folder, WORK_ROOT, '.gitignore'), '*\n')
 
     return path
   }
 
   get wranglerConfig(): string | undefined {
-    return this.#find(WRANGLER_CONFIGS)
+    return this.#findFile(WRANGLER_CONFIGS)
   }
 
   /**
@@ -101,12 +101,12 @@ export class Project {
 
   /** The path of the file that defines the application's functions, if there is one. */
   get functions(): string | undefined {
-    return this.#find(FUNCTIONS)
+    return this.#findFile(FUNCTIONS_FILES)
   }
 
   /** True if Vite can serve and build the application. */
   get hasPage(): boolean {
-    return this.#find(VITE_FILES) !== undefined
+    return this.#findFile(VITE_FILES) !== undefined
   }
 
   /** True if Vite runs the application's Worker too. */
@@ -217,7 +217,7 @@ export class Project {
     return createRequire(join(folder, 'package.json')).resolve(name)
   }
 
-  #find(names: readonly string[]): string | undefined {
+  #findFile(names: readonly string[]): string | undefined {
     return names.map((name) => join(this.folder, name)).find((path) => existsSync(path))
   }
 }

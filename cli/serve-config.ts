@@ -13,7 +13,12 @@ import { say } from './output.ts'
 import type { Project } from './project.ts'
 import { writeWorker } from './worker-config.ts'
 import { importFrom } from './worker-source.ts'
-import { builtSettings, readConfig, readSettings, type WranglerConfig } from './wrangler-config.ts'
+import {
+  importSettingChecks,
+  readConfig,
+  readSettings,
+  type WranglerConfig,
+} from './wrangler-config.ts'
 
 export type Vars = Readonly<Record<string, unknown>>
 
@@ -36,7 +41,7 @@ const CLOUDFLARE_ONLY =
  * secrets.
  */
 export async function readOverrides(file: string, isCluster: boolean): Promise<Vars> {
-  const { SETTINGS } = await builtSettings()
+  const { SETTINGS } = await importSettingChecks()
 
   // The rest of the environment is withheld from the Worker, because it includes the keys to the
   // cluster and its bucket. WAYPOST_VARS lists further names that the application needs.
@@ -80,27 +85,27 @@ function createSecrets(file: string, missing: readonly string[], isCluster: bool
 }
 
 /**
- * Writes the Worker's entry point into `work`, and returns a configuration in the subset of
+ * Writes the Worker's entry point into `workFolder`, and returns a configuration in the subset of
  * wrangler's format that workerd understands.
  */
 export async function workerdConfig(
   project: Project,
-  work: string,
+  workFolder: string,
   site: string | undefined,
   overrides: Vars,
   proxy: string,
 ) {
   const { config, entryPoint } = project.hasWorker
-    ? await prepareOwnWorker(project, work, site)
-    : await generateWorker(project, work, site, overrides)
+    ? await prepareOwnWorker(project, workFolder, site)
+    : await generateWorker(project, workFolder, site, overrides)
 
   // The entry point wraps the Worker, so that it sees the real address of each client.
-  const main = importFrom(work, entryPoint)
+  const fromEntryPoint = importFrom(workFolder, entryPoint)
   writeFileSync(
-    join(work, 'main.js'),
-    `import { selfHosted } ${importFrom(work, join(BUILT_EDGE, 'self-hosted.js'))}
-import worker ${main}
-export * ${main}
+    join(workFolder, 'main.js'),
+    `import { selfHosted } ${importFrom(workFolder, join(BUILT_EDGE, 'self-hosted.js'))}
+import worker ${fromEntryPoint}
+export * ${fromEntryPoint}
 export default selfHosted(worker, ${JSON.stringify(proxy)})
 `,
   )
@@ -124,35 +129,39 @@ interface PreparedWorker {
 
 async function prepareOwnWorker(
   project: Project,
-  work: string,
+  workFolder: string,
   site: string | undefined,
 ): Promise<PreparedWorker> {
-  const own = await readConfig(project, project.wranglerConfig)
+  const appConfig = await readConfig(project, project.wranglerConfig)
 
   return {
-    config: { ...own, assets: ownWorkerAssets(project, own, site, work) },
-    entryPoint: resolve(project.folder, own.main as string),
+    config: { ...appConfig, assets: ownWorkerAssets(project, appConfig, site, workFolder) },
+    entryPoint: resolve(project.folder, appConfig.main as string),
   }
 }
 
 async function generateWorker(
   project: Project,
-  work: string,
+  workFolder: string,
   site: string | undefined,
   overrides: Vars,
 ): Promise<PreparedWorker> {
-  const own = await readSettings(project)
+  const appConfig = await readSettings(project)
 
   // This setting decides which classes the Worker exports, so its override must apply already.
-  const vars = { ...own.vars, FEATURES: overrides.FEATURES ?? own.vars?.FEATURES ?? '' }
-  const { config } = await writeWorker(project, work, site, { ...own, name: WORKER_NAME, vars })
+  const vars = { ...appConfig.vars, FEATURES: overrides.FEATURES ?? appConfig.vars?.FEATURES ?? '' }
+  const { config } = await writeWorker(project, workFolder, site, {
+    ...appConfig,
+    name: WORKER_NAME,
+    vars,
+  })
 
-  const directory = join(work, 'site')
-  addEarlierReleases(directory, join(work, 'releases')).record()
+  const directory = join(workFolder, 'site')
+  addEarlierReleases(directory, join(workFolder, 'releases')).record()
 
   return {
     config: { ...config, assets: { ...config.assets, directory } },
-    entryPoint: resolve(work, config.main),
+    entryPoint: resolve(workFolder, config.main),
   }
 }
 
@@ -161,14 +170,14 @@ function ownWorkerAssets(
   project: Project,
   { assets }: WranglerConfig,
   site: string | undefined,
-  work: string,
+  workFolder: string,
 ): WranglerConfig['assets'] {
   const original = site ?? assets?.directory
   if (original === undefined) {
     return undefined
   }
 
-  const directory = join(work, 'site')
+  const directory = join(workFolder, 'site')
   rmSync(directory, { recursive: true, force: true })
   cpSync(project.site(original), directory, { recursive: true, dereference: true })
   copyDashboard(directory)

@@ -15,7 +15,7 @@ import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CommandError } from './command-error.ts'
-import { closingSetting, refuseAccidentalOpening } from './dev-vars.ts'
+import { findClosingSetting, refuseAccidentalOpening } from './dev-vars.ts'
 import { removeEmptyDatabases } from './empty-databases.ts'
 import { FrontServer } from './front-server.ts'
 import { say } from './output.ts'
@@ -26,7 +26,7 @@ import { stopSignal } from './stop-signal.ts'
 import { testedVersion, toolFolder } from './tools.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'
 import { spawnWorkerd } from './workerd.ts'
-import { builtSettings } from './wrangler-config.ts'
+import { importSettingChecks } from './wrangler-config.ts'
 
 /** The options of the command, which commands.ts describes. */
 export interface ServeOptions {
@@ -49,7 +49,7 @@ const DRAIN_MS = 2_000
 const HANDOVER_MS = 9_000
 
 /** How often we remove the database files of objects that have stored nothing. */
-const SWEEP_MS = 30_000
+const SWEEP_EVERY_MS = 30_000
 
 /** Runs until the process is told to stop. If no `folder` is given, Vite builds the site. */
 export async function serve(project: Project, folder: string | undefined, options: ServeOptions) {
@@ -75,11 +75,11 @@ export async function serve(project: Project, folder: string | undefined, option
   const config = await workerdConfig(project, data.work, site, overrides, proxy)
   await checkSettings(project, config.vars, data.settingsFile)
 
-  const wrangler = pinnedWrangler(project)
+  const wranglerFolder = pinnedWrangler(project)
 
   // Exiting at a second signal would leave workerd behind.
   const stopped = stopSignal({ outlivesParent: true, ignoresRepeats: true })
-  const { workerd, workerdPort } = await startWorkerd(wrangler, config, data, options)
+  const { workerd, workerdPort } = await startWorkerd(wranglerFolder, config, data, options)
 
   const front = new FrontServer(workerdPort, proxy)
   void workerd.ended.then(() => front.close())
@@ -108,9 +108,9 @@ export async function serve(project: Project, folder: string | undefined, option
   say('Waypost has stopped.')
 }
 
-/** `wrangler` is the folder of the wrangler whose workerd and esbuild to use. */
+/** Uses the workerd and esbuild that come with the wrangler in `wranglerFolder`. */
 async function startWorkerd(
-  wrangler: string,
+  wranglerFolder: string,
   config: object,
   { work, state }: DataFolder,
   { cluster, node }: ServeOptions,
@@ -124,10 +124,12 @@ async function startWorkerd(
   }
 
   const env = {
-    WORKERD_ESBUILD: createRequire(join(wrangler, 'package.json')).resolve('esbuild/bin/esbuild'),
+    WORKERD_ESBUILD: createRequire(join(wranglerFolder, 'package.json')).resolve(
+      'esbuild/bin/esbuild',
+    ),
     WORKERD_CLUSTER_BUCKET: cluster,
   }
-  const workerd = spawnWorkerd(args, { project: wrangler, env })
+  const workerd = spawnWorkerd(args, { project: wranglerFolder, env })
 
   // The file contains the secrets, and workerd reads it only once.
   const { port } = await workerd.listening.finally(() => rmSync(configFile))
@@ -137,7 +139,7 @@ async function startWorkerd(
 async function checkSettings(project: Project, vars: Vars, settingsFile: string): Promise<void> {
   const where = `in ${settingsFile} or in the environment`
 
-  const { selfHostingProblems } = await builtSettings()
+  const { selfHostingProblems } = await importSettingChecks()
   const problems: readonly string[] = selfHostingProblems(vars)
   if (problems.length > 0) {
     throw new CommandError(problems.join('\n'), `Correct this ${where}.`)
@@ -154,7 +156,7 @@ async function checkAddresses(listen: string, proxy: string): Promise<void> {
     )
   }
 
-  const { isProxyList } = await builtSettings()
+  const { isProxyList } = await importSettingChecks()
   if (!isProxyList(proxy)) {
     throw new CommandError(
       `"${proxy}" is not a list of IP addresses.`,
@@ -186,7 +188,7 @@ function printWarnings(config: { readonly vars: Vars }): void {
     )
   }
 
-  if (closingSetting(config.vars) === undefined) {
+  if (findClosingSetting(config.vars) === undefined) {
     say(
       'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, everyone who can reach this edge can use it.',
     )
@@ -216,7 +218,7 @@ async function sweepEmptyDatabases(state: string, child: ChildProcess): Promise<
     await removeEmptyDatabases(state, child).catch((error) =>
       say(`Could not remove empty databases: ${error}`),
     )
-    await sleep(SWEEP_MS, undefined, { ref: false })
+    await sleep(SWEEP_EVERY_MS, undefined, { ref: false })
   }
 }
 
@@ -226,9 +228,9 @@ async function sweepEmptyDatabases(state: string, child: ChildProcess): Promise<
  */
 function pinnedWrangler(project: Project): string {
   if (project.has('wrangler')) {
-    const own = dirname(project.resolve('wrangler/package.json'))
-    if (readPackageJson(own)?.version === testedVersion('wrangler')) {
-      return own
+    const installedFolder = dirname(project.resolve('wrangler/package.json'))
+    if (readPackageJson(installedFolder)?.version === testedVersion('wrangler')) {
+      return installedFolder
     }
   }
 

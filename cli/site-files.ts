@@ -14,7 +14,7 @@ const HASH = /[.-]([\w-]{8}|[\da-f]{8,})(?:\.[a-z\d]+)+$/
  */
 const NOT_RANDOM = /^(?:[A-Z]?[a-z]{2,}|[A-Z]{2,}(?![a-z])|\d+x?|[_-])+$/
 /** Files and folders with these names are never published. */
-const PRIVATE = /^(?:node_modules|\.(?!well-known$|assetsignore$).*)$/
+const PRIVATE_NAME = /^(?:node_modules|\.(?!well-known$|assetsignore$).*)$/
 
 /** Returns the files whose names contain a hash of their content, so that they never change. */
 export function hashedFiles(files: readonly string[]): string[] {
@@ -25,7 +25,7 @@ export function hashedFiles(files: readonly string[]): string[] {
 /** Returns the URL paths of all files in the site. */
 export function listFiles(source: string, folder = '/'): string[] {
   return readdirSync(join(source, folder))
-    .filter((name) => !PRIVATE.test(name))
+    .filter((name) => !PRIVATE_NAME.test(name))
     .sort()
     .flatMap((name) =>
       statSync(join(source, folder, name)).isDirectory()
@@ -40,16 +40,18 @@ export function listFiles(source: string, folder = '/'): string[] {
  * look random.
  */
 export function hashedFolders(files: readonly string[], folder = '/'): string[] {
-  const inside = files.filter((file) => file.startsWith(folder))
-  const hashes = inside.map((file) => HASH.exec(posix.basename(file))?.[1])
-  const random = hashes.filter((hash) => hash !== undefined && !NOT_RANDOM.test(hash))
+  const filesInFolder = files.filter((file) => file.startsWith(folder))
+  const hashes = filesInFolder.map((file) => HASH.exec(posix.basename(file))?.[1])
+  const randomHashes = hashes.filter((hash) => hash !== undefined && !NOT_RANDOM.test(hash))
 
   const allHaveHashes = !hashes.includes(undefined)
-  const halfLookRandom = random.length * 2 >= hashes.length
+  const halfLookRandom = randomHashes.length * 2 >= hashes.length
   if (allHaveHashes && halfLookRandom && folder !== '/') {
     return [folder]
   }
 
-  const subfolders = inside.flatMap((file) => /^[^/]+\//.exec(file.slice(folder.length))?.[0] ?? [])
-  return [...new Set(subfolders)].flatMap((name) => hashedFolders(inside, folder + name))
+  const subfolders = filesInFolder.flatMap(
+    (file) => /^[^/]+\//.exec(file.slice(folder.length))?.[0] ?? [],
+  )
+  return [...new Set(subfolders)].flatMap((name) => hashedFolders(filesInFolder, folder + name))
 }

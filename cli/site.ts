@@ -56,25 +56,25 @@ function writeHeaders(site: string, files: readonly string[]): void {
     preloads.set(pagePath(page), findPreloads(readIfExists(site, page), page, files))
   }
 
-  const own = readIfExists(site, '/_headers')
-  writeFileSync(join(site, '_headers'), headersFile(own, hashedFolders(files), preloads))
+  const appRules = readIfExists(site, '/_headers')
+  writeFileSync(join(site, '_headers'), headersFile(appRules, hashedFolders(files), preloads))
 }
 
 /** Writes sw.js with a version that changes whenever one of its cached files does. */
 function writeServiceWorker(site: string, files: readonly string[]): void {
   const hashed = hashedFiles(files)
-  const others = findPreloads(readIfExists(site, '/index.html'), '/index.html', files)
+  const unhashed = findPreloads(readIfExists(site, '/index.html'), '/index.html', files)
     .map(({ file }) => file)
     .filter((file) => !hashed.includes(file))
 
   // The name of a hashed file already stands for its content.
-  const contents = ['/index.html', ...others].map((file) => readIfExists(site, file))
+  const contents = ['/index.html', ...unhashed].map((file) => readIfExists(site, file))
   const hash = createHash('sha256').update(contents.join()).update(hashed.join())
   const version = hash.digest('hex').slice(0, 16)
 
   const toPrecache = (list: readonly string[]) =>
     list.filter((file) => isPrecached(site, file)).map(encodeURI)
-  const source = serviceWorkerSource(version, toPrecache(hashed), ['/', ...toPrecache(others)])
+  const source = serviceWorkerSource(version, toPrecache(hashed), ['/', ...toPrecache(unhashed)])
   writeFileSync(join(site, 'sw.js'), source)
 }
 
@@ -124,18 +124,18 @@ function findPreloads(html: string, page: string, files: readonly string[]): Pre
  * application already sets.
  */
 function headersFile(
-  own: string,
+  appRules: string,
   folders: readonly string[],
   preloads: ReadonlyMap<string, readonly Preload[]>,
 ): string {
-  const hasOwnHeader = (name: string) => new RegExp(`^\\s*${name}\\s*:`, 'im').test(own)
+  const appSetsHeader = (name: string) => new RegExp(`^\\s*${name}\\s*:`, 'im').test(appRules)
   const rules: string[] = []
 
-  if (!hasOwnHeader('Cache-Control')) {
+  if (!appSetsHeader('Cache-Control')) {
     rules.push(...folders.map((folder) => `${encodeURI(folder)}*\n  ${IMMUTABLE}\n`))
   }
 
-  if (!hasOwnHeader('Link')) {
+  if (!appSetsHeader('Link')) {
     for (const [path, files] of preloads) {
       const links = files.slice(0, HINTS_MAX).map(({ link }) => link)
       if (links.length > 0) {
@@ -146,5 +146,5 @@ function headersFile(
 
   // If two rules have the same path, Cloudflare keeps only the last, so the application's rules go
   // last.
-  return `${rules.slice(0, RULES_MAX).join('')}${own}`
+  return `${rules.slice(0, RULES_MAX).join('')}${appRules}`
 }

@@ -22,7 +22,9 @@ import { CommandError } from './command-error.ts'
 import { onParentExit } from './stop-signal.ts'
 
 /** The folder in which Waypost itself is installed. */
-export const OWN_PACKAGE = dirname(createRequire(import.meta.url).resolve('waypost/package.json'))
+export const WAYPOST_FOLDER = dirname(
+  createRequire(import.meta.url).resolve('waypost/package.json'),
+)
 
 /**
  * npm runs a package's install scripts only if package.json allows it, and these packages do not
@@ -34,7 +36,7 @@ export const INSTALL_SCRIPTS = { node: true, workerd: true, esbuild: true }
 export function testedVersion(name: string): string | undefined {
   // Packages that only the examples use, such as React, are listed in their own manifest.
   const versionIn = (manifest: string) =>
-    JSON.parse(readFileSync(join(OWN_PACKAGE, manifest), 'utf8')).devDependencies[name]
+    JSON.parse(readFileSync(join(WAYPOST_FOLDER, manifest), 'utf8')).devDependencies[name]
   return versionIn('package.json') ?? versionIn('examples/package.json')
 }
 

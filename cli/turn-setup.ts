@@ -5,7 +5,7 @@ import { turnFinding } from '../client/core/doctor/udp-checks.ts'
 import type { IceServer } from '../protocol/core/edge/bootstrap.ts'
 import { TURN_API_BASE, turnCredentialsUrl } from '../protocol/core/edge/turn/cloudflare.ts'
 import { CommandError } from './command-error.ts'
-import { closingSetting } from './dev-vars.ts'
+import { findClosingSetting } from './dev-vars.ts'
 import { testTurn } from './turn.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'
 
@@ -68,9 +68,9 @@ export async function setUpTurn(setup: TurnSetup): Promise<TurnSetupResult> {
   const production = { ...vars, ...Object.fromEntries(secrets.map((name) => [name, true])) }
   refuseUnsuitableEdge(setup, production)
 
-  const supplied = suppliedKey(env)
+  const keyFromEnv = findKeyInEnv(env)
   const workerHasKey = Boolean(production.TURN_KEY_ID && production.TURN_KEY_API_TOKEN)
-  if (supplied === undefined && workerHasKey) {
+  if (keyFromEnv === undefined && workerHasKey) {
     return { secrets: {}, report: 'The Worker keeps the TURN key that it already has.' }
   }
 
@@ -81,7 +81,7 @@ export async function setUpTurn(setup: TurnSetup): Promise<TurnSetupResult> {
     )
   }
 
-  const key = supplied ?? (await createKey(setup))
+  const key = keyFromEnv ?? (await createKey(setup))
   const servers = await requestCredentials(key, env)
   const result = await testTurn(servers)
 
@@ -94,9 +94,9 @@ export async function setUpTurn(setup: TurnSetup): Promise<TurnSetupResult> {
   }
 
   // We cannot delete the key after a failure, because the Worker may have stored it by then.
-  const created = `Created the TURN key ${key.id}. If this deploy fails and the next one creates another key,\ndelete this one under Realtime in Cloudflare's dashboard.\n`
+  const creationNotice = `Created the TURN key ${key.id}. If this deploy fails and the next one creates another key,\ndelete this one under Realtime in Cloudflare's dashboard.\n`
   return {
-    notice: supplied === undefined ? created : undefined,
+    notice: keyFromEnv === undefined ? creationNotice : undefined,
     secrets: { TURN_KEY_ID: key.id, TURN_KEY_API_TOKEN: key.token },
     report: `Cloudflare issues credentials for the TURN key ${key.id}.\nTURN from this machine: ${turnFinding(result).what}`,
   }
@@ -110,7 +110,7 @@ function refuseUnsuitableEdge(setup: TurnSetup, production: Record<string, unkno
     )
   }
 
-  const isOpen = closingSetting(production) === undefined
+  const isOpen = findClosingSetting(production) === undefined
   if (isOpen && !setup.allowsOpenEdge) {
     throw new CommandError(
       `Nothing was deployed. Without TOKEN_SECRET or TOKEN_JWKS_URL this edge is open, so\n${OPEN_TURN_RISK}.`,
@@ -119,7 +119,7 @@ function refuseUnsuitableEdge(setup: TurnSetup, production: Record<string, unkno
   }
 }
 
-function suppliedKey(env: TurnSetup['env']): TurnKey | undefined {
+function findKeyInEnv(env: TurnSetup['env']): TurnKey | undefined {
   const { TURN_KEY_ID: id, TURN_KEY_API_TOKEN: token } = env
   if (id && token) {
     return { id, token }

@@ -14,8 +14,8 @@ import {
 } from '../client/core/webrtc/node-stun.ts'
 import type { IceServer } from '../protocol/core/edge/bootstrap.ts'
 
-const ALLOCATE = 0x0003
-const ALLOCATED = 0x0103
+const ALLOCATE_REQUEST = 0x0003
+const ALLOCATE_SUCCESS = 0x0103
 const USERNAME = 0x0006
 const MESSAGE_INTEGRITY = 0x0008
 const ERROR_CODE = 0x0009
@@ -79,12 +79,13 @@ async function allocate(
   }
 
   const isAllocated =
-    Buffer.from(answer).readUInt16BE(0) === ALLOCATED && !stunAttributes(answer).has(ERROR_CODE)
+    Buffer.from(answer).readUInt16BE(0) === ALLOCATE_SUCCESS &&
+    !stunAttributes(answer).has(ERROR_CODE)
   return { kind: isAllocated ? 'works' : 'refused' }
 }
 
 function allocateRequest(attributes: readonly Buffer[]): Buffer {
-  const message = Buffer.concat([stunMessage(ALLOCATE), ...attributes])
+  const message = Buffer.concat([stunMessage(ALLOCATE_REQUEST), ...attributes])
   writeLength(message, message.length)
   return message
 }

@@ -21,7 +21,7 @@ export class MessagePool {
   /** What each client holds, and when the oldest of those bytes arrived. */
   readonly #holders = new Map<Duplex, { bytes: number; readonly sinceMs: number }>()
   readonly #onDrop: (reason: string) => void
-  #bytes = 0
+  #totalBytes = 0
 
   constructor(onDrop: (reason: string) => void) {
     this.#onDrop = onDrop
@@ -40,14 +40,14 @@ export class MessagePool {
     }
 
     client.on('data', (chunk: Buffer) => {
-      const end = scanner.scan(chunk)
+      const completeBytes = scanner.scan(chunk)
       if (scanner.frames > FRAMES_MAX) {
         client.destroy()
         this.#onDrop('its message has too many frames')
         return
       }
 
-      const completesMessage = end > 0
+      const completesMessage = completeBytes > 0
       if (!completesMessage) {
         holdBack(chunk)
         return
@@ -63,11 +63,11 @@ export class MessagePool {
 
       unfinished = []
 
-      server.write(chunk.subarray(0, end), () => {
+      server.write(chunk.subarray(0, completeBytes), () => {
         this.#release(client)
 
-        if (end < chunk.length) {
-          holdBack(chunk.subarray(end))
+        if (completeBytes < chunk.length) {
+          holdBack(chunk.subarray(completeBytes))
         }
 
         client.resume()
@@ -96,9 +96,9 @@ export class MessagePool {
     const holding = this.#holders.get(client) ?? { bytes: 0, sinceMs: performance.now() }
     holding.bytes += bytes
     this.#holders.set(client, holding)
-    this.#bytes += bytes
+    this.#totalBytes += bytes
 
-    while (this.#bytes > POOL_BYTES) {
+    while (this.#totalBytes > POOL_BYTES) {
       const costliest = this.#costliestHolder() ?? client
       this.#release(costliest)
       costliest.destroy()
@@ -123,7 +123,7 @@ export class MessagePool {
   }
 
   #release(client: Duplex): void {
-    this.#bytes -= this.#holders.get(client)?.bytes ?? 0
+    this.#totalBytes -= this.#holders.get(client)?.bytes ?? 0
     this.#holders.delete(client)
   }
 }

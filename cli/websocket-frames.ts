@@ -1,6 +1,6 @@
 // Reads the WebSocket frames that pass through one of our proxies.
-// `MessageScanner` finds the ends of messages for `waypost serve`, and `shortTextReader` finds
-// pings for the gateway of test edges.
+// `MessageScanner` finds the ends of messages for `waypost serve`, and `createShortTextReader`
+// finds pings for the gateway of test edges.
 
 // The frame format is in RFC 6455, section 5.2.
 const FINAL = 0x80
@@ -22,7 +22,7 @@ export class MessageScanner {
   #headerIndex = 0
   #lengthEnd = 0
   #headerEnd = 0
-  #payloadLeft = 0
+  #payloadBytesRemaining = 0
   /** True from the first fragment of a message until the header of its last one. */
   #expectsFragment = false
   #frames = 0
@@ -34,27 +34,27 @@ export class MessageScanner {
 
   /** Returns how many leading bytes of the chunk complete a message, which may be none. */
   scan(chunk: Buffer): number {
-    let end = 0
+    let completeBytes = 0
 
     for (let index = 0; index < chunk.length; ) {
-      const isInPayload = this.#headerIndex === 0 && this.#payloadLeft > 0
+      const isInPayload = this.#headerIndex === 0 && this.#payloadBytesRemaining > 0
       if (isInPayload) {
-        const skipped = Math.min(this.#payloadLeft, chunk.length - index)
-        this.#payloadLeft -= skipped
+        const skipped = Math.min(this.#payloadBytesRemaining, chunk.length - index)
+        this.#payloadBytesRemaining -= skipped
         index += skipped
       } else {
         this.#readHeader(chunk.readUInt8(index))
         index++
       }
 
-      const isBetweenFrames = this.#headerIndex === 0 && this.#payloadLeft === 0
+      const isBetweenFrames = this.#headerIndex === 0 && this.#payloadBytesRemaining === 0
       if (isBetweenFrames && !this.#expectsFragment) {
-        end = index
+        completeBytes = index
         this.#frames = 0
       }
     }
 
-    return end
+    return completeBytes
   }
 
   /** A stranger can send nothing but headers, so this must not allocate. */
@@ -75,11 +75,11 @@ export class MessageScanner {
     // The second byte holds a short length, or announces a longer one, which follows big-endian.
     if (index === 1) {
       const lengthBytes = extraLengthBytes(byte & LENGTH_BITS)
-      this.#payloadLeft = lengthBytes === 0 ? byte & LENGTH_BITS : 0
+      this.#payloadBytesRemaining = lengthBytes === 0 ? byte & LENGTH_BITS : 0
       this.#lengthEnd = 2 + lengthBytes
       this.#headerEnd = this.#lengthEnd + (byte & MASKED ? MASK_BYTES : 0)
     } else if (index < this.#lengthEnd) {
-      this.#payloadLeft = 256 * this.#payloadLeft + byte
+      this.#payloadBytesRemaining = 256 * this.#payloadBytesRemaining + byte
     }
 
     if (this.#headerIndex === this.#headerEnd) {
@@ -101,7 +101,7 @@ function extraLengthBytes(shortLength: number): number {
  * Returns a reader for the bytes that a WebSocket client sends (RFC 6455, section 5.2). The reader
  * calls `onText` for each short text message.
  */
-export function shortTextReader(onText: (text: string) => void): (chunk: Buffer) => void {
+export function createShortTextReader(onText: (text: string) => void): (chunk: Buffer) => void {
   let bytes = Buffer.alloc(0)
 
   return (chunk) => {

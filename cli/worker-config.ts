@@ -10,7 +10,7 @@ import type { Project } from './project.ts'
 import { prepareSite } from './site.ts'
 import { dormantSource, workerSource } from './worker-source.ts'
 import {
-  builtSettings,
+  importSettingChecks,
   type ModuleSettings,
   readConfig,
   readSettings,
@@ -32,9 +32,9 @@ export async function writeWorker(
   site?: string,
   settings?: WranglerConfig,
 ) {
-  const own = settings ?? (await readSettings(project))
-  const { enabledFeatures } = await builtSettings()
-  const features: readonly string[] = enabledFeatures(own.vars?.FEATURES)
+  const appConfig = settings ?? (await readSettings(project))
+  const { enabledFeatures } = await importSettingChecks()
+  const features: readonly string[] = enabledFeatures(appConfig.vars?.FEATURES)
 
   // The classes of disabled features lose their bindings. Unless the application has deleted them,
   // they remain as dormant placeholders (see `dormantSource`).
@@ -42,7 +42,9 @@ export async function writeWorker(
   const disabled = Object.entries(optional).filter(([name]) => !features.includes(name))
   const disabledClasses = disabled.flatMap(([, classes]) => classes)
   const edge = withoutClasses(allFeatures, disabledClasses)
-  const dormantClasses = disabledClasses.filter((name) => own.exports?.[name]?.state !== 'deleted')
+  const dormantClasses = disabledClasses.filter(
+    (name) => appConfig.exports?.[name]?.state !== 'deleted',
+  )
 
   const assetsFolder = join(folder, 'site')
   if (site === undefined) {
@@ -61,24 +63,24 @@ export async function writeWorker(
   )
 
   const config = {
-    name: own.name ?? project.name,
+    name: appConfig.name ?? project.name,
     // Both options shorten the cold start.
     minify: true,
     keep_names: false,
     ...edge,
-    ...own,
+    ...appConfig,
     main: 'worker.js',
-    compatibility_flags: mergeFlags(edge.compatibility_flags, own.compatibility_flags),
-    vars: { ...edge.vars, ...own.vars },
-    exports: { ...allFeatures.exports, ...own.exports },
+    compatibility_flags: mergeFlags(edge.compatibility_flags, appConfig.compatibility_flags),
+    vars: { ...edge.vars, ...appConfig.vars },
+    exports: { ...allFeatures.exports, ...appConfig.exports },
     // Switching logs on must not switch on the invocation logs by accident, because they contain
     // access tokens.
     observability: {
       ...edge.observability,
-      ...own.observability,
-      logs: { invocation_logs: false, ...own.observability?.logs },
+      ...appConfig.observability,
+      logs: { invocation_logs: false, ...appConfig.observability?.logs },
     },
-    assets: site ? siteAssets(own) : ASSETS,
+    assets: site ? siteAssets(appConfig) : ASSETS,
   }
 
   const path = join(folder, 'wrangler.json')
@@ -89,8 +91,8 @@ export async function writeWorker(
 /** Requests for the edge must reach the Worker, even if the site has a file at their path. */
 function siteAssets({ assets }: WranglerConfig) {
   // `run_worker_first` is a list of paths, or true for all of them.
-  const ownPaths = assets?.run_worker_first || []
-  const workerFirst = ownPaths === true ? true : [...new Set([...EDGE_PATHS, ...ownPaths])]
+  const appPaths = assets?.run_worker_first || []
+  const workerFirst = appPaths === true ? true : [...new Set([...EDGE_PATHS, ...appPaths])]
 
   return { ...assets, ...ASSETS, run_worker_first: workerFirst }
 }
@@ -139,13 +141,16 @@ export async function addDashboardToOwnWorker(project: Project, site?: string): 
 }
 
 /** The runtime refuses a flag together with its opposite, so the application's choice wins. */
-export function mergeFlags(ours: readonly string[], theirs: readonly string[] = []): string[] {
-  const flags = new Set([...ours, ...theirs])
-  if (theirs.includes('global_fetch_private_origin')) {
+export function mergeFlags(
+  edgeFlags: readonly string[],
+  appFlags: readonly string[] = [],
+): string[] {
+  const flags = new Set([...edgeFlags, ...appFlags])
+  if (appFlags.includes('global_fetch_private_origin')) {
     flags.delete('global_fetch_strictly_public')
   }
 
-  if (theirs.includes('legacy_module_registry')) {
+  if (appFlags.includes('legacy_module_registry')) {
     flags.delete('new_module_registry')
   }
 

@@ -62,9 +62,9 @@ export function listSockets({ port, spareIsolates = 0 }: WorkerSetup): readonly 
 const quote = (text: string) => JSON.stringify(text)
 
 /** Returns the configuration in workerd's own format, which is Cap'n Proto text. */
-export function workerdConfig(options: WorkerSetup, sockets: readonly Socket[]): string {
-  const { config, stateFolder, assetsFolder, cfHeader } = options
-  const worker = workerFields(options)
+export function workerdConfig(setup: WorkerSetup, sockets: readonly Socket[]): string {
+  const { config, stateFolder, assetsFolder, cfHeader } = setup
+  const worker = workerFields(setup)
 
   const namespaces = config.durable_objects.bindings.map(({ class_name }) => {
     const key = `${config.name}-${class_name}`

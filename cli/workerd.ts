@@ -52,9 +52,9 @@ export function launchWorker(options: WorkerOptions): Workerd {
 
     // Windows may refuse to delete files that a running process has mapped. For the same reason,
     // our exit listener comes after the one that kills workerd.
-    const released: Promise<unknown> =
+    const filesReleased: Promise<unknown> =
       process.platform === 'win32' ? workerd.ended : workerd.listening
-    void released.then(removeFolder, removeFolder)
+    void filesReleased.then(removeFolder, removeFolder)
     process.once('exit', removeFolder)
 
     return workerd
@@ -113,7 +113,7 @@ export function spawnWorkerd(
     return ended
   }
 
-  const listening = listeningPorts(child, socketCount).catch(async (error) => {
+  const listening = waitForPorts(child, socketCount).catch(async (error) => {
     await stop()
     throw error
   })
@@ -122,7 +122,7 @@ export function spawnWorkerd(
 }
 
 /** workerd reports the port of each socket on its fourth file descriptor, as a line of JSON. */
-function listeningPorts(child: ChildProcess, socketCount: number): Workerd['listening'] {
+function waitForPorts(child: ChildProcess, socketCount: number): Workerd['listening'] {
   return new Promise((resolve, reject) => {
     const timer = setTimeout(
       () => fail(`no answer in ${START_TIMEOUT_MS / 1_000} s`),

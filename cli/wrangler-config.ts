@@ -35,7 +35,7 @@ export interface WranglerConfig extends ModuleSettings {
 }
 
 /** Imports the edge's own functions for checking settings, from its built package. */
-export const builtSettings = () => import(pathToFileURL(join(BUILT_EDGE, 'settings.js')).href)
+export const importSettingChecks = () => import(pathToFileURL(join(BUILT_EDGE, 'settings.js')).href)
 
 /** Reads a wrangler configuration as it is written, without wrangler's defaults. */
 export async function readConfig(
@@ -65,8 +65,8 @@ export async function readSettings(project: Project): Promise<WranglerConfig> {
 
   // To delete the data of a disabled feature, the application marks its class as deleted.
   const addsClass = Object.values(settings.exports ?? {}).some(({ state }) => state !== 'deleted')
-  const ownWorkerKey = ['durable_objects', 'migrations', 'env'].find((name) => name in settings)
-  const unsupportedKey = addsClass ? 'exports' : ownWorkerKey
+  const keyForOwnWorker = ['durable_objects', 'migrations', 'env'].find((name) => name in settings)
+  const unsupportedKey = addsClass ? 'exports' : keyForOwnWorker
   if (unsupportedKey !== undefined) {
     throw new CommandError(
       `${config} has \`${unsupportedKey}\`, which needs a Worker of your own.`,
@@ -74,7 +74,7 @@ export async function readSettings(project: Project): Promise<WranglerConfig> {
     )
   }
 
-  const { invalidSettings } = await builtSettings()
+  const { invalidSettings } = await importSettingChecks()
   const problems: readonly string[] = invalidSettings(settings.vars ?? {})
   if (problems.length > 0) {
     throw new CommandError(problems.join('\n'), `Correct the vars in ${config}.`)

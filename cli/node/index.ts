@@ -20,8 +20,8 @@ type Flags = Partial<
     Record<NumberFlag | TextFlag, string>
 >
 
-const WATCH_MS = 1_000
-const SUMMARY_MS = 600_000
+const CHECK_EVERY_MS = 1_000
+const SUMMARY_EVERY_MS = 600_000
 const EXIT_WAIT_MS = 5_000
 
 export async function peer(edges: readonly string[], flags: Flags): Promise<void> {
@@ -30,12 +30,12 @@ export async function peer(edges: readonly string[], flags: Flags): Promise<void
   }
 
   const stopped = stopSignal({ outlivesParent: true })
-  const running = await start(edges, await toPeerOptions(flags))
-  const stopLogging = logActivity(running)
+  const runningPeer = await start(edges, await toPeerOptions(flags))
+  const stopLogging = logActivity(runningPeer)
 
   await stopped
   stopLogging()
-  await running.close()
+  await runningPeer.close()
   log('stopped')
 
   // The process normally exits by itself. The timer ends it if a socket is still waiting for an
@@ -114,8 +114,8 @@ async function readToken(file: string): Promise<string> {
 }
 
 /** Logs state changes and a periodic summary. Returns a function that stops the logging. */
-function logActivity(running: AlwaysOnPeer): () => void {
-  const { waypost } = running
+function logActivity(runningPeer: AlwaysOnPeer): () => void {
+  const { waypost } = runningPeer
   const { port, webrtc } = nodeStatus(waypost)
   log(`id ${waypost.id}`)
   log(`listening on TCP port ${port}`)
@@ -124,7 +124,7 @@ function logActivity(running: AlwaysOnPeer): () => void {
     log('browsers can reach this peer only through the relay: run `npm install node-datachannel`')
   }
 
-  if (running.tasks.length === 0) {
+  if (runningPeer.tasks.length === 0) {
     log('nothing to do yet: add a --topic, --document, --content or --admin, or add --hop')
   }
 
@@ -143,25 +143,25 @@ function logActivity(running: AlwaysOnPeer): () => void {
 
     const { mapping } = nodeStatus(waypost)
     if (mapping !== undefined) {
-      logChange('port mapping', mappingText(mapping))
+      logChange('port mapping', describeMapping(mapping))
     }
   }
 
   const summarize = () => {
     const { links } = waypost.status()
     const direct = links.filter(({ via }) => via === 'direct').length
-    const storedMb = running.tasks.reduce((sum, { bytes }) => sum + bytes, 0) / MB
+    const storedMb = runningPeer.tasks.reduce((sum, { bytes }) => sum + bytes, 0) / MB
     const memoryMb = process.memoryUsage.rss() / MB
     log(
       `${links.length} links, ${direct} direct; storing ${storedMb.toFixed(1)} MB; memory ${memoryMb.toFixed()} MB`,
     )
   }
 
-  const timers = [setInterval(logChanges, WATCH_MS), setInterval(summarize, SUMMARY_MS)]
+  const timers = [setInterval(logChanges, CHECK_EVERY_MS), setInterval(summarize, SUMMARY_EVERY_MS)]
   return () => timers.forEach(clearInterval)
 }
 
-function mappingText(mapping: MappingStatus): string {
+function describeMapping(mapping: MappingStatus): string {
   if (mapping.state !== 'mapped') {
     return mapping.state === 'requesting' ? 'waiting for the router' : `failed (${mapping.reason})`
   }

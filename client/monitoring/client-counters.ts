@@ -17,7 +17,7 @@ import type { ReportSource } from '../core/internals.ts'
 const PATH_SECONDS_MIN = 5
 
 /** Error counts for all clients on this page, accumulated since the last report by any of them. */
-let errors: Record<string, number> = {}
+let errorCounts: Record<string, number> = {}
 
 export class ClientCounters {
   readonly #source: ReportSource
@@ -27,24 +27,24 @@ export class ClientCounters {
     { readonly path: 'direct' | 'relay'; readonly sinceMs: number }
   >()
   #counts: ClientCounts = {}
-  #sinceMs = performance.now()
+  #lastReportAtMs = performance.now()
   #offlineSinceMs: number | undefined
   #trafficAtLastReport: ClientCounts = {}
 
   constructor(source: ReportSource) {
     this.#source = source
     WaypostError.onError = (code) => {
-      errors[code] = (errors[code] ?? 0) + 1
+      errorCounts[code] = (errorCounts[code] ?? 0) + 1
     }
-    source.onEdge('online', (isOnline, hadFailed) => this.#onlineChanged(isOnline, hadFailed))
+    source.onEdge('online', (isOnline, hadFailed) => this.#trackOfflineTime(isOnline, hadFailed))
   }
 
   /** Returns the counts and resets them. */
   take(): ClientCounts {
-    this.#add('watchedMs', performance.now() - this.#sinceMs)
+    this.#add('watchedMs', performance.now() - this.#lastReportAtMs)
 
     for (const code of COUNTED_ERRORS) {
-      this.#add(code, errors[code] ?? 0)
+      this.#add(code, errorCounts[code] ?? 0)
     }
 
     const traffic = this.#source.counts
@@ -54,9 +54,9 @@ export class ClientCounters {
 
     this.#trafficAtLastReport = traffic
     const counts = { ...this.#counts, ...this.#source.extensions?.takeConsensusCounts?.() }
-    errors = {}
+    errorCounts = {}
     this.#counts = {}
-    this.#sinceMs = performance.now()
+    this.#lastReportAtMs = performance.now()
 
     return counts
   }
@@ -65,7 +65,7 @@ export class ClientCounters {
    * Offline time is counted only if a connection to the edge failed while the device believed that
    * it had a network.
    */
-  #onlineChanged(isOnline: boolean, hadFailed: boolean): void {
+  #trackOfflineTime(isOnline: boolean, hadFailed: boolean): void {
     if (!isOnline && globalThis.navigator?.onLine !== false) {
       this.#offlineSinceMs = performance.now()
     }
@@ -82,9 +82,9 @@ export class ClientCounters {
   }
 
   /** Counts the time that a link has spent on its previous path. A closed link has no `path`. */
-  pathChanged(connectionId: string, path: 'direct' | 'relay' | undefined): void {
-    const before = this.#paths.get(connectionId)
-    if (before?.path === path) {
+  recordPath(connectionId: string, path: 'direct' | 'relay' | undefined): void {
+    const previous = this.#paths.get(connectionId)
+    if (previous?.path === path) {
       return
     }
 
@@ -94,17 +94,17 @@ export class ClientCounters {
       this.#paths.set(connectionId, { path, sinceMs: performance.now() })
     }
 
-    if (before === undefined) {
+    if (previous === undefined) {
       return
     }
 
-    const seconds = (performance.now() - before.sinceMs) / 1_000
+    const seconds = (performance.now() - previous.sinceMs) / 1_000
     if (seconds < PATH_SECONDS_MIN) {
       return
     }
 
-    this.#add(`${before.path}Ended`, 1)
-    this.#add(`${before.path}Seconds`, seconds)
+    this.#add(`${previous.path}Ended`, 1)
+    this.#add(`${previous.path}Seconds`, seconds)
   }
 
   #add(name: ClientCountName, amount: number): void {

@@ -31,19 +31,19 @@ export class ConditionReports {
    * The room to which we last sent our condition. We keep using it while we are in it, because it
    * would otherwise be left with an outdated condition.
    */
-  #room: string | undefined
+  #lastRoomName: string | undefined
   /**
    * The message totals at the start of this period and of the previous one. The status is based on
    * the messages of both periods.
    */
-  #thisPeriod: MessageCounts
-  #previousPeriod: MessageCounts
+  #countsAtThisPeriod: MessageCounts
+  #countsAtPreviousPeriod: MessageCounts
 
   /** `reported` has the counts at the start of this period. */
   constructor(source: ReportSource, reported: MessageCounts) {
     this.#source = source
-    this.#thisPeriod = reported
-    this.#previousPeriod = reported
+    this.#countsAtThisPeriod = reported
+    this.#countsAtPreviousPeriod = reported
     source.signal.addEventListener('abort', () => this.#nextCheck?.cancel())
   }
 
@@ -64,16 +64,16 @@ export class ConditionReports {
     })
   }
 
-  periodEnded(): void {
-    this.#previousPeriod = this.#thisPeriod
-    this.#thisPeriod = this.#source.counts
+  endPeriod(): void {
+    this.#countsAtPreviousPeriod = this.#countsAtThisPeriod
+    this.#countsAtThisPeriod = this.#source.counts
     this.#check({ repeat: true })
   }
 
   /** With `repeat`, an abnormal condition is sent even if it has not changed. */
   #check({ repeat }: { repeat: boolean }): void {
     const { rooms, counts } = this.#source
-    const room = rooms.find(({ name }) => name === this.#room) ?? rooms[0]
+    const room = rooms.find(({ name }) => name === this.#lastRoomName) ?? rooms[0]
     if (room === undefined) {
       return
     }
@@ -86,21 +86,21 @@ export class ConditionReports {
     }
 
     const condition = evaluateCondition({
-      delivered: counts.delivered - this.#previousPeriod.delivered,
-      failed: counts.failed - this.#previousPeriod.failed,
+      delivered: counts.delivered - this.#countsAtPreviousPeriod.delivered,
+      failed: counts.failed - this.#countsAtPreviousPeriod.failed,
       links: rooms.flatMap(({ links }) => links).filter(({ via }) => via !== undefined),
       queueDepth,
     })
 
-    const isNewRoom = room.name !== this.#room
-    const next = this.#updates.next(condition, repeat || isNewRoom, this.#everyMs, nowMs())
-    if (next === 'send') {
-      this.#room = room.name
+    const isNewRoom = room.name !== this.#lastRoomName
+    const decision = this.#updates.decide(condition, repeat || isNewRoom, this.#everyMs, nowMs())
+    if (decision === 'send') {
+      this.#lastRoomName = room.name
       room.sendToEdge(encode(conditionCodec, condition))
     }
 
     // Keep checking while an update is rate-limited, or until the backlog has drained.
-    if (next === 'wait' || totalDepth(condition.queueDepth) > 0) {
+    if (decision === 'wait' || totalDepth(condition.queueDepth) > 0) {
       this.checkSoon()
     }
   }

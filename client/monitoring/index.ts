@@ -69,7 +69,7 @@ export function startReports(waypost: Waypost): void {
   source.watch({
     linkUsed: reports.observe,
     pathChanged(connectionId, path) {
-      reports.counters.pathChanged(connectionId, path)
+      reports.counters.recordPath(connectionId, path)
       if (path !== undefined) {
         start()
       }

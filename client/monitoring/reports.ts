@@ -25,7 +25,7 @@ import { ClientCounters } from './client-counters.ts'
 import type { ReportSettings, TelemetryCollector } from './telemetry.ts'
 
 /** The measurements of a link that can reveal trouble. */
-interface LinkSigns {
+interface LinkMeasurements {
   readonly roundTripMs?: number | undefined
   readonly loss?: number | undefined
   readonly waitingMessages?: number | undefined
@@ -35,13 +35,13 @@ export class Reports {
   readonly #source: ReportSource
   readonly counters: ClientCounters
   #telemetry: TelemetryCollector | undefined
-  #loading: Promise<void> | undefined
+  #telemetryLoading: Promise<void> | undefined
   /** Undefined unless the edge wants reports. */
   #settings: ReportSettings | undefined
   #hasSeenTrouble = false
   #periodNumber = 0
   /** The client's message totals at the last report. */
-  #reported = { delivered: 0, failed: 0 }
+  #countsAtLastReport = { delivered: 0, failed: 0 }
 
   constructor(source: ReportSource) {
     this.#source = source
@@ -61,7 +61,7 @@ export class Reports {
    * Called for each link that is used or reported. A client whose links are all healthy has nothing
    * to report between periods, so we load the code for that only at the first sign of trouble.
    */
-  readonly observe = (link: LinkSigns, hasFailed = false): void => {
+  readonly observe = (link: LinkMeasurements, hasFailed = false): void => {
     const { roundTripMs = 0, loss = 0, waitingMessages = 0 } = link
     const isPoor = roundTripMs > ROUND_TRIP_HEALTHY_MS || loss > LOSS_HEALTHY
     this.#hasSeenTrouble ||= hasFailed || isPoor || waitingMessages >= BACKLOG_MIN
@@ -75,9 +75,9 @@ export class Reports {
 
   #loadTelemetry(): void {
     const retryWhile = () => !this.#source.signal.aborted
-    this.#loading ??= loadCode(() => import('./telemetry.ts'), { retryWhile }).then(
+    this.#telemetryLoading ??= loadCode(() => import('./telemetry.ts'), { retryWhile }).then(
       (code) => {
-        this.#telemetry = new code.TelemetryCollector(this.#source, this.#reported)
+        this.#telemetry = new code.TelemetryCollector(this.#source, this.#countsAtLastReport)
         this.#telemetry.configure(this.#settings)
       },
       () => {}, // The download is given up only when the client has closed.
@@ -103,10 +103,10 @@ export class Reports {
 
     const { delivered, failed } = counts
     let messages = {
-      delivered: delivered - this.#reported.delivered,
-      failed: failed - this.#reported.failed,
+      delivered: delivered - this.#countsAtLastReport.delivered,
+      failed: failed - this.#countsAtLastReport.failed,
     }
-    this.#reported = { delivered, failed }
+    this.#countsAtLastReport = { delivered, failed }
 
     // An empty report would wake the room for nothing, so it is sent only every few periods.
     const maySkipEmpty = this.#periodNumber % REPORT_SILENT_PERIODS !== 0
@@ -142,7 +142,7 @@ export class Reports {
       messages = { delivered: 0, failed: 0 }
     }
 
-    this.#telemetry?.conditions.periodEnded()
+    this.#telemetry?.conditions.endPeriod()
   }
 
   /**

@@ -17,13 +17,13 @@ import type { SpanOutcome, SpanStart, Tracer } from '../core/internals.ts'
 const sampleRank = (id: Uint8Array) => new DataView(id.buffer, id.byteOffset).getUint32(1) / 2 ** 32
 
 export class Traces implements Tracer {
-  /** The fraction to trace, as set by the edge. */
-  sample = 0
+  /** The fraction to trace. telemetry.ts sets it from the edge's settings. */
+  fraction = 0
   #spans: (Omit<ReportedSpan, 'agoMs'> & { readonly atMs: number })[] = []
 
   /** Returns the function that ends the span, or undefined if it is not in the sample. */
   start(span: SpanStart): ((outcome: SpanOutcome) => void) | undefined {
-    if (sampleRank(span.id) >= this.sample) {
+    if (sampleRank(span.id) >= this.fraction) {
       return undefined
     }
 
@@ -52,11 +52,11 @@ export class Traces implements Tracer {
       return
     }
 
-    const endOn = (via: string) => end(via === 'direct' ? 'direct' : 'relay')
+    const endWithPath = (via: string) => end(via === 'direct' ? 'direct' : 'relay')
     if (isSender) {
-      outcome.then(endOn, () => end('failed'))
+      outcome.then(endWithPath, () => end('failed'))
     } else {
-      endOn(outcome)
+      endWithPath(outcome)
     }
   }
 

@@ -20,8 +20,10 @@ export function Page({ rest, isVisible }: PageProps) {
   const [problem, setProblem] = useState('')
 
   // If this request fails, the form stays, and signing in reports the cause.
-  const edge = useResource<{ admin?: true }>('v1/bootstrap', { isActive: isVisible && !isSignedIn })
-  const hasNoAdminToken = edge.value !== undefined && !edge.value.admin
+  const bootstrap = useResource<{ admin?: true }>('v1/bootstrap', {
+    isActive: isVisible && !isSignedIn,
+  })
+  const hasNoAdminToken = bootstrap.value !== undefined && !bootstrap.value.admin
 
   return (
     <div class="page">
@@ -30,7 +32,7 @@ export function Page({ rest, isVisible }: PageProps) {
         {!hasNoAdminToken && <NetworkForm page="admin" rest={rest} />}
       </div>
       {hasNoAdminToken ? (
-        <ClosedPanel />
+        <NoAdminTokenPanel />
       ) : (
         <TokenPanel isSignedIn={isSignedIn} problem={problem} onProblem={setProblem} />
       )}
@@ -79,7 +81,7 @@ function AdminPanels({ network, isActive, onRejected }: AdminPanelsProps) {
   )
 }
 
-function ClosedPanel() {
+function NoAdminTokenPanel() {
   return (
     <Panel id="admin-closed" title="Administration is closed">
       <p>This edge has no admin token, so nobody can sign in. To open administration:</p>

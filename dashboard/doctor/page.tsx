@@ -21,12 +21,12 @@ const COPIED_FOR_MS = 2_000
 
 export function Page() {
   const { findings, conclusion, needsToken, run } = useChecks()
-  const token = useRef<HTMLInputElement>(null)
+  const tokenInput = useRef<HTMLInputElement>(null)
   const details = useRef<HTMLDetailsElement>(null)
   const isBusy = conclusion === undefined
 
   function runAgain() {
-    void run(token.current?.value.trim() ?? '')
+    void run(tokenInput.current?.value.trim() ?? '')
   }
 
   // Without access to the clipboard, we select the report, so that the user can copy it.
@@ -51,7 +51,7 @@ export function Page() {
       <form class="field" hidden={!needsToken} onSubmit={handleSubmit(runAgain)}>
         <label for="doctor-token">A user’s token (optional)</label>
         <span class="joined-input">
-          <input ref={token} id="doctor-token" type="password" {...VERBATIM} />
+          <input ref={tokenInput} id="doctor-token" type="password" {...VERBATIM} />
           <button type="submit" disabled={isBusy}>
             Check
           </button>
@@ -85,7 +85,7 @@ function useChecks() {
     setFindings([])
     setConclusion(undefined)
 
-    function add(finding: Finding) {
+    function addFinding(finding: Finding) {
       setFindings((earlier) => [...earlier, finding])
 
       // Only an edge that requires tokens has this check, so only then do we ask for one.
@@ -95,7 +95,7 @@ function useChecks() {
     }
 
     try {
-      setConclusion(await examineBrowser(token, add))
+      setConclusion(await examineBrowser(token, addFinding))
     } catch (error) {
       setConclusion({ verdict: `The checks could not finish: ${(error as Error).message}` })
     }

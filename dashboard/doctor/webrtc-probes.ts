@@ -92,7 +92,7 @@ async function negotiate(caller: RTCPeerConnection, callee: RTCPeerConnection): 
  * a remote description.
  */
 function forwardCandidates(from: RTCPeerConnection, to: RTCPeerConnection): void {
-  const early: RTCIceCandidate[] = []
+  const queued: RTCIceCandidate[] = []
 
   // Another candidate may work if one is rejected. If none does, the missing echo fails the test.
   const add = (candidate: RTCIceCandidate) => to.addIceCandidate(candidate).catch(() => {})
@@ -103,7 +103,7 @@ function forwardCandidates(from: RTCPeerConnection, to: RTCPeerConnection): void
     }
 
     if (to.remoteDescription === null) {
-      early.push(candidate)
+      queued.push(candidate)
     } else {
       add(candidate)
     }
@@ -111,7 +111,7 @@ function forwardCandidates(from: RTCPeerConnection, to: RTCPeerConnection): void
 
   to.addEventListener('signalingstatechange', () => {
     if (to.remoteDescription !== null) {
-      for (const candidate of early.splice(0)) {
+      for (const candidate of queued.splice(0)) {
         add(candidate)
       }
     }

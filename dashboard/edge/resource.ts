@@ -6,7 +6,7 @@ import { adminToken } from './admin-token.ts'
 import { type Failure, isUnauthorized, requestJson } from './request.ts'
 
 interface Outcome<T> {
-  /** The last value that was loaded. It outlasts a failure, unless the edge has denied access. */
+  /** The last value that was loaded. It outlasts a failure, unless the token was refused. */
   readonly value?: T
   readonly loadedAtMs?: number
   /** Set if the last request failed. */
@@ -47,7 +47,7 @@ export function useResource<T>(path: string, options: ResourceOptions = {}): Res
   const [outcome, setOutcome] = useState<Outcome<T>>({})
 
   // Counting up is how `reload` makes the effect below run again.
-  const [reloads, setReloads] = useState(0)
+  const [reloadCount, setReloadCount] = useState(0)
 
   useLayoutEffect(() => {
     if (isPaused) {
@@ -60,7 +60,7 @@ export function useResource<T>(path: string, options: ResourceOptions = {}): Res
         return
       }
 
-      // After most failures we keep showing the last value, but not once access has been denied.
+      // After most failures we keep showing the last value, but not if the token was refused.
       if ('value' in result) {
         setOutcome({ value: result.value, loadedAtMs: Date.now() })
       } else if (isUnauthorized(result.failure)) {
@@ -71,9 +71,9 @@ export function useResource<T>(path: string, options: ResourceOptions = {}): Res
     })
 
     return () => request.abort()
-  }, [path, network, token, isPaused, revision, reloads])
+  }, [path, network, token, isPaused, revision, reloadCount])
 
-  const reload = useCallback(() => setReloads((count) => count + 1), [])
+  const reload = useCallback(() => setReloadCount((count) => count + 1), [])
   return { ...outcome, reload }
 }
 

@@ -12,12 +12,12 @@ const PRIORITY_NAMES = { critical: 'Critical', high: 'High', normal: 'Normal', l
 type Backlog = NetworkHealth['backlog']
 
 interface QueueProps extends PollingProps {
-  /** It comes with the health, which is polled more often than the statistics of mail. */
+  /** Taken from /network/health, which is polled more often than this panel's own route. */
   readonly backlog: Backlog | undefined
 }
 
-export function QueuePanel({ everyMs, backlog, ...source }: QueueProps) {
-  const queues = useResource<QueueStats>('network/queue/stats', source)
+export function QueuePanel({ everyMs, backlog, ...resourceOptions }: QueueProps) {
+  const queues = useResource<QueueStats>('network/queue/stats', resourceOptions)
   usePolling(queues, everyMs)
 
   const { value, failure } = queues

@@ -87,8 +87,8 @@ export function GraphPanel(props: GraphPanelProps) {
 }
 
 /** Polls the topology, and adds what this page knows about its peers. */
-function useTopology({ everyMs, ...source }: GraphPanelProps) {
-  const resource = useResource<Topology>(`network/topology?limit=${PEERS_MAX}`, source)
+function useTopology({ everyMs, ...resourceOptions }: GraphPanelProps) {
+  const resource = useResource<Topology>(`network/topology?limit=${PEERS_MAX}`, resourceOptions)
   usePolling(resource, everyMs)
 
   const known = useStore(knownPeers)

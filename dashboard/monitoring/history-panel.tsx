@@ -61,7 +61,7 @@ export function HistoryPanel({ history, traffic }: NetworkHealth) {
       note={note}
       charts={CHARTS}
       points={history}
-      listed={history.slice(-TABLE_ROWS)}
+      tablePoints={history.slice(-TABLE_ROWS)}
       totals={totals}
     />
   )

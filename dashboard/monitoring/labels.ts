@@ -31,7 +31,7 @@ export function peerLabel(peer: TopologyPeer | undefined): string {
   return name || shortId(peer?.id ?? '')
 }
 
-/** The name of a topic's group is a hash, so only its last characters are shown. */
+/** The name of a topic's hidden room is a hash, so only its last characters are shown. */
 export function roomLabel(name: string, charsMax: number): string {
   const label = name.startsWith(GROUP_PREFIX) ? `topic mesh ${shortId(name)}` : name
   return sanitize(label, charsMax)
@@ -42,9 +42,9 @@ export function roomLabel(name: string, charsMax: number): string {
  * it.
  */
 export function describePaths(links: readonly TopologyLink[]): string {
-  const groups = Object.groupBy(links, (link) => (link.oneSided ? 'oneSided' : link.path))
-  const { direct = [], relay = [], oneSided } = groups
+  const linksByKind = Object.groupBy(links, (link) => (link.oneSided ? 'oneSided' : link.path))
+  const { direct = [], relay = [], oneSided } = linksByKind
 
-  const rest = oneSided ? `, ${count(oneSided.length)} reported by only one end` : ''
-  return `${count(direct.length)} direct, ${count(relay.length)} relayed${rest}`
+  const oneSidedText = oneSided ? `, ${count(oneSided.length)} reported by only one end` : ''
+  return `${count(direct.length)} direct, ${count(relay.length)} relayed${oneSidedText}`
 }

@@ -9,7 +9,7 @@ import { Note } from '../ui/panel.tsx'
 import { peerLabel, roomLabel } from './labels.ts'
 import type { Topology, TopologyPeer } from './responses.ts'
 
-const PAGE_SIZE = 100
+const PEERS_PER_BATCH = 100
 /** How far Page Up and Page Down move the selection. */
 const PAGE_KEY_ROWS = 10
 const ROOM_CHARS_MAX = 40
@@ -26,7 +26,7 @@ interface PeerListProps {
 export function PeerList(props: PeerListProps) {
   const { topology, selected, onSelect } = props
   const [query, setQuery] = useState('')
-  const [shownMax, setShownMax] = useState(PAGE_SIZE)
+  const [shownMax, setShownMax] = useState(PEERS_PER_BATCH)
   const list = useRef<HTMLDivElement>(null)
 
   const found = findPeers(topology, query)
@@ -34,7 +34,7 @@ export function PeerList(props: PeerListProps) {
 
   function search(event: Event) {
     setQuery((event.target as HTMLInputElement).value.trim().toLowerCase())
-    setShownMax(PAGE_SIZE)
+    setShownMax(PEERS_PER_BATCH)
   }
 
   /** Moves the focus from the search field to the first result. */
@@ -64,7 +64,7 @@ export function PeerList(props: PeerListProps) {
       </Note>
       <PeerOptions {...props} list={list} peers={found.slice(0, shownMax)} />
       {hasMore && (
-        <button type="button" onClick={() => setShownMax(shownMax + PAGE_SIZE)}>
+        <button type="button" onClick={() => setShownMax(shownMax + PEERS_PER_BATCH)}>
           Show more
         </button>
       )}

@@ -3,7 +3,7 @@
 
 import type { NetworkHealth as Health } from '../../protocol/monitoring/health.ts'
 import type { Topology as Graph } from '../../protocol/monitoring/topology.ts'
-import type { Listing } from '../admin/blacklist/requests.ts'
+import type { Ban } from '../admin/blacklist/requests.ts'
 import type { KnownPeer } from './known-peers.ts'
 
 export type { HistoryPoint } from '../../protocol/monitoring/health.ts'
@@ -26,4 +26,4 @@ export type Topology = Omit<Graph, 'peers'> & {
 
 export type TopologyPeer = Graph['peers'][number] & Partial<KnownPeer>
 export type TopologyLink = Graph['links'][number]
-export type PeerInfo = { readonly seenAtMs: number | null; readonly blacklisted: Listing | null }
+export type PeerInfo = { readonly seenAtMs: number | null; readonly blacklisted: Ban | null }

@@ -7,24 +7,24 @@ import { ChartPanel, lineChart } from '../ui/charts.tsx'
 
 type Point = DeploymentView['points'][number]
 
-const inPercent = (fraction: number | null) => (fraction === null ? null : 100 * fraction)
-const percentage = (value: number) => `${count(Math.round(value * 100) / 100)} %`
-const inMs = (value: number) => `${rounded(value)} ms`
+const toPercent = (fraction: number | null) => (fraction === null ? null : 100 * fraction)
+const formatPercent = (value: number) => `${count(Math.round(value * 100) / 100)} %`
+const formatMs = (value: number) => `${rounded(value)} ms`
 
 function downtimePercent({ availability }: Point): number | null {
-  return availability === null ? null : inPercent(1 - availability)
+  return availability === null ? null : toPercent(1 - availability)
 }
 
 const CHARTS = [
   lineChart<Point>('Requests', rounded, ({ requests }) => requests),
-  lineChart<Point>('Error rate', percentage, ({ errors }) => inPercent(errors), 'bad'),
+  lineChart<Point>('Error rate', formatPercent, ({ errors }) => toPercent(errors), 'bad'),
   lineChart<Point>('Refusals', rounded, ({ refused }) => refused, 'bad'),
   lineChart<Point>('Clients in rooms', rounded, ({ clients }) => clients),
   lineChart<Point>('New sockets', rounded, ({ joins }) => joins),
-  lineChart<Point>('Downtime', percentage, downtimePercent, 'bad'),
-  lineChart<Point>('Edge latency (p95)', inMs, ({ edgeRttMs }) => edgeRttMs),
-  lineChart<Point>('Link latency (p95)', inMs, ({ linkRttMs }) => linkRttMs),
-  lineChart<Point>('Message loss', percentage, ({ loss }) => inPercent(loss), 'bad'),
+  lineChart<Point>('Downtime', formatPercent, downtimePercent, 'bad'),
+  lineChart<Point>('Edge latency (p95)', formatMs, ({ edgeRttMs }) => edgeRttMs),
+  lineChart<Point>('Link latency (p95)', formatMs, ({ linkRttMs }) => linkRttMs),
+  lineChart<Point>('Message loss', formatPercent, ({ loss }) => toPercent(loss), 'bad'),
 ]
 
 export function HistoryPanel({ points, stepMs }: DeploymentView) {
@@ -45,7 +45,7 @@ export function HistoryPanel({ points, stepMs }: DeploymentView) {
       note={`One point per ${stepName(stepMs)}. The last point is incomplete.`}
       charts={CHARTS}
       points={points}
-      listed={points.filter(({ requests, clients }) => requests + clients > 0)}
+      tablePoints={points.filter(({ requests, clients }) => requests + clients > 0)}
       totals={totals}
       isSparse
     />

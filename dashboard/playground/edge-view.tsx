@@ -12,7 +12,7 @@ interface StageProps {
 }
 
 /** Pings and acknowledgements would push the frames with content out of view. */
-const TINY_FRAME_BYTES = 8
+const PING_BYTES_MAX = 8
 const FRAMES_SHOWN = 30
 const FRAME_BYTES_SHOWN = 64
 
@@ -42,7 +42,7 @@ export function EdgeView({ stage, isTapped }: StageProps & { isTapped: boolean }
 function Services({ stage }: StageProps) {
   const others = stage?.ada.room.peers.filter(({ state }) => state === 'connected') ?? []
   const peers = reachesEdge(stage?.ada) ? others.length + 1 : 0
-  const waiting = stage ? stage.ada.waitingMail.size + stage.bob.waitingMail.size : 0
+  const waitingMail = stage ? stage.ada.waitingMail.size + stage.bob.waitingMail.size : 0
   const notes = stage ? 1 : 0
   const files = stage?.files.size ?? 0
 
@@ -52,7 +52,7 @@ function Services({ stage }: StageProps) {
     {
       name: 'Mailboxes',
       purpose: 'Keep mail for offline people',
-      count: waiting,
+      count: waitingMail,
       noun: 'message',
     },
     { name: 'DHT', purpose: 'Finds public files by their hash', count: files, noun: 'file' },
@@ -73,7 +73,7 @@ function Services({ stage }: StageProps) {
 
 function Frames({ frames }: { frames: readonly TappedFrame[] }) {
   const [query, setQuery] = useState('')
-  const withoutPings = frames.filter(({ bytes }) => bytes.length > TINY_FRAME_BYTES)
+  const withoutPings = frames.filter(({ bytes }) => bytes.length > PING_BYTES_MAX)
   const found = query === '' ? withoutPings : findFrames(withoutPings, query)
 
   return (

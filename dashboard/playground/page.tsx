@@ -91,11 +91,11 @@ function focusSwitches(): void {
 function usePlayground(isVisible: boolean): Playground {
   const [, setRenderedAt] = useState(0)
   const [playground] = useState(() => {
-    let request = 0
+    let animationFrame = 0
 
     return new Playground(() => {
-      cancelAnimationFrame(request)
-      request = requestAnimationFrame(setRenderedAt)
+      cancelAnimationFrame(animationFrame)
+      animationFrame = requestAnimationFrame(setRenderedAt)
     })
   })
 

@@ -35,9 +35,9 @@ export class Playground {
   readonly switchedOn = new Set<Experiment>()
   readonly #onChange: () => void
   /** Aborting it closes the stage. */
-  #running = new AbortController()
+  #stageAbort = new AbortController()
   /** Aborting it interrupts the current story. */
-  #playing = new AbortController()
+  #storyAbort = new AbortController()
 
   constructor(onChange: () => void) {
     this.#onChange = onChange
@@ -49,8 +49,8 @@ export class Playground {
       return
     }
 
-    this.#running = new AbortController()
-    const { signal } = this.#running
+    this.#stageAbort = new AbortController()
+    const { signal } = this.#stageAbort
     this.state = { phase: 'starting' }
     this.#onChange()
 
@@ -100,8 +100,8 @@ export class Playground {
   }
 
   stop(reason: string): void {
-    this.#playing.abort()
-    this.#running.abort()
+    this.#storyAbort.abort()
+    this.#stageAbort.abort()
 
     this.state = { phase: 'stopped', reason }
     this.experiment = WELCOME
@@ -162,7 +162,7 @@ export class Playground {
     if (previous.outage !== undefined && this.switchedOn.has(previous)) {
       stage.cut(previous.outage)
     } else if (previous !== next) {
-      this.#turnOffIfIneffective(stage)
+      this.#switchOffIfIneffective(stage)
     }
   }
 
@@ -198,10 +198,10 @@ export class Playground {
 
   /** Interrupts the current story and starts another. `notice` becomes its first step. */
   async #play(stage: Stage, experiment: Experiment, script: Script, notice?: string) {
-    this.#playing.abort()
-    this.#playing = new AbortController()
+    this.#storyAbort.abort()
+    this.#storyAbort = new AbortController()
 
-    const story = new Story(this.#playing.signal, this.#onChange)
+    const story = new Story(this.#storyAbort.signal, this.#onChange)
     this.experiment = experiment
     this.story = story
 
@@ -215,12 +215,12 @@ export class Playground {
     })
 
     if (this.story === story) {
-      this.#turnOffIfIneffective(stage)
+      this.#switchOffIfIneffective(stage)
     }
   }
 
   /** A story can fail, or be interrupted, before its switch has taken effect. */
-  #turnOffIfIneffective(stage: Stage): void {
+  #switchOffIfIneffective(stage: Stage): void {
     if (!isInEffect(stage, this.experiment)) {
       this.switchedOn.delete(this.experiment)
       this.#onChange()

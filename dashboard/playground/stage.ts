@@ -30,13 +30,13 @@ export class Stage {
   readonly outages = new Set<Outage>()
   /** The latest frames between the two users and the edge, oldest first. */
   readonly frames: TappedFrame[] = []
-  /** The hashes of the files that Ada has put into the DHT. */
+  /** The hashes of the files that Ada has put into the DHT. experiments.ts adds them. */
   readonly files = new Set<string>()
   readonly #devices = new Map<string, Device>()
   readonly #signal: AbortSignal
   readonly #onChange: () => void
   /** Aborting it removes the guests' device. Undefined while there are no guests. */
-  #guests: AbortController | undefined
+  #guestsAbort: AbortController | undefined
 
   /** Resolves once both users are in the room. The signal removes all devices. */
   static async open(signal: AbortSignal, onChange: () => void): Promise<Stage> {
@@ -77,13 +77,13 @@ export class Stage {
   }
 
   get hasGuests(): boolean {
-    return this.#guests !== undefined
+    return this.#guestsAbort !== undefined
   }
 
   /** The guests are separate clients, but share one device. */
   async addGuests(): Promise<void> {
-    this.#guests = new AbortController()
-    const signal = AbortSignal.any([this.#signal, this.#guests.signal])
+    this.#guestsAbort = new AbortController()
+    const signal = AbortSignal.any([this.#signal, this.#guestsAbort.signal])
     const device = await this.#addDevice('guests', signal)
 
     for (const name of GUESTS) {
@@ -93,8 +93,8 @@ export class Stage {
   }
 
   removeGuests(): void {
-    this.#guests?.abort()
-    this.#guests = undefined
+    this.#guestsAbort?.abort()
+    this.#guestsAbort = undefined
   }
 
   async #openUser(name: string): Promise<User> {
@@ -139,38 +139,38 @@ export async function openVisitor(signal: AbortSignal, onChange: () => void): Pr
 function openDevice(name: string, signal: AbortSignal): Promise<Device> {
   signal.throwIfAborted()
 
-  const frame = document.createElement('iframe')
-  frame.name = name
-  frame.hidden = true
-  signal.addEventListener('abort', () => frame.remove())
+  const iframe = document.createElement('iframe')
+  iframe.name = name
+  iframe.hidden = true
+  signal.addEventListener('abort', () => iframe.remove())
 
-  return orAborted(startDevice(frame), signal)
+  return orAborted(startDevice(iframe), signal)
 }
 
 /**
- * Adds a blank frame to the page, and runs the device's script in it. `srcdoc` would be shorter,
- * but in such a frame Firefox ESR 153 does not count WebSockets as `connect-src 'self'`
+ * Adds a blank iframe to the page, and runs the device's script in it. `srcdoc` would be shorter,
+ * but in such an iframe Firefox ESR 153 does not count WebSockets as `connect-src 'self'`
  * (2026-12-28).
  */
-async function startDevice(frame: HTMLIFrameElement): Promise<Device> {
+async function startDevice(iframe: HTMLIFrameElement): Promise<Device> {
   await new Promise((resolve) => {
-    frame.onload = resolve
-    document.body.append(frame)
+    iframe.onload = resolve
+    document.body.append(iframe)
   })
 
-  const frameWindow = frame.contentWindow as Window & { device?: Device }
-  const script = frameWindow.document.createElement('script')
+  const iframeWindow = iframe.contentWindow as Window & { device?: Device }
+  const script = iframeWindow.document.createElement('script')
   script.type = 'module'
   script.src = new URL('playground-device.js', location.href).href
   await new Promise((resolve) => {
     script.onload = resolve
     script.onerror = resolve
-    frameWindow.document.head.append(script)
+    iframeWindow.document.head.append(script)
   })
 
-  if (frameWindow.device === undefined) {
+  if (iframeWindow.device === undefined) {
     throw new Error(`${script.src} could not be loaded`)
   }
 
-  return frameWindow.device
+  return iframeWindow.device
 }

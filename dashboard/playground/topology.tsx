@@ -23,7 +23,7 @@ export function Topology({ stage }: { stage: Stage | undefined }) {
   const { path, label } = describePath(stage)
 
   // A connection to the edge carries the chat, unless that has a direct path.
-  const toEdge = (user: User | undefined) => {
+  const edgeWireState = (user: User | undefined) => {
     if (!reachesEdge(user)) {
       return 'cut'
     }
@@ -47,8 +47,8 @@ export function Topology({ stage }: { stage: Stage | undefined }) {
           </g>
         ))}
       </g>
-      <path data-wire={toEdge(stage?.ada)} d={`M${ADA.x} ${ADA.y} C30 20 85 40 85 0`} />
-      <path data-wire={toEdge(stage?.bob)} d={`M255 0 C255 40 310 20 ${BOB.x} ${BOB.y}`} />
+      <path data-wire={edgeWireState(stage?.ada)} d={`M${ADA.x} ${ADA.y} C30 20 85 40 85 0`} />
+      <path data-wire={edgeWireState(stage?.bob)} d={`M255 0 C255 40 310 20 ${BOB.x} ${BOB.y}`} />
       <path data-wire={path === 'direct' ? 'direct' : 'cut'} d={`M${ADA.x} ${ADA.y} H${BOB.x}`} />
 
       <g class="path-label">

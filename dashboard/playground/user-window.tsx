@@ -19,7 +19,7 @@ export function UserWindow({ name, user }: WindowProps) {
 
   const sharePointer = ({ currentTarget, x, y }: PointerEvent) => {
     const box = (currentTarget as Element).getBoundingClientRect()
-    user?.point({ x: (x - box.x) / box.width, y: (y - box.y) / box.height })
+    user?.sharePointer({ x: (x - box.x) / box.width, y: (y - box.y) / box.height })
   }
 
   return (
@@ -29,7 +29,7 @@ export function UserWindow({ name, user }: WindowProps) {
       data-connection={tone}
       aria-label={`${name}’s window`}
       onPointerMove={sharePointer}
-      onPointerLeave={() => user?.point(null)}
+      onPointerLeave={() => user?.sharePointer(null)}
     >
       <header>
         <span class="avatar" aria-hidden="true">

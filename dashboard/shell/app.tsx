@@ -40,7 +40,7 @@ export function App() {
         <QuotaNotice />
         {[...visited].map(([name, rest]) =>
           name === 'try' && isEdgeClosed ? (
-            <ClosedPlayground key={name} isVisible={name === current} />
+            <PlaygroundUnavailable key={name} isVisible={name === current} />
           ) : (
             <LazyPage key={name} name={name} rest={rest} isVisible={name === current} />
           ),
@@ -109,7 +109,7 @@ function describeQuota(health: Health): string | undefined {
   return health.kind === 'up' && health.warning ? `Warning: ${health.warning}` : undefined
 }
 
-function ClosedPlayground({ isVisible }: { isVisible: boolean }) {
+function PlaygroundUnavailable({ isVisible }: { isVisible: boolean }) {
   return (
     <section class="panel message-panel" id="page-try" hidden={!isVisible}>
       <h2>The playground needs an open edge</h2>

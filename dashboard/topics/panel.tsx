@@ -16,8 +16,8 @@ interface TopicList {
   readonly topics: readonly TopicSummary[]
 }
 
-export function TopicsPanel({ everyMs, ...source }: PollingProps) {
-  const topics = useResource<TopicList>('network/topics', source)
+export function TopicsPanel({ everyMs, ...resourceOptions }: PollingProps) {
+  const topics = useResource<TopicList>('network/topics', resourceOptions)
   usePolling(topics, everyMs)
 
   const { value, failure } = topics

@@ -12,12 +12,12 @@ export function TourPanel() {
   const { steps, peers, isConnected } = useTour()
 
   // The caption follows the tour, unless the visitor has chosen another step.
-  const [chosen, setChosen] = useState<number | undefined>(undefined)
+  const [chosenIndex, setChosenIndex] = useState<number | undefined>(undefined)
 
   const lastStarted = steps.findLastIndex(({ state }) => state !== 'waiting')
-  const latest = Math.max(0, lastStarted)
-  const shown = chosen ?? latest
-  const step = steps[shown]
+  const latestIndex = Math.max(0, lastStarted)
+  const shownIndex = chosenIndex ?? latestIndex
+  const step = steps[shownIndex]
   const { tone, text } = describeProgress(steps, isConnected)
 
   useLayoutEffect(() => {
@@ -39,9 +39,9 @@ export function TourPanel() {
                 type="button"
                 title={title}
                 aria-label={`Step ${index + 1}: ${title}`}
-                aria-current={index === shown ? 'step' : undefined}
+                aria-current={index === shownIndex ? 'step' : undefined}
                 data-state={state}
-                onClick={() => setChosen(index === latest ? undefined : index)}
+                onClick={() => setChosenIndex(index === latestIndex ? undefined : index)}
               >
                 {index + 1}
               </button>

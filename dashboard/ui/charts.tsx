@@ -27,7 +27,7 @@ interface ChartPanelProps<Point> {
   readonly charts: readonly ChartSpec<Point>[]
   readonly points: readonly Point[]
   /** The points to include in the table. */
-  readonly listed: readonly Point[]
+  readonly tablePoints: readonly Point[]
   /** Texts that replace the latest value above a chart, by the chart's title. */
   readonly totals: Readonly<Record<string, string>>
   /** Draws each measured value as a dot, and skips gaps when it looks for the latest value. */
@@ -35,7 +35,7 @@ interface ChartPanelProps<Point> {
 }
 
 export function ChartPanel<Point extends Timed>(props: ChartPanelProps<Point>) {
-  const { id, note, charts, points, listed, totals, isSparse = false } = props
+  const { id, note, charts, points, tablePoints, totals, isSparse = false } = props
 
   return (
     <Panel id={id} title="History" class="charts-panel" beside={<p class="empty">{note}</p>}>
@@ -52,7 +52,7 @@ export function ChartPanel<Point extends Timed>(props: ChartPanelProps<Point>) {
       </div>
       <details>
         <summary>Show as a table</summary>
-        <Table label="Chart data" columns={tableColumns(charts)} rows={listed.toReversed()} />
+        <Table label="Chart data" columns={tableColumns(charts)} rows={tablePoints.toReversed()} />
       </details>
     </Panel>
   )

@@ -50,24 +50,24 @@ interface ConfirmButtonProps {
 
 /** Asks for confirmation on the first click, and acts on the second. */
 export function ConfirmButton({ text, target, onConfirm }: ConfirmButtonProps) {
-  const [isArmed, setArmed] = useState(false)
+  const [isConfirming, setConfirming] = useState(false)
 
   function click() {
-    if (isArmed) {
+    if (isConfirming) {
       onConfirm()
     }
 
-    setArmed(!isArmed)
+    setConfirming(!isConfirming)
   }
 
   return (
     <button
       type="button"
-      aria-label={`${isArmed ? 'Confirm: ' : ''}${text} ${target}`}
+      aria-label={`${isConfirming ? 'Confirm: ' : ''}${text} ${target}`}
       onClick={click}
-      onBlur={() => setArmed(false)}
+      onBlur={() => setConfirming(false)}
     >
-      {isArmed ? 'Confirm' : text}
+      {isConfirming ? 'Confirm' : text}
     </button>
   )
 }

@@ -5,7 +5,7 @@ import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.t
 import { type PageName, pageAddress } from '../router.ts'
 import { handleSubmit, Problem, readField, VERBATIM } from './form.tsx'
 
-/** Returns the network that the rest of a page's address names, or undefined if it is invalid. */
+/** Returns the network named in the URL fragment, or undefined if that name is invalid. */
 export function parseNetwork(rest: string): string | undefined {
   const network = rest || DEFAULT_NETWORK
   return isNetworkName(network) ? network : undefined

@@ -53,7 +53,7 @@ export class Plot<Point extends { readonly atMs: number }> {
   readonly #spec: ChartSpec<Point>
   /** Marks each value with a dot, because one between two gaps has no line. */
   readonly #isSparse: boolean
-  readonly #resizeObserver = new ResizeObserver(() => this.#resize())
+  readonly #resizeObserver = new ResizeObserver(() => this.#createOrResize())
   readonly #stopWatchingColors = watchColorScheme(() => this.#restyle())
   #plot: uPlot | undefined
   #data: uPlot.AlignedData = [[]]
@@ -70,7 +70,7 @@ export class Plot<Point extends { readonly atMs: number }> {
     this.#data = [seconds, ...this.#spec.lines.map(({ value }) => points.map(value))]
 
     this.#plot?.setData(this.#data)
-    this.#resize()
+    this.#createOrResize()
   }
 
   dispose(): void {
@@ -83,11 +83,11 @@ export class Plot<Point extends { readonly atMs: number }> {
   #restyle(): void {
     this.#plot?.destroy()
     this.#plot = undefined
-    this.#resize()
+    this.#createOrResize()
   }
 
   /** Creates the plot once it is visible and has data, and later keeps it at the right width. */
-  #resize(): void {
+  #createOrResize(): void {
     const width = this.#container.clientWidth
     const pointCount = this.#data[0]?.length ?? 0
     if (width === 0 || pointCount === 0) {

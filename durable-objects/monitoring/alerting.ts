@@ -29,7 +29,7 @@ const ALARM_RATE: Rate = { perSecond: 1 / 600, burst: 60 }
 export class Alerting {
   readonly #backlog: Backlog
   readonly #history: HistoryTable
-  readonly #webhook: string | undefined
+  readonly #webhookUrl: string | undefined
   readonly #alerts: Alerts
   readonly #alarm: Alarm
 
@@ -37,11 +37,11 @@ export class Alerting {
     ctx: DurableObjectState,
     backlog: Backlog,
     history: HistoryTable,
-    webhook: string | undefined,
+    webhookUrl: string | undefined,
   ) {
     this.#backlog = backlog
     this.#history = history
-    this.#webhook = webhook || undefined
+    this.#webhookUrl = webhookUrl || undefined
     this.#alerts = new Alerts(backlog.state.alerts)
     this.#alarm = new Alarm(ctx, false)
   }
@@ -71,9 +71,9 @@ export class Alerting {
     const hadAvailabilityAlert = this.#alerts.all.some(
       ({ name, untilMs }) => name === 'availability' && untilMs > nowMs - HOUR_MS,
     )
-    const hour = hadAvailabilityAlert || recent.some(isOutage) ? lastMinutes(HOUR_MS) : []
+    const lastHour = hadAvailabilityAlert || recent.some(isOutage) ? lastMinutes(HOUR_MS) : []
 
-    const exceeded = thresholdAlerts(sumMetrics(recent), hour)
+    const exceeded = thresholdAlerts(sumMetrics(recent), lastHour)
     const alerts = exceeded.map((alert) => ({ ...alert, forMs: ALERT_HOLD_MS }))
     this.raise(alerts, nowMs)
   }
@@ -87,7 +87,7 @@ export class Alerting {
         return { name, text, sinceMs, endedAtMs, isSent: notifiedAtMs !== undefined }
       })
 
-    return { hasWebhook: this.#webhook !== undefined, alerts }
+    return { hasWebhook: this.#webhookUrl !== undefined, alerts }
   }
 
   /** Handles the object's alarm: sends the notices that are due, and sets the next alarm. */
@@ -104,11 +104,13 @@ export class Alerting {
     // arrived.
     this.check(Date.now())
 
-    const deliveries = this.#alerts.takeDue(Date.now()).map(async ({ notice, accepted }) => {
-      if (await this.#send(notice)) {
-        accepted()
-      }
-    })
+    const deliveries = this.#alerts
+      .takeDueNotices(Date.now())
+      .map(async ({ notice, markDelivered }) => {
+        if (await this.#send(notice)) {
+          markDelivered()
+        }
+      })
     await Promise.all(deliveries)
 
     this.#backlog.save()
@@ -117,7 +119,7 @@ export class Alerting {
 
   /** Sets the alarm for the next notice, or for later if `ALARM_RATE` does not allow that time. */
   #setAlarm(): void {
-    if (this.#webhook === undefined) {
+    if (this.#webhookUrl === undefined) {
       return
     }
 
@@ -128,6 +130,6 @@ export class Alerting {
 
   /** Resolves to true if the webhook accepted the notice. */
   #send(notice: Notice): Promise<boolean> {
-    return postJson(this.#webhook ?? '', notice, WEBHOOK_TIMEOUT_MS)
+    return postJson(this.#webhookUrl ?? '', notice, WEBHOOK_TIMEOUT_MS)
   }
 }

@@ -36,15 +36,15 @@ export function recordAttempts(
     }
 
     // Null keeps a pair that works out of the table's partial index.
-    const set = {
+    const columns = {
       reportedAtMs: nowMs,
       rarelyWorkingUntilMs: Math.round(rarelyWorkingUntilMs(votes, nowMs)) || null,
       votes,
     }
 
     db.insert(attempts)
-      .values({ pair, ...set })
-      .onConflictDoUpdate({ target: attempts.pair, set })
+      .values({ pair, ...columns })
+      .onConflictDoUpdate({ target: attempts.pair, set: columns })
       .run()
   }
 

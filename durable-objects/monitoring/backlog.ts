@@ -18,8 +18,8 @@ import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import type { Alert } from '../../protocol/monitoring/alerts.ts'
 import type { sources } from './schema.ts'
 
-const KEY = 'backlog'
-const SAMPLED_ROWS = 16
+const STATE_KEY = 'backlog'
+const ROWS_PER_SAMPLE = 16
 /**
  * Interval at which the backlog is saved. The interval cannot be longer, because Cloudflare may
  * evict an object after 70 s without a request, even if a timer is pending.
@@ -34,6 +34,7 @@ const SOURCES_LENGTH_MAX = 900_000
 export type SourceRow = typeof sources.$inferSelect
 
 export class Backlog {
+  /** `SourceTable`, `WaitingCounts` and `Alerting` change their parts, and then request a save. */
   readonly state = {
     /** The day to which `spent` applies. */
     day: 0,
@@ -54,13 +55,13 @@ export class Backlog {
     nextSaveAtMs: 0,
   }
   readonly #kv: SyncKvStorage
-  readonly #allowance: number
-  #isScheduled = false
+  readonly #dailyRowsPerPayer: number
+  #isSaveScheduled = false
 
   constructor(kv: SyncKvStorage, budgetScale: number) {
     this.#kv = kv
-    this.#allowance = METRICS_ALLOWANCE_ROWS * budgetScale
-    Object.assign(this.state, kv.get(KEY))
+    this.#dailyRowsPerPayer = METRICS_ALLOWANCE_ROWS * budgetScale
+    Object.assign(this.state, kv.get(STATE_KEY))
   }
 
   /**
@@ -79,14 +80,14 @@ export class Backlog {
     }
 
     const spent = state.spent.get(payer) ?? 0
-    if (payer === NOBODY || spent >= this.#allowance) {
+    if (payer === NOBODY || spent >= this.#dailyRowsPerPayer) {
       return false
     }
 
     // Each of the rows has a chance of one in sixteen to be sampled. A sample counts as sixteen
     // rows, plus the one that `save` writes to record it.
-    if (Math.random() * SAMPLED_ROWS < rows) {
-      state.spent.set(payer, spent + SAMPLED_ROWS + 1)
+    if (Math.random() * ROWS_PER_SAMPLE < rows) {
+      state.spent.set(payer, spent + ROWS_PER_SAMPLE + 1)
       this.save()
     }
 
@@ -98,13 +99,13 @@ export class Backlog {
    * requests.
    */
   saveSoon(): void {
-    if (this.#isScheduled || this.saveIfDue()) {
+    if (this.#isSaveScheduled || this.saveIfDue()) {
       return
     }
 
-    this.#isScheduled = true
+    this.#isSaveScheduled = true
     setTimeout(() => {
-      this.#isScheduled = false
+      this.#isSaveScheduled = false
       this.saveSoon()
     }, this.state.nextSaveAtMs - Date.now())
   }
@@ -136,6 +137,6 @@ export class Backlog {
       }
     }
 
-    this.#kv.put(KEY, this.state)
+    this.#kv.put(STATE_KEY, this.state)
   }
 }

@@ -13,6 +13,9 @@ import { RETENTION_MS, type StepMs } from '../../protocol/monitoring/limits.ts'
 import { type Database, placeholders, type Tables, upsert } from '../core/tables.ts'
 import { history } from './schema.ts'
 
+/** The network name of the rows for hours and days, which cover the whole deployment. */
+const ALL_NETWORKS = ''
+
 export const startOfStep = (atMs: number, stepMs: number) => atMs - (atMs % stepMs)
 
 type HistoryRow = typeof history.$inferSelect
@@ -32,26 +35,26 @@ export class HistoryTable {
   }
 
   /**
-   * Adds counts to a row. `sample` receives the gauges that the row has so far, and returns those
-   * to store.
+   * Adds counts to a row. `updateGauges` receives the gauges that the row has so far, and returns
+   * those to store.
    */
   add(
     { stepMs, network }: Pick<HistoryRow, 'stepMs' | 'network'>,
     nowMs: number,
     counts: Metrics,
-    sample = (gauges: Metrics | null) => gauges,
+    updateGauges = (gauges: Metrics | null) => gauges,
   ): void {
     const atMs = startOfStep(nowMs, stepMs)
     const db = this.#tables.write()
     this.#select ??= selectRow(db)
 
-    const before = this.#select.get({ stepMs, atMs, network })
-    const set = {
-      counts: addMetrics(before?.counts ?? {}, counts),
-      gauges: sample(before?.gauges ?? null),
+    const existing = this.#select.get({ stepMs, atMs, network })
+    const columns = {
+      counts: addMetrics(existing?.counts ?? {}, counts),
+      gauges: updateGauges(existing?.gauges ?? null),
     }
     this.#upsert ??= upsert(db, history, history.stepMs, history.atMs, history.network)
-    this.#upsert.run({ stepMs, atMs, network, ...set })
+    this.#upsert.run({ stepMs, atMs, network, ...columns })
   }
 
   /**
@@ -74,10 +77,9 @@ export class HistoryTable {
     // An hour's row marks its minutes as rolled up, so it must not be stored unless the rest
     // succeeds too.
     this.#tables.write().transaction(() => {
-      // Hours and days are kept only for the whole deployment, under an empty network name.
       for (const [hourMs, counts] of sumByStep(finished, HOUR_MS)) {
         for (const stepMs of [HOUR_MS, DAY_MS]) {
-          this.add({ stepMs, network: '' }, hourMs, counts)
+          this.add({ stepMs, network: ALL_NETWORKS }, hourMs, counts)
         }
       }
 
@@ -96,12 +98,12 @@ export class HistoryTable {
    */
   totals(stepMs: StepMs, fromMs: number, untilMs: number): Map<number, Metrics> {
     // Rows for hours and days lack the minutes that have not been rolled up yet.
-    const unfinished =
+    const notRolledUp =
       stepMs === MINUTE_MS
         ? []
         : this.rows(MINUTE_MS, Math.max(fromMs, this.#rolledUpUntilMs()), untilMs)
 
-    return sumByStep([...this.rows(stepMs, fromMs, untilMs), ...unfinished], stepMs)
+    return sumByStep([...this.rows(stepMs, fromMs, untilMs), ...notRolledUp], stepMs)
   }
 
   /** Returns the rows of one network, or of all networks, oldest first. */

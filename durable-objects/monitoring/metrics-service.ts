@@ -23,7 +23,7 @@ import type { RaisedAlert } from '../../protocol/monitoring/alerts.ts'
 import type { Attempt } from '../../protocol/monitoring/attempts.ts'
 import { computeHealth } from '../../protocol/monitoring/health.ts'
 import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
-import { distinctPeers, findPeer, roomsOfPeer } from '../../protocol/monitoring/peers.ts'
+import { distinctPeers, findPeer, findPeerRooms } from '../../protocol/monitoring/peers.ts'
 import { computeBacklog, computeMailStats } from '../../protocol/monitoring/queue-stats.ts'
 import type { ReportedRoom } from '../../protocol/monitoring/room-detail.ts'
 import type { MetricsApi } from '../../protocol/monitoring/service.ts'
@@ -35,7 +35,7 @@ import { pruneAttempts, recordAttempts } from './attempt-table.ts'
 import { Backlog } from './backlog.ts'
 import { HistoryTable, startOfStep } from './history-table.ts'
 import { migrations } from './migrations/index.ts'
-import { SourceTable, sumCacheMs } from './source-table.ts'
+import { SourceTable, sumCacheLifetimeMs } from './source-table.ts'
 import { NO_NETWORK, WaitingCounts, type WriteCounts } from './waiting-counts.ts'
 
 /** Minimum interval between two checks of the alert thresholds. */
@@ -51,6 +51,7 @@ const MANY_ROOMS = 50
  * later.
  */
 const ROWS_PER_ENTRY = 2
+
 interface Settings extends ReportSettings {
   readonly ALERT_URL?: string
   readonly BUDGET_SCALE?: string
@@ -79,8 +80,8 @@ export class MetricsService implements SourceService, MetricsApi {
   report(source: SourceId, state: SourceState, payer?: Payer): void {
     const nowMs = Date.now()
     const rows = 1 + (state.counts ? ROWS_PER_ENTRY : 0)
-    const isCharged = this.#backlog.tryCharge(payer, rows, nowMs)
-    if (isCharged) {
+    const isPaid = this.#backlog.tryCharge(payer, rows, nowMs)
+    if (isPaid) {
       this.#sources.put(source, state, nowMs)
     } else {
       this.#sources.defer(source, state, nowMs)
@@ -88,21 +89,21 @@ export class MetricsService implements SourceService, MetricsApi {
 
     if (state.counts !== undefined) {
       const isFromRoom = source.kind === 'room'
-      this.#addCounts(source.network, state.counts, { isCharged, isFromRoom })
-    } else if (!isCharged) {
+      this.#addCounts(source.network, state.counts, { isPaid, isFromRoom })
+    } else if (!isPaid) {
       this.#backlog.saveSoon()
     }
   }
 
   reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[] {
     const nowMs = Date.now()
-    const isCharged = this.#backlog.tryCharge(payer, ROWS_PER_ENTRY, nowMs)
-    this.#addCounts(NO_NETWORK, counts, { isCharged, isFromRoom: false })
+    const isPaid = this.#backlog.tryCharge(payer, ROWS_PER_ENTRY, nowMs)
+    this.#addCounts(NO_NETWORK, counts, { isPaid, isFromRoom: false })
 
-    const allowed = attempts.filter((attempt) =>
+    const paidAttempts = attempts.filter((attempt) =>
       this.#backlog.tryCharge(attempt.payer, ROWS_PER_ENTRY, nowMs),
     )
-    return recordAttempts(this.#tables, allowed, nowMs)
+    return recordAttempts(this.#tables, paidAttempts, nowMs)
   }
 
   raiseAlert(alert: RaisedAlert): void {
@@ -124,7 +125,10 @@ export class MetricsService implements SourceService, MetricsApi {
       minutes: this.#history.rows(MINUTE_MS, nowMs - HOUR_MS, nowMs + 1, network),
     }
 
-    const mail = { ...computeMailStats(mailboxSum, nowMs), staleMsMax: sumCacheMs(mailboxSum) }
+    const mail = {
+      ...computeMailStats(mailboxSum, nowMs),
+      staleMsMax: sumCacheLifetimeMs(mailboxSum),
+    }
     const queues = { ...computeBacklog(metrics.roomSum), mail }
     return { health: computeHealth(metrics, reportEveryMs(this.#env), nowMs), queues }
   }
@@ -143,7 +147,7 @@ export class MetricsService implements SourceService, MetricsApi {
   }
 
   roomsOf(network: string, id: string) {
-    return roomsOfPeer(this.#readRooms(network, Date.now()), id)
+    return findPeerRooms(this.#readRooms(network, Date.now()), id)
   }
 
   /** Returns the details of the sources with the highest `size` gauge. */
@@ -180,13 +184,13 @@ export class MetricsService implements SourceService, MetricsApi {
   #addCounts(
     network: string,
     counts: Metrics,
-    { isCharged, isFromRoom }: { readonly isCharged: boolean; readonly isFromRoom: boolean },
+    { isPaid, isFromRoom }: { readonly isPaid: boolean; readonly isFromRoom: boolean },
   ): void {
     // The overdue counts of other networks may be written along with these.
     const write: WriteCounts = (dueNetwork, sum) =>
       this.#addToHistory(dueNetwork, sum, isFromRoom && dueNetwork === network)
 
-    if (isCharged) {
+    if (isPaid) {
       this.#waitingCounts.addPaid(network, counts, write)
     } else {
       this.#waitingCounts.addUnpaid(network, counts, write)
@@ -196,7 +200,7 @@ export class MetricsService implements SourceService, MetricsApi {
   /** Adds counts to the current minute. A room's counts also refresh that minute's gauges. */
   #addToHistory(network: string, counts: Metrics, isFromRoom: boolean): void {
     const nowMs = Date.now()
-    const sample = (gauges: Metrics | null) => {
+    const updateGauges = (gauges: Metrics | null) => {
       const shouldRecompute = isFromRoom && (gauges?.sources ?? 0) < MANY_ROOMS
       return shouldRecompute ? this.#sources.sum('room', network, nowMs) : gauges
     }
@@ -207,7 +211,7 @@ export class MetricsService implements SourceService, MetricsApi {
       pruneAttempts(this.#tables)
     }
 
-    this.#history.add({ stepMs: MINUTE_MS, network }, nowMs, counts, sample)
+    this.#history.add({ stepMs: MINUTE_MS, network }, nowMs, counts, updateGauges)
     this.#checkAlertsIfDue(counts, nowMs)
   }
 

@@ -26,12 +26,12 @@ import { exportSpans, type TraceSettings } from '../core/tracing.ts'
 import { toTraceSpan } from './client-spans.ts'
 
 /** Drop reasons that count as failed deliveries. All other reasons count as refusals. */
-const UNDELIVERED: ReadonlySet<DropReason> = new Set<DropReason>([
+const UNDELIVERED_REASONS: ReadonlySet<DropReason> = new Set<DropReason>([
   'no-such-member',
   'slow-receiver',
 ])
 /** Frames that the room relays from one member to others. */
-const RELAYED: ReadonlySet<number | undefined> = new Set([
+const RELAYED_FRAMES: ReadonlySet<number | undefined> = new Set([
   FRAME.relay,
   FRAME.signal,
   FRAME.broadcast,
@@ -53,7 +53,7 @@ export class RoomReporter implements RoomObserver {
   readonly #reporter: MetricsReporter
   readonly #monitor: RoomMonitor
   /** The version of the room's state. It increases with each save. */
-  #version = 0
+  #stateVersion = 0
   #savedAtMs = 0
   #isSaveScheduled = false
 
@@ -86,10 +86,10 @@ export class RoomReporter implements RoomObserver {
   /** Reads back what `#saveNotes` stored in the member's socket. */
   #restoreNote(member: ConnectedMember): void {
     const note: Note = JSON.parse(this.#room.noteOf(member) ?? '{}')
-    const { own, condition, room, version = 0 } = note
+    const { own: lastReport, condition, room, version = 0 } = note
 
-    if (own !== undefined) {
-      this.#monitor.members.set(member.address, own)
+    if (lastReport !== undefined) {
+      this.#monitor.members.set(member.address, lastReport)
     }
 
     if (condition !== undefined) {
@@ -97,11 +97,11 @@ export class RoomReporter implements RoomObserver {
     }
 
     // Of all copies of the room's state, only the newest counts.
-    if (version <= this.#version) {
+    if (version <= this.#stateVersion) {
       return
     }
 
-    this.#version = version
+    this.#stateVersion = version
     Object.assign(this.#monitor.state, room)
   }
 
@@ -173,7 +173,7 @@ export class RoomReporter implements RoomObserver {
     }
 
     const { memberCount } = this.#room
-    let joinedOrLeft: ConnectedMember | undefined
+    let joinedOrLeftMember: ConnectedMember | undefined
     let hasCounted = false
 
     for (const effect of effects) {
@@ -182,25 +182,25 @@ export class RoomReporter implements RoomObserver {
       }
 
       if (effect.kind === 'accept') {
-        joinedOrLeft = effect.member
+        joinedOrLeftMember = effect.member
 
         // A member that resumes has a new socket, which has no note yet.
         this.#saveNotes(effect.member)
       } else if (effect.kind === 'remove') {
-        joinedOrLeft = effect.member
+        joinedOrLeftMember = effect.member
         this.#recordRemoval(effect, nowMs)
       }
     }
 
     // Periodic reports are charged to the first member.
-    const isDue = this.#monitor.takeDue(memberCount, nowMs)
+    const isDue = this.#monitor.claimDueReport(memberCount, nowMs)
     const [firstMember] = isDue ? this.#room.members() : []
-    const cause = joinedOrLeft ?? firstMember
-    if (cause !== undefined) {
-      this.#scheduleReport(cause)
+    const payingMember = joinedOrLeftMember ?? firstMember
+    if (payingMember !== undefined) {
+      this.#scheduleReport(payingMember)
     }
 
-    if (hasCounted || joinedOrLeft !== undefined) {
+    if (hasCounted || joinedOrLeftMember !== undefined) {
       this.#saveSoon(nowMs)
     }
   }
@@ -210,7 +210,7 @@ export class RoomReporter implements RoomObserver {
     this.#restoreNote(member)
 
     const wasLost = reason === 'lost' || reason === 'vanished'
-    this.#monitor.removed(member, wasLost, nowMs)
+    this.#monitor.removeMember(member, wasLost, nowMs)
   }
 
   /** Returns true if the effect changed the counts. */
@@ -220,7 +220,7 @@ export class RoomReporter implements RoomObserver {
     switch (effect.kind) {
       case 'send':
       case 'sendAll':
-        if (!RELAYED.has(effect.frame[0])) {
+        if (!RELAYED_FRAMES.has(effect.frame[0])) {
           return false
         }
 
@@ -233,7 +233,7 @@ export class RoomReporter implements RoomObserver {
         return true
 
       case 'drop':
-        if (UNDELIVERED.has(effect.reason)) {
+        if (UNDELIVERED_REASONS.has(effect.reason)) {
           addMetric(counts, 'dropped', effect.times)
         } else {
           addMetric(counts, `refused ${effect.reason}`)
@@ -277,8 +277,12 @@ export class RoomReporter implements RoomObserver {
   #saveNotes(member?: ConnectedMember): void {
     const [first] = this.#room.members()
     const { members, conditions } = this.#monitor
-    const write = (to: ConnectedMember, more?: Note) => {
-      const note = { own: members.get(to.address), condition: conditions.get(to.address), ...more }
+    const write = (to: ConnectedMember, roomFields?: Note) => {
+      const note = {
+        own: members.get(to.address),
+        condition: conditions.get(to.address),
+        ...roomFields,
+      }
       this.#room.saveNote(to, encodeNote(note))
     }
 
@@ -287,8 +291,8 @@ export class RoomReporter implements RoomObserver {
     }
 
     if (first !== undefined) {
-      this.#version++
-      write(first, { room: this.#monitor.state, version: this.#version })
+      this.#stateVersion++
+      write(first, { room: this.#monitor.state, version: this.#stateVersion })
     }
 
     this.#savedAtMs = Date.now()

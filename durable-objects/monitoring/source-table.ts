@@ -35,7 +35,7 @@ const SUM_CACHE_PER_SOURCE_MS = 200
 type RowKind = SourceKind | 'sum'
 type RowId = Omit<SourceId, 'kind'> & { readonly kind: RowKind }
 
-export function sumCacheMs({ sources: count = 0 }: Metrics): number {
+export function sumCacheLifetimeMs({ sources: count = 0 }: Metrics): number {
   return count <= PAGE_ROWS ? 0 : Math.min(HOUR_MS, count * SUM_CACHE_PER_SOURCE_MS)
 }
 
@@ -56,7 +56,7 @@ export class SourceTable {
     }
 
     if (state.gauges === undefined) {
-      this.#tables.read()?.delete(sources).where(isSource(id)).run()
+      this.#tables.read()?.delete(sources).where(whereSource(id)).run()
       return
     }
 
@@ -72,7 +72,7 @@ export class SourceTable {
 
     // A removal needs an entry only if there is a stored row for it to hide.
     const hasRow = () =>
-      this.#tables.read()?.select().from(sources).where(isSource(id)).get() !== undefined
+      this.#tables.read()?.select().from(sources).where(whereSource(id)).get() !== undefined
     if (state.gauges !== undefined || hasRow()) {
       deferred.set(backlogKey(id), toRow(id, state, nowMs))
     }
@@ -81,15 +81,15 @@ export class SourceTable {
   /** Yields the sources that have not expired. */
   *all(kind: RowKind, network: string, nowMs: number) {
     // The name of the last row read. Every name sorts after the empty string.
-    let after: string | undefined = ''
-    while (after !== undefined) {
-      const where = and(isLive(kind, network, nowMs), gt(sources.name, after))
+    let lastName: string | undefined = ''
+    while (lastName !== undefined) {
+      const where = and(whereNotExpired(kind, network, nowMs), gt(sources.name, lastName))
       const query = this.#tables.read()?.select().from(sources).where(where)
       const page: SourceRow[] = query?.orderBy(sources.name).limit(PAGE_ROWS).all() ?? []
       yield* this.#withoutDeferred(page, kind, network)
 
       // A page that is not full is the last one.
-      after = page[PAGE_ROWS - 1]?.name
+      lastName = page[PAGE_ROWS - 1]?.name
     }
 
     yield* this.#listDeferred(kind, network, nowMs)
@@ -113,7 +113,7 @@ export class SourceTable {
       .read()
       ?.select({ name: sources.name, gauges: sources.gauges })
       .from(sources)
-    const stored = query?.where(isLive(kind, network, nowMs)).all() ?? []
+    const stored = query?.where(whereNotExpired(kind, network, nowMs)).all() ?? []
     const rows = [
       ...this.#withoutDeferred(stored, kind, network),
       ...this.#listDeferred(kind, network, nowMs),
@@ -129,7 +129,7 @@ export class SourceTable {
 
   /**
    * Like `sum`, for kinds of source that persist while nobody is online. The result is cached for
-   * up to `sumCacheMs`.
+   * up to `sumCacheLifetimeMs`.
    */
   cachedSum(kind: SourceKind, network: string, nowMs: number): Metrics {
     for (const { name, gauges } of this.#listDeferred('sum', network, nowMs)) {
@@ -139,7 +139,7 @@ export class SourceTable {
     }
 
     const gauges = this.sum(kind, network, nowMs)
-    const lifetimeMs = sumCacheMs(gauges)
+    const lifetimeMs = sumCacheLifetimeMs(gauges)
     if (lifetimeMs === 0) {
       return gauges
     }
@@ -177,11 +177,11 @@ export class SourceTable {
   }
 }
 
-function isLive(kind: RowKind, network: string, nowMs: number) {
+function whereNotExpired(kind: RowKind, network: string, nowMs: number) {
   return and(eq(sources.kind, kind), eq(sources.network, network), gt(sources.expiresAtMs, nowMs))
 }
 
-function isSource({ kind, network, name }: RowId) {
+function whereSource({ kind, network, name }: RowId) {
   return and(eq(sources.kind, kind), eq(sources.network, network), eq(sources.name, name))
 }
 

@@ -7,9 +7,8 @@ import { addMetrics, type Metrics } from '../../protocol/core/edge/metrics.ts'
 import type { Backlog } from './backlog.ts'
 
 /**
- * Counts in the backlog are normally written when the network's next report arrives from a payer
- * who has allowance left. After this delay, a report from any payer causes the waiting counts to be
- * written.
+ * Counts in the backlog are normally written when the network's next report arrives from a client
+ * that has allowance left. After this delay, any report causes the waiting counts to be written.
  */
 const COUNTS_WAIT_MS = 10 * MINUTE_MS
 /**
@@ -49,7 +48,7 @@ export class WaitingCounts {
     this.#backlog.saveSoon()
   }
 
-  /** Lets counts wait whose client has no allowance left. */
+  /** Adds counts to the backlog, because their client has no allowance left. */
   addUnpaid(network: string, counts: Metrics, write: WriteCounts): void {
     const waiting = this.#backlog.state.counts
     const hasOwnEntry = waiting.has(network) || waiting.size < WAITING_NETWORKS_MAX

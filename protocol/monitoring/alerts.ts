@@ -79,21 +79,21 @@ export class Alerts {
   }
 
   /**
-   * Returns the notices to send now. The host calls `accepted` for each one that the webhook
+   * Returns the notices to send now. The host calls `markDelivered` for each one that the webhook
    * accepts.
    */
-  takeDue(nowMs: number): { readonly notice: Notice; accepted(): void }[] {
+  takeDueNotices(nowMs: number): { readonly notice: Notice; markDelivered(): void }[] {
     const due = this.all.filter((alert) => dueAtMs(alert, nowMs) <= nowMs)
     return due.map((alert) => {
       const notice = createNotice(alert, nowMs)
       alert.triedAtMs = nowMs
 
-      const accepted = () => {
+      const markDelivered = () => {
         alert.notifiedAtMs = nowMs
         alert.triedAtMs = undefined
       }
 
-      return { notice, accepted }
+      return { notice, markDelivered }
     })
   }
 

@@ -60,15 +60,15 @@ export function kindsByProvider(
   pairs: readonly string[],
 ): ReadonlyMap<number, ReadonlySet<string>> {
   const kinds = new Map<number, Set<string>>()
-  const add = (provider: number, kind: string) => {
-    const known = kinds.get(provider) ?? new Set()
-    kinds.set(provider, known.add(kind))
+  const add = (asn: number, kind: string) => {
+    const known = kinds.get(asn) ?? new Set()
+    kinds.set(asn, known.add(kind))
   }
 
   for (const pair of pairs) {
-    const [one, oneNat, other, otherNat] = pair.split(' ')
-    add(Number(one), `${oneNat} ${other} ${otherNat}`)
-    add(Number(other), `${otherNat} ${one} ${oneNat}`)
+    const [provider, nat, otherProvider, otherNat] = pair.split(' ')
+    add(Number(provider), `${nat} ${otherProvider} ${otherNat}`)
+    add(Number(otherProvider), `${otherNat} ${provider} ${nat}`)
   }
 
   return kinds

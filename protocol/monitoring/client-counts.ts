@@ -27,7 +27,7 @@ export function addClientCounts(sum: Metrics, report: ClientReport, region: stri
   addMetric(sum, `delivered ${region}`, Math.round(delivered * scale))
   addMetric(sum, `undelivered ${region}`, Math.round(failed * scale))
 
-  // `lossy` here and `interrupted` below count the affected reports. Alerts need several of them.
+  // `lossy` and `interrupted` count reports, so that an alert can require several affected clients.
   addMetric(sum, `lossy ${region}`, failed > 0 ? 1 : 0)
 
   // `watchedMs` is the time that the report covers.

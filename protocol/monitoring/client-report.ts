@@ -108,15 +108,15 @@ export const counter = t.mapped(t.u32, Number, (count) => Math.min(Math.round(co
  * Encodes a measurement in steps of 1 / `scale`, up to `max` steps. Any higher value on the wire
  * means unknown.
  */
-const measurement = (codec: t.Codec<number>, max: number, scale = 1) =>
+const measurementCodec = (codec: t.Codec<number>, max: number, scale = 1) =>
   t.mapped(
     codec,
     (raw) => (raw > max ? undefined : raw / scale),
     (value) =>
       value === undefined ? max + 1 : Math.min(Math.max(0, Math.round(value * scale)), max),
   )
-export const milliseconds = measurement(t.u16, REPORT_RTT_MAX_MS)
-const fraction = measurement(t.u8, 200, 200)
+export const milliseconds = measurementCodec(t.u16, REPORT_RTT_MAX_MS)
+const fractionCodec = measurementCodec(t.u8, 200, 200)
 const headCodec = t.record({
   flags: t.atMost(t.u8, NATIVE | HAS_COUNTS | HAS_TELEMETRY),
   delivered: counter,
@@ -127,18 +127,18 @@ const linkCodec: t.Codec<ReportedLink> = t.record({
   direct: t.flag,
   roundTripMs: milliseconds,
   jitterMs: milliseconds,
-  loss: fraction,
-  bandwidthKbps: measurement(t.u32, t.u32.max - 1),
-  reliability: fraction,
+  loss: fractionCodec,
+  bandwidthKbps: measurementCodec(t.u32, t.u32.max - 1),
+  reliability: fractionCodec,
 })
 const linksCodec = t.list(linkCodec, { max: REPORT_LINKS_MAX })
 const telemetryCodec = t.sized(t.rest)
 /** Unknown counters come from newer clients, and are skipped. */
 const countsCodec = t.mapped(
   t.list(t.record({ index: t.u8, count: counter }), { count: t.u8 }),
-  (all): ClientCounts =>
+  (entries): ClientCounts =>
     Object.fromEntries(
-      all
+      entries
         .filter(({ index }) => index in CLIENT_COUNTS)
         .map(({ index, count }) => [CLIENT_COUNTS[index], count]),
     ),

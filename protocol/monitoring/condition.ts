@@ -110,22 +110,22 @@ function hasChanged(sent: Condition, current: Condition): boolean {
 /** Decides when a client sends its condition. */
 export class ConditionUpdates {
   /** The condition that was last sent to the edge. */
-  #sent = NORMAL
+  #lastSent = NORMAL
   /** The state of the token bucket that limits how often conditions are sent. */
   #paidUntilMs = FULL
 
   /**
-   * Returns `wait` if a change must wait for the rate limit. With `repeat`, any condition but the
-   * normal one is sent again, because the room may have lost it.
+   * Returns `wait` if a change must wait for the rate limit. With `shouldRepeat`, any condition but
+   * the normal one is sent again, because the room may have lost it.
    */
-  next(
+  decide(
     current: Condition,
-    repeat: boolean,
+    shouldRepeat: boolean,
     everyMs: number,
     nowMs: number,
   ): 'send' | 'wait' | 'unchanged' {
-    const needsRepeating = repeat && hasChanged(NORMAL, current)
-    if (!needsRepeating && !hasChanged(this.#sent, current)) {
+    const needsRepeating = shouldRepeat && hasChanged(NORMAL, current)
+    if (!needsRepeating && !hasChanged(this.#lastSent, current)) {
       return 'unchanged'
     }
 
@@ -135,7 +135,7 @@ export class ConditionUpdates {
     }
 
     this.#paidUntilMs = token.paidUntilMs
-    this.#sent = current
+    this.#lastSent = current
     return 'send'
   }
 }

@@ -40,7 +40,7 @@ export interface Check {
   readonly advice: string
   readonly needsCloudflare?: boolean
   /** Returns undefined if there are no samples. */
-  find(metrics: Metrics): Finding | undefined
+  evaluate(metrics: Metrics): Finding | undefined
 }
 
 const percent = (share: number) => `${Number((100 * share).toFixed(3))} %`
@@ -50,38 +50,38 @@ export const CHECKS: Readonly<Record<string, Check>> = {
     goal: `below ${percent(GOALS.errors)} of requests`,
     advice:
       "Check /health and the Worker's logs. If this began with a deploy, undo it (on Cloudflare: `npx wrangler rollback`).",
-    find: checkErrors,
+    evaluate: checkErrors,
   },
   'edge latency': {
     goal: `p95 below ${GOALS.edgeRttMs} ms in each region`,
     advice:
       'This is the latency between users and Cloudflare. If it has increased, check cloudflarestatus.com for that region.',
     needsCloudflare: true,
-    find: checkEdgeLatency,
+    evaluate: checkEdgeLatency,
   },
   availability: {
     goal: `at least ${percent(GOALS.availability)}`,
     advice:
       'To stay online during an outage, pass `connect()` a second edge that runs on another account or server.',
-    find: checkAvailability,
+    evaluate: checkAvailability,
   },
   'link latency': {
     goal: `p95 below ${GOALS.linkRttMs} ms inside each region`,
     advice:
       'Relayed links take a detour through their room. Set up TURN, and check that ROOM_REGION is near your users.',
-    find: checkLinkLatency,
+    evaluate: checkLinkLatency,
   },
   loss: {
     goal: `below ${percent(GOALS.loss)} of messages`,
     advice:
       'These messages timed out, were rejected, or were on their way when the recipient disappeared. Some may still have arrived. Check the refusals and client errors.',
-    find: checkLoss,
+    evaluate: checkLoss,
   },
   partitions: {
     goal: 'no partitioned rooms',
     advice:
       'Some members of a room have no links to the others. Check the topology on the Network page.',
-    find: checkPartitions,
+    evaluate: checkPartitions,
   },
 }
 
@@ -121,7 +121,7 @@ function checkErrors(metrics: Metrics): Finding | undefined {
  * Returns the label with the highest p95. Labels with enough samples take precedence, so that a few
  * very slow users in one region cannot hide another region that is slow for everyone.
  */
-function slowest(metrics: Metrics, kind: 'edgeRtt' | 'linkRtt', labels: readonly string[]) {
+function findSlowest(metrics: Metrics, kind: 'edgeRtt' | 'linkRtt', labels: readonly string[]) {
   const all = labels.map((label) => {
     const { ms, samples } = readPercentile(metrics, kind, 0.95, label)
     return { label, ms: ms ?? 0, hasEnoughSamples: samples >= ALERT_SAMPLES_MIN }
@@ -132,13 +132,13 @@ function slowest(metrics: Metrics, kind: 'edgeRtt' | 'linkRtt', labels: readonly
 }
 
 function checkEdgeLatency(metrics: Metrics): Finding | undefined {
-  const worst = slowest(metrics, 'edgeRtt', listLabels(metrics, 'edgeRtt'))
+  const worst = findSlowest(metrics, 'edgeRtt', listLabels(metrics, 'edgeRtt'))
   if (worst === undefined) {
     return undefined
   }
 
   return {
-    value: `The p95 is ${worst.ms} ms${inRegion('slowest', worst.label)}`,
+    value: `The p95 is ${worst.ms} ms${describeRegion('slowest', worst.label)}`,
     isMet: worst.ms < GOALS.edgeRttMs,
     isAlarming: worst.hasEnoughSamples && worst.ms >= ALERT_THRESHOLDS.edgeRttMs,
   }
@@ -147,7 +147,7 @@ function checkEdgeLatency(metrics: Metrics): Finding | undefined {
 function checkLinkLatency(metrics: Metrics): Finding | undefined {
   // A link's label names the regions of its two ends.
   const isWithinOneRegion = (label: string) => new Set(label.split('/')).size === 1
-  const worst = slowest(
+  const worst = findSlowest(
     metrics,
     'linkRtt',
     listLabels(metrics, 'linkRtt').filter(isWithinOneRegion),
@@ -158,7 +158,7 @@ function checkLinkLatency(metrics: Metrics): Finding | undefined {
 
   const [region] = worst.label.split('/')
   return {
-    value: `The p95 is ${worst.ms} ms${inRegion('slowest', region)}`,
+    value: `The p95 is ${worst.ms} ms${describeRegion('slowest', region)}`,
     isMet: worst.ms < GOALS.linkRttMs,
     isAlarming: false,
   }
@@ -193,20 +193,20 @@ function checkLoss(metrics: Metrics): Finding | undefined {
   }
 
   const failed = readCount(metrics, 'undelivered', worst.region)
-  const all = failed + readCount(metrics, 'delivered', worst.region)
+  const total = failed + readCount(metrics, 'delivered', worst.region)
   const hasRegions = regions.length > 1 || worst.region !== 'unknown'
-  const where = hasRegions ? inRegion('worst', worst.region) : ''
+  const where = hasRegions ? describeRegion('worst', worst.region) : ''
 
   return {
-    value: `${failed} of ${all} reported messages (${percent(worst.share)}) were not acknowledged by their recipient${where}`,
+    value: `${failed} of ${total} reported messages (${percent(worst.share)}) were not acknowledged by their recipient${where}`,
     isMet: worst.share < GOALS.loss,
     isAlarming: worst.isAlarming,
   }
 }
 
 function checkPartitions(metrics: Metrics): Finding | undefined {
-  const split = readCount(metrics, 'rooms', 'split')
-  const share = fractionOrNull(split, readCount(metrics, 'rooms'))
+  const partitionedRooms = readCount(metrics, 'rooms', 'split')
+  const share = fractionOrNull(partitionedRooms, readCount(metrics, 'rooms'))
   if (share === null) {
     return undefined
   }
@@ -214,12 +214,12 @@ function checkPartitions(metrics: Metrics): Finding | undefined {
   const diameter = Math.max(0, ...listLabels(metrics, 'diameter').map(Number))
   return {
     value: `${percent(share)} of rooms were partitioned. The largest diameter is ${diameter}`,
-    isMet: split === 0,
-    isAlarming: share >= ALERT_THRESHOLDS.split && split >= ALERT_EVENTS_MIN,
+    isMet: partitionedRooms === 0,
+    isAlarming: share >= ALERT_THRESHOLDS.split && partitionedRooms >= ALERT_EVENTS_MIN,
   }
 }
 
-function inRegion(rank: 'slowest' | 'worst', region = 'unknown'): string {
+function describeRegion(rank: 'slowest' | 'worst', region = 'unknown'): string {
   if (region === 'unknown') {
     return ' among clients whose region is unknown'
   }

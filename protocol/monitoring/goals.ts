@@ -22,11 +22,13 @@ export interface Goal {
 
 /** Compares the metrics with every goal. */
 export function evaluateGoals(metrics: Metrics): Goal[] {
-  return Object.entries(CHECKS).map(([name, { goal, advice, needsCloudflare = false, find }]) => {
-    const finding = find(metrics)
-    const { value = '', isAlarming = false } = finding ?? {}
-    return { name, goal, value, state: goalState(finding), advice, isAlarming, needsCloudflare }
-  })
+  return Object.entries(CHECKS).map(
+    ([name, { goal, advice, needsCloudflare = false, evaluate }]) => {
+      const finding = evaluate(metrics)
+      const { value = '', isAlarming = false } = finding ?? {}
+      return { name, goal, value, state: goalState(finding), advice, isAlarming, needsCloudflare }
+    },
+  )
 }
 
 function goalState(finding: Finding | undefined): Goal['state'] {
@@ -51,13 +53,13 @@ export function thresholdAlerts(recent: Metrics, minutes: readonly Metrics[]) {
   const wasOutage = minutes.some(isOutage)
   const alerts: { name: string; text: string }[] = []
 
-  for (const [name, { goal, advice, find }] of Object.entries(CHECKS)) {
+  for (const [name, { goal, advice, evaluate }] of Object.entries(CHECKS)) {
     const isHourly = name === 'availability'
     if (isHourly && !wasOutage) {
       continue
     }
 
-    const finding = find(isHourly ? sumMetrics(minutes) : recent)
+    const finding = evaluate(isHourly ? sumMetrics(minutes) : recent)
     if (finding?.isAlarming) {
       alerts.push({ name, text: `${finding.value}. The goal is ${goal}. ${advice}` })
     }

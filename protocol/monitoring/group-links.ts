@@ -1,4 +1,5 @@
-// Collects the links between peers that are in different rooms, for the network view.
+// Collects the links between peers that are in different *groups*, the hidden rooms in which the
+// peers of a topic meet, for the network view.
 
 import { type Path, type RoomDetail, shorterRoundTrip } from './room-detail.ts'
 
@@ -27,15 +28,15 @@ export class LinksBetweenGroups {
       }
 
       const key = [from, to].sort().join()
-      const first = this.#links.get(key)
-      if (first === undefined) {
+      const firstReport = this.#links.get(key)
+      if (firstReport === undefined) {
         this.#links.set(key, { from, to, path, rttMs, oneSided: true })
-      } else if (first.from === to) {
+      } else if (firstReport.from === to) {
         // This is the other end's report, which confirms the link.
         this.#links.set(key, {
-          ...first,
-          path: path === 'direct' ? first.path : 'relay',
-          rttMs: shorterRoundTrip(first.rttMs, rttMs),
+          ...firstReport,
+          path: path === 'direct' ? firstReport.path : 'relay',
+          rttMs: shorterRoundTrip(firstReport.rttMs, rttMs),
           oneSided: false,
         })
       }

@@ -6,7 +6,7 @@ import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
 import { VERSION } from '../core/base/version.ts'
 import { addMetric, type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { evaluateHealth, successRate } from './health-status.ts'
-import { roomLifetimeMs, spanOfReportsMs } from './limits.ts'
+import { periodInWholeMinutesMs, roomLifetimeMs } from './limits.ts'
 import { fractionOrNull, listCounts, readCount, readPercentile } from './metrics.ts'
 import { distinctPeers } from './peers.ts'
 import { computeBacklog } from './queue-stats.ts'
@@ -144,8 +144,8 @@ const summarizeLinks = (gauges: Metrics) => ({
   medianRttMs: readPercentile(gauges, 'linkRtt', 0.5).ms,
 })
 
-function summarizeTraffic(counts: Metrics, divisor = 1) {
-  const count = (kind: string) => Math.round(readCount(counts, kind) / divisor)
+function summarizeTraffic(counts: Metrics, minuteCount = 1) {
+  const count = (kind: string) => Math.round(readCount(counts, kind) / minuteCount)
   return { messages: count('messages'), bytes: count('bytes'), refused: count('refused') }
 }
 
@@ -166,7 +166,7 @@ function buildHistory(
   nowMs: number,
 ) {
   const sampled = minutes.filter(({ gauges }) => gauges !== null)
-  const spanMs = spanOfReportsMs(everyMs)
+  const averagingMs = periodInWholeMinutesMs(everyMs)
   const points: HistoryPoint[] = []
 
   const firstAtMs = sampled[0]?.atMs ?? Number.POSITIVE_INFINITY
@@ -179,15 +179,15 @@ function buildHistory(
     const stored = sampled.findLast(isWithin(roomLifetimeMs(everyMs)))?.gauges ?? {}
     const isCurrentMinute = atMs + MINUTE_MS > nowMs
     const gauges = isCurrentMinute ? roomSum : stored
-    const counts = sumMetrics(minutes.filter(isWithin(spanMs)).map((minute) => minute.counts))
+    const counts = sumMetrics(minutes.filter(isWithin(averagingMs)).map((minute) => minute.counts))
 
-    const { size = 0, sources: rooms = 0 } = gauges
-    const peers = Math.round(size * peersPerMember)
+    const { size: members = 0, sources: rooms = 0 } = gauges
+    const peers = Math.round(members * peersPerMember)
     points.push({
       atMs,
       peers,
       rooms,
-      ...summarizeTraffic(counts, spanMs / MINUTE_MS),
+      ...summarizeTraffic(counts, averagingMs / MINUTE_MS),
       ...summarizeLinks(gauges),
     })
   }

@@ -32,14 +32,14 @@ export const roomLifetimeMs = (everyMs: number) =>
  * Returns the reporting period in milliseconds, rounded to whole minutes. Rooms send their counts
  * at this interval, so per-minute charts average over it.
  */
-export const spanOfReportsMs = (everyMs: number) =>
+export const periodInWholeMinutesMs = (everyMs: number) =>
   Math.max(1, Math.round(everyMs / MINUTE_MS)) * MINUTE_MS
 
 /**
  * An event stream ends after this time and the client reconnects, so the stream of a page that was
  * closed does not stay open indefinitely.
  */
-export const WATCH_FOR_MS = 300_000
+export const STREAM_LIFETIME_MS = 300_000
 
 /** How long the history is retained at each resolution. */
 export const RETENTION_MS = {

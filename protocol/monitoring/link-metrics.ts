@@ -11,13 +11,13 @@ const DIAMETER_SEARCHES = 8
 /** Returns the metrics of a room's links, including whether they connect all members. */
 export function linkMetrics(room: RoomDetail): Metrics {
   const { metrics, neighbours } = countLinks(room)
-  addShape(metrics, neighbours)
+  addConnectivity(metrics, neighbours)
   return metrics
 }
 
 /**
  * Like `linkMetrics`, for a *group*, which is one of the rooms that make up a topic's mesh. A gap
- * in that part of the mesh does not prove a partition, so its shape is left out.
+ * in that part of the mesh does not prove a partition, so its connectivity is left out.
  */
 export function groupLinkMetrics(group: RoomDetail): Metrics {
   return countLinks(group).metrics
@@ -53,7 +53,7 @@ function countLinks({ members, links }: RoomDetail) {
 }
 
 /** Records whether the room is partitioned, and if it is not, its diameter. */
-function addShape(metrics: Metrics, neighbours: readonly (readonly number[])[]): void {
+function addConnectivity(metrics: Metrics, neighbours: readonly (readonly number[])[]): void {
   // A member without links may not have reported yet, so it does not prove a partition.
   const isEveryoneLinked = neighbours.length >= 2 && neighbours.every((list) => list.length > 0)
   if (!isEveryoneLinked) {

@@ -53,19 +53,19 @@ export function mergeLinks(members: readonly ReportingMember[]): Link[] {
       const b = Math.max(from, to)
       const key = a * members.length + b
 
-      const hasRoomForQuality = merged.size < LINK_QUALITIES_MAX
+      const mayListQuality = merged.size < LINK_QUALITIES_MAX
       const ownPath = isDirect ? 'direct' : 'relay'
 
       const otherReport = merged.get(key)
       if (otherReport === undefined) {
-        const quality = hasRoomForQuality ? mergeQuality(ownQuality) : {}
+        const quality = mayListQuality ? mergeQuality(ownQuality) : {}
         merged.set(key, [a, b, ownPath, rttMs, ONE_SIDED, quality])
         continue
       }
 
       const other = toLinkFields(otherReport)
       const path = isDirect ? other.path : 'relay'
-      const quality = hasRoomForQuality ? mergeQuality(ownQuality, other.quality) : {}
+      const quality = mayListQuality ? mergeQuality(ownQuality, other.quality) : {}
       merged.set(key, [a, b, path, shorterRoundTrip(rttMs, other.rttMs), CONFIRMED, quality])
     }
   }
@@ -75,16 +75,16 @@ export function mergeLinks(members: readonly ReportingMember[]): Link[] {
 
 /** Each end measures its own direction, and a link is only as good as its worse direction. */
 function mergeQuality(one: LinkQuality = {}, other: LinkQuality = {}): LinkQuality {
-  const worse = {
+  const pickWorse = {
     jitterMs: Math.max,
     loss: Math.max,
     bandwidthKbps: Math.min,
     reliability: Math.min,
   }
 
-  const entries = (Object.keys(worse) as (keyof LinkQuality)[]).flatMap((name) => {
+  const entries = (Object.keys(pickWorse) as (keyof LinkQuality)[]).flatMap((name) => {
     const known = [one[name], other[name]].filter((value) => value !== undefined)
-    return known.length === 0 ? [] : [[name, worse[name](...known)]]
+    return known.length === 0 ? [] : [[name, pickWorse[name](...known)]]
   })
 
   return Object.fromEntries(entries)

@@ -28,11 +28,11 @@ export function readPercentile(metrics: Metrics, kind: Histogram, share: number,
     .map(([name, count]) => ({ bucket: Number(name.split(' ').at(-1)), count }))
     .sort((a, b) => a.bucket - b.bucket)
   const samples = buckets.reduce((sum, { count }) => sum + count, 0)
-  let seen = 0
+  let samplesSoFar = 0
 
   for (const { bucket, count } of buckets) {
-    seen += count
-    if (seen >= samples * share) {
+    samplesSoFar += count
+    if (samplesSoFar >= samples * share) {
       const middleMs = bucket === 0 ? 1 : FIRST_BUCKET_MS * BUCKET_GROWTH ** (bucket - 0.5)
       return { ms: Math.round(middleMs), samples }
     }

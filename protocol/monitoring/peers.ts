@@ -122,7 +122,7 @@ function addRoom(peer: PeerDetail, room: ReportedRoom, member: ReportedMember): 
 }
 
 /** Includes the rooms to which the peer has lost its connection, because it is still a member. */
-export function roomsOfPeer(rooms: Iterable<ReportedRoom>, id: string): string[] {
+export function findPeerRooms(rooms: Iterable<ReportedRoom>, id: string): string[] {
   const hasPeer = ({ detail: { members, lost = [] } }: ReportedRoom) =>
     members.some(([memberId]) => memberId === id) || lost.some(([lostId]) => lostId === id)
 

@@ -59,6 +59,7 @@ export interface MonitoredMember {
 export class RoomMonitor {
   readonly #everyMs: number
   readonly #isGroup: boolean
+  // room-reporter.ts adds to `state.counts`, and restores these three fields after hibernation.
   readonly state: RoomState = { reportedAtMs: 0, countsSentAtMs: 0, wasComplete: false, counts: {} }
   /** The latest report of each member, keyed by address. */
   readonly members = new Map<number, MemberState>()
@@ -78,8 +79,9 @@ export class RoomMonitor {
     nowMs: number,
     outsideLinks: readonly ReportedOutsideLink[] = [],
   ): boolean {
-    const before = this.members.get(address)
-    if (before !== undefined && nowMs - before.atMs < this.#everyMs * REPORT_INTERVAL_MIN_PERIODS) {
+    const previous = this.members.get(address)
+    const intervalMinMs = this.#everyMs * REPORT_INTERVAL_MIN_PERIODS
+    if (previous !== undefined && nowMs - previous.atMs < intervalMinMs) {
       return false
     }
 
@@ -88,14 +90,14 @@ export class RoomMonitor {
         [address, direct, roundTripMs, quality] as const,
     )
     const { native, delivered, failed, counts } = report
-    const traffic = addMetrics({ ...before?.traffic }, { delivered, failed })
+    const traffic = addMetrics({ ...previous?.traffic }, { delivered, failed })
 
     for (const name of [...TRAFFIC_COUNTS, ...CONSENSUS_COUNTS]) {
       addMetric(traffic, name, counts?.[name] ?? 0)
     }
 
-    const state = { atMs: nowMs, native, traffic, links }
-    this.members.set(address, this.#isGroup ? { ...state, outsideLinks } : state)
+    const lastReport = { atMs: nowMs, native, traffic, links }
+    this.members.set(address, this.#isGroup ? { ...lastReport, outsideLinks } : lastReport)
 
     addClientCounts(this.state.counts, report, region)
     return true
@@ -107,12 +109,12 @@ export class RoomMonitor {
     condition: Condition,
     nowMs: number,
   ): 'changed' | 'unchanged' | 'rate-limited' {
-    const before = this.conditions.get(address)
+    const previous = this.conditions.get(address)
 
     // We allow twice the burst that clients allow themselves, because messages that were sent apart
     // can arrive together.
     const { perSecond, burst } = conditionRate(this.#everyMs)
-    const token = take(before?.paidUntilMs ?? FULL, { perSecond, burst: 2 * burst }, 1, nowMs)
+    const token = take(previous?.paidUntilMs ?? FULL, { perSecond, burst: 2 * burst }, 1, nowMs)
     if (!token.ok) {
       return 'rate-limited'
     }
@@ -131,9 +133,10 @@ export class RoomMonitor {
       paidUntilMs: token.paidUntilMs,
     })
 
-    const known = before ?? NORMAL
+    const previousOrNormal = previous ?? NORMAL
     const hasChanged =
-      status !== known.status || totalDepth(queueDepth) !== totalDepth(known.queueDepth)
+      status !== previousOrNormal.status ||
+      totalDepth(queueDepth) !== totalDepth(previousOrNormal.queueDepth)
     return hasChanged ? 'changed' : 'unchanged'
   }
 
@@ -141,7 +144,7 @@ export class RoomMonitor {
    * Records that a member has gone. It counts as disconnected if it did not say that it was
    * leaving.
    */
-  removed(
+  removeMember(
     member: Pick<MonitoredMember, 'address' | 'peer'>,
     wasLost: boolean,
     nowMs: number,
@@ -163,18 +166,18 @@ export class RoomMonitor {
 
   /**
    * Returns true if a report is due even without a change of members: after a period, or once all
-   * members of a new room have reported.
+   * members of a new room have reported. The caller must then report, because it is due only once.
    */
-  takeDue(memberCount: number, nowMs: number): boolean {
+  claimDueReport(memberCount: number, nowMs: number): boolean {
     const { state } = this
-    const becameComplete =
+    const haveAllJustReported =
       !state.wasComplete && memberCount > 1 && this.members.size === memberCount
     const isPeriodOver = memberCount > 0 && nowMs - state.reportedAtMs >= this.#everyMs
-    if (!becameComplete && !isPeriodOver) {
+    if (!haveAllJustReported && !isPeriodOver) {
       return false
     }
 
-    state.wasComplete ||= becameComplete
+    state.wasComplete ||= haveAllJustReported
     state.reportedAtMs = nowMs
     return true
   }
@@ -184,14 +187,14 @@ export class RoomMonitor {
     const { state } = this
     const detail = this.#buildDetail(members, nowMs)
 
-    const links = this.#isGroup ? groupLinkMetrics(detail) : linkMetrics(detail)
+    const linkGauges = this.#isGroup ? groupLinkMetrics(detail) : linkMetrics(detail)
 
     // An empty room has no socket in which to keep its counts, so it must send them now.
     const areCountsDue = members.length === 0 || nowMs - state.countsSentAtMs >= this.#everyMs
 
     let counts: Metrics | undefined
     if (areCountsDue) {
-      counts = addMetrics(state.counts, links)
+      counts = addMetrics(state.counts, linkGauges)
       state.counts = {}
       state.countsSentAtMs = nowMs
     }
@@ -204,7 +207,7 @@ export class RoomMonitor {
     const size = members.length
     const group = this.#isGroup ? { groups: 1, groupMembers: size } : {}
     const backlog = this.#backlogGauges(members, nowMs)
-    const gauges = size === 0 ? undefined : { ...links, ...group, ...backlog, size }
+    const gauges = size === 0 ? undefined : { ...linkGauges, ...group, ...backlog, size }
 
     return { gauges, detail, counts, lifetimeMs: roomLifetimeMs(this.#everyMs) }
   }

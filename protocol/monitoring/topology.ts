@@ -139,15 +139,15 @@ class TopologyLinks {
     const b = Math.max(one, other)
     const key = a * this.#peersMax + b
 
-    const known = this.#links.get(key)
-    if (known === undefined && this.#links.size === TOPOLOGY_LINKS_MAX) {
+    const existing = this.#links.get(key)
+    if (existing === undefined && this.#links.size === TOPOLOGY_LINKS_MAX) {
       this.isTruncated = true
       return
     }
 
     // If several rooms report a link, a report confirmed by both ends takes precedence over a
     // one-sided report.
-    if (known === undefined || known.oneSided) {
+    if (existing === undefined || existing.oneSided) {
       this.#links.set(key, oneSided ? { a, b, ...link, oneSided } : { a, b, ...link })
     }
   }

@@ -3,7 +3,7 @@
 
 import { type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { evaluateGoals } from './goals.ts'
-import { RANGES, type RangeName, spanOfReportsMs } from './limits.ts'
+import { periodInWholeMinutesMs, RANGES, type RangeName } from './limits.ts'
 import {
   computeRates,
   fractionOrNull,
@@ -62,7 +62,7 @@ export function rangeView(
  * report only every `everyMs`, so that window may have to span several steps.
  */
 function computeAverageClients(stepCounts: readonly Metrics[], stepMs: number, everyMs: number) {
-  const windowSteps = Math.ceil(spanOfReportsMs(everyMs) / stepMs)
+  const windowSteps = Math.ceil(periodInWholeMinutesMs(everyMs) / stepMs)
   const watchedMsByStep = stepCounts.map((counts) => readCount(counts, 'watchedMs'))
 
   return watchedMsByStep.map((_, step) => {
@@ -84,7 +84,7 @@ function summarizeStep(metrics: Metrics) {
 }
 
 export function summarizeDetails(metrics: Metrics) {
-  const causes = (kind: string) =>
+  const listCauses = (kind: string) =>
     listCounts(metrics, kind).map(([name, count]) => ({ name, count }))
   return {
     regions: listRegions(metrics).map((region) => ({ region, ...computeRates(metrics, region) })),
@@ -100,9 +100,9 @@ export function summarizeDetails(metrics: Metrics) {
         meanSeconds: ended === 0 ? null : readCount(metrics, 'lastedS', path) / ended,
       }
     }),
-    failedRoutes: causes('failedRoute'),
-    failedClasses: causes('failedClass'),
-    refusals: causes('refused'),
-    clientErrors: causes('clientError'),
+    failedRoutes: listCauses('failedRoute'),
+    failedClasses: listCauses('failedClass'),
+    refusals: listCauses('refused'),
+    clientErrors: listCauses('clientError'),
   }
 }

@@ -70,7 +70,7 @@ function largestNote(): string {
   }
 
   for (let address = 100; address < 200; address++) {
-    monitor.removed({ address, peer: idOf(address) }, true, NOW_MS)
+    monitor.removeMember({ address, peer: idOf(address) }, true, NOW_MS)
   }
 
   const { counts } = monitor.state

@@ -1,7 +1,7 @@
 // An event stream is one long invocation, so all of its polls share Cloudflare's limits.
 
 import { expect, it } from 'vitest'
-import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
+import { STREAM_LIFETIME_MS } from '../../protocol/monitoring/limits.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../support/cloud-edge.ts'
 
 const POLL_MS = 15_000
@@ -21,6 +21,6 @@ it("stays within the Free plan's subrequests until the stream ends", async () =>
 
   // Each poll makes up to three object calls. This shows that they were counted for this request.
   const [request] = await edge.requests()
-  expect(request?.calls.length).toBeGreaterThan((2 * WATCH_FOR_MS) / POLL_MS)
+  expect(request?.calls.length).toBeGreaterThan((2 * STREAM_LIFETIME_MS) / POLL_MS)
   expect(logged.join('\n')).not.toContain('Too many')
 })

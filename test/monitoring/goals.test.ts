@@ -122,9 +122,9 @@ describe('metrics', () => {
 describe('alerts', () => {
   const RAISED = { name: 'errors', text: 'Requests fail.', forMs: 120_000 }
   const send = (alerts: Alerts, nowMs: number, isAccepted = true) =>
-    alerts.takeDue(nowMs).map(({ notice, accepted }) => {
+    alerts.takeDueNotices(nowMs).map(({ notice, markDelivered }) => {
       if (isAccepted) {
-        accepted()
+        markDelivered()
       }
 
       return notice.state

@@ -6,7 +6,7 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { REPORT_MESSAGES_MAX } from '../../protocol/monitoring/client-counts.ts'
 import type { ReportedLink } from '../../protocol/monitoring/client-report.ts'
 import { NORMAL } from '../../protocol/monitoring/condition.ts'
-import { distinctPeers, findPeer, roomsOfPeer } from '../../protocol/monitoring/peers.ts'
+import { distinctPeers, findPeer, findPeerRooms } from '../../protocol/monitoring/peers.ts'
 import { computeBacklog } from '../../protocol/monitoring/queue-stats.ts'
 import type { RoomDetail } from '../../protocol/monitoring/room-detail.ts'
 import {
@@ -57,16 +57,16 @@ describe('reports to the metrics service', () => {
     const { watch, members, says } = room(2)
     watch.report(members, EVERY_MS)
     says(0, [link(1, true)])
-    expect(watch.takeDue(2, EVERY_MS + 1)).toBe(false)
+    expect(watch.claimDueReport(2, EVERY_MS + 1)).toBe(false)
     says(1, [link(0, true)])
-    expect([watch.takeDue(2, EVERY_MS + 2), watch.takeDue(2, 2 * EVERY_MS + 1)]).toEqual([
-      true,
-      false,
-    ])
-    expect([watch.takeDue(2, 2 * EVERY_MS + 2), watch.takeDue(0, 9 * EVERY_MS)]).toEqual([
-      true,
-      false,
-    ])
+    expect([
+      watch.claimDueReport(2, EVERY_MS + 2),
+      watch.claimDueReport(2, 2 * EVERY_MS + 1),
+    ]).toEqual([true, false])
+    expect([
+      watch.claimDueReport(2, 2 * EVERY_MS + 2),
+      watch.claimDueReport(0, 9 * EVERY_MS),
+    ]).toEqual([true, false])
   })
 
   it("includes the room's counts once per interval, and when the room becomes empty", () => {
@@ -167,7 +167,7 @@ describe('the status of peers', () => {
       backloggedPeers: 1,
     })
 
-    watch.removed(member(0), false, 2_000)
+    watch.removeMember(member(0), false, 2_000)
     expect(computeBacklog(watch.report(members.slice(1), 2_000).gauges ?? {}).depth).toBe(0)
     expect(watch.conditions.size).toBe(0)
   })
@@ -175,7 +175,7 @@ describe('the status of peers', () => {
   it('is disconnected for five periods after a lost connection, unless the peer has returned', () => {
     const lobby = room(1)
     for (const [number, wasLost] of [true, true, false].entries()) {
-      lobby.watch.removed(member(number), wasLost, 0)
+      lobby.watch.removeMember(member(number), wasLost, 0)
     }
 
     expect(statusesOf(lobby, 1)).toEqual(['healthy', 'disconnected'])
@@ -185,7 +185,7 @@ describe('the status of peers', () => {
   it('takes bounded space however many peers disconnect', () => {
     const { watch } = room(1)
     for (let number = 1; number < 500; number++) {
-      watch.removed(member(number), true, 0)
+      watch.removeMember(member(number), true, 0)
     }
 
     expect(JSON.stringify(watch.state).length).toBeLessThan(2_500)
@@ -262,8 +262,10 @@ it('lists a UUID as the user id of every member, but bounds the size that long u
 
 it('a ban can find the room of a member that is reconnecting', () => {
   const { watch, members } = room(2)
-  watch.removed(member(0), true, 1_000)
+  watch.removeMember(member(0), true, 1_000)
   const detail = watch.report(members.slice(1), 1_000).detail as RoomDetail
 
-  expect(roomsOfPeer([{ name: 'lobby', detail } as never], peerIdText(idOf(0)))).toEqual(['lobby'])
+  expect(findPeerRooms([{ name: 'lobby', detail } as never], peerIdText(idOf(0)))).toEqual([
+    'lobby',
+  ])
 })

@@ -3,7 +3,7 @@
 
 import { evictDurableObject } from 'cloudflare:test'
 import { describe, expect, it, vi } from 'vitest'
-import { OFFENCE_LISTED_AT } from '../../protocol/admin/blacklist/limits.ts'
+import { BAN_WEIGHT_MIN } from '../../protocol/admin/blacklist/limits.ts'
 import { OFFENCE_WEIGHTS } from '../../protocol/admin/blacklist/offences.ts'
 import { SHARD_CALL_REQUESTS_MAX } from '../../protocol/dht/shard/machine.ts'
 import { READS_REPORTED_AFTER_MS } from '../../protocol/dht/shard/monitor.ts'
@@ -88,7 +88,7 @@ describe('DHT statistics', () => {
 })
 
 describe('a peer that keeps writing to a shard above its quota', () => {
-  const REFUSALS = OFFENCE_LISTED_AT / OFFENCE_WEIGHTS['over-quota']
+  const REFUSALS = BAN_WEIGHT_MIN / OFFENCE_WEIGHTS['over-quota']
 
   /** Makes a new peer exceed its quota by `times` writes, and returns the peer. */
   const floods = async (network: string, times: number) => {

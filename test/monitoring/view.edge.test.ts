@@ -4,7 +4,7 @@ import { env } from 'cloudflare:workers'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
+import { STREAM_LIFETIME_MS } from '../../protocol/monitoring/limits.ts'
 import { TOPOLOGY_LINKS_MAX } from '../../protocol/monitoring/topology.ts'
 import { askWith } from '../core/signaling-room/rooms.edge.ts'
 import { fetchDescribed } from '../support/edge/openapi-response.ts'
@@ -312,7 +312,7 @@ describe('GET /network/events', () => {
     advance(61_000)
     expect([...held, await attack()].map(({ status }) => status)).toEqual([200, 200, 429])
     expect((await open('203.0.113.2')).status).toBe(200)
-    advance(WATCH_FOR_MS)
+    advance(STREAM_LIFETIME_MS)
     expect((await attack()).status).toBe(200)
   })
 

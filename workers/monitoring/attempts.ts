@@ -19,7 +19,7 @@ import { getOrigin, makeTicket, verifyTicket } from './tickets.ts'
  * Maximum number of attempts that an isolate buffers until its next report. Further attempts are
  * dropped.
  */
-const ATTEMPTS_WAITING_MAX = 256
+const BUFFERED_ATTEMPTS_MAX = 256
 /** Maximum size of the request body. Real reports are about 150 bytes. */
 const ATTEMPT_REPORT_BYTES_MAX = 512
 
@@ -111,7 +111,7 @@ function bufferAttempt(attempt: Attempt): void {
     (other) => reporterPrefix(other) === reporterPrefix(attempt),
   )
 
-  if (waiting.length < ATTEMPTS_WAITING_MAX && fromSamePrefix.length < ATTEMPT_REPORTS_MAX) {
+  if (waiting.length < BUFFERED_ATTEMPTS_MAX && fromSamePrefix.length < ATTEMPT_REPORTS_MAX) {
     waiting.push(attempt)
   }
 }

@@ -3,12 +3,12 @@
 // Durable Object awake.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
-import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
+import { STREAM_LIFETIME_MS } from '../../protocol/monitoring/limits.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { ADMIN_ERRORS } from '../core/openapi.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { SHARED_FOR_MS, sharedForMs } from './shared-reads.ts'
+import { CACHE_LIFETIME_MS, cacheLifetimeMs } from './shared-reads.ts'
 import {
   type Change,
   listChanges,
@@ -20,13 +20,13 @@ import {
 import { admitStream } from './stream-limit.ts'
 import { findVisibility, WHO_SEES } from './visibility.ts'
 
-const RETRY_MS = 3_000
+const RECONNECT_AFTER_MS = 3_000
 /** Minimum interval between two snapshots, even if the reporting period is shorter. */
-const WATCH_EVERY_MIN_MS = 1_000
+const SNAPSHOT_EVERY_MIN_MS = 1_000
 
 const EVENTS_DESCRIPTION = `${WHO_SEES}
 
-The edge checks for changes every ${SHARED_FOR_MS / 1_000} s, or more often if \`REPORT_EVERY_MS\` is below its default. It ends the stream after ${WATCH_FOR_MS / 60_000} minutes, and
+The edge checks for changes every ${CACHE_LIFETIME_MS / 1_000} s, or more often if \`REPORT_EVERY_MS\` is below its default. It ends the stream after ${STREAM_LIFETIME_MS / 60_000} minutes, and
 browsers then reconnect. Event ids start at 1 in each stream. The data of each event is JSON:
 
 - \`health\`: sent first, and whenever it changes. The same as GET /network/health, without \`mail\` and \`history\`
@@ -72,8 +72,8 @@ function createEventStream(
   release: () => void,
 ): ReadableStream<Uint8Array> {
   const encoder = new TextEncoder()
-  const everyMs = Math.max(WATCH_EVERY_MIN_MS, sharedForMs(watched.c))
-  const endAtMs = Date.now() + WATCH_FOR_MS
+  const everyMs = Math.max(SNAPSHOT_EVERY_MIN_MS, cacheLifetimeMs(watched.c))
+  const endAtMs = Date.now() + STREAM_LIFETIME_MS
   const cancelled = new AbortController()
   let previous: Snapshot | undefined
   let lastEventId = 0
@@ -111,7 +111,9 @@ function createEventStream(
         // Send a comment even if nothing has changed, because only a write reveals that the client
         // is gone.
         const text = chunks.length === 0 ? ': nothing new\n\n' : chunks.join('')
-        controller.enqueue(encoder.encode(isFirst ? `retry: ${RETRY_MS}\n\n${text}` : text))
+        controller.enqueue(
+          encoder.encode(isFirst ? `retry: ${RECONNECT_AFTER_MS}\n\n${text}` : text),
+        )
       },
       cancel() {
         cancelled.abort()

@@ -5,7 +5,7 @@ import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/frames.ts'
 import { STATUSES } from '../../protocol/monitoring/health-status.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
-import { getNetworkStatus, sharedForMs } from './shared-reads.ts'
+import { cacheLifetimeMs, getNetworkStatus } from './shared-reads.ts'
 
 export const region = s.oneOf([...REGIONS, 'unknown'])
 export const rttMs = s.nullable(
@@ -187,7 +187,7 @@ export const healthRoutes: Routes = {
 async function networkHealth(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
   const { health } = await getNetworkStatus(c, network)
-  const body: s.TypeOf<typeof Health> = { network, refreshMs: sharedForMs(c), ...health }
+  const body: s.TypeOf<typeof Health> = { network, refreshMs: cacheLifetimeMs(c), ...health }
 
   return c.json(body)
 }
@@ -198,7 +198,7 @@ async function queueStats(c: EdgeContext): Promise<Response> {
   const body: s.TypeOf<typeof QueueStats> = {
     network,
     ...queues,
-    mail: { ...queues.mail, staleMsMax: queues.mail.staleMsMax + sharedForMs(c) },
+    mail: { ...queues.mail, staleMsMax: queues.mail.staleMsMax + cacheLifetimeMs(c) },
   }
 
   return c.json(body)

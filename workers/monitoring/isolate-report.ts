@@ -1,7 +1,7 @@
 // Counts the requests of this isolate by region and cause, and reports them to the metrics service
 // together with the direct attempts that clients have reported. An isolate may be evicted after any
 // request. The first request that has something to report therefore stays alive for a while through
-// `waitUntil`, and then sends everything that has been collected. No response waits for the report.
+// `waitUntil`, and then sends (*flushes*) all that has been collected. No response waits for that.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
@@ -35,7 +35,7 @@ const MONITORING_URL = /^\w+:\/\/[^/]+\/(?:network\/|(?:health|metrics)(?:\?|$))
 
 /**
  * The attempts at direct connections that clients have reported since the last flush, and the kinds
- * of attempt that they should skip. Shared by all requests of this isolate.
+ * of attempt that they should skip. attempts.ts adds to `waiting`, and `flushMetrics` empties it.
  */
 export const directAttempts = { waiting: [] as Attempt[], rarelyWorking: kindsByProvider([]) }
 /** When the next report is due, or 0 if there is nothing to report. */
@@ -55,7 +55,7 @@ export function raiseAlert(
 /** Counts a response, and schedules a report unless one is pending. */
 export function countExchange(exchange: Exchange): void {
   countResponse(exchange)
-  scheduleReport(exchange)
+  scheduleFlush(exchange)
 }
 
 function countResponse({ request, response }: Exchange): void {
@@ -81,7 +81,7 @@ function countResponse({ request, response }: Exchange): void {
   }
 }
 
-function scheduleReport({ request, env, context }: Exchange): void {
+function scheduleFlush({ request, env, context }: Exchange): void {
   // `flushAtMs` lies in the past if no report is scheduled. The same is true if the platform has
   // ended the request that was to send one, so in both cases we schedule a new report.
   const isFlushPending = Date.now() <= flushAtMs

@@ -26,16 +26,19 @@ export const ALERT_URL = secret(
   },
 )
 
-const rate = s.nullable(s.decimal)
+const nullableNumber = s.nullable(s.decimal)
 const rates = {
   requests: s.count,
-  errors: s.described('The fraction of requests that failed', rate),
-  edgeRttMs: s.described('p95 of the round trip between clients and Cloudflare', rate),
+  errors: s.described('The fraction of requests that failed', nullableNumber),
+  edgeRttMs: s.described('p95 of the round trip between clients and Cloudflare', nullableNumber),
   availability: s.described(
     "The fraction of the clients' time during which an edge was reachable",
-    rate,
+    nullableNumber,
   ),
-  loss: s.described('The fraction of messages between peers that were not acknowledged', rate),
+  loss: s.described(
+    'The fraction of messages between peers that were not acknowledged',
+    nullableNumber,
+  ),
 }
 const causes = s.list(s.object({ name: s.text(), count: s.count }))
 
@@ -52,8 +55,8 @@ const DeploymentMetrics = s.object(
           s.decimal,
         ),
         joins: s.described('New sockets', s.count),
-        linkRttMs: s.described('p95 round-trip time of links', rate),
-        direct: s.described('The fraction of links that are direct', rate),
+        linkRttMs: s.described('p95 round-trip time of links', nullableNumber),
+        direct: s.described('The fraction of links that are direct', nullableNumber),
       }),
     ),
     goals: s.list(
@@ -71,15 +74,15 @@ const DeploymentMetrics = s.object(
     pairs: s.list(
       s.object({
         regions: s.list(s.text()),
-        rttMs: s.described('p95 round-trip time of links', rate),
+        rttMs: s.described('p95 round-trip time of links', nullableNumber),
         samples: s.count,
       }),
     ),
     paths: s.list(
       s.object({
         path: s.text(),
-        share: rate,
-        meanSeconds: s.described('Mean time that a link stays on this path', rate),
+        share: nullableNumber,
+        meanSeconds: s.described('Mean time that a link stays on this path', nullableNumber),
       }),
     ),
     failedRoutes: causes,

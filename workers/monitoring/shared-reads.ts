@@ -10,12 +10,12 @@ import { type Loaded, SharedLoads } from '../core/shared-loads.ts'
 import { reportPeriodMs } from './isolate-report.ts'
 
 /**
- * How long a response is shared. This is longer than the 10 s after which an idle object
+ * How long a response is cached. This is longer than the 10 s after which an idle object
  * hibernates, so that readers do not keep the metrics service awake.
  */
-export const SHARED_FOR_MS = 15_000
+export const CACHE_LIFETIME_MS = 15_000
 /** Maximum number of responses that an isolate caches. The oldest is evicted first. */
-const ANSWERS_MAX = 64
+const RESPONSES_MAX = 64
 /**
  * The Free plan allows a request 50 calls of the Cache API and `fetch()` together, and each load
  * makes up to two. After this many loads, a request therefore bypasses the Cache API. Only an event
@@ -23,34 +23,40 @@ const ANSWERS_MAX = 64
  */
 const CACHED_LOADS_MAX = 20
 
-const answers = new SharedLoads<unknown>('the metrics service', ANSWERS_MAX)
+const responses = new SharedLoads<unknown>('the metrics service', RESPONSES_MAX)
 const loadsByRequest = new WeakMap<EdgeContext, number>()
 
 /**
  * Returns the maximum age of a cached response. The maximum is lower if the reporting period is
  * short, as in development.
  */
-export function sharedForMs(c: EdgeContext): number {
+export function cacheLifetimeMs(c: EdgeContext): number {
   const twelfthOfPeriodMs = Math.round(reportPeriodMs(c.env) / 12)
   const isReportingOff = twelfthOfPeriodMs === 0
-  return isReportingOff ? SHARED_FOR_MS : Math.min(SHARED_FOR_MS, twelfthOfPeriodMs)
+  return isReportingOff ? CACHE_LIFETIME_MS : Math.min(CACHE_LIFETIME_MS, twelfthOfPeriodMs)
 }
 
 export function getNetworkStatus(c: EdgeContext, network: string): Promise<NetworkStatus> {
-  return shared(c, `status/${network}`, () => metricsService(c.env).status(network))
+  return getCached(c, `status/${network}`, () => metricsService(c.env).status(network))
 }
 
 /**
  * Returns a recent result of `load`, which must be JSON. Failures are cached too, so that a failing
  * service is not called more often than a healthy one.
  */
-export async function shared<T>(c: EdgeContext, key: string, load: () => Promise<T>): Promise<T> {
-  const maxAgeMs = sharedForMs(c)
-  const answer = await answers.get(key, maxAgeMs, () => loadThroughCache(c, key, maxAgeMs, load))
-  return answer as T
+export async function getCached<T>(
+  c: EdgeContext,
+  key: string,
+  load: () => Promise<T>,
+): Promise<T> {
+  const maxAgeMs = cacheLifetimeMs(c)
+  const response = await responses.get(key, maxAgeMs, () =>
+    loadThroughCache(c, key, maxAgeMs, load),
+  )
+  return response as T
 }
 
-/** Takes the answer from the data centre's cache if it is recent, or loads and caches it. */
+/** Takes the response from the data centre's cache if it is recent, or loads and caches it. */
 async function loadThroughCache(
   c: EdgeContext,
   key: string,
@@ -66,8 +72,8 @@ async function loadThroughCache(
 
   const url = new URL(`/network/shared/${encodeURIComponent(key)}`, c.req.url)
 
-  // These answers contain user ids, so they stay out of the default cache, from which the zone also
-  // serves its visitors.
+  // These responses contain user ids, so they stay out of the default cache, from which the zone
+  // also serves its visitors.
   const cache = await caches.open('waypost-network')
 
   // The cache is only an optimization, so a cache error is treated as a miss.
@@ -79,13 +85,13 @@ async function loadThroughCache(
     return cached
   }
 
-  const answer = { atMs: Date.now(), value: await load() }
+  const response = { atMs: Date.now(), value: await load() }
   const headers = { 'Cache-Control': `max-age=${Math.ceil(maxAgeMs / 1_000)}` }
   await cache
-    .put(url, Response.json(answer, { headers }))
+    .put(url, Response.json(response, { headers }))
     .catch(logCacheFailure('writing the cache'))
 
-  return answer
+  return response
 }
 
 /** Logs a cache error, unless the edge has no cache at all, which is normal for a local edge. */

@@ -1,11 +1,11 @@
 // Takes snapshots of a network, and lists what has changed between two of them as events.
 
-import type { Listing } from '../../protocol/admin/blacklist/machine.ts'
+import type { Ban } from '../../protocol/admin/blacklist/machine.ts'
 import type { NetworkHealth } from '../../protocol/monitoring/health.ts'
 import { getBlacklist } from '../admin/blacklist/index.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { getNetworkStatus } from './shared-reads.ts'
-import { sharedTopology } from './topology.ts'
+import { getCachedTopology } from './topology.ts'
 import type { Visibility } from './visibility.ts'
 
 /** Maximum number of peers whose joins and leaves a stream reports. */
@@ -20,7 +20,7 @@ export interface Snapshot {
   readonly health: Omit<NetworkHealth, 'mail' | 'history'> & { readonly network: string }
   /** Each peer's region, keyed by PeerId. */
   readonly peers: ReadonlyMap<string, string>
-  readonly bans: ReadonlyMap<string, Listing>
+  readonly bans: ReadonlyMap<string, Ban>
 }
 
 export async function takeSnapshot({ c, visibility }: WatchedNetwork): Promise<Snapshot> {
@@ -29,13 +29,13 @@ export async function takeSnapshot({ c, visibility }: WatchedNetwork): Promise<S
   const { mail: _mail, history: _history, ...health } = status.health
 
   const { peers } =
-    visibility === 'peers' ? await sharedTopology(c, WATCH_PEERS_MAX) : { peers: [] }
-  const listings = visibility === 'peers' ? await getBlacklist(c, network).listings() : []
+    visibility === 'peers' ? await getCachedTopology(c, WATCH_PEERS_MAX) : { peers: [] }
+  const bans = visibility === 'peers' ? await getBlacklist(c, network).listBans() : []
 
   return {
     health: { network, ...health },
     peers: new Map(peers.map(({ id, region }) => [id, region])),
-    bans: new Map(listings.map((listing) => [listing.id as string, listing])),
+    bans: new Map(bans.map((ban) => [ban.id as string, ban])),
   }
 }
 
@@ -65,8 +65,8 @@ export function listChanges(previous: Snapshot | undefined, current: Snapshot): 
     changes.push({ event: 'peer-left', data: { id, region } })
   }
 
-  for (const [, listing] of entriesNotIn(current.bans, previous.bans)) {
-    changes.push({ event: 'blacklisted', data: listing })
+  for (const [, ban] of entriesNotIn(current.bans, previous.bans)) {
+    changes.push({ event: 'blacklisted', data: ban })
   }
 
   for (const [id] of entriesNotIn(previous.bans, current.bans)) {

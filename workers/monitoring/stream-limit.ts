@@ -1,6 +1,6 @@
 // Limits the event streams that one address can have open, with the same setting as its sockets.
 
-import { WATCH_FOR_MS } from '../../protocol/monitoring/limits.ts'
+import { STREAM_LIFETIME_MS } from '../../protocol/monitoring/limits.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { limitedAddress } from '../core/middleware/client-address.ts'
 import { connectionWaitMs } from '../core/middleware/rate-limit.ts'
@@ -40,12 +40,12 @@ export function admitStream(c: EdgeContext): StreamAdmission {
     }
   }
 
-  const retryAfterMs = count >= max ? WATCH_FOR_MS : connectionWaitMs(c.env, address, nowMs)
+  const retryAfterMs = count >= max ? STREAM_LIFETIME_MS : connectionWaitMs(c.env, address, nowMs)
   if (retryAfterMs > 0) {
     return { kind: 'refused', retryAfterMs }
   }
 
-  const stream = { address, endAtMs: nowMs + WATCH_FOR_MS }
+  const stream = { address, endAtMs: nowMs + STREAM_LIFETIME_MS }
   streams.add(stream)
   return { kind: 'admitted', release: () => streams.delete(stream) }
 }

@@ -3,13 +3,13 @@
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { PEER_STATUSES } from '../../protocol/monitoring/room-detail.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
-import { getBlacklist, Listing } from '../admin/blacklist/index.ts'
+import { Ban, getBlacklist } from '../admin/blacklist/index.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { ADMIN_ERRORS } from '../core/openapi.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { region, rttMs } from './health.ts'
-import { shared } from './shared-reads.ts'
+import { getCached } from './shared-reads.ts'
 import { findVisibility, maySeeUserIds, WHO_SEES } from './visibility.ts'
 
 /**
@@ -20,7 +20,7 @@ const TOPOLOGY_PEERS_MAX = 2_000
 const TOPOLOGY_PEERS_DEFAULT = 500
 
 const linkPath = s.oneOf(['direct', 'relay'])
-const native = "True if all of the peer's cryptography uses native implementations"
+const NATIVE_DESCRIPTION = "True if all of the peer's cryptography uses native implementations"
 
 const peerFacts = {
   userId: s.optional(
@@ -37,13 +37,13 @@ const peerFacts = {
     ),
   ),
 }
-const measured = (description: string) =>
+const optionalMeasurement = (description: string) =>
   s.optional(s.described<s.Schema<number | undefined>>(description, s.decimal))
 const linkQuality = {
-  jitterMs: measured('Variation of the round-trip time on a direct path'),
-  loss: measured('Fraction of unanswered pings on a direct path'),
-  bandwidthKbps: measured('Throughput when the link last had a backlog'),
-  reliability: measured('Fraction of recent messages that were acknowledged in time'),
+  jitterMs: optionalMeasurement('Variation of the round-trip time on a direct path'),
+  loss: optionalMeasurement('Fraction of unanswered pings on a direct path'),
+  bandwidthKbps: optionalMeasurement('Throughput when the link last had a backlog'),
+  reliability: optionalMeasurement('Fraction of recent messages that were acknowledged in time'),
 }
 
 const Topology = s.object(
@@ -67,7 +67,7 @@ const Topology = s.object(
         region,
         rooms: s.described('The ids of the rooms that the peer is in', s.list(s.count)),
         sinceMs: s.ms,
-        native: s.optional(s.described(native, s.flag)),
+        native: s.optional(s.described(NATIVE_DESCRIPTION, s.flag)),
       }),
     ),
     rooms: s.list(
@@ -101,12 +101,12 @@ const Peer = s.object(
       s.described('When a room last reported the peer, or null if none has recently', s.ms),
     ),
     region,
-    native: s.nullable(s.described(native, s.flag)),
+    native: s.nullable(s.described(NATIVE_DESCRIPTION, s.flag)),
     rooms: s.list(s.object({ name: s.text(), sinceMs: s.ms })),
     links: s.list(
       s.object({ peer: s.peerId, path: linkPath, rttMs, ...linkQuality, oneSided: s.flag }),
     ),
-    blacklisted: s.nullable(Listing),
+    blacklisted: s.nullable(Ban),
   },
   'NetworkPeer',
 )
@@ -159,7 +159,7 @@ async function networkTopology(c: EdgeContext): Promise<Response> {
   }
 
   const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS_DEFAULT)
-  const topology = visibility === 'peers' ? await sharedTopology(c, limit) : RESTRICTED
+  const topology = visibility === 'peers' ? await getCachedTopology(c, limit) : RESTRICTED
   const body: s.TypeOf<typeof Topology> = { network, atMs, ...topology }
 
   const hasUserIds = body.peers.some(({ userId }) => userId !== undefined)
@@ -172,9 +172,9 @@ async function networkTopology(c: EdgeContext): Promise<Response> {
 
 const withoutUserId = (peer: object) => ({ ...peer, userId: undefined })
 
-export function sharedTopology(c: EdgeContext, limit: number) {
+export function getCachedTopology(c: EdgeContext, limit: number) {
   const network = c.get('network')
-  return shared(c, `topology/${limit}/${network}`, () =>
+  return getCached(c, `topology/${limit}/${network}`, () =>
     metricsService(c.env).topology(network, limit),
   )
 }
@@ -183,16 +183,16 @@ async function networkPeer(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
   const id = c.req.param('id') ?? ''
   const peer = parsePeerId(id)
-  const [found, blacklisted = null] = await Promise.all([
+  const [reported, blacklisted = null] = await Promise.all([
     metricsService(c.env).peer(network, id),
-    getBlacklist(c, network).listing(peer),
+    getBlacklist(c, network).findBan(peer),
   ])
 
-  const isReported = found.status !== undefined
+  const isReported = reported.status !== undefined
   if (!isReported && blacklisted === null) {
     return refuse(c, 404, 'no-such-peer', 'no room has reported this peer recently')
   }
 
-  const body: s.TypeOf<typeof Peer> = { network, id, ...found, blacklisted }
+  const body: s.TypeOf<typeof Peer> = { network, id, ...reported, blacklisted }
   return c.json((await maySeeUserIds(c)) ? body : withoutUserId(body))
 }

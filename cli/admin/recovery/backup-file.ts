@@ -96,8 +96,8 @@ async function* readLines(path: string): AsyncGenerator<string> {
   let unfinished = ''
   for await (const chunk of text as AsyncIterable<string>) {
     // A chunk continues the unfinished line, and each line break in it begins a new one.
-    const [rest, ...lines] = chunk.split('\n')
-    unfinished += rest
+    const [continuation, ...lines] = chunk.split('\n')
+    unfinished += continuation
 
     for (const line of lines) {
       yield unfinished

@@ -12,7 +12,7 @@ import { say, showProgress } from '../../output.ts'
 import { type FilePage, writeBackup } from './backup-file.ts'
 import { PARALLEL, secondsSince } from './progress.ts'
 
-export const STORAGE = 'v1/backup/storage'
+export const STORAGE_ROUTE = 'v1/backup/storage'
 const USAGE = 'backup https://my-app.example/edge backup.gz'
 /** An object that changes while it is being read is read again, up to this many times in total. */
 const READS_MAX = 3
@@ -24,7 +24,7 @@ export interface BackupCounts {
    * Objects that changed during every attempt to read them. Their pages do not form a consistent
    * snapshot.
    */
-  readonly changing: string[]
+  readonly inconsistent: string[]
 }
 
 export async function backup(
@@ -38,14 +38,14 @@ export async function backup(
   }
 
   const startMs = performance.now()
-  const { objects, rows, changing } = await saveBackup(api, file, network)
+  const { objects, rows, inconsistent } = await saveBackup(api, file, network)
   say(
     `Saved ${plural(rows, 'row')} of ${plural(objects, 'object')} to ${file} in ${secondsSince(startMs)}.`,
   )
 
-  if (changing.length > 0) {
+  if (inconsistent.length > 0) {
     throw new CommandError(
-      `These objects kept changing: ${changing.join(', ')}.`,
+      `These objects kept changing: ${inconsistent.join(', ')}.`,
       'Their pages were read at different times, so their backups may be inconsistent.',
     )
   }
@@ -56,7 +56,7 @@ export async function saveBackup(
   file: string,
   network: string | undefined,
 ): Promise<BackupCounts> {
-  const counts = { objects: 0, rows: 0, changing: [] }
+  const counts = { objects: 0, rows: 0, inconsistent: [] }
   await writeBackup(file, readObjects(api, network, counts))
   return counts
 }
@@ -153,9 +153,9 @@ async function* readObject(
   counts.rows += rows
 
   if (isInconsistent) {
-    counts.changing.push(`${object.binding} ${object.name}`)
+    counts.inconsistent.push(`${object.binding} ${object.name}`)
   }
 }
 
 const readPage = (api: AdminApi, object: StoredObject, cursor?: string) =>
-  api.request<Page>('GET', STORAGE, { ...object, cursor })
+  api.request<Page>('GET', STORAGE_ROUTE, { ...object, cursor })

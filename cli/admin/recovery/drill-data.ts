@@ -19,7 +19,7 @@ import { inParallel } from './progress.ts'
 
 const MESSAGE_BYTES = 4_096
 const RECORD_BYTES = 1_024
-const MAILBOXES = 10
+const MAILBOX_COUNT = 10
 /**
  * Number of concurrent writes. Messages that reach a mailbox together are stored in one
  * transaction, which is faster.
@@ -32,8 +32,8 @@ const TTL_S = 6 * 3_600
  * The drill compares every restored row with the backup. It also reads a sample of mailboxes and
  * records the way a user would.
  */
-const MAILBOXES_READ = 2
-const RECORDS_READ = 100
+const SAMPLED_MAILBOXES = 2
+const SAMPLED_RECORDS = 100
 
 const sha256 = (bytes: Uint8Array) => createHash('sha256').update(bytes).digest()
 
@@ -43,7 +43,7 @@ interface Mailbox {
   /** The access key, with which a sender may write to this mailbox. */
   readonly key: Buffer
   /** The hashes of the envelopes that were written to this mailbox. */
-  readonly messages: Set<string>
+  readonly messageHashes: Set<string>
 }
 
 interface MessagePage {
@@ -53,21 +53,21 @@ interface MessagePage {
 }
 
 export class DrillData {
-  readonly #edge: URL
+  readonly #edgeUrl: URL
   readonly #mailboxes: Mailbox[] = []
-  readonly #records: string[] = []
+  readonly #recordKeys: string[] = []
   readonly #clients: Waypost[] = []
 
   constructor(edge: URL) {
-    this.#edge = edge
+    this.#edgeUrl = edge
   }
 
   /** Connects one client for each mailbox, and gives the mailbox an access key. */
   async open(network: string): Promise<void> {
-    const { access } = await withRetries<{ access: string }>(this.#edge, () =>
-      fetch(new URL('v1/bootstrap', this.#edge)),
+    const { access } = await withRetries<{ access: string }>(this.#edgeUrl, () =>
+      fetch(new URL('v1/bootstrap', this.#edgeUrl)),
     )
-    const options = { network, relayOnly: true, ...tokenOption(this.#edge, network) }
+    const options = { network, relayOnly: true, ...tokenOption(this.#edgeUrl, network) }
     if (access !== 'open' && options.token === undefined) {
       throw new CommandError(
         'This edge is closed, and a drill writes as a user.',
@@ -75,8 +75,8 @@ export class DrillData {
       )
     }
 
-    while (this.#mailboxes.length < MAILBOXES) {
-      const client = await connect(this.#edge.href, options)
+    while (this.#mailboxes.length < MAILBOX_COUNT) {
+      const client = await connect(this.#edgeUrl.href, options)
       this.#clients.push(client)
 
       const host = getFeatureHost(client, 'drill')
@@ -93,7 +93,7 @@ export class DrillData {
         host,
         edge: getClient(client).parts.edges.current,
         key,
-        messages: new Set(),
+        messageHashes: new Set(),
       })
     }
   }
@@ -102,12 +102,13 @@ export class DrillData {
   async write(count: number): Promise<void> {
     await inParallel(
       Array(count).keys(),
-      (number) => {
-        showProgress(`Writing ${number + 1} of ${count}`)
+      (index) => {
+        showProgress(`Writing ${index + 1} of ${count}`)
 
         // Concurrent writes go to the same mailbox, so that they can share a transaction.
-        const mailbox = this.#mailboxes[Math.floor(number / PUTS_PARALLEL) % MAILBOXES] as Mailbox
-        return number % 2 === 0 ? this.#putMessage(mailbox) : this.#putRecord(mailbox)
+        const batchNumber = Math.floor(index / PUTS_PARALLEL)
+        const mailbox = this.#mailboxes[batchNumber % MAILBOX_COUNT] as Mailbox
+        return index % 2 === 0 ? this.#putMessage(mailbox) : this.#putRecord(mailbox)
       },
       PUTS_PARALLEL,
     )
@@ -117,13 +118,13 @@ export class DrillData {
   async countMissing(): Promise<number> {
     let missing = 0
 
-    await inParallel(this.#mailboxes.slice(0, MAILBOXES_READ), async (mailbox) => {
+    await inParallel(this.#mailboxes.slice(0, SAMPLED_MAILBOXES), async (mailbox) => {
       // `missing += await …` would read the sum too early, and lose concurrent additions.
       const missingHere = await this.#countMissingMessages(mailbox)
       missing += missingHere
     })
 
-    await inParallel(this.#records.slice(0, RECORDS_READ), async (key) => {
+    await inParallel(this.#recordKeys.slice(0, SAMPLED_RECORDS), async (key) => {
       if (!(await this.#hasRecord(key))) {
         missing++
       }
@@ -136,8 +137,8 @@ export class DrillData {
     await Promise.all(this.#clients.map((client) => client.close()))
   }
 
-  async #countMissingMessages({ host, messages }: Mailbox): Promise<number> {
-    const unread = new Set(messages)
+  async #countMissingMessages({ host, messageHashes }: Mailbox): Promise<number> {
+    const unread = new Set(messageHashes)
     const path = `v1/mailboxes/${host.self.id}/messages`
 
     let page: MessagePage | undefined
@@ -157,7 +158,7 @@ export class DrillData {
     const { host } = this.#mailboxes[0] as Mailbox
 
     // A record is binary, but `withRetries` expects JSON, so we hand it the comparison's result.
-    return withRetries<boolean>(this.#edge, async () => {
+    return withRetries<boolean>(this.#edgeUrl, async () => {
       const response = await host.edge.fetch(`v1/dht/records/${key}`)
       if (!response.ok && response.status !== 404) {
         return response
@@ -169,7 +170,7 @@ export class DrillData {
   }
 
   async #putMessage(mailbox: Mailbox): Promise<void> {
-    const { host, key, messages } = mailbox
+    const { host, key, messageHashes } = mailbox
     const envelope = randomBytes(MESSAGE_BYTES)
     const digest = sha256(envelope)
 
@@ -179,14 +180,14 @@ export class DrillData {
 
     const body = encodePutBatch([{ priority: 'normal', ttlS: TTL_S, proof, envelope }])
     await this.#put(mailbox, 'POST', `v1/mailboxes/${host.self.id}/messages`, body)
-    messages.add(digest.toString('hex'))
+    messageHashes.add(digest.toString('hex'))
   }
 
   async #putRecord(mailbox: Mailbox): Promise<void> {
     const body = randomBytes(RECORD_BYTES)
     const key = peerIdText(sha256(body))
     await this.#put(mailbox, 'PUT', `v1/dht/records/${key}?ttl=${TTL_S}`, body)
-    this.#records.push(key)
+    this.#recordKeys.push(key)
   }
 
   /**
@@ -220,6 +221,6 @@ export class DrillData {
   }
 
   #request<Answer>(host: FeatureHost, path: string, init: RequestInit): Promise<Answer> {
-    return withRetries(this.#edge, () => host.edge.fetch(path, { ...init, withPass: true }))
+    return withRetries(this.#edgeUrl, () => host.edge.fetch(path, { ...init, withPass: true }))
   }
 }

@@ -10,7 +10,7 @@ import { plural } from '../../../protocol/core/base/format.ts'
 import { AdminApi } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
 import { say } from '../../output.ts'
-import { listObjects, readObjects, STORAGE, saveBackup } from './backup.ts'
+import { listObjects, readObjects, STORAGE_ROUTE, saveBackup } from './backup.ts'
 import { type FilePage, readBackup } from './backup-file.ts'
 import { DrillData } from './drill-data.ts'
 import { inParallel, secondsSince } from './progress.ts'
@@ -65,7 +65,7 @@ async function runSteps(
   file: string,
 ): Promise<void> {
   const hashStoredObjects = () =>
-    hashObjects(readObjects(api, network, { objects: 0, rows: 0, changing: [] }))
+    hashObjects(readObjects(api, network, { objects: 0, rows: 0, inconsistent: [] }))
 
   await step('Write', async () => {
     await data.write(count)
@@ -119,7 +119,7 @@ function expectNone(count: number, noun: string, problem: string): void {
 
 async function erase(api: AdminApi, network: string): Promise<void> {
   await inParallel(await listObjects(api, network), (object) =>
-    api.request('DELETE', STORAGE, { ...object }),
+    api.request('DELETE', STORAGE_ROUTE, { ...object }),
   )
 }
 

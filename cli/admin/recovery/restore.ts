@@ -6,7 +6,7 @@ import { plural } from '../../../protocol/core/base/format.ts'
 import { AdminApi } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
 import { say, showProgress } from '../../output.ts'
-import { listObjects, STORAGE } from './backup.ts'
+import { listObjects, STORAGE_ROUTE } from './backup.ts'
 import { type FilePage, readBackup } from './backup-file.ts'
 import { inParallel, secondsSince } from './progress.ts'
 
@@ -66,7 +66,7 @@ export async function restoreFile(
   const uploadPage = async ({ content, ...page }: FilePage) => {
     const query = { ...page, restore: restoreId, replace }
     const { outcome } = await api
-      .request<{ outcome: Outcome }>('PUT', STORAGE, query, JSON.stringify(content))
+      .request<{ outcome: Outcome }>('PUT', STORAGE_ROUTE, query, JSON.stringify(content))
       .catch((error: Error) => {
         const hint = `${plural(counts.restored, 'object')} restored so far. Each object is restored completely or not at all.`
         throw new CommandError(`${page.binding} ${page.name}: ${error.message}`, hint)
@@ -85,10 +85,10 @@ export async function restoreFile(
   }
 
   /**
-   * The pages of an object must arrive in order, so only its last page is uploaded in parallel with
-   * other requests.
+   * The pages of an object must arrive in order. This uploads all but the last one, which it yields
+   * so that it can be uploaded in parallel with other requests.
    */
-  async function* lastPages() {
+  async function* uploadEarlierPages() {
     for await (const page of readBackup(file)) {
       if (network !== undefined && !page.name.startsWith(`${network}/`)) {
         continue
@@ -106,7 +106,7 @@ export async function restoreFile(
     }
   }
 
-  await inParallel(lastPages(), uploadPage)
+  await inParallel(uploadEarlierPages(), uploadPage)
   return counts
 }
 
@@ -131,7 +131,7 @@ async function rollBack(
   const problems: string[] = []
   let done = 0
   await inParallel(objects, async (object) => {
-    await api.request('POST', STORAGE, { ...object, at }).catch((error: CommandError) => {
+    await api.request('POST', STORAGE_ROUTE, { ...object, at }).catch((error: CommandError) => {
       // If one object refuses the rollback, we record the problem and continue with the other
       // objects.
       if (error.code !== 'object-refused') {

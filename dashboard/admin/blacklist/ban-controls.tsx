@@ -36,10 +36,10 @@ interface BanControlsProps {
 
 export function BanControls({ network, id, isBanned, onChanged }: BanControlsProps) {
   const [problem, setProblem] = useState('')
-  const duration = useRef<HTMLSelectElement>(null)
+  const durationSelect = useRef<HTMLSelectElement>(null)
 
   async function toggleBan() {
-    const forMs = Number(duration.current?.value)
+    const forMs = Number(durationSelect.current?.value)
     const failure = isBanned ? await unbanPeer(network, id) : await banPeer({ network, id, forMs })
 
     setProblem(failure?.message ?? '')
@@ -48,7 +48,7 @@ export function BanControls({ network, id, isBanned, onChanged }: BanControlsPro
 
   return (
     <div class="peer-listing">
-      <select ref={duration} aria-label="Duration" hidden={isBanned}>
+      <select ref={durationSelect} aria-label="Duration" hidden={isBanned}>
         <DurationOptions />
       </select>
       <ConfirmButton

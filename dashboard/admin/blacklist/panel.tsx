@@ -9,9 +9,9 @@ import { Note, Panel } from '../../ui/panel.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 import { sanitize } from '../../untrusted-text.ts'
 import { DurationOptions } from './ban-controls.tsx'
-import { banPeer, type Listing, unbanPeer } from './requests.ts'
+import { type Ban, banPeer, unbanPeer } from './requests.ts'
 
-const REASONS: Readonly<Record<Listing['reason'], string>> = {
+const REASONS: Readonly<Record<Ban['reason'], string>> = {
   admin: 'Added by an administrator',
   flooding: 'Flooding',
   forged: 'Forged signatures',
@@ -25,7 +25,7 @@ const NOTE_CHARS_MAX = 500
 const INVALID_ID = 'This is not a valid peer ID. To find one, select a peer on the Network page.'
 
 export interface Blacklist {
-  readonly entries: readonly Listing[]
+  readonly entries: readonly Ban[]
 }
 
 interface BlacklistPanelProps {
@@ -57,7 +57,7 @@ export function BlacklistPanel({ network, blacklist, onChanged }: BlacklistPanel
     }
   }
 
-  async function remove(id: string) {
+  async function unban(id: string) {
     const failure = await unbanPeer(network, id)
     setProblem(failure?.message ?? '')
     onChanged()
@@ -89,7 +89,7 @@ export function BlacklistPanel({ network, blacklist, onChanged }: BlacklistPanel
       </form>
       <Problem id="blacklist-problem">{problem}</Problem>
       <Note id="blacklist-status">{describeBlacklist(blacklist)}</Note>
-      {entries.length > 0 && <BanTable entries={entries} onRemove={remove} />}
+      {entries.length > 0 && <BanTable entries={entries} onUnban={unban} />}
     </Panel>
   )
 }
@@ -128,8 +128,8 @@ function readBan(form: HTMLFormElement) {
   }
 }
 
-function BanTable({ entries, onRemove }: Blacklist & { onRemove(id: string): void }) {
-  const columns: Column<Listing>[] = [
+function BanTable({ entries, onUnban }: Blacklist & { onUnban(id: string): void }) {
+  const columns: Column<Ban>[] = [
     {
       heading: 'Peer',
       cell: ({ id }) => (
@@ -156,7 +156,7 @@ function BanTable({ entries, onRemove }: Blacklist & { onRemove(id: string): voi
     {
       heading: 'Actions',
       cell: ({ id }) => (
-        <ConfirmButton text="Remove" target={shortId(id)} onConfirm={() => onRemove(id)} />
+        <ConfirmButton text="Remove" target={shortId(id)} onConfirm={() => onUnban(id)} />
       ),
     },
   ]

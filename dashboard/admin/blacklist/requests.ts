@@ -5,9 +5,9 @@ import { type Failure, type Result, requestJson } from '../../edge/request.ts'
 import { shortId } from '../../format.ts'
 import { announce } from '../../ui/announce.ts'
 
-export type { Listing } from '../../../protocol/admin/blacklist/machine.ts'
+export type { Ban } from '../../../protocol/admin/blacklist/machine.ts'
 
-interface Ban {
+interface BanRequest {
   readonly network: string
   readonly id: string
   /** Zero makes the ban permanent. */
@@ -16,7 +16,7 @@ interface Ban {
   readonly note?: string
 }
 
-export async function banPeer({ network, id, forMs, reason = 'admin', note }: Ban) {
+export async function banPeer({ network, id, forMs, reason = 'admin', note }: BanRequest) {
   const body = {
     network,
     id,

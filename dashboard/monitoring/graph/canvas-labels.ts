@@ -9,8 +9,11 @@ const LABELS_MAX = 100
 /** From this zoom level on, peers without a name are labelled too. */
 const LABEL_SCALE_MIN = 1.6
 /** About half the width of a character, in pixels. */
-const LABEL_CHAR_HALF = 3.4
+const HALF_CHAR_WIDTH = 3.4
 const LABEL_HEIGHT = 15
+/** A label whose centre is this many pixels off screen may still be partly visible. */
+const MARGIN_X = 40
+const MARGIN_Y = 20
 
 /** Labels keep the page's font size at every zoom level. */
 export function drawLabels(
@@ -26,7 +29,7 @@ export function drawLabels(
   context.lineWidth = 3
   context.strokeStyle = palette.background
 
-  const write = labelWriter(context, view)
+  const write = createLabelWriter(context, view)
   const writePeer = (index: number) => {
     const offsetY = radiusAt(view.scale) * view.scale + 18
     write(peerLabel(topology.peers[index]), peerPosition(positions, index), offsetY, palette.ink)
@@ -55,18 +58,19 @@ export function drawLabels(
 }
 
 /** Returns a function that writes a label, unless it is off screen or would overlap another. */
-function labelWriter(context: CanvasRenderingContext2D, view: View) {
+function createLabelWriter(context: CanvasRenderingContext2D, view: View) {
   const written: { x: number; y: number; halfWidth: number }[] = []
 
   return (text: string, [graphX, graphY]: Point, offsetY: number, color: string) => {
     const x = graphX * view.scale + view.x
     const y = graphY * view.scale + view.y + offsetY
-    const isOnScreen = x > -40 && y > -20 && x < view.width + 40 && y < view.height + 20
-    if (!isOnScreen || written.length >= LABELS_MAX) {
+    const isWithinWidth = x > -MARGIN_X && x < view.width + MARGIN_X
+    const isWithinHeight = y > -MARGIN_Y && y < view.height + MARGIN_Y
+    if (!isWithinWidth || !isWithinHeight || written.length >= LABELS_MAX) {
       return
     }
 
-    const halfWidth = text.length * LABEL_CHAR_HALF
+    const halfWidth = text.length * HALF_CHAR_WIDTH
     const overlaps = written.some(
       (other) =>
         Math.abs(other.x - x) < halfWidth + other.halfWidth && Math.abs(other.y - y) < LABEL_HEIGHT,

@@ -12,9 +12,9 @@ import { type Emphasis, radiusAt, type View } from './view.ts'
 const HALO_RADII = 3.6
 /** Lines are drawn in batches, because one huge path is slower than several smaller ones. */
 const LINES_PER_STROKE = 128
-/** The opacity of links that are not highlighted. */
+/** The opacity of the other links while a peer or group is emphasized. */
 const FADED_OPACITY = 0.3
-/** How much larger the highlighted peer is drawn. */
+/** How much larger the emphasized (hovered or selected) peer is drawn. */
 const EMPHASIS_SCALE = 1.4
 
 export function draw(
@@ -167,7 +167,7 @@ function drawHalos(
 
 function drawPeers(
   context: CanvasRenderingContext2D,
-  { positions, groups }: Scene,
+  { positions, peersByGroup }: Scene,
   { scale }: View,
   emphasis: Emphasis,
   palette: Palette,
@@ -175,7 +175,7 @@ function drawPeers(
   const radius = radiusAt(scale)
   const hasEmphasis = emphasis.peer !== undefined || emphasis.group !== undefined
 
-  for (const [group, peers] of groups) {
+  for (const [group, peers] of peersByGroup) {
     context.globalAlpha = !hasEmphasis || emphasis.group === group ? 1 : 0.5
     context.fillStyle = palette.group(group)
     context.beginPath()
@@ -193,19 +193,19 @@ function drawPeers(
 /** Draws one peer, its links and its neighbours again, on top of the faded graph. */
 function drawEmphasis(
   context: CanvasRenderingContext2D,
-  { topology, positions, neighbours }: Scene,
+  { topology, positions, linksByPeer }: Scene,
   { scale }: View,
   peer: number,
   palette: Palette,
 ): void {
   const radius = radiusAt(scale)
-  const links = neighbours[peer] ?? []
+  const links = linksByPeer[peer] ?? []
 
-  const drawPeer = (index: number, size: number) => {
+  const drawPeer = (index: number, peerRadius: number) => {
     const group = peerGroup(topology.peers[index])
     context.fillStyle = palette.group(group)
     context.beginPath()
-    tracePeer(context, group, peerPosition(positions, index), size)
+    tracePeer(context, group, peerPosition(positions, index), peerRadius)
     context.fill()
   }
 

@@ -48,8 +48,8 @@ export class GraphView {
   /** What is drawn. It lags behind `#topology` until the worker has laid that out. */
   #scene: Scene | undefined
   #topology: Topology | undefined
-  #selected: string | undefined
-  #hovered: string | undefined
+  #selectedPeer: string | undefined
+  #hoveredPeer: string | undefined
   #emphasizedGroup: string | undefined
   /** Layouts that belong to an earlier task are ignored. */
   #latestTaskNumber = 0
@@ -95,7 +95,7 @@ export class GraphView {
       return
     }
 
-    // The layout stays. But until the worker has answered, the positions are of an earlier graph.
+    // The positions can be reused, unless the worker has yet to lay out the previous topology.
     const scene = this.#scene
     if (scene?.topology === previous) {
       this.#scene = { ...buildScene(topology, scene.positions), hulls: scene.hulls }
@@ -110,12 +110,12 @@ export class GraphView {
   }
 
   select(peer: string | undefined): void {
-    this.#selected = peer
+    this.#selectedPeer = peer
     this.#drawSoon()
   }
 
   hover(peer: string | undefined): void {
-    this.#hovered = peer
+    this.#hoveredPeer = peer
     this.#drawSoon()
   }
 
@@ -255,7 +255,7 @@ export class GraphView {
   }
 
   #emphasis(): Emphasis {
-    const id = this.#hovered ?? this.#selected
+    const id = this.#hoveredPeer ?? this.#selectedPeer
     const peers = this.#scene?.topology.peers ?? []
     const index = peers.findIndex((peer) => peer.id === id)
 
@@ -300,7 +300,7 @@ export class GraphView {
   }
 
   #onPointer(peer: string | undefined): void {
-    if (peer === this.#hovered) {
+    if (peer === this.#hoveredPeer) {
       return
     }
 

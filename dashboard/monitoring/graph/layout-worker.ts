@@ -57,11 +57,11 @@ const GOLDEN_ANGLE = 2.4
 /** Limits updates to the frame rate of a screen. */
 const SHOW_EVERY_MS = 16
 /**
- * The simulation's alpha when an existing layout is updated (`WARM`), and the alpha at which it has
- * settled (`COLD`).
+ * In d3, *alpha* says how much the bodies still move. It starts at 1, or lower when an existing
+ * layout is updated, and decays until the layout has settled.
  */
-const WARM = 0.35
-const COLD = 0.012
+const UPDATE_ALPHA = 0.35
+const SETTLED_ALPHA = 0.012
 
 /** The layout of one task while it is being computed. */
 interface Layout {
@@ -89,10 +89,10 @@ function startLayout(task: LayoutTask): void {
 
   const simulation = createSimulation(bodies, listSprings(task, peers, rooms), peers.length)
   if (!isFirstLayout) {
-    simulation.alpha(WARM)
+    simulation.alpha(UPDATE_ALPHA)
   }
 
-  while (task.skipAnimation && simulation.alpha() >= COLD) {
+  while (task.skipAnimation && simulation.alpha() >= SETTLED_ALPHA) {
     simulation.tick()
   }
 
@@ -148,21 +148,21 @@ function createSimulation(
   springs: Spring[],
   peerCount: number,
 ): Simulation<Body, Spring> {
-  const link = forceLink<Body, Spring>(springs).distance(({ isToRoom }) =>
+  const springForce = forceLink<Body, Spring>(springs).distance(({ isToRoom }) =>
     isToRoom ? ROOM_RADIUS : LINK_LENGTH,
   )
 
   // A small network has space to spare, so its peers stay further apart.
   const spacing = peerCount <= 50 ? 22 : 8
-  const defaultStrength = link.strength()
-  link.strength((spring, index, all) =>
+  const defaultStrength = springForce.strength()
+  springForce.strength((spring, index, all) =>
     spring.isToRoom ? 0.25 : 0.35 * defaultStrength(spring, index, all),
   )
 
   // Springs attract, all bodies repel each other and must not overlap, and a weak force towards
   // the origin keeps unconnected parts in view.
   return forceSimulation(bodies)
-    .force('link', link)
+    .force('link', springForce)
     .force(
       'push',
       forceManyBody<Body>()
@@ -173,7 +173,7 @@ function createSimulation(
     .force('apart', forceCollide<Body>(({ isRoom }) => (isRoom ? 2 : spacing)).iterations(1))
     .force('x', forceX<Body>(0).strength(0.04))
     .force('y', forceY<Body>(0).strength(0.04))
-    .alphaMin(COLD)
+    .alphaMin(SETTLED_ALPHA)
     .alphaDecay(0.03)
     .stop()
 }
@@ -182,11 +182,14 @@ function createSimulation(
 function step(layout: Layout): void {
   const { simulation } = layout
   const startedAtMs = performance.now()
-  while (simulation.alpha() >= COLD && performance.now() - startedAtMs < SHOW_EVERY_MS / 2) {
+  while (
+    simulation.alpha() >= SETTLED_ALPHA &&
+    performance.now() - startedAtMs < SHOW_EVERY_MS / 2
+  ) {
     simulation.tick()
   }
 
-  const settled = simulation.alpha() < COLD
+  const settled = simulation.alpha() < SETTLED_ALPHA
   postPositions(layout, settled)
 
   if (!settled) {

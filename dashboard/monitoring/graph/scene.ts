@@ -13,11 +13,11 @@ export interface Scene {
   /** The x and y coordinates of each peer, interleaved. */
   readonly positions: Float32Array
   readonly hulls: readonly Hull[]
-  readonly links: readonly LinkGroup[]
-  /** The indexes of each group's peers. */
-  readonly groups: ReadonlyMap<string, readonly number[]>
+  readonly links: readonly StyledLinks[]
+  /** The indexes of the peers in each colour group (see `peerGroup`). */
+  readonly peersByGroup: ReadonlyMap<string, readonly number[]>
   /** The links of each peer. */
-  readonly neighbours: readonly (readonly TopologyLink[])[]
+  readonly linksByPeer: readonly (readonly TopologyLink[])[]
 }
 
 /** The outline around a room's members. `x` and `top` are the position of the highest one. */
@@ -26,10 +26,10 @@ export interface Hull {
   readonly points: readonly Readonly<Point>[]
   readonly x: number
   readonly top: number
-  readonly members: number
+  readonly memberCount: number
 }
 
-export interface LinkGroup {
+export interface StyledLinks {
   readonly path: TopologyLink['path']
   readonly width: number
   readonly alpha: number
@@ -61,19 +61,28 @@ const LINK_STYLES = [
 
 /** The scene has no hulls yet, because they are costly and are updated separately. */
 export function buildScene(topology: Topology, positions: Float32Array): Scene {
-  const groups = Map.groupBy(topology.peers.keys(), (index) => peerGroup(topology.peers[index]))
-  const neighbours: TopologyLink[][] = topology.peers.map(() => [])
+  const peersByGroup = Map.groupBy(topology.peers.keys(), (index) =>
+    peerGroup(topology.peers[index]),
+  )
+  const linksByPeer: TopologyLink[][] = topology.peers.map(() => [])
 
   for (const link of topology.links) {
-    neighbours[link.a]?.push(link)
-    neighbours[link.b]?.push(link)
+    linksByPeer[link.a]?.push(link)
+    linksByPeer[link.b]?.push(link)
   }
 
-  return { topology, positions, hulls: [], links: linkGroups(topology.links), groups, neighbours }
+  return {
+    topology,
+    positions,
+    hulls: [],
+    links: splitLinksByStyle(topology.links),
+    peersByGroup,
+    linksByPeer,
+  }
 }
 
 /** Groups links by style, in drawing order. A link without a measurement is drawn as a slow one. */
-function linkGroups(links: readonly TopologyLink[]): LinkGroup[] {
+function splitLinksByStyle(links: readonly TopologyLink[]): StyledLinks[] {
   const findStyle = ({ rttMs }: TopologyLink) =>
     LINK_STYLES.find(({ aboveMs }) => (rttMs ?? Infinity) > aboveMs)
 
@@ -87,14 +96,14 @@ function linkGroups(links: readonly TopologyLink[]): LinkGroup[] {
 
 /** Returns the convex hull of each room's members, largest first. */
 export function roomHulls({ peers, rooms }: Topology, positions: Float32Array): Hull[] {
-  const members: Point[][] = rooms.map(() => [])
+  const positionsByRoom: Point[][] = rooms.map(() => [])
   for (const [index, peer] of peers.entries()) {
     for (const room of peer.rooms) {
-      members[room]?.push(peerPosition(positions, index))
+      positionsByRoom[room]?.push(peerPosition(positions, index))
     }
   }
 
-  const hulls = members.flatMap((points, room) => {
+  const hulls = positionsByRoom.flatMap((points, room) => {
     if (points.length === 0) {
       return []
     }
@@ -106,12 +115,12 @@ export function roomHulls({ peers, rooms }: Topology, positions: Float32Array): 
         points: padHull(polygonHull(points) ?? points),
         x,
         top,
-        members: points.length,
+        memberCount: points.length,
       },
     ]
   })
 
-  return hulls.sort((one, other) => other.members - one.members)
+  return hulls.sort((one, other) => other.memberCount - one.memberCount)
 }
 
 /** Pads an outline and rounds its corners, by taking the hull of circles around its points. */

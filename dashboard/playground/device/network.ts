@@ -17,10 +17,11 @@ export interface Frame {
 
 /** The close code with which browsers report a broken connection (RFC 6455, section 7.4.1). */
 const ABNORMAL_CLOSURE = 1006
-/** A connection that may only use TURN servers, and has none, finds no route. */
-const NO_ROUTE: RTCConfiguration = { iceTransportPolicy: 'relay', iceServers: [] }
+/** A connection that may only use TURN servers, and has none, can never open. */
+const BLOCKED_CONFIGURATION: RTCConfiguration = { iceTransportPolicy: 'relay', iceServers: [] }
 
 export class Network {
+  /** stage.ts sets this, to record the traffic. */
   onFrame: ((frame: Frame) => void) | undefined
   /** The two routes. Aborting one ends all the connections that use it. */
   #toEdge = new AbortController()
@@ -29,9 +30,9 @@ export class Network {
   constructor() {
     const toEdge = () => this.#toEdge.signal
 
-    tapFetch(toEdge)
-    tapWebSockets(toEdge, (frame) => this.onFrame?.(frame))
-    tapPeerConnections(() => this.#toPeers.signal)
+    wrapFetch(toEdge)
+    wrapWebSockets(toEdge, (frame) => this.onFrame?.(frame))
+    wrapPeerConnections(() => this.#toPeers.signal)
 
     // A client that believes it has a network would report the outage in the edge's metrics.
     Object.defineProperty(navigator, 'onLine', {
@@ -62,7 +63,7 @@ function switchRoute(route: AbortController, isOpen: boolean): AbortController {
   return route.signal.aborted ? new AbortController() : route
 }
 
-function tapFetch(route: () => AbortSignal): void {
+function wrapFetch(route: () => AbortSignal): void {
   const browserFetch = fetch
 
   window.fetch = (input, init) => {
@@ -71,7 +72,7 @@ function tapFetch(route: () => AbortSignal): void {
   }
 }
 
-function tapWebSockets(route: () => AbortSignal, onFrame: (frame: Frame) => void): void {
+function wrapWebSockets(route: () => AbortSignal, onFrame: (frame: Frame) => void): void {
   window.WebSocket = class extends WebSocket {
     constructor(url: string | URL, protocols?: string | string[]) {
       const signal = route()
@@ -110,7 +111,7 @@ function tapWebSockets(route: () => AbortSignal, onFrame: (frame: Frame) => void
   }
 }
 
-function tapPeerConnections(route: () => AbortSignal): void {
+function wrapPeerConnections(route: () => AbortSignal): void {
   if (typeof RTCPeerConnection !== 'function') {
     return
   }
@@ -119,7 +120,7 @@ function tapPeerConnections(route: () => AbortSignal): void {
     readonly #route = route()
 
     constructor(configuration?: RTCConfiguration) {
-      super(route().aborted ? NO_ROUTE : configuration)
+      super(route().aborted ? BLOCKED_CONFIGURATION : configuration)
       this.#route.addEventListener('abort', this.#cut)
     }
 

@@ -55,12 +55,12 @@ export class Notes {
   findCaret(author: string): number | undefined {
     const states = [this.shared.presence, ...this.shared.peers.map(({ presence }) => presence)]
     const caret = states.findLast((state) => state.author === author)?.caret
-    return caret ? this.#resolve(Y.createRelativePositionFromJSON(caret)) : undefined
+    return caret ? this.#toIndex(Y.createRelativePositionFromJSON(caret)) : undefined
   }
 
   moveCaret(index: number): void {
     // The JSON form of a position still contains class instances.
-    const caret = structuredClone(Y.relativePositionToJSON(this.#anchor(index)))
+    const caret = structuredClone(Y.relativePositionToJSON(this.#toRelativePosition(index)))
     if (this.shared.state !== 'closed') {
       this.shared.updatePresence({ author: this.#author, caret })
     }
@@ -79,15 +79,15 @@ export class Notes {
   /** Keeps a text area and the notes equal, until the returned function is called. */
   bind(field: HTMLTextAreaElement): () => void {
     const { doc } = this.shared
-    const anchorSelection = () => ({
-      start: this.#anchor(field.selectionStart),
-      end: this.#anchor(field.selectionEnd),
+    const saveSelection = () => ({
+      start: this.#toRelativePosition(field.selectionStart),
+      end: this.#toRelativePosition(field.selectionEnd),
     })
 
     // Replacing a field's value moves its selection, so we save it before each change.
-    let selection = anchorSelection()
+    let selection = saveSelection()
     const beforeChange = () => {
-      selection = anchorSelection()
+      selection = saveSelection()
     }
     const afterChange = () => {
       if (field.value === this.text) {
@@ -98,7 +98,7 @@ export class Notes {
 
       if (field.matches(':focus')) {
         const { start, end } = selection
-        field.setSelectionRange(this.#resolve(start) ?? 0, this.#resolve(end) ?? 0)
+        field.setSelectionRange(this.#toIndex(start) ?? 0, this.#toIndex(end) ?? 0)
       }
     }
 
@@ -150,11 +150,11 @@ export class Notes {
   }
 
   /** Returns a position that stays behind the same character while the text changes. */
-  #anchor(index: number): Y.RelativePosition {
+  #toRelativePosition(index: number): Y.RelativePosition {
     return Y.createRelativePositionFromTypeIndex(this.#text, index, -1)
   }
 
-  #resolve(position: Y.RelativePosition): number | undefined {
+  #toIndex(position: Y.RelativePosition): number | undefined {
     return Y.createAbsolutePositionFromRelativePosition(position, this.shared.doc)?.index
   }
 }

@@ -145,7 +145,7 @@ export class User {
   }
 
   /** Shares the position of our mouse pointer, or null when it has left our window. */
-  point(position: Point | null): void {
+  sharePointer(position: Point | null): void {
     if (this.room.state !== 'closed') {
       this.room.updatePresence({ pointer: position && { x: position.x, y: position.y } })
     }

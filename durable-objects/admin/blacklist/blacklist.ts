@@ -7,21 +7,20 @@
 // hibernates. A timer therefore keeps the object awake for one minute, which is the length of a
 // first ban.
 //
-// A *listing* is one ban with its details. The table `offenders` holds the machine's state. The
-// table `published` holds the complete list of bans in one row, so that a fetch reads only that
-// row.
+// The table `offenders` holds the machine's state. The table `published` holds the complete list of
+// bans in one row, so that a fetch reads only that row.
 
 import { eq } from 'drizzle-orm'
-import { STORED_BANS } from '../../../protocol/admin/blacklist/limits.ts'
+import { STORED_BANS_RATE } from '../../../protocol/admin/blacklist/limits.ts'
 import {
-  type AdminTerms,
+  type AdminBanDetails,
+  BAN_LENGTHS_MS,
+  type Ban,
+  type BanList,
   type BlacklistEffect,
   type BlacklistInput,
   BlacklistMachine,
   type BlacklistService,
-  LISTING_TERMS_MS,
-  type ListedPeers,
-  type Listing,
 } from '../../../protocol/admin/blacklist/machine.ts'
 import type { OffenceReport } from '../../../protocol/admin/blacklist/offences.ts'
 import { FULL, type Rate, take } from '../../../protocol/core/base/token-bucket.ts'
@@ -31,7 +30,7 @@ import { Tables } from '../../core/tables.ts'
 import { migrations } from './migrations/index.ts'
 import { offenders, published } from './schema.ts'
 
-const EMPTY_LIST: ListedPeers = { version: '', peers: [] }
+const EMPTY_LIST: BanList = { version: '', peers: [] }
 const BUCKET_KEY = 'bansPaidUntilMs'
 
 export class Blacklist implements BlacklistService {
@@ -44,46 +43,49 @@ export class Blacklist implements BlacklistService {
    * While some bans exist only in memory, this list of all bans is served instead of the stored
    * one. Otherwise it is undefined.
    */
-  #listWithUnstoredBans: ListedPeers | undefined
+  #listWithUnstoredBans: BanList | undefined
   #loadedMachine: BlacklistMachine | undefined
 
   constructor(ctx: DurableObjectState, env: { readonly BUDGET_SCALE?: string }) {
     const scale = BUDGET_SCALE.read('BUDGET_SCALE', env.BUDGET_SCALE)
-    this.#rate = { perSecond: STORED_BANS.perSecond * scale, burst: STORED_BANS.burst * scale }
+    this.#rate = {
+      perSecond: STORED_BANS_RATE.perSecond * scale,
+      burst: STORED_BANS_RATE.burst * scale,
+    }
     this.#kv = ctx.storage.kv
     this.#tables = new Tables(ctx.storage, migrations)
   }
 
-  offended({ peer, counts }: OffenceReport, version?: string): ListedPeers | undefined {
-    this.#dispatch({ kind: 'offended', id: peerIdText(peer), counts })
-    return this.listedSince(version)
+  reportOffences({ peer, counts }: OffenceReport, version?: string): BanList | undefined {
+    this.#dispatch({ kind: 'offences', id: peerIdText(peer), counts })
+    return this.getListIfChanged(version)
   }
 
   /** Returns the list of bans, or undefined if the caller already has this version. */
-  listedSince(version: string | undefined): ListedPeers | undefined {
+  getListIfChanged(version: string | undefined): BanList | undefined {
     const list = this.#listWithUnstoredBans ?? this.#readStoredList()
     return list.version === version ? undefined : list
   }
 
-  listing(peer: Uint8Array): Listing | undefined {
-    return this.#machine.listing(peerIdText(peer), Date.now())
+  findBan(peer: Uint8Array): Ban | undefined {
+    return this.#machine.findBan(peerIdText(peer), Date.now())
   }
 
-  listings(): readonly Listing[] {
-    return this.#machine.listings(Date.now())
+  listBans(): readonly Ban[] {
+    return this.#machine.listBans(Date.now())
   }
 
-  ban(peer: Uint8Array, terms: AdminTerms): Listing | undefined {
-    const effects = this.#dispatch({ kind: 'list', id: peerIdText(peer), terms })
-    return effects.find((effect) => effect.kind === 'listed')?.listing
+  ban(peer: Uint8Array, details: AdminBanDetails): Ban | undefined {
+    const effects = this.#dispatch({ kind: 'ban', id: peerIdText(peer), details })
+    return effects.find((effect) => effect.kind === 'banned')?.ban
   }
 
   unban(peer: Uint8Array): boolean {
-    const effects = this.#dispatch({ kind: 'unlist', id: peerIdText(peer) })
-    return effects.some(({ kind }) => kind === 'unlisted')
+    const effects = this.#dispatch({ kind: 'unban', id: peerIdText(peer) })
+    return effects.some(({ kind }) => kind === 'unbanned')
   }
 
-  #readStoredList(): ListedPeers {
+  #readStoredList(): BanList {
     const row = this.#tables.read()?.select().from(published).get()
     return row?.list ?? EMPTY_LIST
   }
@@ -107,9 +109,9 @@ export class Blacklist implements BlacklistService {
     }
 
     // An administrator's change is always stored. An automatic ban is stored only within the limit.
-    const isAutomatic = input.kind === 'offended'
+    const isAutomatic = input.kind === 'offences'
     if (!isAutomatic || this.#takeWriteToken()) {
-      const replacesBan = effects.some(({ kind }) => kind === 'listed' || kind === 'unlisted')
+      const replacesBan = effects.some(({ kind }) => kind === 'banned' || kind === 'unbanned')
       if (replacesBan) {
         this.#unstoredBans.delete(input.id)
       }
@@ -119,7 +121,7 @@ export class Blacklist implements BlacklistService {
       this.#unstoredBans.add(input.id)
 
       // The ban exists only in memory, so the object must not hibernate before it ends.
-      setTimeout(() => {}, LISTING_TERMS_MS[0])
+      setTimeout(() => {}, BAN_LENGTHS_MS[0])
     }
 
     // A peer that the machine has forgotten has no ban in memory either.
@@ -130,7 +132,7 @@ export class Blacklist implements BlacklistService {
     }
 
     this.#listWithUnstoredBans =
-      this.#unstoredBans.size > 0 ? toListedPeers(this.listings()) : undefined
+      this.#unstoredBans.size > 0 ? toBanList(this.listBans()) : undefined
     return effects
   }
 
@@ -158,8 +160,8 @@ export class Blacklist implements BlacklistService {
     }
 
     // The table `published` has a single row, whose key is always 1.
-    const storedListings = this.listings().filter(({ id }) => !this.#unstoredBans.has(id))
-    const row = { one: 1, list: toListedPeers(storedListings) }
+    const storedBans = this.listBans().filter(({ id }) => !this.#unstoredBans.has(id))
+    const row = { one: 1, list: toBanList(storedBans) }
     db.insert(published).values(row).onConflictDoUpdate({ target: published.one, set: row }).run()
   }
 }
@@ -168,9 +170,9 @@ export class Blacklist implements BlacklistService {
  * Builds the list that other objects fetch. Its version is random, because a counter could repeat a
  * value after a restore from a backup.
  */
-function toListedPeers(listings: readonly Listing[]): ListedPeers {
+function toBanList(bans: readonly Ban[]): BanList {
   return {
     version: crypto.randomUUID(),
-    peers: listings.map(({ id, untilMs }) => ({ id, untilMs })),
+    peers: bans.map(({ id, untilMs }) => ({ id, untilMs })),
   }
 }

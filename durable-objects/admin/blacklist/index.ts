@@ -108,8 +108,8 @@ class BlacklistAdmission implements PeerAdmission {
 
     try {
       const request = report
-        ? blacklist.offended(report, copy.version)
-        : blacklist.listedSince(copy.version)
+        ? blacklist.reportOffences(report, copy.version)
+        : blacklist.getListIfChanged(copy.version)
       const list = await request
 
       copy.update(list, Date.now())

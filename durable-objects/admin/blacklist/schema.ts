@@ -1,7 +1,7 @@
 // The tables of a network's blacklist.
 
 import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
-import type { ListedPeers, Offender } from '../../../protocol/admin/blacklist/machine.ts'
+import type { BanList, Offender } from '../../../protocol/admin/blacklist/machine.ts'
 
 /**
  * Peers that are or were banned. A peer that has committed offences but was never banned is not
@@ -18,5 +18,5 @@ export const offenders = sqliteTable('offenders', {
  */
 export const published = sqliteTable('published', {
   one: integer().primaryKey(),
-  list: text({ mode: 'json' }).$type<ListedPeers>().notNull(),
+  list: text({ mode: 'json' }).$type<BanList>().notNull(),
 })

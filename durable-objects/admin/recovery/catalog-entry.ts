@@ -6,10 +6,10 @@ import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { type ServiceEnv, serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { retryOnce } from '../../core/object-calls.ts'
 import { listenToStorage, type StorageListener } from '../../core/storage-events.ts'
-import { hasData, OWN_PREFIX } from './reader.ts'
+import { hasData, RECOVERY_PREFIX } from './reader.ts'
 
 /** Set in an object's own storage once the catalog knows of the object. */
-const LISTED_KEY = `${OWN_PREFIX}listed`
+const REGISTERED_KEY = `${RECOVERY_PREFIX}listed`
 
 /**
  * Registers an object in the catalog on its first write, and marks the entry as deleted when the
@@ -20,7 +20,7 @@ export class CatalogEntry implements StorageListener {
   readonly #calls = new SerialQueue()
   readonly #ctx: DurableObjectState
   readonly #callCatalog: (entry: { readonly isDeleted: boolean }) => Promise<void>
-  #state: 'unlisted' | 'registering' | 'listed'
+  #state: 'unregistered' | 'registering' | 'registered'
   /**
    * Counts how often the object's data was erased. A registration compares the count before and
    * after its call, to notice that the data was erased in between.
@@ -30,12 +30,12 @@ export class CatalogEntry implements StorageListener {
   constructor(ctx: DurableObjectState, env: ServiceEnv, object: StoredObject) {
     this.#ctx = ctx
     this.#callCatalog = ({ isDeleted }) =>
-      retryOnce(() => serviceClient<CatalogService>(env, 'catalog').note(object, isDeleted))
+      retryOnce(() => serviceClient<CatalogService>(env, 'catalog').recordObject(object, isDeleted))
 
     const { storage } = ctx
-    this.#state = storage.kv.get(LISTED_KEY) === undefined ? 'unlisted' : 'listed'
+    this.#state = storage.kv.get(REGISTERED_KEY) === undefined ? 'unregistered' : 'registered'
 
-    if (this.#state === 'unlisted' && hasData(storage)) {
+    if (this.#state === 'unregistered' && hasData(storage)) {
       this.#register()
     }
 
@@ -56,7 +56,7 @@ export class CatalogEntry implements StorageListener {
     }
 
     await this.settled
-    return this.#state === 'listed'
+    return this.#state === 'registered'
   }
 
   /** Resolves when the catalog has answered all calls so far. */
@@ -66,7 +66,7 @@ export class CatalogEntry implements StorageListener {
 
   /** Called when the object writes to its storage. */
   stored(): void {
-    if (this.#state === 'unlisted') {
+    if (this.#state === 'unregistered') {
       this.#register()
     }
   }
@@ -81,13 +81,13 @@ export class CatalogEntry implements StorageListener {
       try {
         await this.#callCatalog({ isDeleted: false })
         if (!wasErasedMeanwhile()) {
-          this.#state = 'listed'
-          this.#ctx.storage.kv.put(LISTED_KEY, true)
+          this.#state = 'registered'
+          this.#ctx.storage.kv.put(REGISTERED_KEY, true)
         }
       } catch (error) {
         logCatalogFailure(error)
         if (!wasErasedMeanwhile()) {
-          this.#state = 'unlisted'
+          this.#state = 'unregistered'
         }
       }
     })
@@ -97,12 +97,12 @@ export class CatalogEntry implements StorageListener {
   deleted(): void {
     this.#deletions++
 
-    if (this.#state !== 'unlisted') {
-      // If this fails, the object stays listed, and a backup finds it empty.
+    if (this.#state !== 'unregistered') {
+      // If this fails, the object stays in the catalog, and a backup finds it empty.
       this.#enqueue(() => this.#callCatalog({ isDeleted: true }).catch(logCatalogFailure))
     }
 
-    this.#state = 'unlisted'
+    this.#state = 'unregistered'
   }
 
   /** Calls are queued so that the catalog receives them in order. */

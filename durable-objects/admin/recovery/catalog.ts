@@ -7,8 +7,8 @@ import { and, gte, lt, sql } from 'drizzle-orm'
 import {
   CATALOG_PAGE_MAX,
   type CatalogService,
+  REWIND_WINDOW_MS,
   type StoredObject,
-  TIME_TRAVEL_MS,
 } from '../../../protocol/admin/recovery/pages.ts'
 import { Tables } from '../../core/tables.ts'
 import { migrations } from './migrations/index.ts'
@@ -25,13 +25,13 @@ export class BackupCatalog implements CatalogService {
   }
 
   /** Records that an object has data, or that its data was deleted just now. */
-  note(object: StoredObject, isDeleted: boolean): void {
-    const set = { deletedAtMs: isDeleted ? Date.now() : null }
+  recordObject(object: StoredObject, isDeleted: boolean): void {
+    const deletion = { deletedAtMs: isDeleted ? Date.now() : null }
     const insert = this.#tables
       .write()
       .insert(objects)
-      .values({ ...object, ...set })
-    insert.onConflictDoUpdate({ target: [objects.name, objects.binding], set }).run()
+      .values({ ...object, ...deletion })
+    insert.onConflictDoUpdate({ target: [objects.name, objects.binding], set: deletion }).run()
   }
 
   /**
@@ -47,24 +47,24 @@ export class BackupCatalog implements CatalogService {
     const { name, binding, deletedAtMs } = objects
 
     // '0' directly follows '/' in ASCII, so this range covers every name with the prefix.
-    const first = network === undefined ? '' : `${network}/`
-    const end = network === undefined ? LAST_CHARACTER : `${network}0`
+    const rangeStart = network === undefined ? '' : `${network}/`
+    const rangeEnd = network === undefined ? LAST_CHARACTER : `${network}0`
 
     // The first page of a listing also removes objects that can no longer be restored.
     if (after === undefined) {
-      const isTooOld = lt(deletedAtMs, Date.now() - TIME_TRAVEL_MS)
+      const isTooOld = lt(deletedAtMs, Date.now() - REWIND_WINDOW_MS)
       db.delete(objects)
-        .where(and(gte(name, first), lt(name, end), isTooOld))
+        .where(and(gte(name, rangeStart), lt(name, rangeEnd), isTooOld))
         .run()
     }
 
     // The page starts after the given object, or at the beginning of the range.
-    const isNext = sql`(${name}, ${binding}) > (${after?.name ?? first}, ${after?.binding ?? ''})`
-    const next = db
+    const isNext = sql`(${name}, ${binding}) > (${after?.name ?? rangeStart}, ${after?.binding ?? ''})`
+    const page = db
       .select({ name, binding })
       .from(objects)
-      .where(and(isNext, lt(name, end)))
+      .where(and(isNext, lt(name, rangeEnd)))
 
-    return next.orderBy(name, binding).limit(CATALOG_PAGE_MAX).all()
+    return page.orderBy(name, binding).limit(CATALOG_PAGE_MAX).all()
   }
 }

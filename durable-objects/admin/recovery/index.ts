@@ -6,7 +6,7 @@
 // objects that have data. `RESTORE_KEY` holds the id of an object's last restore.
 
 import {
-  BACKED_UP,
+  BACKED_UP_STORES,
   type PageWrite,
   type RecoveryRequest,
   storeName,
@@ -36,7 +36,7 @@ export const recovery: ObjectFeature = {
     }
 
     const binding = bindings.get(objectClass)
-    if (binding === undefined || !BACKED_UP.includes(storeName({ binding, name }))) {
+    if (binding === undefined || !BACKED_UP_STORES.includes(storeName({ binding, name }))) {
       return undefined
     }
 
@@ -117,8 +117,8 @@ class Recovery implements ObjectPart {
    */
   async #confirm(): Promise<string | undefined> {
     const { storage } = this.#ctx
-    const isListed = await this.#entry.renew()
-    if (!isListed) {
+    const isRegistered = await this.#entry.renew()
+    if (!isRegistered) {
       throw new Error('the catalog does not answer')
     }
 

@@ -6,13 +6,13 @@ import { PAGE_BATCH_ROWS, PAGE_LENGTH } from '../../../protocol/admin/recovery/p
 import { fromJson, toJson } from './values.ts'
 
 /** The prefix of this feature's own keys and tables, which are excluded from backups. */
-export const OWN_PREFIX = '_recovery_'
+export const RECOVERY_PREFIX = '_recovery_'
 /** The pseudo table name that stands for key-value storage in a cursor. */
 const KEY_VALUE_TABLE = ''
 
 /** Selects the object's own tables, and then their indexes. The platform's tables are left out. */
-const SCHEMA = `SELECT type, name, sql FROM sqlite_master WHERE sql IS NOT NULL
-  AND tbl_name NOT GLOB 'sqlite_*' AND tbl_name NOT GLOB '_cf_*' AND tbl_name NOT GLOB '__miniflare*' AND tbl_name NOT GLOB '${OWN_PREFIX}*'
+const SCHEMA_QUERY = `SELECT type, name, sql FROM sqlite_master WHERE sql IS NOT NULL
+  AND tbl_name NOT GLOB 'sqlite_*' AND tbl_name NOT GLOB '_cf_*' AND tbl_name NOT GLOB '__miniflare*' AND tbl_name NOT GLOB '${RECOVERY_PREFIX}*'
   ORDER BY type != 'table', name`
 
 /** A table, and the key of the last row that was read from it. */
@@ -21,7 +21,7 @@ type Cursor = readonly [table: string, key: readonly unknown[]]
 export const quoted = (name: string) => `"${name.replaceAll('"', '""')}"`
 
 const readSchema = ({ sql }: DurableObjectStorage) =>
-  sql.exec<{ type: string; name: string; sql: string }>(SCHEMA).toArray()
+  sql.exec<{ type: string; name: string; sql: string }>(SCHEMA_QUERY).toArray()
 
 export const listTables = (storage: DurableObjectStorage) =>
   readSchema(storage).flatMap(({ type, name }) => (type === 'table' ? [name] : []))
@@ -102,7 +102,7 @@ function entryReader({ kv }: DurableObjectStorage): BatchReader {
     const entries = [...kv.list({ limit: PAGE_BATCH_ROWS, ...start })]
 
     return entries
-      .filter(([name]) => !name.startsWith(OWN_PREFIX))
+      .filter(([name]) => !name.startsWith(RECOVERY_PREFIX))
       .map(([name, value]) => ({ table: KEY_VALUE_TABLE, key: [name], values: [name, value] }))
   }
 }
@@ -112,18 +112,19 @@ function rowReader({ sql }: DurableObjectStorage, table: string): BatchReader {
   const columns = sql
     .exec<{ name: string; pk: number }>(`PRAGMA table_info(${quoted(table)})`)
     .toArray()
-  const primary = columns.filter(({ pk }) => pk > 0).sort((a, b) => a.pk - b.pk)
-  const keys = primary.length === 0 ? ['rowid'] : primary.map(({ name }) => quoted(name))
+  const primaryKey = columns.filter(({ pk }) => pk > 0).sort((a, b) => a.pk - b.pk)
+  const keyColumns =
+    primaryKey.length === 0 ? ['rowid'] : primaryKey.map(({ name }) => quoted(name))
 
   return (key) => {
-    const where = key === undefined ? '' : `WHERE (${keys}) > (${keys.map(() => '?')})`
-    const query = `SELECT ${keys}, * FROM ${quoted(table)} ${where} ORDER BY ${keys} LIMIT ${PAGE_BATCH_ROWS}`
+    const where = key === undefined ? '' : `WHERE (${keyColumns}) > (${keyColumns.map(() => '?')})`
+    const query = `SELECT ${keyColumns}, * FROM ${quoted(table)} ${where} ORDER BY ${keyColumns} LIMIT ${PAGE_BATCH_ROWS}`
 
     // The query selects the key's columns in front of the row's own.
     return [...sql.exec(query, ...(key ?? [])).raw()].map((row) => ({
       table,
-      key: row.slice(0, keys.length),
-      values: [table, ...row.slice(keys.length)],
+      key: row.slice(0, keyColumns.length),
+      values: [table, ...row.slice(keyColumns.length)],
     }))
   }
 }

@@ -9,11 +9,11 @@ import {
   STAGED_ROW_BYTES,
 } from '../../../protocol/admin/recovery/pages.ts'
 import { RESTORE_KEY } from '../../core/storage-events.ts'
-import { hasData, listTables, OWN_PREFIX, quoted } from './reader.ts'
+import { hasData, listTables, quoted, RECOVERY_PREFIX } from './reader.ts'
 import { fromJson } from './values.ts'
 
-const STAGE = `${OWN_PREFIX}pages`
-const STAGE_TABLE = `CREATE TABLE IF NOT EXISTS ${STAGE} (restore TEXT NOT NULL, page INTEGER NOT NULL, part BLOB NOT NULL)`
+const STAGING_TABLE = `${RECOVERY_PREFIX}pages`
+const CREATE_STAGING_TABLE = `CREATE TABLE IF NOT EXISTS ${STAGING_TABLE} (restore TEXT NOT NULL, page INTEGER NOT NULL, part BLOB NOT NULL)`
 
 /**
  * The result of writing a page. After a complete restore, the caller must set or clear the alarm.
@@ -35,7 +35,7 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
     // or begin a new restore with page 0, we discard the pages that an earlier attempt has staged.
     const isSkipped = !write.mayReplace && hasData(storage)
     if (write.number === 0 || isSkipped) {
-      sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)
+      sql.exec(`DROP TABLE IF EXISTS ${STAGING_TABLE}`)
     }
 
     if (isSkipped) {
@@ -43,7 +43,7 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
     }
 
     if (write.number > 0) {
-      prepareStage(sql, write)
+      prepareForLaterPage(sql, write)
     }
 
     if (write.isLast) {
@@ -56,23 +56,24 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
 }
 
 /** Stores a page in parts, because it may be larger than a row can be. */
-function stagePage(sql: SqlStorage, { restore, number, bytes }: PageWrite): void {
-  sql.exec(STAGE_TABLE)
+function stagePage(sql: SqlStorage, { restore, number: pageNumber, bytes }: PageWrite): void {
+  sql.exec(CREATE_STAGING_TABLE)
 
   for (let offset = 0; offset < bytes.length; offset += STAGED_ROW_BYTES) {
     const part = bytes.slice(offset, offset + STAGED_ROW_BYTES)
-    sql.exec(`INSERT INTO ${STAGE} VALUES (?, ?, ?)`, restore, number, part.buffer)
+    sql.exec(`INSERT INTO ${STAGING_TABLE} VALUES (?, ?, ?)`, restore, pageNumber, part.buffer)
   }
 }
 
 /** Replaces the object's data with the staged pages, followed by the last page. */
-function applyPages(storage: DurableObjectStorage, last: PageWrite): Written {
+function applyPages(storage: DurableObjectStorage, lastPage: PageWrite): Written {
   const { sql } = storage
   deleteAllData(storage)
 
   let alarmAtMs: number | null | undefined
-  for (let page = 0; page <= last.number; page++) {
-    const text = page < last.number ? stagedText(sql, page) : new TextDecoder().decode(last.bytes)
+  for (let page = 0; page <= lastPage.number; page++) {
+    const text =
+      page < lastPage.number ? readStagedPage(sql, page) : new TextDecoder().decode(lastPage.bytes)
     const content: PageContent = JSON.parse(text)
     if (page === 0 && content.schema === undefined) {
       throw new RangeError('the first page has no schema')
@@ -82,8 +83,8 @@ function applyPages(storage: DurableObjectStorage, last: PageWrite): Written {
     insertPage(storage, content)
   }
 
-  sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)
-  storage.kv.put(RESTORE_KEY, last.restore)
+  sql.exec(`DROP TABLE IF EXISTS ${STAGING_TABLE}`)
+  storage.kv.put(RESTORE_KEY, lastPage.restore)
 
   const hasAlarm = typeof alarmAtMs === 'number' && alarmAtMs > 0
   return { outcome: 'restored', alarmAtMs: hasAlarm ? alarmAtMs : null }
@@ -93,26 +94,26 @@ function applyPages(storage: DurableObjectStorage, last: PageWrite): Written {
  * Checks that the previous page is staged, and discards any earlier copy of the current page. Such
  * a copy exists if our response was lost and the client resent the page.
  */
-function prepareStage(sql: SqlStorage, { restore, number }: PageWrite): void {
-  sql.exec(STAGE_TABLE)
+function prepareForLaterPage(sql: SqlStorage, { restore, number: pageNumber }: PageWrite): void {
+  sql.exec(CREATE_STAGING_TABLE)
 
-  const before = sql.exec(
-    `SELECT 1 FROM ${STAGE} WHERE restore = ? AND page = ?`,
+  const previousPage = sql.exec(
+    `SELECT 1 FROM ${STAGING_TABLE} WHERE restore = ? AND page = ?`,
     restore,
-    number - 1,
+    pageNumber - 1,
   )
 
-  if (before.toArray().length === 0) {
-    throw new RangeError(`page ${number - 1} is missing; is another restore running?`)
+  if (previousPage.toArray().length === 0) {
+    throw new RangeError(`page ${pageNumber - 1} is missing; is another restore running?`)
   }
 
-  sql.exec(`DELETE FROM ${STAGE} WHERE page >= ?`, number)
+  sql.exec(`DELETE FROM ${STAGING_TABLE} WHERE page >= ?`, pageNumber)
 }
 
-function stagedText(sql: SqlStorage, page: number): string {
+function readStagedPage(sql: SqlStorage, page: number): string {
   const decoder = new TextDecoder()
   const parts = sql.exec<{ part: ArrayBuffer }>(
-    `SELECT part FROM ${STAGE} WHERE page = ? ORDER BY rowid`,
+    `SELECT part FROM ${STAGING_TABLE} WHERE page = ? ORDER BY rowid`,
     page,
   )
 
@@ -125,7 +126,7 @@ function deleteAllData(storage: DurableObjectStorage): void {
   }
 
   for (const key of Array.from(storage.kv.list(), ([key]) => key)) {
-    if (!key.startsWith(OWN_PREFIX)) {
+    if (!key.startsWith(RECOVERY_PREFIX)) {
       storage.kv.delete(key)
     }
   }

@@ -2,9 +2,9 @@
 // are patched in place, so the application does not have to change its exports. The objects run the
 // same script as the Worker, so they use the patched classes too.
 //
-// A *party* is one object of such a class, and its *guard* is the `PartySockets` that tracks its
-// sockets. `guardParty` patches a class at startup. The first time that a patched method runs on an
-// object, `installGuard` creates that object's guard and wraps its handlers.
+// A *party* is one object of such a class, and its *guard* is the `PartyGuard` that tracks its
+// sockets. `patchPartyClass` patches a class at startup. The first time that a patched method runs
+// on an object, `installGuard` creates that object's guard and wraps its handlers.
 
 import type { Grant, RevokedUser, SocketHolder } from '../../../protocol/core/access/grant.ts'
 import { getSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
@@ -72,7 +72,7 @@ const ENTRY_POINTS = [
  * partyserver accepts these sockets and owns their tags and attachments, so the Worker passes the
  * client's details in the URL instead.
  */
-class PartySockets extends CompatSockets<never> {
+class PartyGuard extends CompatSockets<never> {
   readonly #party: Party
   readonly #removed = new WeakSet<WebSocket>()
 
@@ -134,11 +134,11 @@ class PartySockets extends CompatSockets<never> {
   }
 }
 
-const guards = new WeakMap<Party, PartySockets>()
+const guards = new WeakMap<Party, PartyGuard>()
 const frameLength = (frame: Frame) => (typeof frame === 'string' ? frame.length : frame.byteLength)
 
 /** Patches a class, so that each of its objects installs a guard before it touches a socket. */
-function guardParty(binding: string, { prototype, socketLimits }: PartyClass): void {
+function patchPartyClass(binding: string, { prototype, socketLimits }: PartyClass): void {
   const limits = { ...PARTY_LIMITS, ...socketLimits, silenceMs: PARTY_LIMITS.silenceMs }
   const getGuard = (party: Party) => guards.get(party) ?? installGuard(party, binding, limits)
 
@@ -170,9 +170,9 @@ function guardParty(binding: string, { prototype, socketLimits }: PartyClass): v
  * Wraps the handlers on the instance rather than on the prototype, because a class may define its
  * handlers as fields.
  */
-function installGuard(party: Party, binding: string, limits: SocketLimits): PartySockets {
+function installGuard(party: Party, binding: string, limits: SocketLimits): PartyGuard {
   const { onConnect, onMessage, onClose, onError } = party
-  const guard = new PartySockets(party, binding, limits)
+  const guard = new PartyGuard(party, binding, limits)
   guards.set(party, guard)
 
   for (const connection of [...guard.all.keys()]) {
@@ -226,7 +226,7 @@ export const parties: ObjectFeature = {
         )
       }
 
-      guardParty(binding, partyClass)
+      patchPartyClass(binding, partyClass)
     }
   },
 }

@@ -14,13 +14,13 @@ import {
   PEERJS_HEARTBEAT,
   PEERJS_ID_HEADER,
   PEERJS_ID_TAKEN,
+  PEERJS_OFFER_TIMEOUT_MS,
   PEERJS_OPEN,
   PEERJS_OWNER_HEADER,
-  PEERJS_WAIT_MS,
-  PEERJS_WAITING_MAX,
+  PEERJS_QUEUED_SIGNALS_MAX,
   type PeerjsSignal,
   peerjsShardIndex,
-  peerjsSignalFrom,
+  toPeerjsSignal,
 } from '../../../protocol/compat/peerjs/signals.ts'
 import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
@@ -33,7 +33,7 @@ import type { Upgrade } from '../../core/upgrade.ts'
 import { Reservations } from './reservations.ts'
 import { SignalQueue } from './signal-queue.ts'
 
-type Delivery = 'sent' | 'waiting' | 'dropped'
+type Delivery = 'sent' | 'queued' | 'dropped'
 
 interface Shard {
   deliver(signal: PeerjsSignal): Promise<Delivery> | Delivery
@@ -69,7 +69,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     this.env,
     'PEERJS_SHARDS',
     SIGNALING_LIMITS,
-    (_, claim, closure) => this.#leave(claim, closure),
+    (_, claim, closure) => this.#onSocketClosed(claim, closure),
   )
   readonly #socketById = new Map<string, WebSocket>()
   readonly #reservations = new Reservations(this.ctx.storage.kv, (id) => this.#socketById.has(id))
@@ -79,7 +79,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
    * The EXPIRE replies that this shard's clients will get if their queued offers are not delivered.
    * Each reply maps to the time at which it is due, and the oldest comes first.
    */
-  readonly #expiries = new Map<PeerjsSignal, number>()
+  readonly #pendingExpiries = new Map<PeerjsSignal, number>()
 
   constructor(ctx: DurableObjectState, env: Bindings) {
     super(ctx, env)
@@ -98,7 +98,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     const owner = upgrade.headers.get(PEERJS_OWNER_HEADER) ?? ''
     const currentOwner = this.#findOwner(id)
     if (currentOwner !== undefined && currentOwner !== owner) {
-      return idTaken()
+      return refuseTakenId()
     }
 
     return this.sockets.accept(upgrade, (socket) => {
@@ -131,7 +131,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
       return undefined
     }
 
-    const signal = peerjsSignalFrom(this.sockets.savedOf(socket)?.id ?? '', fields)
+    const signal = toPeerjsSignal(this.sockets.savedOf(socket)?.id ?? '', fields)
     return signal === undefined ? undefined : this.#forward(signal)
   }
 
@@ -170,7 +170,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
       return this.sockets.savedOf(socket)?.owner
     }
 
-    return this.#reservations.ownerOf(id)
+    return this.#reservations.findOwner(id)
   }
 
   /**
@@ -180,7 +180,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
    * - The connection broke and the id is a random one. An id that the application chose is
    *   released, because a reloaded page may claim the same id with a new token.
    */
-  #leave({ id, owner, isPaid }: Claim, { code, refusal }: Closure): void {
+  #onSocketClosed({ id, owner, isPaid }: Claim, { code, refusal }: Closure): void {
     this.#socketById.delete(id)
 
     if (refusal === 'superseded') {
@@ -209,23 +209,23 @@ export class PeerjsShard extends SocketObject<Bindings> {
     const expiry = createExpirySignal(signal)
 
     // If the offer is not queued, or we cannot track another one, the sender is told at once.
-    if (delivery === 'dropped' || this.#expiries.size >= PEERJS_WAITING_MAX) {
+    if (delivery === 'dropped' || this.#pendingExpiries.size >= PEERJS_QUEUED_SIGNALS_MAX) {
       this.deliver(expiry)
       return
     }
 
-    this.#expiries.set(expiry, Date.now() + PEERJS_WAIT_MS)
+    this.#pendingExpiries.set(expiry, Date.now() + PEERJS_OFFER_TIMEOUT_MS)
     this.#updateAutoResponse()
   }
 
   /** Withdraws overdue offers, and tells their senders, unless they were delivered meanwhile. */
   #expireOffers(): void {
-    for (const [expiry, dueAtMs] of this.#expiries) {
+    for (const [expiry, dueAtMs] of this.#pendingExpiries) {
       if (Date.now() < dueAtMs) {
         return
       }
 
-      this.#expiries.delete(expiry)
+      this.#pendingExpiries.delete(expiry)
       this.#updateAutoResponse()
 
       // An EXPIRE travels in the opposite direction to its offer.
@@ -236,8 +236,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
         { ifFailed: true },
       )
 
-      void withdrawn.then((wasWaiting) => {
-        if (wasWaiting) {
+      void withdrawn.then((wasQueued) => {
+        if (wasQueued) {
           this.deliver(expiry)
         }
       })
@@ -250,7 +250,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
    */
   #updateAutoResponse(): void {
     const pair = new WebSocketRequestResponsePair(PEERJS_HEARTBEAT, PEERJS_HEARTBEAT)
-    this.ctx.setWebSocketAutoResponse(this.#expiries.size === 0 ? pair : undefined)
+    this.ctx.setWebSocketAutoResponse(this.#pendingExpiries.size === 0 ? pair : undefined)
   }
 
   /** Calls the shard that owns an id. If the call fails, the peer is treated as unavailable. */
@@ -270,7 +270,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
 }
 
 /** The PeerJS client expects this refusal as a message, so we must open a socket to send it. */
-function idTaken(): Response {
+function refuseTakenId(): Response {
   const { 0: client, 1: socket } = new WebSocketPair()
   socket.accept()
   socket.send(PEERJS_ID_TAKEN)

@@ -1,7 +1,7 @@
 // Reserves the PeerJS id of a disconnected client, so that an attacker cannot take it after a crash
 // or a forced close. The shard in index.ts calls `reserve` when a client with a random id connects,
-// and `reserveBriefly` or `release` when a client leaves. There is no alarm: `ownerOf` sweeps away
-// the expired reservations from time to time.
+// and `reserveBriefly` or `release` when a client leaves. There is no alarm: `findOwner` sweeps
+// away the expired reservations from time to time.
 
 import { PEERJS_RESERVED_MS } from '../../../protocol/compat/peerjs/signals.ts'
 
@@ -12,36 +12,36 @@ interface Reservation {
 }
 
 export class Reservations {
-  readonly #stored: SyncKvStorage
+  readonly #kv: SyncKvStorage
   readonly #isConnected: (id: string) => boolean
   #sweepAtMs = 0
 
-  constructor(stored: SyncKvStorage, isConnected: (id: string) => boolean) {
-    this.#stored = stored
+  constructor(kv: SyncKvStorage, isConnected: (id: string) => boolean) {
+    this.#kv = kv
     this.#isConnected = isConnected
   }
 
   /** Returns whom the id is reserved for, or undefined if it is free. */
-  ownerOf(id: string): string | undefined {
+  findOwner(id: string): string | undefined {
     if (Date.now() >= this.#sweepAtMs) {
       this.#sweep()
     }
 
-    const { owner, untilMs = Infinity } = this.#stored.get<Reservation>(id) ?? {}
+    const { owner, untilMs = Infinity } = this.#kv.get<Reservation>(id) ?? {}
     return Date.now() < untilMs ? owner : undefined
   }
 
   /** Reserves the id of a connected client, in case the object crashes. */
   reserve(id: string, owner: string): void {
-    this.#stored.put(id, { owner })
+    this.#kv.put(id, { owner })
   }
 
   reserveBriefly(id: string, owner: string): void {
-    this.#stored.put(id, { owner, untilMs: Date.now() + PEERJS_RESERVED_MS })
+    this.#kv.put(id, { owner, untilMs: Date.now() + PEERJS_RESERVED_MS })
   }
 
   release(id: string): void {
-    this.#stored.delete(id)
+    this.#kv.delete(id)
   }
 
   /**
@@ -50,7 +50,7 @@ export class Reservations {
    */
   #sweep(): void {
     this.#sweepAtMs = Date.now() + PEERJS_RESERVED_MS
-    for (const [id, { owner, untilMs }] of [...this.#stored.list<Reservation>()]) {
+    for (const [id, { owner, untilMs }] of [...this.#kv.list<Reservation>()]) {
       const wasLostInCrash = untilMs === undefined && !this.#isConnected(id)
       if (wasLostInCrash) {
         this.reserveBriefly(id, owner)

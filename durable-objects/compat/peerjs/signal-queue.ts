@@ -2,9 +2,9 @@
 // connecting. It has no timer: expired signals are dropped whenever the queue is used.
 
 import {
-  PEERJS_HELD_MS,
-  PEERJS_WAITING_LENGTH_MAX,
-  PEERJS_WAITING_MAX,
+  PEERJS_QUEUE_LENGTH_MAX,
+  PEERJS_QUEUED_FOR_MS,
+  PEERJS_QUEUED_SIGNALS_MAX,
   type PeerjsSignal,
 } from '../../../protocol/compat/peerjs/signals.ts'
 
@@ -18,17 +18,18 @@ export class SignalQueue {
   }
 
   /** Queues a signal, unless the queue is full. */
-  add(signal: PeerjsSignal): 'waiting' | 'dropped' {
+  add(signal: PeerjsSignal): 'queued' | 'dropped' {
     this.#dropExpired()
 
-    const isFull = this.size >= PEERJS_WAITING_MAX || this.#totalLength >= PEERJS_WAITING_LENGTH_MAX
+    const isFull =
+      this.size >= PEERJS_QUEUED_SIGNALS_MAX || this.#totalLength >= PEERJS_QUEUE_LENGTH_MAX
     if (isFull) {
       return 'dropped'
     }
 
-    this.#signals.set(signal, Date.now() + PEERJS_HELD_MS)
+    this.#signals.set(signal, Date.now() + PEERJS_QUEUED_FOR_MS)
     this.#totalLength += signal.text.length
-    return 'waiting'
+    return 'queued'
   }
 
   /** Sends the signals that wait for `dst`. A signal stays queued if `send` returns false. */

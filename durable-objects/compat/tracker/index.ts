@@ -4,7 +4,8 @@
 // owner (`handle`), and frames for a client go back to the shard with its socket (`deliver`).
 //
 // Nothing is written to storage, because each swarm membership is saved with its socket. After
-// hibernation, a shard rebuilds its swarms by asking all shards for their members (`membersFor`).
+// hibernation, a shard rebuilds its swarms by asking all shards for their members
+// (`listMemberships`).
 
 import { TRACKER_LIMITS, TRACKER_SHARDS } from '../../../protocol/compat/tracker/limits.ts'
 import {
@@ -38,7 +39,7 @@ interface SwarmEntry {
 interface Shard {
   handle(from: SocketId, request: SwarmRequest): Promise<void> | undefined
   counts(hashes: readonly string[]): Promise<readonly (readonly [string, SwarmCounts])[]>
-  membersFor(shard: number): Promise<SwarmEntry[]> | SwarmEntry[]
+  listMemberships(shard: number): Promise<SwarmEntry[]> | SwarmEntry[]
   deliver(to: SocketId, frame: string): Promise<void> | undefined
 }
 
@@ -90,13 +91,13 @@ export class Tracker extends SocketObject<Bindings> {
     data: string | ArrayBuffer,
   ): Promise<void> | undefined {
     const fields = this.sockets.readJson(socket, data)
-    const saved = this.sockets.savedOf(socket)
-    if (fields === undefined || saved === undefined) {
+    const socketState = this.sockets.savedOf(socket)
+    if (fields === undefined || socketState === undefined) {
       return undefined
     }
 
-    const membershipBefore = saved.joined.get(fields.info_hash as string)
-    const request = readTrackerRequest(fields, saved.joined, Date.now(), Math.random)
+    const membershipBefore = socketState.joined.get(fields.info_hash as string)
+    const request = readTrackerRequest(fields, socketState.joined, Date.now(), Math.random)
     if (request === undefined) {
       return undefined
     }
@@ -110,12 +111,12 @@ export class Tracker extends SocketObject<Bindings> {
       return
     }
 
-    // Reading the request has updated `saved.joined`, but only if the membership has changed.
-    if (saved.joined.get(request.hash) !== membershipBefore) {
-      this.sockets.saveValue(socket, saved)
+    // `readTrackerRequest` has updated `joined`, but only if the membership has changed.
+    if (socketState.joined.get(request.hash) !== membershipBefore) {
+      this.sockets.saveValue(socket, socketState)
     }
 
-    return this.#passToSwarmOwner(saved.id, request)
+    return this.#passToSwarmOwner(socketState.id, request)
   }
 
   /** Handles a request for a swarm that this object owns. */
@@ -135,7 +136,7 @@ export class Tracker extends SocketObject<Bindings> {
   }
 
   /** Returns the memberships that this object's sockets have in the given shard's swarms. */
-  membersFor(shard: number): SwarmEntry[] {
+  listMemberships(shard: number): SwarmEntry[] {
     const entries: SwarmEntry[] = []
 
     for (const [id, socket] of [...this.#socketById]) {
@@ -162,11 +163,11 @@ export class Tracker extends SocketObject<Bindings> {
   }
 
   #createSwarms(): Swarms {
-    return new Swarms((to, frame) => this.#send(to, frame))
+    return new Swarms((to, frame) => this.#routeToSocket(to, frame))
   }
 
   /** Sends a frame to a socket, which may be in another shard. */
-  #send(to: SocketId, frame: string): void {
+  #routeToSocket(to: SocketId, frame: string): void {
     if (this.#socketById.has(to)) {
       this.deliver(to, frame)
       return
@@ -211,12 +212,12 @@ export class Tracker extends SocketObject<Bindings> {
 
     this.#rebuildAtMs = Date.now() + TRACKER_REBUILD_MS
 
-    // `membersFor` may close one of our own silent sockets, which sends a `leave` request that can
-    // re-enter this method. `await undefined` defers the calls until `#rebuilding` is set, so that
-    // such a request waits for the rebuild.
+    // `listMemberships` may close one of our own silent sockets, which sends a `leave` request that
+    // can re-enter this method. `await undefined` defers the calls until `#rebuilding` is set, so
+    // that such a request waits for the rebuild.
     const calls = Array.from({ length: this.#shardCount }, async (_, index) => {
       await undefined
-      return this.#shards.call(index, (shard) => shard.membersFor(this.#shards.index))
+      return this.#shards.call(index, (shard) => shard.listMemberships(this.#shards.index))
     })
     this.#rebuilding = Promise.allSettled(calls).then((results) => {
       this.#swarms = this.#createSwarms()

@@ -95,10 +95,10 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
   }
 
   #subscribe(socket: WebSocket, topics: readonly string[]): void {
-    const all = [...new Set([...(this.sockets.savedOf(socket) ?? []), ...topics])]
-    if (areTopicsWithinLimits(all)) {
-      this.sockets.saveValue(socket, all)
-      this.#addSubscriber(socket, all)
+    const subscriptions = [...new Set([...(this.sockets.savedOf(socket) ?? []), ...topics])]
+    if (areTopicsWithinLimits(subscriptions)) {
+      this.sockets.saveValue(socket, subscriptions)
+      this.#addSubscriber(socket, subscriptions)
     } else {
       this.sockets.close(socket, 'too-large')
     }

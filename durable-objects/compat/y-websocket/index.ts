@@ -97,10 +97,10 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   protected accept(upgrade: Upgrade): AcceptResult {
     return this.sockets.accept(upgrade, (socket) => {
       // Opening an empty document must not write anything, so its first edit starts the expiry.
-      if (this.#isOnClosedEdge(socket)) {
+      if (this.#hasAccessControl(socket)) {
         this.#expiry.cancel()
       } else if (!this.#document.isEmpty) {
-        this.#expiry.start()
+        this.#expiry.startOrRenew()
       }
 
       this.#requestDifference(socket)
@@ -159,8 +159,8 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     return { sockets: this.sockets.all.size }
   }
 
-  /** A closed edge has access control, and only there does the access of a socket have an end. */
-  #isOnClosedEdge(socket: WebSocket): boolean {
+  /** A socket's access expires only on an edge with access control. */
+  #hasAccessControl(socket: WebSocket): boolean {
     return this.sockets.tagsOf(socket).untilMs !== undefined
   }
 
@@ -168,7 +168,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     const { payer } = this.sockets.tagsOf(socket)
     const buffered = this.#buffered.get(socket) ?? {
       payer,
-      expires: !this.#isOnClosedEdge(socket),
+      expires: !this.#hasAccessControl(socket),
       updates: [],
       hasLiveUpdate: false,
     }
@@ -234,7 +234,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
     if (applied.change !== undefined) {
       if (expires && isNew) {
-        this.#expiry.start()
+        this.#expiry.startOrRenew()
       }
 
       // The sender receives the change too, because Yjs may have removed redundant formatting.
@@ -251,7 +251,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     const isFirst = this.sockets.savedOf(socket) === undefined
     const changed = this.#awareness.receive(socket, entries, Date.now())
     if (isFirst || changed.length > 0) {
-      this.sockets.saveValue(socket, this.#awareness.clocksOf(socket))
+      this.sockets.saveValue(socket, this.#awareness.listClocks(socket))
     }
 
     // The sender receives its own entries too, because a client reconnects after 30 s without any
@@ -281,7 +281,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
   /** Sends our state vector, which the client answers with the edits that we lack. */
   #requestDifference(socket: WebSocket): void {
-    this.#sendCharged(socket, syncFrame('state-vector', this.#document.stateVector()))
+    this.#sendRateLimited(socket, syncFrame('state-vector', this.#document.stateVector()))
   }
 
   #sendDifference(socket: WebSocket, stateVector: Uint8Array): void {
@@ -289,19 +289,19 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     if (difference === undefined) {
       this.sockets.close(socket, 'malformed')
     } else {
-      this.#sendCharged(socket, syncFrame('difference', difference))
+      this.#sendRateLimited(socket, syncFrame('difference', difference))
     }
   }
 
   #sendAwareness(socket: WebSocket): void {
-    this.#sendCharged(socket, awarenessFrame(this.#awareness.current(Date.now())))
+    this.#sendRateLimited(socket, awarenessFrame(this.#awareness.current(Date.now())))
   }
 
   /**
    * Responses count against the socket's rate limit, because a four-byte frame can request the
    * whole document.
    */
-  #sendCharged(socket: WebSocket, frame: Uint8Array): void {
+  #sendRateLimited(socket: WebSocket, frame: Uint8Array): void {
     if (this.sockets.charge(socket, frame.length)) {
       this.sockets.send(socket, frame)
     }

@@ -25,7 +25,7 @@ export class UpdateLog {
    * The last row, which new changes can be merged into. Nothing is merged into the first update,
    * because that update may be a snapshot, whose memory use is estimated differently.
    */
-  #last: { readonly id: number; readonly update: Uint8Array } | undefined
+  #mergeableRow: { readonly id: number; readonly update: Uint8Array } | undefined
 
   /** Calls `onUpdate` with each stored update, the oldest first. */
   constructor(storage: DurableObjectStorage, onUpdate: (update: Uint8Array) => void) {
@@ -78,7 +78,7 @@ export class UpdateLog {
       .where(eq(updates.id, row.id))
       .run()
 
-    this.#last = { id: row.id, update: part }
+    this.#mergeableRow = { id: row.id, update: part }
   }
 
   replace(snapshot: Uint8Array): void {
@@ -90,9 +90,9 @@ export class UpdateLog {
   }
 
   #rowWithRoomFor({ length }: Uint8Array) {
-    const last = this.#last
-    const hasRoom = last !== undefined && last.update.length + length <= MERGED_ROW_BYTES_MAX
-    return hasRoom ? last : undefined
+    const row = this.#mergeableRow
+    const hasRoom = row !== undefined && row.update.length + length <= MERGED_ROW_BYTES_MAX
+    return hasRoom ? row : undefined
   }
 
   #insert(update: Uint8Array): void {
@@ -113,7 +113,7 @@ export class UpdateLog {
 
   #recordAppended(id: number, update: Uint8Array): void {
     const isMergeable = this.updateCount > 0 && update.length < MERGED_ROW_BYTES_MAX
-    this.#last = isMergeable ? { id, update } : undefined
+    this.#mergeableRow = isMergeable ? { id, update } : undefined
     this.updateCount++
   }
 }

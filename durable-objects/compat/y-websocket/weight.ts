@@ -21,6 +21,7 @@ const WEIGHT = {
 
 /** The kinds of content, in the low five bits of a struct's first byte. */
 const CONTENT = { json: 2, binary: 3, type: 7, subdocument: 9 } as const
+const CONTENT_MASK = 0b1_1111
 /** The type tags in lib0's value encoding. Values with any other tag are scalars. */
 const TAG = { object: 118, array: 117, bytes: 116 } as const
 
@@ -65,7 +66,7 @@ function weigh(update: Uint8Array, deletedRangeWeight: number): number | undefin
 class Weigher extends UpdateDecoderV1 {
   weight = 0
   /** The kind of content of the struct that is being read. */
-  #content = 0
+  #contentKind = 0
 
   override readClient(): number {
     this.weight += WEIGHT.struct
@@ -74,18 +75,18 @@ class Weigher extends UpdateDecoderV1 {
 
   override readInfo(): number {
     const info = super.readInfo()
-    this.#content = info & 31
+    this.#contentKind = info & CONTENT_MASK
     this.weight += WEIGHT.struct
 
-    if (this.#content === CONTENT.binary) {
+    if (this.#contentKind === CONTENT.binary) {
       this.weight += WEIGHT.container
     }
 
-    if (this.#content === CONTENT.type) {
+    if (this.#contentKind === CONTENT.type) {
       this.weight += WEIGHT.type
     }
 
-    if (this.#content === CONTENT.subdocument) {
+    if (this.#contentKind === CONTENT.subdocument) {
       this.weight += WEIGHT.subdocument
     }
 
@@ -106,7 +107,7 @@ class Weigher extends UpdateDecoderV1 {
   }
 
   override readString(): string {
-    return this.#content === CONTENT.json ? `${this.readJSON()}` : super.readString()
+    return this.#contentKind === CONTENT.json ? `${this.readJSON()}` : super.readString()
   }
 
   /** Estimates the values in JSON text from its punctuation, without parsing it. */

@@ -6,7 +6,7 @@
 import { type ServiceEnv, serviceClient } from '../../core/edge/service-object.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { FETCH_PAUSE_MS } from './limits.ts'
-import type { Ban, BlacklistService, ListedPeers } from './machine.ts'
+import type { BanList, BannedPeer, BlacklistService } from './machine.ts'
 
 /**
  * Maximum number of blacklists cached per isolate. The cache is cleared when it is full. Most
@@ -20,7 +20,7 @@ export const blacklistClient = (env: ServiceEnv, network: string) =>
 /** A copy of one network's blacklist. No peer counts as banned until the copy is first updated. */
 export class BlacklistCopy {
   version: string | undefined
-  #bans = new Map<PeerId, Ban>()
+  #bans = new Map<PeerId, BannedPeer>()
   #fetchedAtMs = Number.NEGATIVE_INFINITY
   #pausedUntilMs = 0
 
@@ -34,7 +34,7 @@ export class BlacklistCopy {
   }
 
   /** Applies the result of a fetch. `list` is undefined if the blacklist has not changed. */
-  update(list: ListedPeers | undefined, nowMs: number): void {
+  update(list: BanList | undefined, nowMs: number): void {
     this.#fetchedAtMs = nowMs
     this.#pausedUntilMs = 0
 
@@ -47,14 +47,14 @@ export class BlacklistCopy {
   }
 
   /**
-   * Returns the ids of all listed peers, including those whose ban has ended since the list last
-   * changed.
+   * Returns the ids of all peers in the copy, including those whose ban has ended since the list
+   * last changed.
    */
   ids(): Iterable<PeerId> {
     return this.#bans.keys()
   }
 
-  findBan(peer: Uint8Array, nowMs: number): Ban | undefined {
+  findBan(peer: Uint8Array, nowMs: number): BannedPeer | undefined {
     // Most lists are empty, and then we need not encode the id.
     if (this.#bans.size === 0) {
       return undefined

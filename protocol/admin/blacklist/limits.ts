@@ -4,15 +4,15 @@
  * A peer is banned when its offences reach this weight: one flood, six forgeries, or fifty
  * malformed frames within a few minutes.
  */
-export const OFFENCE_LISTED_AT = 10
+export const BAN_WEIGHT_MIN = 10
 
 /**
  * Rate limit for writing automatic bans to storage. The limit is multiplied by `BUDGET_SCALE`. Each
  * ban writes up to four rows. Bans over the limit are held only in memory.
  */
-export const STORED_BANS = { perSecond: 1 / 1_800, burst: 30 } as const
+export const STORED_BANS_RATE = { perSecond: 1 / 1_800, burst: 30 } as const
 /** The latest time that a `Date` can represent. A permanent ban uses `null` instead. */
-export const LISTING_UNTIL_MS_MAX = 8_640_000_000_000_000
+export const BAN_UNTIL_MS_MAX = 8_640_000_000_000_000
 
 /**
  * A copy of the list that is older than this is refreshed when a peer joins, when the object is

@@ -1,5 +1,5 @@
 // The state machine behind a network's blacklist. Offences add to a peer's weight, which decays
-// over time. When the weight reaches a threshold, the peer is banned ("listed") and gets a strike.
+// over time. When the weight reaches a threshold, the peer is banned and gets a strike.
 //
 // Invariants:
 //
@@ -13,7 +13,7 @@
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import { OFFENCE_LISTED_AT } from './limits.ts'
+import { BAN_WEIGHT_MIN } from './limits.ts'
 import {
   addOffenceCounts,
   mostSevere,
@@ -31,12 +31,12 @@ export const OFFENCE_HALF_LIFE_MS = 600_000
 /**
  * The lengths of a peer's first, second and later bans. The last value applies to all further bans.
  */
-export const LISTING_TERMS_MS = [60_000, 600_000, 3_600_000, 86_400_000] as const
+export const BAN_LENGTHS_MS = [60_000, 600_000, 3_600_000, 86_400_000] as const
 /**
  * Each period of this length without a new ban forgives one strike, which makes the next ban one
  * step shorter.
  */
-const LISTING_FORGIVEN_MS = 86_400_000
+const STRIKE_FORGIVEN_AFTER_MS = 86_400_000
 /**
  * Maximum number of offenders tracked per network, at about 200 bytes each. Peers that are not
  * banned are evicted first.
@@ -44,7 +44,7 @@ const LISTING_FORGIVEN_MS = 86_400_000
 const OFFENDERS_KNOWN_MAX = 4_096
 
 /** An entry of the blacklist, as administrators see it. */
-export interface Listing {
+export interface Ban {
   readonly id: PeerId
   readonly reason: Offence | 'admin'
   readonly source: 'automatic' | 'admin'
@@ -58,8 +58,8 @@ export interface Listing {
 /** What the blacklist knows about one peer. It is stored on disk once the peer has been banned. */
 export interface Offender {
   readonly id: PeerId
-  /** The peer's latest ban, which may have ended. */
-  readonly listing: Listing | undefined
+  /** The peer's latest ban, which may have ended. Stored records use this field name. */
+  readonly listing: Ban | undefined
   /** The number of automatic bans, minus those that have been forgiven. */
   readonly strikes: number
   /** When the last automatic ban began. */
@@ -71,25 +71,25 @@ export interface Offender {
 }
 
 /** The details of a ban that an administrator sets. It is permanent if `untilMs` is null. */
-export interface AdminTerms {
+export interface AdminBanDetails {
   readonly reason: Offence | 'admin'
   readonly untilMs: number | null
   readonly note?: string
 }
 
 export type BlacklistInput =
-  | { readonly kind: 'offended'; readonly id: PeerId; readonly counts: OffenceCounts }
+  | { readonly kind: 'offences'; readonly id: PeerId; readonly counts: OffenceCounts }
   /** An administrator bans the peer. */
-  | { readonly kind: 'list'; readonly id: PeerId; readonly terms: AdminTerms }
+  | { readonly kind: 'ban'; readonly id: PeerId; readonly details: AdminBanDetails }
   /** Lifts the peer's ban. */
-  | { readonly kind: 'unlist'; readonly id: PeerId }
+  | { readonly kind: 'unban'; readonly id: PeerId }
 
 export type BlacklistEffect =
-  /** The peer was listed, or its listing has changed. */
-  | { readonly kind: 'listed'; readonly listing: Listing }
-  | { readonly kind: 'unlisted'; readonly id: PeerId }
+  /** The peer was banned, or its ban has changed. */
+  | { readonly kind: 'banned'; readonly ban: Ban }
+  | { readonly kind: 'unbanned'; readonly id: PeerId }
   /** There was no ban to lift. */
-  | { readonly kind: 'notListed'; readonly id: PeerId }
+  | { readonly kind: 'notBanned'; readonly id: PeerId }
   /**
    * The ban is refused, because the blacklist is already full of bans that administrators have set.
    */
@@ -99,27 +99,27 @@ export type BlacklistEffect =
   /** Delete the peer's record from disk. */
   | { readonly kind: 'forget'; readonly id: PeerId }
 
-export type Ban = Pick<Listing, 'id' | 'untilMs'>
+export type BannedPeer = Pick<Ban, 'id' | 'untilMs'>
 
 /** The list of bans that Workers and Durable Objects cache. */
-export interface ListedPeers {
+export interface BanList {
   /** A random id that changes whenever the list does. */
   readonly version: string
-  readonly peers: readonly Ban[]
+  readonly peers: readonly BannedPeer[]
 }
 
 /** The service that stores a network's blacklist. */
 export interface BlacklistService {
   /** Returns the list, or undefined if it has not changed since the given version. */
-  listedSince(version: string | undefined): ListedPeers | undefined
-  /** Records the offences, and then returns the same result as `listedSince`. */
-  offended(report: OffenceReport, version?: string): ListedPeers | undefined
+  getListIfChanged(version: string | undefined): BanList | undefined
+  /** Records the offences, and then returns the same result as `getListIfChanged`. */
+  reportOffences(report: OffenceReport, version?: string): BanList | undefined
   /** Returns the peer's current ban, if it has one. */
-  listing(peer: Uint8Array): Listing | undefined
+  findBan(peer: Uint8Array): Ban | undefined
   /** Returns all current bans, with the details that administrators see. */
-  listings(): readonly Listing[]
+  listBans(): readonly Ban[]
   /** Bans a peer on behalf of an administrator. Returns undefined if the list is full. */
-  ban(peer: Uint8Array, terms: AdminTerms): Listing | undefined
+  ban(peer: Uint8Array, details: AdminBanDetails): Ban | undefined
   /** Lifts a ban. Returns false if the peer was not banned. */
   unban(peer: Uint8Array): boolean
 }
@@ -140,24 +140,24 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
 
   receive(input: BlacklistInput, nowMs: number): readonly BlacklistEffect[] {
     switch (input.kind) {
-      case 'offended':
+      case 'offences':
         return this.#recordOffences(input.id, input.counts, nowMs)
-      case 'list':
-        return this.#ban(input.id, input.terms, nowMs)
-      case 'unlist':
+      case 'ban':
+        return this.#ban(input.id, input.details, nowMs)
+      case 'unban':
         return this.#unban(input.id, nowMs)
     }
   }
 
-  /** Returns undefined if the peer is not listed now. */
-  listing(id: PeerId, nowMs: number): Listing | undefined {
-    return activeListing(this.#offenders.get(id), nowMs)
+  /** Returns undefined if the peer is not banned now. */
+  findBan(id: PeerId, nowMs: number): Ban | undefined {
+    return activeBan(this.#offenders.get(id), nowMs)
   }
 
-  listings(nowMs: number): readonly Listing[] {
+  listBans(nowMs: number): readonly Ban[] {
     return [...this.#offenders.values()]
-      .map((offender) => activeListing(offender, nowMs))
-      .filter((listing) => listing !== undefined)
+      .map((offender) => activeBan(offender, nowMs))
+      .filter((ban) => ban !== undefined)
   }
 
   /**
@@ -170,12 +170,12 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
     const weight = decayedWeight(before, nowMs) + offenceWeight(counts)
     const updated = { ...before, offences, weight, weighedAtMs: nowMs }
 
-    if (weight < OFFENCE_LISTED_AT || activeListing(before, nowMs) !== undefined) {
-      return this.#update(updated, nowMs)
+    if (weight < BAN_WEIGHT_MIN || activeBan(before, nowMs) !== undefined) {
+      return this.#updateInMemory(updated, nowMs)
     }
 
-    const strikes = strikesLeft(before, nowMs)
-    const listing: Listing = {
+    const strikes = unforgivenStrikes(before, nowMs)
+    const ban: Ban = {
       id,
       reason: mostSevere(offences),
       source: 'automatic',
@@ -185,32 +185,32 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
     }
 
     // The ban clears these offences, so the peer is banned again only for new ones.
-    const banned = {
+    const bannedOffender = {
       ...updated,
-      listing,
+      listing: ban,
       strikes: strikes + 1,
       struckAtMs: nowMs,
       weight: 0,
       offences: {},
     }
 
-    return [{ kind: 'listed', listing }, ...this.#store(banned, nowMs)]
+    return [{ kind: 'banned', ban }, ...this.#updateAndStore(bannedOffender, nowMs)]
   }
 
   #ban(
     id: PeerId,
-    { reason, untilMs, note }: AdminTerms,
+    { reason, untilMs, note }: AdminBanDetails,
     nowMs: number,
   ): readonly BlacklistEffect[] {
     const before = this.#offenders.get(id) ?? newOffender(id, nowMs)
-    const hasAdminBan = activeListing(before, nowMs)?.source === 'admin'
+    const hasAdminBan = activeBan(before, nowMs)?.source === 'admin'
     if (!hasAdminBan && this.#countAdminBans(nowMs) >= this.#sizeMax) {
       return [{ kind: 'full' }]
     }
 
     const { offences } = before
     const withNote = note === undefined ? {} : { note }
-    const listing: Listing = {
+    const ban: Ban = {
       id,
       reason,
       source: 'admin',
@@ -220,29 +220,29 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
       ...withNote,
     }
 
-    return [{ kind: 'listed', listing }, ...this.#store({ ...before, listing }, nowMs)]
+    return [{ kind: 'banned', ban }, ...this.#updateAndStore({ ...before, listing: ban }, nowMs)]
   }
 
   /** Lifts a ban, and also clears the peer's weight and strikes so that it gets a fresh start. */
   #unban(id: PeerId, nowMs: number): readonly BlacklistEffect[] {
-    if (activeListing(this.#offenders.get(id), nowMs) === undefined) {
-      return [{ kind: 'notListed', id }]
+    if (activeBan(this.#offenders.get(id), nowMs) === undefined) {
+      return [{ kind: 'notBanned', id }]
     }
 
     this.#offenders.delete(id)
     return [
-      { kind: 'unlisted', id },
+      { kind: 'unbanned', id },
       { kind: 'forget', id },
     ]
   }
 
   /** Updates a peer's record in memory and on disk. */
-  #store(offender: Offender, nowMs: number): readonly BlacklistEffect[] {
-    return [{ kind: 'store', offender }, ...this.#update(offender, nowMs)]
+  #updateAndStore(offender: Offender, nowMs: number): readonly BlacklistEffect[] {
+    return [{ kind: 'store', offender }, ...this.#updateInMemory(offender, nowMs)]
   }
 
   /** Updates a peer's record in memory, which makes it the most recent one. */
-  #update(offender: Offender, nowMs: number): readonly BlacklistEffect[] {
+  #updateInMemory(offender: Offender, nowMs: number): readonly BlacklistEffect[] {
     this.#offenders.delete(offender.id)
     this.#offenders.set(offender.id, offender)
 
@@ -285,7 +285,7 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
   }
 
   #countAdminBans(nowMs: number): number {
-    return this.listings(nowMs).filter(({ source }) => source === 'admin').length
+    return this.listBans(nowMs).filter(({ source }) => source === 'admin').length
   }
 }
 
@@ -293,12 +293,12 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
 const EVICTION_RANK = { withoutStrikes: 0, withStrikes: 1, bannedAutomatically: 2, never: 3 }
 
 function evictionRank(offender: Offender, nowMs: number): number {
-  const listing = activeListing(offender, nowMs)
-  if (listing === undefined) {
+  const ban = activeBan(offender, nowMs)
+  if (ban === undefined) {
     return offender.strikes > 0 ? EVICTION_RANK.withStrikes : EVICTION_RANK.withoutStrikes
   }
 
-  return listing.source === 'automatic' ? EVICTION_RANK.bannedAutomatically : EVICTION_RANK.never
+  return ban.source === 'automatic' ? EVICTION_RANK.bannedAutomatically : EVICTION_RANK.never
 }
 
 function newOffender(id: PeerId, nowMs: number): Offender {
@@ -313,14 +313,14 @@ function newOffender(id: PeerId, nowMs: number): Offender {
   }
 }
 
-function activeListing(offender: Offender | undefined, nowMs: number): Listing | undefined {
-  const listing = offender?.listing
-  if (listing === undefined) {
+function activeBan(offender: Offender | undefined, nowMs: number): Ban | undefined {
+  const ban = offender?.listing
+  if (ban === undefined) {
     return undefined
   }
 
-  const hasEnded = listing.untilMs !== null && nowMs >= listing.untilMs
-  return hasEnded ? undefined : listing
+  const hasEnded = ban.untilMs !== null && nowMs >= ban.untilMs
+  return hasEnded ? undefined : ban
 }
 
 function decayedWeight({ weight, weighedAtMs }: Offender, nowMs: number): number {
@@ -328,11 +328,11 @@ function decayedWeight({ weight, weighedAtMs }: Offender, nowMs: number): number
 }
 
 /** Returns the peer's strikes, minus one for each full day since its last strike. */
-function strikesLeft({ strikes, struckAtMs }: Offender, nowMs: number): number {
-  const forgiven = Math.floor(Math.max(0, nowMs - struckAtMs) / LISTING_FORGIVEN_MS)
+function unforgivenStrikes({ strikes, struckAtMs }: Offender, nowMs: number): number {
+  const forgiven = Math.floor(Math.max(0, nowMs - struckAtMs) / STRIKE_FORGIVEN_AFTER_MS)
   return Math.max(0, strikes - forgiven)
 }
 
 function banLengthMs(strikes: number): number {
-  return LISTING_TERMS_MS[Math.min(strikes, LISTING_TERMS_MS.length - 1)] as number
+  return BAN_LENGTHS_MS[Math.min(strikes, BAN_LENGTHS_MS.length - 1)] as number
 }

@@ -7,9 +7,9 @@
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
-import { OFFENCE_LISTED_AT } from './limits.ts'
+import { BAN_WEIGHT_MIN } from './limits.ts'
 
-/** A peer is banned once the weights of its recent offences add up to `OFFENCE_LISTED_AT`. */
+/** A peer is banned once the weights of its recent offences add up to `BAN_WEIGHT_MIN`. */
 export const OFFENCE_WEIGHTS = {
   /** The peer kept sending frames or HTTP requests after hundreds of them had been refused. */
   flooding: 10,
@@ -32,7 +32,7 @@ export const OFFENCE_WEIGHTS = {
  * An object reports a peer once its offences reach this weight. The value is a quarter of the ban
  * threshold, so a single malformed frame causes no report.
  */
-export const OFFENCE_REPORTED_AT = OFFENCE_LISTED_AT / 4
+export const REPORT_WEIGHT_MIN = BAN_WEIGHT_MIN / 4
 /**
  * Maximum number of peers whose offences an object tracks. Beyond that, the peer whose last offence
  * is oldest is evicted.
@@ -95,7 +95,7 @@ export class OffenceCounter {
     const counts = addOffenceCounts(this.#peers.get(id) ?? {}, { [offence]: 1 })
     this.#peers.delete(id)
 
-    if (offenceWeight(counts) >= OFFENCE_REPORTED_AT) {
+    if (offenceWeight(counts) >= REPORT_WEIGHT_MIN) {
       return { peer, counts }
     }
 

@@ -55,17 +55,17 @@ interface Tally {
   requests: number
   refused: number
   /** Refused requests per source address. */
-  readonly sources: Map<string, number>
+  readonly refusalsBySource: Map<string, number>
   /**
-   * The sum of the counts in `sources`, in which one address counts for at most
+   * The sum of `refusalsBySource`, in which one address counts for at most
    * `ATTACK_SOURCE_SHARE` of the number of requests that makes an attack.
    */
   cappedRefusals: number
   /**
-   * When the table is full, a new tally replaces the lightest one and inherits its weight.
+   * When the table is full, a new tally replaces the smallest one and inherits its requests.
    * Otherwise the new pattern would start from zero, and always be the next to be evicted.
    */
-  readonly inherited: number
+  readonly inheritedRequests: number
 }
 
 export class AttackDetector {
@@ -90,7 +90,7 @@ export class AttackDetector {
     source: string,
   ): Attack | undefined {
     if (nowMs >= this.#windowEndsAtMs) {
-      this.#nextWindow(nowMs)
+      this.#startNextWindow(nowMs)
     }
 
     const key = patternKey(pattern)
@@ -151,7 +151,7 @@ export class AttackDetector {
     return attack
   }
 
-  #nextWindow(nowMs: number): void {
+  #startNextWindow(nowMs: number): void {
     this.#windowEndsAtMs = nowMs + ATTACK_WINDOW_MS
     this.#tallies.clear()
 
@@ -167,37 +167,42 @@ export class AttackDetector {
    * 1/64 of all requests.
    */
   #addTally(key: string): Tally {
-    let inherited = 0
+    let inheritedRequests = 0
     if (this.#tallies.size >= PATTERNS_MAX) {
-      const weights = [...this.#tallies].map(([key, tally]) => ({
+      const estimates = [...this.#tallies].map(([key, tally]) => ({
         key,
-        weight: tallyWeight(tally),
+        requests: tally.requests + tally.inheritedRequests,
       }))
-      const lightest = weights.reduce((a, b) => (b.weight < a.weight ? b : a))
+      const smallest = estimates.reduce((a, b) => (b.requests < a.requests ? b : a))
 
-      inherited = lightest.weight
-      this.#tallies.delete(lightest.key)
+      inheritedRequests = smallest.requests
+      this.#tallies.delete(smallest.key)
     }
 
-    const tally = { requests: 0, refused: 0, sources: new Map(), cappedRefusals: 0, inherited }
+    const tally = {
+      requests: 0,
+      refused: 0,
+      refusalsBySource: new Map(),
+      cappedRefusals: 0,
+      inheritedRequests,
+    }
     this.#tallies.set(key, tally)
     return tally
   }
 }
 
 const patternKey = ({ client, route }: Pattern) => `${route} ${client}`
-const tallyWeight = ({ requests, inherited }: Tally) => requests + inherited
 
 function countRefusal(tally: Tally, source: string, perSourceMax: number): void {
-  const before = tally.sources.get(source) ?? 0
+  const earlierRefusals = tally.refusalsBySource.get(source) ?? 0
   tally.refused++
 
-  if (before < perSourceMax) {
+  if (earlierRefusals < perSourceMax) {
     tally.cappedRefusals++
   }
 
-  if (before > 0 || tally.sources.size < SOURCES_MAX) {
-    tally.sources.set(source, before + 1)
+  if (earlierRefusals > 0 || tally.refusalsBySource.size < SOURCES_MAX) {
+    tally.refusalsBySource.set(source, earlierRefusals + 1)
   }
 }
 

@@ -11,7 +11,7 @@ export const PATTERNS_MAX = 64
 export const ATTACK_BLOCK_MS = 600_000
 
 /** How often an isolate refreshes its count of a network's connections. */
-export const SUM_EVERY_MS = 10_000
+export const RECOUNT_EVERY_MS = 10_000
 
 export const PROTECTION_SETTINGS = {
   CONNECTIONS_MAX: integer(

@@ -10,7 +10,7 @@ import { parseServiceObjectName } from '../../core/edge/service-object.ts'
  * services by name. A test fails if a store is neither listed here nor left out on purpose. The
  * audit log must never be listed, because a restore could then erase it.
  */
-export const BACKED_UP: readonly string[] = [
+export const BACKED_UP_STORES: readonly string[] = [
   'AGREEMENT_LOGS',
   'BACKENDS',
   'DOCUMENT_LOGS',
@@ -35,7 +35,7 @@ export const CATALOG_PAGE_MAX = 1_000
  * Cloudflare can restore an object to any point within this period, so the catalog remembers
  * deleted objects for that long.
  */
-export const TIME_TRAVEL_MS = 30 * DAY_MS
+export const REWIND_WINDOW_MS = 30 * DAY_MS
 
 /** Target length of a page. A page ends with the row that takes it over this length. */
 export const PAGE_LENGTH = 4 * MIB
@@ -64,7 +64,7 @@ export interface StoredObject {
   readonly name: string
 }
 
-/** Returns the name of an object's store, as used in `BACKED_UP` and by `restore --only`. */
+/** Returns the name of an object's store, as used in `BACKED_UP_STORES` and by `restore --only`. */
 export function storeName({ binding, name }: StoredObject): string {
   return binding === 'SERVICE_OBJECTS' ? parseServiceObjectName(name).service : binding
 }
@@ -72,7 +72,7 @@ export function storeName({ binding, name }: StoredObject): string {
 /** The service that lists all objects that have stored data. */
 export interface CatalogService {
   /** Records that an object has data, or that its data was deleted. */
-  note(object: StoredObject, isDeleted: boolean): void
+  recordObject(object: StoredObject, isDeleted: boolean): void
   /**
    * Returns the next page of objects in one network, or in all networks. An empty page marks the
    * end.

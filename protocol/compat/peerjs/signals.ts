@@ -15,18 +15,18 @@ export const PEERJS_RESERVED_MS = 60_000
  * An offer to an offline peer expires at the first heartbeat after this delay. Clients send a
  * heartbeat every 5 s, and PeerServer expires offers after 5 s.
  */
-export const PEERJS_WAIT_MS = 4_000
+export const PEERJS_OFFER_TIMEOUT_MS = 4_000
 /**
  * A queued signal is dropped after this time. An idle object would lose it then anyway, because the
  * object hibernates.
  */
-export const PEERJS_HELD_MS = 10_000
+export const PEERJS_QUEUED_FOR_MS = 10_000
 /**
  * The maximum total length of the queued signals in one shard. Further signals expire immediately.
  */
-export const PEERJS_WAITING_LENGTH_MAX = 4 * MIB
+export const PEERJS_QUEUE_LENGTH_MAX = 4 * MIB
 /** The maximum number of queued signals in one shard. */
-export const PEERJS_WAITING_MAX = 2_000
+export const PEERJS_QUEUED_SIGNALS_MAX = 2_000
 
 export const PEERJS_DEFAULT_KEY = 'peerjs'
 export const PEERJS_HEARTBEAT = '{"type":"HEARTBEAT"}'
@@ -81,7 +81,7 @@ export function peerjsError(message: string): string {
  * Converts a client's message into a signal. Returns undefined if clients may not send such a
  * message to each other.
  */
-export function peerjsSignalFrom(src: string, fields: JsonFields): PeerjsSignal | undefined {
+export function toPeerjsSignal(src: string, fields: JsonFields): PeerjsSignal | undefined {
   const { dst, payload } = fields
   const type = CLIENT_TYPES.find((known) => known === fields.type)
 

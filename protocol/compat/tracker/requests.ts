@@ -60,12 +60,12 @@ const isId = (value: unknown): value is string => typeof value === 'string' && v
 
 /**
  * Turns a frame into a request, or returns undefined if the frame should be ignored. Updates
- * `joined`, but reuses the same membership object if nothing has changed, so that callers can skip
- * saving it.
+ * `memberships`, but reuses the same membership object if nothing has changed, so that callers can
+ * skip saving it.
  */
 export function readTrackerRequest(
   fields: JsonFields,
-  joined: Memberships,
+  memberships: Memberships,
   nowMs: number,
   random: Random,
 ): TrackerRequest | undefined {
@@ -78,23 +78,23 @@ export function readTrackerRequest(
   }
 
   if (action !== 'announce' || !isId(hash) || !isId(peerId)) {
-    return failure('invalid action, info_hash or peer_id')
+    return createFailure('invalid action, info_hash or peer_id')
   }
 
-  const known = joined.get(hash)
+  const previous = memberships.get(hash)
 
   // An answer to an offer also has the action `announce`. Only members may send one.
   if (fields.answer !== undefined) {
-    return known === undefined ? undefined : readAnswer(hash, known.peerId, fields)
+    return previous === undefined ? undefined : readAnswer(hash, previous.peerId, fields)
   }
 
   if (fields.event === 'stopped') {
-    joined.delete(hash)
+    memberships.delete(hash)
     return { kind: 'stop', hash }
   }
 
-  if (known === undefined && joined.size >= TRACKER_SWARMS_MAX) {
-    return failure('too many swarms on this socket', hash)
+  if (previous === undefined && memberships.size >= TRACKER_SWARMS_MAX) {
+    return createFailure('too many swarms on this socket', hash)
   }
 
   const offers = readOffers(hash, peerId, fields)
@@ -104,20 +104,20 @@ export function readTrackerRequest(
   const randomCursor = randomU32(random) >>> 4
 
   // Most announces change nothing, and so need not be saved.
-  const isUnchanged = known?.peerId === peerId && known.isSeeder === isSeeder
-  if (isUnchanged && known.announces >= TRACKER_WARM_UP.announces) {
-    return { kind: 'announce', hash, membership: known, offers, cursor: randomCursor }
+  const isUnchanged = previous?.peerId === peerId && previous.isSeeder === isSeeder
+  if (isUnchanged && previous.announces >= TRACKER_WARM_UP.announces) {
+    return { kind: 'announce', hash, membership: previous, offers, cursor: randomCursor }
   }
 
   const membership = {
     peerId,
-    sinceMs: known?.peerId === peerId ? known.sinceMs : nowMs,
+    sinceMs: previous?.peerId === peerId ? previous.sinceMs : nowMs,
     isSeeder,
-    announces: (known?.announces ?? 0) + 1,
-    cursor: (known?.cursor ?? randomCursor) + offers.length,
+    announces: (previous?.announces ?? 0) + 1,
+    cursor: (previous?.cursor ?? randomCursor) + offers.length,
   }
 
-  joined.set(hash, membership)
+  memberships.set(hash, membership)
   return { kind: 'announce', hash, membership, offers, cursor: membership.cursor }
 }
 
@@ -151,7 +151,7 @@ function readOffers(hash: string, peerId: string, { offers }: JsonFields): strin
  * Failures are sent with the action `announce`, because WebTorrent disconnects for minutes if a
  * frame has no known action.
  */
-function failure(reason: string, hash?: string): TrackerRequest {
+function createFailure(reason: string, hash?: string): TrackerRequest {
   return {
     kind: 'failure',
     reply: JSON.stringify({ action: 'announce', info_hash: hash, 'failure reason': reason }),

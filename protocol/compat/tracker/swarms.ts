@@ -57,14 +57,14 @@ export class Swarms {
         return this.#announce(from, request)
 
       case 'answer':
-        for (const to of this.#swarms.get(request.hash)?.withPeerId(request.toPeerId) ?? []) {
+        for (const to of this.#swarms.get(request.hash)?.findSockets(request.toPeerId) ?? []) {
           this.#send(to, request.answer)
         }
         return
 
       case 'stop':
         this.#leave(from, request.hash)
-        return this.#send(from, this.#reply(request.hash, TRACKER_INTERVAL_SECONDS))
+        return this.#send(from, this.#buildReply(request.hash, TRACKER_INTERVAL_SECONDS))
 
       case 'leave':
         return this.#leave(from, request.hash)
@@ -74,11 +74,15 @@ export class Swarms {
   /** Adds or updates the member, replies with the swarm's size, and passes its offers on. */
   #announce(from: SocketId, request: Extract<SwarmRequest, { kind: 'announce' }>): void {
     const { hash, membership, offers, cursor } = request
-    const receivers = this.join(hash, from, membership).others(from, cursor, offers.length)
+    const receivers = this.join(hash, from, membership).chooseOtherMembers(
+      from,
+      cursor,
+      offers.length,
+    )
 
     const isWarmingUp = membership.announces < TRACKER_WARM_UP.announces
     const interval = isWarmingUp ? TRACKER_WARM_UP.intervalSeconds : TRACKER_INTERVAL_SECONDS
-    this.#send(from, this.#reply(hash, interval))
+    this.#send(from, this.#buildReply(hash, interval))
 
     for (let index = 0; index < receivers.length; index++) {
       this.#send(receivers[index] as SocketId, offers[index] as string)
@@ -94,7 +98,7 @@ export class Swarms {
     }
   }
 
-  #reply(hash: string, interval: number): string {
+  #buildReply(hash: string, interval: number): string {
     const { complete, incomplete } = this.counts(hash)
     return JSON.stringify({ action: 'announce', info_hash: hash, interval, complete, incomplete })
   }
@@ -117,15 +121,15 @@ class Swarm {
   }
 
   set(socket: SocketId, membership: Membership): void {
-    const known = this.#members[this.#indexOf(socket)]
+    const existing = this.#members[this.#indexOf(socket)]
 
     // A socket that keeps its peer id is updated in place. Otherwise, both indexes must change.
-    if (known?.socket === socket && known.membership.peerId === membership.peerId) {
-      if (known.membership.isSeeder) {
+    if (existing?.socket === socket && existing.membership.peerId === membership.peerId) {
+      if (existing.membership.isSeeder) {
         this.seeders--
       }
 
-      known.membership = membership
+      existing.membership = membership
     } else {
       this.delete(socket)
 
@@ -163,7 +167,7 @@ class Swarm {
   }
 
   /** Returns up to `count` other members, beginning at the cursor. */
-  others(socket: SocketId, cursor: number, count: number): readonly SocketId[] {
+  chooseOtherMembers(socket: SocketId, cursor: number, count: number): readonly SocketId[] {
     const ownIndex = this.#indexOf(socket)
     const otherCount = this.size - 1
     const chosen: SocketId[] = []
@@ -182,7 +186,7 @@ class Swarm {
    * Returns up to `TRACKER_RECEIVERS_MAX` sockets that use a peer id, oldest first. Several sockets
    * can share an id, because a client may reconnect before its old socket closes.
    */
-  withPeerId(peerId: string): readonly SocketId[] {
+  findSockets(peerId: string): readonly SocketId[] {
     return (this.#byPeerId.get(peerId) ?? [])
       .toSorted((a, b) => a.membership.sinceMs - b.membership.sinceMs)
       .slice(0, TRACKER_RECEIVERS_MAX)

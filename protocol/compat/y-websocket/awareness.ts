@@ -16,14 +16,14 @@ export interface AwarenessClock {
   readonly clock: number
 }
 
-interface AwarenessRow<Socket> extends AwarenessClock {
+interface ClientRecord<Socket> extends AwarenessClock {
   readonly socket: Socket
   /** Absent after hibernation, until the socket sends the state again. */
   readonly received?: { readonly state: string; readonly atMs: number }
 }
 
 export class AwarenessTable<Socket> {
-  readonly #rows = new Map<number, AwarenessRow<Socket>>()
+  readonly #clients = new Map<number, ClientRecord<Socket>>()
 
   /**
    * Restores the clocks that were saved with a socket before hibernation. If two sockets have saved
@@ -31,16 +31,16 @@ export class AwarenessTable<Socket> {
    */
   restore(socket: Socket, clocks: readonly AwarenessClock[]): void {
     for (const { client, clock } of clocks) {
-      const row = this.#rows.get(client)
-      if (row === undefined || clock > row.clock) {
-        this.#rows.set(client, { client, clock, socket })
+      const record = this.#clients.get(client)
+      if (record === undefined || clock > record.clock) {
+        this.#clients.set(client, { client, clock, socket })
       }
     }
   }
 
-  clocksOf(socket: Socket): readonly AwarenessClock[] {
-    return [...this.#rows.values()]
-      .filter((row) => row.socket === socket)
+  listClocks(socket: Socket): readonly AwarenessClock[] {
+    return [...this.#clients.values()]
+      .filter((record) => record.socket === socket)
       .map(({ client, clock }) => ({ client, clock }))
   }
 
@@ -55,29 +55,29 @@ export class AwarenessTable<Socket> {
 
   /** Returns true if the entry changed the table. */
   #apply(socket: Socket, { client, clock, state }: AwarenessEntry, nowMs: number): boolean {
-    const row = this.#rows.get(client)
-    if (row !== undefined && clock < row.clock) {
+    const record = this.#clients.get(client)
+    if (record !== undefined && clock < record.clock) {
       return false
     }
 
-    const isOwner = row?.socket === socket
+    const isOwner = record?.socket === socket
 
     // A null state means that the client has left, which only its own socket may say.
     if (state === null) {
-      return isOwner && this.#rows.delete(client)
+      return isOwner && this.#clients.delete(client)
     }
 
     // The same clock again is an echo, unless the owner resends a state that hibernation has lost.
-    const restoresState = isOwner && row?.received === undefined
-    if (clock === row?.clock && !restoresState) {
+    const restoresState = isOwner && record?.received === undefined
+    if (clock === record?.clock && !restoresState) {
       return false
     }
 
-    if (!isOwner && this.clocksOf(socket).length >= AWARENESS_SOCKET_CLIENTS_MAX) {
+    if (!isOwner && this.listClocks(socket).length >= AWARENESS_SOCKET_CLIENTS_MAX) {
       return false
     }
 
-    this.#rows.set(client, { client, clock, socket, received: { state, atMs: nowMs } })
+    this.#clients.set(client, { client, clock, socket, received: { state, atMs: nowMs } })
     return true
   }
 
@@ -86,9 +86,9 @@ export class AwarenessTable<Socket> {
    * removal.
    */
   leave(socket: Socket): readonly AwarenessEntry[] {
-    const clocks = this.clocksOf(socket)
+    const clocks = this.listClocks(socket)
     for (const { client } of clocks) {
-      this.#rows.delete(client)
+      this.#clients.delete(client)
     }
 
     return clocks.map((clock) => ({ ...clock, state: null }))
@@ -97,7 +97,7 @@ export class AwarenessTable<Socket> {
   /** Returns the states that have not timed out. */
   current(nowMs: number): readonly AwarenessEntry[] {
     const entries: AwarenessEntry[] = []
-    for (const { client, clock, received } of this.#rows.values()) {
+    for (const { client, clock, received } of this.#clients.values()) {
       if (received !== undefined && nowMs - received.atMs < AWARENESS_TIMEOUT_MS) {
         entries.push({ client, clock, state: received.state })
       }
@@ -108,7 +108,7 @@ export class AwarenessTable<Socket> {
 
   /** Returns the sockets whose states were lost in hibernation. */
   socketsToQuery(): ReadonlySet<Socket> {
-    const lost = [...this.#rows.values()].filter((row) => row.received === undefined)
-    return new Set(lost.map((row) => row.socket))
+    const lost = [...this.#clients.values()].filter((record) => record.received === undefined)
+    return new Set(lost.map((record) => record.socket))
   }
 }

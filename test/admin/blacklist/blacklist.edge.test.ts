@@ -6,9 +6,9 @@ import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { blacklistClient } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
 import {
+  BAN_UNTIL_MS_MAX,
   COPY_FRESH_MS,
   COPY_QUIET_MS,
-  LISTING_UNTIL_MS_MAX,
   MESSAGES_PER_CHECK,
 } from '../../../protocol/admin/blacklist/limits.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
@@ -74,8 +74,8 @@ describe('a peer that an administrator has banned', () => {
   it('can be banned until the latest valid date, but not beyond it', () =>
     administered(async () => {
       const [peer, network] = [newPeer(), 'last-day']
-      expect((await banPeer(peer, network, { untilMs: LISTING_UNTIL_MS_MAX + 1 })).status).toBe(400)
-      expect((await banPeer(peer, network, { untilMs: LISTING_UNTIL_MS_MAX })).status).toBe(201)
+      expect((await banPeer(peer, network, { untilMs: BAN_UNTIL_MS_MAX + 1 })).status).toBe(400)
+      expect((await banPeer(peer, network, { untilMs: BAN_UNTIL_MS_MAX })).status).toBe(201)
       const pass = { Authorization: `Bearer ${await passFor(peer, { network })}` }
       const { status, body } = await asAdmin('GET', `/v1/turn?network=${network}`, undefined, pass)
       const { error } = body

@@ -12,7 +12,7 @@ const headers = { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'appli
 const start = () => startCloudEdge({ cloud: { requestsPerIsolate: 1, latencyMs: 50 } })
 const peerOf = (edge: TestEdge) => openClient(edge.url, { relayOnly: true })
 const fetches = async (edge: TestEdge) =>
-  (await edge.meters()).by.calls['ServiceObject#blacklist.listedSince'] ?? 0
+  (await edge.meters()).by.calls['ServiceObject#blacklist.getListIfChanged'] ?? 0
 
 async function ban(edge: TestEdge, id: string): Promise<void> {
   const body = JSON.stringify({ id, reason: 'admin' })

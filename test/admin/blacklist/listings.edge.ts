@@ -9,7 +9,7 @@ export const banPeer = (peer: Uint8Array, network: string, more: object = {}) =>
   asAdmin('POST', '/network/blacklist', { network, id: peerIdText(peer), reason: 'admin', ...more })
 
 export const findListing = (peer: Uint8Array, network = 'default') =>
-  blacklistClient(env as never, network).listing(peer)
+  blacklistClient(env as never, network).findBan(peer)
 
 export const unbanPeer = (peer: Uint8Array, network: string) =>
   asAdmin('DELETE', `/network/blacklist/${peerIdText(peer)}?network=${network}`)

@@ -2,22 +2,22 @@
 // expire, and how many peers it stores.
 
 import { describe, expect, it } from 'vitest'
-import { OFFENCE_LISTED_AT } from '../../../protocol/admin/blacklist/limits.ts'
+import { BAN_WEIGHT_MIN } from '../../../protocol/admin/blacklist/limits.ts'
 import {
+  BAN_LENGTHS_MS,
   type BlacklistEffect,
   BlacklistMachine,
-  LISTING_TERMS_MS,
   OFFENCE_HALF_LIFE_MS,
   type Offender,
 } from '../../../protocol/admin/blacklist/machine.ts'
 import {
   mostSevere,
-  OFFENCE_REPORTED_AT,
   OFFENCES,
   OFFENDERS_COUNTED_MAX,
   OffenceCounter,
   type OffenceCounts,
   offenceWeight,
+  REPORT_WEIGHT_MIN,
   toOffence,
 } from '../../../protocol/admin/blacklist/offences.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -34,21 +34,21 @@ const reportOffences = (
   nowMs: number,
   counts: OffenceCounts,
   id: PeerId = MALLORY,
-) => machine.receive({ kind: 'offended', id, counts }, nowMs)
-const listed = (effects: readonly BlacklistEffect[]) =>
-  effects.flatMap((effect) => (effect.kind === 'listed' ? [effect.listing] : []))
+) => machine.receive({ kind: 'offences', id, counts }, nowMs)
+const newBans = (effects: readonly BlacklistEffect[]) =>
+  effects.flatMap((effect) => (effect.kind === 'banned' ? [effect.ban] : []))
 const banPeer = (
   machine: BlacklistMachine,
   nowMs: number,
   untilMs: number | null = null,
   id = MALLORY,
-) => machine.receive({ kind: 'list', id, terms: { reason: 'admin', untilMs } }, nowMs)
+) => machine.receive({ kind: 'ban', id, details: { reason: 'admin', untilMs } }, nowMs)
 
 describe('the blacklist machine', () => {
   it('bans a peer for one minute after a single flood', () => {
     const machine = new BlacklistMachine()
-    const [listing] = listed(reportOffences(machine, NOW, { flooding: 1 }))
-    expect(listing).toEqual({
+    const [ban] = newBans(reportOffences(machine, NOW, { flooding: 1 }))
+    expect(ban).toEqual({
       id: MALLORY,
       reason: 'flooding',
       source: 'automatic',
@@ -57,23 +57,23 @@ describe('the blacklist machine', () => {
       offences: { flooding: 1 },
     })
 
-    expect(machine.listing(MALLORY, NOW + 59_999)).toEqual(listing)
-    expect(machine.listing(MALLORY, NOW + 60_000)).toBeUndefined()
-    expect(machine.listings(NOW + 60_000)).toEqual([])
+    expect(machine.findBan(MALLORY, NOW + 59_999)).toEqual(ban)
+    expect(machine.findBan(MALLORY, NOW + 60_000)).toBeUndefined()
+    expect(machine.listBans(NOW + 60_000)).toEqual([])
   })
 
   it('halves the weight of small offences every ten minutes', () => {
     const machine = new BlacklistMachine()
     const slips = { malformed: 30 }
-    expect(listed(reportOffences(machine, NOW, slips))).toEqual([])
-    expect(listed(reportOffences(machine, NOW + 3 * OFFENCE_HALF_LIFE_MS, slips))).toEqual([])
+    expect(newBans(reportOffences(machine, NOW, slips))).toEqual([])
+    expect(newBans(reportOffences(machine, NOW + 3 * OFFENCE_HALF_LIFE_MS, slips))).toEqual([])
     expect(
-      listed(reportOffences(machine, NOW + 3 * OFFENCE_HALF_LIFE_MS + 1, slips)),
+      newBans(reportOffences(machine, NOW + 3 * OFFENCE_HALF_LIFE_MS + 1, slips)),
     ).toMatchObject([{ reason: 'malformed' }])
     const behind = new BlacklistMachine()
     reportOffences(behind, NOW, slips)
     expect(
-      listed(reportOffences(behind, NOW - 10 * OFFENCE_HALF_LIFE_MS, { malformed: 1 })),
+      newBans(reportOffences(behind, NOW - 10 * OFFENCE_HALF_LIFE_MS, { malformed: 1 })),
     ).toEqual([])
   })
 
@@ -81,9 +81,9 @@ describe('the blacklist machine', () => {
     const machine = new BlacklistMachine()
     let nowMs = NOW
 
-    for (const termMs of [...LISTING_TERMS_MS, LISTING_TERMS_MS.at(-1) as number]) {
-      const [listing] = listed(reportOffences(machine, nowMs, { flooding: 1 }))
-      expect(listing?.untilMs).toBe(nowMs + termMs)
+    for (const termMs of [...BAN_LENGTHS_MS, BAN_LENGTHS_MS.at(-1) as number]) {
+      const [ban] = newBans(reportOffences(machine, nowMs, { flooding: 1 }))
+      expect(ban?.untilMs).toBe(nowMs + termMs)
       nowMs += Math.min(termMs, DAY - 1)
 
       if (termMs === DAY) {
@@ -92,9 +92,9 @@ describe('the blacklist machine', () => {
     }
 
     // An administrator cuts the last ban short, so that the peer is banned more times than there
-    // are entries in `LISTING_TERMS_MS`.
+    // are entries in `BAN_LENGTHS_MS`.
     banPeer(machine, nowMs - DAY, nowMs - DAY + 5)
-    expect(listed(reportOffences(machine, nowMs - DAY + 5, { flooding: 1 }))[0]?.untilMs).toBe(
+    expect(newBans(reportOffences(machine, nowMs - DAY + 5, { flooding: 1 }))[0]?.untilMs).toBe(
       nowMs + 5,
     )
   })
@@ -106,47 +106,47 @@ describe('the blacklist machine', () => {
     }
 
     const lastMs = NOW + 2 * 4_000_000
-    expect(machine.listing(MALLORY, lastMs)?.untilMs).toBe(lastMs + LISTING_TERMS_MS[2])
-    const [again] = listed(reportOffences(machine, lastMs + DAY, { flooding: 1 }))
-    expect(again?.untilMs).toBe(lastMs + DAY + LISTING_TERMS_MS[2])
+    expect(machine.findBan(MALLORY, lastMs)?.untilMs).toBe(lastMs + BAN_LENGTHS_MS[2])
+    const [again] = newBans(reportOffences(machine, lastMs + DAY, { flooding: 1 }))
+    expect(again?.untilMs).toBe(lastMs + DAY + BAN_LENGTHS_MS[2])
     const later = lastMs + DAY + 10 * DAY
-    expect(listed(reportOffences(machine, later, { flooding: 1 }))[0]?.untilMs).toBe(
-      later + LISTING_TERMS_MS[0],
+    expect(newBans(reportOffences(machine, later, { flooding: 1 }))[0]?.untilMs).toBe(
+      later + BAN_LENGTHS_MS[0],
     )
   })
 
   it('does not extend a ban for offences that are committed during the ban', () => {
     const machine = new BlacklistMachine()
     reportOffences(machine, NOW, { flooding: 1 })
-    expect(listed(reportOffences(machine, NOW + 1, { flooding: 5 }))).toEqual([])
-    expect(machine.listing(MALLORY, NOW + 2)?.untilMs).toBe(NOW + 60_000)
+    expect(newBans(reportOffences(machine, NOW + 1, { flooding: 5 }))).toEqual([])
+    expect(machine.findBan(MALLORY, NOW + 2)?.untilMs).toBe(NOW + 60_000)
   })
 
   it('never changes the length of a manual ban, whatever the peer does', () => {
     const machine = new BlacklistMachine()
-    const terms = { reason: 'admin', untilMs: null, note: 'why' } as const
-    expect(listed(machine.receive({ kind: 'list', id: MALLORY, terms }, NOW))).toEqual([
-      { id: MALLORY, source: 'admin', sinceMs: NOW, offences: {}, ...terms },
+    const details = { reason: 'admin', untilMs: null, note: 'why' } as const
+    expect(newBans(machine.receive({ kind: 'ban', id: MALLORY, details }, NOW))).toEqual([
+      { id: MALLORY, source: 'admin', sinceMs: NOW, offences: {}, ...details },
     ])
-    expect(listed(banPeer(machine, NOW))[0]).not.toHaveProperty('note')
+    expect(newBans(banPeer(machine, NOW))[0]).not.toHaveProperty('note')
     expect(reportOffences(machine, NOW + 1, { flooding: 9 })).toEqual([])
-    expect(machine.listing(MALLORY, NOW + 1_000 * DAY)).toMatchObject({ source: 'admin' })
+    expect(machine.findBan(MALLORY, NOW + 1_000 * DAY)).toMatchObject({ source: 'admin' })
     banPeer(machine, NOW, NOW + 5)
-    expect(machine.listing(MALLORY, NOW + 5)).toBeUndefined()
+    expect(machine.findBan(MALLORY, NOW + 5)).toBeUndefined()
   })
 
   it('forgets the earlier bans of a peer when its entry is removed', () => {
     const machine = new BlacklistMachine()
     reportOffences(machine, NOW, { flooding: 1 })
-    expect(machine.receive({ kind: 'unlist', id: MALLORY }, NOW + 1)).toEqual([
-      { kind: 'unlisted', id: MALLORY },
+    expect(machine.receive({ kind: 'unban', id: MALLORY }, NOW + 1)).toEqual([
+      { kind: 'unbanned', id: MALLORY },
       { kind: 'forget', id: MALLORY },
     ])
-    expect(machine.listing(MALLORY, NOW + 1)).toBeUndefined()
-    expect(machine.receive({ kind: 'unlist', id: MALLORY }, NOW + 2)).toEqual([
-      { kind: 'notListed', id: MALLORY },
+    expect(machine.findBan(MALLORY, NOW + 1)).toBeUndefined()
+    expect(machine.receive({ kind: 'unban', id: MALLORY }, NOW + 2)).toEqual([
+      { kind: 'notBanned', id: MALLORY },
     ])
-    expect(listed(reportOffences(machine, NOW + 3, { flooding: 1 }))[0]?.untilMs).toBe(
+    expect(newBans(reportOffences(machine, NOW + 3, { flooding: 1 }))[0]?.untilMs).toBe(
       NOW + 3 + 60_000,
     )
   })
@@ -160,13 +160,13 @@ describe('the storage of the blacklist machine', () => {
       effect.kind === 'store' ? [JSON.parse(JSON.stringify(effect.offender)) as Offender] : [],
     )
     expect(banPeer(machine, NOW, null, idOf(2)).map(({ kind }) => kind)).toEqual([
-      'listed',
+      'banned',
       'store',
     ])
-    machine.receive({ kind: 'unlist', id: idOf(2) }, NOW)
+    machine.receive({ kind: 'unban', id: idOf(2) }, NOW)
     const again = new BlacklistMachine(kept)
-    expect(again.listings(NOW)).toEqual(machine.listings(NOW))
-    expect(listed(reportOffences(again, NOW + 60_000, { flooding: 1 }))[0]?.untilMs).toBe(
+    expect(again.listBans(NOW)).toEqual(machine.listBans(NOW))
+    expect(newBans(reportOffences(again, NOW + 60_000, { flooding: 1 }))[0]?.untilMs).toBe(
       NOW + 60_000 + 600_000,
     )
   })
@@ -175,7 +175,7 @@ describe('the storage of the blacklist machine', () => {
     const machine = new BlacklistMachine([], 3)
     const [struck, one, other, third, fourth] = [1, 2, 3, 4, 5].map(idOf) as [PeerId, ...PeerId[]]
     const slips = (id?: PeerId) =>
-      listed(reportOffences(machine, NOW, { malformed: 18 }, id)).length
+      newBans(reportOffences(machine, NOW, { malformed: 18 }, id)).length
 
     for (let n = 3; n > 0; n--) {
       reportOffences(machine, NOW - n * 10_000_000, { flooding: 1 }, struck)
@@ -203,7 +203,7 @@ describe('the storage of the blacklist machine', () => {
 
     const machine = new BlacklistMachine(kept, 1)
     banPeer(machine, NOW, null, idOf(1))
-    expect(machine.listings(NOW)).toHaveLength(2)
+    expect(machine.listBans(NOW)).toHaveLength(2)
   })
 
   it('evicts the least serious offenders when it is full, and never evicts a ban by an administrator', () => {
@@ -215,16 +215,16 @@ describe('the storage of the blacklist machine', () => {
       reportOffences(machine, NOW, { malformed: 1 }, idOf(n))
     }
 
-    expect(machine.listings(NOW).map(({ id }) => id)).toEqual([idOf(10), idOf(11)])
+    expect(machine.listBans(NOW).map(({ id }) => id)).toEqual([idOf(10), idOf(11)])
     expect(
       reportOffences(machine, NOW, { flooding: 1 }, idOf(12)).some(({ kind }) => kind === 'forget'),
     ).toBe(false)
     banPeer(machine, NOW, null, idOf(13))
-    expect(machine.listings(NOW).map(({ id }) => id)).toEqual([idOf(10), idOf(12), idOf(13)])
+    expect(machine.listBans(NOW).map(({ id }) => id)).toEqual([idOf(10), idOf(12), idOf(13)])
     banPeer(machine, NOW, null, idOf(14))
     expect(banPeer(machine, NOW, null, idOf(15))).toEqual([{ kind: 'full' }])
-    expect(machine.listings(NOW)).toHaveLength(3)
-    expect(listed(banPeer(machine, NOW, NOW + 9, idOf(14)))).toHaveLength(1)
+    expect(machine.listBans(NOW)).toHaveLength(3)
+    expect(newBans(banPeer(machine, NOW, NOW + 9, idOf(14)))).toHaveLength(1)
   })
 })
 
@@ -250,7 +250,7 @@ describe('offences', () => {
     const offences = new OffenceCounter()
     const [mallory, alice] = [bytesOf(1), bytesOf(2)]
     expect(offences.count(mallory, 'flooding')).toEqual({ peer: mallory, counts: { flooding: 1 } })
-    const needed = OFFENCE_REPORTED_AT / offenceWeight({ malformed: 1 })
+    const needed = REPORT_WEIGHT_MIN / offenceWeight({ malformed: 1 })
     for (let n = 1; n < needed; n++) {
       expect(offences.count(mallory, 'malformed')).toBeUndefined()
       if (n < 4) {
@@ -263,7 +263,7 @@ describe('offences', () => {
       counts: { malformed: needed },
     })
     expect(offences.count(mallory, 'malformed')).toBeUndefined()
-    expect((OFFENCE_LISTED_AT / OFFENCE_REPORTED_AT) % 1).toBe(0)
+    expect((BAN_WEIGHT_MIN / REPORT_WEIGHT_MIN) % 1).toBe(0)
   })
 
   it('the offence counter evicts the oldest peer when it tracks too many', () => {

@@ -2,7 +2,7 @@
 // connection cap.
 
 import { afterEach, expect, it, vi } from 'vitest'
-import { SUM_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
+import { RECOUNT_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
 import {
   PROOF_OF_WORK_BITS_MAX,
   PROOF_OF_WORK_BYTES,
@@ -142,7 +142,7 @@ it('a full network admits only peers that already have a pass, and issues new pa
     async () => {
       vi.useFakeTimers({ toFake: ['Date'] })
       const newPass = async (network: string) => {
-        vi.setSystemTime(Date.now() + SUM_EVERY_MS)
+        vi.setSystemTime(Date.now() + RECOUNT_EVERY_MS)
         return (
           (await requestRoute(`/v1/passes?network=${network}`, await passRequest(network))).code ??
           'given'

@@ -1,5 +1,5 @@
 // An object is added to the backup catalog only if its class reports its first write
-// (durable-objects/core/storage-events.ts). This test uses every store in BACKED_UP as an
+// (durable-objects/core/storage-events.ts). This test uses every store in BACKED_UP_STORES as an
 // application would, so it detects any class that omits this report.
 
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -12,7 +12,11 @@ import { openAgreement } from '../../../client/agreement/index.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import { openDocument } from '../../../client/documents/index.ts'
 import { createBackend } from '../../../client/server/index.ts'
-import { BACKED_UP, type StoredObject, storeName } from '../../../protocol/admin/recovery/pages.ts'
+import {
+  BACKED_UP_STORES,
+  type StoredObject,
+  storeName,
+} from '../../../protocol/admin/recovery/pages.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { hasMailbox, openMailPeer } from '../../mail/support/clients.ts'
 import { ADMIN_TOKEN } from '../../support/cli.ts'
@@ -57,7 +61,7 @@ it('the backup catalog lists an object of every backed-up store after its first 
   await fetch(`${edge.url}/network/blacklist`, { method: 'POST', headers, body })
   await expect
     .poll(() => listed())
-    .toEqual(BACKED_UP.filter((store) => !ONLY_WHEN_CLOSED.includes(store)).toSorted())
+    .toEqual(BACKED_UP_STORES.filter((store) => !ONLY_WHEN_CLOSED.includes(store)).toSorted())
 
   // Only a closed edge has users and a backend.
   const closed = await LocalEdge.start({ vars: { ADMIN_TOKEN, ...CLOSED } })

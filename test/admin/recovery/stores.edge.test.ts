@@ -1,10 +1,10 @@
 // Each Durable Object class and each service must be backed up, or be excluded for a stated reason.
-// stores.client.test.ts checks that those in BACKED_UP really appear in a backup.
+// stores.client.test.ts checks that those in BACKED_UP_STORES really appear in a backup.
 
 import { expect, it } from 'vitest'
 import { CORE } from '../../../durable-objects/core/service-object.ts'
 import * as objectFeatures from '../../../durable-objects/features.ts'
-import { BACKED_UP } from '../../../protocol/admin/recovery/pages.ts'
+import { BACKED_UP_STORES } from '../../../protocol/admin/recovery/pages.ts'
 import { withCore } from '../../../workers/core/index.ts'
 import * as features from '../../../workers/features.ts'
 
@@ -24,12 +24,12 @@ const LEFT_OUT = {
   'it is a secret, and a new deployment can generate another': ['pass-secret'],
 }
 
-it('every class and service is in BACKED_UP, or is left out on purpose', () => {
+it('every class and service is in BACKED_UP_STORES, or is left out on purpose', () => {
   const classes = withCore(features).flatMap(({ objects = {} }) => Object.keys(objects))
   const services = [CORE, ...Object.values(objectFeatures)].flatMap(({ services = {} }) =>
     Object.keys(services),
   )
   const leftOut = Object.values(LEFT_OUT).flat()
   const backedUp = [...classes, ...services].filter((store) => !leftOut.includes(store))
-  expect(backedUp.sort()).toEqual(BACKED_UP.toSorted())
+  expect(backedUp.sort()).toEqual(BACKED_UP_STORES.toSorted())
 })

@@ -7,8 +7,8 @@ import { expect, it } from 'vitest'
 import { createToken } from '../../../client/server/index.ts'
 import type { PeerjsShard } from '../../../durable-objects/compat/peerjs/index.ts'
 import {
+  PEERJS_OFFER_TIMEOUT_MS,
   PEERJS_RESERVED_MS,
-  PEERJS_WAIT_MS,
   peerjsShardIndex,
 } from '../../../protocol/compat/peerjs/signals.ts'
 import { FLOOD, SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
@@ -64,7 +64,7 @@ it('an offer is delivered to a peer that connects late, and expires if the peer 
   await expect.poll(async () => (await shardOf('absent').probe()).waiting).toBe(1)
   caller.send(offer('caller'))
   await caller.next()
-  await later(PEERJS_WAIT_MS + 1_000, async () => {
+  await later(PEERJS_OFFER_TIMEOUT_MS + 1_000, async () => {
     caller.send({ type: 'HEARTBEAT' })
     expect(await caller.next()).toEqual({ type: 'EXPIRE', src: 'absent', dst: 'caller' })
   })

@@ -265,7 +265,7 @@ it('lets the owner recover after the thief has had the identity banned for flood
 
   const blacklist = blacklistClient(team.edge.env as unknown as ServiceEnv, 'default')
   const report = { peer: parsePeerId(thief.waypost.id), counts: { flooding: 100 } }
-  team.edge.realm.run(() => void blacklist.offended(report))
+  team.edge.realm.run(() => void blacklist.reportOffences(report))
   await thief.run(flood)
   await team.advance(40 * SECOND)
   expect(await errorCode(join(laptop))).toBe('not-allowed')

@@ -83,7 +83,10 @@ export function offended(c: EdgeContext, peer: Uint8Array, reason: string): void
 
   const network = c.get('network')
   const copy = copies.getOrCreate(network)
-  const report = getBlacklist(c, network).offended({ peer, counts: { [offence]: 1 } }, copy.version)
+  const report = getBlacklist(c, network).reportOffences(
+    { peer, counts: { [offence]: 1 } },
+    copy.version,
+  )
 
   // A failed report is not retried, but the peer's next offence causes a new report.
   c.executionCtx.waitUntil(
@@ -94,9 +97,9 @@ export function offended(c: EdgeContext, peer: Uint8Array, reason: string): void
 /** Lifts an automatic ban. A ban that an administrator set remains. */
 export async function pardon(c: EdgeContext, peer: Uint8Array): Promise<void> {
   const network = c.get('network')
-  const listing = await getBlacklist(c, network).listing(peer)
+  const ban = await getBlacklist(c, network).findBan(peer)
 
-  if (listing?.source === 'automatic') {
+  if (ban?.source === 'automatic') {
     await getBlacklist(c, network).unban(peer)
     await refreshList(c, network)
   }
@@ -109,7 +112,7 @@ export async function pardon(c: EdgeContext, peer: Uint8Array): Promise<void> {
 export async function refreshList(c: EdgeContext, network: string): Promise<void> {
   const copy = copies.getOrCreate(network)
   try {
-    copy.update(await getBlacklist(c, network).listedSince(copy.version), Date.now())
+    copy.update(await getBlacklist(c, network).getListIfChanged(copy.version), Date.now())
   } catch (error) {
     logFailure('reading the blacklist')(error)
     copy.pauseFetches(Date.now())

@@ -2,7 +2,7 @@
 // enforcement.ts refuses banned peers, and reports the offences that lead to automatic bans.
 // docs/decisions/0003-abuse.md explains the design.
 
-import { LISTING_UNTIL_MS_MAX } from '../../../protocol/admin/blacklist/limits.ts'
+import { BAN_UNTIL_MS_MAX } from '../../../protocol/admin/blacklist/limits.ts'
 import { OFFENCES } from '../../../protocol/admin/blacklist/offences.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { KIB } from '../../../protocol/core/base/units.ts'
@@ -18,21 +18,21 @@ import { admit, getBlacklist, notifyRooms, offended, pardon, refreshList } from 
 export { getBlacklist }
 
 /** The maximum length of an administrator's note on a ban. */
-const LISTING_NOTE_LENGTH_MAX = 500
+const BAN_NOTE_LENGTH_MAX = 500
 /** The maximum size of a request to ban a peer. */
-const LISTING_BODY_BYTES_MAX = 4 * KIB
+const BAN_BODY_BYTES_MAX = 4 * KIB
 
 const REASONS = ['admin', ...OFFENCES] as const
 const reason = s.oneOf(REASONS)
-const note = s.text({ maxLength: LISTING_NOTE_LENGTH_MAX })
+const note = s.text({ maxLength: BAN_NOTE_LENGTH_MAX })
 const untilMs = s.nullable(
   s.described(
     'When the ban ends, or null if it lasts until an administrator removes it',
-    s.integer({ minimum: 0, maximum: LISTING_UNTIL_MS_MAX }),
+    s.integer({ minimum: 0, maximum: BAN_UNTIL_MS_MAX }),
   ),
 )
 
-export const Listing = s.object(
+export const Ban = s.object(
   {
     id: s.peerId,
     reason,
@@ -47,7 +47,7 @@ export const Listing = s.object(
   'Listing',
 )
 
-const NewListing = s.object({
+const NewBan = s.object({
   network: s.optional(s.networkName),
   id: s.optional(s.peerId),
   compatUser: s.optional(
@@ -74,7 +74,7 @@ export const blacklist: EdgeFeature = {
       responses: {
         200: s.json(
           'The current bans, newest first',
-          s.object({ network: s.networkName, entries: s.list(Listing) }, 'Blacklist'),
+          s.object({ network: s.networkName, entries: s.list(Ban) }, 'Blacklist'),
         ),
       },
       handler: showBlacklist,
@@ -82,9 +82,9 @@ export const blacklist: EdgeFeature = {
     'POST /network/blacklist': {
       ...admin,
       summary: 'Blacklist a peer',
-      body: s.json('The peer to ban, the reason, and when the ban ends', NewListing),
-      bytesMax: LISTING_BODY_BYTES_MAX,
-      responses: { 201: s.json('The peer is banned', Listing) },
+      body: s.json('The peer to ban, the reason, and when the ban ends', NewBan),
+      bytesMax: BAN_BODY_BYTES_MAX,
+      responses: { 201: s.json('The peer is banned', Ban) },
       errors: { 415: ['unsupported-media-type'], 507: ['over-quota'] },
       handler: banPeer,
     },
@@ -102,36 +102,36 @@ export const blacklist: EdgeFeature = {
 
 async function showBlacklist(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
-  const listings = await getBlacklist(c, network).listings()
-  const entries = listings.toSorted((a, b) => b.sinceMs - a.sinceMs)
+  const bans = await getBlacklist(c, network).listBans()
+  const entries = bans.toSorted((a, b) => b.sinceMs - a.sinceMs)
 
   return c.json({ network, entries })
 }
 
 async function banPeer(c: EdgeContext): Promise<Response> {
-  const body = c.get('body') as s.TypeOf<typeof NewListing>
+  const body = c.get('body') as s.TypeOf<typeof NewBan>
   const { network = DEFAULT_NETWORK, id, compatUser, ...fields } = body
-  const terms = { untilMs: null, ...fields }
+  const details = { untilMs: null, ...fields }
 
   const namesOnePeer = (id === undefined) !== (compatUser === undefined)
   if (!namesOnePeer) {
     return refuse(c, 400, 'malformed', 'the body must have either `id` or `compatUser`')
   }
 
-  if (terms.untilMs !== null && terms.untilMs <= Date.now()) {
+  if (details.untilMs !== null && details.untilMs <= Date.now()) {
     return refuse(c, 400, 'malformed', 'body.untilMs must be a time in the future')
   }
 
   const peer = id === undefined ? await compatUserPeer(compatUser ?? '') : parsePeerId(id)
-  addAuditDetails(c, { network, id: peerIdText(peer), ...terms })
+  addAuditDetails(c, { network, id: peerIdText(peer), ...details })
 
-  const listing = await getBlacklist(c, network).ban(peer, terms)
-  if (listing === undefined) {
+  const ban = await getBlacklist(c, network).ban(peer, details)
+  if (ban === undefined) {
     return refuse(c, 507, 'over-quota', 'the blacklist is full; remove one of the manual bans')
   }
 
   await Promise.all([refreshList(c, network), notifyRooms(c, network, peer)])
-  return c.json(listing, 201)
+  return c.json(ban, 201)
 }
 
 async function unbanPeer(c: EdgeContext): Promise<Response> {

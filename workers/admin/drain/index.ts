@@ -11,7 +11,7 @@ import * as s from '../../core/schema.ts'
  * The service that stores the drain state. Each method returns the time until clients should leave,
  * or undefined if the edge is not drained.
  */
-interface DrainSwitch {
+interface DrainService {
   leaveInMs(): number | undefined
   drain(): number | undefined
   undo(): number | undefined
@@ -56,14 +56,14 @@ export const drain: EdgeFeature = {
       access: 'admin',
       priority: 'critical',
       responses,
-      handler: (c) => callSwitch(c, 'drain'),
+      handler: (c) => callAndRespond(c, 'drain'),
     },
     'DELETE /v1/drain': {
       summary: 'Stop draining, and let clients return',
       access: 'admin',
       priority: 'critical',
       responses,
-      handler: (c) => callSwitch(c, 'undo'),
+      handler: (c) => callAndRespond(c, 'undo'),
     },
   },
 }
@@ -73,11 +73,11 @@ function showState(c: EdgeContext): Response | Promise<Response> {
     return respondWithState(c, cached)
   }
 
-  return callSwitch(c, 'leaveInMs')
+  return callAndRespond(c, 'leaveInMs')
 }
 
-async function callSwitch(c: EdgeContext, method: keyof DrainSwitch): Promise<Response> {
-  const leaveInMs = await serviceClient<DrainSwitch>(c.env, 'drain')[method]()
+async function callAndRespond(c: EdgeContext, method: keyof DrainService): Promise<Response> {
+  const leaveInMs = await serviceClient<DrainService>(c.env, 'drain')[method]()
   cached = { fetchedAtMs: Date.now(), leaveInMs }
   return respondWithState(c, cached)
 }

@@ -56,11 +56,13 @@ const BLOCKED_RETRY_MS = 30_000
 
 const USER_AGENT_LENGTH_MAX = 160
 /** Matches the fixed prefix of a path, without any names or ids. */
-const ROUTE = /^\w+:\/\/[^/]+(\/(?:v1|network|routing|compat)\/[a-z][a-z1-]{0,15}|\/parties)/
+const ROUTE_PREFIX = /^\w+:\/\/[^/]+(\/(?:v1|network|routing|compat)\/[a-z][a-z1-]{0,15}|\/parties)/
 /** Socket refusal codes that indicate a fault of the edge rather than of the client. */
-const OWN_FAULTS = ['internal', 'misconfigured', 'edge-busy']
+const EDGE_FAULTS = ['internal', 'misconfigured', 'edge-busy']
 
 const ALERT_RATE = { perSecond: 1_000 / ATTACK_ALERT_EVERY_MS, burst: 1 }
+/** A flood has no pattern that could serve as its alert's subject. */
+const FLOOD_SUBJECT = ''
 const ANY_PATTERN = { client: '', route: '' }
 const FLOOD_TEXT =
   'A flood with no common pattern is under way, so only the rate limits can stop it. The Operations page shows the refusals and their regions.'
@@ -70,7 +72,7 @@ const detector = new AttackDetector()
 /** A second detector that counts all requests together, regardless of their pattern. */
 const floodDetector = new AttackDetector()
 /** The requests that each address may still make while its pattern is blocked. */
-const allowances = new BucketTable(RATE_BUCKETS_MAX)
+const blockedAddressLimits = new BucketTable(RATE_BUCKETS_MAX)
 /** Limits how often each alert is repeated. */
 const alertLimits = new BucketTable(PATTERNS_MAX)
 let attackSeenAtMs = Number.NEGATIVE_INFINITY
@@ -121,7 +123,7 @@ function alertOfAttack(exchange: Exchange, attack: Attack, nowMs: number): void 
 }
 
 function alertOfFlood(exchange: Exchange, nowMs: number): void {
-  const subject = ''
+  const subject = FLOOD_SUBJECT
   if (alertLimits.take(subject, ALERT_RATE, nowMs).ok) {
     raiseAlert(exchange, { name: 'attack', subject, text: FLOOD_TEXT, forMs: ATTACK_ALERT_MS })
   }
@@ -173,7 +175,8 @@ async function refuseUnlessExempt(
     return undefined
   }
 
-  if (allowances.take(limitedAddress(raw, c.env) ?? '', BLOCKED_ADDRESS_RATE, Date.now()).ok) {
+  const address = limitedAddress(raw, c.env) ?? ''
+  if (blockedAddressLimits.take(address, BLOCKED_ADDRESS_RATE, Date.now()).ok) {
     return undefined
   }
 
@@ -197,7 +200,7 @@ function attackThreshold(request: Request, env: Env): number {
 function isCallersFault(response: Response): boolean {
   const code = getSocketRefusalCode(response)
   if (code !== undefined) {
-    return !OWN_FAULTS.includes(code)
+    return !EDGE_FAULTS.includes(code)
   }
 
   return response.status >= 400 && response.status < 500
@@ -206,7 +209,7 @@ function isCallersFault(response: Response): boolean {
 function requestPattern(request: Request): Pattern {
   return {
     client: clientFingerprint(request),
-    route: ROUTE.exec(request.url)?.[1] ?? 'other paths',
+    route: ROUTE_PREFIX.exec(request.url)?.[1] ?? 'other paths',
   }
 }
 
@@ -227,7 +230,7 @@ function alertText({ route, client, isBlocked, isNarrow }: Attack): string {
   const state = isNarrow
     ? 'So far it comes from few addresses, and their rate limits stop it'
     : `${penalty}. Peers with a pass are exempt`
-  const shown = client.replace(/[^\w .,;()/?-]/g, '?')
+  const safeFingerprint = client.replace(/[^\w .,;()/?-]/g, '?')
 
-  return `An attack on ${route} comes from \`${shown}\`. ${state}.`
+  return `An attack on ${route} comes from \`${safeFingerprint}\`. ${state}.`
 }

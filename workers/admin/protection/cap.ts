@@ -5,7 +5,7 @@
 // `admitNewPeer` before it hands one out. Rooms report their connections to the metrics service,
 // and each isolate caches the total.
 
-import { SUM_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
+import { RECOUNT_EVERY_MS } from '../../../protocol/admin/protection/limits.ts'
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { metricsService } from '../../../protocol/monitoring/service.ts'
@@ -44,9 +44,9 @@ const cachedCounts = new BoundedMap<string, ConnectionCount>(CACHED_COUNTS_MAX)
  * The requests that we refused. They are not the fault of their senders, so attack detection
  * ignores them.
  */
-const overCap = new WeakSet<Request>()
+const requestsOverCap = new WeakSet<Request>()
 
-export const wasOverCap = (request: Request) => overCap.has(request)
+export const wasOverCap = (request: Request) => requestsOverCap.has(request)
 
 /** Resolves to a refusal if the network is full, or if its connections cannot be counted. */
 export async function admitNewPeer(c: EdgeContext): Promise<HttpRefusal | undefined> {
@@ -67,13 +67,13 @@ export async function admitNewPeer(c: EdgeContext): Promise<HttpRefusal | undefi
     return undefined
   }
 
-  overCap.add(c.req.raw)
+  requestsOverCap.add(c.req.raw)
   const problem = connections === undefined ? 'cannot count its connections' : 'is full'
   return [
     429,
     'edge-busy',
     `this network ${problem}; try again later`,
-    { retryAfterMs: SUM_EVERY_MS },
+    { retryAfterMs: RECOUNT_EVERY_MS },
   ]
 }
 
@@ -84,7 +84,7 @@ async function countConnections(c: EdgeContext, cap: number): Promise<number | u
   const isUsable = cached !== undefined && Date.now() - cached.atMs < COUNT_AGE_MS_MAX
 
   if (isUsable) {
-    if (Date.now() - cached.requestedAtMs < SUM_EVERY_MS) {
+    if (Date.now() - cached.requestedAtMs < RECOUNT_EVERY_MS) {
       return cached.connections
     }
 
@@ -92,8 +92,8 @@ async function countConnections(c: EdgeContext, cap: number): Promise<number | u
     cached.requestedAtMs = Date.now()
   }
 
-  const count = async () => metricsService(c.env).connections(network)
-  const connections = await withDeadline(count(), COUNT_TIMEOUT_MS).catch(
+  const fetchCount = async () => metricsService(c.env).connections(network)
+  const connections = await withDeadline(fetchCount(), COUNT_TIMEOUT_MS).catch(
     logFailure('counting connections'),
   )
   if (connections === undefined) {

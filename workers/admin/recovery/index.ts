@@ -6,17 +6,17 @@
 // network.
 
 import {
-  BACKED_UP,
+  BACKED_UP_STORES,
   type CatalogService,
   DRILL_NETWORK,
   OBJECT_NAME_LENGTH_MAX,
   OUTCOMES,
   PAGE_BYTES_MAX,
+  REWIND_WINDOW_MS,
   type RecoveryRequest,
   SEPARATELY_BUDGETED,
   type StoredObject,
   storeName,
-  TIME_TRAVEL_MS,
 } from '../../../protocol/admin/recovery/pages.ts'
 import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts'
 import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
@@ -135,7 +135,7 @@ function objectRoute(
  * later deploy has deleted.
  */
 const isBackedUp = (c: EdgeContext, object: StoredObject) =>
-  BACKED_UP.includes(storeName(object)) &&
+  BACKED_UP_STORES.includes(storeName(object)) &&
   c.get('features').some(({ objects = {} }) => Object.hasOwn(objects, object.binding))
 
 /** An object throws these errors if the request is at fault, for example for a malformed page. */
@@ -190,7 +190,7 @@ async function writePage(c: EdgeContext, send: SendToObject): Promise<Response> 
 
 async function rewind(c: EdgeContext, send: SendToObject): Promise<Response> {
   const toMs = Number(c.req.query('at'))
-  const isInRange = toMs <= Date.now() && toMs > Date.now() - TIME_TRAVEL_MS
+  const isInRange = toMs <= Date.now() && toMs > Date.now() - REWIND_WINDOW_MS
   if (!isInRange) {
     return refuse(c, 400, 'malformed', 'the time must be in the last 30 days')
   }
