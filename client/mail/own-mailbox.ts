@@ -91,10 +91,10 @@ export class OwnMailbox {
         deviceSubprotocol(this.#device),
       ],
       leaseHeaders: deviceHeaders(this.#device),
-      received: (bytes) => client.receive(bytes),
-      passWanted: () => client.requestPass(),
-      lost: () => this.#onDisconnected(socket.cause),
-      ended: (error, reason) => {
+      onMessage: (bytes) => client.receive(bytes),
+      requestPass: () => client.requestPass(),
+      onLost: () => this.#onDisconnected(socket.cause),
+      onEnd: (error, reason) => {
         this.#onDisconnected(socket.cause ?? `the connection to the mailbox ended: ${reason}`)
         this.#listener.onSocketRefused(error, reason)
       },
