@@ -110,7 +110,7 @@ export class OpenDocuments {
     })
 
     extendCore(host, {
-      blockedPeersChanged: () => {
+      onBlockChange: () => {
         for (const { replica } of this.#documents.values()) {
           replica.presenceSync.refilter()
         }

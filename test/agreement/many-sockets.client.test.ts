@@ -9,7 +9,7 @@ import { EDGE_FRAME, encodeMessage, sortPeers } from '../../protocol/agreement/c
 import { Epoch } from '../../protocol/agreement/ledger.ts'
 import {
   AGREEMENT_PING_MS,
-  AGREEMENT_UNREAD_MAX,
+  AGREEMENT_UNREAD_BYTES_MAX,
   PEER_SOCKETS_MAX,
   VALIDATORS_MAX,
 } from '../../protocol/agreement/limits.ts'
@@ -76,7 +76,7 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
       const socket = host.edge.createSocket({
         path: 'v1/agreements/hall',
         room: 'hall',
-        received(bytes) {
+        onMessage(bytes) {
           const frame = tryDecode(EDGE_FRAME, bytes)
           if (frame?.kind === 'batch') {
             for (const { length } of frame.messages) {
@@ -88,11 +88,11 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
             return
           }
 
-          socket.accepted(AGREEMENT_PING_MS, frame.pass)
+          socket.markAccepted(AGREEMENT_PING_MS, frame.pass)
           Object.assign(seen, { edgeKey: frame.edge, welcomes: seen.welcomes + 1 })
         },
-        lost: () => seen.lost++,
-        ended: () => seen.lost++,
+        onLost: () => seen.lost++,
+        onEnd: () => seen.lost++,
       })
 
       socket.start()
@@ -109,7 +109,7 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
   }
 
   const { founding, certificate } = await largestCertificate(founder, seen.edgeKey)
-  expect(SOCKETS * certificate.length).toBeGreaterThan(AGREEMENT_UNREAD_MAX)
+  expect(SOCKETS * certificate.length).toBeGreaterThan(AGREEMENT_UNREAD_BYTES_MAX)
   sockets[0]?.send(encodeMessage({ kind: 'proposal', vertex: founding }))
   sockets[0]?.send(certificate)
 

@@ -32,8 +32,8 @@ async function attacker(name: string, access: Access) {
   const state = { losses: 0 }
   const relay = new RelaySocket(host, name, '', {
     received: (got) => frames.push(...got),
-    lost: () => state.losses++,
-    ended: () => {},
+    onLost: () => state.losses++,
+    onEnd: () => {},
   })
 
   onTestFinished(() => relay.close())
@@ -76,7 +76,7 @@ it('rejects an unauthorized publisher key, both at the relay and at subscribers,
   ])
   await expect.poll(() => frames.at(-1)?.kind).toBe('wantPublisherKey')
   codec.trust((frames[0] as Extract<TopicFrame, { kind: 'welcome' }>).edgeKey)
-  expect(await codec.checkPublisherKey(publisherKey)).toEqual({ verdict: 'invalid' })
+  expect(await codec.checkPublisherKey(publisherKey)).toEqual({ verdict: 'unacceptable' })
 })
 
 it('closes the socket that sent a forged message, and does not forward the message', async () => {
@@ -133,8 +133,8 @@ it('refuses a tag that would redirect a subscription from an allowed topic to a 
     '/acme',
     {
       received: ([frame]) => seen.push(`${frame?.kind}`),
-      lost: () => {},
-      ended: () => seen.push('refused'),
+      onLost: () => {},
+      onEnd: () => seen.push('refused'),
     },
   )
 

@@ -24,7 +24,7 @@ import { settings } from './settings/settings.ts'
 
 export interface AdmissionContext extends PassIssuer {
   readonly random: (length: number) => Uint8Array
-  /** Returns the current proof-of-work difficulty, plus any `extraBits` bits for a busy address. */
+  /** Returns the current proof-of-work difficulty, plus any `extraBits` for a busy address. */
   readonly bits: (nowMs: number, extraBits?: number) => number
   /** Measures how many passes this isolate issues per second. */
   readonly load: PassLoad
