@@ -303,9 +303,9 @@ export class World {
     }
 
     if (message.kind === 'sync') {
-      const { ledger, current } = this.#log
+      const { ledger, messagesInProgress } = this.#log
       const decisions = this.#stored.slice(message.number - 1, message.number - 1 + SYNC_DECISIONS)
-      const rest = message.number + decisions.length === ledger.number ? current : []
+      const rest = message.number + decisions.length === ledger.number ? messagesInProgress : []
       for (const each of [
         ...decisions,
         ...rest,

@@ -2,7 +2,7 @@
 // suite in test/dht/shard/store-compliance.ts.
 
 import { compareBytes, keyText } from '../../../protocol/dht/key-space.ts'
-import { bytesOfProvider, bytesOfRecord } from '../../../protocol/dht/shard/quota.ts'
+import { chargedProviderBytes, chargedRecordBytes } from '../../../protocol/dht/shard/quota.ts'
 import type {
   DeletedRow,
   HeadRow,
@@ -166,9 +166,9 @@ export class MemoryShardStore implements ShardStore {
       }
 
       if ('slot' in row) {
-        deleted.push({ owner: row.owner, bytes: bytesOfRecord(row) })
+        deleted.push({ owner: row.owner, bytes: chargedRecordBytes(row) })
       } else {
-        deleted.push({ owner: row.peer, bytes: bytesOfProvider(row), head: row.head })
+        deleted.push({ owner: row.peer, bytes: chargedProviderBytes(row), head: row.head })
       }
 
       ;(isRecords ? records : providers).delete(text)
@@ -208,7 +208,7 @@ export class MemoryShardStore implements ShardStore {
   get bytes(): number {
     const { records, providers, heads } = this.#tables
     const sum = (total: number, { bytes }: { readonly bytes: Uint8Array }) => total + bytes.length
-    const paths = providers.rows().reduce((total, row) => total + bytesOfProvider(row), 0)
+    const paths = providers.rows().reduce((total, row) => total + chargedProviderBytes(row), 0)
 
     return records.rows().reduce(sum, 0) + heads.rows().reduce(sum, 0) + paths
   }

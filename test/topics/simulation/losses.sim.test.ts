@@ -152,7 +152,7 @@ it('neither reports a loss nor resends when a publisher leaves an idle topic', (
   topic.wheel.run(2_000)
   topic.leave(ada)
   expect(topic.report(RECOVERY_MS)).toMatchObject(COMPLETE)
-  const { messages } = root.machine
+  const messages = root.machine.messageCount
   topic.wheel.run(200_000)
   expect(root.machine.messageCount).toBe(messages)
 })
