@@ -180,7 +180,8 @@ export class Edges {
    * setting `recommended`.
    */
   async retryFailover(): Promise<void> {
-    await this.#startingFailover // An attempt that is under way may have read `recommended` already.
+    // An attempt that is under way may have read `recommended` already.
+    await this.#startingFailover
     if (this.hasOutage && this.failover === undefined) {
       await this.#startFailover()
     }

@@ -85,7 +85,10 @@ async function exchangeRecords(
   await transfer(alice, bob, '', 'rekeyDone')
 
   const fresh = await transfer(bob, alice, 'under fresh keys', 'data')
-  findings.holds('the new keys are in use', early[1] !== fresh[1] && alice.isSettled && bob.isSettled)
+  findings.holds(
+    'the new keys are in use',
+    early[1] !== fresh[1] && alice.isSettled && bob.isSettled,
+  )
 
   for (const end of [alice, bob, offering, answering]) {
     end.close()
