@@ -28,8 +28,6 @@ export const KEY_EXCHANGE: Resources = [
   { '#paths': ['#paths', '#incomingJoins'] },
 ]
 
-export const GROUP_SESSION: Resources = ['#openingBytes', { '#budget': ['#bytes'] }]
-
 export const ROOM_OUTBOX: Resources = [
   '#unsettled',
   '#unconfirmedCount',
