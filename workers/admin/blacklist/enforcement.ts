@@ -1,5 +1,5 @@
-// Enforces the blacklist in the Worker. The core calls `admit` for each request of a peer, and
-// `offended` when a peer commits an *offence*, such as flooding, which can lead to a ban.
+// Enforces the blacklist in the Worker. The core calls `admitPeer` for each request of a peer, and
+// `reportOffence` when a peer commits an *offence*, such as flooding, which can lead to a ban.
 //
 // Each network's list is stored in a Durable Object. Peers are checked against this isolate's copy
 // of it, so that most requests need not wait for that object.
@@ -26,7 +26,10 @@ const copies = new BlacklistCache()
 export const getBlacklist = (c: EdgeContext, network: string) => blacklistClient(c.env, network)
 
 /** Resolves to a refusal if the peer is banned. */
-export async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | undefined> {
+export async function admitPeer(
+  c: EdgeContext,
+  peer: Uint8Array,
+): Promise<HttpRefusal | undefined> {
   const network = c.get('network')
   const copy = copies.getOrCreate(network)
 
@@ -75,7 +78,7 @@ function isCheckedByObject(c: EdgeContext): boolean {
 }
 
 /** Reports an offence in the background. The answer also refreshes this isolate's copy. */
-export function offended(c: EdgeContext, peer: Uint8Array, reason: string): void {
+export function reportOffence(c: EdgeContext, peer: Uint8Array, reason: string): void {
   const offence = toOffence(reason)
   if (offence === undefined) {
     return
@@ -83,7 +86,10 @@ export function offended(c: EdgeContext, peer: Uint8Array, reason: string): void
 
   const network = c.get('network')
   const copy = copies.getOrCreate(network)
-  const report = getBlacklist(c, network).offended({ peer, counts: { [offence]: 1 } }, copy.version)
+  const report = getBlacklist(c, network).reportOffences(
+    { peer, counts: { [offence]: 1 } },
+    copy.version,
+  )
 
   // A failed report is not retried, but the peer's next offence causes a new report.
   c.executionCtx.waitUntil(
@@ -94,9 +100,9 @@ export function offended(c: EdgeContext, peer: Uint8Array, reason: string): void
 /** Lifts an automatic ban. A ban that an administrator set remains. */
 export async function pardon(c: EdgeContext, peer: Uint8Array): Promise<void> {
   const network = c.get('network')
-  const listing = await getBlacklist(c, network).listing(peer)
+  const ban = await getBlacklist(c, network).findBan(peer)
 
-  if (listing?.source === 'automatic') {
+  if (ban?.source === 'automatic') {
     await getBlacklist(c, network).unban(peer)
     await refreshList(c, network)
   }
@@ -109,7 +115,7 @@ export async function pardon(c: EdgeContext, peer: Uint8Array): Promise<void> {
 export async function refreshList(c: EdgeContext, network: string): Promise<void> {
   const copy = copies.getOrCreate(network)
   try {
-    copy.update(await getBlacklist(c, network).listedSince(copy.version), Date.now())
+    copy.update(await getBlacklist(c, network).getListIfChanged(copy.version), Date.now())
   } catch (error) {
     logFailure('reading the blacklist')(error)
     copy.pauseFetches(Date.now())
