@@ -55,6 +55,7 @@ export async function openDocument(
   waypost: Waypost,
   document: unknown,
   options: DocumentOptions,
+  room?: Room,
 ): Promise<SharedDocument> {
   const target = parseTarget(document)
   const settings = checkSettings(options, target.url)
@@ -75,7 +76,7 @@ export async function openDocument(
     return found
   })
 
-  return openFound(host, lookup, settings)
+  return openFound(host, lookup, settings, room)
 }
 
 export function openJoinedRoom(room: Room, options: DocumentOptions): Promise<SharedDocument> {
@@ -92,7 +93,7 @@ export function openJoinedRoom(room: Room, options: DocumentOptions): Promise<Sh
   }
 
   const roomOptions = password === undefined ? options : { ...options, password }
-  return openDocument(waypost, { room: name }, roomOptions)
+  return openDocument(waypost, { room: name }, roomOptions, room)
 }
 
 /**

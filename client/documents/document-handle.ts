@@ -8,7 +8,7 @@
 // after that call is lost, and is reported as an uncaught error.
 
 import type { Transaction } from 'yjs'
-import type { OpenHandle, Resource } from '../core/index.ts'
+import type { OpenHandle, Resource, Room } from '../core/index.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
 import {
   type ClientDocument,
@@ -89,6 +89,31 @@ export function connectHandles(
   if (resource.closed.aborted) {
     void resource.onEnd()
   }
+}
+
+/**
+ * Closes the handle when the application closes the room, and throws if the room is closed already.
+ * If the room fails instead, an editor may still be attached, so the document keeps saving.
+ */
+export function closeWithRoom(handle: SharedDocument, room: Room): void {
+  const release = handle.close
+  if (room.signal.aborted) {
+    void release()
+    throw room.signal.reason
+  }
+
+  const onRoomClosed = () => {
+    if (room.error === undefined) {
+      void release()
+    }
+  }
+  room.signal.addEventListener('abort', onRoomClosed)
+
+  const close = () => {
+    room.signal.removeEventListener('abort', onRoomClosed)
+    return release()
+  }
+  Object.assign(handle, { close })
 }
 
 /**

@@ -81,7 +81,7 @@ export function openDocument<Presence extends object = DeclaredPresence>(
 /**
  * Opens a room's document, which belongs to everyone who may enter the room. Its key comes from the
  * room's password if there is one. Otherwise your server supplies it, and the user's token decides
- * the role. The document stays open when you leave the room.
+ * the role. Closing this handle of the room closes the document too.
  *
  * Joining needs the edge. To show this device's copy at once, also offline, name the room instead:
  * `openDocument(connecting, { room: 'acme/board' })`.

@@ -9,7 +9,7 @@ import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
-import { type FeatureHost, loadCode, openHandle } from '../core/index.ts'
+import { type FeatureHost, loadCode, openHandle, type Room } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
 import type { DocumentSettings } from './arguments.ts'
@@ -17,7 +17,12 @@ import { syncInBackground } from './background-sync.ts'
 import { callLimits } from './call-limits.ts'
 import type { CatalogueNote } from './catalogue-notes.ts'
 import { DOCUMENT_EVENTS, type DocumentApi } from './document-api.ts'
-import { connectHandles, createHandleApi, reportLossOnClose } from './document-handle.ts'
+import {
+  closeWithRoom,
+  connectHandles,
+  createHandleApi,
+  reportLossOnClose,
+} from './document-handle.ts'
 import type { EarlyDocument } from './early-document.ts'
 import { claimEarlyDocument } from './early-documents.ts'
 import { OpenDocuments } from './open-documents.ts'
@@ -40,6 +45,7 @@ export async function openFound(
   host: FeatureHost,
   found: Promise<FoundDocument>,
   settings: DocumentSettings,
+  room?: Room,
 ): Promise<SharedDocument> {
   const { options } = settings
   const newHandle = await openHandle<DocumentEvents, SyncedDocument, DocumentApi>(host, {
@@ -108,6 +114,10 @@ export async function openFound(
       return createHandleApi({ document, documents: OpenDocuments.of(host) }, handle)
     },
   })
+
+  if (room !== undefined) {
+    closeWithRoom(newHandle, room)
+  }
 
   return reportLossOnClose(OpenDocuments.of(host), newHandle)
 }

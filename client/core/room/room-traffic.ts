@@ -80,7 +80,7 @@ export function openTraffic(
     // The presence comes first, because the sender's `join` event may be waiting for it.
     const message = logged.data && delivery.readChannelMessage(from, logged.data)
     if (message?.senderPresence !== undefined) {
-      listener.presence(from, message.senderPresence.version, message.senderPresence.presence)
+      listener.onPresence(from, message.senderPresence.version, message.senderPresence.presence)
     }
 
     admit(from, plaintext.length, () => delivery.receiveLogged(from, frame, logged, message))

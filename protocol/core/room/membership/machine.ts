@@ -14,7 +14,8 @@
 //
 // Each member publishes its presence in the edge's roster, and in a small room also over its links
 // (own-presence.ts). An update carries the whole state and an increasing version number, so repeats
-// and reordering are harmless. To *announce* a member is to emit its `join`.
+// and reordering are harmless. Reliable messages carry it too, so that they cannot overtake it
+// (client/core/room/room-sender.ts). To *announce* a member is to emit its `join`.
 //
 // Invariants
 // 1. A member's events are `join`, any number of `update`s, and `leave`, in that order.
