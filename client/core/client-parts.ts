@@ -42,7 +42,7 @@ export interface ClientOptions {
 export interface ClientParts extends Omit<OpenIdentity, 'storage'>, ClientOptions {
   /**
    * Undefined for an ephemeral identity until a feature is opened. Creating the storage that late
-   * keeps its code out of the first script that a page loads.
+   * keeps its code out of the core, which every page loads.
    */
   storage?: OpenIdentity['storage']
   readonly suite: Suite

@@ -6,7 +6,7 @@
 // The core's negotiation machine calls the public methods, and learns the results from `#dispatch`.
 
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
-import type { ChannelName } from '../../protocol/core/link/machine.ts'
+import type { PathChannel } from '../../protocol/core/link/machine.ts'
 import { parseFingerprint } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 import type { Ends } from '../../protocol/core/webrtc/negotiation/binding.ts'
 import type { NegotiationInput } from '../../protocol/core/webrtc/negotiation/types.ts'
@@ -154,7 +154,7 @@ export class NodePath implements DirectPath {
     return ours && theirs && { ours, theirs }
   }
 
-  send(channel: ChannelName, bytes: Uint8Array): void {
+  send(channel: PathChannel, bytes: Uint8Array): void {
     const connection = this.#socket ?? this.#rtc
     connection?.send(channel, bytes)
   }

@@ -5,7 +5,7 @@
 import { SocketAddress } from 'node:net'
 import type { DataChannel, IceServer as NativeServer, PeerConnection } from 'node-datachannel'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
-import type { ChannelName } from '../../protocol/core/link/machine.ts'
+import type { PathChannel } from '../../protocol/core/link/machine.ts'
 import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
 import { PREDICTED_PORTS } from '../../protocol/node/port-prediction.ts'
 import { DATA_CHANNELS } from '../core/internals.ts'
@@ -25,7 +25,7 @@ export type RtcLibrary = typeof PeerConnection
 export interface RtcListener {
   candidate(candidate: string): void
   opened(): void
-  received(channel: ChannelName, bytes: Uint8Array): void
+  received(channel: PathChannel, bytes: Uint8Array): void
   closed(): void
 }
 
@@ -45,7 +45,7 @@ export async function loadRtcLibrary(): Promise<RtcLibrary | undefined> {
 export class RtcConnection {
   readonly #pc: PeerConnection
   readonly #listener: RtcListener
-  readonly #channels = new Map<ChannelName, DataChannel>()
+  readonly #channels = new Map<PathChannel, DataChannel>()
   /**
    * Candidates in both directions are held until the remote description is set. If the offerer sent
    * its candidates earlier, DTLS could start before the offerer knows the peer's fingerprint.
@@ -80,7 +80,7 @@ export class RtcConnection {
       this.#fail()
     })
 
-    for (const name of Object.keys(DATA_CHANNELS) as ChannelName[]) {
+    for (const name of Object.keys(DATA_CHANNELS) as PathChannel[]) {
       this.#addChannel(name)
     }
   }
@@ -143,7 +143,7 @@ export class RtcConnection {
     }
   }
 
-  send(name: ChannelName, bytes: Uint8Array): void {
+  send(name: PathChannel, bytes: Uint8Array): void {
     const channel = this.#channels.get(name)
     if (this.#state !== 'open' || channel === undefined) {
       return
@@ -177,7 +177,7 @@ export class RtcConnection {
     this.#pc.close()
   }
 
-  #addChannel(name: ChannelName): void {
+  #addChannel(name: PathChannel): void {
     const { ordered, ...init } = DATA_CHANNELS[name]
     const channel = this.#pc.createDataChannel(name, { ...init, unordered: !ordered })
     this.#channels.set(name, channel)

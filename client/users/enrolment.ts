@@ -287,7 +287,7 @@ export class Enroller {
     }
   }
 
-  /** Stores that this device has been removed, which `start` checks. */
+  /** Stores that this device has been removed. `start` and early-storage.ts read this key. */
   storeRemoval(): Promise<void> {
     return this.#write({ removed: true })
   }

@@ -2,7 +2,7 @@
 // channels, one unordered channel and a certificate at each end. One end opens before the other.
 
 import { bothEnds } from '../../client/core/base/path.ts'
-import type { ChannelName } from '../../protocol/core/link/machine.ts'
+import type { PathChannel } from '../../protocol/core/link/machine.ts'
 import type { Client } from './client-host.ts'
 import { type DirectEnd, EncryptedLink } from './encrypted-link.ts'
 import type { Network } from './network.ts'
@@ -13,7 +13,7 @@ interface End extends DirectEnd {
   readonly name: string
   readonly link: EncryptedLink
   /** When the last message on each channel arrives at the other end. */
-  readonly arrivesAtMs: Map<ChannelName, number>
+  readonly arrivesAtMs: Map<PathChannel, number>
 }
 
 interface NamedLink {
@@ -142,7 +142,7 @@ export class EncryptedConnection {
     return end
   }
 
-  #send(from: End, channel: ChannelName, bytes: Uint8Array): void {
+  #send(from: End, channel: PathChannel, bytes: Uint8Array): void {
     const to = this.#ends[0] === from ? this.#ends[1] : this.#ends[0]
     const network = this.#network
     const arrives = () => {

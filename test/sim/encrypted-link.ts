@@ -3,7 +3,7 @@
 
 import { bothEnds, type Path } from '../../client/core/base/path.ts'
 import { SecureLink, type SecureLinkOptions } from '../../client/core/link/secure-link.ts'
-import type { ChannelName } from '../../protocol/core/link/machine.ts'
+import type { PathChannel } from '../../protocol/core/link/machine.ts'
 import { type LinkEffect, type LinkInput, LinkMachine } from '../../protocol/core/link/machine.ts'
 import { PathHealth } from '../../protocol/core/link/path-health.ts'
 import type { MemberAddress } from '../../protocol/core/session/handshake/channel-binding.ts'
@@ -141,7 +141,7 @@ export class EncryptedLink {
   }
 
   /** Ignores messages that arrive before the connection is known to be open, as a page does. */
-  receiveDirect(end: DirectEnd, channel: ChannelName, bytes: Uint8Array): void {
+  receiveDirect(end: DirectEnd, channel: PathChannel, bytes: Uint8Array): void {
     if (this.#direct === end) {
       this.secure.receive(end, channel, bytes)
     }

@@ -4,7 +4,7 @@
 // are encrypted packets.
 
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
-import type { ChannelName } from '../../../protocol/core/link/machine.ts'
+import type { PathChannel } from '../../../protocol/core/link/machine.ts'
 import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/hello.ts'
 import type { Role } from '../../../protocol/core/session/handshake/session.ts'
@@ -26,7 +26,7 @@ export interface Path {
    * Takes ownership of the bytes, and may overwrite the `RECORD_FRONT_BYTES` that precede them in
    * their buffer.
    */
-  send(channel: ChannelName, bytes: Uint8Array): void
+  send(channel: PathChannel, bytes: Uint8Array): void
   /**
    * Tells the path that a record is still being encrypted, so that it can wait and send several
    * records in one batch.
@@ -58,14 +58,14 @@ export function bothEnds<End>(
  * its own keys and record numbers. A relay path has a single lane for all three, and that lane is
  * unordered, because the edge may drop what it relays.
  */
-const LANES: Readonly<Record<ChannelName, Omit<RecordChannel, 'path'>>> = {
+const LANES: Readonly<Record<PathChannel, Omit<RecordChannel, 'path'>>> = {
   control: { lane: 0, ordered: true },
   bulk: { lane: 1, ordered: true },
   gossip: { lane: 2, ordered: false },
 }
 
 /** Returns the record layer's channel for one of a path's channels. */
-export function selectChannel({ via }: Path, pathNumber: number, name: ChannelName): RecordChannel {
+export function selectChannel({ via }: Path, pathNumber: number, name: PathChannel): RecordChannel {
   if (via === 'relay') {
     return { path: pathNumber, lane: 0, ordered: false }
   }

@@ -79,9 +79,9 @@ export interface FeaturePeers {
   onChange(handler: (endpoint: Endpoint, isConnected: boolean) => void): void
   /**
    * Sends bytes to the same feature on a connected peer: to one endpoint, or to the peer's latest
-   * endpoint. Resolves when the endpoint has them. Rejects with `queue-full` if too many messages
-   * wait for the peer. The members of a large room are not connected unless you pass
-   * `mayHandshake`.
+   * endpoint. Resolves when the endpoint has them, even if it has not opened the feature.
+   * Rejects with `queue-full` if too many messages wait for the peer. The members of a large room
+   * are not connected unless you pass `mayHandshake`.
    */
   send(to: Endpoint | PeerId, bytes: Uint8Array, options?: PeerSendOptions): Promise<void>
   /**

@@ -85,7 +85,7 @@ export interface LinkListener {
 }
 
 // Fields that are assigned before they are read use `declare`, which keeps their declarations out
-// of a page's first script.
+// of the script that every page downloads.
 export class PeerLink implements Endpoint, ConnectableLink {
   declare readonly id: PeerId
   declare readonly connectionId: string
@@ -126,7 +126,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   datagramAtMs = 0
   /**
    * Measures reliability and bandwidth. It is attached when the features load, so that its code is
-   * not in a page's first script.
+   * not in the core.
    */
   declare meter:
     | { track(bytes: number, sending: Promise<LinkVia>): void; read(): LinkQuality }

@@ -2,7 +2,7 @@
 // peer. A link has one path for each relay that can reach the peer, and encrypts everything that it
 // sends there.
 
-import type { ChannelName } from '../../../protocol/core/link/machine.ts'
+import type { PathChannel } from '../../../protocol/core/link/machine.ts'
 import type { RoomClientInput } from '../../../protocol/core/room/client/machine.ts'
 import type { KnownMember, Roster } from '../../../protocol/core/room/client/roster.ts'
 import type {
@@ -78,7 +78,7 @@ export class RelayPath implements Path {
     return this.#room.load
   }
 
-  send(_channel: ChannelName, payload: Uint8Array): void {
+  send(_channel: PathChannel, payload: Uint8Array): void {
     this.#room.dispatch({ kind: 'relay', to: this.#connectionId, payload })
   }
 

@@ -15,7 +15,7 @@
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
-import type { ChannelName } from '../../../protocol/core/link/machine.ts'
+import type { PathChannel } from '../../../protocol/core/link/machine.ts'
 import { readHandshakeType } from '../../../protocol/core/session/handshake/layout.ts'
 import {
   HELD_RECORDS_BYTES_MAX,
@@ -87,17 +87,17 @@ interface PathState {
   attached: { readonly session: LiveSession; readonly pathNumber: number } | undefined
   isOpen: boolean
   /** The channels on which a record of the current session has arrived. */
-  readonly receivedOn: Set<ChannelName>
+  readonly receivedOn: Set<PathChannel>
   /**
    * True if an earlier session used this path. Records from that session may still be in transit.
    */
   isReused: boolean
-  readonly writers: Map<ChannelName, RecordWriter>
+  readonly writers: Map<PathChannel, RecordWriter>
 }
 
 interface HeldRecord {
   readonly path: Path
-  readonly channel: ChannelName
+  readonly channel: PathChannel
   readonly bytes: Uint8Array
 }
 
@@ -166,7 +166,7 @@ export class SecureLink {
   }
 
   /** Encrypts a frame and sends it. Does nothing if no path of this kind is open. */
-  transmit(via: PathName, channel: ChannelName, frame: readonly Uint8Array[]): void {
+  transmit(via: PathName, channel: PathChannel, frame: readonly Uint8Array[]): void {
     const state = this.#findOpenPath(via)
     if (state === undefined) {
       return
@@ -176,7 +176,7 @@ export class SecureLink {
     this.#rekeyIfDue(state)
   }
 
-  receive(path: Path, channel: ChannelName, bytes: Uint8Array): void {
+  receive(path: Path, channel: PathChannel, bytes: Uint8Array): void {
     const state = this.#paths.get(path)
     if (state === undefined) {
       return this.#listener.dropped('stale')
@@ -329,7 +329,7 @@ export class SecureLink {
   // ---- encrypting -------------------------------------------------------------------------------
 
   /** Returns the writer that packs a channel's frames into records, or undefined without keys. */
-  #getWriter(state: PathState, channel: ChannelName): RecordWriter | undefined {
+  #getWriter(state: PathState, channel: PathChannel): RecordWriter | undefined {
     const { attached, path, writers } = state
     if (attached === undefined) {
       return undefined
@@ -391,7 +391,7 @@ export class SecureLink {
 
   // ---- decrypting -------------------------------------------------------------------------------
 
-  #receiveRecord(state: PathState, channel: ChannelName, bytes: Uint8Array): void {
+  #receiveRecord(state: PathState, channel: PathChannel, bytes: Uint8Array): void {
     const { attached, path } = state
     if (attached === undefined) {
       return this.#hold(path, channel, bytes)
@@ -454,7 +454,7 @@ export class SecureLink {
 
   #handleRecord(
     state: PathState,
-    channel: ChannelName,
+    channel: PathChannel,
     session: LiveSession,
     { type, body }: OpenedRecord,
   ): void {
@@ -492,7 +492,7 @@ export class SecureLink {
    * the handshake is still running. A direct connection preserves order, so such a record is
    * dropped there.
    */
-  #hold(path: Path, channel: ChannelName, bytes: Uint8Array): void {
+  #hold(path: Path, channel: PathChannel, bytes: Uint8Array): void {
     const isFull =
       this.#held.length >= HELD_RECORDS_MAX ||
       this.#heldBytes + bytes.length > HELD_RECORDS_BYTES_MAX

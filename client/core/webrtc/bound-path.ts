@@ -7,7 +7,7 @@
 // machine chooses their route. All other bytes pass straight through.
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
-import type { ChannelName } from '../../../protocol/core/link/machine.ts'
+import type { PathChannel } from '../../../protocol/core/link/machine.ts'
 import {
   type BindingEffect,
   type BindingInput,
@@ -25,7 +25,7 @@ export interface BindingLink {
   readonly secure: {
     addPath(path: Path): void
     removePath(path: Path): void
-    receive(path: Path, channel: ChannelName, bytes: Uint8Array): void
+    receive(path: Path, channel: PathChannel, bytes: Uint8Array): void
   }
   /** Sends a signal to the endpoint, through a room. */
   signal(payload: Uint8Array): void
@@ -52,7 +52,7 @@ export class BoundPath {
   }
 
   /** Handles everything that arrives on the connection. */
-  receive(channel: ChannelName, bytes: Uint8Array): void {
+  receive(channel: PathChannel, bytes: Uint8Array): void {
     if (channel === 'control' && isBindingMessage(bytes)) {
       this.dispatch({ kind: 'received', bytes: bytes.slice(), via: 'connection' })
     } else {
@@ -109,7 +109,7 @@ export class BoundPath {
    * Handles everything that the secure link sends. The machine chooses the route of a binding
    * message.
    */
-  #send(channel: ChannelName, bytes: Uint8Array): void {
+  #send(channel: PathChannel, bytes: Uint8Array): void {
     if (channel === 'control' && isBindingMessage(bytes)) {
       this.dispatch({ kind: 'send', bytes })
     } else {
@@ -117,7 +117,7 @@ export class BoundPath {
     }
   }
 
-  #deliver(channel: ChannelName, bytes: Uint8Array): void {
+  #deliver(channel: PathChannel, bytes: Uint8Array): void {
     if (this.#path === undefined) {
       this.#link.dropped('stale')
     } else {

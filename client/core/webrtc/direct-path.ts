@@ -4,7 +4,7 @@
 // The *ends* of a connection identify its two sides. For WebRTC, they are the DTLS fingerprints. A
 // *round* is one offer with its answer, and an ICE restart begins another.
 
-import type { ChannelName } from '../../../protocol/core/link/machine.ts'
+import type { PathChannel } from '../../../protocol/core/link/machine.ts'
 import type { Ends } from '../../../protocol/core/webrtc/negotiation/binding.ts'
 import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/types.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
@@ -21,7 +21,7 @@ export const DATA_CHANNELS = {
   bulk: { negotiated: true, id: 1, ordered: true },
   /** Carries datagrams. */
   gossip: { negotiated: true, id: 2, ordered: false, maxRetransmits: 2 },
-} as const satisfies Record<ChannelName, RTCDataChannelInit>
+} as const satisfies Record<PathChannel, RTCDataChannelInit>
 
 /**
  * One connection, from its offer until it is closed. Its methods perform the effects of the
@@ -47,7 +47,7 @@ export interface DirectPathListener {
    * only when it opens does not call this.
    */
   negotiated(): void
-  received(channel: ChannelName, bytes: Uint8Array): void
+  received(channel: PathChannel, bytes: Uint8Array): void
   /** Returns the host of the only TURN server to use, if the peers have chosen one. */
   turnServer(): string | undefined
   /** Called when the connection turns out to use either peer's TURN server. */

@@ -6,7 +6,7 @@
 // `gossip` carries datagrams. A *record* is an encrypted message of the link.
 
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
-import type { ChannelName } from '../../../protocol/core/link/machine.ts'
+import type { PathChannel } from '../../../protocol/core/link/machine.ts'
 import { parseFingerprint } from '../../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
 import type { Ends } from '../../../protocol/core/webrtc/negotiation/binding.ts'
 import {
@@ -25,7 +25,7 @@ import { withCurrentRole, withLowHostPriority } from './ice-restarts.ts'
 import type { IceServers } from './ice-servers.ts'
 import { SpareConnection } from './spare-connection.ts'
 
-const CHANNEL_NAMES = Object.keys(DATA_CHANNELS) as ChannelName[]
+const CHANNEL_NAMES = Object.keys(DATA_CHANNELS) as PathChannel[]
 
 export function browserConnector(): Connector {
   const spare = new SpareConnection()
@@ -44,11 +44,11 @@ class WebRtcPath implements DirectPath {
   readonly #listener: DirectPathListener
   readonly #servers: IceServers
   readonly #stopRenewingCredentials: () => void
-  readonly #channels: Record<ChannelName, RTCDataChannel>
+  readonly #channels: Record<PathChannel, RTCDataChannel>
   /**
    * Records that wait for a channel's buffer to drain. The link's window limits their total size.
    */
-  readonly #waiting: Record<ChannelName, Uint8Array[]> = { control: [], bulk: [], gossip: [] }
+  readonly #waiting: Record<PathChannel, Uint8Array[]> = { control: [], bulk: [], gossip: [] }
   readonly #steps = new SerialQueue()
   #isClosed = false
 
@@ -159,7 +159,7 @@ class WebRtcPath implements DirectPath {
    * the record, and `gossip` drops it. A send can precede the opening because the channels open one
    * by one, and we may be replying to a record that has arrived on the first.
    */
-  send(name: ChannelName, bytes: Uint8Array): void {
+  send(name: PathChannel, bytes: Uint8Array): void {
     const channel = this.#channels[name]
     const waiting = this.#waiting[name]
     const isReady = channel.readyState === 'open' && channel.bufferedAmount <= CHANNEL_HIGH_BYTES
@@ -217,7 +217,7 @@ class WebRtcPath implements DirectPath {
     })
   }
 
-  #createChannel(name: ChannelName): RTCDataChannel {
+  #createChannel(name: PathChannel): RTCDataChannel {
     const channel = this.#connection.createDataChannel(name, DATA_CHANNELS[name])
     channel.binaryType = 'arraybuffer'
     channel.bufferedAmountLowThreshold = CHANNEL_LOW_BYTES
@@ -240,7 +240,7 @@ class WebRtcPath implements DirectPath {
   }
 
   /** Sends waiting records until the channel's buffer is full again. */
-  #drain(name: ChannelName): void {
+  #drain(name: PathChannel): void {
     const channel = this.#channels[name]
     const waiting = this.#waiting[name]
     let sent = 0

@@ -18,7 +18,7 @@ import type { Gate } from './sender.ts'
  * A direct path has one channel for datagrams (`gossip`), and two ordered channels so that large
  * data (`bulk`) does not delay small messages (`control`).
  */
-export type ChannelName = 'control' | 'bulk' | 'gossip'
+export type PathChannel = 'control' | 'bulk' | 'gossip'
 
 export type LinkInput =
   /** Queues a reliable message. Its outcome is reported with the same `token`. */
@@ -68,7 +68,7 @@ export type LinkEffect =
   | {
       readonly kind: 'transmit'
       readonly path: PathName
-      readonly channel: ChannelName
+      readonly channel: PathChannel
       /** The frame's bytes in several parts, to avoid a copy. */
       readonly frame: readonly Uint8Array[]
     }

@@ -32,10 +32,10 @@ import {
   tryDecode,
 } from '../wire/frames.ts'
 import type {
-  ChannelName,
   LinkEffect,
   LinkInput,
   LinkOptions,
+  PathChannel,
   ReadPosition,
 } from './host-interface.ts'
 import { IncomingLanes, LANES } from './incoming-lanes.ts'
@@ -44,7 +44,7 @@ import type { PathHealth } from './path-health.ts'
 import { smoothed } from './round-trip.ts'
 import { SendingLane } from './sender.ts'
 
-export type { ChannelName, LinkEffect, LinkInput, ReadPosition, Ticket } from './host-interface.ts'
+export type { LinkEffect, LinkInput, PathChannel, ReadPosition, Ticket } from './host-interface.ts'
 
 const CHANNEL_BY_LANE = {
   replies: 'control',
@@ -487,7 +487,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     this.#transmit(path, CHANNEL_BY_LANE[frame.lane], frame)
   }
 
-  #transmit(path: PathName, channel: ChannelName, frame: LinkFrame): void {
+  #transmit(path: PathName, channel: PathChannel, frame: LinkFrame): void {
     this.#emit({ kind: 'transmit', path, channel, frame: encodeInPieces(frame) })
   }
 

@@ -10,7 +10,7 @@ import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { chooseSuite } from '../../../protocol/core/crypto/suite-selector.ts'
 import { type Identity, identityFromSeed } from '../../../protocol/core/identity/keys.ts'
-import type { ChannelName } from '../../../protocol/core/link/machine.ts'
+import type { PathChannel } from '../../../protocol/core/link/machine.ts'
 import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
 import type { MessageType } from '../../../protocol/core/session/handshake/header.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/hello.ts'
@@ -25,7 +25,7 @@ export interface Packet {
   readonly from: Party
   readonly to: Party
   readonly path: PathName
-  readonly channel: ChannelName
+  readonly channel: PathChannel
   readonly kind: Kind
   readonly bytes: Uint8Array
 }
@@ -51,7 +51,7 @@ export class Party {
     this.identity = identity
   }
 
-  send(path: PathName, channel: ChannelName, ...texts: readonly string[]): void {
+  send(path: PathName, channel: PathChannel, ...texts: readonly string[]): void {
     for (const text of texts) {
       this.link.transmit(path, channel, [utf8(text)])
     }
@@ -196,7 +196,7 @@ export class LinkPair {
     }
   }
 
-  #carry(from: Party, path: PathName, channel: ChannelName, bytes: Uint8Array): void {
+  #carry(from: Party, path: PathName, channel: PathChannel, bytes: Uint8Array): void {
     const kind = bytes[0] === 0x57 ? (readHandshakeType(bytes) ?? 'record') : 'record'
     this.#queue.push({ from, to: this.other(from), path, channel, kind, bytes: bytes.slice() })
   }
