@@ -1,6 +1,8 @@
-// Lets another feature, such as the DAG, make decisions in an agreement. Keys that begin with
-// `waypost/` are reserved for features. The application never sees their proposals or decisions,
-// and a member abstains on such a key unless a feature has claimed it.
+// In an *agreement*, members propose values for keys, and vote on those proposals. This file lets
+// another feature, such as the DAG, use an agreement for its own decisions.
+//
+// Keys that begin with `waypost/` are reserved for features. The application never sees their
+// proposals or decisions, and a member abstains on such a key unless a feature has claimed it.
 
 import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
 import type { Decision, Proposal } from './api.ts'
@@ -71,6 +73,8 @@ export function createAccess(
   scope: Scope,
   { member, proposals, claimants }: AgreementParts,
 ): AgreementAccess {
+  // The ledger stores each proposal as a `vertex`, and each decision as a `certificate` of its
+  // votes. Its `epoch` is the current list of members.
   const { ledger, decisions } = member.machine
   const isUnbannedMember = (peer: string) => ledger.epoch.isMember(peer) && !ledger.isBanned(peer)
 

@@ -91,8 +91,8 @@ export async function openAgreement<Value = unknown>(
       return agreement.start()
     },
     api: async (agreement, handle) => {
-      // In a large room we have no link to most members, so link events alone would not tell us
-      // when they join or leave.
+      // The agreement's state depends on which members are present. In a large room we have no
+      // connection to most of them, so only the room's events tell us.
       if (room) {
         for (const event of ['join', 'leave'] as const) {
           handle.addCleanup(room.on(event, () => agreement.updateState()))
@@ -104,7 +104,8 @@ export async function openAgreement<Value = unknown>(
       const api = await agreement.createApi(untypedOptions, handle)
       accessByHandle.set(api, agreement.createFeatureAccess())
 
-      // Each number is the position of the method's options among its arguments.
+      // `guard` makes these methods reject once the handle has closed. Each number is the position
+      // of the method's options among its arguments.
       return handle.guard(api, { propose: 2, updateMembers: 1, moveVoteHere: 0 })
     },
   }) as Promise<Agreement<Value>>
@@ -183,6 +184,7 @@ function openTimeoutError(timeoutMs: number, cause: WaypostError | undefined): W
   return new WaypostError('timeout', problem, { hint })
 }
 
+/** Returns a value that is the same for all members who know the room's password. */
 async function derivePasswordTag(
   { suite, self }: FeatureHost,
   room: string,

@@ -53,8 +53,7 @@ export class ChunkReader {
 
   async readNext(signal: AbortSignal): Promise<Uint8Array> {
     const { usesCache, onProgress } = this.#options
-    const address = this.#reference
-    const { size } = address
+    const { size } = this.#reference
     const index = this.#nextIndex
     const chunk = { index, length: sealedLength(size, index) }
 
@@ -65,7 +64,9 @@ export class ChunkReader {
       ? await readCachedChunk(storage, this.#nextHash).catch(reportFailure)
       : undefined
 
-    const sealed = cached ?? (await request(this.#host, { method: 'GET', address, chunk, signal }))
+    const sealed =
+      cached ??
+      (await request(this.#host, { method: 'GET', address: this.#reference, chunk, signal }))
     const opened = await this.#cipher.open(index, { sealed, hash: this.#nextHash })
     if (opened === undefined) {
       const position = `${index + 1} of ${chunkCount(size)}`

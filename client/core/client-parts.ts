@@ -23,7 +23,7 @@ export interface ClientOptions {
   readonly network: string
   /**
    * The reason why direct connections are disabled, if the platform or the application does not
-   * allow them.
+   * allow them. A feature that brings its own transport, such as TCP in Node, may clear it later.
    */
   notDirect: DeclineReason | undefined
   /** The application's own ICE servers, which replace those of the edge. */
@@ -41,17 +41,14 @@ export interface ClientOptions {
 
 export interface ClientParts extends Omit<OpenIdentity, 'storage'>, ClientOptions {
   /**
-   * Undefined for an ephemeral identity until a feature is opened. Creating the storage that late
-   * keeps its code out of the first script that a page loads.
+   * An ephemeral identity gets its storage only when the first feature is opened, so that a page
+   * without features need not load the code for it.
    */
   storage?: OpenIdentity['storage']
   readonly suite: Suite
   readonly edges: Edges
   readonly failures: Failures
-  /**
-   * True if the identity is stored on this device. An ephemeral identity lasts only as long as the
-   * client.
-   */
+  /** True if the identity is stored on this device. */
   readonly isPersistent: boolean
 }
 
@@ -69,8 +66,8 @@ export async function openParts(
 ): Promise<FirstParts> {
   const isPersistent = choice !== undefined
 
-  // Most browsers have to download cryptography in JavaScript. Loading both at once saves them a
-  // round trip.
+  // Both the cipher suite and the code for stored identities may have to be downloaded. Doing that
+  // in parallel saves a round trip.
   const [suite, manager] = await Promise.all([openSuite(), isPersistent && loadIdentities()])
 
   const { process } = globalThis as { process?: { getBuiltinModule?: unknown } }

@@ -36,6 +36,7 @@ interface SendingClient extends SenderServices {
 export class ClientSender implements ChannelOwner {
   readonly room = NO_ROOM
   readonly extraOptions = ROUTER_OPTIONS
+  /** Receipts may arrive much later, so only a client whose identity is stored asks for them. */
   readonly wantsReceipts: boolean
   readonly #client: SendingClient
 
@@ -59,13 +60,15 @@ export class ClientSender implements ChannelOwner {
       this.#client.requireFeature('mail', `send: ${mailOption}`)
     }
 
-    // Requests and replies have no `id` here, and always use a link.
+    // Only ordinary messages come with an `id`. Requests and replies always use a link.
     const router = this.#client.features?.extensions.messageRouter
     if (router && id && options.reliable !== false) {
       return router.send({ to, channel, id, data: bytes, options })
     }
 
     const link = this.linkTo(to, 'send')
+
+    // An unreliable message is dropped silently if there is no link.
     if (options.reliable === false) {
       link?.connect()
       link?.sendDatagram(bytes)
@@ -76,15 +79,18 @@ export class ClientSender implements ChannelOwner {
       throwUnreachable(to, this.#client.hasFeature('mail') ? undefined : OFFLINE_HINT)
     }
 
-    // The link carries the application's ordered messages in its lane `control`.
+    // A link has several independent queues, called lanes. The application's messages share the
+    // lane `control`. Replies have their own, so that they never wait behind those.
     const lane = options.isUnordered ? 'replies' : 'control'
     const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS
     return link.send(lane, bytes, { ...options, timeoutMs })
   }
 
-  /** Throws if the recipient's key has changed, or if a room that we share denies us mail. */
+  /** Throws if the recipient's key has changed, or if our user lacks the right `mail`. */
   checkRight(to?: To): void {
     this.#client.features?.extensions.checkKey?.(to)
+
+    // We learn our rights from rooms, so we consult those that we share with the recipient.
     for (const room of this.#client.rooms.values()) {
       if (to && room.members.some((member) => belongsTo(member, to))) {
         room.connection.machine.roster.requireRight(this.#client.parts.identity, 'mail')
@@ -98,10 +104,12 @@ export class ClientSender implements ChannelOwner {
 
   /**
    * Returns the link to the endpoint in `to`. If that endpoint is not connected, returns the link
-   * to another endpoint of the peer or user. If `what` names a call of the application, this throws
-   * when `to` is invalid or the client is closed.
+   * to another endpoint of the peer or user.
+   *
+   * `caller` names the application's call, such as 'send'. With it, a closed client or a peer id
+   * that is malformed or our own causes an error. Without it, this only looks for a link.
    */
-  linkTo(to: To, what?: string): PeerLink | undefined {
+  linkTo(to: To, caller?: string): PeerLink | undefined {
     const { id = this.#findPeerOfUser(to), connectionId = '' } = parseRecipient(to)
     if (id === undefined) {
       return undefined
@@ -111,10 +119,11 @@ export class ClientSender implements ChannelOwner {
     let link = links.all.get(connectionId)
     const isNamedEndpoint = link?.isInRoom && link.id === id
     if (!isNamedEndpoint) {
-      link = what === undefined ? links.of(id) : links.find(id, what, adviceForUserId)
+      link = caller === undefined ? links.of(id) : links.find(id, caller, adviceForUserId)
     }
 
-    // A link is visible once the application shares a room with it. Until then, it is a feature's.
+    // Features have links of their own, to peers that share no room with the application. Those
+    // links are not visible, and the application must not use them.
     return link?.isVisible ? link : undefined
   }
 

@@ -56,9 +56,9 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
    * links.
    */
   hasRealtimeTraffic?(): boolean
-  /** Returns the links to the neighbours of all open topics, for the reports. */
+  /** Returns the links to the neighbours of all open topics, for the edge's dashboard. */
   topicLinks?(): { peer: PeerId; direct: boolean; roundTripMs: number | undefined }[]
-  /** Returns the client's part in agreements since the last call, for the reports. */
+  /** Counts the client's votes in agreements since the last call, for the edge's dashboard. */
   takeConsensusCounts?(): Record<'ballots' | 'votes' | 'decisions' | 'decisionMs', number>
 }
 
@@ -124,8 +124,8 @@ export interface MessageRouter {
   /** Sends a reliable message. The application's `send()` settles with the result. */
   send(message: RoutedMessage): Promise<Via>
   /**
-   * Inspects a message that arrived over a link. The router either calls `deliver`, or settles the
-   * message's `handling` itself.
+   * Inspects a message that arrived over a link. The router either calls `deliver` to pass it to
+   * the application, or acknowledges or refuses it itself, through the message's `handling`.
    */
   receive(message: LinkedMessage, deliver: (handling: Handling) => void): void
   /**
@@ -214,7 +214,7 @@ export interface ClientFeatures {
    */
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void
   linkChanged(link: PeerLink): void
-  /** Applies `isImpostor` to a member's access. This must precede any use of that access. */
+  /** Asks `isImpostor` about a member. Call this before trusting the user id that it comes with. */
   checkUser(room: Relay, member: KnownMember): void
   /** Checks the members of all rooms again. */
   checkUsers(): void

@@ -128,11 +128,14 @@ export class Messenger {
   send(to: Endpoint, message: wire.Message): void {
     const bytes = concat([this.#prefix, wire.encodeMessage(message)])
 
+    // A `sync` message is our own request for vertices, and so is never held back.
+
     const isLargeAnswer = message.kind !== 'sync' && bytes.length > LARGE_ANSWER_BYTES
     if (!isLargeAnswer) {
       return this.#transmit(to, bytes)
     }
 
+    // A further answer is dropped. The member asks again for whatever it still lacks.
     if (!this.#receivingLargeAnswer.has(to.id)) {
       this.#receivingLargeAnswer.add(to.id)
       this.#transmit(to, bytes, () => this.#receivingLargeAnswer.delete(to.id))

@@ -1,6 +1,8 @@
-// A DAG that this client has open. It runs the DAG machine (protocol/dag), signs vertices for it,
-// and connects it to the agreement, in which each DAG has one reserved key. messenger.ts carries
-// the machine's messages, and store.ts keeps its state across reloads.
+// A DAG that this client has open: a graph of changes that all members apply in the same order.
+// They settle that order by voting in an *agreement*, where each DAG has one reserved key.
+//
+// This class runs the DAG machine (protocol/dag), signs vertices for it, and connects it to the
+// agreement. messenger.ts carries the machine's messages, and store.ts keeps its state.
 //
 // A *vertex* is one signed change. A *batch* is the set of vertices that one decision makes final,
 // and a *checkpoint* is the state that results from it.
@@ -88,7 +90,7 @@ export class OpenDag {
 
     this.#validate = (vertex) => falseIfThrows(() => validate(toPublicVertex(vertex)) === true)
     this.machine = new DagMachine({
-      ...agreement,
+      ...agreement, // Supplies the lists of members and voters.
       self: host.self.id,
       batchMs,
       random: Math.random,
@@ -117,6 +119,7 @@ export class OpenDag {
 
   /** Resolves once we have the newest checkpoint that the agreement knows. */
   async start(): Promise<OpenDag> {
+    // The state is stored in the form of messages, so it is verified like those from the network.
     for (const bytes of await this.#store.load()) {
       const stored = await this.messenger.verify(bytes)
       if (stored !== undefined) {
@@ -125,7 +128,9 @@ export class OpenDag {
     }
 
     this.data = copyData(this.machine.checkpoint)
-    // This first reports all past decisions, which tells the machine whether it is behind.
+
+    // Subscribe to our key. The past decisions are reported at once, so afterwards the machine
+    // knows whether it is behind.
     this.#agreement.claim(this.#key, this.#resource.closed, {
       requestApproval: (proposal) => this.runner.dispatch({ kind: 'asked', proposal }),
       onDecision: (decision) => {
@@ -179,6 +184,9 @@ export class OpenDag {
       parents: pool.parentsAfter(this.#lastAppendedId),
       value,
     })
+
+    // A vertex is signed in the format of an agreement's proposals, with the DAG's hash in place of
+    // the agreement's id. `seen` is the newest checkpoint that its author knew.
     const draft = {
       agreement: this.#scope,
       timeMs: Date.now(),
@@ -268,7 +276,7 @@ export class OpenDag {
 
   /**
    * Stores a new checkpoint, settles the calls of `append` that it decides, and emits the events.
-   * `batch` is undefined if we have skipped to the checkpoint.
+   * `batch` is undefined if we were behind, and have downloaded the checkpoint without its batch.
    */
   #applyCheckpoint(checkpoint: wire.Checkpoint, batch: Batch | undefined): void {
     const { number } = checkpoint

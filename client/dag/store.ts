@@ -14,7 +14,7 @@ export class DagStore {
   readonly #storage: Storage
   readonly #onFailure: (error: WaypostError) => void
   readonly #writes = new SerialQueue()
-  /** A hostile member could otherwise make us write a batch again with each small proposal. */
+  /** Each batch is written only once, however often a hostile member proposes it. */
   readonly #storedBatches = new WeakSet<Batch>()
 
   /** `scope` is the hash that identifies the DAG. */
@@ -35,6 +35,8 @@ export class DagStore {
     }
 
     const { number, digest, vertices } = batch
+
+    // A batch has the number of the checkpoint that it leads to. We file it under the one before.
     const key = `${number - 1}/1/${digest}`
 
     this.#storedBatches.add(batch)

@@ -43,7 +43,7 @@ export async function readContent(
     tab: toBase64url(suite.random(TAB_ID_BYTES)),
     isOpaque: false,
     isRosterOnly: false,
-    freeStorage: async () => false,
+    freeStorage: async () => false, // Until the client runs, we delete nothing to make space.
   })
 
   const { roster, updates } = await device.load()
@@ -70,13 +70,13 @@ export class EarlyDocument {
   readonly device: DeviceLog
   readonly roster: readonly Uint8Array[]
   readonly events = new Listeners<{ change(): void }>('early document', ['change'])
-  /** Edits are stored only while the state is `open`. */
+  /** Edits are stored only while the state is `open`. Only this class changes it. */
   state: 'open' | 'handed-over' | 'ended' = 'open'
   readonly #storage: EarlyStorage
   /** Tells us when another tab discards the document's unsent edits. */
   readonly #discardChannel: BroadcastChannel | undefined
   #referenceCount = 0
-  /** The client's document that adopts this one. */
+  /** The ordinary document that the running client opens, and that takes over from this one. */
   #clientDocument: Shared<DocumentEvents> | undefined
   /** A handle of our own on that document, which keeps it open (see `keepOpen`). */
   #placeholder: OpenHandle<DocumentEvents> | undefined
@@ -101,6 +101,7 @@ export class EarlyDocument {
     return this.#storage.identityId
   }
 
+  /** The safest place that all edits have reached. */
   get saved(): SharedDocument['saved'] {
     if (diverged.has(this.doc) || this.#error?.reason === 'storage-evicted') {
       return 'memory'
@@ -117,12 +118,12 @@ export class EarlyDocument {
     return this.#error
   }
 
-  /** Set if the client's document, which has adopted this one, has closed by itself. */
+  /** The error with which the client's document has closed, if it has. */
   get closedError(): WaypostError | undefined {
     return this.#clientDocument?.state === 'closed' ? this.#clientDocument.error : undefined
   }
 
-  /** True if this has been handed over to a document that stores no more edits. */
+  /** True if the client's document has taken over and then closed, so that nobody stores edits. */
   get isAbandoned(): boolean {
     return this.state === 'handed-over' && this.#clientDocument?.released !== undefined
   }
@@ -150,6 +151,7 @@ export class EarlyDocument {
     await this.device.commit()
 
     // Edits that the user has given up, by discarding them or by signing out, are no loss.
+    // A `signed-out` error has a reason if it was forced on the user, as when a device is removed.
     const hasUserSignedOut = this.#error?.code === 'signed-out' && this.#error.reason === undefined
     if (this.saved === 'memory' && !this.device.isFrozen && !hasUserSignedOut) {
       throw unsavedEditsError(this.#error)
@@ -157,9 +159,9 @@ export class EarlyDocument {
   }
 
   /**
-   * Opens a placeholder handle on the client's document, which is about to adopt this one. The
-   * early handles attach to that document only later. Without the placeholder, another caller could
-   * open and close it in between, which would shut it down while they are still in use.
+   * Keeps the client's document open until our last reference is released. A document shuts down
+   * when its last handle closes, and the handles that the application got from us move over to it
+   * only later. We therefore open a placeholder handle, which counts in their place.
    */
   keepOpen(document: Shared<DocumentEvents>): void {
     this.#clientDocument = document

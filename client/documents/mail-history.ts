@@ -121,7 +121,10 @@ interface StoredMessage {
 
 const sentKey = (messageId: string) => `sent ${messageId}`
 
-/** After a timeout the message stays in the outbox, and its receipt comes later. */
+/**
+ * If `send()` times out while its message stays in the outbox, the error has a `messageId`. The
+ * message's receipt then comes later.
+ */
 const isStillQueued = (error: unknown) => (error as WaypostError).messageId !== undefined
 
 /** Stores the channel's messages and receipts in the document, until that closes. */
@@ -262,7 +265,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       const encodedContent = encodeCbor([content], 'message')
       this.#store(key, { userId, isOwn, encodedContent, sentAtMs: sentAt.getTime() })
 
-      // The inbox deletes a message once this listener has finished, so it must be saved by then.
+      // Mail is deleted once this listener has finished, so the message must be saved by then.
       await this.#waitUntilSaved()
     })
 
@@ -300,6 +303,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     }
 
     const key = sentKey(sending.id)
+
+    // If the message is addressed to a peer id, we look up the user to whom that belongs.
     const userId = recipient.userId ?? getExtensions(this.#host).userOfKey?.(recipient.id as string)
     this.#store(key, { userId, isOwn: true, encodedContent, sentAtMs: Date.now() })
 

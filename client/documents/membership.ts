@@ -43,15 +43,23 @@ export class Membership {
   self: MemberKeys
   group: GroupAccess | undefined
   readonly room: DocumentAccess['room']
+  /** True if this client runs in the application's server. */
   readonly isServer: boolean
   readonly former: readonly MemberKeys[]
-  /** The invitation that this client can join with. It is cleared once the edge refuses it. */
-  invitation: MemberKeys | undefined
-  /** True if this client undoes a deletion, instead of erasing its copy. undelete.ts sets it. */
-  wantsUndelete = false
   /** The keys of each epoch, indexed by epoch number. */
   epochs: EpochKeys[] = []
+
+  // Other files set the next three fields.
+  /**
+   * The invitation that this client can join with. synced-document.ts may supply a new one, and
+   * log-admission.ts or roster-writer.ts clears it once it is of no more use.
+   */
+  invitation: MemberKeys | undefined
+  /** True if this client undoes a deletion, instead of erasing its copy. Set by undelete.ts. */
+  wantsUndelete = false
+  /** Called when the roster has new entries. Set by replica.ts. */
   onChange = () => {}
+
   readonly #suite: Suite
   readonly #device: DeviceLog
   /** The slot and epoch for which `epochs` was last decrypted. */
@@ -92,7 +100,7 @@ export class Membership {
   }
 
   get isWriter(): boolean {
-    return (this.role ?? 'read') !== 'read'
+    return this.role !== undefined && !this.isReader
   }
 
   get isReader(): boolean {
@@ -118,8 +126,9 @@ export class Membership {
   }
 
   /**
-   * True if anyone has the role `read`. Live edits then need a signature, because readers cannot
-   * check the MAC. Unused invitations count, so that edits are already signed when the guest joins.
+   * True if anyone has the role `read`. Edits that are sent straight to other clients then need a
+   * signature, because readers lack the key of the MAC that writers otherwise use. Unused
+   * invitations count, so that edits are already signed when the guest joins.
    */
   get hasReaders(): boolean {
     return this.roster.active.some(({ role }) => role === 'read')
@@ -138,6 +147,7 @@ export class Membership {
 
     const isFormer = ({ number, id }: RosterSlot) =>
       number === slot.replaces?.slot || former.some((keys) => equalBytes(keys.id, id))
+    // Both are versions: the one at which the slot ended, and the one at which this epoch began.
     const hasCurrentKeys = ({ until }: RosterSlot) => until > roster.epochSince
 
     return roster.slots.some((other) => hasCurrentKeys(other) && isFormer(other))
@@ -172,8 +182,8 @@ export class Membership {
       }
     }
 
-    this.#confirmedVersion =
-      this.roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmedHash)) + 1
+    const confirmed = this.roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmedHash))
+    this.#confirmedVersion = confirmed === -1 ? 0 : confirmed + 1
 
     if (this.roster.version > 0 || creation === undefined) {
       return
@@ -199,6 +209,8 @@ export class Membership {
 
     try {
       const parsed = await Promise.all(entries.map((bytes) => signatures.parse(bytes)))
+
+      // An entry states the version that it builds on, and so creates the next one.
       const isKnown = ({ hash, version }: LogEntry) => equalBytes(hash, roster.hashAt(version + 1))
 
       // An entry that we have may now come with envelopes that we lack.
@@ -208,6 +220,7 @@ export class Membership {
         }
       }
 
+      // A run is a series of entries that are all proven by the signature on the last one.
       const newEntries = parsed.filter((entry) => !isKnown(entry))
       for (const run of splitIntoRuns(newEntries)) {
         for (const entry of run) {

@@ -8,7 +8,7 @@
 // appends to the log a little later.
 //
 // A writer also records other clients' live edits as pending, because its own edits may depend on
-// them and their author might fail to append them (protocol/documents/append-schedule.ts).
+// them. If their author fails to append them, the writer *adopts* them, and appends them itself.
 //
 // A Y.Doc has *diverged* if it has edits that must never be saved, such as a reader's. It is
 // *damaged* if a malicious update has broken it. doc-binding.ts detects both.
@@ -36,6 +36,11 @@ import { type OutgoingState, PresenceSync } from './presence-sync.ts'
 import { problemError } from './problems.ts'
 import { newDeviceLog, type ReplicaOptions, type ReplicaPorts } from './replica-options.ts'
 
+/** Yjs keeps one list of operations for each client that has edited the document. */
+function hasContent(doc: Y.Doc): boolean {
+  return doc.store.clients.size > 0
+}
+
 export class Replica {
   /** The document's id as text. */
   readonly id: string
@@ -46,6 +51,7 @@ export class Replica {
   readonly presence: DocumentPresence
   readonly presenceSync: PresenceSync
   readonly peers: PeerSync
+  /** Set by the replica's owner, to learn when the state below may have changed. */
   onChange = () => {}
   readonly #ports: ReplicaPorts
   readonly #appends: AppendSchedule
@@ -54,13 +60,15 @@ export class Replica {
   readonly #queues = { in: new SerialQueue(), out: new SerialQueue(), peers: new SerialQueue() }
   readonly #binding: DocBinding
   #commitAlarm: Alarm | undefined
+  /** Set when `close` begins. `#isClosed` follows once the outgoing queue is empty. */
   #isClosing = false
   #isClosed = false
   #isDiscarded = false
 
   /**
    * Opens the replica with the content stored on this device. Call `log.connect()` to start
-   * syncing.
+   * syncing. `options.early` is set if the page has shown the stored content before the client
+   * started. Its Y.Doc is then loaded already, and the replica takes it over.
    */
   static async open(
     ports: ReplicaPorts,
@@ -77,12 +85,12 @@ export class Replica {
     }
 
     const device = early?.device ?? newDeviceLog(ports, access, options)
-    const [{ roster, updates }, confirmed] = await Promise.all([
+    const [{ roster, updates }, confirmedHash] = await Promise.all([
       early === undefined ? device.load() : { roster: early.roster, updates: [] },
       device.loadConfirmedHash(),
     ])
     const membership = new Membership(ports.suite, access, device)
-    await membership.load(roster, access.creation, confirmed)
+    await membership.load(roster, access.creation, confirmedHash)
 
     if (early?.state === 'ended') {
       throw early.error
@@ -146,13 +154,15 @@ export class Replica {
 
     membership.onChange = () => {
       this.peers.hideFormerMembers()
-      this.presenceSync.announce() // The others drop a state that is encrypted with an old key.
+
+      // The keys may have changed, and others drop a presence that is encrypted with an old one.
+      this.presenceSync.announce()
     }
 
     if (early !== undefined) {
       early.handOver()
       void device.commit() // Starts the retries if the last commit has failed.
-    } else if (doc.store.clients.size > 0) {
+    } else if (hasContent(doc)) {
       this.#addOwnContent(Y.encodeStateAsUpdate(doc))
     }
 
@@ -211,8 +221,9 @@ export class Replica {
 
   /** True if the Y.Doc has edits that can never be saved, because it is damaged or a reader's. */
   get hasUnsavableEdits(): boolean {
-    const unfinished = this.isDamaged ? this.doc._transactionCleanups : []
-    return this.hasDiverged || unfinished.some(({ local }) => local)
+    // A damaged Y.Doc never finishes its transactions, so later edits pile up in this list of Yjs.
+    const unfinishedTransactions = this.isDamaged ? this.doc._transactionCleanups : []
+    return this.hasDiverged || unfinishedTransactions.some(({ local }) => local)
   }
 
   /** A damaged Y.Doc stops reporting edits, and its content is no longer sent to peers. */
@@ -233,7 +244,7 @@ export class Replica {
     return this.#isDiscarded || isDivergedWriter
   }
 
-  // ---- what the document asks for ---------------------------------------------------------------
+  // ---- discarding, receiving and closing --------------------------------------------------------
 
   /**
    * Gives up the unsent edits. `deleteStored` removes them from storage. The application is told
@@ -254,6 +265,7 @@ export class Replica {
 
   receiveFromPeer(peer: SyncPeer, message: Uint8Array): void {
     this.#enqueue('peers', async () => {
+      // We cannot decrypt the message yet, but the log may be about to deliver the keys.
       if (this.membership.keys === undefined) {
         await this.log.idle
       }
@@ -298,11 +310,11 @@ export class Replica {
 
   /**
    * Applies updates from the edge's log. If the Y.Doc is still empty, they may be the whole
-   * document, which `load` applies faster. But linked peers need to hear of them.
+   * document, which `load` applies faster. However, `load` does not forward them to peers, so we
+   * use it only if there are none.
    */
   #applyLogged(updates: readonly Uint8Array[]): void {
-    const isEmpty = this.doc.store.clients.size === 0
-    if (isEmpty && !this.peers.isActive && !this.#isClosing) {
+    if (!hasContent(this.doc) && !this.peers.isActive && !this.#isClosing) {
       this.#binding.load(updates)
     } else {
       this.#binding.apply(updates, 'log')
@@ -320,12 +332,13 @@ export class Replica {
 
   /** Takes over the content that the application's own Y.Doc had before we opened it. */
   #addOwnContent(update: Uint8Array): void {
-    // A reader cannot save that content, so it diverges unless the log already has all of it.
     if (!this.membership.isReader) {
       this.device.addPending(update, IN_NEXT_ENTRY)
       return
     }
 
+    // A reader cannot save that content, so it diverges unless the log already has all of it. A
+    // `Coverage` is the set of Yjs operations that an update, or the log, contains.
     const content = Coverage.fromUpdate(update) ?? new Coverage()
     if (!this.device.coverage.contains(content)) {
       diverged.add(this.doc)
@@ -351,8 +364,8 @@ export class Replica {
   }
 
   #addPending(update: Uint8Array, dueAtMs: number): void {
-    const isShared = this.otherClientCount > 0 && update.length <= LIVE_BYTES_MAX
-    this.device.addPending(update, dueAtMs, isShared ? this.#ports.time.nowMs() : NOT_SHARED)
+    const wasSeenLive = this.otherClientCount > 0 && update.length <= LIVE_BYTES_MAX
+    this.device.addPending(update, dueAtMs, wasSeenLive ? this.#ports.time.nowMs() : NOT_SHARED)
     this.log.scheduleAppend()
     this.onChange()
   }
@@ -374,17 +387,16 @@ export class Replica {
 
     const nowMs = this.#ports.time.nowMs()
 
-    // If the author fails to append this edit, we append it instead. A daily allowance limits how
-    // much others can make us append, and edits beyond it are dropped. Edits from our own tabs are
-    // exempt. So are those from peers while we are cut off from the edge, because they have no
-    // other way to reach us.
-    const isFromOtherMember = source !== 'live' && source.name !== OTHER_TABS
-    const isLimited = source === 'live' || (isFromOtherMember && this.log.isSynced)
-    if (!isLimited && !this.log.isSynced) {
-      this.#appends.adopt(nowMs)
-    }
+    // We may have to adopt this edit. A daily allowance limits how much others can make us append,
+    // and edits beyond it are dropped. Edits from our own tabs are exempt. So are those from peers
+    // while we are cut off from the edge, because they have no other way to reach us.
+    const isFromOwnTab = source !== 'live' && source.name === OTHER_TABS
+    const isFromPeerWhileOffline = source !== 'live' && !this.log.isSynced
 
-    if (isLimited && !this.#appends.canAfford(update, nowMs)) {
+    if (isFromPeerWhileOffline) {
+      // Adopt the overdue edits here, where they are not charged to the allowance.
+      this.#appends.adopt(nowMs)
+    } else if (!isFromOwnTab && !this.#appends.canAfford(update, nowMs)) {
       return this.#ports.onDropped('over-window')
     }
 

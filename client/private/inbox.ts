@@ -41,7 +41,7 @@ const RECEIVED_MAX = 4_096
 const AGE_MAX_MS = MAIL_TTL_MS + DAY_MS
 
 export class Inbox {
-  /** The access key that this client last set on its mailbox. */
+  /** The key that senders need to write to our mailbox, as we last set it at the edge. */
   accessKey: Uint8Array | undefined
   readonly #context: RoutesContext
   readonly #received: ReceivedMessages
@@ -87,8 +87,8 @@ export class Inbox {
     const { host, clock, closed } = this.#context
     closed.throwIfAborted()
 
-    // A *loop* is an envelope that a user sends to itself to test its route. routes.ts has already
-    // picked out the loops of this session, so this is not one of them.
+    // A *loop* is an envelope that a user sends to itself to test its route. The loops that we are
+    // waiting for never get here, because routes.ts handles them.
     if (body.kind === 'loop') {
       return host.report.dropped('unexpected')
     }
@@ -101,6 +101,7 @@ export class Inbox {
       return host.report.dropped('stale')
     }
 
+    // Add the sender to the address book, so that we can answer.
     this.#context.book.remember(body.from)
 
     if (body.kind === 'receipt') {
@@ -163,7 +164,10 @@ export class Inbox {
 
     for (const { id, envelope } of page.envelopes) {
       const body = await this.open(fromBase64url(envelope) ?? new Uint8Array())
-      Promise.resolve(body && this.receive(body, 'mailbox')).then(
+
+      // We do not wait for the application. An envelope that cannot be opened is deleted too.
+      const receiving = body && this.receive(body, 'mailbox')
+      Promise.resolve(receiving).then(
         () => this.#deletableIds.push(id),
         // The envelope stays in the mailbox, so the next session reads it again.
         host.report.failure('receiving an envelope'),

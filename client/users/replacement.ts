@@ -37,7 +37,7 @@ export interface ReplaceResult {
   readonly lost: string[]
   /**
    * The URLs of the documents that have moved, but whose keys an admin has yet to change. Until
-   * then, a thief with the edge's help can still read them.
+   * then, someone who has the old identity can still read them, if the edge helps.
    */
   readonly unrotated: string[]
 }
@@ -70,9 +70,9 @@ export async function runReplacement(
   const serverAnswer = await account.login?.beginReplacement({ wantsSecret: usesServerSecret })
   const secret = options.secret ?? (serverAnswer?.secret as IdentitySecret)
 
-  // This device must be in the directory before it can replace the identity. A thief may have
-  // prevented that by using up the user's storage budget. Beginning the replacement has refilled
-  // the part of the budget that is reserved for recovery, so we try to enrol again.
+  // This device must be *enrolled* (listed in the directory) before it can replace the identity.
+  // That may have failed earlier, if a stolen device had used up the user's storage budget at the
+  // edge. Beginning the replacement has granted some more, so we try again.
   const users = getUsers(waypost)
   if (account.hasToken) {
     await users.requireEnrolment()
@@ -85,17 +85,19 @@ export async function runReplacement(
     await requireOpenEdge(edge)
   }
 
-  // Once the next identity exists, we move the documents to it, and connect with it to change the
-  // directory. `abandoned` names the identities of earlier attempts, which may have documents too.
+  // `replaceIdentity` derives the next identity from the secret, and passes it to our callback. The
+  // last argument covers earlier, unfinished attempts, which may have moved some documents already.
   const replacing = replaceIdentity(
     () => orAborted(Promise.resolve(secret()), signal),
     async (next) => {
       const moved = await moveDocuments?.(waypost, next)
 
-      // The note tells the user's new devices to wait for the list of the moved documents.
+      // Connecting as the next identity with `replace` changes the directory. The edge keeps the
+      // note for the user's other devices, which it tells to wait for the list of moved documents.
       const noteOption = moved && { note: Uint8Array.of(1) }
       const replace = isEnrolled ? ({ identity: true, ...noteOption } as const) : undefined
       const successor = await connectAs(next, replace)
+
       await Promise.resolve(moved?.finish(successor)).finally(() => successor.close())
 
       return { id: next.identity.id, lost: moved?.lost ?? [], unrotated: moved?.unrotated ?? [] }

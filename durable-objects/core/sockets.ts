@@ -28,7 +28,7 @@ export interface SocketSettings extends ProtectionSettings, TraceSettings {}
 export interface SocketOptions<State> extends HibernationOptions<State> {
   /** The binding of the object's class, through which a revocation reaches it. */
   readonly binding: string
-  /** Maximum number of unread bytes across all sockets. Enforced by `send`. */
+  /** Maximum number of bytes that we have sent, but clients have not read. Enforced by `send`. */
   readonly unreadMax?: number
   /** Maximum time that a client may go without pinging. Used by `isSilent` and `sweep`. */
   readonly silenceMs?: number
@@ -40,7 +40,7 @@ interface SocketDetails {
   readonly peer: Uint8Array | undefined
   /**
    * The socket's token buckets, each stored as the time at which it is full again. They start full
-   * after hibernation, but an object hibernates only after ten idle seconds.
+   * after hibernation. That gains a client little, because hibernation takes ten idle seconds.
    */
   readonly buckets: Map<Rate, number>
 }
@@ -82,9 +82,11 @@ export class Sockets<State> extends HibernatingSockets<State> {
 
   /**
    * Call this before `add`, in the same task. It returns false if the caller's address has too many
-   * sockets or unread bytes. It also closes any sockets that were admitted under other settings.
+   * sockets or unread bytes.
    */
   admits({ fingerprint, address, peer }: SocketCaller): boolean {
+    // The fingerprint identifies the access settings under which the Worker admitted this caller.
+    // If a deployment has changed them, this closes the sockets that were admitted before.
     this.adoptFingerprint(fingerprint)
 
     if (this.#unread.isAtAddressLimit(address ?? peer)) {
@@ -150,7 +152,7 @@ export class Sockets<State> extends HibernatingSockets<State> {
     }
   }
 
-  /** Records an offence by the client, which can lead to a ban. */
+  /** Reports that we have dropped one of the client's frames. That can lead to a ban. */
   noteDropped(socket: WebSocket, reason: string): void {
     const { peer } = this.#getDetails(socket)
     if (peer !== undefined) {
@@ -163,7 +165,10 @@ export class Sockets<State> extends HibernatingSockets<State> {
     return this.maySend(socket, frame.length) && sendTo(socket, frame)
   }
 
-  /** Counts `length` bytes as unread. A client that has too many is treated as a slow reader. */
+  /**
+   * Counts a frame that the caller is about to send. If the client has left too much unread, this
+   * closes its socket instead, and returns false.
+   */
   maySend(socket: WebSocket, length: number): boolean {
     if (!this.isTracked(socket)) {
       return false

@@ -93,7 +93,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
   constructor(ctx: DurableObjectState, env: LogSettings) {
     super(ctx, env)
     for (const socket of this.sockets.all.keys()) {
-      this.#idleExpiry.isOpenEdge = this.sockets.leaseOf(socket) === undefined
+      this.#idleExpiry.recordSocket({ hasLogin: this.sockets.leaseOf(socket) !== undefined })
     }
   }
 
@@ -149,7 +149,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       address: randomU32(Math.random),
       connectionId: upgrade.headers.get(DOCUMENT_HEADERS.connectionId) ?? '',
     }
-    this.#idleExpiry.isOpenEdge = upgrade.lease === undefined
+    this.#idleExpiry.recordSocket({ hasLogin: upgrade.lease !== undefined })
     sockets.add(upgrade, this.#createClient(upgrade.socket, record), {}, record)
 
     // The first frame travels with the upgrade, which saves a round trip.

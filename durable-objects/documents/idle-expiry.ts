@@ -15,18 +15,23 @@ const MARGIN_FACTOR = 1.01
 type ExpiryEnv = RawValuesOf<{ DOCUMENT_IDLE_MS: typeof DOCUMENT_IDLE_MS }>
 
 export class IdleExpiry {
-  /** Whether the last caller had no token. document-log.ts sets it once there has been one. */
-  isOpenEdge: boolean | undefined
   readonly #ctx: DurableObjectState
   readonly #env: ExpiryEnv
   readonly #alarm: Alarm
   readonly #budget: Budget
+  /** True if the newest socket was opened with a login, in which case the document is kept. */
+  #edgeHasLogins = false
 
   constructor(ctx: DurableObjectState, env: ExpiryEnv, alarm: Alarm, budget: Budget) {
     this.#ctx = ctx
     this.#env = env
     this.#alarm = alarm
     this.#budget = budget
+  }
+
+  /** Call this for each socket. Only its sockets tell an object whether the edge has logins. */
+  recordSocket({ hasLogin }: { readonly hasLogin: boolean }): void {
+    this.#edgeHasLogins = hasLogin
   }
 
   /** Undefined if the document does not expire. */
@@ -45,8 +50,9 @@ export class IdleExpiry {
    * is included in the cost of creating the document.
    */
   recordUse(payer: Payer): void {
-    const storedExpiryMs = this.expiresAtMs ?? Number.POSITIVE_INFINITY
-    if (payer === undefined || storedExpiryMs >= Date.now() + this.#idleMs) {
+    const { expiresAtMs } = this
+    const needsRenewal = expiresAtMs !== undefined && expiresAtMs < Date.now() + this.#idleMs
+    if (payer === undefined || !needsRenewal) {
       return this.postpone()
     }
 
@@ -70,7 +76,7 @@ export class IdleExpiry {
     const idleMs = this.#idleMs
     const storedExpiryMs = kv.get<number>(EXPIRY_KEY) ?? 0
 
-    const neverExpires = idleMs === NO_EXPIRY || this.isOpenEdge === false
+    const neverExpires = idleMs === NO_EXPIRY || this.#edgeHasLogins
     if (neverExpires) {
       if (storedExpiryMs > 0) {
         kv.delete(EXPIRY_KEY)

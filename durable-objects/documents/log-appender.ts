@@ -2,7 +2,8 @@
 // log-server.ts. The edge cannot decrypt them, so it checks only the author and the size.
 //
 // A *checkpoint* is a snapshot that replaces the log's beginning. A *blob* is content too large for
-// an entry, which the client uploads in parts beforehand. The *roster* lists the members.
+// an entry, which the client uploads in parts beforehand. The *roster* lists the members, each in a
+// numbered *slot*. The result `stale` tells a client to catch up with the log, and try again.
 
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import { isCheckpointDue } from '../../protocol/documents/compaction.ts'
@@ -69,6 +70,7 @@ export class LogAppender {
       return 'not-allowed'
     }
 
+    // An admin must have read the whole log to remove a member, so writers are briefly held back.
     if (pauses.isAppendingPaused(nowMs())) {
       return 'stale'
     }
@@ -80,7 +82,8 @@ export class LogAppender {
     // A checkpoint can be replaced only after another entry has followed it. We therefore leave the
     // checkpoint's size out when we check that first entry against the limit. Otherwise a writer
     // could block the document for good with one checkpoint that fills it.
-    const usedBytes = log.size.tailEntries === 0 ? log.rosterBytes : log.bytes
+    const isFirstAfterCheckpoint = log.size.tailEntries === 0
+    const usedBytes = isFirstAfterCheckpoint ? log.rosterBytes : log.bytes
     if (usedBytes + storedBytes([entry]) > bytesMax) {
       this.#requestCheckpoint(client)
       return 'over-quota'
@@ -155,6 +158,10 @@ export class LogAppender {
     }
   }
 
+  /**
+   * While an admin is downloading the log, only admins may replace its checkpoint. Otherwise a
+   * malicious writer could make the admin start over forever, and so avoid being removed.
+   */
   #mayCompact(client: LogClient): boolean {
     const isAdminReading = this.#options.pauses.isAdminReading(this.#options.nowMs())
     return this.#access.mayWrite(client) && (this.#access.isAdmin(client) || !isAdminReading)

@@ -52,7 +52,7 @@ interface StoredEntry {
 interface CountedPosition extends LogPosition {
   /**
    * The total size of all log entries up to this position, including those that a checkpoint has
-   * replaced.
+   * replaced. The size of a range of entries is thus the difference of two totals.
    */
   readonly total: number
 }
@@ -97,6 +97,7 @@ export function storedBytes(entries: readonly LogEntry[]): number {
 
 export class LogStore {
   readonly roster = new DocumentRoster()
+  // Only this class changes the next three fields.
   /** The position of the last entry, or that of the checkpoint if none follows it. */
   head: CountedPosition
   checkpoint: Checkpoint
@@ -109,20 +110,13 @@ export class LogStore {
     this.checkpoint = rows.get('checkpoint') ?? NO_CHECKPOINT
     this.#backups = rows.get('backups') ?? { logs: [] }
 
-    this.head = this.checkpoint
+    // If no entry follows the checkpoint, the newest row may be an older one that a backup needs.
+    const [newest] = [...rows.list<CountedPosition>({ prefix: 'entry/', reverse: true, limit: 1 })]
+    const lastEntry = newest?.[1]
+    this.head = lastEntry && lastEntry.seq > this.checkpoint.seq ? lastEntry : this.checkpoint
 
-    for (const [, last] of rows.list<CountedPosition>({
-      prefix: 'entry/',
-      reverse: true,
-      limit: 1,
-    })) {
-      // The last entry may belong to a backup.
-      if (last.seq > this.checkpoint.seq) {
-        this.head = last
-      }
-    }
-
-    // Replay the roster. Its signatures were verified when the entries were stored.
+    // Replay the roster. Its version is its number of entries, and so the index of the next row.
+    // The signatures were verified when the entries were stored.
     for (let row = this.#rosterRow(0); row; row = this.#rosterRow(this.roster.version)) {
       const entry = fromRow(row)
       this.roster.apply(entry, this.roster.check(entry) ?? {})
@@ -148,7 +142,7 @@ export class LogStore {
 
   // ---- the roster -------------------------------------------------------------------------------
 
-  /** When the content of a deleted document is erased. Nobody can bring that time forward. */
+  /** A deleted document can be restored for a while. This is when it is erased for good. */
   get erasesAtMs(): number | undefined {
     const { deletion } = this.roster
     return deletion && this.storedAtMs(deletion.version + 1) + UNDELETE_PERIOD_MS
@@ -174,9 +168,11 @@ export class LogStore {
   }
 
   /**
-   * Returns one page of the roster, which never ends within a run of entries that share one
-   * signature. To save space, an entry's signature is omitted if the next entry covers it and has
-   * no envelopes.
+   * Returns one page of the roster.
+   *
+   * Each entry contains the hash of the one before, so an admin's signature on the last of its
+   * consecutive entries proves that whole *run*. A page therefore never ends within a run. To save
+   * space, we omit a signature if the next entry proves it and has no envelopes.
    */
   rosterAfter(version: number): Uint8Array[] {
     const entries: LogEntry[] = []
@@ -262,10 +258,14 @@ export class LogStore {
       return undefined
     }
 
+    // Find the last entry that had been stored by then, with a binary search.
     const { checkpoint } = log
+    const entryCount = log.lastSeq - checkpoint.seq
     const isTooNew = (index: number) => this.#entryRow(checkpoint.seq + index + 1).atMs > dateMs
-    const lastSeq = checkpoint.seq + firstIndex(log.lastSeq - checkpoint.seq, isTooNew)
-    if (lastSeq === 0) {
+    const lastSeq = checkpoint.seq + firstIndex(entryCount, isTooNew)
+
+    const wasEmpty = lastSeq === 0
+    if (wasEmpty) {
       return undefined
     }
 
@@ -283,7 +283,10 @@ export class LogStore {
 
   // ---- checkpoints and backups ------------------------------------------------------------------
 
-  /** An admin's visit starts the time after which the oldest backup may be replaced. */
+  /**
+   * The oldest backup is kept until an admin has had time to notice any damage. That time starts
+   * when an admin reads the document.
+   */
   recordAdminVisit(nowMs: number): void {
     this.#saveBackups(afterAdminVisit(this.#backups, nowMs))
   }
@@ -295,8 +298,8 @@ export class LogStore {
   compact(entry: LogEntry, parts: readonly Uint8Array[], nowMs: number): number {
     const logsBefore = this.#logs
 
-    // A document with a single slot is private or has a password, so it has no admin who needs
-    // protection from a writer.
+    // Backups protect an admin from other members. They are needless if all users share one place
+    // in the roster, as in a private or password-protected document.
     if (this.roster.slots.length > 1) {
       this.#saveBackups(afterCheckpoint(this.#backups, this.#currentLog, nowMs))
     }

@@ -16,16 +16,19 @@ import type { LogClient } from './log-client.ts'
 const UPLOAD_PARTS_MAX = (2 * BLOB_BYTES_MAX) / CHUNK_BYTES
 
 /**
- * Uploads in progress. The map is global because all documents in an isolate share its memory
- * limit.
+ * Uploads in progress, the longest idle first. The map is global because all documents in an
+ * isolate share its memory limit.
  */
 const uploads = new Map<LogClient, Uint8Array[]>()
 
 /** Part 0 starts a new upload. A part that is out of order ends the upload with `stale`. */
 export function addUploadPart(client: LogClient, index: number, part: Uint8Array): RequestResult {
   const parts = index === 0 ? [] : (uploads.get(client) ?? [])
+
+  // A valid upload is added again below, which moves it to the end of the map.
   uploads.delete(client)
 
+  // Only the last part may be shorter than the others, so nothing can follow a short one.
   const isNext = index === parts.length && parts.every(({ length }) => length === CHUNK_BYTES)
   if (!isNext || part.length > CHUNK_BYTES) {
     return 'stale'
@@ -46,7 +49,7 @@ export function dropUpload(client: LogClient): void {
   uploads.delete(client)
 }
 
-/** Resolves to true if the parts make up exactly the blob that the entry names. */
+/** An entry names its blob by hash and length. Resolves to true if the parts have exactly those. */
 export async function matchesBlobName(
   suite: PlatformSuite,
   entry: LogEntry,

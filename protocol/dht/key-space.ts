@@ -79,7 +79,9 @@ export const ROOTS: readonly string[] = Array.from({ length: 2 ** SHARD_ROOT_BIT
 
 /** Bits are numbered from the most significant bit of the first byte. */
 export function bitAt(key: Key, index: number): 0 | 1 {
-  return (((key[index >>> 3] ?? 0) >>> (7 - (index & 7))) & 1) as 0 | 1
+  const byte = key[index >>> 3] ?? 0
+  const shift = 7 - (index & 7)
+  return ((byte >>> shift) & 1) as 0 | 1
 }
 
 /** Returns the first `bitCount` bits of a key as a string of zeros and ones. */

@@ -1,6 +1,10 @@
 // The wire format between clients and mailboxes: the frames on the WebSocket over which an owner
 // reads its mailbox, and the body of a *put*, the HTTP request with which a sender stores envelopes
 // (encrypted messages). mailbox/README.md shows the bytes.
+//
+// A *prekey* is a public key that the owner leaves in its mailbox, so that senders can encrypt to
+// it while it is offline. Most are used only once. An *access key* is a secret that the owner gives
+// to its contacts, which lets them write without a proof of work.
 
 import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../core/admission/limits.ts'
 import * as t from '../core/base/codec.ts'
@@ -87,7 +91,7 @@ export const MAIL_CODEC = t.union(
      * own.
      */
     signedPrekey: { publicKey: t.rest },
-    /** One of the owner's devices has taken the slot of another. Repeated on each connection. */
+    /** The owner had too many devices, so `by` has displaced `device`. Sent on each connection. */
     deviceReplaced: { atMs: t.u48, device: namedDevice, by: namedDevice },
   },
   { numbers: MAIL_FRAME },

@@ -1,4 +1,9 @@
-// What a room remembers about its members' reports, and the note in which it stores them.
+// Members send their room reports about their traffic and their links to other peers. The room
+// combines those into a report of its own, for the dashboard. These types are what it remembers in
+// between.
+//
+// A room loses its memory when it hibernates, except for a small *attachment* on each socket. This
+// state is therefore kept there, as one *note* per socket.
 
 import type { Metrics } from '../core/edge/metrics.ts'
 import { NOTE_LENGTH_MAX } from '../core/room/server/limits.ts'
@@ -19,16 +24,19 @@ export interface MemberState {
   readonly outsideLinks?: readonly ReportedOutsideLink[]
 }
 
-/** The last condition of a member, and the state of its rate limit. */
+/** How healthy a member last said that its connections were. */
 export interface MemberCondition extends Condition {
   readonly atMs: number
+  /** The token bucket that limits how often the member may send its condition. */
   readonly paidUntilMs: number
 }
 
 export interface RoomState {
+  /** When the room last sent its own report. */
   reportedAtMs: number
+  /** When such a report last included `counts`. */
   countsSentAtMs: number
-  /** True once there has been a moment at which every member had reported. */
+  /** True once every member has reported. The room then sends one report ahead of its schedule. */
   wasComplete: boolean
   /** The events that have not been sent to the metrics service yet. */
   counts: Metrics
@@ -48,8 +56,8 @@ export interface Note {
 
 /**
  * Encodes a note for a socket's attachment, which has a size limit. If the note is too long, the
- * member's links are left out. Should the room then hibernate, it loses this member's view of them,
- * and they count as one-sided until the member's next report.
+ * member's links are left out. Should the room then hibernate, it knows those links only from the
+ * reports of their other ends, until this member reports again.
  */
 export function encodeNote(note: Note): string {
   const text = JSON.stringify(note)

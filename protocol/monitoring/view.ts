@@ -28,7 +28,10 @@ export interface Alerting {
 /** The response of GET /network/metrics. */
 export type DeploymentView = ReturnType<typeof rangeView> & Alerting
 
-/** Builds the view of one time range. `steps` maps the start time of each step to its counts. */
+/**
+ * Builds the view of one time range, which is divided into equal steps. `steps` maps the start time
+ * of each to its counts. `everyMs` is how often clients report, and `peers` how many are in rooms.
+ */
 export function rangeView(
   steps: Map<number, Metrics>,
   range: RangeName,
@@ -46,7 +49,7 @@ export function rangeView(
     const atMs = fromMs + step * stepMs
 
     // Many reports for the current step have yet to arrive, so its average would be too low. We
-    // show the number of peers that are in rooms now instead, as the health view does.
+    // show the number of peers that are in rooms now instead.
     const isCurrentStep = atMs + stepMs > nowMs
     const clients = isCurrentStep ? peers : (averageClients[step] ?? 0)
     return { atMs, clients, ...summarizeStep(counts) }
@@ -93,6 +96,7 @@ export function summarizeDetails(metrics: Metrics) {
       return { regions: pair.split('/'), rttMs: ms, samples }
     }),
     paths: ['direct', 'relay'].map((path) => {
+      // `ended` counts the links that have closed, and `lastedS` adds up their lifetimes.
       const ended = readCount(metrics, 'ended', path)
       return {
         path,

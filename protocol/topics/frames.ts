@@ -32,7 +32,10 @@ function parsedFromCopy<Value extends { readonly bytes: Uint8Array }>(
 
 export const MESSAGE = parsedFromCopy(parseMessage)
 const ids = t.list(t.hex(ID_BYTES), { max: IDS_MAX })
-/** `isRelayPeer` means that the sender is a forwarder, which passes on the messages of others. */
+/**
+ * `wantsBodies` asks a neighbour for whole messages instead of only their ids. `isRelayPeer` means
+ * that the sender is a subscriber that passes on the messages of others.
+ */
 const mode = { wantsBodies: t.flag, isRelayPeer: t.flag }
 /** Unknown reasons from later protocol versions are decoded as `not-allowed`. */
 const reason = t.mapped(
@@ -63,17 +66,15 @@ const FRAME = t.union(
     have: { ids },
     /** Requests messages that a neighbour has announced. */
     want: { ids },
-    /**
-     * Tells a neighbour whether we want full messages or only ids, and whether we forward messages.
-     * The neighbour responds with `bodies`.
-     */
+    /** Tells a new neighbour our mode. The neighbour responds with its own, in `bodies`. */
     hello: mode,
-    /** Answers `hello`, and is sent again whenever the mode changes. */
+    /** States our mode without asking for an answer. It is sent again whenever that changes. */
     bodies: mode,
     /**
      * The relay's first frame on a socket, which states the edge's time. `edgeKey` is the public
      * key with which an edge that requires tokens endorses publishers, and `pass` is a newly issued
-     * admission pass. Either may be empty.
+     * admission pass. Either may be empty. A large topic has a tree of relays, and `node` is this
+     * relay's place in it.
      */
     welcome: {
       nowMs: t.u64,

@@ -212,7 +212,8 @@ async function putShare(c: EdgeContext): Promise<Response> {
     return refuse(c, 400, 'malformed', 'the body is empty')
   }
 
-  const maySend = ((c.get('lease')?.denied ?? 0) & DENIED.send) === 0
+  const deniedRights = c.get('lease')?.denied ?? 0
+  const maySend = (deniedRights & DENIED.send) === 0
   if (sender === undefined || !maySend) {
     const message = 'sharing needs a token with a user id and the right to send'
     return refuse(c, 403, 'not-allowed', message)

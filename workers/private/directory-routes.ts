@@ -1,6 +1,9 @@
 // The routes of the hop directory. A private message passes through a chain of peers, the *hops*,
 // and a hop's *layer* is its position in a chain. Hops register here, and every peer reads the
 // whole list, so a request reveals nothing about whom the peer talks to.
+//
+// Messages move at fixed intervals, called *ticks*. The edge serves the list as a snapshot, which
+// it took at `frozenAtMs`, so that all peers see the same one.
 
 import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -135,7 +138,9 @@ async function renewHop(c: EdgeContext): Promise<Response> {
   }
 
   const renew = () => getDirectory(c).renew(peer, application)
-  const layer = await paidWrite(c, HOP_ENTRY_COST, renew, (assigned) => assigned !== undefined)
 
-  return c.json({ layer })
+  // If the directory is full, it assigns no layer and stores nothing, so the write is refunded.
+  const assignedLayer = await paidWrite(c, HOP_ENTRY_COST, renew, (result) => result !== undefined)
+
+  return c.json({ layer: assignedLayer })
 }

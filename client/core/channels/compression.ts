@@ -34,7 +34,10 @@ const BACKLOG_BYTES_MAX = 32 * MIB
 /** Added to the size of each waiting message, to account for the memory of its bookkeeping. */
 const BACKLOG_OVERHEAD_BYTES = 256
 
-/** The work that is queued for a sending channel or for a remote endpoint. */
+/**
+ * Returns the queue that belongs to an object: a channel when we send, and the remote endpoint when
+ * we receive. `bytes` counts the received messages that are waiting in it.
+ */
 const getQueue = oncePer(() => ({ tasks: new SerialQueue(), bytes: 0 }))
 
 /**
@@ -59,6 +62,7 @@ export async function sendCompressed(
   const neverAborted = new AbortController().signal
   const limits = { timeoutMs, signal, closed: neverAborted }
 
+  // `within` enforces the timeout and the signal until the message is handed to `owner.send`.
   return within('send', limits, async (callSignal) => {
     return queue.tasks.run(async () => {
       // The call may time out or be aborted both while it is queued and during compression.
@@ -76,19 +80,21 @@ export async function sendCompressed(
 
 /** Returns the same bytes if the message is small, or if it does not shrink. */
 async function compressMessage(bytes: Uint8Array): Promise<Uint8Array> {
-  const message = bytes.length < PLAIN_BYTES_MIN ? undefined : decodeMessage(bytes)
+  const isSmall = bytes.length < PLAIN_BYTES_MIN
+  const message = isSmall ? undefined : decodeMessage(bytes)
   if (message === undefined || !hasContent(message)) {
     return bytes
   }
 
+  // Only the application's value is compressed. The rest of the message stays readable.
   const value = await compress(encodeCbor([message.value], 'message'))
   return value ? encodeMessage(message.room, { ...message, value, isCompressed: true }) : bytes
 }
 
 /**
  * Decompresses and validates a message. A sender's messages are decompressed one at a time, which
- * bounds the memory that it can claim. As with a schema, a result with `issues` rejects the
- * message.
+ * bounds the memory that it can claim. A failure is returned as `{ issues }`, which is how a
+ * channel's schema rejects a message too.
  */
 export async function validateCompressed<Result>(
   message: ReceivedMessage<ContentMessage>,

@@ -163,12 +163,15 @@ export class Requests {
 
   #abort(key: string, code: WaypostError['code'], problem: string): void {
     const reason = new WaypostError(code, problem, { hint: 'The request needs no answer.' })
-    cancellations.add(reason)
+    cancellations.add(reason) // A listener that throws this reason is not reported as faulty.
     this.#incoming.get(key)?.abort(reason)
     this.#incoming.delete(key)
   }
 
-  /** Replies to a request with the first listener result that is not undefined. */
+  /**
+   * Replies to a request with the first listener result that is not undefined. `results` has one
+   * entry for each listener, which is `FAILED` if it threw.
+   */
   reply(message: ChannelMessage<unknown, Request>, results: readonly unknown[]): void {
     const { endpoint, requestNumber, signal } = message
     if (signal?.aborted) {

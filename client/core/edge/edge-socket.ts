@@ -61,7 +61,7 @@ export interface EdgeSocketOptions {
 const CLOSE_ABNORMAL = 1006
 
 export class EdgeSocket {
-  /** The edge of the current attempt, or of the next one. */
+  /** The edge of the current attempt, or of the next one. Only this class changes it. */
   edge: Edge
   readonly #options: EdgeSocketOptions
   /** Why the last attempt failed to obtain a pass or a token. */
@@ -82,9 +82,9 @@ export class EdgeSocket {
   #isSilent = false
   #isFirstSocket = true
   /**
-   * The key under which `Edge.denials` remembers that the edge has denied access to this kind of
-   * background socket. Undefined for a room or topic that the application opened itself, whose
-   * denials are not remembered.
+   * Features open sockets in the background. If the edge denies access to one, we record that under
+   * this key, so that others of its kind fail without trying. Undefined for a room or topic that
+   * the application opened itself, which always gets to try.
    */
   readonly #denialKey: string | undefined
 
@@ -131,7 +131,6 @@ export class EdgeSocket {
     }
 
     this.#isFirstSocket = false
-
     this.#isSilent = true
 
     try {
@@ -181,19 +180,25 @@ export class EdgeSocket {
   }
 
   #onClosed(socketId: number, { code, reason }: { code: number; reason: string }): void {
-    // A ban is first announced in a frame, from which the owner has recorded a better `cause`.
+    // Before the edge closes a banned client's socket, it sends the details in a frame. The
+    // socket's owner has stored those as our `cause`, so we must not overwrite it.
     if (code !== CLOSE_CODE_BASE + REFUSAL.blacklisted) {
       this.#closeError = closeError(this.edge.url, code, reason)
     }
 
-    // Any code other than `CLOSE_ABNORMAL` comes from the edge, which is therefore not silent.
-    this.#isSilent &&= code === CLOSE_ABNORMAL
+    const isCodeFromEdge = code !== CLOSE_ABNORMAL
+    if (isCodeFromEdge) {
+      this.#isSilent = false
+    }
+
     this.#options.dispatch({ kind: 'socketClosed', socket: socketId, code, reason })
   }
 
   /** Handles the edge's message `renew ID DELAY_MS`, which replaces any earlier one. */
   async #renewLease(socketId: number, message: string): Promise<void> {
     const [, , delayMs] = message.split(' ')
+
+    // If the edge wants a renewal at once, the user's rights may have changed.
     const isImmediate = Number(delayMs) === 0
     if (isImmediate) {
       this.#options.edges.events.emit('accessInDoubt')
@@ -283,6 +288,9 @@ export class EdgeSocket {
     this.#options.earlyJoin?.abandon()
 
     const { edges } = this.#options
+
+    // The token is for another user than the one who owns this identity. We believe that only of an
+    // edge that the application has listed.
     if (reason === 'identity-foreign' && edges.configured.includes(this.edge)) {
       edges.events.emit('wrongUser')
     }
@@ -318,7 +326,8 @@ export class EdgeSocket {
 
     const denial = edge.denials.get(this.#denialKey ?? '') // No entry has an empty key.
     try {
-      // The diagnosis of the last failure may switch to a tunnel, or find that the edge refuses us.
+      // We may still be investigating why the last socket failed. Wait for the result, which may be
+      // that we need a tunnel, or that the edge refuses us.
       await edge.diagnosis
 
       if (denial !== undefined) {
@@ -329,9 +338,11 @@ export class EdgeSocket {
       // If we have no pass yet, passing `room` gets us a signed pass request instead, which the
       // room's route accepts in its place. That saves an HTTP request.
       const passOptions = needsPass ? { signal } : { room, signal }
+      // The token's provider recognises a socket's retries by this object.
+      const socketKey = earlyJoin ?? this
       const pass = canUseEarlyPass
         ? await earlyJoin.pass
-        : await edge.passWithToken(passOptions, room, earlyJoin ?? this)
+        : await edge.passWithToken(passOptions, room, socketKey)
 
       if (signal.aborted) {
         return

@@ -82,11 +82,13 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
   pendingKey.catch(() => {}) // It is awaited below, unless the call has already failed.
 
   let entry: OpenThing | undefined
+
   // `callSignal` aborts if this call times out or is cancelled, or the client or parent closes.
   const open = async (callSignal: AbortSignal): Promise<Api & HandleWithEvents<Events>> => {
     const key = await pendingKey
 
-    // A thing that is closing must have released its resources before it is opened again.
+    // `released` is a promise that exists once a thing has begun to close. It must have finished
+    // closing before it is opened again.
     while (openThings.get(key)?.resource.released) {
       await openThings.get(key)?.resource.released
     }
@@ -185,6 +187,7 @@ function createResource<Events extends HandleEvents>(
 const getOpenThings = oncePer((host: FeatureHost) => {
   const openThings = new Map<string, OpenThing>()
   const endAll = () => {
+    // `cause` is the error that has closed the client. It is undefined if the application did.
     const resources = [...openThings.values()].map(({ resource }) => resource)
     return Promise.all(resources.map((resource) => resource.end(host.signal.reason.cause)))
   }

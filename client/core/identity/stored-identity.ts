@@ -2,8 +2,8 @@
 // identity-manager.ts and the code for backups and replacements build on these functions.
 //
 // The record holds two secrets: the *root*, from which the identity's keys are derived, and the key
-// that encrypts its storage. If the root has been replaced, the *former* roots stay in that
-// storage.
+// that encrypts its storage. A user can replace the root, for example after a theft. The *former*
+// roots then stay in that storage.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -46,10 +46,7 @@ export interface UnlockedIdentity {
   readonly secrets: Secrets
   /** The signing key, which is slow to derive where WebCrypto lacks ML-DSA. */
   readonly peer: Peer
-  /**
-   * The identity's whole storage. After a replacement, it has a separate folder for each new key
-   * (see `storageOfKey`).
-   */
+  /** The identity's whole storage. Each root that has replaced the first has a folder in it. */
   readonly storage: Storage & { close(): Promise<void> }
 }
 
@@ -87,6 +84,7 @@ export async function withUnlocked<Result>(
       wipe(unlocked.secrets)
     }
 
+    // Closing the storage also closes the database below it.
     await (unlocked?.storage ?? database).close()
   }
 }
@@ -105,6 +103,7 @@ export async function deriveKeys(
   { storage, secrets, peer }: Omit<UnlockedIdentity, 'id'>,
   formerRoots: Uint8Array[],
 ) {
+  // Features derive their own keys from the feature key, so that they never see the root.
   const withFeatureKey = async (identity: Identity, root: Uint8Array) => ({
     ...identity,
     featureKey: await suite.hash.hmac(root, FEATURE_KEY_LABEL),
@@ -130,7 +129,10 @@ export async function deriveKeys(
   }
 }
 
-/** Chooses where identities are stored: in `hosted` if it is given, in IndexedDB, or in files. */
+/**
+ * Chooses where identities are stored: in IndexedDB in a browser, and in files in Node. A client on
+ * another platform, such as a Durable Object, brings its own storage as `hosted`.
+ */
 export async function openDevice(
   directory: string | undefined,
   hosted?: Device,
@@ -187,6 +189,8 @@ export async function storeIdentity(
     'encrypt',
     'decrypt',
   ])
+
+  // The secrets are encrypted with that new key, and also with the passphrase if there is one.
   const locked = passphrase !== undefined
   const sealed = await sealSecrets(cryptography, key, { name, id, locked }, secrets, passphrase)
 

@@ -28,12 +28,14 @@ export type Forward = (as: 'relay' | 'signal', bytes: Uint8Array) => void
 const WINDOW_BYTES = 128 * KIB
 
 export class Circuit implements Relay {
+  // `Relay` is what a link needs from a room. Unlike a room, a circuit has not sent the first
+  // handshake message in advance, and has no list of members and their rights.
   readonly name = 'waypost/circuit'
   readonly network: string
   readonly sentHello = undefined
-  /** A circuit has no roster from the edge, so it reports no rights for either endpoint. */
   readonly machine = { roster: { access: new Map() } }
-  /** The `onStall` of `confirm`. The link calls it when its messages do not get through. */
+
+  /** The link calls this when its messages do not get through. `confirm` sets it. */
   declare unanswered: () => void
   readonly #links: Links
   readonly #forward: Forward
@@ -68,12 +70,12 @@ export class Circuit implements Relay {
     this.#onChange = onChange
     this.#path = new RelayPath(this, { address: 0, session: identity.session }, member)
 
-    // `arrived` marks the link as verified, because it trusts a room to state its members' ids. In
-    // a circuit, only the third peer vouches for the id, so we undo that afterwards.
-    const isUnverified = links.all.get(connectionId)?.isUnverified ?? true
-    const isVisible = false
-    this.#link = links.arrived(this, member, isVisible)
-    this.#link.isUnverified = isUnverified
+    // `arrived` finds or creates the link, and marks its peer id as verified, because the edge
+    // vouches for the members of a room. The third peer could lie, so we restore the earlier mark.
+    const wasUnverified = links.all.get(connectionId)?.isUnverified ?? true
+    const isApplicationRoom = false
+    this.#link = links.arrived(this, member, isApplicationRoom)
+    this.#link.isUnverified = wasUnverified
     this.#link.limitWindow(WINDOW_BYTES)
   }
 
@@ -98,9 +100,9 @@ export class Circuit implements Relay {
   }
 
   /**
-   * Records that the endpoint has answered through this circuit. The circuit then keeps it in our
-   * rooms, as a direct connection does. `onStall` is called when the link has resent something
-   * several times without getting it through.
+   * Records that the endpoint has answered through this circuit. From now on it counts as
+   * reachable, even if it loses its connection to the edge. `onStall` is called when the link has
+   * resent something several times without getting it through.
    */
   confirm(onStall: () => void): void {
     this.unanswered = onStall
@@ -111,12 +113,12 @@ export class Circuit implements Relay {
   /**
    * Closes the circuit. A direct connection that was made through it stays open.
    *
-   * Pass `isCutOff` if the endpoint is still unreachable, which means that the third peer has
-   * failed. It may have interrupted a handshake, and left the two ends with different keys. The
-   * link would need 7 s to discover that, and the next circuit would be blamed for the delay. So we
-   * make the link start a new handshake as soon as it has a path again.
+   * Pass `isCutOff` if the circuit closes because the third peer has stopped forwarding.
    */
   close(isCutOff = false): void {
+    // An interrupted handshake may have left the two ends with different keys. The link would need
+    // 7 s to notice, during which the next circuit would seem broken too. Reporting our messages as
+    // unanswered makes it start a new handshake as soon as it has a path again.
     if (isCutOff && !this.#link.isDirectAlive) {
       this.#link.secure.unanswered()
     }

@@ -21,7 +21,10 @@ export interface RekeyRecord {
   readonly body: Uint8Array
 }
 
-/** The secure link's state of a path. `attached` is undefined while the path has no keys. */
+/**
+ * A path, and the session whose keys it uses. secure-link.ts replaces `attached` when that changes,
+ * and clears it while the path has no keys.
+ */
 interface AttachedPath {
   readonly path: Path
   readonly attached: { session: { layer: RecordLayer }; pathNumber: number } | undefined
@@ -112,10 +115,12 @@ export class LaterKeys {
 
     const channel = selectChannel(path, attached.pathNumber, 'control')
 
-    // Sealing fails only if the session has ended, and then the record is no longer needed.
+    // Encrypting fails only if the session has ended, and then the record is no longer needed.
     const sealed = await layer
       .seal(channel, answer.type, answer.body, nowMs())
       .catch(() => undefined)
+
+    // Encrypting was another wait, so we check again.
     const hasSameKeys = state.attached === attached
     if (sealed !== undefined && hasSameKeys) {
       path.send('control', sealed)

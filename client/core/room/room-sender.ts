@@ -87,7 +87,8 @@ export class RoomSender implements ChannelOwner {
 
     // The message goes to all endpoints that `to` names, and the first confirmation is enough.
     const sending = this.#findEndpoints(to).map(({ connectionId }) => {
-      // The member holds our message until it has our presence, so the machine may send that first.
+      // A member delivers our messages only once it has our presence. If that is still waiting to
+      // be sent to this member, this input sends it now.
       this.#room.dispatch({ kind: 'addressing', member: connectionId })
       return options.isUnordered
         ? delivery.sendUnordered(bytes, limits, connectionId)
@@ -106,6 +107,8 @@ export class RoomSender implements ChannelOwner {
     const { active, selfAndHost, presence, channels } = this.#room
     const outcome = Promise.withResolvers<Via>()
     const cancelDeadline = setSendDeadline(active.connection, options, outcome.reject)
+
+    // The receiving channel accepts or refuses the message through this, which settles the send.
     const handling = createHandling(
       (rejection) =>
         rejection ? outcome.reject(rejectionError(rejection)) : outcome.resolve('direct'),
@@ -123,12 +126,13 @@ export class RoomSender implements ChannelOwner {
     return outcome.promise.finally(cancelDeadline)
   }
 
-  /** Returns the route to the first recipient. */
+  /** Sends without acknowledgements. Returns the route to the first recipient. */
   #sendUnreliable(bytes: Uint8Array, to: To | undefined): Via {
     const { links } = this.#client
     const endpoints = to === undefined ? this.#room.members.everyone : this.#findEndpoints(to)
 
     if (to === undefined) {
+      // Broadcasts are paced according to how many other members are sending too.
       const otherSenders = this.#room.active.connection.machine.activeSenders(nowMs())
       this.#room.dispatch({ kind: 'unreliable', data: bytes, otherSenders })
     } else {
@@ -180,6 +184,8 @@ export class RoomSender implements ChannelOwner {
 
     const { members, selfAndHost } = this.#room
     const { connectionId } = parseRecipient(to)
+
+    // `to` may name one particular endpoint, by its connection id.
     const named = members.get(connectionId ?? '')?.endpoint
     if (named && belongsTo(named, to) && members.has(named.connectionId)) {
       return [named]
@@ -215,6 +221,7 @@ export class RoomSender implements ChannelOwner {
     roster.requireRight(this.#client.parts.identity, 'send')
   }
 
+  /** Called when a channel has dropped a message, because too many were waiting for a listener. */
   onOverflow({ endpoint, position }: ReceivedMessage): void {
     // The sender of a room-wide message is not notified when one member rejects it, so we report
     // the loss to our own application.

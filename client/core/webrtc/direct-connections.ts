@@ -42,6 +42,7 @@ export interface DirectOptions extends IceSource {
   extensions(): DirectExtensions
 }
 
+// The pieces of the client that `createDirectConnections` reads. Its features may load later.
 type Parts = Pick<DirectOptions, 'edges' | 'notDirect'> & {
   readonly iceServers: DirectOptions['custom']
 }
@@ -117,7 +118,7 @@ export class DirectConnections {
     return negotiation
   }
 
-  /** When something last arrived on the link's direct connection. See `LinkView.receivedAtMs`. */
+  /** When something last arrived on the link's direct connection. */
   receivedAtMs(link: ConnectableLink): number | undefined {
     return this.#negotiations.get(link)?.health.silentSinceMs(nowMs())
   }
@@ -153,7 +154,7 @@ export class DirectConnections {
       return notDirect
     }
 
-    // A blocked peer gets the same answer as one for which we have no space.
+    // A blocked peer is told that we have no space, so that it does not learn of the block.
     const isFull = this.#isAtLimit(link) && this.#findReplaceable(link) === undefined
     return isFull || links.blocked.has(link.id) ? 'too-many' : undefined
   }
@@ -165,13 +166,12 @@ export class DirectConnections {
   #isAtLimit({ isVisible }: ConnectableLink): boolean {
     const { links, extensions } = this.#options
     const { featureLinksMax = FEATURE_LINKS_MAX } = extensions()
-    // A visible link competes only with other visible ones, but a feature's link with all.
-    const connecting = [...links.all.values()].filter(
-      (other) => other.isConnecting && (other.isVisible || !isVisible),
-    )
+    const connecting = [...links.all.values()].filter((other) => other.isConnecting)
 
-    const limit = isVisible ? this.#connector.connectionsMax : featureLinksMax
-    return connecting.length >= limit
+    // A visible link competes only with other visible ones, but a feature's link with all.
+    return isVisible
+      ? connecting.filter((other) => other.isVisible).length >= this.#connector.connectionsMax
+      : connecting.length >= featureLinksMax
   }
 
   /**

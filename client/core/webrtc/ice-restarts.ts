@@ -24,8 +24,8 @@ export function withCurrentRole(offer: string, connection: Negotiated): string {
   // If the peer's last description was an offer, it may name no role. It then has the opposite of
   // ours.
   const ours = readDtlsRole(connection.currentLocalDescription)
-  const opposite = ours === 'active' ? 'passive' : 'active'
-  const theirs = readDtlsRole(connection.currentRemoteDescription) ?? (ours && opposite)
+  const oppositeOfOurs = ours && (ours === 'active' ? 'passive' : 'active')
+  const theirs = readDtlsRole(connection.currentRemoteDescription) ?? oppositeOfOurs
 
   return theirs === undefined ? offer : offer.replace(/^a=setup:actpass/gm, `a=setup:${theirs}`)
 }

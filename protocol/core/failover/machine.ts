@@ -271,7 +271,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     edge.silentAtMs = Math.min(edge.silentAtMs, nowMs)
     this.#markSuspect(index, nowMs)
 
-    // An answer from another edge would show that our own network is not at fault.
+    // Test another edge too. Its answer would show that our own network is not at fault.
     const alternative = this.#bestAlternative(index)
     if (alternative !== undefined && index === this.#currentIndex) {
       this.#edgeAt(alternative).testAtMs = nowMs
@@ -380,7 +380,8 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       edge.state = 'healthy'
       edge.testAtMs = NEVER
 
-      // Only a return from a working edge can count as a relapse later (see `RELAPSE_WINDOW_MS`).
+      // If this edge fails again soon, we will be slower to return the next time. That does not
+      // apply if we had no working edge to stay with.
       if (isUsable(this.#currentEdge) && index !== this.#currentIndex) {
         edge.returnedAtMs = nowMs
       }
@@ -392,7 +393,10 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     }
   }
 
-  /** Returns a random moment shortly after the current period on the wall clock has ended. */
+  /**
+   * Returns when to go back to a recovered edge. Peers meet only if they use the same edge, so all
+   * clients divide the wall clock into the same periods, and move shortly after one has ended.
+   */
   #nextReturnAtMs(nowMs: number): number {
     const intoPeriodMs = (this.#toWallClock(nowMs) + this.#phaseMs) % EDGE_RETURN_PERIOD_MS
     return nowMs - intoPeriodMs + EDGE_RETURN_PERIOD_MS + this.#random() * EDGE_RETURN_SPREAD_MS

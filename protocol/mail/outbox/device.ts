@@ -1,6 +1,6 @@
 // Tracks how far one of a recipient's devices has got in a *stream* (our numbered messages to that
 // recipient at one priority). stream.ts reads this state to choose between the device's link and
-// its mailbox, and sets `put`, `mustStartOver`, `retryAtMs`, `refusal` and `unansweredThrough`.
+// its mailbox.
 //
 // Both paths begin after the last acknowledged message, and the receiver drops what it gets twice.
 // So either path can take over at any moment, without regard for what the other has in flight.
@@ -25,12 +25,15 @@ interface PutInFlight {
   readonly through: number
   /** The stream's newest message when the request began. */
   readonly newest: number
-  /** True if we have rewound since, so that the answer must not advance the cursor. */
+  /** True if `rewind` has been called since, so that the answer must not advance the cursor. */
   isObsolete: boolean
 }
 
 export class DeviceProgress {
+  /** The last messages that the mailbox has `stored`, and that the device has `acknowledged`. */
   readonly cursor: DeviceCursor
+
+  // ---- the link
   /** A `stalled` link has failed or gone unanswered, so the mailbox is used instead. */
   link: 'none' | 'working' | 'stalled' = 'none'
   /** The last message that was handed to the link. */
@@ -42,11 +45,14 @@ export class DeviceProgress {
    * this one, so a later refusal must not make them fail.
    */
   unansweredThrough = 0
+
+  // ---- the mailbox. stream.ts starts the puts, and updates these fields when it does.
   put: PutInFlight | undefined
-  /** True until a put has begun to send the unacknowledged messages from the start. */
+  /** True if the next put must begin again with the first unacknowledged message. */
   mustStartOver: boolean
   /** The number of puts in a row that have failed. */
   failures = 0
+  /** No put starts before this time. */
   retryAtMs = 0
   /** Set if the last put was refused. It applies to the messages up to `through`. */
   refusal: { readonly failure: Failure; readonly through: number } | undefined
@@ -103,6 +109,7 @@ export class DeviceProgress {
     if (through > this.cursor.acknowledged) {
       this.cursor.acknowledged = through
 
+      // The device has everything that is in its mailbox, so nothing needs to be put there again.
       if (through >= this.cursor.stored) {
         this.cursor.repeatAtMs = undefined
       }
@@ -152,6 +159,8 @@ export class DeviceProgress {
    */
   endPut(outcome: PutOutcome, newest: number, nowMs: number, random: Random): void {
     const isCurrent = this.put?.isObsolete === false
+
+    // A request without an answer may still have stored its messages.
     if (outcome.kind === 'later' && !outcome.isAnswered) {
       this.unansweredThrough = Math.max(this.unansweredThrough, this.put?.through ?? 0)
     }

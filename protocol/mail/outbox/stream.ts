@@ -8,6 +8,10 @@
 // a *link* (a live connection) if it has one, and otherwise by a *put* into its mailbox. A field
 // that ends in `Through` is a message number, and covers all messages up to that one. `nowMs` is
 // the machine's own time, and `dateMs` the date by the edge's clock.
+//
+// A message is `queued`, then `sent` once it is in the mailboxes, and `delivered` once a device has
+// acknowledged it. It is `finished` when the recipient's application has handled or refused it.
+// Acknowledgements come over a link, or wait in our own mailbox until we *catch up* by reading it.
 
 import { type Rate, take } from '../../core/base/token-bucket.ts'
 import { HOUR_MS, KIB, NEVER } from '../../core/base/units.ts'
@@ -70,6 +74,7 @@ export interface StreamContext extends OutboxOptions {
 }
 
 export class OutboxStream {
+  /** The stored part of the stream. `#save` adds the progress of each device. */
   readonly record: Omit<StreamRecord, 'devices'>
   /** Keyed by id, in the order of their numbers. */
   readonly messages = new Map<string, OutboxMessage>()
@@ -80,6 +85,7 @@ export class OutboxStream {
   needsCatchUp = false
   readonly #context: StreamContext
   readonly #devices = new Map<PeerId, DeviceProgress>()
+  /** Our requests for the device list. Setting `isStale` holds puts back until a new answer. */
   readonly #lookups = new ListLookups()
   /** The date on which the next message expires, or stops waiting for its `handled` receipt. */
   #nextDeadlineMs = NEVER
@@ -114,7 +120,9 @@ export class OutboxStream {
     this.record.lastNumber = Math.max(this.record.lastNumber, message.number)
 
     // While we were not running, the devices may have changed or lost what their mailboxes had.
-    this.#lookups.isStale ||= message.state === 'sent' || !this.#hasListVersion
+    if (message.state === 'sent' || !this.#hasListVersion) {
+      this.#lookups.isStale = true
+    }
   }
 
   add(added: NewMessage, number: number, nowMs: number): void {
@@ -122,7 +130,11 @@ export class OutboxStream {
     this.#insert(message)
     this.record.lastNumber = number
     this.record.usedAtMs = this.#context.dateMs(nowMs)
-    this.#lookups.isStale ||= !this.#hasListVersion && !this.#lookups.isInFlight
+
+    const needsFirstList = !this.#hasListVersion && !this.#lookups.isInFlight
+    if (needsFirstList) {
+      this.#lookups.isStale = true
+    }
 
     for (const device of this.#devices.values()) {
       device.retryIfRefused()
@@ -194,12 +206,16 @@ export class OutboxStream {
     this.#save()
   }
 
-  /** Reports outcomes, and releases what is no longer needed. */
+  /**
+   * Reports outcomes, and releases what is no longer needed. `caughtUpAtMs` is the date on which we
+   * last read all acknowledgements in our own mailbox.
+   */
   review(nowMs: number, caughtUpAtMs: number): void {
     const dateMs = this.#context.dateMs(nowMs)
     const acknowledged = [...this.#devices.values()].map(({ cursor }) => cursor.acknowledged)
-    // Every device has the messages up to `completeThrough`. It stops at `listedThrough`, because a
-    // newer message may also be meant for a device that we have not heard of yet.
+
+    // Every device has the messages up to `completeThrough`. Those added after we last checked the
+    // device list never count, because the recipient may have a device that we have not heard of.
     const completeThrough = Math.min(this.record.listedThrough, ...acknowledged)
     const transmittedThrough = lastTransmitted(this.record)
 
@@ -322,6 +338,7 @@ export class OutboxStream {
     const isEmpty = listing.devices.length === 0
     const isSignedOut = isEmpty && listing.hadDevices
 
+    // A user who has signed out everywhere gets a stand-in for the device of their next login.
     const devices = isSignedOut ? [nextLoginDevice(this.record.to)] : listing.devices
     this.#setDevices(devices, listing.hadDevices)
     this.#confirmList(through, nowMs)
@@ -355,6 +372,7 @@ export class OutboxStream {
       // A new identity's first device can have a link before the edge lists it.
       const mayLackMailbox = device.link !== 'none' && !hadDevices
       if (!listed.includes(id) && !mayLackMailbox) {
+        // The removed device may have been stolen, and must not acknowledge any new messages.
         retireAckKeys(this.record, this.#devices)
         this.#devices.delete(id)
       }
@@ -410,7 +428,7 @@ export class OutboxStream {
     }
   }
 
-  /** Applies `GREETING_RATE`. If a greeting is ignored, what the device has missed is mailed. */
+  /** Returns false if the device greets too often. It then gets what it missed by its mailbox. */
   #tryToAcceptGreeting(device: DeviceProgress | undefined, nowMs: number): boolean {
     const isFirstGreeting = device?.link === 'none'
     const hasNothingToResend = this.bytes === 0
@@ -444,6 +462,7 @@ export class OutboxStream {
   }
 
   #put(device: DeviceProgress, nowMs: number): void {
+    // After a failure, we try the mailbox with a single message.
     const window = device.failures > 0 ? PROBE_WINDOW : PUT_WINDOW
     const dateMs = this.#context.dateMs(nowMs)
     const request = { cursor: device.cursor, start: device.reachedThrough, window, dateMs }
@@ -469,6 +488,7 @@ export class OutboxStream {
     let backlogBytes = 0
     for (const { number, bytes } of this.messages.values()) {
       if (number > device.cursor.acknowledged && bytes > 0) {
+        // Even a tiny message is padded to the smallest size of envelope.
         backlogBytes += Math.max(bytes, MAIL_ENVELOPE_CLASSES[0])
       }
     }
@@ -489,6 +509,8 @@ export class OutboxStream {
     const { to, priority, listVersion } = this.record
     const stream = this.record.id
     const oldest = this.messages.values().next().value?.number ?? 0
+
+    // The messages carry a secret key, with which the device authenticates its acknowledgements.
     const ackKey = findOrAddAckKey(this.record, cursor.id, oldest, this.#context)
     const common = { stream, priority, oldest, ackKey: ackKey.key }
 
@@ -532,8 +554,9 @@ export class OutboxStream {
     input: Extract<StreamInput, { kind: 'acknowledged' }>,
     nowMs: number,
   ): void {
+    // Each of the `runs` is a range of messages that had the same fate at the device.
     const { ackKey, runs, hasGap, via } = input
-    const key = this.record.keys.find(({ key }) => key === ackKey)
+    const key = this.record.keys.find((candidate) => candidate.key === ackKey)
     if (key === undefined) {
       return
     }
@@ -557,8 +580,9 @@ export class OutboxStream {
       }
 
       const fate = findFate(runs, message.number)
-      // `fate` is what became of the message at the device. `skipped` confirms nothing, and a fate
-      // that equals the message's state has already been reported.
+
+      // `skipped` means that the device never got the message. A fate that equals the message's
+      // state has already been reported.
       const isUnreported = fate !== 'skipped' && fate !== message.state
       if (isUnreported) {
         this.#reportFate(message, fate, via)

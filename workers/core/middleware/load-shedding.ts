@@ -119,6 +119,7 @@ export async function findPassHolder(request: Request, env: Env): Promise<string
   const { hash, ring } = await getPassKeys(env)
   const pass = await checkPass(hash, ring, splitCredentials(text).pass, { network }, Date.now())
 
+  // A string is the reason why the pass is invalid.
   return typeof pass === 'string' ? undefined : `${network}/${peerIdText(pass.subject)}`
 }
 

@@ -13,7 +13,8 @@
 // Full storage must not block all writes for months. As storage fills up, the daily byte budgets
 // therefore shrink to a sustainable rate.
 //
-// A write that locks a thief out may exceed these budgets, by drawing on a reserve (reserves.ts).
+// A user must always be able to revoke access, for example that of a stolen device. Such writes may
+// exceed these budgets, by drawing on a reserve (reserves.ts).
 //
 // A *draw* is a request for part of a budget. The whole state is one small value, so a draw costs
 // one written row. The ledger charges that row to the payer too.
@@ -80,6 +81,7 @@ function unusedBudgets(): Omit<LedgerState, 'day' | 'expiring'> {
 
 export class Ledger {
   readonly state: LedgerState
+  /** The setting `BUDGET_SCALE`, which multiplies the budgets. */
   readonly #scale: number
 
   constructor(scale: number, state?: LedgerState) {
@@ -89,12 +91,14 @@ export class Ledger {
 
   /**
    * Grants the cost if the budgets can cover it, and adds the requested advance if they can cover
-   * both. The host must store the state before it reports a grant.
+   * both. An advance lets the caller pay for later writes without another draw. The host must store
+   * the state before it reports a grant.
    */
   draw(markedPayer: number, cost: Cost, wantedAdvance: Amount, nowMs: number): Draw {
     this.#advanceDay(nowMs)
 
-    // `withReserve` marks a payer by adding `PAYERS` to its number, so we remove that mark.
+    // Payers are numbered below `PAYERS`. If a write may use the reserve, the caller has added
+    // `PAYERS` to the number as a mark.
     const payer = markedPayer % PAYERS
     const needed = plus(cost, LEDGER_ROW)
 
@@ -104,7 +108,8 @@ export class Ledger {
         return { exhausted }
       }
 
-      // The write locks someone out, so it may use the reserve. It gets no advance from there.
+      // Try the payer's reserve, and then the extra one that the application's server can grant.
+      // Neither gives an advance.
       const isGranted =
         drawReserve(this.state, payer, needed, this.#scale) || drawCredit(this.state, payer, needed)
       if (!isGranted) {
@@ -194,8 +199,9 @@ export class Ledger {
 
   /** Returns the fraction of the daily byte budgets that the remaining storage allows. */
   #storageShare(): number {
-    // Today may use what earlier days have left free, plus one day's slice of the storage reserve.
-    // That slice is small enough for the reserve to last until the oldest data expires.
+    // The last `STORED_RESERVE_BYTES` of storage are handed out in daily slices, which are small
+    // enough to last until the oldest data expires. Today may use one slice, plus whatever earlier
+    // days have left free of the remaining storage.
     const earlierBytes = this.storedBytes - this.state.total.bytes
     const freeBytes = STORED_BYTES_MAX - STORED_RESERVE_BYTES - earlierBytes / this.#scale
     const todayBytes = Math.max(0, freeBytes) + STORED_RESERVE_BYTES / (RETENTION_DAYS_MAX + 1)
@@ -241,8 +247,12 @@ export class Ledger {
   /** Returns how much of its budget a payer gets when this much of the deployment's is used. */
   #shrunkShare(usedFraction: number): number {
     // `headroom` is 1 until `SHRINK_THRESHOLD` is reached, and then falls to 0.
-    const headroom = Math.min(1, Math.max(0, 1 - usedFraction) / (1 - SHRINK_THRESHOLD))
-    return Math.max(headroom ** 2, PAYER_SHARE_MIN / Math.max(1, this.#scale))
+    const unusedFraction = Math.max(0, 1 - usedFraction)
+    const headroom = Math.min(1, unusedFraction / (1 - SHRINK_THRESHOLD))
+
+    // Every payer keeps a small amount, which does not grow with the scale.
+    const shareMin = PAYER_SHARE_MIN / Math.max(1, this.#scale)
+    return Math.max(headroom ** 2, shareMin)
   }
 
   /** On a new day, resets the daily budgets and forgets the bytes that have expired. */

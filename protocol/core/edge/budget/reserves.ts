@@ -1,9 +1,11 @@
-// An exhausted storage budget must not keep anyone from locking a thief out. Such writes name their
-// payer with `withReserve`, and the ledger (machine.ts) then lets them fall back on a small
-// *reserve* that no other write can touch.
+// Each *payer* (a user or an address) has a daily budget for writes to storage. Someone who steals
+// a user's device could spend that budget, so that the user cannot afford to revoke its access.
+// Writes that revoke access may therefore fall back on a small *reserve*, which no others can
+// touch. The ledger (machine.ts) calls these functions once the ordinary budget has run out.
 //
-// A thief or strangers could use up the reserves too. The application's server can therefore give a
-// user a *credit*, which is one more reserve. It is drawn last, and counts towards no shared total.
+// The thief could use up the reserve too, so it is *refilled* when the user signs the thief out. As
+// a last resort, the application's server can give a user a *credit*. That is one more reserve,
+// which does not count towards the limit that all reserves share.
 
 import { type Amount, covers, NOTHING, plus } from './amount.ts'
 import { DEPLOYMENT_RESERVE, PAYER_RESERVE, PAYERS, REFILLS_PER_DAY } from './limits.ts'
@@ -101,6 +103,8 @@ export function resetReserve(state: ReserveState, payer: number, refill: Refill)
   const isRepeated =
     refill.sparedLoginMs !== undefined &&
     sameCause.some(({ sparedLoginMs }) => sparedLoginMs === refill.sparedLoginMs)
+
+  // Refills are limited, because a thief can ask for them too. An unused reserve must not cost one.
   const isUnused = used.rows === 0
   const hasNoRefillsLeft = sameCause.length >= REFILLS_PER_DAY
   if (isUnused || isRepeated || hasNoRefillsLeft) {

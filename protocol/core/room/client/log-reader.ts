@@ -7,7 +7,8 @@
 // frame as it arrives.
 //
 // The *log* is the room's numbered sequence of joins, leaves and reliable frames. The *roster* is
-// its list of current members. A restart of the room begins a new log.
+// its list of current members. A restart of the room begins a new log. A member's *address* is its
+// number in frames, which is reused after it leaves. Its *session* identifies one running client.
 
 import { equalBytes } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
@@ -60,7 +61,7 @@ type EntryFrame = FrameOf<(typeof ENTRY_KINDS)[number]>
 
 export class LogReader {
   readonly roster = new Roster()
-  /** The id is 0 until we first enter the room. */
+  /** Which log we are reading, and how far we have got. The id is 0 until we first enter. */
   readonly log = { id: 0, position: 0 }
   /** Our own entry, as of the last welcome. */
   self: OwnEntry | undefined
@@ -78,6 +79,7 @@ export class LogReader {
     const listed = frames.flatMap((frame) => (frame.kind === 'roster' ? frame.members : []))
     const resumption = this.#compareLogs(welcome, frames.filter(isEntry).length)
     if (resumption.log === 'new') {
+      // A restart has closed every socket. We keep the members for a while, in case they return.
       this.roster.awaitAll(nowMs)
       this.self = undefined
     }
@@ -257,6 +259,7 @@ export class LogReader {
     return equalBytes(session, this.#session)
   }
 
+  /** The roster lists a member that has lost its socket with a `connectedAtMs` of 0. */
   #isLostAndDropped({ connectedAtMs }: RosterMember): boolean {
     const isReconnecting = connectedAtMs === 0
     return this.#dropsLostMembers && isReconnecting

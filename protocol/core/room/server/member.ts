@@ -1,5 +1,8 @@
 // A connected member of a room, and the binary record that its socket attachment holds while the
 // Durable Object hibernates.
+//
+// An attachment is the small amount of data that Cloudflare keeps with each socket. A room writes
+// nothing to storage, so the members' records also carry the state of the room itself.
 
 import { concat } from '../../base/bytes.ts'
 import { FULL } from '../../base/token-bucket.ts'
@@ -25,7 +28,7 @@ export interface RoomHeader {
   readonly reconnecting: number
 }
 
-/** The machine modifies the mutable fields in place, and then emits `save`. */
+/** The room's state machine changes these fields in place, and then has the record saved. */
 export interface ConnectedMember extends RosterMember {
   /** Equal for members with the same password. The room never reveals it. */
   readonly audience: number
@@ -39,7 +42,7 @@ export interface ConnectedMember extends RosterMember {
   metadata: Uint8Array
   /**
    * Three token buckets: one for messages, one for bytes, and one for the refusals that we tolerate
-   * before closing the socket.
+   * before closing the socket. Each is stored as the time at which it is full again.
    */
   tokensPaidUntilMs: number
   bytesPaidUntilMs: number
@@ -51,7 +54,7 @@ export interface ConnectedMember extends RosterMember {
   refusedUntilMs: number
   /** A possibly outdated copy of the room's counters. */
   header: RoomHeader
-  /** The part of the room's state that this member's attachment holds (shares.ts). */
+  /** A portion of the room's log and reconnecting members, which shares.ts spreads over sockets. */
   share: Uint8Array
 }
 
@@ -71,8 +74,8 @@ export function newMember(entry: RosterMember, nowMs: number, audience = 0): Con
 }
 
 /**
- * Replaces the member's metadata. In a group, its first `originBytes` bytes stay, because the edge
- * wrote them (../origin.ts).
+ * Replaces the member's metadata, except for its first `originBytes` bytes. In some rooms the edge
+ * writes there where the member connects from (../origin.ts), which the member must not change.
  */
 export function setMetadata(
   member: ConnectedMember,
