@@ -57,7 +57,7 @@ export class MessageScanner {
     return completeBytes
   }
 
-  /** A stranger can send nothing but headers, so this must not allocate. */
+  /** An attacker could send a flood of empty frames, so this must not allocate memory. */
   #readHeader(byte: number): void {
     const index = this.#headerIndex++
 

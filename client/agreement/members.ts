@@ -178,8 +178,8 @@ export async function isThisDevice({ waypost, self }: FeatureHost, name: string)
 
 /**
  * A member list names a device either by one of its connection ids, or by a device id that this
- * function has shortened to the same size. It sets the first bit, because every name without that
- * bit belongs to the device that generated the identity.
+ * function has shortened to the same size. A name whose first bit is 0 means the device that
+ * generated the identity, so we set that bit to rule out a mix-up.
  */
 function toDeviceName(deviceId: string): string {
   const [first = 0, ...rest] = parsePeerId(deviceId).subarray(0, SESSION_BYTES)

@@ -54,6 +54,7 @@ export function syncClosedDocuments(
     for (const id of ids) {
       documents.host.signal.throwIfAborted()
 
+      // The user has opened the document since we planned the round, so it syncs by itself.
       if (documents.isOpen(id) && !unsentIds.has(id)) {
         continue
       }
@@ -107,6 +108,8 @@ async function withRoundLock(
 async function findUnsent(documents: OpenDocuments): Promise<Set<string | undefined>> {
   const pending = await documents.host.storage.list(FOLDERS.pending)
   const notBeingSent = pending.filter(([key]) => !documents.isSending(key))
+
+  // Each key begins with `pending/<document id>/`.
   return new Set(notBeingSent.map(([key]) => key.split('/')[1]))
 }
 
@@ -167,7 +170,8 @@ async function syncDocument(
 ): Promise<'done' | 'failed' | 'storage-failed'> {
   const access = await listedAccess(documents, id, item)
 
-  // The user may no longer open it. That counts as a check, so that the next rounds skip it.
+  // The user may no longer open the document. Rounds choose documents by the date of their last
+  // check, so we record one, or every round would choose this document again.
   if (access === undefined) {
     const date = encodeCbor([wallClockMs()], 'date')
     await documents.host.storage.commit(new Map([[FOLDERS.checked + id, date]]))
@@ -197,12 +201,13 @@ async function syncDocument(
   }
 
   if (outcome === 'deleted') {
+    // The replica is erasing this device's copy. We wait until that is done.
     await documents.erasures
     return 'done'
   }
 
-  // The edge has refused the document for a lasting reason. We record it as checked anyway, or
-  // every round would choose it again.
+  // The edge has refused the document for a lasting reason. As above, we record the check so that
+  // the next rounds skip it.
   replica.device.saveCheckedDate(wallClockMs())
   await replica.device.commit()
   return replica.device.hasFailed ? 'storage-failed' : 'done'

@@ -28,6 +28,7 @@ interface ListOwner {
   readonly hasLostAccess: boolean
   reportChanges(): void
   changeRoster(what: string, build: RosterTask['build'], options?: CallOptions): Promise<void>
+  /** Runs the work under the call's timeout and signal. `what` names the call in errors. */
   within<Result>(
     what: string,
     work: (limits: CallOptions) => Promise<Result>,
@@ -43,7 +44,7 @@ export interface Sharing {
   find(userId: string): Promise<UserRecord>
   /** Resolves to every key that the user has or had, whether or not it is trusted. */
   listKeys(userId: string): Promise<string[]>
-  /** Throws if the key belongs to a user whose new key awaits approval. */
+  /** Throws if the peer's user has changed keys, and the application has not approved that yet. */
   checkKey(id: PeerId): void
   /**
    * Calls `addMember` with the user's published keys, and then puts the document into the user's
@@ -61,7 +62,10 @@ type UserOrPeer = Parameters<DocumentMembers['add']>[0]
 export class MemberList implements DocumentMembers {
   /** Resolves to the name that invite URLs carry. opening.ts sets it. */
   findName = async () => ''
-  /** The members' user ids after the last lookup, for detecting a change. */
+  /**
+   * Changes whenever a lookup finds another user id for a member. The document compares it with its
+   * previous value, to decide whether to emit a `members` event.
+   */
   userIdsSnapshot = ''
   readonly #host: FeatureHost
   readonly #replica: Replica
@@ -245,22 +249,19 @@ export class MemberList implements DocumentMembers {
     const ids = seed ? [(await memberKeys(suite, seed)).id] : peers.map(parsePeerId)
     let removed: RosterSlot | undefined
 
-    // This runs again after every change of the roster, until none of the member's slots is left.
+    // `follow` finds the slots of an id and of the keys that have replaced it. `build` removes one
+    // of them at a time, and returns undefined when none is left.
     const build = async () => {
       const [slot] = ids.flatMap((id) => membership.roster.follow(id))
       removed = slot ?? removed
 
-      // Somebody may use an invitation while we cancel it. Its slot has then ended with a `join`,
-      // and the call must not seem to have succeeded.
-      const isUsedInvitation =
-        removed?.invitation && membership.roster.entries[removed.until - 1]?.kind === 'join'
-      if (removed && !isUsedInvitation) {
-        return slot && membership.changes.remove(slot.id, wallClockMs())
+      // Somebody may use an invitation while we cancel it. The call must then fail too.
+      if (removed === undefined || this.#isUsedInvitation(removed)) {
+        const problem = 'remove: there is no such member or unused invitation'
+        throw new WaypostError('not-found', problem, { hint: 'See `members.list()`.' })
       }
 
-      throw new WaypostError('not-found', 'remove: there is no such member or unused invitation', {
-        hint: 'See `members.list()`.',
-      })
+      return slot && membership.changes.remove(slot.id, wallClockMs())
     }
 
     await this.#changeRoster('remove', build, limits)
@@ -268,6 +269,12 @@ export class MemberList implements DocumentMembers {
     if (removed) {
       await this.withdrawShare(removed)
     }
+  }
+
+  /** Returns true if the slot was an invitation, and the entry that ended it is a `join`. */
+  #isUsedInvitation({ invitation, until }: RosterSlot): boolean {
+    const endingEntry = this.#replica.membership.roster.entries[until - 1]
+    return invitation !== undefined && endingEntry?.kind === 'join'
   }
 
   /**

@@ -3,7 +3,7 @@
 // The *roster* is the document's signed list of members and invitations.
 // The *catalogue* is the private document that lists all of the user's other documents.
 
-/** Key prefixes in this feature's storage. Each prefix is followed by the document's id. */
+/** Key prefixes. Unless noted otherwise, each is followed by the document's id. */
 export const FOLDERS = {
   roster: 'roster/',
   /** The hash of the newest roster entry that the edge has confirmed. */
@@ -15,7 +15,9 @@ export const FOLDERS = {
   role: 'role/',
   /** The id of a document. This prefix is followed by a hash of how it was opened. */
   shortcut: 'shortcut/',
+  /** The edits and snapshots that the edge has stored. */
   log: 'log/',
+  /** The edits that the edge has not stored yet. */
   pending: 'pending/',
   /**
    * The seed of a password-protected document, so that its URL alone can open it on this device.
@@ -23,7 +25,10 @@ export const FOLDERS = {
   seed: 'seed/',
   /** The id and the key of a room's document. This prefix is followed by the room's name. */
   roomKey: 'roomKey/',
-  /** At the application's server, how many of a room's documents have been deleted for good. */
+  /**
+   * How many of a room's documents have been deleted for good. Only the application's server stores
+   * this. The prefix is followed by the room's name.
+   */
   successor: 'roomSuccessor/',
   /**
    * Notes waiting to be merged into the catalogue, one for each day on which the document was
@@ -34,7 +39,10 @@ export const FOLDERS = {
   checked: 'checked/',
   /** Marks a deleted document, so that opening its name does not create it again. */
   deleted: 'deleted/',
-  /** Marks a mail history, so that `signOut()` does not describe it as an edited document. */
+  /**
+   * Marks a document that holds the history of the user's messages, so that `signOut()` does not
+   * describe it as a document that the user has edited.
+   */
   history: 'history/',
 } as const
 

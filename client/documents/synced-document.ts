@@ -1,8 +1,10 @@
 // An open document. The application reaches it through handles (document-handle.ts), while the
 // background sync uses it directly.
 //
-// It turns the state of its *replica*, which does the syncing, into a status, errors and events. A
-// *problem* is the code of the reason why it cannot sync or save (problems.ts).
+// It turns the state of its *replica*, which does the syncing, into a status, errors and events.
+// The replica's `log` talks to the edge, and its `device` stores the document locally. A *problem*
+// is the code of the reason why it cannot sync or save (problems.ts). The *roster* is the
+// document's signed list of members.
 
 import type { Doc } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -37,8 +39,8 @@ const CLOSE_UPLOADS_MS = 9_000
 /** How long `close()` waits for the device's storage. */
 const CLOSE_STORAGE_MS = 9_000
 /**
- * How long `delete()` waits for the document's shares to be withdrawn. The rest are withdrawn in
- * the background.
+ * How long `delete()` waits for the document to be taken out of the other members' lists. The rest
+ * of that work continues in the background.
  */
 const WITHDRAW_WAIT_MS = 5_000
 
@@ -52,7 +54,10 @@ export class SyncedDocument {
   readonly members: MemberList
   /** True while `delete()` waits for the edge. */
   isDeleting = false
-  /** Set by document-handle.ts. A document without handles holds no new work of the user. */
+  /**
+   * False if only the background sync uses the document, so that the user cannot have edited it.
+   * document-handle.ts sets this when it creates a handle.
+   */
   hasHandles = false
   /**
    * Aborted once the document has closed. Syncing uses this instead of the client's signal, which
@@ -96,7 +101,7 @@ export class SyncedDocument {
     return this.#replica.room
   }
 
-  /** Proves this member's role to the edge. A room's document changes it with each rotation. */
+  /** Proves this member's role to the edge. In a room's document, it changes with the keys. */
   get accessKey(): Uint8Array {
     return this.#replica.membership.self.accessKey
   }
@@ -166,6 +171,7 @@ export class SyncedDocument {
    * reach, because its keys were here.
    */
   get #evictionError(): WaypostError | undefined {
+    // That closes the client, whose signal then has the error as the cause of its reason.
     const cause = this.#host.signal.reason?.cause
     return cause?.reason === 'storage-evicted' ? cause : undefined
   }
@@ -173,6 +179,8 @@ export class SyncedDocument {
   /** True if the user has edits that exist only in memory, and has not given them up. */
   get #hasOnlyCopy(): boolean {
     const { device, isDiscarded, hasUnsentEdits, hasUnsavableEdits } = this.#replica
+
+    // A frozen device stores nothing more, as after a deletion or `discardUnsent()`.
     const isGivenUp = isDiscarded || device.isFrozen
     if (!this.hasHandles || isGivenUp) {
       return false
@@ -296,7 +304,8 @@ export class SyncedDocument {
   }
 
   async delete(options?: CallOptions): Promise<void> {
-    // The application's server is the admin of a room's document.
+    // A room's document, or one with a password, has no admins among its users. This call throws an
+    // error that says so.
     if (this.role !== 'admin') {
       this.members.requireMemberList('delete')
     }
@@ -339,7 +348,8 @@ export class SyncedDocument {
 
     // We wait for the edge only if it is connected, or if the user has the document open and no
     // attempt to connect has failed.
-    const mayBeReachable = log.isSynced || (this.hasHandles && log.cause === undefined)
+    const hasConnectionFailed = log.cause !== undefined
+    const mayBeReachable = log.isSynced || (this.hasHandles && !hasConnectionFailed)
     await Promise.all([
       mayBeReachable ? this.#flush(CLOSE_FLUSH_MS) : undefined,
       withDeadline(device.commit(), CLOSE_FLUSH_MS, () => {}),

@@ -23,6 +23,7 @@ export async function undelete(
   const replica = await undeleteAtEdge(documents, access, limits)
   const { membership } = replica
 
+  // Put the document back into this user's own list.
   const { name } = origin
   const note = { isDeleted: false, isRemoved: false, openedAtMs: wallClockMs() }
   documents.notes.add(access, name ? { ...note, name } : note)
@@ -34,8 +35,8 @@ export async function undelete(
 
 /**
  * Undeletes the document at the edge, and resolves to the replica that did so, which has been
- * closed again. `creation` is dropped from the access, so that the replica cannot create a new,
- * empty document instead.
+ * closed again. We drop `creation`, which would let the replica create a new, empty document
+ * instead.
  */
 export async function undeleteAtEdge(
   documents: OpenDocuments,
@@ -89,6 +90,7 @@ async function notifyMembers(
   { roster }: Membership,
   name: string | undefined,
 ): Promise<void> {
+  // Shares go from one user to another, so a client without a login cannot send any.
   if (documents.host.waypost.userId === undefined) {
     return
   }
@@ -101,8 +103,10 @@ async function notifyMembers(
       const userId = await sharing.findUserId(peerIdText(member.id))
       if (userId !== undefined) {
         const user = await sharing.find(userId)
-        const isAlreadyMember = async () => true
-        await sharing.share(user, isAlreadyMember)
+
+        // `share` first calls this to add the user to the document, which a member does not need.
+        const skipAdding = async () => true
+        await sharing.share(user, skipAdding)
       }
     } catch (error) {
       failures.push(error) // The other members are still notified.

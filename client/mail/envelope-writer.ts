@@ -74,7 +74,8 @@ export class EnvelopeWriter {
     const { to, device } = batch
     const address = deviceAddress(to, device)
 
-    // Mail for a user's next login is encrypted to the user's long-term key (next-login.ts).
+    // Mail can also wait for whichever device the user logs in on next. That device has no prekeys
+    // yet, so we encrypt to the user's long-term key (next-login.ts).
     const isForNextLogin = device === nextLoginDevice(to)
     const prekeys = isForNextLogin
       ? await this.#fetchLongTermBundle(to)
@@ -84,9 +85,10 @@ export class EnvelopeWriter {
     }
 
     // Without an access key, each envelope needs its own request and proof of work. We then send
-    // only the first message, whose number of parts is `allParts[0].count`.
+    // only the first message.
     const { accessKey } = this.#state.peer(address)
-    const parts = accessKey === undefined ? allParts.slice(0, allParts[0]?.count) : allParts
+    const firstMessagePartCount = allParts[0]?.count
+    const parts = accessKey === undefined ? allParts.slice(0, firstMessagePartCount) : allParts
     const envelopes = await this.#seal(address, parts, prekeys.bundle, {
       keepsSession: !isForNextLogin,
     })
@@ -117,10 +119,11 @@ export class EnvelopeWriter {
       }
 
       // A mailbox keeps a stranger's large envelope for only a week. If that is less than we asked
-      // for, the outbox must put the message again. A stranger's envelopes are stored one at a
-      // time, so checking the first is enough.
+      // for, the outbox must put the message again when the envelope expires, but no sooner than in
+      // a day. A stranger's envelopes are stored one at a time, so checking the first is enough.
       const { expiresAtMs } = envelopes[storedCount] as SealedEnvelope
-      if (answer.firstExpiresAtMs < expiresAtMs - HOUR_MS) {
+      const expiresEarly = answer.firstExpiresAtMs < expiresAtMs - HOUR_MS
+      if (expiresEarly) {
         repeatAtMs ??= Math.ceil(Math.max(answer.firstExpiresAtMs, this.#state.dateMs() + DAY_MS))
       }
 
@@ -144,7 +147,8 @@ export class EnvelopeWriter {
     acknowledgement: Acknowledgement,
   ): Promise<boolean> {
     if (accessKey === undefined) {
-      return true // A sender must not be able to make us do a proof of work.
+      // We would need a proof of work, which a sender must not be able to demand. So we give up.
+      return true
     }
 
     const address = deviceAddress(from, device)

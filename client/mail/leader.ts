@@ -253,7 +253,8 @@ export class Leader {
     const { links, users, announce } = this.#context
     const { peer, device } = link
 
-    // The peer claims to have no persistent identity. If that holds, its messages bypass mail.
+    // A link without a device id claims that the peer has no persistent identity, and thus no
+    // mailbox. Once that is confirmed, we tell the tabs, whose messages to that peer bypass mail.
     if (device === undefined) {
       const checking = links.isEphemeral(link).then((isConfirmed) => {
         if (isConfirmed) {

@@ -1,6 +1,6 @@
-// Carries the messages of tabs.ts between Node processes that share an identity. BroadcastChannel
-// ends at the process, so they travel through the identity's storage, which is already shared,
-// encrypted and ordered.
+// Lets Node processes that share an identity exchange the messages that browser tabs send each
+// other (tabs.ts). A BroadcastChannel does not reach other processes, so the messages travel
+// through the identity's storage, which is already shared, encrypted and ordered.
 //
 // Each client becomes a *member* by taking the lowest free number, and holds a lock named after
 // that number. Each member has a queue in storage, which clients in other processes write to and
@@ -195,9 +195,7 @@ export class ProcessChannel<Message> {
     await this.#storage.commit(changes)
   }
 
-  /**
-   * Removes the members whose process has ended. If we can take a member's lock, it has.
-   */
+  /** Removes the members whose lock is free, which means that their process has ended. */
   async #forgetEndedMembers(): Promise<void> {
     for (const member of this.#remoteMembers) {
       const unlock = this.#processes.tryLock(memberLock(member))

@@ -42,7 +42,9 @@ export class LogAccess {
       (slot) => equalBytes(slot.accessHash, hash) || (slot.isAdded && equalBytes(slot.id, peer)),
     )
 
-    const current = callerSlots.findLast((slot) => slot.until > version && !this.hasExpired(slot))
+    // `until` is the first version of the roster that no longer has the slot.
+    const isActive = (slot: RosterSlot) => version < slot.until && !this.hasExpired(slot)
+    const current = callerSlots.findLast(isActive)
     return current ?? this.explainDenial(callerSlots.at(-1))
   }
 
@@ -53,10 +55,10 @@ export class LogAccess {
   }
 
   /**
-   * Finds the caller's slot, and checks that the caller may use it. A stolen device still has its
-   * user's keys after it is removed, and the thief could log in with another account. On an edge
-   * with logins, a member's keys therefore work only with a token of that member's user. That check
-   * is skipped for `checkedSlot`, for which this socket has already passed it.
+   * Finds the caller's slot, and checks that the caller may use it. On an edge with logins, a
+   * member's keys work only with a token of that member's user. Otherwise, whoever has stolen a
+   * device could keep using its keys by logging in with another account. Pass `checkedSlot` if this
+   * socket has already passed that check for a slot.
    */
   async authenticate(
     accessKey: Uint8Array,

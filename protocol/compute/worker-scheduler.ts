@@ -208,14 +208,15 @@ export class WorkerScheduler implements Machine<SchedulerInput, SchedulerEffect>
       return // A worker thread also reports its exit after we have terminated it.
     }
 
+    const isStarting = worker.names === undefined
     if (input.kind === 'finished') {
       this.#finish(worker, input.outcome)
     } else if (input.kind === 'crashed') {
       // The task is not to blame if the worker never got as far as running it.
-      const status = worker.names === undefined ? 'declined' : 'threw'
+      const status = isStarting ? 'declined' : 'threw'
       this.#terminate(worker)
       this.#finish(worker, { status, result: input.message })
-    } else if (worker.names === undefined) {
+    } else if (isStarting) {
       // The worker has just called `serve`, and can take the task that it was started for.
       worker.names = input.names
       this.#run(worker, nowMs)

@@ -21,6 +21,7 @@ import {
  * copies do that up to a loss of 27%.
  */
 const RESIDUAL_LOSS = 0.005
+const COPIES_MAX = 3
 /**
  * The number of datagrams in one measurement. The loss rate follows a higher measurement at once,
  * and a lower one gradually.
@@ -136,9 +137,9 @@ class DatagramReceiver {
 
     // A datagram that is older than the first original we saw may have been delivered before error
     // correction was turned on. We have no record of those, so we treat it as a duplicate.
-    const mayBeDelivered = sequence < this.#firstSequence
+    const predatesCorrection = sequence < this.#firstSequence
     const isDuplicate = sequence <= (this.#highestSequences[sequence % DUPLICATE_WINDOW] as number)
-    const isNew = !mayBeDelivered && !isDuplicate
+    const isNew = !predatesCorrection && !isDuplicate
     if (isNew) {
       this.#highestSequences[sequence % DUPLICATE_WINDOW] = sequence
     }
@@ -171,7 +172,7 @@ class DatagramReceiver {
 
     // A datagram is lost only if the original and all of its copies are.
     const isEnough = (copies: number) => this.#loss ** (copies + 1) <= RESIDUAL_LOSS
-    const copies = ([0, 1, 2] as const).find(isEnough) ?? 3
+    const copies = ([0, 1, 2] as const).find(isEnough) ?? COPIES_MAX
     if (copies === 0 && this.#reportedCopies === 0) {
       return undefined
     }

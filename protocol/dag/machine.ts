@@ -99,7 +99,7 @@ export class DagMachine implements Machine<Input, Effect> {
 
     // We apply the decided batches before we validate the new vertices. Vertices that have been
     // decided need no validation, because a quorum has done that.
-    while (this.#replayNext(find)) {}
+    this.#replayDecisions(find)
 
     for (const vertex of received.values()) {
       if (this.#admit(vertex) !== 'valid') {
@@ -257,18 +257,19 @@ export class DagMachine implements Machine<Input, Effect> {
 
   // ---- proposing and approving ------------------------------------------------------------------
 
-  /** Proposes the ready vertices once it is our turn. */
+  /** Proposes the *ready* vertices, whose ancestors we all have, once it is our turn. */
   #propose(nowMs: number): void {
     if (this.pool.ready.size === 0 || this.#turns.hasProposed) {
       return
     }
 
     const { batchMs, mayPropose } = this.#context
-    // The first ready vertex starts the clock. We collect more for `batchMs`, unless it is overdue.
+
+    // We wait `batchMs` for more vertices to join the batch, unless the oldest one is overdue.
     if (!this.#turns.isScheduled) {
-      // The vertices are listed in the order in which they became ready.
-      const [readySince = 0] = this.pool.ready.values()
-      const isOverdue = readySince + OVERDUE_CHECKPOINTS <= this.checkpoint.number
+      // `ready` maps each vertex to the checkpoint at which it became ready, oldest first.
+      const [readyAtCheckpoint = 0] = this.pool.ready.values()
+      const isOverdue = readyAtCheckpoint + OVERDUE_CHECKPOINTS <= this.checkpoint.number
       this.#turns.schedule(nowMs + (isOverdue ? 0 : batchMs))
 
       if (isOverdue) {
@@ -302,7 +303,10 @@ export class DagMachine implements Machine<Input, Effect> {
     }
   }
 
-  /** Computes a proposed batch if we can, which uses up the one computation of its proposer. */
+  /**
+   * Recomputes a proposed batch, and compares it with the proposal. Each proposer gets one
+   * computation for each decision (see `#computedProposers`).
+   */
   #judgeProposal(proposed: ProposedBatch, find: FindVertex, nowMs: number): Verdict {
     const isCurrent = proposed.number === this.checkpoint.number + 1
     const needsComputing = !this.#candidates.has(proposed.digest)
@@ -345,15 +349,27 @@ export class DagMachine implements Machine<Input, Effect> {
 
   // ---- following decisions ----------------------------------------------------------------------
 
+  /** Applies the decisions in order, as far as we have their vertices. */
+  #replayDecisions(find: FindVertex): void {
+    let hasApplied = true
+    while (hasApplied) {
+      hasApplied = this.#replayNext(find)
+    }
+  }
+
   /** Applies the next decision, and returns true if that was possible. */
   #replayNext(find: FindVertex): boolean {
     const proposed = this.#unappliedDecisions.get(this.checkpoint.number + 1)
-    const outcome = proposed && this.#computeProposed(proposed, find)
+    if (proposed === undefined) {
+      return false
+    }
+
+    const outcome = this.#computeProposed(proposed, find)
     if (outcome === undefined) {
       return false
     }
 
-    if (outcome.batch.digest !== proposed?.digest) {
+    if (outcome.batch.digest !== proposed.digest) {
       this.#effects.push({ kind: 'mismatch' })
       return false
     }
@@ -384,6 +400,8 @@ export class DagMachine implements Machine<Input, Effect> {
       return
     }
 
+    // Skipping hides changes from the application, so we first ask other validators for the batch.
+    // While the DAG is still opening, the application is not listening, and we skip at once.
     if (!this.#context.isOpening()) {
       this.#planSkip(from, nowMs)
 
@@ -446,6 +464,7 @@ export class DagMachine implements Machine<Input, Effect> {
       this.#request(proposer, 'fetch', findProposed(proposer))
     }
 
+    // The wait doubles with each request, and is reset at each checkpoint.
     const isStuck = this.#requests.waitMs > 2 * TURN_MS
     if (isStuck) {
       const others = peers.filter((peer) => peer !== proposer)

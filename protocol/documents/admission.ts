@@ -83,8 +83,8 @@ export class Admission {
       return 'upload-roster'
     }
 
-    // Another tab may have used the invitation already, so our own key gets a try before it and
-    // after it.
+    // With an invitation, we try our own key, then the invitation, and then our own key again.
+    // Another tab may use the invitation at any time, which makes our own key valid.
     if (invitation !== undefined) {
       const wasInvitationDenied = this.#usesInvitation
       this.#usesInvitation = !wasInvitationDenied
@@ -152,13 +152,15 @@ export class Admission {
       return 'try-key'
     }
 
-    return this.#keyRequestCount % SAME_KEY_ANSWERS_MAX === 0 ? 'pause' : 'try-key'
+    // It is the key that was denied. We try it again, but pause after every few such answers.
+    const isPauseDue = this.#keyRequestCount % SAME_KEY_ANSWERS_MAX === 0
+    return isPauseDue ? 'pause' : 'try-key'
   }
 
   /** The request for a key has failed. Unless that is permanent, ask again after `waitMs`. */
   handleRoomKeyFailure(error: WaypostError): { isPermanent: boolean; waitMs: number } {
-    // Right after a revocation, even a new token of a user who is still admitted can be too old. So
-    // `token-expired` is worth another attempt.
+    // Revoking a user's access invalidates the tokens issued until then, which can include one that
+    // we have only just fetched. So `token-expired` is worth another attempt.
     const isRefused = error.code === 'not-allowed' && error.cause !== 'token-expired'
     const isUnavailable = error.code === 'deleted' || error.code === 'version-mismatch'
 

@@ -82,6 +82,7 @@ export const fractionOrNull = (part: number, whole: number) =>
 /** Returns the rates for one region, or for all regions together. */
 export function computeRates(metrics: Metrics, region?: string): Rates {
   const count = (kind: string) => readCount(metrics, kind, region)
+  // `watchedMs` is the total time that the clients' reports cover.
   const offline = fractionOrNull(count('offlineMs'), count('watchedMs'))
   return {
     requests: count('requests'),

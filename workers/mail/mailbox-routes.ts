@@ -116,6 +116,7 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
     return device
   }
 
+  // The announcements tell the device of any replacement that it missed while it was offline.
   const headers = {
     [HELLO_HEADER]: toBase64url(encodeMail(hello)),
     [ANNOUNCEMENTS_HEADER]: device.announcements.map(toBase64url).join(),
@@ -134,9 +135,11 @@ const MAIL_ONLY_MS = MINUTE_MS
 async function listDevices(c: EdgeContext): Promise<Response> {
   const listing = await addressedMailbox(c).stub.listing()
   const { all, removedAtMs, unreadable } = listing
+  const { mailboxTags, version } = await tagListing(listing)
   const body: s.TypeOf<typeof DeviceList> = {
     devices: activeDevices(all),
-    ...(await tagListing(listing)),
+    mailboxTags,
+    version,
     first: all[0]?.id ?? null,
     unreadable,
   }

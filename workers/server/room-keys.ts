@@ -84,7 +84,9 @@ async function grantKey(c: EdgeContext): Promise<Response> {
     return refuse(c, 400, 'bad-name', 'an internal room has no document')
   }
 
-  const maySend = (lease.denied & DENIED.send) === 0
+  // Each bit stands for a right that the token withholds.
+  const deniedRights = lease.denied
+  const maySend = (deniedRights & DENIED.send) === 0
   let key: JobResult<'grantRoomKey'>
   try {
     key = await requestKey(c, room, maySend ? 'write' : 'read')
@@ -92,7 +94,7 @@ async function grantKey(c: EdgeContext): Promise<Response> {
     return refuseFailure(c, error)
   }
 
-  const refusal = await checkAccessAgain(c, lease.denied)
+  const refusal = await checkAccessAgain(c, deniedRights)
   return refusal ?? c.json(key)
 }
 
@@ -101,16 +103,17 @@ async function grantKey(c: EdgeContext): Promise<Response> {
  * the user has caused, we charge the user's storage budget and ask again.
  */
 async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']) {
-  const { denied } = c.get('body') as RoomKeyRequest
-  const request = { room, userId: c.get('userId'), role, denied }
+  const { denied: deniedKey } = c.get('body') as RoomKeyRequest
+  const request = { room, userId: c.get('userId'), role, denied: deniedKey }
 
   const answer = await runJob(c, 'grantRoomKey', { ...request, isPaid: false })
   if (!('due' in answer)) {
     return answer
   }
 
-  // Locking out a thief rotates the key, and the thief may have used up the user's storage budget.
-  // The user must still get the new key, so this payment may use the reserve for recovery.
+  // Removing a stolen device rotates the key, and that device may have used up the user's storage
+  // budget. The user must still get the new key, so this payment may use the part of the budget
+  // that is reserved for recovery.
   if (answer.due === 'rotation') {
     c.set('mayUseReserve', true)
   }

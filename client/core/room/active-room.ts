@@ -179,7 +179,7 @@ export class ActiveRoom {
   get members(): readonly KnownMember[] {
     const { machine, listener } = this.connection
 
-    // In a room with a password, only those who have proved that they know it count.
+    // `proven` exists only in a room with a password, and holds the members that know it.
     return [...machine.roster.members()].filter((member) => listener.proven?.has(member) ?? true)
   }
 
@@ -238,8 +238,8 @@ export class ActiveRoom {
       return listener.timeoutError
     }
 
-    // If deriving the key has used up more than half of the timeout, the edge is not to blame.
-    // While the key is not ready, `#passwordReadyAtMs` is Infinity, which makes this true as well.
+    // The edge is not to blame if the password's key is still being derived (the difference is then
+    // -Infinity), or was ready only in the second half of the timeout.
     const hasEdgeHadLittleTime = nowMs() - this.#passwordReadyAtMs < timeoutMs / 2
     if (this.password && !problem && hasEdgeHadLittleTime) {
       return new WaypostError('timeout', `preparing the password of '${this.name}' took too long`)
@@ -351,7 +351,8 @@ export class ActiveRoom {
     if (this.state === 'connected') {
       this.#setState('reconnecting')
     } else {
-      // The socket closed while the roster was loading.
+      // We had not finished entering, so the room's state does not change. The view must still
+      // learn that the members listed so far are out of reach.
       for (const member of this.members) {
         this.view?.reachChanged(member)
       }
@@ -361,7 +362,8 @@ export class ActiveRoom {
   #onArrived(member: KnownMember, hello: Uint8Array | undefined): void {
     this.#owner.checkUser(this.connection, member)
 
-    const link = this.#owner.links.arrived(this.connection, member, !this.isHidden)
+    const isApplicationRoom = !this.isHidden
+    const link = this.#owner.links.arrived(this.connection, member, isApplicationRoom)
     if (hello !== undefined) {
       link.receiveHello(this.connection, hello)
     }

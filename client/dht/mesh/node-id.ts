@@ -72,5 +72,8 @@ export async function loadLocalNode(
 /** The first message between two peers. It contains the proof of work for the sender's node id. */
 export const HELLO = t.prefixed(MESH_HELLO, t.record({ wantsAnswer: t.flag, claim: CLAIM }))
 
-/** The metadata that a node publishes in a discovery room. */
+/**
+ * The metadata that a node publishes in a room at the edge, where nodes discover each other. A
+ * *marker* is a node that stays in a room after it has split, so that newcomers notice the split.
+ */
 export const PRESENCE = t.record({ isMarker: t.flag, claim: CLAIM })

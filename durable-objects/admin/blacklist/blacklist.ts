@@ -31,6 +31,8 @@ import { migrations } from './migrations/index.ts'
 import { offenders, published } from './schema.ts'
 
 const EMPTY_LIST: BanList = { version: '', peers: [] }
+const [FIRST_BAN_MS] = BAN_LENGTHS_MS
+/** The storage key of the token bucket that limits how many automatic bans are stored. */
 const BUCKET_KEY = 'bansPaidUntilMs'
 
 export class Blacklist implements BlacklistService {
@@ -109,22 +111,26 @@ export class Blacklist implements BlacklistService {
     }
 
     // An administrator's change is always stored. An automatic ban is stored only within the limit.
-    const isAutomatic = input.kind === 'offences'
-    if (!isAutomatic || this.#takeWriteToken()) {
-      const replacesBan = effects.some(({ kind }) => kind === 'banned' || kind === 'unbanned')
-      if (replacesBan) {
-        this.#unstoredBans.delete(input.id)
-      }
-
-      this.#store(effects)
+    const isOverLimit = input.kind === 'offences' && !this.#takeWriteToken()
+    if (isOverLimit) {
+      this.#keepBanInMemory(input.id)
     } else {
-      this.#unstoredBans.add(input.id)
-
-      // The ban exists only in memory, so the object must not hibernate before it ends.
-      setTimeout(() => {}, BAN_LENGTHS_MS[0])
+      this.#store(input.id, effects)
     }
 
-    // A peer that the machine has forgotten has no ban in memory either.
+    this.#updateUnstoredList(effects)
+    return effects
+  }
+
+  #keepBanInMemory(peer: string): void {
+    this.#unstoredBans.add(peer)
+
+    // A pending timer keeps the object from hibernating, which would end the ban early.
+    setTimeout(() => {}, FIRST_BAN_MS)
+  }
+
+  /** Rebuilds `#listWithUnstoredBans`, without the peers that the machine has just forgotten. */
+  #updateUnstoredList(effects: readonly BlacklistEffect[]): void {
     for (const effect of effects) {
       if (effect.kind === 'forget') {
         this.#unstoredBans.delete(effect.id)
@@ -133,7 +139,6 @@ export class Blacklist implements BlacklistService {
 
     this.#listWithUnstoredBans =
       this.#unstoredBans.size > 0 ? toBanList(this.listBans()) : undefined
-    return effects
   }
 
   #takeWriteToken(): boolean {
@@ -145,7 +150,13 @@ export class Blacklist implements BlacklistService {
     return token.ok
   }
 
-  #store(effects: readonly BlacklistEffect[]): void {
+  /** Writes the effects of an input about `peer`, and then the list of all stored bans. */
+  #store(peer: string, effects: readonly BlacklistEffect[]): void {
+    // If the peer had a ban in memory, the ban or unban that we store now supersedes it.
+    if (effects.some(({ kind }) => kind === 'banned' || kind === 'unbanned')) {
+      this.#unstoredBans.delete(peer)
+    }
+
     const db = this.#tables.write()
     for (const effect of effects) {
       if (effect.kind === 'forget') {

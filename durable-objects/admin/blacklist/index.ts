@@ -57,8 +57,9 @@ class BlacklistAdmission implements PeerAdmission {
   admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
     const refusal = this.#findRefusal(peer)
     if (!this.#needsFetch(COPY_FRESH_MS)) {
-      // The peer may have been banned since the copy was made. Marking the object as busy makes
-      // `onPeerActive` fetch the list at the first message after the copy stops being fresh.
+      // The peer may have been banned since the copy was made, so we want a new list soon. With
+      // this count, `onPeerActive` treats the object as busy, and fetches the list as soon as the
+      // copy is older than `COPY_FRESH_MS`.
       this.#messagesSinceFetch = MESSAGES_PER_CHECK
       return refusal
     }

@@ -2,9 +2,10 @@
 // (machine.ts). The edge could hide a decision from some members, so each member regularly tells a
 // few others how far it has got. We call that *gossip*.
 //
-// For each decision, the edge also signs an *offer*, which names the proposal to vote on. An honest
-// edge offers the same proposal to all members, so two different offers with its signature prove
-// that it misbehaves. Members therefore compare their offers when a vote does not go smoothly.
+// For each decision, the edge also signs an *offer*, which names the proposal (`vertex`) to vote
+// on. An honest edge offers the same proposal to all members, so two different offers with its
+// signature prove that it misbehaves. Members therefore compare their offers when a vote does not
+// go smoothly.
 
 import { NEVER } from '../../core/base/units.ts'
 import { LEADER_TIMEOUT_MS } from '../limits.ts'
@@ -81,8 +82,8 @@ export class EdgeWatch {
   }
 
   #remember(offer: Certificate): void {
-    // The edge leads only round 0. An offer for another round must not overwrite the offer that we
-    // hold as evidence against the edge.
+    // A decision may take several rounds, and members make the offers after round 0. Only the
+    // edge's offer for the current decision is evidence against it.
     if (offer.round === 0 && offer.number === this.#voter.ledger.number) {
       this.#currentOffer = offer
     }
@@ -105,8 +106,13 @@ export class EdgeWatch {
   #pickPeers(): readonly string[] {
     const { self, ledger, random } = this.#voter
     const others = ledger.epoch.validators.filter((peer) => peer !== self)
-    const draw = () => others.splice(Math.floor(random() * others.length), 1)
+    const picked: string[] = []
 
-    return Array.from({ length: GOSSIP_PEERS }, draw).flat()
+    for (let draw = 0; draw < GOSSIP_PEERS; draw++) {
+      const index = Math.floor(random() * others.length)
+      picked.push(...others.splice(index, 1))
+    }
+
+    return picked
   }
 }

@@ -45,8 +45,8 @@ export class TwoPhase {
   #lockSentForRound = 0
   #offer: Certificate | undefined
   /**
-   * The status of other members, as reported over links. It is undefined until the first status
-   * arrives, which happens only when decisions through the edge have stalled.
+   * Which proposals the other members approve, and which round each has requested. They report this
+   * over links only when decisions through the edge have stalled. It is undefined until then.
    */
   #statuses: { readonly approvals: Approvals; readonly rounds: Map<string, number> } | undefined
   /** Set while this member leads the round. */
@@ -137,6 +137,8 @@ export class TwoPhase {
 
   #receiveOffer(offer: Certificate, nowMs: number): void {
     const { round, votes } = offer
+    // `#findLeader` returns only an address for the edge, but here we need the id that it signs
+    // with.
     const leader = round === 0 ? this.#voter.ledger.edge : this.#findLeader(round)
     const isFromLeader = votes[0]?.signer === leader
 
@@ -159,7 +161,7 @@ export class TwoPhase {
     }
 
     this.#lock = lock
-    this.#lockSentForRound = 0
+    this.#lockSentForRound = 0 // No leader has this lock from us yet.
 
     // Rule 2: a lock from an earlier round restricts what we prepare, but we do not commit it.
     if (lock.round < this.round) {
@@ -260,6 +262,7 @@ export class TwoPhase {
       return
     }
 
+    // An offer is a certificate with a single vote, which must be the leader's own.
     if (vote.phase === 'offer' && vote.signer !== this.#voter.self) {
       return
     }

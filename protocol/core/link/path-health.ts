@@ -6,8 +6,8 @@
 // and when to ping. A path that stops responding goes from `alive` to `silent`. When frames arrive
 // again, it is on `probation` for a while before it counts as `alive` again.
 //
-// This code is downloaded only when a link first gets a direct path. The link therefore also
-// reaches redundancy.ts through this class, because that needs a direct path too.
+// This code is downloaded only when a link first gets a direct path. Sending a message over both
+// paths (redundancy.ts) needs one too, so the link reaches that code through this class.
 
 import { backoffMs } from '../base/backoff.ts'
 import type { PathName } from '../base/traffic.ts'
@@ -97,10 +97,14 @@ export class PathHealth {
   #idleEndedAtMs = 0
   /** The token of the last ping. */
   #pingToken = 0
-  /** When we sent the oldest unanswered data or ping. The wait for a response counts from then. */
-  #timeoutStartMs: number | undefined
   /**
-   * Like `#timeoutStartMs`, but it stays set when the path goes silent, until a response arrives.
+   * When we began to wait for a response to our data or pings, or undefined if none is due. The
+   * wait also ends when the path goes silent.
+   */
+  #waitingSinceMs: number | undefined
+  /**
+   * Since when the peer has not responded. Unlike `#waitingSinceMs`, this outlasts the path going
+   * silent, because streams wait longer than that before they move (`keepsStreams`).
    */
   #unansweredSinceMs: number | undefined
   /**
@@ -220,7 +224,7 @@ export class PathHealth {
     this.#isPingDue = true
     this.#pingedAtMs = Number.NEGATIVE_INFINITY
     this.#receivedAtMs = nowMs
-    this.#timeoutStartMs = undefined
+    this.#waitingSinceMs = undefined
     this.#hasReceivedFrame = false
     this.#recentSilences = 0
     this.#isPingPending = false
@@ -232,7 +236,7 @@ export class PathHealth {
     this.#roundTripMs = undefined
     this.#hasReceivedFrame = false
     this.#unansweredSinceMs = undefined
-    this.#timeoutStartMs = undefined
+    this.#waitingSinceMs = undefined
   }
 
   /**
@@ -283,7 +287,7 @@ export class PathHealth {
     if (path === 'relay') {
       this.#pathChoice.onRelaySent(nowMs)
     } else {
-      this.#timeoutStartMs ??= nowMs
+      this.#waitingSinceMs ??= nowMs
     }
   }
 
@@ -304,7 +308,7 @@ export class PathHealth {
   onAck(path: PathName, nowMs: number, hasMoreInFlight: boolean): void {
     if (path === 'webrtc') {
       const expectsMore = hasMoreInFlight && this.#pathChoice.path === 'webrtc'
-      this.#timeoutStartMs = expectsMore ? nowMs : undefined
+      this.#waitingSinceMs = expectsMore ? nowMs : undefined
       return
     }
 
@@ -312,7 +316,7 @@ export class PathHealth {
     // would then wait in vain for a response on the direct path, and declare that path silent. So
     // we ping it, and the pong ends the wait.
     if (this.#hasUsedBothPaths && !this.#isPingPending) {
-      this.#isPingDue = this.#timeoutStartMs !== undefined
+      this.#isPingDue = this.#waitingSinceMs !== undefined
     }
 
     this.#pathChoice.onRelayAck(nowMs, hasMoreInFlight)
@@ -336,13 +340,13 @@ export class PathHealth {
     if (!answersOwnPing) {
       const roundTripMs = this.#pathChoice.matchPong(path, token, nowMs)
       if (path === 'webrtc' && roundTripMs !== undefined) {
-        this.#timeoutStartMs = undefined
+        this.#waitingSinceMs = undefined
       }
 
       return roundTripMs
     }
 
-    this.#timeoutStartMs = undefined
+    this.#waitingSinceMs = undefined
 
     if (this.#isPingPending) {
       this.#lossRate -= this.#lossRate / LOSS_PINGS
@@ -361,9 +365,8 @@ export class PathHealth {
       this.#state = { kind: 'alive', sinceMs: nowMs }
     }
 
-    // `keepsStreams` needs to know how long we have gone without a response. `#timeoutStartMs` is
-    // cleared when the path goes silent, so we copy it into a field that only a response clears.
-    this.#unansweredSinceMs ??= state.kind === 'silent' ? nowMs : this.#timeoutStartMs
+    // Remember when the wait began, before a silence below can clear it.
+    this.#unansweredSinceMs ??= state.kind === 'silent' ? nowMs : this.#waitingSinceMs
 
     const wasWorking = state.kind === 'alive' || state.kind === 'probation'
     if (!wasWorking || nowMs < this.#silentAtMs()) {
@@ -373,7 +376,7 @@ export class PathHealth {
     const wasSteady = state.kind === 'alive' && nowMs - state.sinceMs >= PATH_STEADY_MS
     this.#recentSilences = wasSteady ? 1 : this.#recentSilences + 1
     this.#state = { kind: 'silent' }
-    this.#timeoutStartMs = undefined
+    this.#waitingSinceMs = undefined
 
     // We return false if the path was still on probation, because its earlier silence has already
     // been reported.
@@ -391,7 +394,7 @@ export class PathHealth {
     const token = this.#pathChoice.takePing(directMs, isRelayUp, nowMs)
     if (token !== undefined) {
       // `PathChoice` wants to compare the paths, so the same ping goes over both.
-      this.#timeoutStartMs ??= nowMs
+      this.#waitingSinceMs ??= nowMs
       return PATHS.map((path) => ({ path, token }))
     }
 
@@ -415,7 +418,7 @@ export class PathHealth {
     this.#isPingPending = true
 
     if (this.#state.kind !== 'silent') {
-      this.#timeoutStartMs ??= nowMs
+      this.#waitingSinceMs ??= nowMs
     }
 
     return { path: 'webrtc', token: this.#pingToken }
@@ -459,29 +462,29 @@ export class PathHealth {
    * incoming frames. If frames still arrive but our own go unanswered, the timeout is longer.
    */
   #silentAtMs(): number {
-    if (this.#timeoutStartMs === undefined || this.#state.kind === 'silent') {
+    if (this.#waitingSinceMs === undefined || this.#state.kind === 'silent') {
       return Number.POSITIVE_INFINITY
     }
 
     const timeoutMs = silentAfterMs(this.#roundTripMs ?? PATH_SILENCE_MAX_MS, this.#jitterMs)
-    const silentMs = Math.max(this.#timeoutStartMs, this.#receivedAtMs) + timeoutMs
-    return Math.min(silentMs, this.#timeoutStartMs + ONE_WAY_SILENCE_MS)
+    const silentMs = Math.max(this.#waitingSinceMs, this.#receivedAtMs) + timeoutMs
+    return Math.min(silentMs, this.#waitingSinceMs + ONE_WAY_SILENCE_MS)
   }
 
   /** A path in doubt is pinged often. A healthy one is pinged only when nothing arrives on it. */
   #nextPingAtMs(): number {
     const { kind } = this.#state
     if (this.#isPingDue) {
-      return this.#pingedAtMs
+      return this.#pingedAtMs // That is in the past, so the ping goes out at once.
     }
 
     if (kind === 'silent' || kind === 'probation') {
       return this.#pingedAtMs + PATH_SILENCE_MIN_MS
     }
 
-    const activeMs = this.#settings.pingIntervalMs ?? PATH_PING_MS
-    const idleMs = PATH_IDLE_PING_MS + (this.#idleOptions.polite ? POLITE_DELAY_MS : 0)
-    const intervalMs = this.#isIdle ? Math.max(activeMs, idleMs) : activeMs
+    const activeIntervalMs = this.#settings.pingIntervalMs ?? PATH_PING_MS
+    const idleIntervalMs = PATH_IDLE_PING_MS + (this.#idleOptions.polite ? POLITE_DELAY_MS : 0)
+    const intervalMs = this.#isIdle ? Math.max(activeIntervalMs, idleIntervalMs) : activeIntervalMs
 
     return Math.max(this.#receivedAtMs, this.#pingedAtMs) + intervalMs
   }

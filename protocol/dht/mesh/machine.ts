@@ -65,9 +65,7 @@ export class MeshNode implements MeshMachine {
   }
 
   receive(input: MeshInput, nowMs: number): readonly MeshEffect[] {
-    this.#state.nowMs = nowMs
-    this.#state.dateMs = this.#toWallClock?.(nowMs) ?? nowMs
-    this.#state.effects = []
+    this.#state.beginInput(nowMs, this.#toWallClock?.(nowMs) ?? nowMs)
 
     this.#applyInput(input)
     this.#lookups.settle()

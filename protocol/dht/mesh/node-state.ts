@@ -1,7 +1,7 @@
 // The state that the parts of a mesh node (machine.ts, router.ts and lookups.ts) share: its id, its
 // links, the records that it stores, and the effects of the current input. The *host* is the code
 // that runs the machine. It verifies records asynchronously, and this class routes each result back
-// to the part that asked. machine.ts sets `nowMs`, `dateMs` and `effects` before each input.
+// to the part that asked.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Key } from '../types.ts'
@@ -23,7 +23,7 @@ export class NodeState {
   nowMs = 0
   /** The current time in milliseconds since 1970, which is used to expire records. */
   dateMs = 0
-  effects: MeshEffect[] = []
+  #effects: MeshEffect[] = []
   /** The callbacks of the verifications that the host is running, by task number. */
   readonly #tasks = new Map<number, OnVerified>()
   #nextTask = 1
@@ -35,8 +35,20 @@ export class NodeState {
     this.store = new RecordStore(self, random)
   }
 
+  /** The effects of the current input. */
+  get effects(): readonly MeshEffect[] {
+    return this.#effects
+  }
+
+  /** Sets the clocks for a new input, and starts a new list of effects. */
+  beginInput(nowMs: number, dateMs: number): void {
+    this.nowMs = nowMs
+    this.dateMs = dateMs
+    this.#effects = []
+  }
+
   emit(effect: MeshEffect): void {
-    this.effects.push(effect)
+    this.#effects.push(effect)
   }
 
   /** Does nothing if the neighbour is no longer linked. */

@@ -4,7 +4,8 @@
 // budget of hops, detours and time.
 //
 // A "detour" is a hop that does not get closer to the key, or that replaces one that failed. A
-// lookup consists of several such chains of hops, which are called its "paths".
+// lookup consists of several such chains of hops, which are called its "paths". A "thorough" lookup
+// is allowed more detours than the normal `MESH_DETOURS`.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { randomU32 } from '../../core/base/machine-interface.ts'
@@ -181,8 +182,8 @@ export class RequestRouter {
       return this.#endPath(request, 'dead-end')
     }
 
-    // A hop away from the key uses up a detour. Our own paths are exempt, because each must start
-    // at a different neighbour.
+    // Each reroute has used up a detour. A hop away from the key needs one too, unless it is such a
+    // reroute. Our own paths may begin farther away, because each needs a different first hop.
     const isOwn = isOwnPath(origin)
     const isFarther = !isOwn && compareDistance(next.node, this.#state.self, message.key) >= 0
     const detoursUsed = Math.max(request.reroutes, isFarther ? 1 : 0)
@@ -205,8 +206,8 @@ export class RequestRouter {
       origin.firstHops.add(next.neighbour)
     }
 
-    // If this neighbour stays silent, a search with a detour to spare tries a second one as well.
-    // Our own lookups start another path instead.
+    // If this neighbour stays silent, a search with a detour to spare *hedges*: it asks a second
+    // neighbour while it keeps waiting for the first. Our own lookups start another path instead.
     const mayHedge = !isOwn && !isPut(message.kind) && detours > 0
     const hedgeAtMs = mayHedge ? nowMs + message.hops * MESH_SILENCE_MS : undefined
     this.#pending.add(token, request, next, hedgeAtMs)
@@ -408,6 +409,7 @@ export class RequestRouter {
     }
   }
 
+  /** Returns an unused 32-bit number, by which an answer is matched with its request. */
   #newToken(): number {
     do {
       this.#nextToken = (this.#nextToken + 1) >>> 0

@@ -152,7 +152,8 @@ export class EntrySignatures {
   }
 
   /**
-   * Resolves to true if the roster has this entry without its envelopes, and this copy has them.
+   * An entry can arrive without its envelopes. Resolves to true if ours did, and this second copy
+   * of the entry supplies the right ones.
    */
   bringsEnvelopes(entry: LogEntry): Promise<boolean> {
     const missing = this.#roster.missingEnvelopes.filter(({ version }) => version === entry.version)
@@ -160,7 +161,8 @@ export class EntrySignatures {
   }
 
   /**
-   * Resolves to true if the entry carries exactly the envelopes whose hash the roster has signed.
+   * Resolves to true if the entry carries exactly the envelopes that the roster expects. One signed
+   * hash covers all envelopes of an entry, so every location has the same hash.
    */
   async #hasEnvelopes(
     { envelopes }: LogEntry,
@@ -240,10 +242,11 @@ export class EntrySignatures {
   }
 
   /**
-   * Resolves to true if the identity has signed this sealing key, now or for an earlier slot.
-   * Otherwise an admin could list a key of its own under another member's id, and would still get
-   * every new key after its removal. An invitation does not count as an earlier slot, because
-   * nobody but the admin vouches for its keys.
+   * A member's *sealing key* is the public key to which its envelopes are encrypted. Resolves to
+   * true if the member has signed it, now or for an earlier slot. Otherwise an admin could list a
+   * key of its own under another member's id, and would still get every new key after its removal.
+   * An invitation does not count as an earlier slot, because nobody but the admin vouches for its
+   * keys.
    */
   async #ownsSealingKey(
     { id, signingKey, sealingKey }: MemberRecord,

@@ -33,9 +33,9 @@ export class OwnerConnection {
   }
 
   /**
-   * Restores the connection after hibernation. The read position is capped at `seqAtStart`, because
-   * higher sequence numbers may be reused. If `state` is invalid, reading starts from the
-   * beginning.
+   * Restores the connection after hibernation. `seqAtStart` is the highest sequence number still in
+   * the store. New envelopes are numbered from there, so we cap the read position at it, or they
+   * would count as read. If `state` is invalid, reading starts from the beginning.
    */
   static restore(
     state: Uint8Array,

@@ -46,7 +46,10 @@ export class Mode {
     return Math.min(firstDeadlineMs, this.#stableAtMs)
   }
 
-  /** Returns the frame that tells a neighbour our mode. */
+  /**
+   * Returns the frame that tells a neighbour our mode: `hello` on a new link, and `bodies` after a
+   * change. On the wire, a forwarder is called a "relay peer".
+   */
   toFrame(kind: 'hello' | 'bodies'): TopicFrame {
     return { kind, wantsBodies: this.#wantsBodies, isRelayPeer: this.#isForwarder }
   }

@@ -6,8 +6,8 @@
 // expired ids. All of the session's messages up to that mark count as seen. This way, a clock that
 // jumps ahead and is then corrected cannot cause a second delivery.
 //
-// A *session* is the lifetime of one publisher key. A message id consists of its session and its
-// timestamp.
+// A *session* is the lifetime of one publisher key. A message id consists of its session and the
+// low 32 bits of its timestamp. `messageTimeMs` restores the other bits from any nearby time.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { messageSession, messageTimeMs, type TopicMessage } from '../message.ts'
@@ -63,8 +63,10 @@ export class MessageStore {
    * a high-water mark, which we may or may not have seen.
    */
   hasCertainly(id: string): boolean {
+    // A session's mark is the timestamp of a message that we have seen.
     const upToMs = this.#forgottenUpToMs.get(messageSession(id))
-    return this.#seenIds.has(id) || (upToMs !== undefined && messageTimeMs(id, upToMs) === upToMs)
+    const isAtMark = upToMs !== undefined && messageTimeMs(id, upToMs) === upToMs
+    return this.#seenIds.has(id) || isAtMark
   }
 
   /** Like `has`, but false for a message that was marked as unacceptable. */
@@ -80,7 +82,8 @@ export class MessageStore {
   markSeen(id: string, edgeMs: number): void {
     this.#seenIds.add(id)
 
-    // The difference is absolute, because our estimate of the edge's clock can also move backwards.
+    // We sweep at most once in `AHEAD_MAX_MS`. The difference is absolute, because our estimate of
+    // the edge's clock can also move backwards.
     if (Math.abs(edgeMs - this.#sweptAtMs) < AHEAD_MAX_MS) {
       return
     }

@@ -18,8 +18,9 @@ import type { Random } from '../../base/machine-interface.ts'
 export const CALL_TIMEOUT_MS = 10_000
 
 /**
- * Minimum number of calls before a class's breaker can open. This is four times the minimum for one
- * object, so a single failing object trips its own breaker first.
+ * A Durable Object has its own breaker, and shares a second one with all objects of its class. The
+ * shared one needs this many calls before it can open. That is four times `OBJECT_CALLS_MIN`, so a
+ * single failing object trips its own breaker first.
  */
 export const CLASS_CALLS_MIN = 20
 /**
@@ -43,7 +44,7 @@ const DEGRADED_SHARE = 0.8
 export interface CallCounts {
   readonly calls: number
   readonly failed: number
-  /** Calls that failed or were slow. The breaker opens if there are too many of them. */
+  /** Calls that failed or took `slowMs` or longer. Too many of them open the breaker. */
   readonly bad: number
   /** Calls that failed or took longer than `fastMs`. They lower the reported health. */
   readonly late: number
@@ -254,7 +255,7 @@ export class CircuitBreaker {
     if (newest !== undefined && newest.index >= index) {
       newest.counts = addCounts(newest.counts, counts)
     } else {
-      this.#slices = [...this.#slices.slice(1 - BREAKER_SLICES), { index, counts }]
+      this.#slices = [...this.#slices, { index, counts }].slice(-BREAKER_SLICES)
     }
   }
 

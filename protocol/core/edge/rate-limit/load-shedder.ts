@@ -55,12 +55,16 @@ const SHED_THRESHOLD = {
 const RETRY_MS = { critical: 500, high: 1_000, normal: 2_000, low: 5_000 } as const
 
 /**
- * The priorities share the capacity in the ratio 8 : 4 : 2 : 1, as they do in the priority queue.
+ * A priority's weight is the inverse of its cost in the priority queue. The priorities therefore
+ * share the capacity in the ratio 8 : 4 : 2 : 1.
  */
 const TOTAL_WEIGHT = PRIORITIES.reduce((sum, priority) => sum + 1 / COST[priority], 0)
 const guaranteedShare = (priority: Priority) => 1 / COST[priority] / TOTAL_WEIGHT
 
-/** The reasons for refusing a request, most serious first. */
+/**
+ * The reasons for refusing a request, most serious first. `slow-bodies` means too many slow
+ * uploads, which the middleware detects by itself.
+ */
 const CAUSES = ['in-flight', 'flood', 'slow-bodies'] as const
 export type ShedCause = (typeof CAUSES)[number]
 /** The health check reports a refusal for this long. */

@@ -21,14 +21,14 @@ export class JoinBuilder {
   metadata: Uint8Array
   readonly #config: RoomClientConfig
   #credentials: Uint8Array
-  /** A number that the members with our password share. */
+  /** Derived from our password, or 0. Room-wide frames reach only the same audience. */
   #audience = 0
   #metadataInLastJoin: Uint8Array
   #unfinishedReplays = 0
   /**
-   * The highest `connectedAtMs` (or *term*) that we have seen. Clients elect the room's host by
-   * these values, so they must keep increasing. We send this one in each join, so that a room which
-   * has restarted can continue above it.
+   * The highest *term* that we have seen. A member's term is its `connectedAtMs`, the time at which
+   * the room accepted its socket. Clients elect the room's host by comparing terms, so new ones
+   * must always be higher. Each join carries this value, because a restarted room has lost it.
    */
   #highestTerm = 0
 
@@ -47,6 +47,7 @@ export class JoinBuilder {
   /** `log` says which of the room's logs we have read, and how far. */
   nextJoin(log: { readonly id: number; readonly position: number }): JoinFrame {
     const { peer, sessionSecret, dropsLostMembers } = this.#config
+    // A room that drops members as soon as they lose their socket offers no replay.
     const wantsReplay = !dropsLostMembers && this.#unfinishedReplays < UNFINISHED_REPLAYS_MAX
     this.#metadataInLastJoin = this.metadata
 

@@ -103,8 +103,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   /** While we are closing, when we give up on the messages that still have no key. */
   #reportLossesAtMs = NEVER
   /**
-   * False once we have sent our loss notices while closing. The socket may close before we could
-   * send another.
+   * A *loss notice* tells the members that they may have missed a message. This is false once we
+   * have sent ours while closing, because the socket may close before we could send another.
    */
   #canReportLoss = true
   /** The serial number of the last link message. */
@@ -237,6 +237,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       lastCopied: 0,
     }))
 
+    // Frames in the log name the member by this alias, so that the others cannot tell who it is.
     const alias = randomU32(this.#random)
     this.#members.set(id, { id, membershipId, alias, streams, knowsAlias: false, pendingBytes: 0 })
     this.#logWriter.restartUnsealed()
@@ -314,6 +315,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const members = [...this.#members.values()]
     const stream = this.#stream(send.stream)
 
+    // The members to which an addressed message of ours is still on its way.
     const addressees = findPendingAddressees(members, send.stream)
 
     const isLargeRoom = members.length >= SMALL_ROOM_PEERS_MAX
@@ -452,6 +454,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
   /** Handles the outcome of a copy or an addressed message. */
   #onLinkSettled(sent: LinkMessage, outcome: LinkOutcome): void {
     const stream = this.#stream(sent.stream)
+
+    // `after` is the number of the preceding room-wide message, so a copy's own is one higher.
     const message = sent.isRoomWide ? stream.retained.get(sent.after + 1) : undefined
 
     // A room-wide send succeeds with its first acknowledgement, because the other members will

@@ -117,7 +117,10 @@ export class OwnPresence {
     this.#dueRecipients.delete(member)
   }
 
-  /** The member's presence shows that it lists us now. It may have refused ours until then. */
+  /**
+   * The member has sent us its presence, so it knows that we are in the room. It may have refused
+   * ours before it knew that, in which case we send it again.
+   */
   onLinkPresence(member: PresenceRecipient): void {
     if (member.departure === undefined) {
       this.#queueIfUnsent(member)
