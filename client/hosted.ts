@@ -1,5 +1,6 @@
 // Opens a client inside a Durable Object, which has no device and no network of its own. It is the
-// counterpart of connect.ts for the backend (server/member/), and no page ever loads it.
+// counterpart of connect.ts for the *backend*, the client that acts for the application's server
+// (server/member/). No page ever loads it.
 
 import type { Feature, IdentitySecret, Waypost } from './core/api.ts'
 import { disableClockWatch } from './core/base/clock.ts'
@@ -26,6 +27,7 @@ export type { Device, EdgeSockets }
 export interface HostedOptions {
   readonly edge: URL
   readonly network: string
+  /** Stands in for a browser's storage, where the identity and its data would be kept. */
   readonly device: Device
   /** Called once, when the identity is created. */
   readonly secret: IdentitySecret
@@ -36,6 +38,8 @@ export interface HostedOptions {
 
 export async function connectHosted(options: HostedOptions): Promise<Waypost> {
   const { edge, network, device, secret, fetch, sockets } = options
+
+  // A client normally runs a timer to notice that its device has slept. There is no device here.
   disableClockWatch()
 
   const choice = { name: 'backend', secret }
@@ -56,7 +60,8 @@ export async function connectHosted(options: HostedOptions): Promise<Waypost> {
 
   // Unlike `connect()`, this starts no reports, because there is no device to report on.
   const edges = new Edges([edge], { ...parts, fetch, sockets })
-  const features = await loadFeatures(options.features, true)
+  const mayHaveUser = true
+  const features = await loadFeatures(options.features, mayHaveUser)
   const client = createClient({ ...parts, edges }, features)
   await finishStartup(client)
 

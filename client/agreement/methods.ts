@@ -1,5 +1,8 @@
 // Builds the properties and methods of the handle that `openAgreement` returns. api.ts documents
 // them. The methods check their arguments, and leave the proposing to proposals.ts.
+//
+// An *agreement* is a numbered log of decisions, each of which sets a key to a value. Its
+// *validators* are the members who vote, and each of them votes from only one of its devices.
 
 import { type CallOptions, checkOptions, type FeatureHost, type Handle } from '../core/index.ts'
 import type { Agreement, Decision } from './api.ts'
@@ -29,7 +32,8 @@ export function createMethods(
     return proposals.propose(content, callOptions)
   }
 
-  // The edge is only a placeholder for the members of a new network, so we hide it.
+  // An agreement that covers a whole network is founded by the edge, which lists itself as a member
+  // until there are real ones. The application should not see that placeholder.
   const withoutEdge = (peers: readonly string[]) =>
     peers.filter((peer) => !ledger.isNetworkWide || peer !== ledger.edge)
 
@@ -59,7 +63,7 @@ export function createMethods(
       // A proposal records the newest decision that its proposer had seen. We read that number
       // before the asynchronous lookups, so that if another member list is decided meanwhile, ours
       // is refused as a conflict instead of overwriting it.
-      const seen = ledger.number - 1
+      const newestDecisionNumber = ledger.number - 1
       const membership = await resolveMembership(
         host,
         { members, validators },
@@ -69,13 +73,15 @@ export function createMethods(
 
       const decision = propose(
         'updateMembers',
-        { key: 'members', seen, ...membership },
+        { key: 'members', seen: newestDecisionNumber, ...membership },
         callOptions,
       )
       return decision as Promise<Decision<string[]>>
     },
     moveVoteHere: async (callOptions) => {
       const { id, connectionId } = host.self
+
+      // The key `device/<member>` names the device from which that member votes.
       if (!member.canVote) {
         await propose('moveVoteHere', { key: `device/${id}`, value: connectionId }, callOptions)
       }

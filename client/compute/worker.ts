@@ -1,5 +1,8 @@
 // `waypost/experimental/compute/worker`: runs tasks inside a Web Worker or a Node worker thread.
 // Peers name a task and send its input, never code.
+//
+// The field `waypost` gives the kind of each message between the worker and the main thread. The
+// worker announces its tasks with `serving`, and answers each `task` with `done` or `threw`.
 
 import { DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'

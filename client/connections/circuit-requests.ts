@@ -36,7 +36,7 @@ export async function signRequest(
   to: string,
   { forwarder, sequence }: CircuitRoute,
 ): Promise<Uint8Array> {
-  const signed = utf8(`${kind} ${toEndpointKey(self)} ${forwarder} ${to} ${sequence}`)
+  const signed = signedBytes(kind, toEndpointKey(self), to, { forwarder, sequence })
   const signature = await self.key.sign(CONTEXT, signed)
   return t.encode(REQUEST, { number: sequence, publicKey: self.key.publicKey, signature })
 }
@@ -66,7 +66,11 @@ export async function verifyRequest(
     return undefined
   }
 
-  const signed = utf8(`${kind} ${from} ${forwarder} ${toEndpointKey(host.self)} ${sequence}`)
+  const signed = signedBytes(kind, from, toEndpointKey(host.self), { forwarder, sequence })
   const isValid = await signatures.verify(publicKey, CONTEXT, signed, signature)
   return isValid ? sequence : undefined
+}
+
+function signedBytes(kind: RequestKind, from: string, to: string, route: CircuitRoute): Uint8Array {
+  return utf8(`${kind} ${from} ${route.forwarder} ${to} ${route.sequence}`)
 }

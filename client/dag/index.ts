@@ -1,7 +1,8 @@
 // The entry point of `waypost/experimental/dag`. A DAG is a shared log whose entries, the
 // *vertices*, are signed changes that refer to earlier ones. The members of an agreement append
 // vertices without waiting for a vote. The *validators*, which are the members who vote, then make
-// them final in batches, so that everyone applies them in the same order.
+// them final in batches, so that everyone applies them in the same order. Each batch is one
+// decision of the agreement, and is called a *checkpoint*.
 //
 // `openDag` returns a handle on an `OpenDag` (open-dag.ts), and `verifyVertex` checks a proof
 // offline. `openNetworkState` uses a DAG to record the network's topology (topology-reporter.ts).
@@ -96,7 +97,8 @@ export async function openDag<Value = unknown, Entry = unknown>(
     api: (dag, handle) => {
       const { on } = agreement as Agreement
       const onDecision = ({ key }: { key: string }) => {
-        if (key === 'members' || key.startsWith('ban/')) {
+        const changesMembers = key === 'members' || key.startsWith('ban/')
+        if (changesMembers) {
           dag.runner.dispatch({ kind: 'membersChanged' })
         }
       }
@@ -122,7 +124,8 @@ export async function openDag<Value = unknown, Entry = unknown>(
         },
       }
 
-      // The number is the position of the method's options among its arguments.
+      // `guard` ends pending calls when the handle closes. For that it adds a signal to the
+      // options, which are argument 1 of `append`.
       return handle.guard(api, { append: 1 })
     },
   }) as Promise<Dag<Value, Entry>>

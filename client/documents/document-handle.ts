@@ -40,8 +40,8 @@ export function connectHandles(
   documentsByDoc.set(doc, document)
 
   const updateState = () => {
-    // An erased or discarded copy can save no more edits, so we release it at once, instead of
-    // waiting for the application to call `close()`.
+    // Once the device's copy of the document is erased or discarded, no more edits can be saved. So
+    // we end the handles at once, instead of waiting for the application to call `close()`.
     if (document.isErased || document.problem === 'discarded') {
       resource.end(document.error)
       return
@@ -78,6 +78,8 @@ export function connectHandles(
   document.on('status', updateState)
   updateState()
   doc.once('destroy', () => void resource.end())
+
+  // This runs when the last handle has closed. From then on, nothing saves the Y.Doc's edits.
   resource.onEnd = () =>
     document.close(() => {
       if (ownsDoc) {
@@ -85,7 +87,8 @@ export function connectHandles(
       }
     })
 
-  // All callers may have given up while the document was being opened.
+  // All callers may have given up while the document was being opened. The resource has then ended
+  // before it had `onEnd`, so we call that ourselves.
   if (resource.closed.aborted) {
     void resource.onEnd()
   }

@@ -22,9 +22,9 @@ import { MARK, SUCCESSOR } from './storage-keys.ts'
 export async function inherit(documents: OpenDocuments, { doc, device }: Replica): Promise<void> {
   const { host } = documents
 
-  // Inherited documents keep their old ids, so their names must be looked up in the catalogue. This
-  // mark tells `ownAccess` in calls.ts to do so. Without a user directory, a new device has no
-  // other way to learn that its identity has replaced another.
+  // A document's id is normally derived from the identity and the document's name. An inherited
+  // document keeps its old id, so its name has to be looked up in the catalogue instead. If the
+  // catalogue says that it has inherited, we store a mark on this device that turns the lookup on.
   const successorKey = SUCCESSOR + host.self.id
   const isInherited = doc.getMap('flags').has('isInherited')
   if (isInherited && !(await host.storage.get(successorKey))) {
@@ -37,6 +37,7 @@ export async function inherit(documents: OpenDocuments, { doc, device }: Replica
     return
   }
 
+  // Open each old catalogue with the keys of its identity, and copy it.
   for (const identity of getReplacement(host).former) {
     const id = await documentId(host.suite.hash, identity.bytes, CATALOGUE_SALT)
     const self = await deriveMemberKeys(host, id, identity)
@@ -47,7 +48,7 @@ export async function inherit(documents: OpenDocuments, { doc, device }: Replica
   }
 
   doc.getMap('flags').set('isInherited', true)
-  await device.commit()
+  await device.commit() // `device` is this device's stored copy of the catalogue.
 
   // If the copy could not be stored, the next read of the catalogue makes it again.
   if (device.isStored) {
@@ -68,7 +69,8 @@ function copyCatalogue(old: Y.Doc, current: Y.Doc): void {
   }
 
   for (const [id, item] of old.getMap<CatalogueNote>('documents')) {
-    if (items.get(id)?.name !== undefined) {
+    const isAlreadyNamed = items.get(id)?.name !== undefined
+    if (isAlreadyNamed) {
       continue
     }
 
@@ -93,6 +95,7 @@ export function isOpenedByName({
   sharedBy,
   isRemoved,
 }: Partial<CatalogueNote>): boolean {
+  // Only a password-protected document has a `seed`.
   const isShared = seed !== undefined || room !== undefined || sharedBy !== undefined
   return name !== undefined && !isShared && !isRemoved
 }

@@ -1,8 +1,9 @@
 // Builds the edit that gives a document the content of an earlier version.
 //
 // A Y.Doc cannot be rolled back, so the edit deletes everything and inserts a copy of the earlier
-// content. Undoing only the difference would not be enough: a malicious writer's snapshot can give
-// devices different content under the same Yjs ids, so they would not agree on the difference.
+// content. Undoing only the difference would not be enough. Any writer may replace the stored edits
+// with a *snapshot* of the document, and a malicious one can put other content under the same Yjs
+// ids. Devices would then disagree about what the difference is.
 //
 // The copy is made from Yjs's internal items instead of through its public types, because an update
 // does not say whether a top-level type is a text, an array or a map.
@@ -37,6 +38,7 @@ export function restoringUpdate(current: Y.Doc, earlier: Y.Doc): Uint8Array | un
     return Y.encodeStateAsUpdate(draft, Y.encodeStateVector(current))
   })
 
+  // Try the update on a scratch copy, where `mergeLog` detects whether it would damage a Y.Doc.
   const isHarmless = update !== undefined && mergeLog([currentState, update]) !== undefined
   return isHarmless ? update : undefined
 }

@@ -22,6 +22,7 @@ export function toProblem(error: unknown): SyncProblem | undefined {
   return error.problem === 'unknown-type' ? 'version-mismatch' : 'unverified'
 }
 
+/** The document's list of members, its *roster*, should include the keys that let us read it. */
 export function missingKeysRefusal(): Refusal {
   const message = "the edge sent the roster without this member's keys"
   const hint = 'They come back when a member who has them opens the document.'
@@ -34,6 +35,7 @@ export function deniedKeyRefusal(): Refusal {
   return { error: new WaypostError('unverified', message, { hint }), isPermanent: false }
 }
 
+/** The user has switched to a new identity, and this device still has the old one. */
 export function replacedRefusal(): Refusal {
   const error = new WaypostError(
     'identity-conflict',
@@ -47,6 +49,7 @@ export function replacedRefusal(): Refusal {
   return { error, isPermanent: false }
 }
 
+/** `quota` is about a quota of the whole edge, and `over-quota` about this document's size. */
 export function refusedChangeError(result: RequestResult): WaypostError {
   if (result === 'quota') {
     return new WaypostError(result, 'the edge cannot store the change, because a quota is used up')

@@ -5,6 +5,9 @@
 // A link leads to an *endpoint*, which is one tab of a peer. Mail is addressed to devices, so
 // before a link can carry it, the two endpoints *greet* each other with a `hello` frame that names
 // their device. They do so only once there is mail between them.
+//
+// An *ephemeral* peer has no stored identity, and so no device and no mailbox. Its `hello` names no
+// device. A device that its user has removed could pretend the same, so the leader checks that.
 
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
@@ -23,7 +26,7 @@ const GREETING_WAIT_MS = 2_000
 
 interface GreetedEndpoint {
   readonly endpoint: Endpoint
-  /** Resolves when we know what the endpoint is, or have forgotten it. */
+  /** Resolves when we know the endpoint's device, know that it has none, or have forgotten it. */
   readonly answered: PromiseWithResolvers<void>
   /** Like `answered`, but gives up after `GREETING_WAIT_MS`. */
   answerOrTimeout?: Promise<void>
@@ -35,7 +38,7 @@ interface GreetedEndpoint {
 
 export interface LinksListener {
   toLeader(message: ToLeader): void
-  /** The peer has handled a message that was not mail. */
+  /** The peer's application has handled a message that we sent over a link, without mail. */
   onHandled(peer: PeerId, id: string): void
 }
 
@@ -166,7 +169,9 @@ export class TabLinks {
     } else if (!this.#isReachableByChannels(from)) {
       this.#host.report.dropped('stranger')
     } else if (link !== undefined) {
-      const via = getLinks(this.#host).find(from)?.receivedAtMs === undefined ? 'relay' : 'direct'
+      // Only a link with a direct path has `receivedAtMs`.
+      const isDirect = getLinks(this.#host).find(from)?.receivedAtMs !== undefined
+      const via = isDirect ? 'direct' : 'relay'
       this.#listener.toLeader({ kind: 'linkReceived', link, via, frame })
     } else if (!this.#greeted.has(from.connectionId)) {
       // The endpoint still uses a link that we have forgotten, so we do not know its device. We
@@ -204,7 +209,7 @@ export class TabLinks {
 
     this.#listener.toLeader({ kind: 'linkOpened', link: greeted.link })
 
-    // An endpoint without a device counts as answered only once the leader has checked that claim.
+    // For an endpoint without a device, we wait until the leader calls `markEphemeral`.
     if (device !== undefined) {
       greeted.answered.resolve()
     }

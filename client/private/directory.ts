@@ -33,7 +33,7 @@ interface ListVersion {
 const OPEN_RETRY_MS = 1_000
 /** A hop has one key for the current period, and possibly another for the next. */
 const RECORDS_MAX = 2
-/** Stands for the time of records that we lack. It matches no time that the edge reports. */
+/** The `recordsAtMs` of a hop whose records we lack. It matches no time that the edge reports. */
 const RECORDS_MISSING = -1
 /** The shortest tick that an edge may be configured with. */
 const TICK_MS_MIN = 100
@@ -46,7 +46,10 @@ export class Directory {
   keyTicks = 0
   /** The newest list. Hops use it to set up their links before users start routing by it. */
   hops: readonly KeyedHop[] = []
-  /** Set by user.ts. Each response calls it with the ids of the newly stored envelopes. */
+  /**
+   * Senders are anonymous, so the list also tells them which messages have reached a mailbox. Each
+   * response calls this with their ids. user.ts sets it.
+   */
   onStored: (ids: readonly string[]) => void = () => {}
   readonly #host: FeatureHost
   readonly #closed: AbortSignal
@@ -107,7 +110,7 @@ export class Directory {
     return nowMs() - this.#answeredAtMs < (POLL_TICKS + 2) * this.clock.tickMs
   }
 
-  /** Returns the key with which a cell of this tick is encrypted to the hop. */
+  /** Returns the key with which the packets of this tick are encrypted to the hop. */
   findKey(id: PeerId, tick: number): Uint8Array | undefined {
     const keys = this.#versionAt(tick).hops.find((hop) => hop.id === id)?.keys
     return keys?.find(({ period }) => period === Math.floor(tick / this.keyTicks))?.key
@@ -152,7 +155,9 @@ export class Directory {
     const { hops } = this
     const digest = await this.#host.suite.hash.sha256(...digestInput(hops, list.keyTicks))
     // Everyone derives the same tick from the list, so all users switch to it at the same moment.
-    const snapshotTick = Math.floor(list.frozenAtMs / list.tickMs / POLL_TICKS) * POLL_TICKS
+    // That is a little after the start of the polling interval in which the snapshot was taken.
+    const pollNumber = Math.floor(list.frozenAtMs / list.tickMs / POLL_TICKS)
+    const snapshotTick = pollNumber * POLL_TICKS
     const version = { fromTick: snapshotTick + WARM_UP_TICKS, hops, digest }
     this.#versions = [...this.#versions.slice(-OLD_VERSIONS_MAX), version]
 
@@ -200,7 +205,10 @@ function validHops(list: HopList): ListedHop[] {
   return listed.filter(({ id }, index) => isPeerId(id) && isFirst(id, index))
 }
 
-/** Returns the bytes whose hash a user compares with that of its entry hop. */
+/**
+ * Returns the bytes that identify a version of the list. A user compares their hash with that of
+ * its first hop, to check that the edge has shown both of them the same list.
+ */
 function digestInput(hops: readonly KeyedHop[], keyTicks: number): Uint8Array[] {
   return hops.flatMap(({ id, layer, asn, country, keys }) => {
     const periods = keys.map(({ period }) => period)

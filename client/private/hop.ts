@@ -38,7 +38,8 @@ export class RunningHop {
 
     const { clock, links, host, closed } = context
     clock.every(POLL_TICKS, () => this.#renew())
-    // In each tick, make sure that we are in our own room and have links to the next layer.
+    // Each hop has a room in which others connect to it. In each tick, make sure that we are in our
+    // own, and have links to the hops of the next layer.
     clock.every(1, () => {
       const hops = this.layer === undefined ? [] : [host.self.id, ...this.#nextHops()]
       links.setWantedHops('hop', hops)
@@ -75,7 +76,9 @@ export class RunningHop {
 
     const { layer } = await requestEdge<{ layer?: Layer }>(host, 'hops', closed, registration)
     if (layer !== this.layer && !closed.aborted) {
-      this.#switchLayer(LAYERS.find((known) => known === layer))
+      // The response is untrusted, so an unknown layer counts as none.
+      const assignedLayer = LAYERS.find((known) => known === layer)
+      this.#switchLayer(assignedLayer)
     }
   }
 
@@ -116,8 +119,12 @@ export class RunningHop {
   }
 
   #nextHops(): PeerId[] {
-    const next = this.layer && LAYERS[LAYERS.indexOf(this.layer) + 1]
-    return next === undefined ? [] : hopsIn(this.#context.directory.hops, next).map(({ id }) => id)
+    const nextLayer = this.layer && LAYERS[LAYERS.indexOf(this.layer) + 1]
+    if (nextLayer === undefined) {
+      return []
+    }
+
+    return hopsIn(this.#context.directory.hops, nextLayer).map(({ id }) => id)
   }
 
   /** Replaces the machine with one for this layer. Without a layer, the hop stops. */
@@ -154,6 +161,7 @@ export class RunningHop {
         return links.send(effect.to, effect.frame)
 
       case 'open': {
+        // Removes our layer of the cell's encryption.
         const { tick } = effect.cell
         const key = this.#keys.get(Math.floor(tick / directory.keyTicks))
         const { layer } = this
@@ -166,8 +174,8 @@ export class RunningHop {
       }
 
       case 'put':
-        // A failure can be ignored, because the sender tries another hop if the directory does not
-        // confirm that the envelope was stored.
+        // A delivery hop stores a message in its recipient's mailbox. We do not retry, because the
+        // sender learns from the edge whether it was stored, and otherwise tries another hop.
         requestEdge(host, `mailboxes/${effect.mailbox}`, closed, effect.put).catch(
           host.report.failure('storing an envelope'),
         )

@@ -5,7 +5,8 @@
 //
 // A *cell* is the fixed-size packet that a user sends in every tick. It carries an *envelope* (an
 // encrypted message or receipt), a *loop* (an envelope to ourselves that tests the route), or
-// *cover* (nothing).
+// *cover* (nothing). The `directory` is the edge's list of hops, and the `book` stores our own
+// private address and those of our contacts.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -199,7 +200,8 @@ export class RunningUser {
     switch (effect.kind) {
       case 'hello': {
         const { links, book } = this.#context
-        // The salt reveals our mailbox, which only the delivery hop needs to know.
+        // A `hello` tells our entry or delivery hop that we use it. Our mailbox's id is derived
+        // from the salt, and only the delivery hop may learn it, so the entry hop gets zeros.
         const salt =
           effect.end === 'delivery' ? book.state.salt : new Uint8Array(MAILBOX_SALT_BYTES)
         const hops = ENDS.flatMap((end) => this.machine.hopAt(end) ?? [])
@@ -283,6 +285,7 @@ export class RunningUser {
     }
 
     const to = this.#context.book.newest(item.to)
+    // A reply to a request travels as an ordinary message.
     const kind = item.kind === 'receipt' ? 'receipt' : 'message'
     const body = { kind, id: item.id, sentAtMs, from, data: item.data } as const
 
@@ -295,7 +298,7 @@ export class RunningUser {
       return { kind: 'user', mailbox: to.mailbox, envelope }
     }
 
-    // For a mailbox, the envelope needs a proof that we know the recipient's access key.
+    // The mailbox wants proof that we know the access key from the recipient's address.
     const digest = await envelopeHash(suite.hash, envelope)
     const day = utcDayNumber(sentAtMs)
     const mac = await accessMac(suite.hash, to.accessKey, parsePeerId(to.mailbox), day, digest)

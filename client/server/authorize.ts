@@ -5,6 +5,9 @@
 // A *login* is a session of the application, identified by the time at which it began. A *visit* is
 // one request of a page to the handler. We report each visit to the edge, which admits it unless
 // its login has ended.
+//
+// A user's *identity* is a key pair, which each device derives from the user's *identity secret*.
+// A user whose device was stolen *replaces* the identity, by moving to a new version of the secret.
 
 import { accessProblem } from '../../protocol/core/access/access.ts'
 import {
@@ -73,8 +76,8 @@ export async function authorize(
     return refuseLogin('untracked')
   }
 
-  // Each action has its own rate limit. A thief with the same cookie thus cannot prevent signing
-  // out by flooding us with other requests.
+  // Each action has its own rate limit. Otherwise someone who has stolen the session's cookie could
+  // use up the limit with other requests, and so keep the user from signing out.
   const bucketKey = JSON.stringify([transport.network, userId, loggedInAtMs, action])
   const rate = action === 'replace' ? REPLACEMENT_RATE : LOGIN_RATE
   const waitMs = requestsByLogin.takeOrWaitMs(bucketKey, rate, nowMs)
@@ -156,6 +159,10 @@ async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string
   return isKnown
 }
 
+/**
+ * Derives the secret that this login may have. It also derives those of replacements that were
+ * never finished, so that the page can recover the documents that they had already moved.
+ */
 async function deriveIdentitySecrets(
   { IDENTITY_SECRET }: Secrets,
   userId: string,
@@ -165,8 +172,8 @@ async function deriveIdentitySecrets(
     return {}
   }
 
-  const deriveSecret = (version: number) =>
-    createIdentitySecret(IDENTITY_SECRET, { userId, version })
+  const deriveSecret = (secretVersion: number) =>
+    createIdentitySecret(IDENTITY_SECRET, { userId, version: secretVersion })
   return {
     secret: await deriveSecret(version),
     abandonedSecrets: await Promise.all(abandonedVersions.map(deriveSecret)),

@@ -10,6 +10,9 @@
 // Sockets are restored one at a time, when they are first needed, so waking a large room for one
 // frame stays cheap.
 //
+// A deployment can change the settings that decide who is admitted, or the format of attachments.
+// Sockets from before such a change are *stale*. A *fingerprint* identifies those settings.
+//
 // Invariant: all open sockets of an object were admitted under the same settings, and have the same
 // attachment version. So after waking it is enough to check the first socket that is restored. If
 // that socket is stale, all sockets are closed before the object sees any of them. The object and
@@ -154,7 +157,7 @@ export class HibernatingSockets<State> {
    * the new client's settings take precedence and the other sockets are closed.
    */
   protected adoptFingerprint(fingerprint = this.#fingerprint): void {
-    // This restores all sockets, which also closes those from before a deployment.
+    // Restoring the sockets also closes those from before a deployment.
     const others = this.all
 
     if (fingerprint !== this.#fingerprint) {
@@ -173,7 +176,7 @@ export class HibernatingSockets<State> {
     const { version } = this.#options
     const allTags = {
       ...caller,
-      grant: undefined,
+      grant: undefined, // The details of the client's token are not stored as a tag.
       fingerprint: this.#fingerprint,
       version,
       openedAtMs: Date.now(),

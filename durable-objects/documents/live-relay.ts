@@ -46,6 +46,7 @@ export class LiveRelay {
       return client.close('too-large')
     }
 
+    // The address is the number by which the other sockets know this one.
     const { address, isPresent } = client.record
     if (!isPresent) {
       return
@@ -67,7 +68,7 @@ export class LiveRelay {
 
   /**
    * Makes a socket present, and sends `joined` to it and to the others. The others answer with
-   * their presence. The new socket knows none of them, so all must include their `Sender` again.
+   * their presence. The new socket knows none of them, so we add their `Sender` to it again.
    */
   beginPresence(client: LogClient): void {
     client.record.isPresent = true

@@ -27,11 +27,12 @@ export const sources = sqliteTable(
 
 /**
  * Counts by minute, hour and day. Each minute has one row per network. The network name is empty in
- * hourly rows, in daily rows, and in the rows that hold counts reported by isolates.
+ * hourly rows, in daily rows, and in the rows with the counts that the Worker itself reports.
  */
 export const history = sqliteTable(
   'history',
   {
+    /** The length of time that the row covers. */
     stepMs: integer().notNull(),
     atMs: integer().notNull(),
     network: text().notNull(),
@@ -43,15 +44,18 @@ export const history = sqliteTable(
 )
 
 /**
- * Direct connection attempts, by pair of providers and NAT types. The partial index lets isolates
- * read the pairs that are expected to fail without scanning the table.
+ * The outcomes of attempts to connect two peers directly. A row covers one `pair`: the internet
+ * providers and NAT types of both ends. The partial index lets the Worker read the pairs that are
+ * expected to fail without scanning the table.
  */
 export const attempts = sqliteTable(
   'attempts',
   {
     pair: text().primaryKey(),
     reportedAtMs: integer().notNull(),
+    /** Until when attempts of this pair are expected to fail. Null if they are not. */
     rarelyWorkingUntilMs: integer(),
+    /** Each vote is the outcome of one attempt. */
     votes: text({ mode: 'json' }).$type<readonly Vote[]>().notNull(),
   },
   (table) => [

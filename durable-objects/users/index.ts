@@ -4,7 +4,8 @@
 //
 // A user's *entry* names its identity, and lies in the shard of the user id. The *claim* leads back
 // from the identity to the user, and lies in the shard of the peer id. A *grant* describes the
-// token with which a socket was admitted. `DirectoryService` documents each method.
+// token with which a socket was admitted. To *enrol* is to register an identity for a user, and a
+// *guest* is an identity whose token names no user. `DirectoryService` documents each method.
 
 import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -95,7 +96,8 @@ class DirectoryShard implements DirectoryService {
       return after
     }
 
-    // The identity and the version of its secret change in one transaction.
+    // A login that replaces the user's identity derives the new one from the next version of the
+    // user's secret. We make that version current in the same transaction as the identity.
     if (request.replaces === 'any') {
       changeLogins(this.#storage, userId, (logins) => finishReplacement(logins, loggedInAtMs))
     }
@@ -134,6 +136,7 @@ class DirectoryShard implements DirectoryService {
 
   // ---- vouchers, and the records of the application's server ------------------------------------
 
+  /** Counts a voucher, with which a peer spares a newcomer the proof of work, against a quota. */
   takeVoucher(accounts: string[], quota: number) {
     const issued = addVoucher(this.#storage.kv.get('vouchers') ?? [], accounts, quota, Date.now())
     if (issued === undefined) {
@@ -144,6 +147,7 @@ class DirectoryShard implements DirectoryService {
     return true
   }
 
+  /** Stores the secret unless there is one already, and returns the stored one. */
   keepServerSecret(secret: string) {
     const stored = this.#storage.kv.get<string>(SERVER_SECRET_KEY)
     if (stored !== undefined) {
@@ -167,6 +171,7 @@ class DirectoryShard implements DirectoryService {
 
   // ---- revocation -------------------------------------------------------------------------------
 
+  /** Returns what decides whether a token is revoked. Tokens older than `tokensFromMs` are. */
   standing(userId: string) {
     const entry = this.entry(userId)
     const unenrolledTokensFromMs = this.#storage.kv.get<number>(revokedKey(userId)) ?? 0
@@ -175,6 +180,7 @@ class DirectoryShard implements DirectoryService {
     return { entry, tokensFromMs, logins: this.logins(userId) }
   }
 
+  /** `isKeyExposed` means that someone else may also have the private key of the identity. */
   revokeTokens(userId: string, beforeMs: number, options: { isKeyExposed: boolean }) {
     const before = this.standing(userId)
     const tokensFromMs = Math.max(before.tokensFromMs, beforeMs)
@@ -202,7 +208,8 @@ class DirectoryShard implements DirectoryService {
       return status
     }
 
-    // The user's list of objects is full. We drop some that no longer have a socket, and try again.
+    // We list the Durable Objects in which each user has sockets, and this user's list is full. We
+    // drop some that no longer have a socket, and try again.
     await this.#sockets.makeRoom(grant.userId)
     return this.#checkGrantNow(grant, object)
   }

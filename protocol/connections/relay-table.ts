@@ -4,11 +4,13 @@
 //
 // A member that is willing to forward sends each direct neighbour an *offer*, which lists the
 // members that it can reach for that neighbour. Of two members that need a forwarder, the one with
-// the lower key chooses among the offers, and requests a circuit through that forwarder. The
-// circuit is just another path of their existing link, which encrypts, acknowledges and resends as
-// usual. Both ends probe each other over the link, so only the peer itself can prove that a circuit
-// works. The host (client/connections/circuits.ts) calls `tick` every second, and opens and closes
-// paths to match `circuits`.
+// the lower key (the *chooser*) picks an offer, and requests a *circuit* through that forwarder.
+// The circuit is just another path of their existing link, which encrypts, acknowledges and resends
+// as usual. Both ends probe each other over the link, so only the peer itself can prove that a
+// circuit works. The host (client/connections/circuits.ts) calls `tick` every second, and opens and
+// closes paths to match `circuits`.
+//
+// Members are identified by *endpoint keys*, which combine a peer id with the id of one connection.
 //
 // Overlays (meshes in which each peer is linked to a few neighbours) use circuits too, to reach a
 // peer that a neighbour has *introduced*. They choose the forwarder themselves, and use this table
@@ -94,7 +96,7 @@ type OfferedRoute = RelayOffer['routes'][number]
 export class RelayTable {
   /** The circuits that should be open, keyed by the peer at the other end. */
   readonly circuits = new Map<string, CircuitRoute>()
-  /** Our own region, which the relay score takes into account. */
+  /** Our own region, for scoring forwarders. The host sets it once the edge has reported it. */
   region: Region | undefined
   readonly #self: string
   readonly #settings: ConnectionSettings
@@ -132,7 +134,7 @@ export class RelayTable {
 
   // ---- offers -----------------------------------------------------------------------------------
 
-  /** Returns the members to which we can forward this neighbour's records. */
+  /** Returns the members to which we can forward this neighbour's traffic. */
   routesFor(neighbour: string): RelayOffer['routes'] {
     const from = this.#members.get(neighbour)
     if (from?.directMs === undefined) {
@@ -187,6 +189,7 @@ export class RelayTable {
       return
     }
 
+    // The chooser repeats its request until the circuit works, so the same number stays valid.
     this.#sequenceMin.set(peer, sequence)
 
     // A repeated request leaves the circuit as it is, so that its probe keeps running.
@@ -305,7 +308,7 @@ export class RelayTable {
     // a failure we therefore choose at random. Otherwise every forwarder that lies would be tried
     // before the first honest one.
     const strategy = failures.length > 0 ? 'random' : this.#settings.relayStrategy
-    const rated = [...this.#offers].flatMap(([forwarder, offer]) => {
+    const candidates = [...this.#offers].flatMap(([forwarder, offer]) => {
       const secondHop = offer.routes.find((route) => route.peer === peer)
       if (secondHop === undefined) {
         return []
@@ -329,7 +332,7 @@ export class RelayTable {
       return { forwarder, failureIndex, score, preference: preferences[strategy] }
     })
 
-    const [best] = rated.sort(
+    const [best] = candidates.sort(
       (a, b) => a.failureIndex - b.failureIndex || b.preference - a.preference || b.score - a.score,
     )
     if (best !== undefined) {
@@ -343,6 +346,7 @@ export class RelayTable {
   #score(forwarder: string, { region, load }: RelayOffer, secondHop: OfferedRoute): number {
     const { directMs = 0, bandwidthKbps = secondHop.kbps } = this.#members.get(forwarder) ?? {}
     const latencyMs = directMs + secondHop.directMs
+    // An unmeasured and unlimited link has an infinite bandwidth, which we cap to a finite number.
     const bandwidthMbps = Math.min(bandwidthKbps, secondHop.kbps, Number.MAX_SAFE_INTEGER) / 1_000
     const reliability = this.getForwarderRecord(forwarder).reputation
 

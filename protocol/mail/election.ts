@@ -9,8 +9,8 @@
 //    resumes.
 // 2. A tab can also stop without any event, so followers ping the leader and steal the lock if it
 //    stays silent.
-// 3. Two tabs may still briefly both believe that they lead, so safety comes from fencing, which
-//    the host does (client/mail/election.ts).
+// 3. Two tabs may still briefly both believe that they lead. So the storage rejects the writes of
+//    all but the newest leader, which client/mail/election.ts takes care of.
 
 import type { Machine } from '../core/base/machine-interface.ts'
 

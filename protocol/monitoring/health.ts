@@ -62,6 +62,7 @@ export function computeHealth(network: NetworkMetrics, everyMs: number, nowMs: n
   const peersPerMember = members === 0 ? 1 : peers / members
   const links = {
     ...summarizeLinks(roomSum),
+    // The links that only one of their two ends has reported.
     oneSided: roomSum.oneSided ?? 0,
     p95RttMs: readPercentile(roomSum, 'linkRtt', 0.95).ms,
   }
@@ -172,14 +173,13 @@ function buildHistory(
   const firstAtMs = sampled[0]?.atMs ?? Number.POSITIVE_INFINITY
 
   for (let atMs = firstAtMs; atMs <= nowMs; atMs += MINUTE_MS) {
-    const isWithin = (ms: number) => (minute: Minute) =>
-      minute.atMs <= atMs && minute.atMs > atMs - ms
-
-    // A minute without a sample uses the latest earlier one, unless its rooms would have expired.
-    const stored = sampled.findLast(isWithin(roomLifetimeMs(everyMs)))?.gauges ?? {}
+    // A minute without gauges uses the latest earlier ones, unless their rooms would have expired.
+    const stored = minutesInWindow(sampled, atMs, roomLifetimeMs(everyMs)).at(-1)?.gauges ?? {}
     const isCurrentMinute = atMs + MINUTE_MS > nowMs
     const gauges = isCurrentMinute ? roomSum : stored
-    const counts = sumMetrics(minutes.filter(isWithin(averagingMs)).map((minute) => minute.counts))
+
+    const averaged = minutesInWindow(minutes, atMs, averagingMs)
+    const counts = sumMetrics(averaged.map((minute) => minute.counts))
 
     const { size: members = 0, sources: rooms = 0 } = gauges
     const peers = Math.round(members * peersPerMember)
@@ -193,4 +193,8 @@ function buildHistory(
   }
 
   return points
+}
+
+function minutesInWindow(minutes: readonly Minute[], endMs: number, windowMs: number): Minute[] {
+  return minutes.filter(({ atMs }) => atMs <= endMs && atMs > endMs - windowMs)
 }

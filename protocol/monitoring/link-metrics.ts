@@ -31,6 +31,7 @@ function countLinks({ members, links }: RoomDetail) {
   const metrics: Metrics = {}
   const neighbours = members.map((): number[] => [])
 
+  // `a` and `b` are the indexes of a link's two ends in `members`.
   for (const [a, b, path, rttMs, oneSided] of links) {
     if (oneSided) {
       addMetric(metrics, 'oneSided')

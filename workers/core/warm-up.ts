@@ -121,6 +121,7 @@ async function rehearsePassRequest(
   c.set('network', REHEARSAL_NAME)
 
   for (const length of [EPHEMERAL_PASS_REQUEST_BYTES, PASS_REQUEST_BYTES]) {
+    // The detour through base64url makes V8 compile that code too.
     const passRequest = fromBase64url(toBase64url(zeros(length))) as Uint8Array
     passRequest.set(makeClientChallenge(Date.now(), zeros).bytes)
     await issuePass(c, passRequest)
@@ -141,7 +142,8 @@ async function cacheSettings(): Promise<void> {
 
   admissionFingerprint(env)
 
-  // A generated secret is stored in an object, which only a request may call.
+  // Without PASS_SECRET, the edge generates a secret and stores it in a Durable Object. We cannot
+  // call that object during startup.
   if (env.PASS_SECRET) {
     await getPassKeys(env)
   }

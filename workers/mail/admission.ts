@@ -43,9 +43,9 @@ export interface Bindings extends Env {
 }
 
 /**
- * Returns true if the sender is the application's server. Senders normally get an access key in a
- * message from the recipient, but nobody sends mail to the server. Mailboxes therefore treat it as
- * a contact, which needs no proof of work.
+ * Returns true if the sender is the application's server, whose mail needs no proof of work. Other
+ * senders avoid that work with an access key, which they get in a message from the recipient. The
+ * server could never get one, because nobody sends mail to it.
  */
 export function isFromBackend(c: EdgeContext): boolean {
   return c.get('userId') === SERVER_USER_ID
@@ -92,21 +92,23 @@ export function withDeviceCheck(route: Route): Route {
   }
 
   const handler: Route['handler'] = async (c) => {
+    // Only the devices of a user who is logged in need their keys.
     if (c.get('userId') === undefined) {
       return route.handler(c)
     }
 
     // A request that names no device goes to the first mailbox, so it needs that device's key.
     const namedDevice = c.req.query('device')
-    const [first] = namedDevice === undefined ? await addressedMailbox(c).stub.devices() : []
+    const [defaultDevice] =
+      namedDevice === undefined ? await addressedMailbox(c).stub.devices() : []
 
     // After its device has been removed, the first mailbox may collect mail for the user's next
     // device. The removed device could decrypt that mail, so it must not get in.
-    if (first?.isRemoved) {
+    if (defaultDevice?.isRemoved) {
       return refuse(c, 403, 'not-allowed', "this mailbox's device has been removed")
     }
 
-    const device = namedDevice ?? first?.id
+    const device = namedDevice ?? defaultDevice?.id
     const key = fromBase64url(presentedDeviceKey(c.req.raw.headers)) ?? new Uint8Array()
     const hasDeviceKey = device === undefined || device === peerIdText(await hash.sha256(key))
 

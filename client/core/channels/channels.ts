@@ -91,6 +91,8 @@ export class Channels<From extends Contact> {
   readonly #busy = new Set<Handling>()
   /** Number of the application's reliable messages whose `send()` has not settled. */
   unsent = 0
+
+  // The client sets these hooks, so that features such as mail can follow its channels.
   /** Called when the application adds a listener to any channel. */
   declare onListen?: (event: string) => void
   /** Called for each recipient of a reliable `send()`, before its arguments have been checked. */
@@ -104,8 +106,8 @@ export class Channels<From extends Contact> {
   }
 
   /**
-   * Implements `channel()`. Pass the room's handle to get a copy of the channel whose listeners and
-   * pending calls end with that handle.
+   * Implements `channel()`. A `handle` stands for one call of `join()`. With it, this returns a
+   * copy of the channel whose listeners and pending calls end when that handle is closed.
    */
   open<Message, Reply>(
     name: string,
@@ -289,13 +291,15 @@ export class Channels<From extends Contact> {
 
   async #sendToList(channel: string, message: unknown, options: SendOptions, list: readonly To[]) {
     const sendTo = (to: To) => this.#sendOne(channel, message, { ...options, to })
+
+    // `sendToEach` skips a listed tab if its peer or user is listed too, because a message to them
+    // reaches all their tabs. The exception is the sending tab itself. If the list names it, we
+    // therefore send it a copy along with the message to our own peer or user.
     const ownTab = list.map((to) => this.#owner.findOwnEndpoint?.(to)).find(Boolean)
 
     const sendToListed = async (to: To) => {
-      // A listed tab is left out if its peer or user is listed too. But our own id and our own user
-      // do not reach this very tab, so it needs a copy of its own then.
-      const coversOwnTab = ownTab && !parseRecipient(to).connectionId && belongsTo(ownTab, to)
-      const receipt = await (coversOwnTab ? firstSuccess([to, ownTab].map(sendTo)) : sendTo(to))
+      const needsCopy = ownTab && !parseRecipient(to).connectionId && belongsTo(ownTab, to)
+      const receipt = await (needsCopy ? firstSuccess([to, ownTab].map(sendTo)) : sendTo(to))
       return { ...receipt, to }
     }
 
@@ -404,7 +408,7 @@ export class Channels<From extends Contact> {
 type AddressedOptions<Recipients> = SendOptions & { readonly to?: Recipients }
 
 function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptions): void {
-  // A room adds a sequence position to each reliable message, so we leave space for that.
+  // A room adds a sequence number to each reliable message, so we leave space for that.
   const reliableMax = LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX
   const max = reliable === false ? DATAGRAM_BYTES_MAX : reliableMax
   if (length > max) {

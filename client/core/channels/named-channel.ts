@@ -52,7 +52,7 @@ interface ChannelPort<From> {
   reject(message: ReceivedContent<From>, reason: Rejection): void
 }
 
-/** Differs from every schema, and from `undefined`, which means that the channel has none. */
+/** The `schema` of a message before validation. It differs from `undefined`, meaning no schema. */
 const NOT_VALIDATED: null = null
 
 interface WaitingMessage<From> {
@@ -68,6 +68,7 @@ interface WaitingMessage<From> {
   bufferedBytes?: number
 }
 
+/** Stands for one call of `join()`. Several of them can share a room, and so its channels. */
 export type ChannelHandle = Pick<OpenHandle, 'signal' | 'guard' | 'addCleanup'>
 
 export class NamedChannel<From> {
@@ -188,9 +189,9 @@ export class NamedChannel<From> {
       message.handling.onNoListener?.(() => this.#reject(waiting, 'overloaded'))
     }
 
-    // Stored messages, such as mail, count only against their transport's limits, which measure the
-    // compressed size. We therefore do not decompress one here. `#deliverMessages` validates it
-    // once there is a listener.
+    // A message `isStored` if its transport, such as mail, keeps it until we have finished with it.
+    // Only that transport's limits apply, and they measure the compressed size. So we decompress it
+    // only once there is a listener, in `#deliverMessages`.
     if (message.handling.isStored && message.isCompressed) {
       this.#deliverMessages()
     } else {

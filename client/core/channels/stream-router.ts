@@ -3,6 +3,9 @@
 //
 // A *link* is the connection to one endpoint of a peer, such as a browser tab. Each stream has a
 // label, which says whether it belongs to the channels or to a feature.
+//
+// A link is *visible* once the application shares a room with its endpoint. Until then, only
+// features use it. The `streamShaper` is an optional feature that limits the streams' bandwidth.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
@@ -41,6 +44,7 @@ export interface StreamsOwner {
   readonly links: Links
   readonly features: ClientFeatures | undefined
   readonly channels: StreamChannels<Contact>
+  /** The application's rooms, by name. */
   readonly views: ReadonlyMap<
     string,
     MemberGate & { readonly channels: StreamChannels<Peer<Fields>> }
@@ -109,7 +113,6 @@ export class Streams {
     const machine = this.#links.get(link)?.detach()
     this.#links.delete(link)
 
-    // A link is *visible* if the application, and not just a feature, uses it.
     if (machine !== undefined && link.isVisible) {
       this.#endedMachines.set(machineKey(link), machine)
     }
@@ -118,7 +121,7 @@ export class Streams {
   /** When an endpoint returns with a new link, notifies it of the streams that it has lost. */
   linkChanged(link: PeerLink): void {
     if (link.isVisible && !link.isClosed && this.#endedMachines.has(machineKey(link))) {
-      this.#getStreams(link)
+      this.#getStreams(link) // Taking over the old link's machine sends the notification.
     }
   }
 
@@ -248,8 +251,8 @@ export class Streams {
       return stream.refuse('not-a-member')
     }
 
-    // The sender may not have been announced as a member yet. In that case, the room holds the
-    // stream until the announcement.
+    // A stream can arrive before the room has told the application that its sender has joined.
+    // `admitContent` then holds it back until that has happened.
     const view = views.get(incoming.room)
     if (view !== undefined) {
       return admitContent(
@@ -266,6 +269,7 @@ export class Streams {
       return stream.refuse('not-a-member')
     }
 
+    // Sending on the client's own channels, outside any room, requires the right `mail`.
     if (lacks(from, DENIED.mail)) {
       return stream.refuse('not-allowed')
     }
@@ -308,6 +312,7 @@ function createRemote(firstLink: PeerLink, links: Links): Remote {
   return {
     hasLeft: () => currentLink().hasLeft && !currentLink().isInRoom,
     probe,
+    // All endpoints of the same peer that share a room with us.
     siblings: () =>
       [...links.all.values()].filter(({ id, isInRoom }) => id === firstLink.id && isInRoom),
   }

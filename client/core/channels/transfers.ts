@@ -45,6 +45,7 @@ export interface IncomingStream {
 /** The fields that an `IncomingStream` has if it carries a file. */
 export type FileFields = Pick<IncomingStream, 'file' | 'resume'>
 
+/** The room or client to which the channel belongs. */
 export type TransferOwner = Pick<
   ChannelOwner,
   'room' | 'listEveryone' | 'findEndpoint' | 'checkRight' | 'openStream'
@@ -65,6 +66,7 @@ export async function openStream(
 
   const endpoint = findRecipient(owner, options.to)
   const stream = await openWithHeader(owner, endpoint, [channel], options)
+  // The share is the part of the bandwidth that the stream draws on.
   stream.share = options.share ?? 'bulk'
   await stream.untilAccepted()
 

@@ -12,6 +12,7 @@ import type { TunnelTransport } from './tunnel-transport.ts'
 /** The part of the class `Edge` that a diagnosis uses. */
 interface Edge extends EdgeAddress {
   readonly isKnown: boolean
+  /** Carries the sockets' traffic over HTTP. `diagnose` sets it while WebSockets are blocked. */
   tunnel: TunnelTransport | undefined
   fetchInfo(): Promise<unknown>
   refreshInfo(signal: AbortSignal): Promise<unknown>
@@ -47,15 +48,16 @@ export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boole
     await edge.fetchInfo().catch((problem: unknown) => recordRefusal(edge, problem))
   }
 
-  // If WebSockets are blocked, they fail without a reason while HTTP keeps working. We send the
-  // HTTP request even if we already use a tunnel, because its failure is recorded in `edge.problem`
-  // and explains the socket's.
+  // If WebSockets are blocked, they fail without a reason while HTTP keeps working. We test HTTP
+  // even if we have already switched to it. If that request fails too, `edge` records its error,
+  // which tells the application more than the socket's failure does.
   const hasOnlySocketFailed = isSilent && (await answersHttp(edge))
   if (!hasOnlySocketFailed) {
     return
   }
 
-  // A client with its own `fetch` is inside the edge, where no proxy can be in the way.
+  // Only a client that runs in one of the edge's Durable Objects has its own `fetch`, and no proxy
+  // can be in its way.
   const mayBeBlocked = edge.tunnel === undefined && edge.client.fetch === undefined
   if (mayBeBlocked && (await blocksWebSockets(edge))) {
     const { TunnelTransport } = await loadTunnel()
@@ -104,13 +106,13 @@ function recordRefusal(edge: Edge, problem: unknown): void {
 function answersHttp(edge: Edge): Promise<boolean> {
   return edge.refreshInfo(AbortSignal.timeout(PROBE_TIMEOUT_MS)).then(
     () => true,
-    () => false, // `edge.problem` has the cause.
+    () => false, // `refreshInfo` has recorded the cause.
   )
 }
 
 /**
- * Tests whether WebSockets get through, by opening one without a pass. The Worker refuses such a
- * socket without calling a Durable Object.
+ * Tests whether WebSockets get through, by opening one without credentials. That is cheap, because
+ * the Worker refuses such a socket without calling a Durable Object.
  */
 async function answersWebSocket(edge: Edge): Promise<boolean> {
   const url = edge.address('v1/rooms/probe')

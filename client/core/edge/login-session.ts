@@ -7,6 +7,8 @@
 // That one token covers everything that the user may do, so all sockets and requests share it. We
 // ask the handler again when the edge has refused the token, or when a new socket needs a room that
 // the grant does not list.
+//
+// The interfaces `TokenProvider` and `Login` document the public methods.
 
 import { matches, parseDocumentScope } from '../../../protocol/core/access/access.ts'
 import {
@@ -38,6 +40,7 @@ export function signedOutError(cause?: WaypostError): WaypostError {
 
 export class LoginSession implements Login, TokenProvider {
   readonly userId: string
+  /** True if the application's server derives the user's keys. client/login.ts sets it. */
   hasServerSecret = false
   isSigningOut = false
   /** The handler's last grant, without its secrets. It is undefined after an offline start. */
@@ -79,7 +82,8 @@ export class LoginSession implements Login, TokenProvider {
       this.#seenSockets.add(socket)
     }
 
-    if (!isFirstAttempt || !this.#canReuseToken(room)) {
+    const mayReuseToken = isFirstAttempt && this.#canReuseToken(room)
+    if (!mayReuseToken) {
       await this.#renew()
     }
 
@@ -93,7 +97,7 @@ export class LoginSession implements Login, TokenProvider {
       : this.#failure
   }
 
-  /** A refusal closes the client, so there is none to forget. */
+  /** There is nothing to do: once the handler has refused us a token, the client closes. */
   forgetRefusal(): void {}
 
   close(): void {
@@ -111,6 +115,7 @@ export class LoginSession implements Login, TokenProvider {
       return matches(this.grant.documents, document)
     }
 
+    // Rooms with reserved names belong to features, and need not be listed in the grant.
     return room === undefined || isReservedName(room) || matches(this.grant.rooms, room)
   }
 
@@ -141,6 +146,8 @@ export class LoginSession implements Login, TokenProvider {
   /** Resolves to a new grant. Closes the client, and rejects, if this user is not logged in. */
   async request(request: LoginRequest, signal?: AbortSignal): Promise<LoginGrant> {
     const answer = await callLoginHandler(this.#auth, { ...request, userId: this.userId }, signal)
+
+    // An answer without a grant means that the login has ended, possibly through this request.
     const isGrant = answer !== 'done' && answer !== 'signed-out'
     if (isGrant && answer.userId === this.userId) {
       this.#storeGrant(answer)
@@ -152,6 +159,7 @@ export class LoginSession implements Login, TokenProvider {
     throw error
   }
 
+  /** Returns the error that the application sees when the client closes with this one. */
   explain(error: WaypostError | undefined): WaypostError | undefined {
     // After these errors the user has to log in, or the client to connect, again.
     const needsNewLogin =
@@ -165,6 +173,7 @@ export class LoginSession implements Login, TokenProvider {
     await this.request({ action: 'add-user', missingUserId }, this.#closing.signal)
   }
 
+  /** Rejects unless logins can be ended, which requires the handler to say when each began. */
   async requireRevocable(action: string): Promise<void> {
     const { loggedInAtMs } = this.grant ?? (await this.#renew())
     if (loggedInAtMs === undefined) {
@@ -173,6 +182,7 @@ export class LoginSession implements Login, TokenProvider {
     }
   }
 
+  /** Ends the login. `leave` runs first, while it can still get tokens. */
   async signOut(leave: () => Promise<unknown>): Promise<void> {
     // The login is about to end, which would normally make `#end` close the client. This flag
     // prevents that, because the caller must first delete the user's data.
@@ -248,6 +258,7 @@ export class LoginSession implements Login, TokenProvider {
     this.#end(signedOutError())
   }
 
+  /** Ends the user's other logins, and lets this one move the user to a new identity. */
   async beginReplacement({ wantsSecret }: { wantsSecret: boolean }): Promise<NextSecrets> {
     await this.requireRevocable('replacing the identity')
 

@@ -1,5 +1,7 @@
-// Keeps *impostors* out of rooms: members whose key does not belong to the user that the edge has
-// stated for them. Such a member loses its user and all of its rights, until its key is approved.
+// Keeps *impostors* out of rooms. For each member, the edge states an *access*: which user it is,
+// and what it may do. We do not take the edge's word for it, and a member whose key is not that
+// user's is an impostor. We replace its access with one that has no user and no rights, and list it
+// in `room.unapproved`, until its key is approved.
 
 import type { KnownMember, MemberAccess } from '../../../protocol/core/room/client/roster.ts'
 import { oncePerMicrotask } from '../base/machine-runner.ts'
@@ -25,8 +27,8 @@ export function checkForImpostor(client: WaypostClient, room: Relay, member: Kno
   // An earlier check may have replaced the access, so we go by what the edge has stated.
   const stated = statedAccess.get(access) ?? access
 
-  // A malicious edge can list the member under the connection id of another peer's link. That link
-  // would then take its user from this entry, so we treat the member as an impostor.
+  // A link finds its user through its connection id. By listing this member under the connection id
+  // of another peer's link, a malicious edge could pass that peer off as this member's user.
   const link = client.links.all.get(connectionId)
   const isOtherPeer = link !== undefined && !link.isUnverified && link.id !== id
   const isImpostor =
@@ -54,10 +56,12 @@ export function checkForImpostor(client: WaypostClient, room: Relay, member: Kno
 export function updateUnapproved(client: WaypostClient, room: string, member: KnownMember): void {
   const view = client.views.get(room)
   if (view !== undefined && (member.access?.isImpostor || view.unapproved.length > 0)) {
-    getUpdater(view)()
+    const scheduleUpdate = getUpdater(view)
+    scheduleUpdate()
   }
 }
 
+/** Returns a room's update function. However often that is called, it runs once per microtask. */
 const getUpdater = /* @__PURE__ */ oncePer((view: RoomView) =>
   oncePerMicrotask(() => {
     const unapproved = view.active.members

@@ -1,5 +1,6 @@
 // Measures the reliability and bandwidth of a client's links, and lists the links by room. Features
-// use these measurements, and so does the code that reports metrics to the edge.
+// use these measurements, and so does the code that reports metrics to the edge. A *link* is the
+// encrypted connection to one running client of a peer.
 
 import { LinkMeter, type LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
@@ -67,14 +68,17 @@ export function measureLinkQuality(link: PeerLink | undefined): LinkQuality {
   return { jitterMs, loss, ...link?.meter?.read() }
 }
 
-/** Lists the rooms that we are in, including the groups of topic meshes, with their links. */
+/**
+ * Lists the rooms that we are in, with their links. That includes *groups*, the hidden rooms in
+ * which the subscribers of a topic meet.
+ */
 export function listJoinedRooms(client: WaypostClient, feature: string): RoomLinks[] {
   const groups = [...client.allRooms].filter(({ name }) => name.startsWith(GROUP_PREFIX))
-  const all = [...client.rooms.values(), ...groups].map(({ connection }) => connection)
+  const connections = [...client.rooms.values(), ...groups].map(({ connection }) => connection)
   // The edge assigns us an address when it accepts our join.
-  const joined = all.filter(({ machine }) => machine.address !== undefined)
+  const joined = connections.filter(({ machine }) => machine.address !== undefined)
 
-  return joined.map((room) => toRoomLinks(room, client, feature))
+  return joined.map((connection) => toRoomLinks(connection, client, feature))
 }
 
 function toRoomLinks(

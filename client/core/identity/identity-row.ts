@@ -8,7 +8,10 @@ import type { StoredIdentity } from './database.ts'
 
 const KEY_BYTES = 32
 
-/** The layout is a byte for `locked`, the id, the AES key, and the encrypted secrets. */
+/**
+ * The row has four parts: a byte that says whether a passphrase is needed (`locked`), the peer id,
+ * an AES key, and the identity's encrypted secrets (`sealed`).
+ */
 export async function encodeIdentity(
   subtle: Subtle,
   { id, locked, sealed, key }: StoredIdentity,

@@ -40,8 +40,8 @@ export async function joinRoom(
 
   const existingView = client.views.get(name)
   if (existingView === undefined) {
-    // A feature may already be in this room as a *guest*, without the credentials or the password
-    // that the application's join needs. We leave that room, and join afresh below.
+    // A feature may have joined this room for its own purposes, without a password or the means to
+    // get the room's key. We leave that room, and join afresh below.
     void client.rooms.get(name)?.leave()
   }
 
@@ -53,7 +53,8 @@ export async function joinRoom(
     earlyJoin?.abandon()
   }
 
-  // The edge has already seen the credentials of an early join, so we must keep them.
+  // The credentials are what we present to the other members to get the room's key. An early join
+  // that is still under way has already sent its own, so we must keep those.
   const ongoingJoin = earlyJoin?.isOver ? undefined : earlyJoin
   const credentials = ongoingJoin?.credentials ?? newCredentials(suite, identity.key.preimage)
   const room = client.rooms.get(name) ?? client.makeRoom(name, { credentials, password, earlyJoin })

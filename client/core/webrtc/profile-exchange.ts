@@ -26,7 +26,7 @@ export interface ProfileListener {
   signal(payload: Uint8Array): void
   isAttempting(): boolean
   skip(reason: SkipReason): void
-  /** Called when both peers have chosen `turnServer`. */
+  /** Called on the leader, once the times of both peers have determined `turnServer`. */
   onTurnChosen(): void
 }
 
@@ -39,7 +39,10 @@ export class ProfileExchange {
   readonly #network: LocalNetwork
   readonly #servers: IceServers
   readonly #listener: ProfileListener
-  /** A small share of links also try attempts that rarely work, to keep the statistics current. */
+  /**
+   * The edge keeps statistics on which kinds of networks can connect to each other. A small share
+   * of links ignore them and try anyway, so that the statistics stay current.
+   */
   readonly #triesUnlikelyAttempts = Math.random() < EXPLORED_SHARE
   #peerProfile: Profile = {}
   /**
@@ -176,6 +179,7 @@ export class ProfileExchange {
       this.skipIfUnlikely()
     }
 
+    // The outcome of the first attempt goes into the edge's statistics.
     if (isLeader && this.#hasFirstAttemptOpened !== undefined) {
       this.#network.report(this.#peerProfile, connectionId, this.#hasFirstAttemptOpened)
     }
@@ -222,12 +226,12 @@ export class ProfileExchange {
 
     // A profile that says nothing is normally not sent. But after a change of network, it has to
     // replace the outdated one that the peer has from us.
-    const isEmpty = ownProfile.site === undefined && this.#turnScores === undefined
-    if (!isEmpty || this.#hasSentProfile) {
+    const hasContent = ownProfile.site !== undefined || this.#turnScores !== undefined
+    if (hasContent || this.#hasSentProfile) {
       this.#listener.signal(encodeProfile(profile))
+      this.#hasSentProfile = true
     }
 
-    this.#hasSentProfile ||= !isEmpty
     this.#sentNat = ownProfile.nat
   }
 }

@@ -6,7 +6,9 @@
 // computed asynchronously.
 //
 // A *vertex* is a signed proposal of a value for a key. The keys `members` and `founding` hold
-// lists of peer ids, and all other keys hold CBOR.
+// lists of peer ids, and all other keys hold CBOR. The *validators* are the members who vote. A
+// *ballot* is what a vote signs, and a *certificate* is a vertex with enough votes. An *epoch* is
+// the time between two changes of the members.
 
 import { WireError } from '../../core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../core/base/cbor.ts'
@@ -31,8 +33,8 @@ const VERSION = 1
 /** The size of the public key and the signature with which vertices and votes end. */
 export const KEY_AND_SIGNATURE_BYTES = SIZES.signaturePublicKey + SIZES.signature
 /**
- * The most proposals that one status can approve. Each validator may have a full set of open
- * proposals, and as many again for housekeeping (see ../ledger.ts).
+ * The most proposals that one `status` message can approve. Each validator may have a full set of
+ * open proposals, and as many again that withdraw a proposal or move its vote to another device.
  */
 const APPROVALS_MAX = 2 * OPEN_PROPOSALS_MAX * VALIDATORS_MAX
 
@@ -112,6 +114,7 @@ const ID = t.base64url(SIZES.hash)
 const DRAFT_FIELDS = t.record({
   agreement: ID,
   timeMs: t.u64,
+  /** The number of the newest decision that the proposer had seen. */
   seen: t.u32,
   key: t.checked(t.sized(t.text, t.u8), (key) => key !== ''),
   value: t.sized(t.rest, t.atMost(t.u16, VALUE_BYTES_MAX)),

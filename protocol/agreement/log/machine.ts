@@ -5,6 +5,9 @@
 // validators, the members who vote, approves. Their `prepare` votes then form a *lock*, and their
 // `commit` votes make the decision final. Each attempt at a decision is a *round*. The edge leads
 // only round 0. If that fails, validators lead further rounds without it.
+//
+// A *ballot* is what a vote signs, and a *certificate* holds enough votes for one step. The
+// `ledger` has the open proposals, the rules that they must obey, and the current decision number.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Ledger } from '../ledger.ts'
@@ -103,7 +106,9 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
       return
     }
 
-    const evicted = this.ledger.add(vertex, this.#offerRecord?.ballot.vertex)
+    // A proposer that is over its limit loses its oldest proposal, but never the one on offer.
+    const offeredId = this.#offerRecord?.ballot.vertex
+    const evicted = this.ledger.add(vertex, offeredId)
     const isAllowed = this.ledger.open.has(vertex.id)
     if (!isAllowed) {
       return
@@ -153,7 +158,8 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
       return
     }
 
-    // The edge counts only its own offer, and the votes of the round that it leads.
+    // An offer takes the form of a vote by the round's leader. The edge counts only its own offer,
+    // and the votes of the round that it leads.
     const isForEdgeRound = vote.phase === 'offer' ? vote.signer === edge : vote.round === 0
     if (!isForEdgeRound) {
       return
@@ -185,6 +191,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
       this.#failedVertices.add(this.#offerRecord.ballot.vertex)
     }
 
+    // A decision, such as a ban, can make other open proposals illegal.
     const forbidden = this.ledger.append(certificate.vertex)
     this.#effects.push({ kind: 'storeDecision', certificate })
 

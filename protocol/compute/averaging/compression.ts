@@ -20,8 +20,9 @@ const ENTRY_BYTES = 2
 const DISTANCE_MAX = 255
 
 /**
- * With `top` compression, a member sends 1 in 64 values to a segment's owner, and the owner sends
- * back 1 in 16 values of the average. Owners send back a larger share because each peer's largest
+ * A vector is cut into *segments*, each of which is averaged by one peer, its owner. With `top`
+ * compression, the others send 1 in 64 values of their *part* to that owner, and the owner sends
+ * back 1 in 16 values of the average. It sends back a larger share because each peer's largest
  * values are at different positions.
  */
 export const PART_ONE_IN = 64

@@ -1,13 +1,15 @@
-// Picks the peers that could become this peer's neighbours in an overlay, for the topology machine
-// (machine.ts). An overlay's peers meet in hidden rooms called *groups*, whose member lists are
-// called *rosters*. Candidates come from this peer's home group and from a second group that it
-// joins temporarily. While the edge is unreachable, existing neighbours introduce their own
-// neighbours instead.
+// Picks the peers that could become our neighbours in an *overlay*, a mesh in which each peer has
+// direct links to only a few others. The topology machine (machine.ts) then links to them.
+//
+// An overlay's peers meet in hidden rooms called *groups*, whose member lists are called *rosters*.
+// Candidates come from our home group and from a second group that we join temporarily. While the
+// edge is unreachable, existing neighbours introduce their own neighbours instead.
 //
 // Each neighbour fills a *slot*: `near` for low latency, `random` for connectivity, or `super` for
 // a supernode, which is a long-lived peer that serves the whole overlay. A *hub* is a long-lived
-// peer that serves the peers near it. The parameter `replaced` is a neighbour that the candidate
-// would replace, and that therefore does not count against any limit.
+// peer that serves the peers near it. Optionally, nearby peers form *clusters*, each with its own
+// hubs. The parameter `replaced` is a neighbour that the candidate would replace, and that
+// therefore does not count against any limit.
 
 import { pickOne } from '../../core/base/random.ts'
 import { distanceKm } from '../../core/room/origin.ts'
@@ -27,14 +29,16 @@ import type { OverlayMember, Slot, TopologyConfig } from './types.ts'
 const REPLACEMENT_MARGIN = 0.2
 
 export class Candidates {
+  // The machine updates these four fields as it receives inputs. This class only reads them.
+  /** When we may try each peer again after a failure. */
   readonly backoff = new Backoff()
   readonly temporary = new TemporaryGroup()
-  /** The machine sets this, and also fills `introductions`. */
-  isEdgeOffline = false
-  readonly #config: TopologyConfig
-  readonly #slots: Slots
   /** For each neighbour, the peers that it has introduced to us. */
   readonly introductions = new Map<string, readonly string[]>()
+  isEdgeOffline = false
+
+  readonly #config: TopologyConfig
+  readonly #slots: Slots
 
   constructor(config: TopologyConfig, slots: Slots) {
     this.#config = config
@@ -57,7 +61,7 @@ export class Candidates {
 
     if (this.isFilledByProximity(slot)) {
       const available = availableIn(this.#slots.home)
-      return this.#nearest(this.#missingHubs(available)) ?? this.#nearest(available)
+      return this.#nearest(this.#neededHubs(available)) ?? this.#nearest(available)
     }
 
     const fromSecondGroup = pickOne(availableIn(this.temporary.group), random)
@@ -70,6 +74,7 @@ export class Candidates {
       return slot === 'near'
     }
 
+    // Only the links that we have opened count, and not those that a peer has opened to us.
     const supernodeLinks = this.#slots.count((other) => other.slot === 'super' && other.isChosen)
     return supernodeLinks === 0
   }
@@ -84,7 +89,7 @@ export class Candidates {
     }
 
     const available = this.#availableCandidates(this.#slots.home, 'near', nowMs, neighbour)
-    return this.#nearest(this.#missingHubs(available))
+    return this.#nearest(this.#neededHubs(available))
   }
 
   /**
@@ -127,8 +132,13 @@ export class Candidates {
     )
 
     // We have no experience with a candidate, so we assume that it delivers every message.
-    const expectedScore = ({ member }: Candidate) =>
-      computeScore(Math.max(0, accessMs) + this.#distanceMs(member), nowMs - member.joinedAtMs, 1)
+    const reliability = 1
+    const expectedScore = ({ member }: Candidate) => {
+      const expectedMs = Math.max(0, accessMs) + this.#distanceMs(member)
+      const uptimeMs = nowMs - member.joinedAtMs
+      return computeScore(expectedMs, uptimeMs, reliability)
+    }
+
     const available = this.#availableCandidates(this.#slots.home, 'near', nowMs, neighbour)
     const best = minBy(available, (candidate) => -expectedScore(candidate))
     const requiredScore = neighbour.score(nowMs) * (1 + REPLACEMENT_MARGIN)
@@ -161,7 +171,7 @@ export class Candidates {
     return {
       peer,
       network: introducer.member.network,
-      cell: 0,
+      cell: 0, // An unknown location.
       joinedAtMs: nowMs,
       isForwarder: true,
       isReachable: false,
@@ -218,7 +228,7 @@ export class Candidates {
       return false
     }
 
-    // A light peer forwards nothing, so we pick it only where everyone links to everyone.
+    // A peer that forwards no messages for others is useful only where everyone links to everyone.
     if (!member.isForwarder && slots.shape !== 'complete') {
       return false
     }
@@ -227,26 +237,31 @@ export class Candidates {
   }
 
   /**
-   * Returns the candidates that would give this peer one of its `hubLinks`, or none if it has them
-   * all.
+   * We want `hubLinks` of our neighbours to be hubs. Returns the candidates that would count as
+   * such, or none if we already have enough.
    */
-  #missingHubs(available: readonly Candidate[]): Candidate[] {
+  #neededHubs(available: readonly Candidate[]): Candidate[] {
     const { self, clusters } = this.#slots
-    const isWanted = ({ member, role }: Candidate, roundTripMs = this.#distanceMs(member)) =>
-      clusters === undefined ? role === 'hub' : this.isClusterLink(self, member, roundTripMs)
+    const isSuitableHub = ({ member, role }: Candidate, measuredMs?: number) => {
+      if (clusters === undefined) {
+        return role === 'hub'
+      }
 
-    const hubLinks = this.#slots.count((other) => isWanted(other, other.roundTripMs))
-    if (hubLinks >= this.#config.settings.hubLinks) {
+      return this.isClusterLink(self, member, measuredMs ?? this.#distanceMs(member))
+    }
+
+    const hubCount = this.#slots.count((other) => isSuitableHub(other, other.roundTripMs))
+    if (hubCount >= this.#config.settings.hubLinks) {
       return []
     }
 
     const isFull = ({ member }: Candidate) => member.placement?.loadPercent === 100
-    return available.filter((candidate) => !isFull(candidate) && isWanted(candidate))
+    return available.filter((candidate) => !isFull(candidate) && isSuitableHub(candidate))
   }
 
   /**
-   * Adds up to 1 ms of random noise, so that peers in the same location do not all pick the same
-   * member.
+   * Returns the nearest candidate. Each distance gets up to 1 ms of random noise, so that peers in
+   * the same location do not all pick the same member.
    */
   #nearest(available: readonly Candidate[]): Candidate | undefined {
     return minBy(available, ({ member }) => this.#distanceMs(member) + this.#config.random())

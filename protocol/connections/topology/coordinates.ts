@@ -1,4 +1,4 @@
-// Estimates the round trip between any two peers of an overlay from the few round trips that each
+// Estimates the round trip between any two peers of a mesh from the few round trips that each
 // peer measures. Measuring every pair would take a WebRTC connection per pair, so each peer keeps a
 // network coordinate instead, as in Vivaldi (Dabek et al., SIGCOMM 2004): a point in space, plus a
 // height for the delay of its access link. It starts at the location that the edge reports, and
@@ -14,15 +14,16 @@ import { COORDINATE_MS_MAX, type Coordinate } from '../frames.ts'
 export const KM_PER_MS = 67
 const EARTH_RADIUS_KM = 6_371
 const INITIAL_HEIGHT_MS = 5
+const HEIGHT_MS_MIN = 1
 /**
- * Each round passes over the measurements this many times, and each pass corrects at most `STEP` of
+ * `refine` passes over the measurements this many times, and each pass corrects at most `STEP` of
  * a measurement's error.
  */
 const PASSES = 10
 const STEP = 0.05
 /**
- * A measurement of this length has half the weight of a very short one, because clusters depend on
- * the accuracy of short distances.
+ * A measurement of this length has half the weight of a very short one. Short distances matter
+ * most, because coordinates are used to find nearby peers.
  */
 const HALF_WEIGHT_MS = 50
 
@@ -31,7 +32,8 @@ const HALF_WEIGHT_MS = 50
  * unknown.
  */
 export function coordinateAt(cell: number): Coordinate {
-  // Projects the location onto the axis that leaves the globe at the given point.
+  // Each axis runs from the globe's centre through a point on its surface. Our position along the
+  // axis is the radius times the cosine of the angle between that point and our location.
   const project = (latitude: number, longitude: number) => {
     const angle = distanceKm(cell, toGridCell(latitude, longitude)) / EARTH_RADIUS_KM
     return (Math.cos(angle) * EARTH_RADIUS_KM) / KM_PER_MS
@@ -49,6 +51,7 @@ export function estimateMs(a: Coordinate, b: Coordinate): number {
  * Returns how much an estimate can change at most when a peer moves from one coordinate to another.
  */
 export function movedMs(from: Coordinate, to: Coordinate): number {
+  // `estimateMs` includes the sum of both heights, and this leaves only their difference.
   return estimateMs(from, to) - 2 * Math.min(from.height, to.height)
 }
 
@@ -64,16 +67,18 @@ export function refine(
       const estimate = estimateMs(current, other)
 
       // A positive force pushes us away from the other peer, because the estimate was too short.
-      const force =
-        (STEP * (roundTripMs - estimate)) / (1 + estimate) / (1 + roundTripMs / HALF_WEIGHT_MS)
+      // It is relative to the estimate, to which we add 1 ms so that we never divide by zero.
+      const correctionMs = STEP * (roundTripMs - estimate)
+      const damping = 1 + roundTripMs / HALF_WEIGHT_MS
+      const force = correctionMs / (1 + estimate) / damping
 
-      // The noise separates peers that start at the same point.
-      const moved = (axis: 'x' | 'y' | 'z') =>
-        clamp(
-          current[axis] + force * (current[axis] - other[axis] + random() - 0.5),
-          -COORDINATE_MS_MAX,
-        )
-      const height = clamp(current.height + force * (current.height + other.height), 1)
+      const moved = (axis: 'x' | 'y' | 'z') => {
+        // The noise separates peers that start at the same point.
+        const offsetMs = current[axis] - other[axis] + random() - 0.5
+        return clamp(current[axis] + force * offsetMs, -COORDINATE_MS_MAX)
+      }
+
+      const height = clamp(current.height + force * (current.height + other.height), HEIGHT_MS_MIN)
       current = { x: moved('x'), y: moved('y'), z: moved('z'), height }
     }
   }

@@ -37,9 +37,7 @@ const ciphertext = copied(SIZES.kemCiphertext)
 const HEADER_KEYS = t.record({ tags: key, headers: key })
 export type HeaderKeys = t.Infer<typeof HEADER_KEYS>
 
-/**
- * The keys with which we decrypt one of the peer's turns.
- */
+/** The keys with which we decrypt one of the peer's turns. */
 const RECEIVING_CHAIN = t.record({
   turn: t.u32,
   /**
@@ -112,9 +110,9 @@ export type SendingPhase = Extract<t.Infer<typeof PHASE>, { kind: 'sending' }>
 const SESSION = t.record({
   id: copied(SESSION_ID_BYTES),
   /**
-   * True if the other side is known to be the device that owns the mailbox, and not just someone
-   * with the identity's key. That holds for a session that we began with the mailbox's prekeys, and
-   * for one in which the peer has sent a `deviceProof`.
+   * All devices of a user share one identity key, so that key does not prove which device we are
+   * talking to. This is true if we know that it is the device which owns the mailbox: because we
+   * began the session with that mailbox's prekeys, or because the peer has sent a `deviceProof`.
    */
   isVerified: t.flag,
   /**

@@ -97,7 +97,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     return this.#allStreams.flatMap((stream) => [...stream.messages.values()])
   }
 
-  /** The keys with which acknowledgements may arrive, starting with the most likely. */
+  /** The streams' keys for incoming acknowledgements, with the most recently used stream first. */
   get ackKeys(): string[] {
     const streams = this.#allStreams.sort(
       (one, other) => other.record.usedAtMs - one.record.usedAtMs,
@@ -126,6 +126,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     this.#effects = []
     const dateMs = this.#context.dateMs(nowMs)
 
+    // `review` reports the outcomes of a stream's messages, and `advance` sends what is due.
     const changed = this.#apply(input, nowMs)
     for (const stream of changed) {
       stream.review(nowMs, this.#caughtUpAtMs)
@@ -170,7 +171,8 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
         return this.#cancel(input.id)
 
       case 'replaced': {
-        // Messages that no mailbox has accepted follow the user to the new identity.
+        // A recipient has moved to a new identity. The messages that no mailbox has accepted yet
+        // are readdressed to it.
         const streams = this.#streamsTo(input.former)
         const unsent = streams.flatMap((stream) => stream.takeUnsent(input.userId))
         for (const message of unsent) {
@@ -190,6 +192,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
         return this.#allStreams.filter((stream) => stream.needsCatchUp)
 
       case 'mailboxEmptied':
+        // Our own mailbox may have lost acknowledgements. Resending makes the devices repeat them.
         return updateEach(this.#allStreams, (stream) => stream.repeatStored())
 
       case 'networkChanged':
@@ -203,7 +206,8 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       case 'listed':
       case 'putEnded':
       case 'acknowledged': {
-        // `listed` and `putEnded` each end a request that `#startRequest` has counted.
+        // `listed` ends a request for the recipient's devices, and `putEnded` one that stores mail.
+        // `#startRequest` has counted both.
         if (input.kind !== 'acknowledged') {
           this.#requestsInFlight -= 1
         }
@@ -246,7 +250,10 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     return updateEach(streams, (stream) => stream.delete(stream.messages.get(id) as OutboxMessage))
   }
 
-  /** Drops confirmed messages until another message fits. Returns false if it still does not. */
+  /**
+   * Drops messages that at least one device has acknowledged, until another message fits. Returns
+   * false if it still does not.
+   */
   #makeRoom(addedBytes: number): boolean {
     const streams = this.#allStreams
 

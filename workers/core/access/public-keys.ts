@@ -36,6 +36,7 @@ class PublicKeys {
   #keys: JWTVerifyGetKey | undefined
   #loadedAtMs = 0
   #downloadStartedAtMs = 0
+  /** When the running download times out, or 0 if none is running. */
   #downloadingUntilMs = 0
 
   constructor(url: string) {

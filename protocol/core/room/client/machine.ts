@@ -4,7 +4,8 @@
 //
 // The *welcome* is the room's first frame on a socket, and the *roster* is its list of members. A
 // member that loses its socket keeps its place for a *grace period*. The room has no timers, so
-// members send it *sweeps*: frames that prompt it to remove those that are gone.
+// members send it *sweeps*: frames that prompt it to remove those that are gone. A member's
+// *address* is its number in the room, and its *metadata* is what it publishes in the roster.
 //
 // The machine does no I/O. Its *host* (client/core/room/room-connection.ts) owns the WebSocket,
 // feeds it inputs, and performs its effects (host-interface.ts).
@@ -91,7 +92,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #nowMs = 0
   /** When the last message from the room arrived. */
   #receivedAtMs = Number.NEGATIVE_INFINITY
-  /** The bytes that we have read since our last `drained` report. */
+  /** The bytes that we have read since we last told the room, which so detects slow readers. */
   #unreportedBytes = 0
   #effects: RoomClientEffect[] = []
 
@@ -201,6 +202,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return this.#sendToMember(input.kind, input.to, input.payload)
 
       case 'broadcast':
+        // The room replaces the address with the sender's.
         return this.outgoing.pushUnreliable(encode({ ...input, address: 0 }))
 
       case 'append':
@@ -261,6 +263,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   #onSocketLost(): void {
+    // The socket broke between the welcome and the end of the roster, where the room replays the
+    // log entries that we have missed. If that keeps happening, we join without such a replay.
     if (this.#framesBeforeEntering.some(({ kind }) => kind === 'welcome')) {
       this.#joinBuilder.onReplayLost()
     }
@@ -284,6 +288,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #wake(nowMs: number): void {
     this.#socket.wake(nowMs)
 
+    // After a restart of the room, we wait only so long for the other members to return.
     if (this.state === 'joined' && nowMs >= this.roster.awaitedUntilMs) {
       this.#emitEvents(this.roster.departAwaited())
     }
@@ -310,7 +315,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   /** Decides at random, so that about `SWEEPERS` members sweep however large the room is. */
   #isOurTurnToSweep(): boolean {
-    return this.roster.size > 0 && this.#config.random() * (this.roster.present + 1) <= SWEEPERS
+    const memberCount = this.roster.present + 1
+    return this.roster.size > 0 && this.#config.random() * memberCount <= SWEEPERS
   }
 
   #ping(socket: number): void {
@@ -503,12 +509,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       { perSecond: welcome.bytesPerSecond, burst: welcome.bytesBurst },
     )
 
-    const again = this.log.id !== 0
+    const hasEnteredBefore = this.log.id !== 0
     const knownBefore = this.roster.size
     this.#emitEvents(this.#logReader.enter(welcome, frames, nowMs))
 
     this.#reportAwaitedMembers(knownBefore)
-    this.#emit({ kind: 'entered', again, greeted: welcome.greeted })
+    this.#emit({ kind: 'entered', again: hasEnteredBefore, greeted: welcome.greeted })
     this.#startGracePeriods(nowMs)
 
     // Our metadata may have changed while the socket was connecting.
@@ -550,6 +556,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #emitEvents(events: readonly LogEvent[], hello?: Uint8Array): void {
     for (const event of events) {
       if (event.kind === 'arrived' || event.kind === 'returned') {
+        // These times must keep increasing even if the room restarts, so each of our joins reminds
+        // it of the highest one.
         this.#joinBuilder.noteTerm(event.member.connectedAtMs)
       }
 

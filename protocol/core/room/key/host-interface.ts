@@ -46,6 +46,7 @@ export type RoomKeyInput =
   | {
       readonly kind: 'entered'
       readonly self: MemberEntry
+      /** Whether we have missed entries of the room's log while we were away. */
       readonly continuity: Continuity
       readonly atMs: number
     }
@@ -104,7 +105,7 @@ export type RoomKeyEffect =
        */
       readonly seen: LogPosition
     }
-  /** Publish our presence again, so that the roster no longer depends on an old key. */
+  /** Seal our presence with a newer key, so that newcomers need no old key to read it. */
   | { readonly kind: 'resealPresence' }
   /**
    * Time one cryptographic operation, and report the result as `measured`. On an overloaded device,

@@ -18,18 +18,19 @@ export interface ReconnectingMember {
   readonly kind: 'reconnecting'
   readonly member: RosterMember
   readonly untilMs: number
-  /** Equal for members with the same password. */
+  /** A number that is equal for members who have joined with the same password. */
   readonly audience: number
-  /** The hash of the IP address that its place counts against. Empty if there is no limit. */
+  /** The hash of its IP address, for the limit on members per address. Empty if there is none. */
   readonly source: string
-  /** True if the socket was closed because its lease had ended. */
+  /** True if the socket was closed because its permission to be here had ended. */
   readonly hasLostAccess: boolean
-  /** On a closed edge, the `access` frame with the member's rights. Otherwise empty. */
+  /** The encoded frame with the member's rights. Empty if the edge admits everybody. */
   readonly access: Uint8Array
 }
 
 export type SharedRecord = StoredEntry | ReconnectingMember
 
+/** `StoredEntry` and `ReconnectingMember` describe the fields. */
 const RECORD = t.union({
   entry: {
     position: t.u32,
@@ -85,8 +86,9 @@ export class Shares {
       return this.#unsaved.size > 0
     }
 
-    // With no sockets left, every record is unsaved. Losing them looks like a restart, from which
-    // clients recover, so only the frames that members have appended are worth staying awake for.
+    // With no sockets left, every record is unsaved. To clients, losing them looks like a restart
+    // of the room, from which they recover. So we stay awake only for the log entries that members
+    // have written, and not for the room's own records of joins and leaves.
     return [...this.#unsaved].some(isAppendedFrame)
   }
 
@@ -158,7 +160,10 @@ export class Shares {
     this.#changed.add(share)
   }
 
-  /** Writes the changed shares into their holders, and returns those members. */
+  /**
+   * Encodes each changed share into the `share` field of its holder. Returns those members, whose
+   * attachments the caller must then write.
+   */
   commit(): ConnectedMember[] {
     const changed = [...this.#changed]
     this.#changed.clear()

@@ -149,7 +149,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
         return this.#onNetworkChanged(nowMs)
 
       case 'skip':
-        // Another attempt would be just as hopeless, so we wait for the longest backoff.
+        // The two peers' networks make a direct connection impossible or unlikely. Another attempt
+        // would fare no better, so we wait for the longest backoff.
         if (!connection?.isOpen) {
           this.#fail(input.reason, nowMs, ATTEMPT_RETRY_MAX_MS)
         }
@@ -183,6 +184,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       case 'broken':
         return this.#fail('not-supported', nowMs)
       case 'renewed':
+        // The connection's TURN credentials have been replaced, which takes effect in a restart.
         if (connection.isOpen) {
           this.#restartIce(connection, nowMs)
         }
@@ -203,6 +205,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       return
     }
 
+    // A connection's id is never 0.
     const id = randomU32(this.#config.random) || 1
     const connection = this.#createConnection(id, nowMs)
     this.#makeOffer(connection, { restart: false }, nowMs)
@@ -264,8 +267,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     if (state === 'connected') {
       connection.isDisconnected = false
 
-      // ICE can report `connected` although no data gets through. If the link has reported silence,
-      // only the link can confirm that the path works again.
+      // ICE can report `connected` although no data gets through. So after a `silent` input, which
+      // means that the peer has stopped answering, we wait for a `responsive` one.
       if (connection.isOpen && !connection.isSilent) {
         markWorking(connection)
       }
@@ -311,7 +314,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     this.#destroyConnection()
 
     const delayMs = fixedDelayMs ?? retryDelayMs(this.#failureCount++, nowMs - this.#lastOpenAtMs)
-    const waitMs = delayMs * (1 + this.#config.random() / 4)
+    const jitterFactor = 1 + this.#config.random() / 4
+    const waitMs = delayMs * jitterFactor
     this.#stateWithoutConnection = { kind: 'failed', reason, retryAtMs: nowMs + waitMs }
     this.#emit({ kind: 'failed', reason })
   }
@@ -328,7 +332,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   #markClosed(id: number): void {
-    this.#closedIds = [...this.#closedIds.slice(1 - CLOSED_IDS_MAX), id]
+    this.#closedIds = [...this.#closedIds, id].slice(-CLOSED_IDS_MAX)
   }
 
   #onWake(connection: Connection | undefined, nowMs: number): void {
@@ -455,6 +459,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
         this.#signals.send(connection.lastAnswer.frame)
       }
 
+      // Our candidates were probably lost with the answer, so we send them all again.
       if (connection.pendingOffer === undefined) {
         connection.candidatesSent = 0
       }

@@ -5,6 +5,7 @@ import { compareDistance, sharedBits } from '../../key-space.ts'
 
 export interface LinkedNode<P> {
   readonly peer: P
+  /** The peer's id in the DHT's key space. */
   readonly node: Uint8Array
   /** True if the other peer initiated the link. */
   readonly isInbound: boolean
@@ -27,13 +28,19 @@ export function leastUsefulPeer<P>(
 
   // A bucket consists of the nodes whose ids share the same number of leading bits with ours.
   const bucketSizes = new Map<number, number>()
-  const bucketSize = ({ node }: LinkedNode<P>) => bucketSizes.get(sharedBits(self, node)) ?? 0
-  for (const link of distant) {
-    bucketSizes.set(sharedBits(self, link.node), bucketSize(link) + 1)
+  for (const { node } of distant) {
+    const bucket = sharedBits(self, node)
+    bucketSizes.set(bucket, (bucketSizes.get(bucket) ?? 0) + 1)
   }
 
-  const isLessUseful = (link: LinkedNode<P>, other: LinkedNode<P>) =>
-    link.isInbound === other.isInbound ? bucketSize(link) > bucketSize(other) : link.isInbound
+  const bucketSize = ({ node }: LinkedNode<P>) => bucketSizes.get(sharedBits(self, node)) ?? 0
+  const isLessUseful = (link: LinkedNode<P>, other: LinkedNode<P>) => {
+    if (link.isInbound !== other.isInbound) {
+      return link.isInbound
+    }
+
+    return bucketSize(link) > bucketSize(other)
+  }
 
   // `linked` is sorted oldest first, so the oldest link wins a tie.
   let worst: LinkedNode<P> | undefined
