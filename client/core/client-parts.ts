@@ -41,8 +41,8 @@ export interface ClientOptions {
 
 export interface ClientParts extends Omit<OpenIdentity, 'storage'>, ClientOptions {
   /**
-   * An ephemeral identity gets its storage only when the first feature is opened, so that a page
-   * without features need not load the code for it.
+   * Undefined for an ephemeral identity until a feature is opened. Creating the storage that late
+   * keeps its code out of the core, which every page loads.
    */
   storage?: OpenIdentity['storage']
   readonly suite: Suite
