@@ -140,6 +140,8 @@ export class RoomSender implements ChannelOwner {
     const { active, selfAndHost, presence, channels } = this.#room
     const outcome = Promise.withResolvers<Via>()
     const cancelDeadline = setSendDeadline(active.connection, options, outcome.reject)
+
+    // The receiving channel accepts or refuses the message through this, which settles the send.
     const handling = createHandling(
       (rejection) =>
         rejection ? outcome.reject(rejectionError(rejection)) : outcome.resolve('direct'),
@@ -157,12 +159,13 @@ export class RoomSender implements ChannelOwner {
     return outcome.promise.finally(cancelDeadline)
   }
 
-  /** Returns the route to the first recipient. */
+  /** Sends without acknowledgements. Returns the route to the first recipient. */
   #sendUnreliable(bytes: Uint8Array, to: To | undefined): Via {
     const { links } = this.#client
     const endpoints = to === undefined ? this.#room.members.everyone : this.#findEndpoints(to)
 
     if (to === undefined) {
+      // Broadcasts are paced according to how many other members are sending too.
       const otherSenders = this.#room.active.connection.machine.activeSenders(nowMs())
       this.#room.dispatch({ kind: 'unreliable', data: bytes, otherSenders })
     } else {
@@ -214,6 +217,8 @@ export class RoomSender implements ChannelOwner {
 
     const { members, selfAndHost } = this.#room
     const { connectionId } = parseRecipient(to)
+
+    // `to` may name one particular endpoint, by its connection id.
     const named = members.get(connectionId ?? '')?.endpoint
     if (named && belongsTo(named, to) && members.has(named.connectionId)) {
       return [named]
@@ -249,6 +254,7 @@ export class RoomSender implements ChannelOwner {
     roster.requireRight(this.#client.parts.identity, 'send')
   }
 
+  /** Called when a channel has dropped a message, because too many were waiting for a listener. */
   onOverflow({ endpoint, position }: ReceivedMessage): void {
     // The sender of a room-wide message is not notified when one member rejects it, so we report
     // the loss to our own application.
