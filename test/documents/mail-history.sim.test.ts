@@ -2,7 +2,7 @@
 
 import { beforeEach, expect, it } from 'vitest'
 import type { MailHistory } from '../../client/documents/index.ts'
-import { errorCode, MINUTE, startTeam, type Team } from '../sim/clients/team.ts'
+import { errorCode, MINUTE, SECOND, startTeam, type Team } from '../sim/clients/team.ts'
 
 let team: Team
 beforeEach(async () => {
@@ -145,6 +145,84 @@ it('skips the sender in a list on the channel too, and fails if nobody else is l
   expect(linesOf(bob.history)).toEqual(['from ada: Lunch? (unread)'])
 })
 
+/** Returns Ada, who knows Bob's keys. Bob's only tab is closed. */
+async function openWithAbsentRecipient() {
+  const [ada, bob] = [await open('ada'), await open('bob')]
+  await ada.send('Hello', 'bob')
+  await team.advance(MINUTE)
+  await bob.tab.close()
+  await team.advance(MINUTE)
+
+  return ada
+}
+
+const lastStateOf = ({ messages }: MailHistory<string>) => messages.at(-1)?.state
+
+it('lists a message as sent on all devices once it is in the mailbox', async () => {
+  const [ada, phone] = [await openWithAbsentRecipient(), await open('ada', 'phone')]
+
+  ada.tab.device.goOffline()
+  await ada.send('Lunch?', 'bob')
+  expect(lastStateOf(ada.history)).toBe('pending')
+
+  ada.tab.device.goOnline()
+  await team.advance(MINUTE)
+  expect([ada.history, phone.history].map(lastStateOf)).toEqual(['sent', 'sent'])
+
+  await open('bob')
+  await team.advance(MINUTE)
+  expect([ada.history, phone.history].map(lastStateOf)).toEqual(['delivered', 'delivered'])
+})
+
+it('learns that a message was sent after a reload, while no history was open', async () => {
+  const ada = await openWithAbsentRecipient()
+  ada.tab.device.goOffline()
+  await ada.send('Lunch?', 'bob')
+  await ada.tab.close()
+
+  ada.tab.device.goOnline()
+  await ada.tab.device.open()
+  await team.advance(MINUTE)
+  const { history } = await open('ada')
+  await team.advance(SECOND)
+
+  expect(lastStateOf(history)).toBe('sent')
+})
+
+it('does not delay signing out right after a message', async () => {
+  const ada = await openWithAbsentRecipient()
+
+  await ada.tab.run(async (waypost) => {
+    const sending = ada.history.send('Bye', { to: { userId: 'bob' } })
+    await Promise.all([sending, waypost.signOut({ timeoutMs: 2 * SECOND })])
+  })
+})
+
+it('marks nothing as read once it has closed', async () => {
+  const [ada, bob] = [await open('ada'), await open('bob')]
+  await bob.send('Lunch?', 'ada')
+  await team.advance(MINUTE)
+
+  await ada.tab.run((waypost) => waypost.signOut())
+  await ada.tab.run(() => ada.history.markRead('bob'))
+
+  expect(lastStateOf(ada.history)).toBe('unread')
+})
+
+it('cannot get a file offline, because the upload fails at once', async () => {
+  const { tab } = await open('ada')
+  tab.device.goOffline()
+
+  const uploading = tab.run((waypost) =>
+    team.sdk.attachments.upload(waypost, new Blob(['a photo']), { timeoutMs: SECOND }),
+  )
+
+  await expect(uploading).rejects.toMatchObject({
+    code: 'edge-unreachable',
+    message: 'this device is offline',
+  })
+})
+
 it('is not counted as an edited document when signing out', async () => {
   const [ada] = [await open('ada'), await open('bob')]
   const notes = await ada.tab.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
@@ -156,6 +234,6 @@ it('is not counted as an edited document when signing out', async () => {
   await ada.send('Lunch?', 'bob')
 
   await expect(ada.tab.run((waypost) => waypost.signOut())).rejects.toThrow(
-    'not yet sent edits to 1 document and changes to the message history and 1 message to bob',
+    'not yet sent edits to 1 document and changes to your conversations and 1 message to bob',
   )
 })

@@ -1,7 +1,7 @@
 // A page whose components use the hooks of the optional features, for tests in Chromium. Each
 // component prints what its hooks return.
 
-import { createElement as h, StrictMode, useState } from 'react'
+import { createElement as h, StrictMode, useEffect, useState } from 'react'
 import { createRoot } from 'react-dom/client'
 import type { Waypost } from '../../client/index.ts'
 import { mail } from '../../client/mail/index.ts'
@@ -137,6 +137,24 @@ function Login({ edge, name = '' }: Props) {
   return button(`${isOnline} ${error?.code}`, retry)
 }
 
+/** Crashes if a hook returns a closed handle, as an effect that used the handle would. */
+function Team({ edge, name = '' }: Props) {
+  const [waypost, { state, signOut }] = hooks.useWaypost(edge, { identity: name, features: [mail] })
+  const [history] = hooks.useMailHistory(waypost, 'dm')
+  const [notes] = hooks.useDocument(waypost, 'notes')
+  const [room] = hooks.useRoom(waypost, 'vote-team')
+  const [agreement] = useAgreement(room)
+  const handles = [history, notes, room, agreement].filter((handle) => handle !== undefined)
+
+  useEffect(() => {
+    if (handles.some((handle) => handle.state === 'closed')) {
+      throw new Error('a hook has returned a closed handle')
+    }
+  })
+
+  return button(`${state} ${handles.length}`, () => signOut({ discardUnsent: true }))
+}
+
 /** `name` is the attachment as JSON, so each render passes a new object to the hook. */
 function Photo({ edge, name = 'null' }: Props) {
   const [url, { progress, error }] = hooks.useAttachment(clientFor(edge), JSON.parse(name))
@@ -144,7 +162,7 @@ function Photo({ edge, name = 'null' }: Props) {
   return button(`${url?.slice(0, 5)} ${progress} ${error?.code}`, () => {})
 }
 
-const COMPONENTS = { Photo, Notes, Board, RoomNotes, News, Owner, Failing, Account, Devices, Login }
+const COMPONENTS = { Photo, Notes, Board, RoomNotes, News, Owner, Failing, Account, Devices, Login, Team }
 
 /** Renders a component `count` times. */
 export function render(component: keyof typeof COMPONENTS, props: Props, count = 1): void {

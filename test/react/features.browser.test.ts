@@ -159,6 +159,14 @@ describe('a component', () => {
     expect(await page.evaluate('signOut()')).toBeUndefined()
   })
 
+  it('never gets a closed handle while its client signs out', async () => {
+    const { page, render, shows } = await open()
+    await render('Team', 'ada')
+    await shows('connected 4')
+    await page.click('button')
+    await shows('closed 0')
+  })
+
   it('reloads the devices after an outage, and signs a removed device out and in again', async () => {
     const closed = await LocalEdge.start({ vars: CLOSED })
     onTestFinished(() => closed.stop())

@@ -2,6 +2,7 @@
 // available there, export it here. This file is bundled with the product, so import only its type.
 
 export * as Y from 'yjs'
+export { attachments } from '../../../../client/attachments.ts'
 export { getFeatureHost } from '../../../../client/core/index.ts'
 export { getEdges } from '../../../../client/core/internals.ts'
 export { createIdentitySecret, createToken } from '../../../../client/create-token.ts'
