@@ -221,7 +221,8 @@ const DOCUMENTS: HandleKind<
 /**
  * Opens a document while the component is mounted. The component re-renders when the document's
  * status or members change, but not on every edit. Use `useContent` or an editor to show the
- * content. After edits have been discarded, the hook opens a new copy.
+ * content. After edits have been discarded, the hook opens a new copy. A document that closes with
+ * an error of its own, such as `removed`, is still returned, so that its content can be shown.
  *
  * Given the result of `connect()`, it returns this device's copy while the client starts.
  *
@@ -292,7 +293,6 @@ const HISTORIES: HandleKind<
   },
   watch: (history, onChange) => [history.on('change', onChange)],
   read: ({ state, error, messages }) => ({ state, error, messages }),
-  isReadableWhenClosed: true,
 }
 
 /**

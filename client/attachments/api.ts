@@ -63,7 +63,8 @@ export interface Attachments {
    * reference once the edge has all of it.
    *
    * @throws {WaypostError} `quota` if the budget of attachments cannot cover the file, `too-large`
-   * above 256 MiB, or `not-allowed` if the token lacks the right `mail`.
+   * above 256 MiB, `not-allowed` if the token lacks the right `mail`, or `edge-unreachable` if this
+   * device is offline when the upload starts.
    * @example
    * const photo = await attachments.upload(waypost, new File(['a photo'], 'photo.jpg'))
    * await waypost.channel('chat').send({ photo }, { to: { userId: 'bob' } })

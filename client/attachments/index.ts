@@ -91,10 +91,12 @@ export async function upload(
       const bytes = new Uint8Array(await file.slice(start, start + CHUNK_BYTES).arrayBuffer())
       const { sealed, hash } = await cipher.seal(index, { bytes, nextHash })
 
+      // An upload that has begun waits out an outage, so that its progress is not lost.
+      const failsOffline = index === chunkCount(size) - 1
       const chunk = { index, length: sealed.length }
       await sendChange(
         host,
-        { method: 'PUT', address, chunk, query, body: sealed, signal },
+        { method: 'PUT', address, chunk, query, body: sealed, failsOffline, signal },
         document,
       )
       nextHash = hash

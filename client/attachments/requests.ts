@@ -60,6 +60,8 @@ export interface AttachmentRequest {
   readonly query?: Readonly<Record<string, string>>
   readonly body?: Uint8Array
   readonly accessKey?: Uint8Array
+  /** If true, the request fails instead of waiting when this device has no network. */
+  readonly failsOffline?: boolean
   readonly signal: AbortSignal
 }
 
@@ -81,6 +83,13 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
     if (answer !== undefined && answer.status < 300) {
       getLastSuccess(host).atMs = nowMs()
       return answer.body
+    }
+
+    // We ask the browser only after an attempt, because a local edge is reachable without a network.
+    if (answer === undefined && details.failsOffline && globalThis.navigator?.onLine === false) {
+      throw new WaypostError('edge-unreachable', 'this device is offline', {
+        hint: 'Uploads are not queued. Keep the file, and try again when the device is online.',
+      })
     }
 
     // No answer means an outage, which we wait out. An error is retried only if it is temporary.

@@ -135,6 +135,11 @@ export interface MessageRouter {
   peerLeft(peer: PeerId): void
   /** Called when the application adds a listener to one of the client's channels. */
   listenerAdded(event: string): void
+  /**
+   * Reports the id of each message that has left this device, from any tab, until the signal
+   * aborts. It starts with those that have left earlier and are still in the outbox.
+   */
+  watchSent(listener: (id: string) => void, signal: AbortSignal): void
 }
 
 /** What the core offers to the message router. */

@@ -113,7 +113,8 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
    * undo `detach()`.
    *
    * @throws {WaypostError} `read-only` or `not-allowed` unless this client may edit the document,
-   * `quota` if the budget of attachments cannot cover the file, or `too-large` above 256 MiB.
+   * `quota` if the budget of attachments cannot cover the file, `too-large` above 256 MiB, or
+   * `edge-unreachable` if this device is offline when the upload starts.
    * @example
    * notes.doc.getArray('photos').push([await notes.attach(file)])
    */

@@ -206,7 +206,7 @@ export async function undeleteDocument(
 
 /**
  * Opens the mail channel of this name with a history, which a private document keeps the same on
- * all of the user's devices. Messages must be JSON.
+ * all of the user's devices.
  *
  * The history has no forward secrecy: whoever gets the user's keys can read all of it. It grows
  * until you delete messages.

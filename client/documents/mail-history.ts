@@ -39,10 +39,11 @@ export interface HistoryMessage<Content = unknown> {
   /** By the sender's clock, which may be wrong. */
   readonly sentAt: Date
   /**
-   * A received message is `unread` or `read`. One of your own is `pending` until a device of its
-   * recipient has it.
+   * A received message is `unread` or `read`. One of your own is `pending` while only the device
+   * that wrote it has it, `sent` once it is safe in the recipient's mailbox at the edge, and
+   * `delivered` once a device of the recipient has it.
    */
-  readonly state: 'unread' | 'read' | 'pending' | 'delivered' | 'failed' | 'expired'
+  readonly state: 'unread' | 'read' | 'pending' | 'sent' | 'delivered' | 'failed' | 'expired'
 }
 
 /** The events of a `MailHistory`. */
@@ -74,7 +75,8 @@ export interface MailHistory<Content = unknown> extends Pick<Handle, 'state' | '
     options: { readonly to: { readonly userId: string } | readonly { readonly userId: string }[] },
   ): Promise<void>
   /**
-   * Marks the messages from a user as read, on all devices. Their sender is not told.
+   * Marks the messages from a user as read, on all devices. Their sender is not told. On a closed
+   * history the messages stay unread, so this is safe to call from an effect.
    *
    * @example
    * const history = await openMailHistory(waypost, 'dm')
@@ -131,8 +133,10 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   readonly #channel: Channel<Content>
   readonly #listeners = new Listeners<MailHistoryEvents>('history', ['change'])
   readonly #storedMessages
-  /** The state of each message that is no longer `pending` or `unread`. */
+  /** The state of each message that is no longer `unread`, `pending` or `sent`. */
   readonly #states
+  /** Kept apart from `#states`, so that one tab's `sent` cannot overwrite another's `delivered`. */
+  readonly #mailedKeys
   readonly #deletedKeys
   /** Each message is decoded once, so its content stays the same object from list to list. */
   readonly #contents = new WeakMap<StoredMessage, Content>()
@@ -152,6 +156,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     this.#channel = channel
     this.#storedMessages = doc.getMap<StoredMessage>('messages')
     this.#states = doc.getMap<HistoryMessage['state']>('states')
+    this.#mailedKeys = doc.getMap<true>('mailed')
     this.#deletedKeys = doc.getMap<true>('deleted')
     signal.throwIfAborted()
 
@@ -167,6 +172,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     }
     doc.on('update', reportChange)
     document.on('state', reportChange)
+
+    getExtensions(host).messageRouter?.watchSent((id) => this.#markSent(sentKey(id)), signal)
 
     const stopListening = this.#listen(name)
     signal.addEventListener('abort', () => {
@@ -192,7 +199,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       .map(([id, stored]) => {
         const { userId, isOwn, sentAtMs } = stored
         const content = this.#decodeContent(stored)
-        const state = this.#states.get(id) ?? (isOwn ? 'pending' : 'unread')
+        const ownState = this.#mailedKeys.has(id) ? 'sent' : 'pending'
+        const state = this.#states.get(id) ?? (isOwn ? ownState : 'unread')
         return { id, userId, isOwn, content, sentAt: new Date(sentAtMs), state }
       })
 
@@ -227,7 +235,9 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
   }
 
   markRead(userId: string | undefined): void {
-    this.#document.signal.throwIfAborted()
+    if (this.#document.signal.aborted) {
+      return
+    }
 
     const unread = this.messages.filter(
       (message) => message.userId === userId && message.state === 'unread',
@@ -246,6 +256,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       this.#deletedKeys.set(id, true)
       this.#storedMessages.delete(id)
       this.#states.delete(id)
+      this.#mailedKeys.delete(id)
     })
   }
 
@@ -308,6 +319,18 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
         this.#states.set(key, 'failed')
       }
     })
+  }
+
+  #markSent(key: string): void {
+    const isPending =
+      this.#storedMessages.has(key) && !this.#states.has(key) && !this.#mailedKeys.has(key)
+    if (!isPending) {
+      return
+    }
+
+    // The user may now close the page or sign out, so this edit does not wait for the next batch.
+    this.#mailedKeys.set(key, true)
+    this.#document.sync().catch(this.#host.report.failure('saving a mail history'))
   }
 
   #decodeContent(message: StoredMessage): Content {

@@ -38,6 +38,8 @@ class ChannelRouter implements MessageRouter {
   mail: Mail | undefined
   /** open.ts sets this to the reason why the last attempt to open mail failed. */
   problem: unknown
+  /** open.ts passes mail's reports of sent messages on to these. */
+  readonly sentListeners = new Set<(id: string) => void>()
   readonly #host: FeatureHost
   readonly #tryToOpen: () => Promise<void>
   readonly #receiving = new SerialQueue()
@@ -104,6 +106,25 @@ class ChannelRouter implements MessageRouter {
     const message = `${describeRecipient(to)} is in no room with this client`
     const hint = 'Mail did not open. `cause` says why.'
     throw new WaypostError('peer-unreachable', message, { cause: this.problem, hint })
+  }
+
+  watchSent(listener: (id: string) => void, signal: AbortSignal): void {
+    this.sentListeners.add(listener)
+    signal.addEventListener('abort', () => this.sentListeners.delete(listener))
+
+    // A message is stored as sent before it is reported, so none is missed between the two.
+    const reportEarlier = async () => {
+      await this.#tryToOpen()
+      const ids = (await this.mail?.readSentIds()) ?? []
+
+      if (!signal.aborted) {
+        for (const id of ids) {
+          listener(id)
+        }
+      }
+    }
+
+    reportEarlier().catch(this.#host.report.failure('reading the outbox'))
   }
 
   receive(message: LinkedMessage, deliver: (handling: Handling) => void): void {

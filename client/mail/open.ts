@@ -33,6 +33,12 @@ export function open(waypost: Waypost): void {
     }
 
     const mail = new Mail(host, router.port, users, device)
+    mail.onSent = (id) => {
+      for (const listener of router.sentListeners) {
+        listener(id)
+      }
+    }
+
     router.mail = mail
     host.report.status(() => mail.status)
     host.onClose(() => mail.close())

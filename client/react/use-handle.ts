@@ -28,7 +28,10 @@ export interface HandleKind<Parent, Name, Options, Opened, Details> {
   readonly watch: Watch<Opened>
   /** Returns the fields of the hook's status. */
   read(opened: Opened): Details & Pick<Handle, 'state' | 'error'>
-  /** True if the hook keeps returning a closed handle, because its content can still be read. */
+  /**
+   * True if the hook keeps returning a handle that has closed for a reason of its own, such as a
+   * member's removal, because its content can still be read.
+   */
   readonly isReadableWhenClosed?: boolean
   /** If a handle closes with this error code, the hook opens a new one. */
   readonly reopensAfter?: WaypostError['code']
@@ -145,8 +148,17 @@ export function useHandle<
     [hasFailedPermanently, error, opening, details, retry],
   )
 
-  const isUnusable = status.state === 'closed' && !kind.isReadableWhenClosed
+  const isReadable = kind.isReadableWhenClosed && !hasClosedWithClient(status.error)
+  const isUnusable = status.state === 'closed' && !isReadable
   return [isUnusable ? undefined : opened, status]
+}
+
+/**
+ * A client closes its handles first, and reports its own end only after it has saved its state.
+ * Components render in between, so a hook cannot wait for its parent to disappear.
+ */
+function hasClosedWithClient(error: HookError | undefined): boolean {
+  return error === undefined || error.code === 'closed' || error.code === 'signed-out'
 }
 
 /**

@@ -14,6 +14,7 @@ import { Verification } from './verification.tsx'
 
 const NOTES: Partial<Record<HistoryMessage['state'], string>> = {
   pending: 'Not delivered yet',
+  sent: 'Sent',
   delivered: 'Delivered',
   failed: 'Not delivered',
   expired: 'Expired',
@@ -51,9 +52,7 @@ export function Conversation({ waypost, messages, me, userId }: Props) {
   )
 
   useEffect(() => {
-    if (history?.state !== 'closed') {
-      history?.markRead(userId)
-    }
+    history?.markRead(userId)
   })
 
   return (

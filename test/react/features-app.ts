@@ -162,7 +162,19 @@ function Photo({ edge, name = 'null' }: Props) {
   return button(`${url?.slice(0, 5)} ${progress} ${error?.code}`, () => {})
 }
 
-const COMPONENTS = { Photo, Notes, Board, RoomNotes, News, Owner, Failing, Account, Devices, Login, Team }
+const COMPONENTS = {
+  Photo,
+  Notes,
+  Board,
+  RoomNotes,
+  News,
+  Owner,
+  Failing,
+  Account,
+  Devices,
+  Login,
+  Team,
+}
 
 /** Renders a component `count` times. */
 export function render(component: keyof typeof COMPONENTS, props: Props, count = 1): void {

@@ -89,7 +89,7 @@ async function describeUnsentEdits(documents: Storage): Promise<string[]> {
 
   return [
     ...(editedCount > 0 ? [`edits to ${pluralize(editedCount, 'document')}`] : []),
-    ...(unsentHistories.length > 0 ? ['changes to the message history'] : []),
+    ...(unsentHistories.length > 0 ? ['changes to your conversations'] : []),
   ]
 }
 
