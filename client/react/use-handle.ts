@@ -68,6 +68,9 @@ const IDENTIFYING_OPTIONS = [
  */
 const CALLBACK_OPTIONS = ['auth', 'secret', 'token', 'traceparent', 'approve']
 
+/** The codes of the errors with which a client closes its handles. */
+const CLIENT_END_CODES: WaypostError['code'][] = ['closed', 'signed-out', 'identity-conflict']
+
 type UntypedOptions = Record<string, ((...args: unknown[]) => unknown) | undefined>
 
 /**
@@ -158,7 +161,7 @@ export function useHandle<
  * Components render in between, so a hook cannot wait for its parent to disappear.
  */
 function hasClosedWithClient(error: HookError | undefined): boolean {
-  return error === undefined || error.code === 'closed' || error.code === 'signed-out'
+  return error?.code === undefined || CLIENT_END_CODES.includes(error.code)
 }
 
 /**
