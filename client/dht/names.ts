@@ -99,10 +99,10 @@ export class Names {
       await this.#sequences.remember('own', key, sequence)
 
       const record = await this.#sign(name, sequence)
-      const stored = await this.#queries.put(key, record.bytes, signal)
-      if (stored !== 'stale') {
+      const storedUntilMs = await this.#queries.put(key, record.bytes, signal)
+      if (storedUntilMs !== 'stale') {
         this.#sequences.cacheIfNewer(record, this.#host.edge.clock.dateMs())
-        return { sequence, expiresAt: Math.min(stored, recordExpiryMs(record)), record }
+        return { sequence, expiresAt: Math.min(storedUntilMs, recordExpiryMs(record)), record }
       }
 
       // Another device has published a newer version, so we continue from its sequence number.
@@ -126,7 +126,7 @@ export class Names {
     })
   }
 
-  /** Rejects with `not-found` if there is no such record. */
+  /** Rejects with `not-found` if there is no such record. `isThorough` asks more peers. */
   async find(
     kind: SignedKind,
     peer: Uint8Array,
@@ -166,8 +166,8 @@ export class Names {
   }
 
   /**
-   * Looks up a record. If the edge is unreachable and the mesh finds nothing, a name falls back to
-   * its last version in memory.
+   * Looks up a record at the edge and among the peers. If the edge is unreachable and the peers
+   * have nothing, a name falls back to its last version in memory.
    */
   async #findRecord(
     key: Key,

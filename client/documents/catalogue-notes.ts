@@ -12,7 +12,7 @@ import { FOLDERS } from './storage-keys.ts'
 
 export interface CatalogueNote {
   readonly name?: string
-  /** The name in the invite URL. Unlike `name`, it never opens the document. */
+  /** The name in an invite URL. It is only shown, whereas `name` also opens the document. */
   readonly invitedTo?: string
   /** Set for a password-protected document. */
   readonly seed?: Uint8Array
@@ -69,8 +69,8 @@ export class CatalogueNotes {
     const key = `${FOLDERS.opened}${idText}/${Math.floor(Date.now() / DAY_MS)}`
     unstored.set(key, encodeCbor([note], 'note'))
 
-    // Opening the document again on the same day overwrites the note above, and a plain URL has no
-    // name. Names therefore get keys of their own, so that they are not lost.
+    // A later note of the same day overwrites the one above, and has no name if the document was
+    // opened by its URL. Names therefore get keys of their own, so that they are not lost.
     if (name) {
       unstored.set(`${key}/name`, encodeCbor([{ name }], 'note'))
     }
@@ -87,14 +87,14 @@ export class CatalogueNotes {
   }
 
   /**
-   * Commits changes together with the notes that are not stored yet. The background sync finds
-   * edits only in listed documents, so an edit is never stored without the notes that came before
-   * it.
+   * Commits changes together with the notes that are not stored yet. Unsent edits are uploaded in
+   * the background only for documents in the catalogue, so an edit must not be stored without them.
    */
   async commitWithNotes(changes: Changes): Promise<void> {
     const notes = [...this.#unstoredNotes]
     await this.#host.storage.commit(new Map([...notes, ...changes]))
 
+    // A note that was replaced during the commit still has to be stored.
     const stored = notes.filter(([key, note]) => this.#unstoredNotes.get(key) === note)
     for (const [key] of stored) {
       this.#unstoredNotes.delete(key)

@@ -1,6 +1,8 @@
 // Builds and uploads a *checkpoint*, the snapshot that replaces the beginning of a document's log,
-// when the edge asks for one. The edge names the checkpoint to replace by its position in the log,
-// called its *base*. Only one checkpoint is written at a time.
+// when the edge asks for one. Only one checkpoint is written at a time.
+//
+// A log's *base* is the sequence number of its current checkpoint, or 0. The edge's request names
+// the base of its log, and `device.base` is that of this device's copy.
 
 import type { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { CheckpointSchedule } from '../../protocol/documents/checkpoint-schedule.ts'
@@ -34,8 +36,8 @@ export class CheckpointWriter {
   }
 
   /**
-   * Handles the edge's request. The application's server has an *opaque* log, whose content it
-   * never applies. It cannot build a checkpoint here, so the request waits for `takeRequest`.
+   * Handles the edge's request. The application's server has an *opaque* log: it stores the edits,
+   * but keeps no merged document to take a snapshot of. There, the request waits for `takeRequest`.
    */
   handleRequest(connection: LogConnection, base: number): void {
     if (this.#options.device.isOpaque) {
@@ -79,8 +81,9 @@ export class CheckpointWriter {
 
     const runStep: RunStep = (step) =>
       tasks.run(() => {
-        const isWanted = device.base === base && device.position.seq > base
-        if (!isWanted || !mayWrite()) {
+        const hasSameBase = device.base === base
+        const hasEditsSinceBase = device.position.seq > base
+        if (!hasSameBase || !hasEditsSinceBase || !mayWrite()) {
           throw new UnwantedCheckpoint()
         }
 

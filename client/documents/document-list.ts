@@ -2,7 +2,7 @@
 // catalogue (catalogue.ts) into the list that the application sees.
 //
 // The *catalogue* is a private document with an *item* for each document that the user has opened.
-// A *share* announces a document that another user has added this one to.
+// A *share* is the notice that our user gets when someone else adds it to a document.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -90,10 +90,9 @@ export async function watchCatalogue(
       })
     }
 
-    const before = lastReported
-    lastReported = JSON.stringify([list, error?.code])
-
-    if (lastReported !== before && !signal.aborted) {
+    const snapshot = JSON.stringify([list, error?.code])
+    if (snapshot !== lastReported && !signal.aborted) {
+      lastReported = snapshot
       listener(list, error)
     }
   }
@@ -107,6 +106,8 @@ export async function watchCatalogue(
     isQueued = true
   }
 
+  // The list depends on the shares in the inbox, on the catalogue itself, and on the notes of
+  // recently opened documents that have not been merged into the catalogue yet.
   catalogue.inbox.onChange = queueUpdate
   document.doc.on('update', queueUpdate)
   document.on('status', queueUpdate)

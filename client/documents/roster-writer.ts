@@ -12,7 +12,7 @@ import type { LogSyncOptions, RosterTask } from './sync-types.ts'
 type Options = Pick<LogSyncOptions, 'membership' | 'device' | 'dateMs' | 'onConflictChange'>
 
 export class RosterWriter {
-  /** The changes that the application is waiting for. */
+  /** The changes that the application is waiting for. Each caller adds its own task to the set. */
   readonly tasks = new Set<RosterTask>()
   /**
    * The edge's answer to this admin's last attempt to rotate the keys. It is `not-allowed` if the
@@ -28,13 +28,19 @@ export class RosterWriter {
 
   // ---- changes of membership --------------------------------------------------------------------
 
-  /** Appends the next change. After `changed`, the edge sends what we must read before going on. */
+  /**
+   * Appends the next change of membership to the edge's log. `changed` means that the log has
+   * grown, and the caller must read its new entries before it calls this again.
+   */
   async appendNextChange(connection: LogConnection): Promise<'changed' | 'unchanged'> {
     const { membership, device, dateMs } = this.#options
+
+    // The edge refuses a removal if its log has entries that we have not read yet.
     const append = (entry: LogEntry) =>
       connection.append(entry, { unreadSeq: device.position.seq + 1 })
 
-    // Joining and rotating the keys happen without a call from the application.
+    // Two changes need no call from the application: joining with an invitation, and rotating the
+    // keys. A rotation is written as a `remove` entry.
     const automaticEntry =
       (await membership.changes.join()) ?? (await membership.changes.rotateIfDue(dateMs()))
     const automaticResult = automaticEntry && (await append(automaticEntry))
@@ -44,19 +50,20 @@ export class RosterWriter {
       return 'changed'
     }
 
-    // The edge has refused the invitation for good, so we stop trying it.
+    // The join was refused. Unless the edge was only out of quota, the invitation is useless.
     if (automaticEntry?.kind === 'join' && automaticResult !== 'quota') {
       membership.invitation = undefined
     }
 
-    // The application's changes wait until the edge has confirmed our whole roster. Otherwise a
-    // member could send us a `leave` entry that the edge never gets. Removing that member would
-    // then seem unnecessary, and the call would succeed without effect.
+    // Peers can send us roster entries that the edge does not have. A member could thus pretend to
+    // have left, and a call to remove it would then succeed without doing anything. So the
+    // application's changes wait until the edge has confirmed our whole roster.
     if (!membership.isConfirmed) {
       return 'unchanged'
     }
 
     for (const task of this.tasks) {
+      // There is no entry if the roster already has the change, or if building it has failed.
       const entry = await task.build().catch(task.reject)
       const result = entry ? await append(entry) : undefined
 
@@ -91,6 +98,7 @@ export class RosterWriter {
     for (const run of splitIntoRuns(missing)) {
       const result = await connection.appendRun(run)
       if (result === 'stale') {
+        // Someone else has appended to the roster in the meantime.
         return
       }
 

@@ -2,8 +2,10 @@
 // in order, and performs the effects of the machine in protocol/mail/routing.ts, which chooses
 // between the outbox and a link, and decides how each call ends.
 //
-// The channel router calls `send`. mail.ts passes on the reports of the *leader*, the one tab of
-// this device that runs the outbox. An *endpoint* is one tab of a peer.
+// A *link* is a live connection to one *endpoint*, a tab of the peer. The *outbox* stores a message
+// and retries it, also through the peer's mailbox. It runs in the *leader*, one tab of this device,
+// whose reports mail.ts passes on to this class. A *receipt* tells the application what has become
+// of a message: `delivered` to the peer, or `handled` by one of its listeners.
 
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
@@ -31,6 +33,7 @@ import type { OutgoingMessage, UnaddressedMessage } from './tab-messages.ts'
 const UNHANDLED_MAX = 4_096
 
 interface Call {
+  /** A message to a user is unaddressed until someone has looked up that user's peer id. */
   message: OutgoingMessage | UnaddressedMessage
   readonly options: RoutedMessage['options']
   readonly result: PromiseWithResolvers<Via>
@@ -41,6 +44,7 @@ interface Call {
 /** A message that took a link, and that no listener of the peer has handled yet. */
 interface UnhandledMessage {
   readonly receipt: ChannelReceipt
+  /** Resolves after the `delivered` receipt, which must come before `handled`. */
   readonly sending: Promise<unknown>
 }
 
@@ -74,7 +78,7 @@ export class Calls {
   }
 
   async send(routed: RoutedMessage, deadlineMs: number): Promise<Via> {
-    const { id, userId } = parseRecipient(routed.to)
+    const { id: peer, userId } = parseRecipient(routed.to)
     if (userId === SERVER_USER_ID) {
       throw new WaypostError('not-allowed', "the application's server receives no mail", {
         hint: 'Call your server over HTTP instead.',
@@ -86,11 +90,11 @@ export class Calls {
     // A recipient is named by either a user id or a peer id, and until the lookup ends we cannot
     // tell whether two such names mean the same peer. To preserve the order, a message waits for
     // earlier ones to the same name, and for all earlier ones that use the other kind of name.
-    const isToUser = id === undefined
+    const isToUser = peer === undefined
     const sameKind = isToUser ? this.#queuesByUser : this.#queuesByPeer
     const otherKind = isToUser ? this.#queuesByPeer : this.#queuesByUser
     const earlier = otherKind.settled()
-    const routing = sameKind.run(id ?? (userId as string), async () => {
+    const routing = sameKind.run(peer ?? (userId as string), async () => {
       await earlier
       await this.#route(await beginning, routed.to)
     })
@@ -146,12 +150,13 @@ export class Calls {
     const { channel, data, options } = routed
     const { priority = 'normal', ttlMs = MAIL_TTL_MS, signal } = options
 
-    // `keepForNextLogin` encrypts to a user's long-term key when the edge says that the user has no
-    // device. That gives up forward secrecy on the edge's word, so it is off by default. If the
-    // server holds the users' secrets anyway, it gains nothing by lying, and the default is on.
+    // If the edge says that a user has no device, `keepForNextLogin` lets us encrypt to the user's
+    // long-term key. A lying edge could thus take away forward secrecy, so the option is off by
+    // default, unless the application's server knows the users' secrets anyway.
     const keepForNextLogin =
       options.keepForNextLogin ?? getAccount(host).login?.hasServerSecret ?? false
 
+    // If the lookup finds nothing here, the leader takes it over and later calls `setRecipient`.
     const { id: peer, userId } = parseRecipient(routed.to)
     const recipient =
       peer === undefined
@@ -204,11 +209,13 @@ export class Calls {
   async #route(call: Call, to: RoutedMessage['to']): Promise<void> {
     const { port, links } = this.#context
     const { message, options } = call
+
+    // The caller may have named one particular tab of the peer, by its connection id.
     const endpoint = port.findEndpoint(to)
     const isRequestedTab = endpoint?.connectionId === parseRecipient(to).connectionId
     const namedTab = isRequestedTab ? endpoint : undefined
 
-    // The answer to a greeting tells us whether the peer has a device, and so uses mail.
+    // Otherwise the route depends on whether the peer uses mail. If it is connected, we ask it.
     if (namedTab === undefined && message.to !== undefined) {
       await links.greet(message.to)
     }
@@ -226,7 +233,8 @@ export class Calls {
 
   /**
    * Returns the recipient's connected endpoint, if there is one. For a message to a user, the
-   * endpoint must also be logged in as that user, because a removed device still has the key.
+   * endpoint must also be logged in as that user, because a device that the user has removed still
+   * has the user's peer id.
    */
   #findEndpoint({ to, userId }: MessageSummary): Endpoint | undefined {
     const endpoint = to && this.#context.port.findEndpoint(to)
@@ -240,6 +248,7 @@ export class Calls {
     this.#showInOtherTabs(copy)
 
     this.#register(copy, options).result.promise.catch((error: WaypostError) => {
+      // Our own identity is unreachable if this is its only device, and then no copy is needed.
       const hasOtherDevices = error.code !== 'peer-unreachable'
       if (hasOtherDevices) {
         host.report.failure('copying mail')(error)
@@ -303,6 +312,7 @@ export class Calls {
     this.#awaitingHandled.set(id, { receipt, sending })
   }
 
+  /** Rejects the caller's promise. The call itself goes on, because the message may yet arrive. */
   #timeOut({ message, options, result }: Call): void {
     const { id, to, userId } = message
     const { timeoutMs = DEFAULT_TIMEOUT_MS } = options

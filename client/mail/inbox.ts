@@ -47,6 +47,7 @@ export class Inbox {
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
     this.#senderCheck = new SenderCheck(context, {
       admit: (message, userId) => this.#offer(message, userId),
+      // The machine lets other mail pass a held message, just like one that has no listener.
       hold: (message) => this.dispatch({ kind: 'unheard', message }),
       refuse: (message) => {
         context.host.report.dropped('stranger')
@@ -145,7 +146,7 @@ export class Inbox {
   #rememberHandled(handled: Pick<InboxMessage, 'from' | 'id'>): void {
     this.#recentlyHandled.push(handled)
 
-    const excess = this.#recentlyHandled.length - RECENTLY_HANDLED_MAX
+    const excess = Math.max(0, this.#recentlyHandled.length - RECENTLY_HANDLED_MAX)
     for (const oldest of this.#recentlyHandled.splice(0, excess)) {
       this.#context.announce({ kind: 'withdrawn', ...oldest })
     }

@@ -142,8 +142,9 @@ export class SenderCheck {
   async #lookUpUntilKnown(from: PeerId): Promise<Sender | undefined> {
     const { signal } = this.#closing
     let unknownAnswers = 0
+    const hasHeldMessages = () => (this.#held.get(from)?.size ?? 0) > 0
 
-    for (let attempts = 0; !signal.aborted && this.#held.get(from)?.size; attempts++) {
+    for (let attempts = 0; !signal.aborted && hasHeldMessages(); attempts++) {
       const sender = await this.#lookUp(from)
       if (sender?.kind === 'unknown') {
         unknownAnswers += 1
@@ -169,8 +170,9 @@ export class SenderCheck {
     const { table, events } = this.#context.users.pins
     const { signal } = this.#closing
     const ended = Promise.withResolvers<void>()
+    const awaitsApproval = () => table.withKey(from)?.change?.id === from
     const check = () => {
-      if (signal.aborted || table.withKey(from)?.change?.id !== from) {
+      if (signal.aborted || !awaitsApproval()) {
         ended.resolve()
       }
     }

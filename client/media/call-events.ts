@@ -1,7 +1,7 @@
 // Tells the application about one call, with the room events `media` and `mediaBlocked`.
 //
-// A call is between two endpoints, which may share several rooms, but each stream belongs to one
-// room. An event waits until the other endpoint is a member of that room.
+// A call is between us and one *endpoint*, a running client of another peer. We may share several
+// rooms with it, but each stream belongs to one. An event waits until the endpoint is in that room.
 
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -29,7 +29,8 @@ export class CallEvents {
   readonly #host: FeatureHost
   readonly #getBlockage: () => Blockage | undefined
   /** The streams whose tracks have arrived, by id. */
-  readonly #remoteStreams = new Map<string, RemoteStream>()
+  readonly #arrivedStreams = new Map<string, RemoteStream>()
+  /** The streams that each side says it is sharing, whether or not they have arrived. */
   #theirStreams: readonly StreamDetails[] = []
   #ourStreams: readonly ListedStream[] = []
   /** The names of all rooms in which either side has ever shared a stream. */
@@ -54,7 +55,7 @@ export class CallEvents {
   }
 
   get isReceiving(): boolean {
-    return this.#remoteStreams.size > 0
+    return this.#arrivedStreams.size > 0
   }
 
   /** True if the endpoint is in none of the rooms in which either side has shared a stream. */
@@ -80,15 +81,15 @@ export class CallEvents {
 
   /** Called for each track that arrives, and so several times for one stream. */
   addRemoteStream(stream: MediaStream): void {
-    if (this.#remoteStreams.has(stream.id)) {
+    if (this.#arrivedStreams.has(stream.id)) {
       return
     }
 
     const remote = { stream, ended: Promise.withResolvers<void>(), isAnnounced: false }
-    this.#remoteStreams.set(stream.id, remote)
+    this.#arrivedStreams.set(stream.id, remote)
     stream.addEventListener('removetrack', () => {
       if (stream.getTracks().length === 0) {
-        this.#remoteStreams.delete(stream.id)
+        this.#arrivedStreams.delete(stream.id)
         remote.ended.resolve()
       }
     })
@@ -125,15 +126,15 @@ export class CallEvents {
 
   /** Ends the endpoint's streams for the application. */
   close(): void {
-    for (const { ended } of this.#remoteStreams.values()) {
+    for (const { ended } of this.#arrivedStreams.values()) {
       ended.resolve()
     }
 
-    this.#remoteStreams.clear()
+    this.#arrivedStreams.clear()
   }
 
   #announceStreams(): void {
-    for (const remote of this.#remoteStreams.values()) {
+    for (const remote of this.#arrivedStreams.values()) {
       const { stream, ended, isAnnounced } = remote
       const details = this.#theirStreams.find(({ id }) => id === stream.id)
       const room = details && this.#findSharedRoom(details.room)

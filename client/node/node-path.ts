@@ -140,6 +140,7 @@ export class NodePath implements DirectPath {
 
   addCandidates(candidates: readonly string[]): void {
     this.#enqueue(async () => {
+      // The answerer's connectivity checks begin with these candidates.
       if (this.#role !== 'offerer') {
         await this.#predictPorts()
       }

@@ -3,7 +3,9 @@
 // A *pin* is the key that this device has recorded for a user. Each answer of the directory first
 // updates the pins, and the result of a lookup is then read from them, so that the edge cannot
 // silently change a verified user's key. We also cache recent answers, to avoid repeating requests.
-// A *guest* is a peer without a user.
+//
+// A key is named by its peer id, and a *guest* is a peer without a user. A user is *verified* once
+// the application has confirmed that user's key, and a new key then needs its approval.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -16,12 +18,9 @@ import { getAccount, getEdges, leaseClockMs } from '../core/internals.ts'
 import type { Pins } from './pins.ts'
 import { request } from './requests.ts'
 
-/**
- * How long an answer is reused. Mail asks again sooner if it finds that the mailboxes of the user's
- * key no longer exist.
- */
+/** How long an answer is reused. */
 const FOUND_CACHE_MS = 60_000
-/** How long a peer counts as unknown. It is short because the peer may be enrolling. */
+/** How long a peer counts as unknown. It is short, as the peer may be registering its key. */
 const NOT_FOUND_CACHE_MS = 5_000
 /** How long a lookup waits for the edge before it falls back to the pin. */
 const PIN_FALLBACK_MS = 2_000
@@ -37,6 +36,9 @@ interface DirectoryAnswer {
   readonly replacedAtMs?: number
 }
 
+/** Stands in for an answer that did not come, so that the caller goes on with its pin. */
+const NO_ANSWER: DirectoryAnswer = {}
+
 interface Lookup {
   /** Until when the answer is reused. */
   expiresAtMs: number
@@ -45,13 +47,13 @@ interface Lookup {
 
 /**
  * Whom a key stands for. `unapproved` is the new key of a verified user, and `unknown` is a key
- * that has been replaced or has not enrolled.
+ * that has been replaced or is not in the directory.
  */
 export type KeyHolder =
   | { readonly kind: 'user'; readonly userId: string }
   | { readonly kind: 'guest' | 'unapproved' | 'unknown' }
 
-/** The sender of mail. A `replaced` key stands for its user in what was stored before that. */
+/** The sender of mail. `replaced` means that the key was this user's until `replacedAtMs`. */
 export type Sender =
   | KeyHolder
   | { readonly kind: 'replaced'; readonly userId: string; readonly replacedAtMs: number }
@@ -70,8 +72,8 @@ export class Lookups {
 
   /** With `isFresh`, this rejects instead of relying on an earlier answer. */
   async findByUser(userId: string, { isFresh = false } = {}): Promise<Pin | undefined> {
-    const isOwn = userId === this.#host.waypost.userId
-    if (!isOwn) {
+    // We ask only to bring the pin up to date. Our own user's pin always is.
+    if (userId !== this.#host.waypost.userId) {
       const query = { userId }
       await (isFresh ? this.#queryEdges(query) : this.#lookUp(query))
     }
@@ -89,6 +91,7 @@ export class Lookups {
       return { kind: mayBeGuest ? 'guest' : 'unknown' }
     }
 
+    // The table also finds a pin by a new key that awaits approval.
     return pin.id === peer ? { kind: 'user', userId: pin.userId } : { kind: 'unapproved' }
   }
 
@@ -106,7 +109,8 @@ export class Lookups {
     const { replacedAtMs } =
       recent.replacedAtMs === undefined ? await this.#queryEdges({ peer }) : recent
 
-    // The application may have approved a key in the meantime.
+    // The old key stops counting once the application approves the new one, which it may have done
+    // while we waited.
     const userId = table.findFormerUser(peer)
     if (userId === undefined || replacedAtMs === undefined) {
       return { kind: 'unknown' }
@@ -117,7 +121,7 @@ export class Lookups {
 
   /**
    * Called when a room or topic shows a user with this key. If we have pinned a different key for
-   * that user, the user has either replaced the identity or is using an ephemeral one. Only the
+   * that user, the user has either replaced the identity or is using a temporary one. Only the
    * directory can tell which, so we ask it once.
    */
   checkUnknownKey(userId: string, id: string): void {
@@ -170,8 +174,7 @@ export class Lookups {
   }
 
   /**
-   * Asks the directory. If we already have a pin, a slow or unreachable edge yields an empty answer
-   * instead of an error, so that the caller goes on with the pin.
+   * Asks the directory. If we already have a pin, a slow or unreachable edge is no error.
    */
   async #queryOrUsePin(query: Query): Promise<DirectoryAnswer> {
     await this.#pins.refresh()
@@ -182,10 +185,10 @@ export class Lookups {
     }
 
     try {
-      return await withDeadline(querying, PIN_FALLBACK_MS, () => ({}))
+      return await withDeadline(querying, PIN_FALLBACK_MS, () => NO_ANSWER)
     } catch (error) {
       if (error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)) {
-        return {}
+        return NO_ANSWER
       }
 
       throw error
@@ -203,6 +206,7 @@ export class Lookups {
     const edges = getEdges(this.#host)
     signal.throwIfAborted()
 
+    // Without a directory, every key is a guest's and no user exists.
     if (await this.#shouldSkipDirectory(query)) {
       return { isGuest: 'peer' in query }
     }

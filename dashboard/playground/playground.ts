@@ -1,7 +1,8 @@
 // The state of the page: whether it has started, which switches are on, and the current story.
 //
-// The stage holds the clients of the two users, Ada and Bob. Each switch belongs to an experiment,
-// which may cause an outage on the stage. A story is one run of an experiment's script.
+// The *stage* holds the clients of the two demo users, Ada and Bob. An *experiment* is a switch or
+// a button on the page, and may cause an *outage*: it cuts the direct connections, all connections
+// to the edge, or all of Bob's. A *story* is one run of an experiment's script, shown step by step.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { describePeers } from '../monitoring/known-peers.ts'
@@ -29,6 +30,7 @@ type State =
 const RELOAD_MS = 1_000
 
 export class Playground {
+  // Only this class changes these four. The page reads them after each `onChange`.
   state: State = { phase: 'starting' }
   experiment = WELCOME
   story: Story | undefined
@@ -133,8 +135,8 @@ export class Playground {
       this.switchedOn.add(experiment)
     }
 
-    // An outage's own script assumes that everything else works, and makes its cut at the right
-    // moment. On top of another outage, we cut at once and play a general story instead.
+    // Normally the script itself starts the outage, and it assumes that everything else works. If
+    // there is another outage already, we start this one ourselves and play a general story.
     if (outage !== undefined && hasOtherOutage(stage, outage)) {
       stage.cut(outage)
       void this.#play(stage, SEVERAL_OUTAGES, SEVERAL_OUTAGES.start)
@@ -156,7 +158,10 @@ export class Playground {
     }
   }
 
-  /** The previous story is about to be interrupted, perhaps before its switch has taken effect. */
+  /**
+   * A click interrupts the current story, which may not yet have done what its switch shows. We
+   * then either start its outage ourselves, or turn the switch off again.
+   */
   #finishPreviousSwitch(stage: Stage, next: Experiment): void {
     const previous = this.experiment
     if (previous.outage !== undefined && this.switchedOn.has(previous)) {
@@ -167,8 +172,8 @@ export class Playground {
   }
 
   /**
-   * The experiments without an outage of their own need both users at the edge. Ends the outages
-   * that are in their way, and returns a sentence that says so.
+   * Ends the outages that keep a user from the edge, because scripts need both users there. Returns
+   * a sentence that says so, or undefined if there were none.
    */
   #reconnectToEdge(stage: Stage): string | undefined {
     const obstacles = EXPERIMENTS.filter(
@@ -207,6 +212,7 @@ export class Playground {
 
     await story.play(async () => {
       await story.step('Connecting', async () => {
+        // With several outages, the users may never connect.
         await story.until(() => experiment === SEVERAL_OUTAGES || isConnected(stage))
         return notice
       })

@@ -1,10 +1,10 @@
 // Sends the state of an object to the metrics service. The object, called a *source*, calls
 // `scheduleReport` whenever its state changes, and changes in quick succession share one report.
 //
-// A timer keeps an object awake, and one second of awake time costs about as much as one report. If
-// only a few changes come in a row, each is therefore sent immediately. Reports are delayed only if
-// an object changes more than once a second, and the delay grows with the number of changes in its
-// last report.
+// Waiting for more changes takes a timer, which keeps the object awake, and one second of that
+// costs about as much as one report. So a few changes in a row are each sent immediately. This
+// works like a token bucket: each reported change adds a second to a delay that runs down in real
+// time, and the next report waits only for the part of that delay that exceeds an allowance.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import {

@@ -66,6 +66,8 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.sockets = this.#connections.sockets
     const name = ctx.id.name ?? ''
     const network = networkOfRoom(name)
+
+    // A *group* is a hidden room in which the peers of a mesh find each other.
     const isGroup = name.startsWith(roomObjectName(network, GROUP_PREFIX))
     this.#machine = new RoomMachine(this.#connections, readConfig(env), isGroup)
     this.#batcher = new FrameBatcher(this.#connections, (connection) =>
@@ -197,7 +199,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#batcher.end()
 
     if ('from' in input) {
-      this.#reportToAdmissions(input.from, effects)
+      this.#reportConduct(input.from, effects)
     }
 
     this.#observers.notify(effects, nowMs)
@@ -236,6 +238,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       }
 
       case 'reduceUnread': {
+        // The client has reported how much more of our output it has read.
         const connection = this.#connections.connectionOf(effect.member)
         if (connection !== undefined) {
           connection.unreadBytes = Math.max(0, connection.unreadBytes - effect.bytes)
@@ -254,7 +257,7 @@ export class SignalingRoom extends SocketObject<Settings> {
         return joining?.refuse({ code: effect.code, retryAfterMs: 0 })
 
       case 'remove': {
-        // The slot may be empty already, or belong to a later member.
+        // The member's connection may be gone already, or a later member may have taken its place.
         const connection = this.#connections.connectionOf(effect.member)
         if (connection?.member !== effect.member) {
           return
@@ -288,6 +291,7 @@ export class SignalingRoom extends SocketObject<Settings> {
 
     const connection = this.#connections.add(member, upgrade)
 
+    // If the Worker has issued a pass during the upgrade, we hand it on to the client.
     const pass = upgrade.headers.get(NEW_PASS_HEADER)
     if (pass !== null) {
       this.#batcher.send(connection, encode({ kind: 'pass', pass }))
@@ -300,6 +304,7 @@ export class SignalingRoom extends SocketObject<Settings> {
 
   /** Renews a member's pass. The member may leave while the pass is being signed. */
   async #renewPass(member: ConnectedMember): Promise<void> {
+    // The Worker that admitted these sockets may have had other settings than this object has now.
     if (!this.sockets.matchOwnSettings) {
       return
     }
@@ -366,7 +371,7 @@ export class SignalingRoom extends SocketObject<Settings> {
    * Reports a member's activity and dropped frames to features such as the blacklist. Activity
    * means that the message caused a frame to be sent or dropped.
    */
-  #reportToAdmissions({ peer }: ConnectedMember, effects: readonly RoomEffect[]): void {
+  #reportConduct({ peer }: ConnectedMember, effects: readonly RoomEffect[]): void {
     let isActive = false
     for (const effect of effects) {
       isActive ||= effect.kind === 'send' || effect.kind === 'sendAll' || effect.kind === 'drop'

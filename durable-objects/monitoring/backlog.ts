@@ -1,12 +1,13 @@
 // Bounds the rows that the metrics service writes, however many reports anonymous clients trigger
 // (docs/decisions/0023-metrics-and-backups.md).
 //
-// Each report names its payer, which is the client address that caused the report. The report goes
-// straight into the tables if that payer has some daily allowance left. Other reports wait in the
-// backlog, which is a single row that is written at most once a minute. The peer count stays
-// accurate, because reads include the reports in the backlog, and a timer keeps the object awake
-// until the backlog is saved. Alerts are stored in the same row, because anonymous clients can
-// trigger them too.
+// A *report* is the latest state of one *source*, such as a room. Its *payer* is the client that
+// caused it, and each payer has a daily allowance of rows. Within that allowance, a report goes
+// straight into the tables. Other reports wait in the *backlog*, a single row that is written at
+// most once a minute. Nothing is missed meanwhile: reads include the backlog, and a timer keeps the
+// object awake until it is saved.
+//
+// Alerts and counters share that row, because anonymous clients can trigger them too.
 //
 // Counting each payer's rows exactly would take a second row for every report. Instead, one row in
 // sixteen is chosen at random and counted sixteen times.
@@ -37,25 +38,30 @@ const SOURCES_LENGTH_MAX = 900_000
 export type SourceRow = typeof sources.$inferSelect
 
 export class Backlog {
-  /** `SourceTable`, `WaitingCounts` and `Alerting` change their parts, and then request a save. */
+  /** The contents of the row. Each part has one owner, which changes it and requests a save. */
   readonly state = {
+    // Owned by this class.
     /** The day to which `spent` applies. */
     day: 0,
     /** The estimated number of row writes that each payer has caused during the day. */
     spent: new Map<number, number>(),
+    /** The earliest time of the next rate-limited save. */
+    nextSaveAtMs: 0,
+
+    // Owned by `SourceTable`.
     /** Deferred reports, oldest first. Each one supersedes its source's row in the table. */
     sources: new Map<string, SourceRow>(),
-    /**
-     * Counts that are not in the history yet, by network. `countsTakenAtMs` is when overdue counts
-     * were last written without charging a payer.
-     */
+
+    // Owned by `WaitingCounts`.
+    /** Counters that have not been added to the stored history yet, by network. */
     counts: new Map<string, Metrics>(),
+    /** When all of those were last added to it. */
     countsTakenAtMs: 0,
+
+    // Owned by `Alerting`.
     alerts: [] as Alert[],
     /** The token bucket that limits how often the alarm for alerts is set. */
     alarmsPaidUntilMs: 0,
-    /** The earliest time of the next rate-limited save. */
-    nextSaveAtMs: 0,
   }
   readonly #kv: SyncKvStorage
   readonly #dailyRowsPerPayer: number
@@ -83,7 +89,8 @@ export class Backlog {
     }
 
     const spent = state.spent.get(payer) ?? 0
-    if (payer === UNATTRIBUTED_PAYER || spent >= this.#dailyRowsPerPayer) {
+    const hasNoAllowance = payer === UNATTRIBUTED_PAYER // No particular client caused the report.
+    if (hasNoAllowance || spent >= this.#dailyRowsPerPayer) {
       return false
     }
 

@@ -4,6 +4,7 @@
 //
 // *Hops* are the peers that forward private messages, each in one of three layers. A hop's
 // *records* are its signed encryption keys. Time is counted in *ticks*, whose length is a setting.
+// A hop's `stored` list has the ids of the messages that it has recently put into mailboxes.
 
 import { eq } from 'drizzle-orm'
 import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
@@ -55,7 +56,7 @@ export class HopDirectory implements HopDirectoryService {
     this.#snapshot = db?.select().from(rounds).get() ?? { one: SNAPSHOT_KEY, atMs: 0, hops: [] }
   }
 
-  /** Returns the list of hops, without the records and envelope ids from before `sinceMs`. */
+  /** Returns the list of hops, without the records and message ids from before `sinceMs`. */
   list(sinceMs: number): HopList {
     this.#removeExpired()
     const rows = [...this.#rows.values()]
@@ -83,8 +84,8 @@ export class HopDirectory implements HopDirectoryService {
   }
 
   /**
-   * Registers a hop or renews its entry, and returns its layer. Returns undefined if no layer has a
-   * free slot for it.
+   * Registers a hop or renews its entry, and returns its layer. Returns undefined if the peer may
+   * not be a hop, or no layer has room for it.
    */
   renew(peer: Pick<Hop, 'id' | 'asn' | 'country'>, application: HopApplication): Layer | undefined {
     const { users, records } = application
@@ -102,11 +103,11 @@ export class HopDirectory implements HopDirectoryService {
     const known = row?.hop
     const stored = row?.stored ?? []
 
-    // A listed hop keeps its slot, unless it wants another layer or has moved to another autonomous
-    // system (ASN), whose share of each layer is limited.
+    // A listed hop keeps its layer, unless it wants another or has moved to another network
+    // provider (ASN). Each provider may have only a share of a layer.
     const wantsOtherLayer = application.layer != null && application.layer !== known?.layer
-    const keepsSlot = known?.asn === peer.asn && !wantsOtherLayer
-    const layer = keepsSlot ? known.layer : chooseLayer(others, peer.asn, application.layer)
+    const keepsLayer = known?.asn === peer.asn && !wantsOtherLayer
+    const layer = keepsLayer ? known.layer : chooseLayer(others, peer.asn, application.layer)
     if (layer === undefined) {
       return undefined
     }

@@ -3,7 +3,7 @@
 //
 // A *circuit* connects two peers through a third one, the forwarder. An *overlay* is a mesh in
 // which each peer is linked to a few neighbours. An *endpoint* is one connection of a peer, such as
-// one of its tabs.
+// one of its tabs. Each `peer` field names an endpoint, by its key (see `toEndpointKey`).
 
 import * as t from '../core/base/codec.ts'
 import { REGIONS } from '../core/edge/regions.ts'
@@ -87,8 +87,9 @@ export const placementCodec = t.record({
 /** The messages with which the peers of an overlay choose their neighbours. */
 const message = t.union({
   /**
-   * Requests to become a neighbour. `isUnderconnected` means that the sender has fewer neighbours
-   * than its minimum.
+   * Requests to become a neighbour. `slot` is the purpose of the link: low latency, random
+   * connectivity, or reaching a supernode. `isUnderconnected` means that the sender has fewer
+   * neighbours than its minimum.
    */
   graft: { slot: t.oneOf('near', 'random', 'super'), isUnderconnected: t.flag },
   /** Grants a graft, which makes the two peers neighbours. */
@@ -103,8 +104,8 @@ const message = t.union({
   /** The sender's neighbours, to which it can forward. */
   introduce: { peers: t.list(peer, { max: INTRODUCTIONS_MAX }) },
   /**
-   * The sender's current network coordinate. Neighbours in other groups cannot read it from a
-   * roster.
+   * The sender's current coordinate, for neighbours that share no room with it, and so cannot read
+   * its placement.
    */
   coordinate: { coordinate },
 })
@@ -132,7 +133,7 @@ const frame = t.union({
    * Has no content. Its acknowledgement measures the round trip, or proves that a circuit works.
    */
   probe: {},
-  /** Asks the receiver to keep to a rate. With `isLive`, its bulk streams should also yield. */
+  /** Asks the receiver to keep to a rate. With `isLive`, bulk data should yield to live traffic. */
   limit: { isLive: t.flag, kbps },
   /** Says whether the sender needs this link to stay open. */
   held: { isHeld: t.flag },

@@ -32,7 +32,7 @@ export const ROLES = ['read', 'write', 'admin'] as const
  */
 export const ZERO_HASH: Uint8Array = new Uint8Array(SIZES.hash)
 
-/** Size of a key envelope, which holds an epoch's two keys encrypted for one member. */
+/** Size of a *key envelope*, which holds an epoch's two keys encrypted for one member. */
 export const KEY_ENVELOPE_BYTES = SIZES.kemCiphertext + 2 * SIZES.aeadKey + SIZES.tag
 
 export type EntryKind = (typeof KINDS)[number]
@@ -49,7 +49,7 @@ const CONTENT_HEADER_BYTES = 40
 /** The size of the signature's length and the number of envelopes. */
 const LENGTH_FIELDS_BYTES = 4
 
-/** The kinds of entries that one admin can cover with a single signature. */
+/** An admin may sign only the last of several entries of these kinds, which then form a *run*. */
 const RUN_KINDS: readonly EntryKind[] = ['invite', 'add', 'remove', 'group']
 
 // ---- entries ------------------------------------------------------------------------------------
@@ -77,7 +77,7 @@ export type EntryFields = t.Infer<typeof CONTENT>
 export interface LogEntry extends EntryFields {
   /** The encoded `EntryFields`. */
   readonly content: Uint8Array
-  /** Empty if the signature of a later entry in the same page covers this entry. */
+  /** Empty if the signature of a later entry, which is sent along with this one, covers it. */
   readonly signature: Uint8Array
   /**
    * The key envelopes of a roster entry. Only their hash is signed, so that they can be dropped
@@ -146,7 +146,8 @@ export function splitIntoRuns(entries: readonly LogEntry[]): LogEntry[][] {
 export function parseLogEntry(bytes: Uint8Array): Omit<LogEntry, 'hash'> {
   const signed = t.decode(SIGNED, bytes)
 
-  // The first two bytes tell an entry of a newer version from a malformed one.
+  // The first two bytes tell an entry of a newer version from a malformed one. If they are missing,
+  // the defaults pass this check, and decoding then fails below.
   const [format = FORMAT, kind = 0] = signed.content
   if (format !== FORMAT || kind >= KINDS.length) {
     throw new WireError('unknown-type')

@@ -70,7 +70,8 @@ export type ClientCounts = Partial<Record<ClientCountName, number>>
 
 /** Returns a counter, capped so that one dishonest client cannot distort the totals. */
 export function cappedCount(counts: ClientCounts, name: ClientCountName): number {
-  const max = name.endsWith('Ms') ? CLIENT_SECONDS_MAX * 1_000 : CLIENT_EVENTS_MAX
+  const isMilliseconds = name.endsWith('Ms')
+  const max = isMilliseconds ? CLIENT_SECONDS_MAX * 1_000 : CLIENT_EVENTS_MAX
   return Math.min(counts[name] ?? 0, max)
 }
 
@@ -104,6 +105,7 @@ const HAS_TELEMETRY = 4
 
 /** A counter saturates instead of overflowing. */
 export const counter = t.mapped(t.u32, Number, (count) => Math.min(Math.round(count), t.u32.max))
+
 /**
  * Encodes a measurement in steps of 1 / `scale`, up to `max` steps. Any higher value on the wire
  * means unknown.
@@ -112,16 +114,26 @@ const measurementCodec = (codec: t.Codec<number>, max: number, scale = 1) =>
   t.mapped(
     codec,
     (raw) => (raw > max ? undefined : raw / scale),
-    (value) =>
-      value === undefined ? max + 1 : Math.min(Math.max(0, Math.round(value * scale)), max),
+    (value) => {
+      if (value === undefined) {
+        return max + 1
+      }
+
+      const steps = Math.round(value * scale)
+      return Math.min(Math.max(0, steps), max)
+    },
   )
+
 export const milliseconds = measurementCodec(t.u16, REPORT_RTT_MAX_MS)
+/** A fraction from 0 to 1, in steps of half a percent. */
 const fractionCodec = measurementCodec(t.u8, 200, 200)
+
 const headCodec = t.record({
   flags: t.atMost(t.u8, NATIVE | HAS_COUNTS | HAS_TELEMETRY),
   delivered: counter,
   failed: counter,
 })
+
 const linkCodec: t.Codec<ReportedLink> = t.record({
   address: t.u32,
   direct: t.flag,
@@ -133,6 +145,7 @@ const linkCodec: t.Codec<ReportedLink> = t.record({
 })
 const linksCodec = t.list(linkCodec, { max: REPORT_LINKS_MAX })
 const telemetryCodec = t.sized(t.rest)
+
 /** Unknown counters come from newer clients, and are skipped. */
 const countsCodec = t.mapped(
   t.list(t.record({ index: t.u8, count: counter }), { count: t.u8 }),

@@ -1,7 +1,8 @@
 // Adds devices to an identity's list, replaces them and removes them. The list is stored in the
 // identity's first mailbox, and the users feature serves it.
 //
-// A device's index in the list is its *slot*, and each slot has its own mailbox object.
+// A device's index in the list is its *slot*, and each slot has its own mailbox object. The list is
+// also called the *roster*, and an `Admission` says how a device got its slot, or why it got none.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
@@ -23,6 +24,7 @@ import { type DeviceStore, issuedAtMs, userRefusal } from '../users/index.ts'
 import type { Bindings } from './admission.ts'
 import type { MailboxStub } from './mailbox-stub.ts'
 
+/** Without a slot, this returns the first mailbox, which holds the list. */
 function getMailbox(c: EdgeContext, owner: PeerId, slot = 0) {
   const name = mailboxObjectName(c.get('network'), owner, slot)
   return (c.env as Bindings).MAILBOXES.getByName(name)
@@ -51,8 +53,8 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Adm
 
   if (admission.kind === 'reused') {
     // The slot belonged to a device that was removed, so we delete that device's prekeys, the
-    // public keys that senders encrypt to. The envelopes stay, because they were kept for the
-    // user's next login.
+    // public keys that senders encrypt to. Mail that has arrived since then stays, because it is
+    // meant for whichever device the user logs in with next.
     await getMailbox(c, owner, admission.slot).deletePrekeys()
   }
 
@@ -91,8 +93,8 @@ interface RegisteredDevice {
 }
 
 /**
- * Like `deviceMailbox`, but registers the device if it is new. Call this only for the authenticated
- * owner.
+ * Returns the mailbox of the device that the request names, and adds that device to the list if it
+ * is new. Call this only for the authenticated owner.
  */
 export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice | Response> {
   const owner = c.req.param('id') as PeerId
@@ -114,6 +116,8 @@ export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice |
 export const devices: DeviceStore = {
   async list(c, owner) {
     const roster = await getMailbox(c, owner).roster()
+
+    // `isRegular` only helps the mailbox to choose a device to replace, so callers do not get it.
     return removableDevices(roster).map(({ isRegular: _, ...device }) => device)
   },
 

@@ -1,5 +1,5 @@
-// A clock that tests can move forward. Importing this file replaces both clocks and the timer
-// functions for the whole edge.
+// A clock that tests can move forward. Importing this file replaces `Date.now`,
+// `performance.now` and the timer functions for the whole edge.
 //
 // workerd runs a timer's callback only in the request or object that created it, so a jump cannot
 // fire timers directly. Instead, each timer checks the clock at short intervals.
@@ -18,7 +18,7 @@ export const system = {
 interface Timer {
   dueAtMs: number
   systemId?: number
-  /** Lets the timer's object hibernate again. */
+  /** What `clock.onTimer` returned for this timer. */
   readonly release: (() => void) | undefined
 }
 
@@ -35,7 +35,7 @@ export const clock = {
    * time that a jump skips.
    */
   assumedPingAtMs: 0,
-  /** Called for each new timer. The function that it returns is called when the timer ends. */
+  /** accounting.ts sets this hook. It runs for each new timer, and its result when that ends. */
   onTimer: (): (() => void) | undefined => undefined,
 
   nextTimerAtMs: () => Math.min(...Array.from(timers.values(), ({ dueAtMs }) => dueAtMs)),

@@ -1,7 +1,10 @@
-// An instrumentation layer between the edge and its Durable Objects. Callers get namespaces that
-// count, delay and limit each call. workerd runs host classes instead of the edge's own classes. A
-// host creates the real object from the current deployment, and meters every event that it forwards
-// to that object.
+// Part of the simulated Cloudflare that tests run the edge on. It wraps both ends of each call to a
+// Durable Object, in order to count, delay and limit those calls.
+//
+// The caller gets wrapped namespaces and stubs. At the other end, workerd runs an `ObjectHost`,
+// which creates an instance of the edge's real class and forwards every event to it. Each object
+// also has an `ObjectRecord` with its usage and its alarm, which outlives its instances. An
+// *invocation* is one request to the Worker, or one event in an object.
 
 import { DurableObject } from 'cloudflare:workers'
 import { parseServiceObjectName } from '../../protocol/core/edge/service-object.ts'
@@ -33,6 +36,10 @@ export const objects = new Map<string, ObjectRecord>()
 export const callsInProgress = new Map<string, Invocation>()
 let lastCallId = 0
 
+/** The two values of a record's `alarmAtMs` that are not times. */
+const NO_ALARM: null = null
+const ALARM_TIME_UNKNOWN = undefined
+
 function getRecord(className: string, binding: string, id: DurableObjectId): ObjectRecord {
   const service = className === 'ServiceObject' ? parseServiceObjectName(id.name ?? '').service : ''
   const label = service ? `${className}#${service}` : className
@@ -50,7 +57,7 @@ export function meteredNamespaces(namespaces: Namespaces, options: PlatformOptio
   for (const [binding, className] of Object.entries(options.classes)) {
     const namespace = namespaces[binding] as Namespaces[string]
     const get = (id: DurableObjectId) =>
-      meteredStub({ stub: namespace.get(id), object: getRecord(className, binding, id) }, options)
+      meteredStub({ stub: namespace.get(id), record: getRecord(className, binding, id) }, options)
 
     bindings[binding] = {
       [Symbol.toStringTag]: 'DurableObjectNamespace',
@@ -65,7 +72,7 @@ export function meteredNamespaces(namespaces: Namespaces, options: PlatformOptio
 
 interface CallTarget {
   readonly stub: DurableObjectStub<ObjectHost>
-  readonly object: ObjectRecord
+  readonly record: ObjectRecord
 }
 
 /** Returns a stub that sends every method call through `callObject`. */
@@ -84,7 +91,7 @@ function meteredStub(target: CallTarget, options: PlatformOptions): object {
 
 /** Forwards a call to an object, with Cloudflare's limits and latency, and records it. */
 async function callObject(
-  { stub, object }: CallTarget,
+  { stub, record }: CallTarget,
   method: string,
   args: readonly unknown[],
   { latencyMs, plan }: PlatformOptions,
@@ -99,16 +106,21 @@ async function callObject(
 
   // The first argument of a ServiceObject's `run` is the name of the service method to call.
   const name = method === 'run' && typeof args[0] === 'string' ? args[0] : method
-  const callee = newInvocation(`${object.label}.${name}`, object, caller.calls)
+  const callee = newInvocation(`${record.label}.${name}`, record, caller.calls)
   const callId = `${++lastCallId}`
-  const chainBefore = caller.chain
+
+  // A calling object stays awake while it waits.
   const release = caller.object?.hold()
 
   count('calls', callee.label)
   caller.calls.push(callee.label)
   callsInProgress.set(callId, callee)
 
-  let nestedChain: readonly string[] = []
+  // A *chain* lists calls that ran one after another, and so shows how many round trips a request
+  // took. This call extends the caller's chain by itself, and by the calls that the callee makes.
+  const callerChain = caller.chain
+  let calleeChain: readonly string[] = []
+
   try {
     if (latencyMs > 0) {
       await system.sleep(latencyMs / 2)
@@ -117,7 +129,7 @@ async function callObject(
     const call =
       method === 'fetch' ? fetchObject(stub, callId, args) : stub.invoke(callId, method, args)
     const answer = await call
-    nestedChain = callee.chain
+    calleeChain = callee.chain
 
     if (latencyMs > 0) {
       await system.sleep(latencyMs / 2)
@@ -126,7 +138,7 @@ async function callObject(
     return answer
   } finally {
     // Parallel calls start from the same chain, and the caller keeps the longest result.
-    const chain = [...chainBefore, callee.label, ...nestedChain]
+    const chain = [...callerChain, callee.label, ...calleeChain]
     if (chain.length > caller.chain.length) {
       caller.chain = chain
     }
@@ -152,23 +164,23 @@ export interface ObjectCode {
 }
 
 export class ObjectHost extends DurableObject {
-  readonly #object: ObjectRecord
+  readonly #record: ObjectRecord
   readonly #instance: Instance
 
   constructor(ctx: DurableObjectState, { className, binding, Class, env, version }: ObjectCode) {
     super(ctx, {})
-    const object = getRecord(className, binding, ctx.id)
-    object.markStopped()
-    object.version = version
-    count('wakeUps', object.label)
+    const record = getRecord(className, binding, ctx.id)
+    record.markStopped() // Any previous instance is gone.
+    record.version = version
+    count('wakeUps', record.label)
 
     limitStorage(ctx.storage)
-    meterStorage(ctx.storage, object)
-    watchContext(ctx, object)
+    meterStorage(ctx.storage, record)
+    watchContext(ctx, record)
 
-    this.#object = object
+    this.#record = record
     this.#instance = invocations.run(
-      newInvocation(`${object.label}.constructor`, object),
+      newInvocation(`${record.label}.constructor`, record),
       () => new Class(ctx, env),
     )
   }
@@ -194,7 +206,7 @@ export class ObjectHost extends DurableObject {
 
   override async webSocketMessage(...args: unknown[]): Promise<void> {
     checkLimits('objectRequests', 'objectGbSeconds')
-    count('socketMessages', this.#object.label)
+    count('socketMessages', this.#record.label)
     await this.#dispatch('webSocketMessage', args)
   }
 
@@ -209,19 +221,22 @@ export class ObjectHost extends DurableObject {
   override async alarm(...args: unknown[]): Promise<void> {
     // After the clock has jumped, `runDueAlarm` runs alarms early, but workerd may still fire its
     // own. If our record shows no alarm, this one has already run or been deleted.
-    if (this.#object.alarmAtMs === null) {
+    if (this.#record.alarmAtMs === NO_ALARM) {
       return
     }
 
-    this.#object.alarmAtMs = null
+    this.#record.alarmAtMs = NO_ALARM
 
     try {
       checkLimits('objectRequests', 'objectGbSeconds')
-      count('alarms', this.#object.label)
+      count('alarms', this.#record.label)
       await this.#dispatch('alarm', args)
     } catch (error) {
       // Unless the handler has set a new alarm, workerd retries at a time that only it knows.
-      this.#object.alarmAtMs ??= undefined
+      if (this.#record.alarmAtMs === NO_ALARM) {
+        this.#record.alarmAtMs = ALARM_TIME_UNKNOWN
+      }
+
       throw error
     }
   }
@@ -231,12 +246,13 @@ export class ObjectHost extends DurableObject {
    * jump, and would fire later.
    */
   async runDueAlarm(): Promise<void> {
-    if ((this.#object.alarmAtMs ?? Number.POSITIVE_INFINITY) > Date.now()) {
+    if ((this.#record.alarmAtMs ?? Number.POSITIVE_INFINITY) > Date.now()) {
       return
     }
 
+    // Deleting workerd's alarm also clears our record, which would make `alarm` skip the handler.
     void this.ctx.storage.deleteAlarm()
-    this.#object.alarmAtMs = undefined
+    this.#record.alarmAtMs = ALARM_TIME_UNKNOWN
     await this.alarm()
   }
 
@@ -250,10 +266,10 @@ export class ObjectHost extends DurableObject {
     args: readonly unknown[],
     callId?: string | null,
   ): Promise<unknown> {
-    const object = this.#object
+    const record = this.#record
     const invocation =
-      callsInProgress.get(callId ?? '') ?? newInvocation(`${object.label}.${method}`, object)
-    const release = object.hold()
+      callsInProgress.get(callId ?? '') ?? newInvocation(`${record.label}.${method}`, record)
+    const release = record.hold()
 
     try {
       return await invocations.run(invocation, () => this.#instance[method]?.(...args))
@@ -264,12 +280,12 @@ export class ObjectHost extends DurableObject {
 }
 
 /** Makes `waitUntil` keep the object awake, and puts the times of pings on the test's clock. */
-function watchContext(ctx: DurableObjectState, object: ObjectRecord): void {
+function watchContext(ctx: DurableObjectState, record: ObjectRecord): void {
   intercept(ctx, 'waitUntil', (waitUntil, work: unknown) =>
-    waitUntil(Promise.resolve(work).finally(object.hold())),
+    waitUntil(Promise.resolve(work).finally(record.hold())),
   )
   intercept(ctx, 'setWebSocketAutoResponse', (set, pair?: WebSocketRequestResponsePair) => {
-    object.ping = pair?.request
+    record.ping = pair?.request
     set(pair)
   })
   intercept(ctx, 'getWebSocketAutoResponseTimestamp', (get, socket: WebSocket) => {

@@ -21,6 +21,8 @@ export async function vouch(c: EdgeContext): Promise<Response> {
 
   const sponsor = callerId(c)
   const ageMinMs = fixedLimits({ VOUCH_AFTER_MS }, c.env).VOUCH_AFTER_MS
+
+  // An identity is as old as its oldest device, each of which has a mailbox.
   const devices = (await findDeviceStore(c)?.list(c, sponsor)) ?? []
   const isEstablished = devices.some(({ enrolledAtMs }) => enrolledAtMs <= Date.now() - ageMinMs)
   if (!isEstablished) {
@@ -28,12 +30,15 @@ export async function vouch(c: EdgeContext): Promise<Response> {
     return refuse(c, 403, 'not-allowed', message)
   }
 
-  // The voucher counts against the sponsor, and against its address or user. The storage budget is
-  // charged only if the quota allows one.
+  // The voucher counts against two quotas: the sponsor's, and that of its *payer*, which is its
+  // user or else its IP address.
   const payer = await getPayer(c)
   const accounts = [sponsor, `payer ${payer ?? sponsor}`]
   const takeVoucher = () => getUserShard(c, 'vouchers').takeVoucher(accounts, quota)
-  const isWithinQuota = await paidWrite(c, VOUCHER_COST, takeVoucher, (wasTaken) => wasTaken)
+
+  // Recording the voucher is charged to the payer's storage budget, and refunded if none was taken.
+  const hasStored = (wasTaken: boolean) => wasTaken
+  const isWithinQuota = await paidWrite(c, VOUCHER_COST, takeVoucher, hasStored)
   if (!isWithinQuota) {
     return refuse(c, 429, 'quota', "today's vouchers are used up; there are new ones at 00:00 UTC")
   }

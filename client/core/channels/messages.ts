@@ -1,5 +1,6 @@
 // The interface between channels and their owner, which is a room or the client, and the messages
-// that pass between the two. An *endpoint* is one running client of a peer, such as a browser tab.
+// that pass between the two. A room's channels reach its members. The client's own channels reach
+// any peer, even by mail. An *endpoint* is one running client of a peer, such as a browser tab.
 
 import { unlessMalformed } from '../../../protocol/core/base/basic-codecs.ts'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -45,9 +46,9 @@ export interface ChannelOwner {
    */
   readonly isClosed?: boolean
   /**
-   * Sends to one peer, or to everyone in the room if `to` is missing. Resolves with the route that
-   * the message took. `id` is passed for messages, which may travel as mail, but not for requests
-   * and replies. `channel` is set whenever `id` is.
+   * Sends to one peer, or to everyone in the room if `options.to` is missing. Resolves with the
+   * route that the message took. Only a plain message has `id` and `channel`, which allow it to be
+   * stored in the peer's mailbox. Requests and replies have neither.
    */
   send(
     bytes: Uint8Array,

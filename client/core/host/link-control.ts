@@ -1,7 +1,8 @@
 // A client's links, for features that decide which peers it connects to.
 //
 // An *endpoint* is one running client of a peer, and a *link* is our encrypted connection to it. A
-// *circuit* relays a link through a third peer instead of a room.
+// link has one or more *paths*: a direct WebRTC connection, the relay of a room, or a *circuit*,
+// in which a third peer (the *forwarder*) relays it.
 
 import { oncePer } from '../base/once-per.ts'
 import type { Endpoint, PeerId } from '../base/types.ts'
@@ -24,8 +25,8 @@ export interface LinkControl {
   reveal(endpoint: Endpoint): void
   /**
    * Holds the links for which `needs` returns true. A held link outlives its last room for as long
-   * as its direct connection works, and is always pinged at the short interval. Returns a function
-   * that ends this.
+   * as its direct connection works, and is pinged often even while idle. Returns a function that
+   * ends this.
    */
   holdWhile(needs: (endpoint: Endpoint) => boolean): () => void
   /** Ends the link, unless it is still needed (see `LinkView.isUsed`). */
@@ -42,13 +43,13 @@ export type CircuitEnd = Pick<Circuit, 'receive' | 'confirm' | 'close'>
 
 export interface LinkView {
   readonly endpoint: Endpoint
-  /** True if a path has keys, so that a message can be sent now. */
+  /** True if a path has finished its handshake, so that a message can be sent now. */
   readonly isReachable: boolean
   /** True if a direct connection exists or is being made. */
   readonly isConnecting: boolean
   /**
    * When something last arrived on the direct connection. Undefined unless that connection is open.
-   * An idle link is rarely pinged, and counts as receiving all the time until a ping fails.
+   * For an idle link, which is rarely pinged, this is the current time until a ping fails.
    */
   readonly receivedAtMs: number | undefined
   readonly roundTripMs: number | undefined

@@ -8,9 +8,10 @@
 // holds it until its sender is a member, message-delivery.ts holds it until all earlier messages
 // have been delivered, and `#deliver` hands it to its channel.
 //
-// A member is an *endpoint*, such as one browser tab, and a string called `member` is its
-// connection id. A *guest* has joined only to reach somebody, and has neither presence nor the
-// room's key.
+// A member is an *endpoint*, such as one browser tab, and a variable called `member` is its
+// connection id. Messages reach it either over our *link* to it, or as *frames* that the edge
+// passes to everyone, encrypted with the room's key. A *guest* has joined only to reach somebody,
+// and has neither presence nor that key.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { encodeMessage, hasContent } from '../../../protocol/core/channels/messages.ts'
@@ -48,14 +49,31 @@ export interface ViewServices extends FramesClient, HandleServices, SenderServic
 
 export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   readonly name: string
+  /** The room's connection to the edge. */
+  readonly active: ActiveRoom
   readonly delivery: MessageDelivery
   readonly frames: SealedFrames
+  /** Our own entry in the room, and which member is its *host*. */
+  readonly selfAndHost: SelfAndHost
+  readonly members: MemberList
+  /** The state and the events that all `Room` objects (*handles*) of this room share. */
+  readonly shared: Shared<RoomEvents<Fields>>
+  readonly channels: Channels<Peer<Fields>>
+  readonly sender: RoomSender
+
+  /**
+   * The room's current state. `stateChanged` sets it first, then updates the members, and only then
+   * tells the handles, so `shared.state` can briefly lag behind.
+   */
+  state: HandleState = 'connecting'
+  presence: Fields = {}
+  /** The members whose key is not the one known for their user. ../host/impostors.ts sets it. */
+  unapproved: Room['unapproved'] = []
+
+  readonly #client: ViewServices
   /** Marks the roster's members that may hold the key, which includes the blocked ones. */
   readonly #keyHolders = new WeakSet<KnownMember>()
   readonly #ready = Promise.withResolvers<void>()
-  readonly active: ActiveRoom
-  readonly #client: ViewServices
-  readonly selfAndHost: SelfAndHost
   readonly #machine = new MembershipMachine<Arrival>()
   readonly #runner = new MachineRunner<MembershipInput<Arrival>, MembershipEffect<Arrival>>(
     this.#machine,
@@ -66,24 +84,11 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
    * it sends our presence, so several changes in a row result in one message.
    */
   readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
-  readonly members: MemberList
-  /** Only a feature can find such members, so ../host/impostors.ts keeps this up to date. */
-  unapproved: Room['unapproved'] = []
-  /** The state and the events that all handles of this room share. */
-  readonly shared: Shared<RoomEvents<Fields>>
-  readonly channels: Channels<Peer<Fields>>
-  readonly sender: RoomSender
-  presence: Fields = {}
   #presenceVersion = 0
   /** Set by a feature that keeps certain endpoints out of the room. */
   #isExcludedByFeature: ((endpoint: Endpoint) => boolean) | undefined
   /** True if messages of an unknown sender were missed while nobody listened for `missed`. */
   #hasUnreportedGap = false
-  /**
-   * The room's current state. `stateChanged` sets it first, then updates the members, and only then
-   * tells the handles, so `shared.state` can briefly lag behind.
-   */
-  state: HandleState = 'connecting'
 
   constructor(active: ActiveRoom, client: ViewServices, presence: Fields) {
     this.name = active.name
@@ -248,7 +253,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     queueMicrotask(() => this.#checkForUpdate(member))
   }
 
-  /** Emits `update` if the member's path, user or rights differ from its snapshot. */
+  /** Emits `update` if the member's path, user or rights differ from what the application sees. */
   #checkForUpdate(member: string): void {
     if (this.members.isOutdated(member)) {
       this.dispatch({ kind: 'detailsChanged', member })
@@ -334,31 +339,31 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   }
 
   #performForMember(effect: Extract<MembershipEffect<Arrival>, { member: string }>): void {
-    const member = this.members.get(effect.member)
-    if (member === undefined) {
+    const tracked = this.members.get(effect.member)
+    if (tracked === undefined) {
       return // A listener has closed the room.
     }
 
-    const { endpoint } = member
+    const { endpoint } = tracked
     switch (effect.kind) {
       case 'join':
       case 'update':
-        this.members.show(member, effect.state, effect.presence as Fields)
-        return this.#announce(effect.kind, member.peer)
+        this.members.show(tracked, effect.state, effect.presence as Fields)
+        return this.#announce(effect.kind, tracked.peer)
 
       case 'leave':
-        this.members.hide(member)
-        return this.#announce('leave', member.peer)
+        this.members.hide(tracked)
+        return this.#announce('leave', tracked.peer)
 
       case 'silenced':
         // Nothing more will arrive over the member's link.
-        return this.#afterLastFrames(member, () =>
+        return this.#afterLastFrames(tracked, () =>
           this.delivery.forget(endpoint, this.#isHidden(endpoint)),
         )
 
       case 'forgotten':
         // This is the machine's last effect for the member.
-        return this.#afterLastFrames(member, () => this.members.delete(effect.member))
+        return this.#afterLastFrames(tracked, () => this.members.delete(effect.member))
 
       case 'sendPresence':
         return this.#sendPresence(effect.member, effect.as)
@@ -377,15 +382,16 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     })
   }
 
+  /** The application's server can be a member too, but has an event of its own. */
   #announce(change: 'join' | 'update' | 'leave', peer: Peer<Fields>): void {
     this.shared.emit(isServerUser(peer) ? 'server' : change, peer)
   }
 
   /** Calls `next` when a departed member's last frames have been opened, unless it is back. */
-  #afterLastFrames(member: TrackedMember, next: () => void): void {
-    const { connectionId } = member.endpoint
+  #afterLastFrames(tracked: TrackedMember, next: () => void): void {
+    const { connectionId } = tracked.endpoint
     this.frames.afterFrames(connectionId, () => {
-      if (this.members.get(connectionId) === member) {
+      if (this.members.get(connectionId) === tracked) {
         next()
       }
     })
@@ -406,11 +412,11 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
       return
     }
 
-    const member = this.members.get(connectionId)
+    const tracked = this.members.get(connectionId)
 
     // The messages of a member that may not send would have been rejected anyway.
-    if (member !== undefined && !lacks(member.endpoint, DENIED.send)) {
-      this.shared.emit('missed', member.peer)
+    if (tracked !== undefined && !lacks(tracked.endpoint, DENIED.send)) {
+      this.shared.emit('missed', tracked.peer)
     }
   }
 
@@ -562,27 +568,27 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   }
 
   #deliver(message: ReceivedMessage): void {
-    const member = this.members.get(message.endpoint.connectionId)
-    if (member?.endpoint.id !== message.endpoint.id) {
+    const tracked = this.members.get(message.endpoint.connectionId)
+    if (tracked?.endpoint.id !== message.endpoint.id) {
       return reject(this.#client, message, 'not-in-room')
     }
 
-    if (this.#isHidden(member.endpoint)) {
+    if (this.#isHidden(tracked.endpoint)) {
       return reject(this.#client, message, 'unwanted')
     }
 
     // A member without the right to send may still answer requests.
-    if (lacks(member.endpoint, DENIED.send) && hasContent(message)) {
+    if (lacks(tracked.endpoint, DENIED.send) && hasContent(message)) {
       return reject(this.#client, message, 'not-allowed')
     }
 
-    member.receivedAtMs = nowMs()
-    this.channels.receive({ ...message, from: member.peer })
+    tracked.receivedAtMs = nowMs()
+    this.channels.receive({ ...message, from: tracked.peer })
 
     // A member's last requests can arrive after it has left. Nobody is waiting for the answers, so
     // we abort them at once.
-    if (message.kind === 'request' && !this.members.has(member.endpoint.connectionId)) {
-      this.channels.endpointLeft(member.endpoint)
+    if (message.kind === 'request' && !this.members.has(tracked.endpoint.connectionId)) {
+      this.channels.endpointLeft(tracked.endpoint)
     }
   }
 

@@ -2,8 +2,12 @@
 // meet in hidden rooms. The discovery machine (protocol/dht/mesh/discovery) decides which rooms to
 // join, and which of their members to stay connected to. This file carries that out.
 //
-// Each room is identified by `bits`, the prefix that the node ids of its members share. The
-// "holder" is our handle on the connection pool, which keeps a link open for as long as we hold it.
+// Each room is identified by `bits`, the prefix that the node ids of its members share. A crowded
+// room splits in two, and a few members stay behind as *markers* to tell new arrivals so.
+//
+// The client's connection *pool* keeps a link open for as long as we *hold* it, which we do through
+// our `Holder`. A linked peer becomes a *neighbour* once it has sent its *hello*, the first message
+// of the mesh's protocol.
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
@@ -37,7 +41,7 @@ export class PeerDiscovery implements HolderListener {
   readonly #machine: DiscoveryMachine
   readonly #runner: MachineRunner<DiscoveryInput, DiscoveryEffect>
   readonly #rooms = new Map<Bits, Meeting>()
-  /** The connections whose links the mesh is keeping open. */
+  /** The links that we hold. An endpoint is the one tab of the peer to which a link leads. */
   readonly #heldLinks = new Map<PeerId, { readonly endpoint: Endpoint; hasSentHello: boolean }>()
   #holder: Holder | undefined
 
@@ -62,7 +66,7 @@ export class PeerDiscovery implements HolderListener {
     this.#runner.dispatch({ kind: 'begin' })
   }
 
-  /** The node id prefix of this client's neighbourhood, or undefined if it has not joined one. */
+  /** The node id prefix of our own room, or undefined if we have not joined one. */
   get neighbourhood(): Bits | undefined {
     return this.#machine.neighbourhood
   }
@@ -90,7 +94,7 @@ export class PeerDiscovery implements HolderListener {
     this.#runner.dispatch({ kind: 'unlinked', peer })
   }
 
-  /** Releases the link to a peer that the mesh does not need. */
+  /** Releases the link to a peer. The machine treats that as a failed connection. */
   release(peer: PeerId): void {
     const heldLink = this.#heldLinks.get(peer)
     this.#heldLinks.delete(peer)

@@ -11,6 +11,8 @@ import type { TaskStatus } from './api.ts'
  */
 const CHECK_INTERVAL_MS = 5_000
 const RETRY_MAX_MS = 600_000
+/** The least time between a successful start and the next one. */
+const RESTART_MIN_MS = CHECK_INTERVAL_MS / 2
 
 export interface Task extends Pick<TaskStatus, 'kind' | 'name'> {
   start(): Promise<RunningTask>
@@ -37,10 +39,11 @@ interface SupervisedTask {
 }
 
 export class Tasks {
+  /** The tasks by their *title*, which consists of their kind and name. */
   readonly #entries = new Map<string, SupervisedTask>()
   /**
-   * The titles of the tasks that are starting. A replacement waits for such an attempt to end,
-   * because stopping the old run would delete content that the two share.
+   * The titles of the tasks that are starting. If such a task is replaced, it is stopped as soon as
+   * it has started. The new task waits for that, because stopping deletes content that both use.
    */
   readonly #starting = new Set<string>()
   readonly #log: (line: string) => void
@@ -128,6 +131,7 @@ export class Tasks {
       entry.running = running
       entry.problem = undefined
       entry.failures = 0
+      entry.dueAtMs = nowMs() + RESTART_MIN_MS
     } catch (error) {
       const { message } = error as Error
       const isNewProblem = message !== entry.problem
@@ -136,12 +140,11 @@ export class Tasks {
       }
 
       entry.problem = message
+      entry.dueAtMs = nowMs() + backoffMs(entry.failures, CHECK_INTERVAL_MS, RETRY_MAX_MS)
       entry.failures++
     } finally {
       this.#starting.delete(title)
     }
-
-    entry.dueAtMs = nowMs() + backoffMs(entry.failures - 1, CHECK_INTERVAL_MS, RETRY_MAX_MS)
   }
 }
 

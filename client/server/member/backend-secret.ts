@@ -16,9 +16,10 @@ import { openSuite } from '../../core/internals.ts'
 const SECRET_KEY = 'secret'
 
 export async function backendSecret(host: MemberHost): Promise<Uint8Array> {
-  // The directory stores the first secret that it is offered, and always answers with that one.
   const stored = readValue(host.store, SECRET_KEY)
   const offered = toBase64url(stored ?? (await newSecret(host)))
+
+  // The directory stores the first secret that it is offered, and always answers with that one.
   const inDirectory = await host.safeguard.keepSecret(offered)
 
   if (stored !== undefined && inDirectory !== offered) {

@@ -3,7 +3,7 @@
 //
 // The *roster* is a document's signed list of members, in which all users with one role share a
 // *group* and its key. An *epoch* lasts from one rotation to the next, and its *generation* is a
-// hash that names it.
+// hash that names it. A *holder* is a user to whom we have given a key.
 //
 // The object can be stopped at any time. So each rotation is first stored as an *intent*, which is
 // deleted only once the edge has the new roster. The object's alarm finishes the rotations that
@@ -57,6 +57,7 @@ const REREAD_INTERVAL_MS = 10_000
 
 export interface RoomKeyPorts {
   readonly store: MemberStore
+  /** A list of the rooms that the user directory keeps for us, in case `store` is lost. */
   readonly safeguard: Pick<Safeguard, 'addRoom' | 'rooms'>
   readonly restoreId: string
   nowMs(): number
@@ -69,7 +70,7 @@ export interface RoomKeyPorts {
 export class RoomKeys {
   readonly #ports: RoomKeyPorts
   readonly #records: RoomKeyRecords
-  /** The last task of each room that has any. */
+  /** The last task in each room's queue (see `#runExclusively`). */
   readonly #lastTasks = new Map<string, Promise<unknown>>()
 
   constructor(ports: RoomKeyPorts) {
@@ -84,6 +85,7 @@ export class RoomKeys {
    * `isPaid`.
    */
   grant(request: JobInput<'grantRoomKey'>): Promise<JobResult<'grantRoomKey'>> {
+    // `denied` names the client's previous key, if the edge has refused that one.
     const { room, userId, role, denied, isPaid } = request
     return this.#runExclusively(room, async () => {
       await this.#invalidateKeysIfRestored()
@@ -92,9 +94,8 @@ export class RoomKeys {
         return { due: 'room' }
       }
 
-      // If the user now has a lower role than the key that it was given, that key must be rotated.
-      // `#recordChange` schedules that, but with a long delay if the client says that it was only
-      // using a reader's key (`also-reads`).
+      // A writer who now gets only a reader's key still has the writer's, so that must be rotated.
+      // The rotation is less urgent if this client was using a reader's key anyway (`also-reads`).
       if (userId !== undefined) {
         this.#checkRate(userId, room)
         const wasReader = role === 'read' && denied?.role === 'read'
@@ -102,7 +103,7 @@ export class RoomKeys {
       }
 
       const epoch = await this.#findEpoch(request)
-      const name = { generation: epoch.generation, role }
+      const keyName = { generation: epoch.generation, role }
 
       if (userId !== undefined) {
         const holder = this.#records.holder(userId, room)
@@ -110,11 +111,11 @@ export class RoomKeys {
           return { due: 'rotation' }
         }
 
-        this.#recordGrant(userId, room, holder, name)
+        this.#recordGrant(userId, room, holder, keyName)
       }
 
       const seed = await this.#ports.deriveSeed(epoch, role)
-      return { ...name, id: epoch.id, seed: toBase64url(seed) }
+      return { ...keyName, id: epoch.id, seed: toBase64url(seed) }
     })
   }
 
@@ -140,9 +141,8 @@ export class RoomKeys {
   }
 
   /**
-   * Deletes a room's document with `remove`. We first clear the groups in our record of the room.
-   * Later grants then cannot answer from that record, and have to read the roster, which tells them
-   * whether the document is deleted, restored or replaced by a new one.
+   * Deletes a room's document with `remove`. We first clear the roles in our record of the room.
+   * Later grants then have to read the roster, and so learn what has become of the document.
    */
   retire(room: string, remove: () => Promise<void>): Promise<void> {
     return this.#runExclusively(room, async () => {
@@ -184,6 +184,8 @@ export class RoomKeys {
   /** Makes a rotation of every room due, if the records are new or come from a backup. */
   async #invalidateKeysIfRestored(): Promise<void> {
     const { store, safeguard, restoreId } = this.#ports
+
+    // `restoreId` changes with each restore, and we store the last one that we have dealt with.
     const isRestoreHandled = () => this.#records.restoreId === restoreId
     if (isRestoreHandled()) {
       return
@@ -223,13 +225,14 @@ export class RoomKeys {
     userId: string,
     room: string,
     before: HolderRow | undefined,
-    name: RoomKeyName,
+    keyName: RoomKeyName,
   ): void {
-    const holder = afterGrant(before, name)
+    const holder = afterGrant(before, keyName)
     if (holder === before) {
       return
     }
 
+    // Each new record also deletes a few obsolete ones, so that they do not pile up.
     const isNewHolder = before === undefined
     const changes: Changes = isNewHolder ? this.#records.planSweep(this.#ports.nowMs()) : new Map()
     changes.set(holderKey(userId, room), encodeRow({ ...holder, room }))

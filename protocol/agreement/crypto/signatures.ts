@@ -1,8 +1,12 @@
-// Signs and verifies vertices, votes and proofs with ML-DSA. The machines receive only messages
-// that have passed these checks.
+// Signs and verifies the messages of an *agreement*, in which members vote on a numbered sequence
+// of decisions. The state machines receive only messages that have passed these checks.
 //
-// A *vertex* is a signed proposal, and a *ballot* is what a vote signs. An *epoch* is a period with
-// a fixed list of members. A *proof* is a chain of certificates that leads from a trusted vertex,
+// A *vertex* is a signed proposal, and the *founding* vertex creates the agreement. In each round,
+// a leader puts one proposal to the vote with an *offer*. A *ballot* is what a vote signs, and a
+// *certificate* is a vertex with a quorum of votes, or with the leader's signature for an offer.
+//
+// An *epoch* is a period with a fixed list of voting members, the *validators*. The *ledger* holds
+// what has been decided. A *proof* is a chain of certificates that leads from a trusted vertex,
 // through each change of members, to one decision.
 
 import { tryDecode } from '../../core/base/basic-codecs.ts'
@@ -190,13 +194,13 @@ export async function checkMessage(
     return 'malformed'
   }
 
-  // Votes must be verified against the member list of their decision, and the ledger has that list
-  // only for the current one. The exception is a new peer that is loading a checkpoint (see
-  // `Ledger.takesCheckpoint`): the edge alone signs those certificates, whatever their number.
+  // Votes must be verified against the members of their decision, and the ledger knows those only
+  // for the current one. The exception is a new peer that is still catching up (`takesCheckpoint`).
+  // It gets certificates that the edge alone has signed, whichever decision they are for.
   const hasVotes =
     parsed.kind === 'vote' || (parsed.kind === 'certificate' && parsed.phase !== 'offer')
-  const isForOtherNumber = hasVotes && parsed.number !== ledger.number
-  if (isForOtherNumber && !ledger.takesCheckpoint) {
+  const isForOtherDecision = hasVotes && parsed.number !== ledger.number
+  if (isForOtherDecision && !ledger.takesCheckpoint) {
     return 'other-number'
   }
 
@@ -205,37 +209,37 @@ export async function checkMessage(
     return message
   }
 
-  return isForOtherNumber ? 'other-number' : 'forged'
+  return isForOtherDecision ? 'other-number' : 'forged'
 }
 
 /**
- * Resolves to the proof's last certificate if the proof starts at the vertex `id` and every
+ * Resolves to the proof's last certificate if the proof starts at the trusted vertex and every
  * certificate is valid, and otherwise to undefined.
  */
 export async function checkProof(
   crypto: Crypto,
   proof: Uint8Array,
-  id: string,
+  trustedId: string,
 ): Promise<Certificate | undefined> {
   const parsed = tryDecode(PROOF, proof)
   if (parsed === undefined) {
     return undefined
   }
 
-  let previous = await identifyVertex(crypto.hash, parsed.anchor)
-  if (previous.id !== id) {
+  let previousVertex = await identifyVertex(crypto.hash, parsed.anchor)
+  if (previousVertex.id !== trustedId) {
     return undefined
   }
 
   // The id of an agreement is the id of its founding vertex, which all later vertices name.
-  const agreement = previous.key === 'founding' ? id : previous.agreement
-  let last: Certificate | undefined
+  const agreement = previousVertex.key === 'founding' ? trustedId : previousVertex.agreement
+  let lastCertificate: Certificate | undefined
 
   // Each certificate must be signed by the members that the previous vertex lists.
   for (const certificate of parsed.certificates) {
     // Only a `members` decision lists members, or the founding vertex at the start of the chain.
-    const isFoundingAnchor = previous.key === 'founding' && last === undefined
-    if (previous.key !== 'members' && !isFoundingAnchor) {
+    const isFoundingAnchor = previousVertex.key === 'founding' && lastCertificate === undefined
+    if (previousVertex.key !== 'members' && !isFoundingAnchor) {
       return undefined
     }
 
@@ -243,14 +247,14 @@ export async function checkProof(
     const isLaterDecision =
       next.phase === 'commit' &&
       next.vertex.agreement === agreement &&
-      next.number > (last?.number ?? 0)
-    if (!isLaterDecision || !(await hasQuorum(crypto, new Epoch(previous), next))) {
+      next.number > (lastCertificate?.number ?? 0)
+    if (!isLaterDecision || !(await hasQuorum(crypto, new Epoch(previousVertex), next))) {
       return undefined
     }
 
-    last = next
-    previous = next.vertex
+    lastCertificate = next
+    previousVertex = next.vertex
   }
 
-  return last
+  return lastCertificate
 }

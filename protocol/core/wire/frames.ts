@@ -1,5 +1,10 @@
 // Encodes and decodes the frames of the core. frame-registry.ts assigns their type numbers, and
 // WIRE.md has an example of each.
+//
+// Most frames pass between a client and a room. There, a member's *address* is the number by which
+// frames name it, and a *position* is the number of an entry in the room's *log* of joins, leaves
+// and messages. The other frames pass between two peers over their *link*, an encrypted connection
+// with several ordered *lanes*.
 
 import * as t from '../base/basic-codecs.ts'
 import { lookUpName, WireError } from '../base/bytes.ts'
@@ -98,14 +103,14 @@ const rejectedMessage = t.record({ seq: t.u32, reason: t.code(REJECTION) })
 const forwarded = { address: t.u32, payload: t.rest }
 const sessionDescription = { connection: t.u32, round: t.u32, sdp: t.text }
 
-/** The part of a join with which a client begins or resumes a membership. Only rooms use it. */
+/** The optional part of a join, with which a client begins or resumes its *stay* in a room. */
 const stay = t.record({
   /** The log that the client has read up to `position`, or 0 if it wants no replay. */
   logId: t.u48,
   position: t.u32,
-  /** Derived from the room's password, or 0. Frames to everyone reach only the same audience. */
+  /** Derived from the password, or 0. Frames to everyone reach only members with the same value. */
   audience: t.u48,
-  /** The highest `connectedAtMs` that the client has seen, which later terms must exceed. */
+  /** The highest `connectedAtMs` that the client has seen, which the room's later ones exceed. */
   term: t.u48,
   credentials: t.rest,
 })
@@ -166,6 +171,8 @@ const FRAMES = t.union(
   {
     batch: { frames: t.list(t.sized(t.rest)) },
     refusal: { code: t.code(REFUSAL), refusedType: t.u8, retryAfterMs: t.u32 },
+
+    // Joining a room, and who is in it.
     join,
     welcome: t.extensible(welcome),
     roster: { last: t.flag, members: t.list(member) },
@@ -178,6 +185,8 @@ const FRAMES = t.union(
     awaiting: { members: t.list(t.record({ peer, session })) },
     revoked: { position: t.u32, peer, session },
     metadata: { address: t.u32, metadata: t.rest },
+
+    // Keeping the socket and its credentials in order.
     /** Prompts the room to remove silent members. `swept` answers with the room's time. */
     sweep: {},
     swept: { nowMs: t.u48 },
@@ -187,6 +196,8 @@ const FRAMES = t.union(
     pass: { pass: t.text },
     /** `denied` has the bits of `DENIED`, and `user` holds `userId` and `claims` as JSON. */
     access: { session, denied: t.u8, user: t.text },
+
+    // Payloads that the room forwards to other members, or appends to its log.
     relay: forwarded,
     broadcast: forwarded,
     signal: forwarded,
@@ -194,6 +205,8 @@ const FRAMES = t.union(
     appended: { position: t.u32, token: t.u32 },
     logged: { position: t.u32, address: t.u32, payload: t.rest },
     undeliverable: { address: t.u32, reason: t.code(UNDELIVERABLE) },
+
+    // The traffic of a link.
     linkData,
     linkAck: {
       epoch: t.u32,
@@ -209,6 +222,8 @@ const FRAMES = t.union(
     linkDatagram: { data: t.rest },
     linkPing: { token: t.u32 },
     linkPong: { token: t.u32 },
+
+    // WebRTC signalling. `connection` names the RTCPeerConnection, and `round` counts its offers.
     offer: sessionDescription,
     answer: sessionDescription,
     candidates: { connection: t.u32, candidates: t.list(t.sized(t.text)) },
@@ -242,8 +257,8 @@ export function encodeInPieces(frame: Frame): readonly Uint8Array[] {
 }
 
 /**
- * Builds a relay frame without copying the payload, by writing the header into the reserved bytes
- * in front of it.
+ * Builds a relay frame without copying the payload, by writing the header in front of it. The
+ * caller must have left `PAYLOAD_AT` bytes free there.
  */
 export function relayInPlace(address: number, payload: Uint8Array): Uint8Array {
   const frame = new Uint8Array(

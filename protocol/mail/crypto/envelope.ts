@@ -6,6 +6,12 @@
 // instead. A first message needs a key encapsulation (KEM) ciphertext at an offset that we call the
 // *slot*. A later message of the same size has a decoy there, so an observer cannot tell them
 // apart.
+//
+//   first  version ‖ salt ‖ tag ‖ slot ‖ address ‖ introduction ‖ body
+//   later  version ‖ salt ‖ tag ‖ slot (except in the smallest size) ‖ header ‖ body
+//
+// The parts after the slot are encrypted separately, and each ends with an AEAD tag (`SIZES.tag`).
+// The tag after the salt (`TAG_BYTES`) is a different thing: it lets the recipient find the key.
 
 import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -126,7 +132,7 @@ export const INITIAL_MESSAGE = t.record({
   ratchetKey: t.bytes(SIZES.kemPublicKey),
 })
 
-/** The fields of an envelope that are not encrypted. The tag lets the recipient find the key. */
+/** The fields of an envelope that are not encrypted. */
 export interface Outside {
   readonly salt: Uint8Array
   readonly tag: Uint8Array

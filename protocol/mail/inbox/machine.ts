@@ -6,7 +6,7 @@
 //
 // Invariants
 // 1. A stream's messages are accepted at most once, and in the order of their numbers.
-// 2. A message is skipped only if it has expired, its sender has given it up, or is blocked.
+// 2. A message is skipped only if it has expired, or its sender has given it up or is blocked.
 // 3. An accepted message stays stored until the application has handled or refused it.
 // 4. An acknowledgement stays pending, across restarts, until the sender or its mailbox stores it.
 //
@@ -42,10 +42,10 @@ import { UnheardMessages } from './unheard-messages.ts'
 const HANDLING_MAX = 64
 
 /**
- * A mailbox rounds an envelope's expiry up to the hour, so it can deliver a message that the sender
- * has already reported as expired. We ignore a mailed message that is overdue by a time in this
- * range. If it is overdue by less, our clock may just differ from the sender's. If by more, the
- * mailbox would have deleted it, so our clock must be wrong.
+ * A mailbox rounds each expiry up to the hour, so it can deliver a message that the sender has
+ * already reported as expired. We ignore a mailed message that is overdue by a time in this range.
+ * Outside it, we trust the message rather than our clock: a little less may be a difference between
+ * clocks, and after any longer the mailbox would have deleted the message.
  */
 const OVERDUE_MS = { min: MINUTE_MS, max: HOUR_MS + 2 * MINUTE_MS }
 
@@ -79,6 +79,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   /** The streams that the current input has changed, and that need a new acknowledgement. */
   readonly #changedStreams = new Set<InboxStream>()
   readonly #acks = new AckSchedule()
+  /** The effects of the current input. A `save…` effect without a value deletes the record. */
   #effects: InboxEffect[] = []
 
   /** The machine resumes the stored work at its first input. */
@@ -143,6 +144,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         break
 
       case 'finished':
+        // The application has added a listener late, so we give it time to add more.
         if (input.fate === 'handled' && this.#unheard.messages.has(input.message)) {
           this.#unheard.restartGrace()
         }
@@ -162,6 +164,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         break
 
       case 'linked':
+        // A link to a sender has opened, and can carry the acknowledgements that we owe it.
         for (const stream of this.#acks.streams()) {
           if (stream.from === input.from) {
             this.#emitAck('linkAck', stream)
@@ -179,8 +182,6 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     const known = this.#streams.get(streamKey(from, part.heading.stream))
     const isNew = number > lastNumber(known?.runs ?? [])
 
-    // The mailbox has kept this message past its expiry, and its sender may have reported it as
-    // expired.
     const overdueMs = dateMs - expiresAtMs
     const isOverdue = overdueMs >= OVERDUE_MS.min && overdueMs <= OVERDUE_MS.max
     if (isNew && isOverdue && via === 'mailbox') {
@@ -189,8 +190,8 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
     const stream = this.#touchStream(arrival, dateMs)
 
-    // The sender no longer asks about the messages before `oldest`, so their fates can go. We never
-    // forget beyond the last accepted message, which would skip messages that may still arrive.
+    // `oldest` is the first message for which the sender still wants an acknowledgement, so earlier
+    // fates can go. Forgetting beyond the last accepted message would skip some still to come.
     const nextExpected = lastNumber(stream.runs) + 1
     stream.runs = forgetBefore(stream.runs, Math.min(oldest, nextExpected))
 
@@ -284,7 +285,9 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
    * Evicts held parts beyond the limits. The next acknowledgement asks the sender to repeat them.
    */
   #limitHeld(): void {
-    while (heldShare([...this.#heldParts.values()]) > 1) {
+    const isOverLimit = () => heldShare([...this.#heldParts.values()]) > 1
+
+    while (isOverLimit()) {
       const held = oldestOfHeaviestSender(this.#heldParts.values(), heldShare)
       this.#dropPart(held)
       this.#effects.push({ kind: 'dropped', reason: 'too-much-held' })
@@ -327,7 +330,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  /** Makes room in a full inbox by having the application refuse messages without a listener. */
+  /** Makes room in a full inbox by refusing unheard messages, once their grace period is over. */
   #withdrawUnheard(nowMs: number): void {
     this.#unheard.updateGrace(nowMs)
     if (this.#unheard.isInGrace(nowMs) || this.hasRoom) {
@@ -367,6 +370,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
+  /** `ackEnded` ends an attempt to mail an acknowledgement, and `ackSettled` confirms one. */
   #recordAckOutcome(input: AckOutcome, nowMs: number): void {
     const stream = this.#streams.get(streamKey(input.from, input.stream))
     if (stream === undefined || !this.#acks.has(stream)) {

@@ -5,7 +5,8 @@
 // A *hop* is a peer that forwards private messages, and a route has one from each *layer*: entry,
 // middle and delivery. A *cell* is a packet of fixed size, which holds an encrypted *box* for the
 // next hop. A *tick* is the unit of time. Every user sends one cell in each, with or without a
-// message.
+// message, and one without is called *cover*. The last box holds an *envelope*, the encrypted
+// message, and names the recipient by its *mailbox*.
 
 import type { DropReason } from '../../core/base/drops.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
@@ -184,8 +185,9 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
    * undefined if the tick is over or too far ahead. A sender's clock may be one tick ahead of ours.
    */
   #getOrCreateBatch(tick: number): Batch | undefined {
-    const dueTick = this.#tick + 1 - this.#delayTicks
-    if (tick !== dueTick && tick !== dueTick + 1) {
+    // These are the cells that we will pass on when our next tick begins.
+    const expectedTick = this.#tick + 1 - this.#delayTicks
+    if (tick !== expectedTick && tick !== expectedTick + 1) {
       return undefined
     }
 
@@ -264,8 +266,8 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
         // If all cells came from a single entry hop, nothing else would be mixed in, and that hop
         // could follow its users' cells through us. So we drop the batch unless several have
         // contributed.
-        const hasEnoughSenders = (batch?.finishedEntries.size ?? 0) >= TICK_ENTRIES_MIN
-        return hasEnoughSenders
+        const hasEnoughEntryHops = (batch?.finishedEntries.size ?? 0) >= TICK_ENTRIES_MIN
+        return hasEnoughEntryHops
           ? this.#forward(dueTick, contents)
           : contents.flatMap(() => drop('too-few-peers'))
       }
@@ -281,7 +283,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     const sendAll = (peers: Iterable<PeerId>, frame: RouteFrame) =>
       [...peers].map((to): HopEffect => ({ kind: 'send', to, frame }))
     const digests = [this.#ports.listDigest(this.#tick), this.#ports.listDigest(this.#tick + 1)]
-    const status = sendAll(this.#users.keys(), {
+    const statusToUsers = sendAll(this.#users.keys(), {
       kind: 'status',
       users: this.users,
       digests,
@@ -290,16 +292,20 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
 
     // With so few cells, shuffling would not hide who sent which, so we drop them.
     if (contents.length < TICK_USERS_MIN) {
-      return [...contents.flatMap(() => drop('too-few-peers')), ...status]
+      return [...contents.flatMap(() => drop('too-few-peers')), ...statusToUsers]
     }
 
-    return [...this.#forward(tick, contents), ...sendAll(middles, { kind: 'end', tick }), ...status]
+    return [
+      ...this.#forward(tick, contents),
+      ...sendAll(middles, { kind: 'end', tick }),
+      ...statusToUsers,
+    ]
   }
 
   #forward(tick: number, contents: readonly BoxContent[]): HopEffect[] {
-    const next = this.#ports.nextHops()
+    const nextHops = this.#ports.nextHops()
     return contents.flatMap((content) =>
-      content.kind === 'forward' && next.includes(content.to)
+      content.kind === 'forward' && nextHops.includes(content.to)
         ? { kind: 'send', to: content.to, frame: { kind: 'cell', tick, box: content.box } }
         : drop('unknown-peer'),
     )
@@ -311,6 +317,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     const putsAndDrops: HopEffect[] = []
     let putCount = 0
 
+    // An envelope is either stored at the edge (`mailbox`), or sent to one of our users (`user`).
     for (const content of contents) {
       if (content.kind === 'mailbox') {
         putCount++
@@ -343,9 +350,8 @@ function enqueue(queue: Uint8Array[] | undefined, envelope: Uint8Array): HopEffe
     return drop('unknown-peer')
   }
 
-  // An envelope that begins with zeros looks like cover traffic to the user. It would still delay
-  // the test cells (loops) that the user sends to itself, and the user, seeing no cause for the
-  // delay, would blame its hops.
+  // Users test their hops by sending messages to themselves. An envelope that looks like cover
+  // would delay such a test for no visible reason, and the user would blame its hops.
   if (isCover(envelope)) {
     return drop('malformed')
   }

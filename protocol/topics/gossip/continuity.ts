@@ -12,9 +12,9 @@
 // reliable message, so we can detect a gap even if the edge withholds a message. We give the relay
 // and the neighbours some time to fill a gap before we report it.
 //
-// Parameters named `edgeMs`, and fields documented as edge time, are on the edge's clock. All other
-// times are on the local clock. The *welcome* is the relay's first frame on each socket, and
-// *neighbours* are the subscribers to which we have direct links.
+// A time with `edge` in its name is on the edge's clock, and all others are on the local clock. The
+// *welcome* is the relay's first frame on each socket, and *neighbours* are the subscribers to
+// which we have direct links.
 
 import { NEVER } from '../../core/base/units.ts'
 import { REPLAY_MS } from '../limits.ts'
@@ -52,16 +52,16 @@ export class Continuity {
   /** When the relay last finished a replay, or welcomed us for the first time. */
   #liveAtMs = NEVER
   /**
-   * The edge time from which we expect every message. Earlier messages predate the subscription, or
-   * their loss has already been reported.
+   * We expect every message from this time on. Earlier messages predate the subscription, or their
+   * loss has already been reported.
    */
-  #expectedSinceMs = NEVER
-  /** Edge time of the latest welcome. */
-  #welcomedAtMs = NEVER
-  /** Edge time up to which we have received everything that the relay wrote. */
-  #relayedUpToMs = LONG_AGO
-  /** Edge time at which we sent the last ping that the relay has answered. */
-  #pingedAtMs = LONG_AGO
+  #expectedSinceEdgeMs = NEVER
+  /** When the latest welcome was sent. */
+  #welcomeEdgeMs = NEVER
+  /** We have received everything that the relay wrote up to this time. */
+  #relayedUpToEdgeMs = LONG_AGO
+  /** When we sent the last ping that the relay has answered. */
+  #pingEdgeMs = LONG_AGO
   #hasSwitchedEdge = false
   /**
    * The ids of messages that we know to be missing, oldest first, each with the time at which we
@@ -69,8 +69,8 @@ export class Continuity {
    */
   readonly #missing = new Map<string, number>()
   /** When the next `missed` event is due, and when the last one was emitted. */
-  #reportAtMs = NEVER
-  #reportedAtMs = LONG_AGO
+  #nextReportAtMs = NEVER
+  #lastReportAtMs = LONG_AGO
 
   constructor(emit: Emit) {
     this.#emit = emit
@@ -83,14 +83,15 @@ export class Continuity {
 
   get wakeAtMs(): number {
     if (this.#missing.size === 0) {
-      return this.#reportAtMs
+      return this.#nextReportAtMs
     }
 
-    const noticedAtMs = this.#missing.values().next().value as number
+    const oldestGapAtMs = this.#missing.values().next().value as number
 
     // While the relay is disconnected, wait longer, because its replay can still fill the gap.
-    const repairedByMs = this.isLive ? Math.max(noticedAtMs, this.#liveAtMs) + REPAIR_MS : NEVER
-    return Math.min(this.#reportAtMs, repairedByMs, noticedAtMs + REPLAY_MS)
+    const repairedByMs = this.isLive ? Math.max(oldestGapAtMs, this.#liveAtMs) + REPAIR_MS : NEVER
+    const replayableUntilMs = oldestGapAtMs + REPLAY_MS
+    return Math.min(this.#nextReportAtMs, repairedByMs, replayableUntilMs)
   }
 
   /**
@@ -98,12 +99,12 @@ export class Continuity {
    * `stepMs` is how far this welcome has moved our estimate of the edge's clock.
    */
   onWelcome(edgeMs: number, stepMs: number, nowMs: number): void {
-    this.#welcomedAtMs = edgeMs
+    this.#welcomeEdgeMs = edgeMs
 
     // On the first welcome, there is nothing to replay.
-    const isFirstWelcome = this.#expectedSinceMs === NEVER
+    const isFirstWelcome = this.#expectedSinceEdgeMs === NEVER
     if (isFirstWelcome) {
-      this.#expectedSinceMs = edgeMs
+      this.#expectedSinceEdgeMs = edgeMs
       this.#hasSwitchedEdge = false
       return this.onReplayEnded(nowMs)
     }
@@ -111,14 +112,15 @@ export class Continuity {
     // An answered ping proves that we had everything up to the time at which we sent it. If this
     // welcome has set our estimate of the edge's clock back, that time was too late by the same
     // amount, so we correct it.
-    this.#relayedUpToMs = Math.max(this.#relayedUpToMs, this.#pingedAtMs + Math.min(0, stepMs))
-    this.#pingedAtMs = LONG_AGO
+    const correctedPingEdgeMs = this.#pingEdgeMs + Math.min(0, stepMs)
+    this.#relayedUpToEdgeMs = Math.max(this.#relayedUpToEdgeMs, correctedPingEdgeMs)
+    this.#pingEdgeMs = LONG_AGO
     this.#relayState = 'replaying'
 
     // The margin allows for reconnecting to a different relay object, which may have received a
     // message earlier than the previous object did.
-    const replayFromMs = this.#relayedUpToMs - CLOCK_ERROR_MS
-    const sinceMs = Math.floor(Math.max(this.#expectedSinceMs, replayFromMs))
+    const replayFromEdgeMs = this.#relayedUpToEdgeMs - CLOCK_ERROR_MS
+    const sinceMs = Math.floor(Math.max(this.#expectedSinceEdgeMs, replayFromEdgeMs))
     this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs }] })
 
     if (this.#hasSwitchedEdge) {
@@ -132,7 +134,7 @@ export class Continuity {
   onReplayEnded(nowMs: number): void {
     this.#relayState = 'live'
     this.#liveAtMs = nowMs
-    this.#relayedUpToMs = this.#welcomedAtMs
+    this.#relayedUpToEdgeMs = this.#welcomeEdgeMs
   }
 
   /**
@@ -154,14 +156,14 @@ export class Continuity {
   /** Records that the relay delivered a message that was sent at `edgeMs`. */
   recordRelayedMessage(edgeMs: number): void {
     if (this.isLive) {
-      this.#relayedUpToMs = Math.max(this.#relayedUpToMs, edgeMs)
+      this.#relayedUpToEdgeMs = Math.max(this.#relayedUpToEdgeMs, edgeMs)
     }
   }
 
   /** Records that the relay answered a ping that we sent at `edgeMs`. */
   recordPong(edgeMs: number): void {
     if (this.isLive) {
-      this.#pingedAtMs = edgeMs
+      this.#pingEdgeMs = edgeMs
     }
   }
 
@@ -170,7 +172,7 @@ export class Continuity {
    * predecessor, and `edgeMs` is when it was sent.
    */
   expectPredecessor(id: string, edgeMs: number, nowMs: number): void {
-    if (edgeMs > this.#expectedSinceMs + TIMESTAMP_LEAD_MS) {
+    if (edgeMs > this.#expectedSinceEdgeMs + TIMESTAMP_LEAD_MS) {
       this.expect(id, nowMs)
     }
   }
@@ -193,11 +195,11 @@ export class Continuity {
     // This report covers the whole outage, so a later replay need not reach back before this
     // welcome.
     if (this.#relayState === 'replaying') {
-      this.#expectedSinceMs = this.#welcomedAtMs
+      this.#expectedSinceEdgeMs = this.#welcomeEdgeMs
     }
 
-    const earliestMs = Math.max(nowMs, this.#reportedAtMs + MISSED_EVERY_MS)
-    this.#reportAtMs = Math.min(this.#reportAtMs, earliestMs)
+    const earliestMs = Math.max(nowMs, this.#lastReportAtMs + MISSED_EVERY_MS)
+    this.#nextReportAtMs = Math.min(this.#nextReportAtMs, earliestMs)
   }
 
   wake(nowMs: number): void {
@@ -207,8 +209,8 @@ export class Continuity {
 
     // One `missed` event covers every loss that is known so far.
     this.#missing.clear()
-    this.#reportAtMs = NEVER
-    this.#reportedAtMs = nowMs
+    this.#nextReportAtMs = NEVER
+    this.#lastReportAtMs = nowMs
     this.#emit({ kind: 'missed' })
   }
 }

@@ -22,12 +22,11 @@ const WAITING_MS_MAX = REPLAY_MS
 /** The minimum interval between two requests to the relay for the same key. */
 const REQUEST_AGAIN_MS = 5_000
 
-/**
- * A message that has not been verified yet. `isUnrelayed` means that we were asked to forward it.
- */
+/** A message that has not been verified yet. */
 export interface Arrival {
   readonly from: string
   readonly message: TopicMessage
+  /** True if the relay might not distribute the message, so that we should forward it. */
   readonly isUnrelayed: boolean
 }
 
@@ -39,6 +38,7 @@ interface WaitingMessages {
 }
 
 export class PublisherKeys {
+  /** Fetches from the neighbours what they have announced and we lack. */
   readonly #wants: Wants
   readonly #emit: Emit
   readonly #verifiedKeys = new BoundedMap<string, PublisherKey>(PUBLISHER_KEYS_MAX)
@@ -66,7 +66,7 @@ export class PublisherKeys {
 
   /**
    * Asks the host to verify a key that has arrived. A key that we already know is ignored, unless
-   * the relay sends a different version, which it does when it has added the edge's endorsement.
+   * the relay sends a different version, which it does once the edge has vouched for the key.
    */
   receiveKey(from: string, publisherKey: PublisherKey, nowMs: number): void {
     const known = this.#verifiedKeys.get(publisherKey.session)
@@ -77,6 +77,7 @@ export class PublisherKeys {
       }
     }
 
+    // Messages that arrive while this key is being verified must not make us request it again.
     if (from === RELAY) {
       this.#getWaiting(publisherKey.session, nowMs).requestedAtMs = nowMs
     }

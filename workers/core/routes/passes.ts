@@ -99,6 +99,7 @@ async function servePass(c: EdgeContext): Promise<Response> {
     return refuse(c, status, issued, message)
   }
 
+  // Other features, such as the blacklist, may still refuse the peer.
   const refusal = (await admitNewPeer(c)) ?? (await admitPeer(c, issued.subject))
   if (refusal !== undefined) {
     return refuse(c, ...refusal)

@@ -18,7 +18,7 @@ import { DENIED } from '../../wire/frame-registry.ts'
 import type { AccessFrame, RosterMember } from '../../wire/frames.ts'
 
 /**
- * What the application has granted to a member on a closed edge.
+ * What the application has granted to a member, on an edge with access control.
  * @hidden
  */
 export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
@@ -32,7 +32,7 @@ export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
 
 export interface KnownMember {
   readonly id: PeerId
-  /** Identifies the endpoint. It is the session in base64url. */
+  /** Identifies the *endpoint*, one running client of the peer. It is `session` in base64url. */
   readonly connectionId: string
   readonly peer: Uint8Array
   readonly session: Uint8Array
@@ -80,7 +80,7 @@ export class Roster {
    */
   readonly access = new Map<string, MemberAccess>()
   readonly #byConnection = new Map<string, KnownMember>()
-  /** The members that the current log knows. The others have not returned since a restart. */
+  /** All members except the awaited ones, whose addresses date from before the restart. */
   readonly #byAddress = new Map<number, KnownMember>()
   readonly #present = new Set<KnownMember>()
   #awaitedUntilMs = NEVER

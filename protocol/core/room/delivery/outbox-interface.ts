@@ -3,13 +3,16 @@
 // A message travels over the links to its recipients, or as a frame in the room's log. For the log,
 // the host first *seals* the frame, which means encrypting and signing it, and then *appends* it.
 // Members are identified by their connection ids.
+//
+// A `token` identifies one call to send, and `append` one attempt to put its message into the log.
+// Each priority is a `stream`, whose messages are ordered by their `number`.
 
 import type { LoggedMessage } from './messages.ts'
 import type { LinkMessage, SendRequest } from './outbox-state.ts'
 
 /**
- * `rejected` means that the member does not want the message, and `absent` that it did not list us
- * at the time. After `failed`, it may or may not have the message.
+ * `rejected` means that the member does not want the message, and `absent` that it did not know us
+ * as a member at the time. After `failed`, it may or may not have the message.
  */
 export type LinkOutcome = 'delivered' | 'rejected' | 'absent' | 'failed'
 
@@ -36,7 +39,7 @@ export type OutboxInput =
   | { readonly kind: 'sealed'; readonly append: number; readonly frame: Uint8Array }
   /** The edge has confirmed an `append`. */
   | { readonly kind: 'appended'; readonly append: number }
-  /** The edge has dropped something that we sent. */
+  /** The edge has dropped something that we sent, because we exceeded its rate limit. */
   | { readonly kind: 'throttled' }
   /**
    * We are about to leave the room. Our links will close, so any message that a member still lacks

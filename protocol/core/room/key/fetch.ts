@@ -1,10 +1,12 @@
-// One attempt to obtain a key from other members. It decides whom to ask, and when.
+// One attempt to obtain a room's encryption key from other members. It decides whom to ask, and
+// when. Members are identified by a hash.
 //
 // Each member has a *slot*, a small number that the edge assigns. The slots form a tree, and we
-// first ask our parent in it, so that nobody has to serve the whole room. After 1, 2, 4, 8 and 16
-// *patiences* we ask one more member, while the earlier requests stay open. A patience is one
-// second, or longer on an overloaded device: each request may cost a handshake, so a slow room must
-// not make us ask faster.
+// first ask our parent in it, so that nobody has to serve the whole room. In each further *round*
+// we ask one more member, while the earlier requests stay open.
+//
+// Time is counted in *patiences*. A patience is one second, or longer on an overloaded device: each
+// request may cost a handshake, so a slow room must not make us ask faster.
 
 import type { Random } from '../../base/machine-interface.ts'
 import { pickOne } from '../../base/random.ts'
@@ -13,7 +15,9 @@ import { CHILDREN_PER_MEMBER, FETCH_PATIENCES } from './limits.ts'
 import { type MemberEntry, nearestAncestor } from './members.ts'
 import type { LogPosition } from './types.ts'
 
-/** The number of requests that fit into a fetch. The next would be due just as the fetch fails. */
+/** The patiences between each round and the one before it. */
+const ROUND_GAPS = [0, 1, 1, 2, 4, 8]
+/** Maximum number of members that one fetch asks. */
 const REQUESTS_MAX = 6
 
 /**
@@ -29,23 +33,20 @@ export interface FetchOptions {
   readonly source?: string
   /** Selects the members that should have the key too. */
   mayHold(member: MemberEntry): boolean
-  /** Where in the log the key was made. We advance it ourselves for the joins after that. */
+  /** Where in the room's log the key was made. We advance the key for each later join. */
   readonly madeAt: LogPosition
-  /** Our guess of the epoch's first holders. If it is right, the answer can omit that list. */
+  /** Our guess of the key's first holders. If it is right, the answer can omit that list. */
   readonly expectedFounders?: readonly string[] | undefined
 }
 
 export class Fetch {
   readonly options: FetchOptions
   readonly startedAtMs: number
-  /** True once any member has acknowledged a request, which shows that it is not frozen. */
+  /** machine.ts sets this once a request has been delivered to any member. */
   hasReachedAnyone = false
   readonly #askedMembers = new Set<string>()
   readonly #unanswered = new Set<string>()
-  /**
-   * How many of the scheduled requests have come due. A request that replaces a failed one is not
-   * counted.
-   */
+  /** A request that replaces a failed one does not count as a round. */
   #roundCount = 0
   #lastRoundAtMs: number
   /**
@@ -70,14 +71,9 @@ export class Fetch {
   }
 
   nextRoundAtMs(patienceMs: number): number {
-    if (this.#roundCount >= REQUESTS_MAX) {
-      return NEVER
-    }
-
-    // The gaps between rounds are 0, 1, 1, 2, 4 and 8 patiences. Counting from the last round keeps
-    // a tab that was suspended from catching up all at once.
-    const patiences = this.#roundCount === 0 ? 0 : 2 ** Math.max(0, this.#roundCount - 2)
-    return this.#lastRoundAtMs + patiences * patienceMs
+    // Counting from the last round keeps a tab that was suspended from catching up all at once.
+    const gap = ROUND_GAPS[this.#roundCount]
+    return gap === undefined ? NEVER : this.#lastRoundAtMs + gap * patienceMs
   }
 
   isDue(patienceMs: number, nowMs: number): boolean {
@@ -114,7 +110,7 @@ export class Fetch {
     return chosen?.hash
   }
 
-  /** Closes the request to a member. Returns false if there was none, so each is answered once. */
+  /** Closes the request to a member. Returns false if none was open. */
   close(member: string): boolean {
     const wasOpen = this.#unanswered.delete(member)
     if (wasOpen && this.isIdle) {

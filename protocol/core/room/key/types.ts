@@ -1,5 +1,9 @@
 // The types and sizes that users of the room key need. This file has no logic, so that a page's
 // first script can import it while the rest of the folder is loaded on demand.
+//
+// The *room key* encrypts the *frames* that a member sends to everyone through the edge. To *seal*
+// a frame is to encrypt and sign it, and to *open* it is the reverse. The room's *log* is its
+// numbered sequence of joins, leaves and frames. An *epoch record* in it announces a new key.
 
 import type { DropReason } from '../../base/drops.ts'
 
@@ -41,7 +45,7 @@ export type OpenResult =
   | (FrameContent & { readonly outcome: 'opened'; readonly seen: LogPosition })
   | (FrameLabel & { readonly outcome: KeyFailure; readonly seen: LogPosition })
   | { readonly outcome: 'dropped'; readonly reason: DropReason }
-  /** The frame announces a new room key, and holds nothing for the application. */
+  /** The frame holds nothing for the application. */
   | { readonly outcome: 'epoch-record' }
 
 /** What a frame adds to its plaintext: a header of 46 bytes, the tag and the signature. */

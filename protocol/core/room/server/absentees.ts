@@ -1,10 +1,11 @@
-// Tracks the endpoints that are not in the room but may hold its key, because the members must be
-// notified if one of them is banned. There are two kinds:
+// Tracks the *endpoints* (running clients of a peer) that are not in the room but may hold its key.
+// If one of them is banned, the members must be told, so that they replace the key. There are two
+// kinds:
 //
-// - *Former* members have just left. They are rebuilt from the log after hibernation.
+// - *Former* members have just left. They are rebuilt from the room's log after hibernation.
 // - *Awaited* members were in the room before it restarted, according to a *witness*: a member that
-//   has already returned. They exist only in memory, so one that returns after the room has been
-//   idle for ten seconds may see a gap in the log.
+//   has already returned. When they return too, they may replay the log entries that they missed.
+//   They are kept only in memory, so they lose that right if the room hibernates.
 //
 // An *audience* is the set of members with the same password. A witness vouches only for endpoints
 // of its own audience.
@@ -30,7 +31,7 @@ const RESERVED_PER_WITNESS = 32
 interface AbsentEndpoint extends Endpoint {
   /** The `access` frame with its last rights, if the room knows them. Otherwise empty. */
   readonly access: Uint8Array
-  /** From this time on, no member sends under a key that it holds. */
+  /** When we can forget the endpoint, because no member uses any key that it has any more. */
   readonly untilMs: number
 }
 
@@ -51,7 +52,10 @@ export type Absentee = FormerMember | AwaitedMember
 export class Absentees {
   readonly #byPeer = new Map<string, Absentee[]>()
   #awaitedCount = 0
-  /** How many endpoints each witness has named, both in total and for each peer. */
+  /**
+   * How many endpoints each witness has named. The total is stored under the witness's id, and the
+   * count for one peer under both ids joined.
+   */
   readonly #awaitedCountsByWitness = new BoundedMap<string, number>(2 * AWAITED_PER_LOG_MAX)
 
   all(): Absentee[] {
@@ -77,6 +81,7 @@ export class Absentees {
 
   /** Applies an entry of the log: a leave adds a former member, and a revocation removes one. */
   applyEntry({ absentee, access, frame, atMs }: StoredEntry): void {
+    // Only a leave or a revocation has an `absentee`, which is a peer id followed by a session.
     const namesAbsentee = absentee.length > 0
     if (!namesAbsentee) {
       return
@@ -87,8 +92,8 @@ export class Absentees {
     const remaining = this.ofPeer(peer).filter((other) => !equalBytes(other.session, session))
 
     if (frame[0] === FRAME.left) {
-      // Members may send under a key for `FORMER_HOLDER_MS` after its holder has left. One that
-      // joins just before that period ends may do so for a second period.
+      // Members go on using a key for up to `FORMER_HOLDER_MS` after one of its holders has left.
+      // Someone who joins at the end of that time may use it for as long again.
       const untilMs = atMs + 2 * FORMER_HOLDER_MS
       remaining.push({ kind: 'former', peer, session, access, untilMs })
     }

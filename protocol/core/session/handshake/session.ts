@@ -43,10 +43,10 @@ export interface Session {
 export async function makeSession(
   hash: Hash,
   master: Uint8Array,
-  h4: Uint8Array,
+  transcriptHash: Uint8Array,
   { role, peer }: Pick<Session, 'role' | 'peer'>,
 ): Promise<Session> {
-  const secrets = await linkSecrets(hash, master, h4)
+  const secrets = await linkSecrets(hash, master, transcriptHash)
   wipe(master)
 
   return {
@@ -60,7 +60,7 @@ export async function makeSession(
   }
 }
 
-/** Erases the session's secrets whose ownership has not been transferred. */
+/** Erases the secrets that have not been taken from the session. */
 export function eraseSession({ send, receive, root, paths }: Session): void {
   wipe(send, receive, root, paths)
 }
