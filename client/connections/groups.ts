@@ -39,6 +39,7 @@ export class Groups {
     this.#dispatch = dispatch
   }
 
+  /** What we tell the other members of a group about this client. */
   get traits(): Traits {
     return {
       isForwarder: shouldForward(this.#settings),
@@ -113,17 +114,17 @@ export class Groups {
   }
 
   /**
-   * Publishes this client's traits to the group, for example after it has become a light peer or
-   * has learned its NAT type.
+   * Publishes this client's traits to the group, for example after it has stopped forwarding
+   * messages or has learned its NAT type.
    */
   publishTraits(): void {
     this.#home?.publishTraits(this.traits)
   }
 
   /**
-   * Publishes our *placement*, which is our network coordinate and our load as a hub. The other
-   * members see only its encoded form, which is rounded. We encode and decode it too, so that
-   * everyone computes the clusters from the same values.
+   * Publishes our *placement*, from which the members estimate their latency to us and our load.
+   * They see only its encoded form, which is rounded. We encode and decode it too, so that everyone
+   * computes with the same values.
    */
   publishPlacement(placement: Placement | undefined): void {
     this.#placement = placement && tryDecode(placementCodec, encode(placementCodec, placement))

@@ -3,6 +3,9 @@
 //
 // A document's *access* is its id together with the keys that open it. The *catalogue* is the
 // private document that lists all of the user's other documents.
+//
+// Most calls begin with `forgetRefusal()`. The client does not contact an edge that has refused it,
+// but the user may have signed in since.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -105,6 +108,8 @@ async function findAccess(
   password: string | undefined,
 ): Promise<FoundDocument> {
   const documents = OpenDocuments.of(host)
+
+  // This device may still be erasing its copy of a deleted document, which could be this one.
   await documents.erasures
 
   // A password yields a seed for the keys. A plain URL has no secret, but this device may have
@@ -116,6 +121,7 @@ async function findAccess(
     seed = await host.storage.get(FOLDERS.seed + toBase64url(url.id))
   }
 
+  // The catalogue records how the user has found the document, which is called its *origin*.
   const origin = url ? { invitedTo: url.name ?? '' } : { name }
   if (room !== undefined) {
     const { roomAccess } = await loadCode(() => import('./room-document.ts'))
@@ -152,13 +158,13 @@ async function findAccess(
 async function ownAccess(documents: OpenDocuments, name: string): Promise<DocumentAccess> {
   const { host } = documents
 
-  // Only an identity that has replaced another can have inherited names. We know that from the
-  // former keys, from the user directory, or from a mark that the catalogue has left.
-  const hasPredecessor =
+  // Only an identity that has replaced another can have inherited names. We know that if this
+  // device has the former keys, if the edge has told us, or if we have stored a mark earlier.
+  const isKnownSuccessor =
     getReplacement(host).former.length > 0 || getExtensions(host).hasPredecessor?.()
   const [derived, isSuccessor] = await Promise.all([
     privateAccess(host, `name ${name}`),
-    hasPredecessor || host.storage.get(SUCCESSOR + host.self.id),
+    isKnownSuccessor || host.storage.get(SUCCESSOR + host.self.id),
   ])
 
   if (!isSuccessor) {

@@ -36,24 +36,25 @@ export async function openWhileConnecting(
   // A Y.Doc that the application supplies may already have content and observers, which an early
   // document cannot handle. Such a call waits for the client.
   const openStoredCopy = async (stepSignal: AbortSignal) => {
-    const opened = options.doc
+    const storedCopy = options.doc
       ? undefined
       : await openEarlyDocument(connecting, { ...target, password })
 
+    // If the call has been given up meanwhile, nobody else will release the copy.
     if (stepSignal.aborted) {
-      await opened?.release()
+      await storedCopy?.release()
     }
 
-    return opened
+    return storedCopy
   }
   const { result: early, remaining } = await waitWithin('openDocument', options, openStoredCopy)
 
-  const start = () => Promise.all([connecting, loadCalls()])
+  const waitForClient = () => Promise.all([connecting, loadCalls()])
   if (early !== undefined) {
     const url = formatUrl({ id: parseId(early.id), room: target.room })
     const { api } = new EarlyHandle(early, url, async (closed) => {
       await sleep(0) // The application shows the stored content first.
-      const [waypost, calls] = await start()
+      const [waypost, calls] = await waitForClient()
       closed.throwIfAborted()
 
       return calls.openDocument(waypost, document, { ...settings, signal: closed })
@@ -67,7 +68,7 @@ export async function openWhileConnecting(
   }
 
   // This device has nothing to show, so we wait for the client, within the time that is left.
-  const started = await waitWithin('openDocument', remaining, start)
+  const started = await waitWithin('openDocument', remaining, waitForClient)
   const [waypost, calls] = started.result
   return calls.openDocument(waypost, document, started.remaining)
 }
@@ -85,8 +86,10 @@ class EarlyHandle implements DocumentSource {
   readonly doc: Doc
   readonly url: string
   readonly presence: DocumentPresence
+  /** The client's document, to which our methods go. It is a promise until the client has it. */
   opened: DocumentSource['opened']
   readonly #early: EarlyDocument
+  /** Holds the state and the listeners of this handle. */
   readonly #shared = new Shared<DocumentEvents>('the document', DOCUMENT_EVENTS, () =>
     this.#release(),
   )
@@ -96,6 +99,7 @@ class EarlyHandle implements DocumentSource {
   #clientHandle: SharedDocument | undefined
   /** True if the Y.Doc was edited after it had stopped being saved. */
   #hasLateEdit = false
+  /** The `#statusFingerprint` at the last `status` event. */
   #reportedFingerprint: string
 
   constructor(
@@ -178,6 +182,7 @@ class EarlyHandle implements DocumentSource {
         ? cause
         : new WaypostError('closed', `the document could not be opened: ${cause}`, { cause })
 
+    // The client may have taken over the Y.Doc before it failed. Nothing saves its edits then.
     if (this.#early.isAbandoned && !this.#handle.signal.aborted) {
       this.#early.doc.on('update', this.#reportLateEdit)
     }
@@ -185,6 +190,7 @@ class EarlyHandle implements DocumentSource {
     this.#shared.setState('closed', error)
   }
 
+  /** Listens to a Y.Doc that is no longer saved, and reports the first edit that will be lost. */
   readonly #reportLateEdit = (
     _update: unknown,
     _origin: unknown,
@@ -215,8 +221,8 @@ class EarlyHandle implements DocumentSource {
   }
 
   async #release(): Promise<void> {
-    // Only the last handle to close on a document reports lost edits. The early document holds a
-    // placeholder handle, so we release it first, which leaves `#clientHandle` as the last.
+    // Both of these keep the document open, and only the last to close it is told of lost edits.
+    // That must be `#clientHandle`, so the order matters.
     await Promise.all([this.#early.release(), this.#clientHandle?.close()]).finally(
       this.#stopWatchingEarly,
     )

@@ -9,8 +9,9 @@ import { ACCESS_PROBLEMS } from './problems.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
 /**
- * True if the list of members that this device has stored includes us. For a room's document any
- * stored copy is enough, because our key may merely have been rotated.
+ * True if the list of members that this device has stored includes us. The users of a room's
+ * document share a key instead of being listed. For them any stored copy is enough, because that
+ * key may merely have been replaced.
  */
 export function canOpenOffline({ group, roster, slot }: Membership): boolean {
   const usesRoomKey = group !== undefined
@@ -26,20 +27,24 @@ export async function waitForAdmission(
   { invitation }: DocumentAccess,
   limits?: CallOptions,
 ): Promise<void> {
+  // `unverified` means that the edge has sent a forged history.
   const isRefused = () =>
     ACCESS_PROBLEMS.includes(document.problem) || document.problem === 'unverified'
   await document.until('openDocument', () => document.synced || isRefused(), limits)
 
-  if (document.error && ['deleted', 'refused', 'quota'].includes(document.problem ?? '')) {
+  // For these problems the document's own error says more than "not a member" would.
+  const { problem } = document
+  const hasSpecificCause = problem === 'deleted' || problem === 'refused' || problem === 'quota'
+  if (hasSpecificCause && document.error) {
     throw document.error
   }
 
   if (document.role === undefined) {
-    const problem = invitation
+    const message = invitation
       ? 'this invitation is not valid. It may have been used or cancelled, or may have expired'
       : 'this user is not a member of the document'
 
-    throw new WaypostError('not-allowed', problem, {
+    throw new WaypostError('not-allowed', message, {
       hint: 'Ask an admin to add or invite the user. Open a password-protected document by its name and password.',
     })
   }

@@ -9,6 +9,7 @@ import { Coverage } from './coverage.ts'
 import { mergeInHalves } from './updates.ts'
 
 export interface PendingUpdate extends WaitingEdit {
+  /** The ids of the Yjs edits that the update contains. */
   readonly coverage: Coverage
   /** False for an edit that another client has sent us, and is responsible for. */
   readonly isOwn: boolean
@@ -32,10 +33,11 @@ export function mergeDue(
     return unloggedContent
   }
 
+  // If the merge has failed, we append the oldest update alone.
   return merged ?? batch[0]?.update
 }
 
-/** Returns the due updates that fit into one entry. The first is included whatever its size. */
+/** Returns the due updates that fit into one entry of the log, and always at least the first. */
 function selectBatch(all: Iterable<PendingUpdate>, dueByMs: number): PendingUpdate[] {
   const batch: PendingUpdate[] = []
   let bytes = 0

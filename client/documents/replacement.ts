@@ -1,13 +1,15 @@
-// Keeps a user's documents when the user's identity is replaced. `moveAll` runs during the
-// replacement, and `inheritedAccess` whenever the new identity opens a document by name.
+// Keeps a user's documents when the user's identity is replaced, for example because its key was
+// stolen. `moveAll` runs during the replacement, and `inheritedAccess` whenever the new identity
+// opens a document by name.
 //
 // To move a document, we open it with the new keys and with the old ones as `former`, which makes
 // log-admission.ts append an entry that transfers the membership. The document keeps its id, which
 // was derived from the old identity and the name. The new identity cannot derive that id, so it
 // looks the name up in the catalogue.
 //
-// The *catalogue* is the private document that lists all of the user's other documents. A *share*
-// announces a document that another user has added this one to, and that is still unopened.
+// The *catalogue* is the private document that lists all of the user's other documents, and
+// `documents.notes` collects changes to it. A *share* announces a document that another user has
+// added this one to, and that is still unopened.
 
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -38,13 +40,17 @@ interface DocumentToMove {
 const notSyncedError = (cause?: WaypostError) =>
   cause ?? new WaypostError('edge-unreachable', "the user's list of documents could not be synced")
 
+/**
+ * Moves all documents to the identity `next`. Resolves to the URLs of those that are `lost` or
+ * `unrotated` (see `MoveOutcome`), and to the step that finishes the replacement.
+ */
 export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   const documents = OpenDocuments.of(getFeatureHost(waypost, 'documents'))
   const catalogue = await readCatalogue(documents, STEP_TIMEOUT_MS)
   const { sync } = catalogue
 
-  // We need an answer from the edge, but a refusal will do. A thief with the old identity may have
-  // locked us out of the catalogue, and we then go on with this device's copy.
+  // We need an answer from the edge, but a refusal will do. If the old key was stolen, the thief
+  // may have locked us out of the catalogue, and we then go on with this device's copy.
   const hasEdgeAnswered = sync?.synced || sync?.problem !== undefined
   if (!hasEdgeAnswered) {
     throw notSyncedError()
@@ -77,7 +83,8 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
 function listDocumentsToMove(catalogue: CatalogueContents): DocumentToMove[] {
   const { items, recentlyDeleted, unopened } = catalogue
 
-  // The keys of a password or a room do not depend on the identity, so those documents stay.
+  // A document with a password (`seed`) or of a room need not move, because its keys do not depend
+  // on the identity.
   const listed = [...items, ...recentlyDeleted]
     .filter(([, { seed, room }]) => seed === undefined && room === undefined)
     .map(([id, { schema, isUnopened = false }]) => ({ id, schema, isUnopened }))
@@ -112,9 +119,8 @@ async function moveInParallel(
   // A worker that fails empties the stack, so the others stop after their current document. We wait
   // for all of them before `Promise.all` rethrows, so that nothing moves once the call has
   // rejected.
-  const workers = Array.from({ length: PARALLEL_DOCUMENTS }, () =>
-    work().finally(() => stack.splice(0)),
-  )
+  const emptyStack = () => stack.splice(0)
+  const workers = Array.from({ length: PARALLEL_DOCUMENTS }, () => work().finally(emptyStack))
   await Promise.allSettled(workers)
   await Promise.all(workers)
 
@@ -127,7 +133,8 @@ function updateCatalogue(
   { deleted, recentlyDeleted, unopened }: CatalogueContents,
   lost: ReadonlySet<string>,
 ): void {
-  // The new identity is not a member of the erased documents, so it must not inherit their names.
+  // The new identity is no member of the deleted documents that we have not moved, so it must not
+  // inherit their names.
   for (const id of deleted) {
     const hasMoved = recentlyDeleted.has(id) || unopened.some(({ document }) => document === id)
     if (!hasMoved) {
@@ -139,10 +146,8 @@ function updateCatalogue(
   for (const { document: id, atMs, ...origin } of unopened) {
     if (!lost.has(id)) {
       const note = { ...origin, schema: 0, bytes: 0, openedAtMs: atMs, isUnopened: true }
-      documents.notes.add(
-        { id: parseId(id) },
-        deleted.has(id) ? { ...note, isDeleted: false } : note,
-      )
+      const clearedMarks = deleted.has(id) ? { isDeleted: false } : {}
+      documents.notes.add({ id: parseId(id) }, { ...note, ...clearedMarks })
     }
   }
 }
@@ -178,9 +183,11 @@ async function move(
   const { promise, resolve, reject } = Promise.withResolvers<MoveOutcome>()
 
   // The new identity is a member, and none of the former ones still is.
-  const hasMoved = () => membership.slot !== undefined && !former.some(({ id }) => roster.find(id))
+  const hasMoved = () =>
+    membership.slot !== undefined && !former.some((keys) => roster.find(keys.id))
 
   replica.onChange = () => {
+    // Only an admin can *rotate* a document's keys, so that the old identity can read no more.
     const willRotate =
       membership.slot?.role === 'admin' && !isUnopened && log.rotationResult !== 'not-allowed'
 
@@ -242,9 +249,9 @@ export async function inheritedAccess(
 
   if (!hasSyncedNames) {
     // Until this device has synced the inherited names once, we fail rather than guess. Falling
-    // back on `derived` would show an empty document in place of the real one. If the user's record
-    // in the directory has a `note`, a replacement has moved documents, and the catalogue must
-    // already contain the inherited ones.
+    // back on `derived` would show an empty document in place of the real one.
+    // A replacement that has moved documents leaves a `note` in the edge's record of the user. The
+    // catalogue must then contain the inherited documents.
     const mustBeInherited = (await getUsers(host.waypost).enrolment())?.note !== undefined
     if (!sync?.synced || (mustBeInherited && !isInherited)) {
       throw notSyncedError(sync?.error)
@@ -254,8 +261,8 @@ export async function inheritedAccess(
   }
 
   // If several inherited documents have this name, every device chooses the same one.
-  const [id] = [...namesById.keys()]
+  const [inheritedId] = [...namesById.keys()]
     .filter((id) => namesById.get(id) === name && id !== toBase64url(derived.id))
     .sort()
-  return id === undefined ? derived : urlAccess(host, { id: parseId(id) })
+  return inheritedId === undefined ? derived : urlAccess(host, { id: parseId(inheritedId) })
 }

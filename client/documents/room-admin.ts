@@ -52,6 +52,7 @@ interface CurrentDocument {
   readonly access: DocumentAccess
   readonly replica: Replica
   readonly document: SyncedDocument
+  /** True if the room had an earlier document, which has been deleted for good. */
   readonly isSuccessor: boolean
 }
 
@@ -108,6 +109,8 @@ export async function undeleteRoomDocument(waypost: Waypost, room: string): Prom
   const host = getFeatureHost(waypost, 'documents')
   const { access, document } = await connectCurrent(host, room, { isRosterOnly: true })
   await document.close()
+
+  // Reading a deleted document erases our stored copy of it. That must be over first.
   await OpenDocuments.of(host).erasures
   await undeleteAtEdge(OpenDocuments.of(host), access, {})
 }

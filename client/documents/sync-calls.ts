@@ -3,6 +3,8 @@
 // - The edits that were *pending* (not yet seen in the edge's log) at the time are in that log.
 // - This client has everything that the edge had at the time. That is so once the edge has answered
 //   a request that we sent after the call, and we have read all that arrived before the answer.
+//
+// A *coverage* is a set of Yjs edits, described by their ids.
 
 import { Coverage } from './coverage.ts'
 import type { DeviceLog } from './device-log.ts'
@@ -81,9 +83,9 @@ export class SyncCalls {
   #isLogged({ edits }: SyncCall): boolean {
     const device = this.#device
 
-    // Computing the log's coverage is expensive, so we skip it when nothing is pending. A frozen
-    // log has discarded its pending updates, so there an empty list does not mean that they were
-    // logged.
-    return (device.pending.size === 0 && !device.isFrozen) || device.coverage.contains(edits)
+    // Computing the log's coverage is expensive, so we skip it when nothing is pending. That proves
+    // nothing if the log is *frozen*: it is being erased, and has discarded its pending updates.
+    const isEverythingLogged = device.pending.size === 0 && !device.isFrozen
+    return isEverythingLogged || device.coverage.contains(edits)
   }
 }

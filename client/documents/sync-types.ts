@@ -1,5 +1,8 @@
 // The interfaces between `LogSync` (log-sync.ts), which syncs a document with the edge, and its
 // surroundings: the socket below it, and the *replica* that owns it and holds the Y.Doc.
+//
+// The edge stores a document as a *log* of encrypted entries. The *roster* is the document's signed
+// list of members.
 
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
@@ -22,6 +25,7 @@ export interface SocketListener {
 export interface LogSocket {
   /** Why the socket is not connected, if known. */
   readonly cause?: unknown
+  /** `responseBytes` is the size of the download with which the edge may answer. */
   send(frame: Uint8Array, responseBytes?: number): void
   close(): void
 }
@@ -38,20 +42,24 @@ export interface SyncPorts {
 }
 
 export interface LogSyncOptions extends SyncPorts {
+  /** The version of the application's data model. */
   readonly schema: number
   readonly membership: Membership
+  /** This device's copy of the log. */
   readonly device: DeviceLog
+  /** Decides when our edits are appended to the log. */
   readonly appends: AppendSchedule
   /** Returns the content of the Y.Doc that is not in the log yet. */
   findUnloggedContent(): Uint8Array | undefined
+  /** Applies updates from the log to the Y.Doc. */
   apply(updates: Uint8Array[]): void
   /** Receives the live frames: edits, presence, and other clients joining or leaving. */
   onLiveFrame(frame: DocumentFrame): void
   /** Called when the edge becomes unreachable or refuses this client. */
   onEdgeLost(): void
   /**
-   * Called when peers turn out to have sent false roster entries, and again when the edge's roster
-   * has been read.
+   * Called with true when roster entries that we got from peers turn out to be false, and with
+   * false once we have read the edge's roster instead.
    */
   onConflictChange(hasConflict: boolean): void
   /** Called when the status may have changed. */

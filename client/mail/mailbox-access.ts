@@ -1,7 +1,9 @@
 // Makes the requests with which envelope-writer.ts writes to a peer's mailbox, trying each edge
 // until one has that mailbox. `fetchBundle` gets a device's *prekeys*, the public keys with which a
 // sender starts an encrypted session. `put` stores *envelopes*, which are encrypted messages.
-// prover.ts makes the proof with which a sender shows that it may write.
+//
+// A sender must prove that it may write (prover.ts). It uses the mailbox's *access key* if the peer
+// has given it one, and otherwise solves the mailbox's *challenge* with a proof of work.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -27,7 +29,7 @@ export interface SealedEnvelope extends Pick<HashedPut, 'envelope' | 'digest' | 
 
 interface PutOptions {
   readonly accessKey: Uint8Array | undefined
-  /** The edge refuses the put if its list of devices differs. `NO_LIST_VERSION` skips the check. */
+  /** The version of the peer's device list that we know. The edge refuses an outdated one. */
   readonly listVersion: string
   /** Whether to do a proof of work if the mailbox refuses the access key. */
   readonly allowsProofOfWork: boolean

@@ -69,7 +69,7 @@ export class Mailboxes {
   readonly #mailState: MailState
   readonly #device: DeviceCredentials
   readonly #stopWatching: (() => void)[] = []
-  /** The machine that paces new attempts after a refusal, and the runner that drives it. */
+  /** Decides when to try again after an edge has refused a mailbox's socket. */
   readonly #reopeningMachine = new ReopeningMachine<OwnMailbox>()
   readonly #reopeningRunner = new MachineRunner<
     ReopeningInput<OwnMailbox>,
@@ -125,9 +125,8 @@ export class Mailboxes {
       watchNetwork(() => this.#reopenRefused()),
       getEdges(this.#host).on('online', (isOnline) => {
         if (isOnline) {
-          // When an edge accepts a room's socket, the client emits this event first and then
-          // forgets its earlier refusals. We wait a microtask, so that our attempt comes after
-          // both.
+          // The client remembers when an edge has refused it, and forgets that only just after this
+          // event. An attempt that did not wait for that would fail at once.
           queueMicrotask(() => this.#reopenRefused())
         }
       }),
@@ -188,7 +187,10 @@ export class Mailboxes {
     }
   }
 
-  /** Runs at the start and then daily, counting the time that the device sleeps. */
+  /**
+   * Erases our expired keys, and renews those that each mailbox hands out to senders. Runs at the
+   * start and then daily. Unlike a timer, a *lease alarm* counts the time that the device sleeps.
+   */
   #refreshKeys(): void {
     this.#nextRefresh = setLeaseAlarm(leaseClockMs() + DAY_MS, () => this.#refreshKeys())
     this.#mailState.eraseExpiredKeys().catch(this.#host.report.failure('erasing expired keys'))
@@ -204,8 +206,8 @@ export class Mailboxes {
   }
 
   /**
-   * Opens a mailbox at every edge that is configured or in use. A mailbox at a discovered edge
-   * stays open after the client has left that edge.
+   * Opens a mailbox at every edge that is configured or in use. A mailbox at an edge that is not
+   * configured stays open after the client has left that edge.
    */
   #openMissing(): void {
     const { working, configured } = getEdges(this.#host)

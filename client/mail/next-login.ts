@@ -19,7 +19,7 @@ import { NO_PREKEYS } from '../../protocol/mail/crypto/prekeys.ts'
 import type { FeatureHost } from '../core/index.ts'
 import { deriveSealingSeed, fetchKeys } from '../users/index.ts'
 
-/** Resolves to a bundle with the peer's verified sealing key. */
+/** Resolves to a bundle of prekeys in which the peer's verified sealing key is the only one. */
 export async function sealingBundle(host: FeatureHost, id: PeerId): Promise<Bundle> {
   const record = { id, userId: id, previousIds: [] }
   const { sealingKey: signedPrekey } = await fetchKeys(host, host.edge, record)
@@ -39,6 +39,8 @@ export async function sealingBundle(host: FeatureHost, id: PeerId): Promise<Bund
  */
 export async function openWithSealingKey(host: FeatureHost, envelope: Uint8Array) {
   const seed = await deriveSealingSeed(host)
+
+  // We pretend to be a device without sessions, whose only prekey is that key and never expires.
   const signed = [{ seed, madeHour: 0, endHour: Infinity, eraseHour: Infinity }]
   const me = { id: host.self.bytes, prekeys: { ...NO_PREKEYS, signed }, sessionRecords: [] }
 

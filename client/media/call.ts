@@ -45,6 +45,7 @@ export interface SharedStream {
   readonly metadata: Uint8Array
 }
 
+/** Calls are numbered, so that a signal of an ended call is not applied to a new one. */
 let lastCallNumber = 0
 
 export class Call {
@@ -68,9 +69,11 @@ export class Call {
     this.events = new CallEvents(endpoint, host, () => this.#blockageWatch.current)
     this.#machine = new CallMachine({
       number: ++lastCallNumber,
+      // If both sides make an offer at once, the *polite* one gives way.
       isPolite: host.self.connectionId < endpoint.connectionId,
     })
 
+    // The machine runs one operation at a time, and creating the connection counts as the first.
     void this.#open()
       .catch(host.report.failure('starting a call'))
       .then(() => this.#dispatch({ kind: 'finished' }))
@@ -188,6 +191,7 @@ export class Call {
 
   #perform(effect: CallEffect<Outgoing>): void {
     if (effect.kind === 'introduce') {
+      // Even an empty signal carries the number of this call, which the endpoint does not know yet.
       return this.#sendSignal({})
     }
 
@@ -297,8 +301,11 @@ export class Call {
   }
 
   #sendSignal(content: SignalContent): void {
+    // The machine adds the numbers of our call and of the endpoint's.
+    const signal = this.#machine.address(content)
+
     // `withLowHostPriority` works around a problem with ICE restarts between Firefox and Chromium.
-    const bytes = utf8(withLowHostPriority(JSON.stringify(this.#machine.address(content))))
+    const bytes = utf8(withLowHostPriority(JSON.stringify(signal)))
 
     // A lost signal needs no handling here, because `onLinkRestored` repeats what is still needed.
     this.#host.peers.send(this.#endpoint, bytes).catch(() => {})
@@ -333,7 +340,7 @@ function toSnapshot(connection: RTCPeerConnection): ConnectionSnapshot {
   return { signalingState, connectionState, hasRemoteDescription: remoteDescription !== null }
 }
 
-/** Checks only the call's number. The browser checks the rest when it applies the signal. */
+/** Checks only `from`, the call's number. The browser checks the rest when it applies it. */
 function decodeSignal(bytes: Uint8Array): Signal | undefined {
   const signal: Signal | undefined = unlessThrown(() => JSON.parse(new TextDecoder().decode(bytes)))
   return Number.isSafeInteger(signal?.from) ? signal : undefined

@@ -62,6 +62,7 @@ export class AddressBook {
   address: PrivateAddress | undefined
   /** The key pairs of `state.prekeys`, with which we open messages. */
   prekeys: readonly KemKeyPair[] = []
+  /** What we have stored. Like the fields above, it changes only through `update`. */
   state: LocalState
   readonly contacts = new BoundedMap<PeerId, PrivateAddress>(CONTACTS_MAX, (_, id) =>
     this.forget(id),
@@ -111,12 +112,13 @@ export class AddressBook {
     const { suite } = this.#host
     const { delivery = this.address?.delivery, ranking = this.state.ranking, renew } = changes
 
+    // All addresses have the same lifetime, so comparing their expiries compares their ages.
     const endSeconds = Math.floor((nowMs + ADDRESS_DAYS * DAY_MS) / 1_000)
     const isFirstUpdate = this.prekeys.length === 0
     const isADayOld = endSeconds - this.state.endSeconds > DAY_MS / 1_000
-    const isDue = isFirstUpdate || isADayOld
+    const shouldRefreshPrekeys = isFirstUpdate || isADayOld
 
-    const needsAddress = isDue || renew || delivery !== this.address?.delivery
+    const needsAddress = shouldRefreshPrekeys || renew || delivery !== this.address?.delivery
     if (!needsAddress) {
       if (ranking !== this.state.ranking) {
         await this.#saveState({ ...this.state, prekeys: this.#retainedPrekeys(nowMs), ranking })
@@ -126,7 +128,7 @@ export class AddressBook {
 
     const prekeys = this.#retainedPrekeys(nowMs)
     const prekeyAgeMs = nowMs - (prekeys[0]?.madeAtMs ?? 0)
-    if (isDue && prekeyAgeMs > MAIL_PREKEY_ROTATION_MS) {
+    if (shouldRefreshPrekeys && prekeyAgeMs > MAIL_PREKEY_ROTATION_MS) {
       prekeys.unshift({ seed: suite.random(SIZES.kemSeed), madeAtMs: nowMs })
     }
 
@@ -140,7 +142,7 @@ export class AddressBook {
       endSeconds: Math.max(endSeconds, this.state.endSeconds + 1),
     })
 
-    if (isDue) {
+    if (shouldRefreshPrekeys) {
       this.prekeys = await Promise.all(prekeys.map(({ seed }) => suite.kem.keyPair(seed)))
     }
 

@@ -54,16 +54,13 @@ export async function openPrivateRoutes(
 
   const host = getFeatureHost(waypost, 'private')
   host.peers.requireRight('mail')
-  getEdges(host).forgetRefusal()
+  getEdges(host).forgetRefusal() // The user may have signed in since an edge refused us.
 
   const create = async (resource: Resource<HandleEvents>) => {
     const { closed } = resource
 
     // Opening has two steps that can time out, and each sets the error that explains it.
-    resource.timeoutError = () =>
-      new WaypostError('timeout', 'this identity already has private routes open in another tab', {
-        hint: 'Close them there first.',
-      })
+    resource.timeoutError = openElsewhereError
 
     const onLost = () => void resource.end(lockLostError())
     const unlock = await host.storage.lock('tab', { onLost })
@@ -83,6 +80,7 @@ export async function openPrivateRoutes(
       Inbox.restore(host),
     ])
 
+    // With `hop`, we also forward for others. A string asks for a *layer*: a place on their routes.
     const hopCode = hop === false ? undefined : await loadCode(() => import('./hop.ts'))
     closed.throwIfAborted()
 
@@ -97,7 +95,7 @@ export async function openPrivateRoutes(
 
   return openHandle(host, {
     title: 'private routing',
-    key: '',
+    key: '', // Calls with the same key share what they open, and here all calls do.
     events: [],
     limits: signal ? { timeoutMs, signal } : { timeoutMs },
     settings: {
@@ -108,13 +106,18 @@ export async function openPrivateRoutes(
     },
     create,
     api: ({ channels, address, status }, handle) => {
-      const channel = ((name, options) =>
-        channels.open(name, options, handle)) as PrivateRoutes['channel']
+      const channel = ((name, channelOptions) =>
+        channels.open(name, channelOptions, handle)) as PrivateRoutes['channel']
 
-      // The number is the position of the method's options among its arguments.
+      // `guard` ends calls of `address()` when the handle closes. Its options are argument 0.
       return handle.guard({ channel, address, status }, { address: 0 })
     },
   })
+}
+
+function openElsewhereError(): WaypostError {
+  const problem = 'this identity already has private routes open in another tab'
+  return new WaypostError('timeout', problem, { hint: 'Close them there first.' })
 }
 
 /** Validates the options, and fills in their defaults. */

@@ -23,7 +23,9 @@ const getOpenTopics = oncePer((host: FeatureHost) => {
       .flatMap((endpoint) => getLinks(host).find(endpoint) ?? [])
       .filter(({ isReachable }) => isReachable)
       .map(({ endpoint, receivedAtMs, roundTripMs }) => {
-        return { peer: endpoint.id, direct: receivedAtMs !== undefined, roundTripMs }
+        // Only a link with an open direct connection has this time.
+        const direct = receivedAtMs !== undefined
+        return { peer: endpoint.id, direct, roundTripMs }
       })
 
   extendCore(host, { topicLinks })

@@ -25,6 +25,7 @@ const NO_PASSWORDS: Refusal = {
     'this room cannot have a password; add it to the setting AGREEMENT_PASSWORD_ROOMS of the edge',
 }
 
+/** A socket's *lease* is its time-limited access, and describes its user as JSON. */
 export function readUserId(lease: Pick<Lease, 'user'> | undefined): string | undefined {
   return lease && (JSON.parse(lease.user) as { userId?: string }).userId
 }
@@ -36,6 +37,8 @@ export function readUserId(lease: Pick<Lease, 'user'> | undefined): string | und
 export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
   // The object's name is the network, a separator, and the room's name.
   const roomName = (room.ctx.id.name ?? '').slice(room.network.length + 1)
+
+  // This setting lists the rooms that may have an agreement, and may not have a password.
   if (findRoomSetting(room.env as RoomLists, roomName) !== 'AGREEMENT_ROOMS') {
     return undefined
   }
@@ -47,10 +50,10 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
   }
 
   return {
-    observe() {},
-    admit({ peer, stay }, lease) {
+    observe() {}, // Bans do not depend on what happens in the room.
+    admit({ peer, stay: membership }, lease) {
       // Bans must apply to everyone in this room, so nobody may join it with a password.
-      if (stay && hasPasswordProof(stay.credentials)) {
+      if (membership && hasPasswordProof(membership.credentials)) {
         return NO_PASSWORDS
       }
 
@@ -66,6 +69,7 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
         }
       }
 
+      // Remove the members that are banned now.
       room.banWhere(isBanned, BANNED)
     },
   }

@@ -53,13 +53,14 @@ interface MailboxParts {
 }
 
 export class EnvelopeQueue {
+  /** How often a read or a write of the storage has failed. */
   storeFailures = 0
   readonly #parts: MailboxParts
   /** Loaded on first use, because many calls do not need it, and its index is slow to load. */
   #machine: MailboxMachine | undefined
   /** The latest storage error. A put rethrows it if its cause was a Cloudflare quota. */
   #storeError: unknown
-  /** The machine's `changes` at the last report to the metrics service. */
+  /** The machine's count of stored and deleted envelopes at our last report of the metrics. */
   #reportedChanges = 0
 
   constructor(parts: MailboxParts) {
@@ -97,15 +98,17 @@ export class EnvelopeQueue {
         refusal = outcome
       }
 
-      if (outcome.ok && !outcome.known) {
+      // An envelope is `known` if the mailbox already had it.
+      const isNewlyStored = outcome.ok && !outcome.known
+      if (isNewlyStored) {
         needsPush ||= wakesOwner(put)
       } else {
         budget.refund(payer, putCost(put))
       }
     }
 
-    // `#dispatch` reports to the metrics service only if the machine's `changes` counter has moved.
-    // Refusals and duplicates change the metrics without moving it, so we report them here.
+    // `#dispatch` reports the metrics only when an envelope was stored or deleted. Refusals and
+    // duplicates are counted too, so we report them here.
     if (refusal !== undefined || stored.some(({ known }) => known)) {
       reporter.scheduleReport(payer)
     }
@@ -126,7 +129,7 @@ export class EnvelopeQueue {
     return refusal
   }
 
-  /** Counts a put whose proof was refused, and which therefore never reaches `payAndStore`. */
+  /** Counts a put that never reaches `payAndStore`, because its sender may not write here. */
   countRefusal(reason: MailRefusal, payer: Payer): void {
     this.#loadMachine().countRefusal(reason)
     this.#parts.reporter.scheduleReport(payer)
@@ -161,7 +164,8 @@ export class EnvelopeQueue {
     const firstPage = () => machine.page(undefined, Infinity, Date.now())?.envelopes ?? []
 
     for (let page = firstPage(); page.length > 0; page = firstPage()) {
-      if (!this.delete(page.map(({ id }) => id))) {
+      const deletedCount = this.delete(page.map(({ id }) => id)) ?? 0
+      if (deletedCount === 0) {
         throw this.#storeError
       }
     }
@@ -203,7 +207,7 @@ export class EnvelopeQueue {
 
   // ---- the machine ------------------------------------------------------------------------------
 
-  /** A new machine resumes every open socket, as one that has survived hibernation. */
+  /** Creates the machine if necessary. After hibernation, it resumes the owner's open socket. */
   #loadMachine(): MailboxMachine {
     if (this.#machine !== undefined) {
       return this.#machine

@@ -11,6 +11,7 @@ export const ACCESS_KEY_HEADER = 'Waypost-Key'
 
 export interface ChunkUpload {
   readonly index: number
+  /** The encrypted chunk. */
   readonly sealed: Uint8Array
   /** The size of the whole file. */
   readonly size: number
@@ -56,7 +57,7 @@ export interface AttachmentService {
   put(upload: ChunkUpload): Promise<PutResult>
   /** Returns undefined unless the attachment is complete. */
   read(index: number): Uint8Array | undefined
-  /** Cancels the expiry of a complete or detached attachment. Returns false if there is none. */
+  /** Cancels the expiry, and undoes `detach`. Returns false if there is no complete attachment. */
   keep(): boolean
   /** Hides a complete attachment, and deletes it after this time unless `keep` is called. */
   detach(ttlMs: number): void
@@ -82,8 +83,10 @@ export function getAttachment(env: ServiceEnv, owner: string, id: string) {
 
 /** Reads the name `network/id`, `network/document/id` or `network/document/room/id`. */
 export function parseObjectName(name: string): AttachmentAddress {
-  const [, document, ...roomParts] = name.split('/').slice(0, -1)
   const id = name.slice(name.lastIndexOf('/') + 1)
+
+  // A room's name may itself contain slashes.
+  const [_network, document, ...roomParts] = name.split('/').slice(0, -1)
   const room = roomParts.length === 0 ? undefined : roomParts.join('/')
 
   return { id, document, room }

@@ -12,13 +12,14 @@ import {
   readPercentile,
 } from './metrics.ts'
 
+/** Values whose names do not end in `Ms` are fractions, here and in the thresholds. */
 const GOALS = { edgeRttMs: 50, errors: 0.001, availability: 0.9999, linkRttMs: 100, loss: 0.001 }
 const ALERT_THRESHOLDS = {
   edgeRttMs: 150,
   errors: 0.01,
   availability: 0.999,
   loss: 0.01,
-  split: 0.1,
+  partitionedRooms: 0.1,
 }
 /**
  * Minimum number of events needed to raise an alert. Depending on the alert, the events are failed
@@ -30,6 +31,7 @@ const ALERT_SAMPLES_MIN = 100
 
 /** The result of comparing the metrics with one goal. */
 export interface Finding {
+  /** The measurement as a sentence for the operator. */
   readonly value: string
   readonly isMet: boolean
   readonly isAlarming: boolean
@@ -91,7 +93,12 @@ function checkErrors(metrics: Metrics): Finding | undefined {
     return undefined
   }
 
-  const mostFrequent = (kind: string) => listCounts(metrics, kind)[0]?.[0]
+  const mostFrequent = (kind: string) => {
+    const [label] = listCounts(metrics, kind)[0] ?? []
+    return label
+  }
+
+  // Errors are counted by route, by region, and by the class of the Durable Object that failed.
   const route = mostFrequent('failedRoute')
   const region = mostFrequent('errors')
   const objectClass = mostFrequent('failedClass')
@@ -215,7 +222,7 @@ function checkPartitions(metrics: Metrics): Finding | undefined {
   return {
     value: `${percent(share)} of rooms were partitioned. The largest diameter is ${diameter}`,
     isMet: partitionedRooms === 0,
-    isAlarming: share >= ALERT_THRESHOLDS.split && partitionedRooms >= ALERT_EVENTS_MIN,
+    isAlarming: share >= ALERT_THRESHOLDS.partitionedRooms && partitionedRooms >= ALERT_EVENTS_MIN,
   }
 }
 

@@ -9,6 +9,7 @@ export interface GroupLink {
   readonly to: string
   readonly path: Path
   readonly rttMs: number | null
+  /** True if only one of the two peers has reported the link. */
   readonly oneSided: boolean
 }
 
@@ -21,8 +22,8 @@ export class LinksBetweenGroups {
 
   /** Adds those of a room's links whose ends pass the test. */
   add({ members, outsideLinks = [] }: RoomDetail, isWanted: (from: string, to: string) => boolean) {
-    for (const { member, peer: to, path, rttMs } of outsideLinks) {
-      const from = members[member]?.[0]
+    for (const { member: reporterIndex, peer: to, path, rttMs } of outsideLinks) {
+      const from = members[reporterIndex]?.[0] // A member is a tuple that starts with its id.
       if (from === undefined || from === to || !isWanted(from, to)) {
         continue
       }
@@ -32,7 +33,8 @@ export class LinksBetweenGroups {
       if (firstReport === undefined) {
         this.#links.set(key, { from, to, path, rttMs, oneSided: true })
       } else if (firstReport.from === to) {
-        // This is the other end's report, which confirms the link.
+        // This is the other end's report, which confirms the link. If it is not direct for this
+        // end, it counts as relayed.
         this.#links.set(key, {
           ...firstReport,
           path: path === 'direct' ? firstReport.path : 'relay',

@@ -65,14 +65,17 @@ export class Dialler<Peer> implements Machine<DiallerInput<Peer>, DiallerEffect>
       case 'reported':
         return [...this.#replaceAddresses(input.source, input.addresses), ...this.#dialDue(nowMs)]
 
-      case 'reached':
-        this.#endAttempt(input.attempt, nowMs).peer = input.peer
+      case 'reached': {
+        const target = this.#endAttempt(input.attempt, nowMs)
+        target.peer = input.peer
         return []
+      }
 
       case 'failed': {
         const { attempt, cause } = input
         const { attemptCount } = this.#endAttempt(attempt, nowMs)
-        return attemptCount === 1 ? [{ kind: 'unreachable', attempt, cause }] : []
+        const isFirstFailure = attemptCount === 1
+        return isFirstFailure ? [{ kind: 'unreachable', attempt, cause }] : []
       }
 
       case 'wake':
@@ -120,8 +123,8 @@ export class Dialler<Peer> implements Machine<DiallerInput<Peer>, DiallerEffect>
 
     for (const target of this.#targets.values()) {
       // While the peer at this address is connected, we reset the backoff for when it is lost.
-      const needsNoDial = target.peer !== undefined && !this.#options.isWanted(target.peer)
-      if (needsNoDial) {
+      const isAlreadyFound = target.peer !== undefined && !this.#options.isWanted(target.peer)
+      if (isAlreadyFound) {
         target.attemptCount = 0
       } else if (nowMs >= target.dueAtMs) {
         const [source = ''] = target.sources

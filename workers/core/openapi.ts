@@ -160,6 +160,7 @@ function describeOperation(methodAndPath: string, tag: string, route: Route): Js
     ...Object.entries(headers).map(([name, schema]) => describeParameter(name, schema, 'header')),
   ]
 
+  // A route can refuse a name if it has one in its path, or takes a network.
   const hasNames = 'network' in query || 'path' in route
   const codes = [errors, COMMON_ERRORS, hasNames ? NAME_ERRORS : {}, accessErrors]
 
@@ -236,9 +237,10 @@ function describeResponses(successes: Route['responses'], errors: readonly Error
 
   // Several checks can share a status, so their codes are merged into one response.
   const entries = errors.flatMap((codes) => Object.entries(codes))
-  for (const [status, group] of Map.groupBy(entries, ([status]) => status)) {
-    const codes = new Set(group.flatMap(([, codes]) => codes))
-    responses[status] = describeResponse(errorBody([...codes].sort(), successes[Number(status)]))
+  const entriesByStatus = Map.groupBy(entries, ([status]) => status)
+  for (const [status, group] of entriesByStatus) {
+    const merged = new Set(group.flatMap(([, codes]) => codes))
+    responses[status] = describeResponse(errorBody([...merged].sort(), successes[Number(status)]))
   }
 
   return responses

@@ -155,6 +155,7 @@ export async function admitUser(
     owner = await readCached(c, entryByPeer, id, () => findOwnerEntry(c, id))
   }
 
+  // An entry's `id` is the user's current identity.
   if (owner !== undefined && owner.id !== id) {
     return userRefusal('identity-replaced')
   }
@@ -175,8 +176,8 @@ export async function admitUser(
 
   c.set('grant', grant)
 
-  // A new identity must be able to set itself up, even if a thief has used up the user's storage
-  // budget. So for a short time, it may use the part that is reserved for recovery.
+  // Whoever stole the old identity may have used up the user's storage budget. The new one must
+  // still be able to set itself up, so for a short time it may use a reserve.
   const isJustReplaced = Date.now() < (owner?.replacedAtMs ?? 0) + SETTLING_MS
   c.set('mayUseReserve', isJustReplaced)
 

@@ -57,8 +57,8 @@ export const getEdges = /* @__PURE__ */ oncePer((host: FeatureHost): EdgeDirecto
 
 /** Implements `EdgeDirectory.recommend`. */
 export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
-  // Clients of a closed edge ignore recommendations, because a third party's edge would admit users
-  // whom the closed edge refuses.
+  // A *closed* edge admits only users with a token. Its clients ignore recommendations, because a
+  // third party's edge would admit users whom it refuses.
   const hasClosedEdge = edges.configured.some(({ info }) => info?.checksAccess)
   if (!mayUseDiscoveredEdges(edges.client) || hasClosedEdge) {
     return false
@@ -66,8 +66,8 @@ export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
 
   edges.recommended = urls.filter((url) => edges.configured.every((edge) => edge.url.href !== url))
 
-  // Failover may not start until a socket fails, but `status()` should already list the recommended
-  // edges. So we build that list here.
+  // *Failover*, which switches between edges, may not start until a socket fails. `status()` should
+  // list the recommended edges before that, so we build the list here.
   const current = {
     url: edges.current.url.href,
     state: 'healthy',

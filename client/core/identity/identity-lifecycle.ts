@@ -11,18 +11,18 @@
 
 import { type Changes, type Storage, storageBelow } from './storage.ts'
 
-// The next four constants are prefixes of storage keys, each followed by a peer id.
+// The next four constants are prefixes of paths in the storage, each followed by a peer id.
 
 /** The root of a key that has been replaced. */
 export const FORMER_PREFIX = 'identity/former/'
 /** The root that an unfinished replacement was moving documents to. */
 export const ATTEMPTED_PREFIX = 'identity/attempted/'
-/** Marks a key that the edge has refused, so that the next `connect()` calls `secret()` again. */
+/** Marks a key that the edge has refused. The next `connect()` asks the application again. */
 export const OUTDATED_PREFIX = 'identity/outdated/'
 
 /**
- * Marks the identity's first key, whose data is not in a folder. If `secret()` gives a wrong
- * answer, another key replaces it for a while. The mark lets it find its data again when it
+ * Marks the identity's first key, whose data is not in a folder. If the application supplies a
+ * wrong secret, another key replaces it for a while. The mark lets it find its data again when it
  * returns.
  */
 export const FIRST_PREFIX = 'identity/first/'
@@ -34,7 +34,7 @@ export const FIRST_PREFIX = 'identity/first/'
 const USER_DATA = /^(identity|connections|blocked|documents|users\/[^/]+\/pins)\//
 const keyFolder = (id: string) => `key ${id}/`
 
-/** Returns the storage of one of the identity's keys. */
+/** Returns the storage of the key with this peer id. `hasFormer` is true after a replacement. */
 export async function storageOfKey(storage: Storage, id: string, hasFormer: boolean) {
   const isFirstKey = !hasFormer || (await storage.get(FIRST_PREFIX + id)) !== undefined
   return isFirstKey ? storage : storageBelow(storage, keyFolder(id), USER_DATA)
@@ -42,12 +42,12 @@ export async function storageOfKey(storage: Storage, id: string, hasFormer: bool
 
 /** Returns the changes that delete all data that the key with this id cannot use. */
 export async function leftoverDeletions(storage: Storage, id: string): Promise<Changes> {
-  const isUsable = (key: string) => {
-    const isLastingUserData = USER_DATA.test(key) && !key.startsWith(ATTEMPTED_PREFIX)
-    return isLastingUserData || key.startsWith(keyFolder(id))
+  const isUsable = (path: string) => {
+    const isLastingUserData = USER_DATA.test(path) && !path.startsWith(ATTEMPTED_PREFIX)
+    return isLastingUserData || path.startsWith(keyFolder(id))
   }
 
   const entries = await storage.list('')
-  const unusable = entries.filter(([key]) => !isUsable(key))
-  return new Map(unusable.map(([key]) => [key, undefined]))
+  const unusable = entries.filter(([path]) => !isUsable(path))
+  return new Map(unusable.map(([path]) => [path, undefined]))
 }

@@ -54,7 +54,7 @@ export class DeferredKeySession {
     if (!isGuest(member)) {
       this.#run((session) => session?.left(member, isRevoked, atMs))
     } else if (isRevoked) {
-      // A guest gets no key, but it may still hold one from an earlier join as a full member.
+      // A guest is a member that gets no key, but it may hold one from an earlier join.
       this.outsiderRevoked()
     }
   }

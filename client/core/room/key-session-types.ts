@@ -14,8 +14,12 @@ export interface ClientServices {
   dropped(reason: DropReason): void
 }
 
-/** How we present ourselves in a room. A password's proof and key are added before we connect. */
+/**
+ * How we present ourselves in a room. If the room has a password, the join sets `passwordKey` and
+ * appends a proof of the password to `credentials`, before it connects.
+ */
 export interface Membership {
+  /** The room's name. */
   readonly name: string
   credentials: Uint8Array
   passwordKey?: Uint8Array
@@ -23,16 +27,17 @@ export interface Membership {
 
 /** How a key session writes to its room. */
 export interface KeySessionPort {
-  /** Appends an epoch record to the log. Report its position with `recordAppended`. */
+  /** Appends an epoch record to the log. The session learns its position from `recordAppended`. */
   append(frame: Uint8Array): void
   /** Appends a frame whose confirmation nobody waits for. */
   appendNotice(frame: Uint8Array): void
-  /** Our presence must be sealed again, because its key is many epochs old. */
+  /** Encrypts and publishes our presence again, because the key that it used is many epochs old. */
   resealPresence(): void
   /** Identifies the current log. A restart of the edge begins another. */
   logId(): number
 }
 
+/** What the session needs to know about a member. */
 export type KeyMember = Pick<
   KnownMember,
   | 'id'
@@ -56,6 +61,7 @@ export interface Placement {
   readonly isReachable: boolean
 }
 
+/** To *seal* a frame is to encrypt and sign it. */
 export interface SealOptions {
   /**
    * Normally a key stays in use for up to 30 seconds after one of its holders has left. If this is

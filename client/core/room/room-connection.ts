@@ -32,8 +32,8 @@ export interface ConnectionListener {
    */
   readonly proven?: WeakSet<KnownMember>
   /**
-   * The edge may have admitted us while the listener is still holding up the join, as it does to
-   * check a password. This is then the error to report if the join times out.
+   * The error to report if the join times out although the edge has admitted us, because the
+   * listener is still checking a password, for example.
    */
   readonly timeoutError?: WaypostError | undefined
   /** Called on each new socket, before the missed entries are replayed. `entered` follows them. */
@@ -76,6 +76,7 @@ export interface RoomConnectionOptions {
   readonly credentials?: Uint8Array
   readonly metadata: Uint8Array
   readonly firstJoinWithinMs: number
+  /** Treats a member that has lost its socket as gone, instead of waiting for it to return. */
   readonly dropsLostMembers?: boolean
   /** A join that `connect()` began before the core had loaded. We take over its socket. */
   readonly earlyJoin?: EarlyJoin | undefined

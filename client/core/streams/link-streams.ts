@@ -19,7 +19,7 @@ export interface LinkStreamsOptions {
   readonly peer: PeerId
   /** True for exactly one of the two peers, which uses the even stream numbers. */
   readonly even: boolean
-  /** The machine of an earlier link to the same endpoint. */
+  /** The machine to continue with, if an earlier link to the same endpoint has left one. */
   readonly machine?: StreamsMachine | undefined
 }
 
@@ -94,8 +94,8 @@ export class LinkStreams {
   }
 
   /**
-   * Ends the streams of a room. Resolves when the peer has been notified and has received our
-   * earlier confirmations.
+   * Ends the streams of a room. Resolves when the peer has been notified and has received all
+   * earlier messages.
    */
   async closeRoom(room: string): Promise<void> {
     for (const stream of this.#open.values()) {
@@ -108,8 +108,8 @@ export class LinkStreams {
   }
 
   /**
-   * Ends all streams. Resolves when the peer has been notified and has received all earlier
-   * messages.
+   * Ends all streams because the client is closing. Resolves when the peer has been notified and
+   * has received all earlier messages.
    */
   async shutDown(): Promise<void> {
     this.#isClosing = true
@@ -128,6 +128,7 @@ export class LinkStreams {
     return this.#machine
   }
 
+  /** Fails all streams because the client is closing. Unlike `shutDown`, it waits for nothing. */
   close(): void {
     this.#isClosing = true
     this.failAll()

@@ -23,10 +23,14 @@ interface Measurement<Value> {
 }
 
 export class LocalNetwork {
-  /** The most recently measured NAT type. Undefined before the first direct attempt. */
+  /**
+   * The most recently measured NAT type, which is kept after a change of network. Undefined before
+   * the first direct attempt.
+   */
   nat: NatType | undefined
   readonly #edges: Edges
   readonly #servers: IceServers
+  /** The connector creates direct connections. Node peers and browsers have different ones. */
   readonly #getConnector: () => Connector | undefined
   /** Undefined until the NAT of the current network is measured. */
   #currentNetwork: { readonly nat: NatType; readonly info: EdgeInfo | undefined } | undefined
@@ -35,7 +39,7 @@ export class LocalNetwork {
   #hasMoved = false
   /** Keyed by the host of the TURN server. */
   readonly #turnTimes = new Map<string, Measurement<number | undefined>>()
-  /** We report each kind of attempt only once. */
+  /** An attempt's *kind* is both NAT types and the peer's provider. We report each kind once. */
   readonly #reportedKinds = new Set<string>()
 
   constructor(edges: Edges, servers: IceServers, getConnector: () => Connector | undefined) {
@@ -54,7 +58,8 @@ export class LocalNetwork {
     }
 
     // Only the connector of a Node peer detects the NAT itself.
-    const isNode = this.#getConnector()?.detectNat === undefined ? undefined : true
+    const detectsNatItself = this.#getConnector()?.detectNat !== undefined
+    const isNode = detectsNatItself ? true : undefined
 
     // Before the measurement, we know only our site, and after a change of network not even that.
     if (this.#currentNetwork === undefined) {
@@ -101,6 +106,7 @@ export class LocalNetwork {
     this.#turnTimes.clear()
   }
 
+  /** Measures the latency of a TURN server, unless there is a recent measurement. */
   timeTurn(host: string, server: IceServer): Promise<number | undefined> {
     const last = this.#turnTimes.get(host)
     const measurement = isFresh(last) ? last : { atMs: nowMs(), done: timeTurnServer(server) }

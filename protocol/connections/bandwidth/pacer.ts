@@ -146,7 +146,8 @@ export class Pacer {
     // We slow down only if a full set of probes was delayed, and speed up only if the last one was
     // not.
     const isCongested = queueDelaysMs.length === FILTER_PROBES && queueMs > targetMs
-    const isQueueShort = (queueDelaysMs.at(-1) as number) < Math.max(allowedDelayMs, this.#jitterMs)
+    const lastDelayMs = queueDelaysMs.at(-1) as number
+    const isQueueShort = lastDelayMs < Math.max(allowedDelayMs, this.#jitterMs)
 
     if (isCongested) {
       this.#slowDown(this.#bottleneckKbps(), queueMs, nowMs)
@@ -167,8 +168,10 @@ export class Pacer {
 
     this.#shortestMs = Math.min(this.#shortestMs, roundTripMs)
 
-    const stepMs = Math.abs(roundTripMs - (this.#recentProbes.at(-1)?.roundTripMs ?? roundTripMs))
-    this.#jitterMs += (Math.min(stepMs, OVERDUE_MS) - this.#jitterMs) / JITTER_PROBES
+    // Jitter is the average change from one probe to the next. A cap limits the effect of outliers.
+    const previousMs = this.#recentProbes.at(-1)?.roundTripMs ?? roundTripMs
+    const changeMs = Math.min(Math.abs(roundTripMs - previousMs), OVERDUE_MS)
+    this.#jitterMs += (changeMs - this.#jitterMs) / JITTER_PROBES
 
     const probe = { sentAtMs: this.#probeSentAtMs, roundTripMs }
     this.#recentProbes = [...this.#recentProbes, probe].slice(-FILTER_PROBES)

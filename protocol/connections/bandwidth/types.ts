@@ -1,4 +1,5 @@
-// The configuration, inputs and effects of the bandwidth machine.
+// The configuration, inputs and effects of the bandwidth machine, which decides when this client
+// may send how many bytes to each peer.
 //
 // Each request to send has a *ticket*, and is answered by one `grant` with the same ticket. *Live*
 // traffic is that of a call, a game or a live stream.
@@ -13,9 +14,11 @@ export interface BandwidthConfig {
   readonly getRoundTripMs: (peer: string) => number | undefined
 }
 
-/** What a receiver asks of a sender: to let bulk streams yield, and to keep to a rate. */
+/** What a receiver asks of a sender. */
 export interface Limit {
+  /** True if the receiver has live traffic, for which the sender's bulk streams must make way. */
   readonly isLive: boolean
+  /** The rate that the sender must not exceed. */
   readonly kbps: number
 }
 
@@ -30,7 +33,7 @@ export type BandwidthInput =
   | ({ readonly kind: 'fragment'; readonly isCounted: boolean } & SendRequest)
   /** A stream may be granted fewer bytes than it requested. */
   | ({ readonly kind: 'stream' } & SendRequest)
-  /** The peer acknowledged data from our streams, or sent us data on its streams. */
+  /** The peer acknowledged data from our streams (`isOurs`), or sent us data on its streams. */
   | {
       readonly kind: 'moved'
       readonly peer: string

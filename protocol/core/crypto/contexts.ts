@@ -1,6 +1,9 @@
 // Domain separation strings for signatures and derived keys. A signature is valid only in its own
 // context, so a peer cannot be tricked into signing something for a different purpose. The number
 // is the protocol version. Features have their own files, such as protocol/mail/crypto/labels.ts.
+//
+// A *pass* is a client's ticket for the edge, which it gets by signing the edge's *challenge*. A
+// *compact* signature uses only Ed25519, whereas a full one also uses ML-DSA.
 
 import { utf8 } from '../base/bytes.ts'
 
@@ -36,8 +39,11 @@ export const PASS_KEY_LABEL = /* @__PURE__ */ utf8('waypost/1 pass key')
 /** These two labels derive the seeds of an identity's signing keys. */
 export const ML_DSA_SEED_LABEL = /* @__PURE__ */ utf8('waypost/1 ml-dsa seed')
 export const ED25519_SEED_LABEL = /* @__PURE__ */ utf8('waypost/1 ed25519 seed')
+/** For the hash of a peer's public keys, which is its id. */
 export const PEER_ID_LABEL = /* @__PURE__ */ utf8('waypost/1 peer id')
+/** For the hash of the edge's origin and the network, which a request for a pass signs. */
 export const AUDIENCE_LABEL = /* @__PURE__ */ utf8('waypost/1 audience')
+/** For the hash by which a pass names its network. */
 export const NETWORK_LABEL = /* @__PURE__ */ utf8('waypost/1 network')
 /**
  * This label is hashed together with the peer id, so that two peers never have the same session id.

@@ -1,6 +1,8 @@
 // The two ways in which a link with a direct path sends data more than once, so that a lost packet
 // delays nothing. Datagrams can be repeated on the direct path, and the application's critical
 // messages can take the relay as well.
+//
+// A *lane* is an ordered queue of a link's reliable messages, which it sends in *fragments*.
 
 import { encode } from '../base/basic-codecs.ts'
 import type { LinkDataFrame } from '../wire/frames.ts'
@@ -12,6 +14,7 @@ import type { SendingLane } from './sender.ts'
 export class DatagramPacker {
   readonly #settings: Partial<LinkSettings>
   #lastNumber = 0
+  /** Sends copies of recent datagrams along with a new one. Undefined while that is turned off. */
   #repeater: Repeater | undefined
 
   constructor(settings: Partial<LinkSettings>) {
@@ -64,7 +67,7 @@ export function isWorthDuplicating({ inFlight, lane, bytesInFlight }: SendingLan
   return bytesInFlight + unsentBytes <= FRAGMENT_BYTES_MAX
 }
 
-/** Duplicates the fragments in flight that follow the last one which has been sent twice. */
+/** Returns copies of the newest unacknowledged fragments, back to one that was already resent. */
 export function duplicateInFlight(sending: SendingLane): LinkDataFrame[] {
   const newestFirst: LinkDataFrame[] = []
 

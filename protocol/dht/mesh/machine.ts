@@ -65,12 +65,13 @@ export class MeshNode implements MeshMachine {
   }
 
   receive(input: MeshInput, nowMs: number): readonly MeshEffect[] {
+    // All parts read the time from the shared state, and add their effects to it.
     this.#state.nowMs = nowMs
     this.#state.dateMs = this.#toWallClock?.(nowMs) ?? nowMs
     this.#state.effects = []
 
     this.#applyInput(input)
-    this.#lookups.settle()
+    this.#lookups.settle() // Any input may have finished a lookup, or let it go on.
 
     return this.#state.effects
   }

@@ -84,6 +84,8 @@ export class ExpirySweeper {
       // Give the space of each deleted row back to its owner's quota.
       for (const { owner, bytes, head } of page.deleted) {
         quota.addUsage(owner, -1, -bytes)
+
+        // The rows of one provider list share its signed header, which the last of them frees.
         if (head !== undefined) {
           quota.releaseHead(head, 1)
         }

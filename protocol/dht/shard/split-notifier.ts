@@ -1,5 +1,6 @@
-// Schedules the reports with which a shard tells its parent about splits, and repeats them until
-// the parent has confirmed them.
+// A *shard* of the DHT stores the keys with one prefix. When it grows too large, it *splits* into
+// two children. This class schedules the reports with which a shard tells its own parent about
+// splits, and repeats them until the parent has confirmed them.
 
 import { backoffMs } from '../../core/base/backoff.ts'
 import { NEVER } from '../../core/base/units.ts'

@@ -33,12 +33,15 @@ export async function sealFirst(
 ): Promise<Uint8Array> {
   const { oneTimeId, ciphertext, psk, initialMessage, signedPrekey } = introduction
 
-  // Each step appends one encrypted part, and authenticates everything before it.
+  // The envelope starts with unencrypted fields. In a later message, the tag identifies the
+  // session. A first message has a random one, so that it looks the same.
   const salt = suite.random(SALT_BYTES)
   const outside = writeOutside({ salt, tag: suite.random(TAG_BYTES) })
-  const { ciphertext: slot, sharedSecret } = await encapsulateTo(suite, signedPrekey)
-  const prefix = concat([outside, slot])
+  const { ciphertext: encapsulation, sharedSecret } = await encapsulateTo(suite, signedPrekey)
+  const prefix = concat([outside, encapsulation])
 
+  // Each of the next steps appends one encrypted part, and authenticates everything before it. The
+  // *address* tells the recipient which session and one-time prekey to use.
   const addressKey = await deriveAddressKey(suite, sharedSecret, recipient)
   const address = t.encode(ADDRESS, { oneTimeId, ciphertext, session: session.id, number })
   const sealedAddress = await addressKey.key.seal(addressKey.nonce, prefix, address)
@@ -76,8 +79,8 @@ export async function sealLater(
   const salt = suite.random(SALT_BYTES)
   const outside = writeOutside({ salt, tag: await computeTag(suite.hash, headerKeys.tags, salt) })
 
-  // All KEM ciphertexts look alike, so the decoy can be encapsulated to any key. The resulting
-  // secret is discarded.
+  // A first message has a KEM ciphertext at this offset. If this envelope is large enough to be
+  // mistaken for one, it gets a decoy there. All KEM ciphertexts look alike, so any key will do.
   const decoy = hasSlot(size) ? await encapsulateTo(suite, ratchetKey) : undefined
   const prefix = decoy === undefined ? outside : concat([outside, decoy.ciphertext])
 

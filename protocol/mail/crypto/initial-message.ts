@@ -10,6 +10,9 @@
 // none. The sender repeats its introduction in every message until it gets a reply, so it has to
 // store it. It stores only the ciphertext, which it cannot decapsulate itself. An attacker who
 // steals its storage therefore cannot derive the keys of the messages that it has sent.
+//
+// A *turn* is a run of messages that one side sends before it gets a reply. The first is turn 0.
+// The *transcript* is a hash of all that both sides must agree on, and is what the sender signs.
 
 import { concat, equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -106,7 +109,10 @@ export function deriveIntroductionKey(
   return schedule(suite, sharedSecret, { info: concat([BOX_INTRODUCTION, recipient]), psk })
 }
 
-/** Begins a session from the peer's prekeys. `createdAtMs` is that of our session record. */
+/**
+ * Begins a session from the peer's prekeys. `createdAtMs` is when we first stored sessions for this
+ * peer. A later time shows the peer that we have lost the earlier ones.
+ */
 export async function initiateSession(
   suite: Suite,
   { identity, mailbox }: Sender,
@@ -149,8 +155,9 @@ export async function initiateSession(
 
   return {
     id: transcript.slice(0, SESSION_ID_BYTES),
+    // We used the prekeys from the device's own mailbox, so only that device can reply.
     isVerified: true,
-    peerCreatedAtMs: 0,
+    peerCreatedAtMs: 0, // Unknown until the peer replies.
     turn: 0,
     root,
     phase: {
@@ -164,6 +171,7 @@ export async function initiateSession(
       ciphertext: new Uint8Array(SIZES.kemCiphertext),
       ratchetKey,
       seed,
+      // The keys with which we will recognise the peer's reply, which is turn 1.
       answer: await deriveHeaderKeys(suite.hash, root, 1),
     },
     receiving: [],
@@ -223,12 +231,16 @@ export async function acceptSession(
   }
 
   const { root, chain } = await firstTurn(suite.hash, secret, transcript)
+
+  // Without this bound, a session with a timestamp in the far future would be preferred over every
+  // session that follows it.
+  const plausibleCreatedAtMs = Math.min(initialMessage.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS)
+
   const session: Session = {
     id,
+    // The signature proves the sender's identity, but not which of its devices has sent this.
     isVerified: false,
-    // Without the upper bound, a session with a timestamp in the far future would be preferred over
-    // every session that follows it.
-    peerCreatedAtMs: Math.max(1, Math.min(initialMessage.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS)),
+    peerCreatedAtMs: Math.max(1, plausibleCreatedAtMs), // 0 would mean that it is unknown.
     turn: 0,
     root,
     phase: { kind: 'receiving', peerKey: initialMessage.ratchetKey.slice(), before: 0 },

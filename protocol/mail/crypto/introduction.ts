@@ -76,19 +76,21 @@ export async function openIntroduction(
   envelope: Uint8Array,
   nowMs: number,
 ) {
-  const { oneTimeId, ciphertext, session } = address
-  const pair = await findOneTimePair(suite, prekeys, address)
-  if (typeof pair === 'string') {
-    return pair
+  const { oneTimeId, ciphertext, session: sessionId } = address
+  const oneTimePair = await findOneTimePair(suite, prekeys, address)
+  if (typeof oneTimePair === 'string') {
+    return oneTimePair
   }
 
-  const recipientPair = pair ?? (await deriveKeyPair(suite, signed))
-  const secret = await recipientPair.decapsulate(ciphertext)
-  if (secret === undefined) {
+  // `sharedSecret` is new for each envelope, whereas this secret is the basis of the whole session.
+  // The introduction's key depends on both.
+  const recipientPair = oneTimePair ?? (await deriveKeyPair(suite, signed))
+  const sessionSecret = await recipientPair.decapsulate(ciphertext)
+  if (sessionSecret === undefined) {
     return 'not-a-key'
   }
 
-  const psk = { id: oneTimeId, key: await introductionPsk(suite, secret) }
+  const psk = { id: oneTimeId, key: await introductionPsk(suite, sessionSecret) }
   const { key, nonce } = await deriveIntroductionKey(suite, sharedSecret, ownId, psk)
   const end = bodyOffset('first', envelope.length)
   const sealed = envelope.slice(INTRODUCTION_OFFSET, end)
@@ -98,16 +100,16 @@ export async function openIntroduction(
   const to = {
     recipient: ownId,
     signedPrekey: signedPublicKey,
-    oneTimeKey: pair?.publicKey,
+    oneTimeKey: oneTimePair?.publicKey,
     oneTimeId,
     ciphertext,
   }
 
   const accepted =
     initialMessage &&
-    (await acceptSession(suite, to, session.slice(), secret, initialMessage, nowMs))
+    (await acceptSession(suite, to, sessionId.slice(), sessionSecret, initialMessage, nowMs))
 
-  secret.fill(0)
+  sessionSecret.fill(0)
   psk.key.fill(0)
 
   return accepted ?? 'unopened'
@@ -116,6 +118,8 @@ export async function openIntroduction(
 /** Resolves to undefined if the message uses no one-time prekey, or to the reason for a drop. */
 async function findOneTimePair(suite: Suite, prekeys: Prekeys, { oneTimeId }: Address) {
   if (isZero(oneTimeId)) {
+    // Without a one-time prekey to use up, only a list of past sessions stops a replay of this
+    // message. That list may be full.
     return canRemember(prekeys) ? undefined : 'too-much-held'
   }
 

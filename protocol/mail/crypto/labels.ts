@@ -1,5 +1,9 @@
 // Domain separation labels for mail's hashes, keys and signatures. Each label is used for only one
 // purpose, and is followed only by fixed-length data.
+//
+// *Prekeys* are public keys with which others can start a session while their owner is offline. An
+// *introduction* is the part of a first message that proves who sent it. A session is a double
+// ratchet, in which a *turn* is a run of messages that one side sends before it gets a reply.
 
 import { utf8 } from '../../core/base/bytes.ts'
 
@@ -12,12 +16,12 @@ export const SIGN_PREKEYS = utf8('waypost/1 prekeys')
 export const SIGN_FIRST = utf8('waypost/1 first message')
 
 /**
- * Label for MACs made with an access key. Contacts know that key, so the label keeps these MACs
- * from being valid for any other purpose.
+ * Label for the MACs with which a contact shows that it may write to a mailbox. All contacts know
+ * the key, so the label keeps these MACs from being valid for any other purpose.
  */
 export const ACCESS = utf8('waypost/1 mailbox access')
 /**
- * Label for the resource of a proof of work. The label is hashed together with the edge's origin,
+ * Label for the hash that says what a proof of work pays for. The hash includes the edge's origin,
  * so a proof for one edge is not valid at another.
  */
 export const PROOF_OF_WORK = utf8('waypost/1 mailbox proof of work')
@@ -33,7 +37,7 @@ export const BOX_INTRODUCTION = utf8('waypost/1 mail introduction')
  * the session id.
  */
 export const TRANSCRIPT = utf8('waypost/1 mail transcript')
-/** Label for the hash with which a device shows, in one session, that it also knows another. */
+/** Label for a hash of two session ids, which shows that both sessions belong to one device. */
 export const DEVICE_PROOF = utf8('waypost/1 mail device proof')
 
 /**

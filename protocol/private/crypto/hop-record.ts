@@ -13,10 +13,7 @@ import { parsePeerId } from '../../core/identity/peer-id-codec.ts'
 
 const HOP_KEY = t.record({
   key: t.bytes(SIZES.kemPublicKey),
-  /**
-   * The period in which the key is valid. Time is counted in *ticks*, and a period's number is the
-   * tick number divided by the number of ticks per key.
-   */
+  /** The number of the period in which the key is valid. All periods have the same length. */
   period: t.u32,
 })
 export type HopKey = t.Infer<typeof HOP_KEY>
@@ -58,9 +55,9 @@ export async function readHopRecord(
     return undefined
   }
 
-  // A hostile hop could sign a key to which nothing can be encrypted. A user would then send no
-  // cell whenever its route included this hop, and those gaps would reveal its routes. So we test
-  // the key.
+  // A hostile hop could sign a key to which nothing can be encrypted. Users send packets at a
+  // constant rate, but would then skip one whenever their route included this hop. Those gaps would
+  // reveal their routes, so we test the key.
   const encapsulation = await suite.kem.encapsulate(hopKey.key)
   return encapsulation === undefined ? undefined : hopKey
 }

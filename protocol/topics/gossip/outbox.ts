@@ -50,7 +50,7 @@ interface OutboxEntry {
   isEchoed: boolean
   /** True if the relay has accepted the message on the current socket. */
   isAccepted: boolean
-  /** When to fall back on the direct links, or to discard the entry. */
+  /** When to check again: first for a missing acceptance or echo, and then for expiry. */
   dueAtMs: number
   /** True if all neighbours were sent the message. */
   isFlooded: boolean
@@ -59,6 +59,7 @@ interface OutboxEntry {
 }
 
 export class Outbox {
+  /** Changed only by `onRelayConnected` and `onRelayLost`. */
   isRelayConnected = false
   /** The number of subscribers, as the relay last counted them. The gossip machine sets it. */
   topicSize = 0
@@ -138,10 +139,10 @@ export class Outbox {
 
     // Only a reliable message stays in the outbox.
     if (message.isReliable) {
-      return this.#schedule(entry, nowMs + this.#ports.settings.relayTimeoutMs)
+      this.#schedule(entry, nowMs + this.#ports.settings.relayTimeoutMs)
+    } else {
+      this.#entries.delete(message.id)
     }
-
-    this.#entries.delete(message.id)
   }
 
   /** Stops resending a message whose sender has given up. An accepted message stays. */
@@ -166,7 +167,9 @@ export class Outbox {
 
     for (const entry of this.#entries.values()) {
       entry.isAccepted = false
-      if (!entry.isReportedSent || !entry.isEchoed) {
+
+      const wasDistributed = entry.isReportedSent && entry.isEchoed
+      if (!wasDistributed) {
         this.#flood(entry)
       }
     }
@@ -250,12 +253,17 @@ export class Outbox {
     this.#entriesDueAtMs = NEVER
 
     for (const [id, entry] of this.#entries) {
-      // An entry becomes due twice. The first time, the relay's acceptance or the echo may be
-      // overdue, and `#fallBackOnLinks` returns a later expiry time. The second time, that expiry
-      // has passed, and we delete the entry.
-      const dueAtMs = entry.dueAtMs <= nowMs ? this.#fallBackOnLinks(entry) : entry.dueAtMs
-      if (dueAtMs > nowMs) {
-        this.#schedule(entry, dueAtMs)
+      if (nowMs < entry.dueAtMs) {
+        this.#schedule(entry, entry.dueAtMs)
+        continue
+      }
+
+      this.#floodIfUnconfirmed(entry)
+
+      const lifetimeMs = entry.isAccepted ? RESEND_WINDOW_MS : RELAYED_AGE_MAX_MS
+      const expiresAtMs = entry.publishedAtMs + lifetimeMs
+      if (nowMs < expiresAtMs) {
+        this.#schedule(entry, expiresAtMs)
         continue
       }
 
@@ -268,18 +276,13 @@ export class Outbox {
     }
   }
 
-  /**
-   * Sends the message over the direct links if necessary, and returns the time at which the entry
-   * expires.
-   */
-  #fallBackOnLinks(entry: OutboxEntry): number {
+  /** We can expect an echo only if some neighbour forwards the messages of others. */
+  #floodIfUnconfirmed(entry: OutboxEntry): void {
     const neighbours = [...this.#ports.neighbours.values()]
     const isEchoMissing = !entry.isEchoed && neighbours.some(({ isForwarder }) => isForwarder)
     if (!entry.isAccepted || isEchoMissing) {
       this.#flood(entry)
     }
-
-    return entry.publishedAtMs + (entry.isAccepted ? RESEND_WINDOW_MS : RELAYED_AGE_MAX_MS)
   }
 
   /** Sends the messages, each preceded by its publisher key unless this socket already has it. */

@@ -7,6 +7,9 @@
 //
 // A message may also have been sent as *copies* over the members' links. Its frame can then be a
 // *placeholder* without content, which only tells those members to wait for their copies.
+// A *bulky* message never gets more than that, because it is large or a link is backlogged.
+//
+// Each priority is a *stream*, whose messages are numbered consecutively.
 
 import { KIB } from '../../base/units.ts'
 import { LINK_TTL_MS } from '../../link/limits.ts'
@@ -44,7 +47,10 @@ interface Outbox {
   emit(effect: OutboxEffect): void
 }
 
-/** What a frame says about its message. */
+/**
+ * What a frame says about its message: the number of the `previous` one in the log, and the members
+ * that must take it `byLink` instead of from this frame's `data`.
+ */
 type FrameContent = Pick<LoggedMessage, 'previous' | 'byLink' | 'data'>
 
 export class LogWriter {
@@ -83,6 +89,7 @@ export class LogWriter {
   }
 
   #startAttempt(stream: OutgoingStream, message: RetainedMessage, nowMs: number): void {
+    // A repeated attempt keeps the place in the stream that the first one had.
     message.previous ??= stream.lastLogged
     stream.lastLogged = Math.max(stream.lastLogged, message.number)
 
@@ -141,6 +148,8 @@ export class LogWriter {
   /** A frame holds the message itself, is a placeholder, or reports the message as lost. */
   #chooseContent(message: RetainedMessage, previous: number, nowMs: number): FrameContent {
     if (this.#mayLogData(message, nowMs)) {
+      // The frame must not overtake an earlier message that we sent to one member alone. Such a
+      // member waits for its copy instead.
       return {
         previous,
         byLink: remainingAddressees(message).map(recipientName),
@@ -178,7 +187,8 @@ export class LogWriter {
 
     // Any other message must not become readable by someone for whom it was not meant.
     const members = [...this.#outbox.members.values()]
-    const hasNewcomer = members.some((member) => memberStream(member, stream).first > number)
+    const joinedLater = (member: OutboxMember) => memberStream(member, stream).first > number
+    const hasNewcomer = members.some(joinedLater)
     return !isBulky && !hasNewcomer && !this.#hasBlockedMember
   }
 
@@ -186,6 +196,7 @@ export class LogWriter {
   #membersBehind({ stream, number }: RetainedMessage): OutboxMember[] {
     return [...this.#outbox.members.values()].filter((member) => {
       const [oldest] = memberStream(member, stream).pending
+      // `after` is the number of the last room-wide message that was sent before it.
       return oldest !== undefined && oldest.after < number
     })
   }
@@ -254,6 +265,7 @@ function lackingMembers({ unanswered }: RetainedMessage): Recipient[] {
   return ids.slice(0, FRAME_DATA_BYTES_MAX / RECIPIENT_BYTES_MAX)
 }
 
+/** An *alias* is a random number that names a member without revealing it to the others. */
 function recipientName({ knowsAlias, alias, id }: OutboxMember): Recipient {
   return knowsAlias ? alias : id
 }

@@ -9,7 +9,7 @@ import { toBase64url } from '../../base/encoding.ts'
 import { Queue } from '../../base/queue.ts'
 import { LOG_BYTES_MAX, LOG_RETENTION_MS } from './limits.ts'
 
-/** The `sender` of joins and leaves. No member has this address, because there are fewer slots. */
+/** The `sender` of joins and leaves. No member can have an address this high. */
 export const ROOM_ITSELF = 0xffff_ffff
 
 /** The memory that an entry needs besides its bytes, so that tiny entries are bounded too. */
@@ -25,7 +25,10 @@ export interface StoredEntry {
   readonly owner: string
   /** Identifies the sender's password. Members with another one get no payload. */
   readonly audience: number
-  /** For a leave or a revocation, the peer id and session that absentees.ts needs. */
+  /**
+   * If the entry says that a member has left or lost its access, that member's peer id and session.
+   * The room needs them to remember its former members after hibernation. Otherwise empty.
+   */
   readonly absentee: Uint8Array
   /** The token by which the sender recognizes its frame. */
   readonly token: number
@@ -119,7 +122,7 @@ export function entryBytes({ absentee, access, frame }: StoredEntry): number {
 
 /**
  * Returns the key under which a peer's entries are counted. It uses only half of the peer id, which
- * is enough to tell peers apart and saves space in the socket attachments that store the log.
+ * is enough to tell peers apart and saves space when the log is stored for hibernation.
  */
 export function ownerKey(peer: Uint8Array): string {
   return toBase64url(peer.subarray(0, peer.length / 2))
