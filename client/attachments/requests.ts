@@ -85,7 +85,7 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
       return answer.body
     }
 
-    // We ask the browser only after an attempt, because a local edge is reachable without a network.
+    // We ask the browser only after an attempt, because a local edge needs no network.
     if (answer === undefined && details.failsOffline && globalThis.navigator?.onLine === false) {
       throw new WaypostError('edge-unreachable', 'this device is offline', {
         hint: 'Uploads are not queued. Keep the file, and try again when the device is online.',
