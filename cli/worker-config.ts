@@ -36,12 +36,13 @@ export async function writeWorker(
   const { enabledFeatures } = await importSettingChecks()
   const features: readonly string[] = enabledFeatures(appConfig.vars?.FEATURES)
 
-  // The classes of disabled features lose their bindings. Unless the application has deleted them,
-  // they remain as dormant placeholders (see `dormantSource`).
-  const { optional, ...allFeatures } = edgeConfig()
-  const disabled = Object.entries(optional).filter(([name]) => !features.includes(name))
+  // The Durable Object classes of disabled features lose their bindings. Cloudflare refuses a
+  // deploy that drops a class, so they remain as dormant placeholders, unless the application has
+  // declared them deleted.
+  const { optional: classesByFeature, ...fullEdge } = edgeConfig()
+  const disabled = Object.entries(classesByFeature).filter(([name]) => !features.includes(name))
   const disabledClasses = disabled.flatMap(([, classes]) => classes)
-  const edge = withoutClasses(allFeatures, disabledClasses)
+  const edge = withoutClasses(fullEdge, disabledClasses)
   const dormantClasses = disabledClasses.filter(
     (name) => appConfig.exports?.[name]?.state !== 'deleted',
   )
@@ -72,7 +73,7 @@ export async function writeWorker(
     main: 'worker.js',
     compatibility_flags: mergeFlags(edge.compatibility_flags, appConfig.compatibility_flags),
     vars: { ...edge.vars, ...appConfig.vars },
-    exports: { ...allFeatures.exports, ...appConfig.exports },
+    exports: { ...fullEdge.exports, ...appConfig.exports },
     // Switching logs on must not switch on the invocation logs by accident, because they contain
     // access tokens.
     observability: {
@@ -98,8 +99,9 @@ function siteAssets({ assets }: WranglerConfig) {
 }
 
 /**
- * Has wrangler upload the backend's client as a module of its own, which the runtime compiles only
- * when it is imported. Otherwise every new isolate would parse it.
+ * The *backend* is a client that runs in the Worker for the application's server. This has wrangler
+ * upload it as a module of its own, which the runtime compiles only when it is imported. Otherwise
+ * every new isolate would parse it.
  */
 export function withLazyBackend(config: ModuleSettings): ModuleSettings {
   // wrangler searches only one folder for modules. If the application needs that for itself, the

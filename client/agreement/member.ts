@@ -61,7 +61,7 @@ export class RunningMember {
   readonly machine: MemberMachine
   /** True if this device holds the member's vote. Only one of its tabs does the voting. */
   canVote = false
-  /** The validators who cannot be reached at the moment. The owner keeps this list current. */
+  /** The validators who cannot be reached at the moment. `OpenAgreement` keeps this current. */
   missing: readonly string[] = []
   readonly #host: FeatureHost
   readonly #owner: MemberOwner
@@ -84,6 +84,7 @@ export class RunningMember {
   /** The number of the last decision on which we have voted. */
   #lastVotedNumber = 0
 
+  /** `founding` is the vertex that started the agreement. */
   constructor(host: FeatureHost, founding: Vertex, owner: MemberOwner) {
     this.#host = host
     this.#owner = owner
@@ -164,6 +165,7 @@ export class RunningMember {
 
     this.#releaseTabLock = unlock
     this.#enqueue(async () => {
+      // From here on, storing our votes fails as soon as another tab takes over.
       await this.#store.fenceRecord(this.#owner.onLockLost)
       await this.#loadDecisions()
       await this.#startVoting()
@@ -194,8 +196,8 @@ export class RunningMember {
     await this.#dispatch({ kind: 'message', from, message })
 
     if (message.kind === 'head' && from === EDGE) {
-      // We ask the edge for the decisions that we lack with `sync`. Its response ends with
-      // `head`, which holds the number of the decision that is currently being voted on.
+      // When we ask the edge for the decisions that we lack, its response ends with a `head`
+      // message, which holds the number of the decision that is currently being voted on.
       this.#isCaughtUp ||= message.number <= this.machine.ledger.number
       this.#owner.report(message)
     }

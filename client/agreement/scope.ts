@@ -32,15 +32,15 @@ export interface Scope {
   release?(): void
 }
 
-export function roomScope(access: ApplicationRoom): Omit<Scope, 'passwordTag'> {
+export function roomScope(room: ApplicationRoom): Omit<Scope, 'passwordTag'> {
   return {
-    name: access.name,
-    endpoints: () => access.members,
-    requireSend: access.requireSend,
+    name: room.name,
+    endpoints: () => room.members,
+    requireSend: room.requireSend,
     applyDecision({ key }, ledger) {
       // A ban names either a peer id or a user id.
       if (key.startsWith('ban/')) {
-        access.exclude(
+        room.exclude(
           (peer) => ledger.isBanned(peer.id) || ledger.isBanned(peer.access?.userId ?? peer.id),
         )
       }
@@ -49,6 +49,8 @@ export function roomScope(access: ApplicationRoom): Omit<Scope, 'passwordTag'> {
 }
 
 export function networkScope(host: FeatureHost): Omit<Scope, 'passwordTag'> {
+  // The client remembers if it was refused access. The user may have signed in since, so we let it
+  // try again.
   getEdges(host).forgetRefusal()
 
   // Joining needs no timeout of its own, because `openAgreement` has one.

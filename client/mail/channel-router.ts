@@ -34,12 +34,11 @@ export function installRouter(host: FeatureHost, tryToOpen: () => Promise<void>)
 class ChannelRouter implements MessageRouter {
   /** The router's access to the client's channels. The core sets it through `install`. */
   port!: RouterPort
-  /** open.ts sets this once mail has loaded and opened. */
+  /** Undefined until `onMailOpened` has been called. */
   mail: Mail | undefined
-  /** open.ts sets this to the reason why the last attempt to open mail failed. */
-  problem: unknown
-  /** open.ts passes mail's reports of sent messages on to these. */
-  readonly sentListeners = new Set<(id: string) => void>()
+  /** Why the last attempt to open mail failed. */
+  #openError: unknown
+  readonly #sentListeners = new Set<(id: string) => void>()
   readonly #host: FeatureHost
   readonly #tryToOpen: () => Promise<void>
   readonly #receiving = new SerialQueue()
@@ -53,6 +52,20 @@ class ChannelRouter implements MessageRouter {
 
   install(port: RouterPort): void {
     this.port = port
+  }
+
+  onMailOpened(mail: Mail): void {
+    mail.onSent = (id) => {
+      for (const listener of this.#sentListeners) {
+        listener(id)
+      }
+    }
+
+    this.mail = mail
+  }
+
+  onMailFailed(error: unknown): void {
+    this.#openError = error
   }
 
   get unsent(): number {
@@ -71,8 +84,8 @@ class ChannelRouter implements MessageRouter {
 
     const deadlineMs = nowMs() + timeoutMs
 
-    // The client remembers that the application's `token()` refused the user, who may have signed
-    // in since. Looking up the recipient needs a token, so we let the client ask for one again.
+    // Looking up the recipient needs an access token. If the client was refused one earlier, we let
+    // it ask again, because the user may have signed in since.
     const { problem } = this.#host.edge
     if (problem instanceof WaypostError && problem.code === 'not-allowed') {
       getEdges(this.#host).forgetRefusal()
@@ -105,12 +118,12 @@ class ChannelRouter implements MessageRouter {
 
     const message = `${describeRecipient(to)} is in no room with this client`
     const hint = 'Mail did not open. `cause` says why.'
-    throw new WaypostError('peer-unreachable', message, { cause: this.problem, hint })
+    throw new WaypostError('peer-unreachable', message, { cause: this.#openError, hint })
   }
 
   watchSent(listener: (id: string) => void, signal: AbortSignal): void {
-    this.sentListeners.add(listener)
-    signal.addEventListener('abort', () => this.sentListeners.delete(listener))
+    this.#sentListeners.add(listener)
+    signal.addEventListener('abort', () => this.#sentListeners.delete(listener))
 
     // A message is stored as sent before it is reported, so none is missed between the two.
     const reportEarlier = async () => {
@@ -130,8 +143,11 @@ class ChannelRouter implements MessageRouter {
   receive(message: LinkedMessage, deliver: (handling: Handling) => void): void {
     void this.#receiving.run(async () => {
       await this.#tryToOpen()
-      const handling = await this.mail?.deliveries.receiveDirect(message)
-      deliver(handling ?? message.handling)
+
+      // A `Handling` holds the callbacks that acknowledge the message. Mail supplies its own, which
+      // can also send a receipt. If mail did not open, the message keeps those that it came with.
+      const mailHandling = await this.mail?.deliveries.receiveDirect(message)
+      deliver(mailHandling ?? message.handling)
     })
   }
 
@@ -139,6 +155,7 @@ class ChannelRouter implements MessageRouter {
     if (event === 'receipt') {
       this.mail?.deliveries.requestReceipts()
     } else if (event === 'message') {
+      // Messages on channels without a listener are reported only once some channel has one.
       this.mail?.deliveries.reportUnheard()
     }
   }

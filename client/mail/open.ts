@@ -33,13 +33,7 @@ export function open(waypost: Waypost): void {
     }
 
     const mail = new Mail(host, router.port, users, device)
-    mail.onSent = (id) => {
-      for (const listener of router.sentListeners) {
-        listener(id)
-      }
-    }
-
-    router.mail = mail
+    router.onMailOpened(mail)
     host.report.status(() => mail.status)
     host.onClose(() => mail.close())
   })
@@ -49,7 +43,7 @@ export function open(waypost: Waypost): void {
     try {
       await openOnce()
     } catch (error) {
-      router.problem = error
+      router.onMailFailed(error)
       host.report.failure('opening')(error)
     }
   }

@@ -157,6 +157,7 @@ export class LogServer {
       case 'append':
         return respond(await this.#append(client, payload, number).catch(asQuotaResult))
 
+      // Requests are handled in order, so this reply shows that all earlier ones are done.
       case 'barrier':
         return respond('ok')
 
@@ -213,6 +214,8 @@ export class LogServer {
       return this.#feed.deny(client, 'wrong-role')
     }
 
+    // `isCurrent` means that the socket has read the whole log. `isPresent` means that it has done
+    // so before, and already receives live frames.
     const page = this.#feed.nextPage(request, slot)
     const isMember = this.#access.maySeeContent(slot)
     record.slot = slot.number
@@ -238,13 +241,18 @@ export class LogServer {
     }
 
     if (this.#access.isAdmin(client)) {
+      // The oldest backup is kept until an admin has had time to notice any damage.
       this.log.recordAdminVisit(this.#options.nowMs())
-      if (page.checkpoint.length > 0 || !page.isLast) {
+
+      // While an admin is still reading, only admins may replace the checkpoint.
+      const hasMoreToRead = page.checkpoint.length > 0 || !page.isLast
+      if (hasMoreToRead) {
         this.#pauses.recordAdminRead(this.#options.nowMs())
       }
     }
   }
 
+  /** Returns part `index` of the large edit or checkpoint at position `seq` in the log. */
   #download(client: LogClient, kind: BlobKind, seq: number, index: number): Uint8Array | undefined {
     const { log } = this
     if (this.#access.isAdmin(client)) {
@@ -252,9 +260,9 @@ export class LogServer {
       return log.blobPart(kind, seq, index)
     }
 
-    // Only admins may read the blobs of the backups.
-    const isCurrent = kind === 'checkpoint' ? seq === log.checkpoint.seq : seq > log.checkpoint.seq
-    return isCurrent && this.#access.findMember(client) ? log.blobPart(kind, seq, index) : undefined
+    // Anything older than the latest checkpoint belongs to a backup, which only admins may read.
+    const isInUse = kind === 'checkpoint' ? seq === log.checkpoint.seq : seq > log.checkpoint.seq
+    return isInUse && this.#access.findMember(client) ? log.blobPart(kind, seq, index) : undefined
   }
 
   // ---- appending --------------------------------------------------------------------------------
@@ -281,6 +289,7 @@ export class LogServer {
     return this.#logAppender.append(client, { entry, bytes, parts }, signatures)
   }
 
+  /** Checks and stores several roster entries that were sent together. */
   async #appendRun(client: LogClient, payload: Uint8Array): Promise<RequestResult> {
     const signatures = new EntrySignatures(this.#options.suite, client.record.id, this.log.roster)
     const encoded = decode(ENTRY_LIST, payload)

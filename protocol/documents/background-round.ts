@@ -23,10 +23,11 @@ const BATCH_SIZE = 40
 
 export interface ClosedDocument {
   readonly id: string
-  /** When the user last opened it on any device, and on which days since 1970. */
+  /** When the user last opened it on any device. */
   readonly openedAtMs: number
+  /** The days on which it was opened, each as the number of days since 1970. */
   readonly days: readonly number[]
-  /** When the edge last answered this device about it. Undefined if it never has. */
+  /** When this device last *checked* it, by getting the edge's answer about it, if ever. */
   readonly checkedAtMs: number | undefined
   readonly hasUnsentEdits: boolean
   /** True if another device has reported a deletion, which this one has yet to verify. */
@@ -51,16 +52,13 @@ export function planRound(
   const stalest = documents
     .filter(({ checkedAtMs }) => checkedAtMs !== undefined)
     .sort((a, b) => ageMs(b) - ageMs(a))
+
+  // The edge deletes documents that nobody uses, so we check each of ours from time to time.
   const expiring = stalest.filter((document) => ageMs(document) >= DOCUMENT_KEEP_ALIVE_MS)
 
-  const isOutdated = ({ checkedAtMs, openedAtMs }: ClosedDocument) => {
-    const wasOpenedSinceCheck = checkedAtMs !== undefined && checkedAtMs < openedAtMs
-    const isDatePlausible = openedAtMs <= dateMs
-    return checkedAtMs === undefined || (wasOpenedSinceCheck && isDatePlausible)
-  }
   const { recent, frequent, rare } = splitIntoPhases(documents, dateMs)
   const wanted = savesData ? [...recent, ...frequent] : [...recent, ...frequent, ...rare]
-  const backlog = [...wanted.filter(isOutdated), ...expiring]
+  const backlog = [...wanted.filter((document) => isOutdated(document, dateMs)), ...expiring]
 
   const refreshed = [
     ...recent.slice(0, REFRESH_COUNTS.newest),
@@ -75,6 +73,16 @@ export function planRound(
   ])
 
   return { ids: [...chosen].map(({ id }) => id), hasBacklog: backlog.length > BATCH_SIZE }
+}
+
+/** True if this device has never checked the document, or the user has opened it since then. */
+function isOutdated({ checkedAtMs, openedAtMs }: ClosedDocument, dateMs: number): boolean {
+  if (checkedAtMs === undefined) {
+    return true
+  }
+
+  // A date in the future is ignored, or every round would choose the document again.
+  return checkedAtMs < openedAtMs && openedAtMs <= dateMs
 }
 
 /** The phases of a first sync: last week's documents, the most used ones, and the rest. */

@@ -1,5 +1,8 @@
 // Combines what the rooms of a network have reported about its peers. A peer can be in several
 // rooms, and in one room with several *endpoints*, such as tabs, each of which is a member there.
+//
+// A room also reports the peers that have recently `lost` their connection to it. The peers of a
+// topic meet in hidden rooms called *groups*, and a link can connect peers in different groups.
 
 import { PRIORITIES } from '../core/base/priority-queue.ts'
 import { addMetrics } from '../core/edge/metrics.ts'
@@ -56,6 +59,7 @@ export function distinctPeers(rooms: Iterable<ReportedRoom>, nowMs = 0) {
 export interface PeerDetail {
   seenAtMs: number | null
   region: RegionName
+  /** True if all of the peer's cryptography is native. Null until the peer has reported it. */
   native: boolean | null
   rooms: { name: string; sinceMs: number }[]
   links: ({ peer: string; path: Path; rttMs: number | null; oneSided: boolean } & LinkQuality)[]
@@ -111,11 +115,13 @@ function addRoom(peer: PeerDetail, room: ReportedRoom, member: ReportedMember): 
     peer.region = region
   }
 
+  // A link names its two ends, `a` and `b`, by their positions in `members`.
   const { members, links } = room.detail
   const ownIndex = members.indexOf(member)
   for (const [a, b, path, rttMs, oneSided, quality] of links) {
     if (a === ownIndex || b === ownIndex) {
-      const [otherId = ''] = members[a === ownIndex ? b : a] ?? []
+      const otherIndex = a === ownIndex ? b : a
+      const [otherId = ''] = members[otherIndex] ?? []
       peer.links.push({ peer: otherId, path, rttMs, oneSided, ...quality })
     }
   }
@@ -129,12 +135,15 @@ export function findPeerRooms(rooms: Iterable<ReportedRoom>, id: string): string
   return [...rooms].filter(hasPeer).map(({ name }) => name)
 }
 
-/** Returns the status that comes first in `PEER_STATUSES`. */
+/**
+ * Returns the status that comes first in `PEER_STATUSES`. `disconnected` comes last there, so any
+ * reported status replaces that default.
+ */
 function combineStatuses(
-  one: PeerStatus = 'disconnected',
-  other: PeerStatus = 'unknown',
+  soFar: PeerStatus = 'disconnected',
+  reported: PeerStatus = 'unknown',
 ): PeerStatus {
-  return PEER_STATUSES.indexOf(one) < PEER_STATUSES.indexOf(other) ? one : other
+  return PEER_STATUSES.indexOf(soFar) < PEER_STATUSES.indexOf(reported) ? soFar : reported
 }
 
 /** Adds what one room knows about a peer to what the other rooms know. */

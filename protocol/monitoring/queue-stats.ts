@@ -34,17 +34,18 @@ export function computeMailStats(sum: Metrics, nowMs: number) {
     expired: readCount(sum, 'expired', priority),
   })
 
+  // `sources` counts the mailboxes in the sum, and `known` the messages that a mailbox already had.
   const { sources: mailboxes = 0, bytes = 0, known = 0 } = sum
 
   // Mailboxes report only the hour in which their oldest message arrived, so its age is known only
   // within an hour.
   const hours = listLabels(sum, 'oldestHour').map(Number)
+  const oldestHour = Math.min(...hours)
   const ageSince = (hour: number) =>
     hours.length === 0 ? null : Math.max(0, nowMs - hour * HOUR_MS)
-  const ages = {
-    oldestAgeMs: ageSince(Math.min(...hours) + 1),
-    oldestAgeMsMax: ageSince(Math.min(...hours)),
-  }
+
+  // The oldest message is at least `oldestAgeMs` old, and at most `oldestAgeMsMax`.
+  const ages = { oldestAgeMs: ageSince(oldestHour + 1), oldestAgeMsMax: ageSince(oldestHour) }
 
   return {
     mailboxes,

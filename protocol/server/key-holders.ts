@@ -27,14 +27,17 @@ export const PRECAUTION_DELAY_MS = 7 * DAY_MS
 
 /** One user's record in one room. `role` is the highest that it was given in that generation. */
 export interface KeyHolder extends RoomKeyName {
-  /** Set once this user has made a rotation of that generation due. */
+  /**
+   * Set once this user has caused that generation to be rotated, either after `PRECAUTION_DELAY_MS`
+   * (`precaution`), or at the cost of a token from its bucket (`rotation`).
+   */
   readonly caused: 'precaution' | 'rotation' | undefined
   /** When the user's token bucket is full again. */
   readonly paidUntilMs: number
   /**
-   * True from when all the user's logins were ended until the bucket is full again. A thief may
-   * have emptied the bucket, so the real user is allowed a second burst during this time. The
-   * long-term rate stays the same.
+   * True from when all the user's logins were ended until the bucket is full again. Someone who had
+   * stolen a login may have emptied the bucket, so the real user is allowed a second burst during
+   * this time. The long-term rate stays the same.
    */
   readonly isRecovering: boolean
 }

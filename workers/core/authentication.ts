@@ -112,29 +112,31 @@ export async function authenticateSocket(
     return authenticate(c, pass, token, join.peer)
   }
 
-  const issued = await issueFirstPass(c, pass, roomSocketBinding(room, session))
-  if (typeof issued !== 'string') {
-    return issued
+  const passOrRefusal = await issueFirstPass(c, pass, roomSocketBinding(room, session))
+  if (typeof passOrRefusal !== 'string') {
+    return passOrRefusal
   }
 
-  c.set('newPass', issued)
-  return authenticate(c, issued, token, join.peer)
+  c.set('newPass', passOrRefusal)
+  return authenticate(c, passOrRefusal, token, join.peer)
 }
 
 /**
  * Issues a pass to a new client that sent a pass request with its upgrade, or returns the refusal.
+ * `socketBinding` ties the request to the socket of one room.
  */
 async function issueFirstPass(
   c: EdgeContext,
   presented: string,
-  socket: Uint8Array,
+  socketBinding: Uint8Array,
 ): Promise<string | HttpRefusal> {
   const body = fromBase64url(presented)
   if (body === undefined) {
     return passRefusal('pass-malformed')
   }
 
-  const issued = await issuePass(c, body, socket)
+  // If `issuePass` refuses, it resolves to the reason, which is a string.
+  const issued = await issuePass(c, body, socketBinding)
   if (typeof issued !== 'string') {
     const refusal = await admitNewPeer(c)
     return refusal ?? issued.pass

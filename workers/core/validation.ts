@@ -179,7 +179,7 @@ function openBody({ body, headers }: Request): ByteStream | null {
 
   const read = async () => {
     const { value } = await reader.readAtLeast(CHUNK_BYTES, new Uint8Array(CHUNK_BYTES))
-    return value?.length ? { value } : {}
+    return value?.length ? { value } : {} // A result without a value ends the stream.
   }
 
   return { getReader: () => ({ read, cancel: () => reader.cancel() }) }

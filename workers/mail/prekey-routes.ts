@@ -1,6 +1,9 @@
 // The routes for *prekeys*, the public keys that a mailbox's owner publishes in advance, so that a
 // sender can encrypt a first message while the owner is offline. A *one-time* prekey is handed out,
 // or *drawn*, only once.
+//
+// The owner uploads its prekeys as a signed *publication*. A sender gets a *bundle*, which is the
+// signed part of that publication (its *head*), with a one-time prekey if one was drawn.
 
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
@@ -181,7 +184,7 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
   return c.json(body)
 }
 
-/** Both ways of drawing resolve to undefined if the mailbox does not exist. */
+/** Resolves to a result without prekeys, or to undefined if the mailbox does not exist. */
 async function drawNothing(stub: MailboxStub): Promise<PrekeyDrawResult | undefined> {
   return (await stub.acceptsMail()) ? {} : undefined
 }
@@ -213,7 +216,7 @@ async function readPrekeyDraw(c: EdgeContext, proofContext: ProofContext): Promi
 
   const proof = { kind: 'proofOfWork', challenge, proofOfWork } as const
   const result = await verifyProofOfWork(proofContext, proof, PREKEY_PROOF_CONTENT, Date.now())
-  const isValid = typeof result !== 'string'
+  const isValid = typeof result !== 'string' // A string is the reason for a refusal.
 
   return { source, challenge: isValid ? toBase64url(challenge) : undefined }
 }

@@ -4,6 +4,8 @@
 // An *identity* is the key pair, and thus the peer id, that all of a user's devices share. Removing
 // a device is also how a user locks out a thief who has stolen one. The thief can call the same
 // route, which is the reason for most checks in `removeDevice`.
+//
+// A *revocation* makes the edge refuse the user's tokens from before a time (`tokensFromMs`).
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { entryCost, isFresh } from '../../protocol/users/directory.ts'
@@ -89,9 +91,13 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
   // Removing a device ends its login. A thief with an old login could use that to end each new
   // login of the owner, so a device that has just logged in can be removed only from a login that
   // is recent too.
-  const callerMs = c.get('access')?.loggedInAt?.getTime()
-  const targetMs = listedDevice?.loggedInAtMs
-  if (callerMs && targetMs && !mayEndLogin({ callerMs, targetMs }, Date.now())) {
+  const callerLoginMs = c.get('access')?.loggedInAt?.getTime()
+  const targetLoginMs = listedDevice?.loggedInAtMs
+  const isLoginProtected =
+    callerLoginMs &&
+    targetLoginMs &&
+    !mayEndLogin({ callerMs: callerLoginMs, targetMs: targetLoginMs }, Date.now())
+  if (isLoginProtected) {
     const problem =
       'only a login of the last ten minutes can remove a device that has just logged in'
     return refuse(c, 403, 'not-allowed', `${problem}; log in again, or sign out everywhere`)
@@ -113,15 +119,16 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
       userId,
       reason,
       beforeMs: issuedAtMs(c),
-      loggedInAtMs: wasListed ? targetMs : callerMs,
+      loggedInAtMs: wasListed ? targetLoginMs : callerLoginMs,
     })
   }
 
   await store?.remove(c, identity, deviceId, 'device-removed')
 
-  // The removed device may have used up the user's reserve of storage budget, or got the identity
-  // banned, so we undo both. We do that only if the caller's token is newer than the previous
-  // revocation. Otherwise a thief could refill the reserve repeatedly with one token.
+  // Part of a user's storage budget is reserved for recovering from a theft. The removed device may
+  // have used that up, or got the identity banned, so we undo both. We do that only if the caller's
+  // token is newer than the previous revocation. Otherwise a thief could refill the reserve
+  // repeatedly with one token.
   const isNewRevocation = entry !== undefined && entry.tokensFromMs < issuedAtMs(c)
   if (wasListed && isNewRevocation && !isSelf) {
     await restoreAllowances(c, entry.userId, { cause: 'tokens' })

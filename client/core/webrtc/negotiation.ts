@@ -28,7 +28,7 @@ import type { LocalNetwork } from './local-network.ts'
 import { ProfileExchange } from './profile-exchange.ts'
 
 export interface NegotiationLink extends Endpoint, BindingLink {
-  /** False if only features use the link. */
+  /** False if only features use the link, and the application does not. */
   readonly isVisible: boolean
   readonly settings: LinkSettings
   readonly canSignal: boolean
@@ -55,7 +55,7 @@ export class Negotiation {
   readonly #connector: Connector
   /** The current connection. */
   #path: DirectPath | undefined
-  /** The same connection, as the secure link sees it. */
+  /** The same connection, wrapped in the exchange of binding messages that gives it its keys. */
   #boundPath: BoundPath | undefined
 
   constructor(
@@ -75,6 +75,7 @@ export class Negotiation {
     this.#network = network
     this.#profiles = new ProfileExchange(network, servers, {
       connectionId: link.connectionId,
+      // The `polite` side gives up its offer if both sides make one. The other side leads.
       isLeader: !config.polite,
       signal: (payload) => link.signal(payload),
       isAttempting: () => this.#machine.state.kind === 'attempting',
@@ -155,6 +156,7 @@ export class Negotiation {
         )
       }
 
+      // If the two profiles suggest that the attempt would fail, this ends it and tells the peer.
       if (this.#profiles.skipIfUnlikely()) {
         return
       }

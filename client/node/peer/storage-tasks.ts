@@ -28,9 +28,10 @@ const CONTENT_TIMEOUT_MS = 3_600_000
 const TASKS_MAX = 500
 
 const REQUESTS_PREFIX = 'requests/'
+const DOCUMENT_ID_BYTES = 32
 /**
  * Matches the end of an invite URL, which holds the document's id, the invite's secret and a name
- * of up to 384 bytes.
+ * of up to 384 bytes, all in base64url.
  */
 const INVITE_FRAGMENT = /#waypost=([\w-]{86,598}|[\w-]{43})$/
 
@@ -143,9 +144,9 @@ export class StorageTasks {
     const bytes = () => {
       if (hasChanged) {
         this.#documentBytes.set(name, encodeStateAsUpdate(document.doc).length)
+        hasChanged = false
       }
 
-      hasChanged = false
       return this.#documentBytes.get(name) ?? 0
     }
 
@@ -224,13 +225,13 @@ export function parseKeepRequest(request: KeepRequest): KeptItem {
 }
 
 function parseInvite(url: string): KeptItem {
-  const [invite, token] = INVITE_FRAGMENT.exec(url.trim()) ?? []
-  if (invite === undefined || token === undefined) {
+  const [fragment, encoded] = INVITE_FRAGMENT.exec(url.trim()) ?? []
+  if (fragment === undefined || encoded === undefined) {
     throw new TypeError(
       "a document needs an invite URL from members.invite('read'), which ends in #waypost= and a secret",
     )
   }
 
-  const documentId = Buffer.from(token, 'base64url').toString('base64url', 0, 32)
-  return { kind: 'document', name: `#waypost=${documentId}`, invite }
+  const documentId = Buffer.from(encoded, 'base64url').toString('base64url', 0, DOCUMENT_ID_BYTES)
+  return { kind: 'document', name: `#waypost=${documentId}`, invite: fragment }
 }

@@ -1,7 +1,8 @@
-// Stores the identity of the backend's client in its Durable Object, by implementing the `Device`
-// and `Database` that IndexedDB provides in a browser. As in Node, the key lies beside the data
-// that it encrypts. Cloudflare runs one instance of an object at a time, so locks and fences only
-// have to work within this instance.
+// The *backend* is a client that runs in a Durable Object, and acts for the application's server.
+// This file stores its identity in that object, by implementing the `Device` and `Database` that
+// IndexedDB provides in a browser. The key that encrypts the data is stored beside that data.
+// Cloudflare runs one instance of an object at a time, so locks and fences only have to work within
+// this instance.
 //
 // A *fence* is a named token. Raising it with a new token makes all writes fail that still carry
 // the old one, which stops a writer that has lost its lock.
@@ -46,6 +47,7 @@ class ObjectDatabase implements Database {
   }
 
   async identity(): Promise<StoredIdentity | 'damaged' | undefined> {
+    // A range excludes its end, so we append a space to get one that includes the key.
     const [row] = await this.read(IDENTITY_ROW, `${IDENTITY_ROW} `)
     return row && decodeIdentity(this.#subtle, row.bytes)
   }

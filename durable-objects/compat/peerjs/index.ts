@@ -111,6 +111,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
       this.#socketById.set(id, socket)
       this.sockets.saveValue(socket, { id, owner, isPaid })
 
+      // A random id is reserved at once, so that it stays its owner's even if this object crashes.
       if (isPaid && isRandomPeerjsId(id)) {
         this.#reservations.reserve(id, owner)
       }
@@ -183,10 +184,12 @@ export class PeerjsShard extends SocketObject<Bindings> {
   #onSocketClosed({ id, owner, isPaid }: Claim, { code, refusal }: Closure): void {
     this.#socketById.delete(id)
 
+    // The owner's new socket is taking the id over.
     if (refusal === 'superseded') {
       return
     }
 
+    // Missed heartbeats (`vanished`) and a deployment (`edge-changed`) do not count.
     const wasClosedByEdge =
       refusal !== undefined && refusal !== 'vanished' && refusal !== 'edge-changed'
     const lostRandomId = code === ABNORMAL_CLOSURE && isRandomPeerjsId(id)

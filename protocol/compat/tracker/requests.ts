@@ -27,8 +27,8 @@ export interface Membership {
   /** The number of announces so far, counted only until the warm-up ends. */
   readonly announces: number
   /**
-   * During the warm-up, offers go to the other members in rotation, so a client that sends one
-   * offer at a time reaches them all.
+   * A position in the list of the other members, which advances by one for each offer of the
+   * warm-up. A client that sends one offer at a time thus reaches a different member each time.
    */
   readonly cursor: number
 }
@@ -98,20 +98,23 @@ export function readTrackerRequest(
   }
 
   const offers = readOffers(hash, peerId, fields)
+
+  // `left` is the number of bytes that the client has yet to download.
   const isSeeder = fields.left === 0 || fields.event === 'completed'
 
   // A new member, and each announce after the warm-up, starts its offers at a random member.
   const randomCursor = randomU32(random) >>> 4
 
   // Most announces change nothing, and so need not be saved.
-  const isUnchanged = previous?.peerId === peerId && previous.isSeeder === isSeeder
+  const isSamePeer = previous?.peerId === peerId
+  const isUnchanged = isSamePeer && previous.isSeeder === isSeeder
   if (isUnchanged && previous.announces >= TRACKER_WARM_UP.announces) {
     return { kind: 'announce', hash, membership: previous, offers, cursor: randomCursor }
   }
 
   const membership = {
     peerId,
-    sinceMs: previous?.peerId === peerId ? previous.sinceMs : nowMs,
+    sinceMs: isSamePeer ? previous.sinceMs : nowMs,
     isSeeder,
     announces: (previous?.announces ?? 0) + 1,
     cursor: (previous?.cursor ?? randomCursor) + offers.length,

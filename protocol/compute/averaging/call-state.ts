@@ -1,5 +1,8 @@
-// The state of one call of `average`, which series.ts drives. A call waits for a group of
-// peers, and then averages with it. The *base* is the previous average that the group shares.
+// The state of one call of `average`, which averages a vector with those of other peers. series.ts
+// updates it. A call waits for a group of peers, and then runs a *round* with that group.
+//
+// The *base* is the previous average that the group shares. Each peer's *contribution* is how its
+// vector has changed since the base, and the round adds the mean of these changes to the base.
 
 import type { Frame } from '../frames.ts'
 import type { BaseDownload } from './base-download.ts'
@@ -8,11 +11,12 @@ import type { Exchange, Vector } from './types.ts'
 
 export interface Call {
   /**
-   * The application's vector. Its values are interleaved (see vectors.ts), unless an exact mean was
-   * requested.
+   * The application's vector. Unless an exact mean was requested, its values have been reordered by
+   * `interleave` in vectors.ts.
    */
   readonly vector: Vector
   readonly beganAtMs: number
+  /** Starts at 1. After a failed round, the call tries again with a new group. */
   attempts: number
   sentBytes: number
   state: GroupRequest | Round
@@ -26,7 +30,7 @@ export interface Round {
   readonly exchange: Exchange | undefined
   /**
    * Initially this holds our contribution. After the exchange, it holds the part of our
-   * contribution that was not delivered.
+   * contribution that was not delivered, which is added to our next one.
    */
   readonly unsent: Vector
   /** Fetches the group's base, if we lack it. */

@@ -1,5 +1,6 @@
-// A group is a hidden room in which the peers of an overlay meet. Every member derives the same
-// roles from the room's roster (its member list), without coordination.
+// An *overlay* is a network of peers that pass messages on to each other, and a *group* is a hidden
+// room in which such peers meet. Every member derives the same roles from the room's roster (its
+// member list), without coordination.
 //
 // A *supernode* serves the whole overlay, a *hub* serves the peers near it, and the rest are
 // *leaves*. A *forwarder* is a peer that passes on the messages of others.
@@ -36,6 +37,7 @@ export class Group {
   readonly networkCount: number
   /** The members that can become supernodes or hubs, oldest first. */
   readonly #eligible: readonly OverlayMember[]
+  /** The last results of `#ranks` and `clusters`, each with the settings that it depends on. */
   #ranking:
     | { readonly supernodes: readonly string[]; readonly ranks: ReadonlyMap<string, number> }
     | undefined
@@ -74,10 +76,11 @@ export class Group {
     const { clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes } = settings
     const key = [isStar, clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes].join()
     if (this.#clustering?.key !== key) {
-      const ranked = [...this.#ranks(supernodes).keys()].filter(
-        (peer) => !isStar || this.getRole(peer, settings) !== 'super',
-      )
-      this.#clustering = { key, clusters: findClusters(this.members, ranked, settings) }
+      const ranked = [...this.#ranks(supernodes).keys()]
+      const hubCandidates = isStar
+        ? ranked.filter((peer) => this.getRole(peer, settings) !== 'super')
+        : ranked
+      this.#clustering = { key, clusters: findClusters(this.members, hubCandidates, settings) }
     }
 
     return this.#clustering.clusters
@@ -90,7 +93,7 @@ export class Group {
     return youngest !== undefined && nowMs - youngest.joinedAtMs >= STABLE_AGE_MS
   }
 
-  /** Ranks the eligible members: first the preferred `supernodes`, and then the oldest. */
+  /** Ranks the eligible members: first those whose ids are in `supernodes`, then the oldest. */
   #ranks(supernodes: readonly string[]): ReadonlyMap<string, number> {
     if (this.#ranking?.supernodes !== supernodes) {
       const listed = new Set(supernodes)

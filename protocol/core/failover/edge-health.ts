@@ -1,6 +1,8 @@
-// What the failover machine (machine.ts) knows about one edge. An edge is *listed* if the
-// application named it, and *discovered* if another edge or a peer did. A *test* is one health
-// check.
+// What the failover machine (machine.ts) knows about one edge. When the edge in use fails, the
+// client moves to another one, and *returns* once the failed edge has been healthy for a while.
+//
+// An edge is *listed* if the application named it, and *discovered* if another edge or a peer did.
+// A *test* is one health check.
 
 import { NEVER } from '../base/units.ts'
 import { EDGE_STEADY_MS } from './limits.ts'
@@ -9,7 +11,10 @@ import type { EdgeState } from './types.ts'
 /** The failover machine updates these fields in place. */
 export interface EdgeHealth {
   readonly isDiscovered: boolean
-  /** The order of preference. Discovered and listed edges are ranked separately. */
+  /**
+   * The order of preference, lowest first. Discovered and listed edges are ranked separately. A
+   * discovered edge that should no longer be tried has the rank NEVER, which is infinity.
+   */
   rank: number
   state: EdgeState
   /** True if the edge has answered a test or accepted a socket since this client started. */
@@ -82,7 +87,7 @@ export function isUsable({ state }: EdgeHealth): boolean {
   return state === 'healthy' || state === 'suspect' || state === 'untried'
 }
 
-/** Returns true for a discovered edge that should no longer be tried. It has the rank NEVER. */
+/** Returns true for a discovered edge that should no longer be tried. */
 export function isWithdrawn({ rank }: EdgeHealth): boolean {
   return rank === NEVER
 }

@@ -6,7 +6,7 @@
 // incoming-lanes.ts reassembles and acknowledges them. Because this happens above the paths, the
 // link can switch paths at any time and simply resend what is unacknowledged. path-health.ts
 // decides which path to use. A side that has lost its state starts a new *epoch*, and numbers its
-// fragments from 0 again. README.md has the details.
+// fragments from 0 again. The direct path is named `webrtc`. README.md has the details.
 //
 // The *host* (client/core/link/peer-link.ts) feeds inputs to this state machine and performs its
 // effects. It accepts or rejects each application message that it is given. That decision is its
@@ -246,8 +246,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   #choosePath(): void {
-    const relay = this.#isRelayUp ? 'relay' : undefined
-    const path = this.#direct?.choose(relay) ?? relay
+    const relayIfUp = this.#isRelayUp ? 'relay' : undefined
+    const path = this.#direct?.choose(relayIfUp) ?? relayIfUp
     if (path !== this.#path) {
       this.#path = path
       this.#emit({ kind: 'pathChanged', path })
@@ -454,6 +454,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       this.#transmitData(path, frame, nowMs)
     }
 
+    // If nothing is acknowledged over the relay for a long time, the peer may be unable to decrypt
+    // our messages, so we tell the host.
     if (sending.takeUnanswered() && path === 'relay') {
       this.#emit({ kind: 'unanswered' })
     }

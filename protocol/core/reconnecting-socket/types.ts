@@ -62,11 +62,9 @@ export type SocketEffect =
   /** The socket was lost, and the next attempt is at `retryAtMs`. */
   | { readonly kind: 'interrupted'; readonly retryAtMs: number }
 
-/**
- * Why the machine has given up. Those without a comment are refusals by the edge, except
- * `unreachable`, which means that no socket was accepted in time.
- */
+/** Why the machine has given up. Those without a comment are refusals by the edge. */
 export type SocketEnd =
+  /** No socket was accepted in time. */
   | 'unreachable'
   | 'superseded'
   | 'room-full'

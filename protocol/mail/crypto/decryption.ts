@@ -11,7 +11,8 @@
 //
 // A *turn* is a run of messages that one side sends before it gets a reply, and each turn has its
 // own *chain* of keys. A *first* message carries an introduction that starts a session, and is
-// repeated until we reply. Every other message is a *later* one.
+// repeated until we reply. Every other message is a *later* one. A *session record* holds our
+// sessions with one of a peer's devices. Steps that fail return the reason as a string.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -98,6 +99,7 @@ export async function openEnvelope(
     return openLater(suite, me, candidate, { envelope, salt: outside.salt, nowMs })
   }
 
+  // An envelope of the smallest size has no room for the KEM ciphertext of a first message.
   if (!hasSlot(envelope.length)) {
     return dropped('not-for-us')
   }
@@ -239,7 +241,8 @@ async function nextTurn(
   const newChain: ReceivingChain = { turn, headerKeys, key: chain, next: 0, skipped: [] }
 
   // The peer tells us when it created its session record, and we send in the sessions of its newest
-  // record. We cap that time, or one in the far future would outrank every later session.
+  // record. We cap that time, or one in the far future would outrank every later session. It is at
+  // least 1, because 0 means that the time is not known yet.
   const claimedCreatedAtMs = Math.max(1, Math.min(header.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS))
 
   return {

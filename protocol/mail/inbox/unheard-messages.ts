@@ -20,9 +20,9 @@ const UNHEARD_GRACE = { share: 0.5, waitMs: MINUTE_MS }
 
 export class UnheardMessages {
   readonly messages = new Set<InboxMessage>()
-  /** The end of the grace period, while that is still ahead. */
+  /** Equals `#graceEndsAtMs` while that is still ahead, and is NEVER afterwards. */
   wakeAtMs = NEVER
-  /** The messages that the application has already been asked to refuse. */
+  /** The messages that `chooseWithdrawals` has already returned. */
   readonly #withdrawn = new WeakSet<InboxMessage>()
   /** The grace period has no end until the messages have piled up. */
   #graceEndsAtMs = NEVER
@@ -34,19 +34,28 @@ export class UnheardMessages {
   /** Starts the countdown once the messages have piled up, and stops it once they no longer do. */
   updateGrace(nowMs: number): void {
     const isPiledUp = inboxShare([...this.messages]) >= UNHEARD_GRACE.share
-    this.#graceEndsAtMs = isPiledUp
-      ? Math.min(this.#graceEndsAtMs, nowMs + UNHEARD_GRACE.waitMs)
-      : NEVER
+    if (isPiledUp) {
+      // A countdown that has already started keeps its earlier end.
+      this.#graceEndsAtMs = Math.min(this.#graceEndsAtMs, nowMs + UNHEARD_GRACE.waitMs)
+    } else {
+      this.#graceEndsAtMs = NEVER
+    }
 
     this.wakeAtMs = this.isInGrace(nowMs) ? this.#graceEndsAtMs : NEVER
   }
 
-  /** Call this when one of the messages has been handled, because more listeners may follow. */
+  /**
+   * Call this when one of the messages has been handled, because more listeners may follow. It
+   * clears the countdown, which the next `updateGrace` starts afresh.
+   */
   restartGrace(): void {
     this.#graceEndsAtMs = NEVER
   }
 
-  /** Returns the messages to refuse so that the rest fit their share. None is returned twice. */
+  /**
+   * Returns the messages to *withdraw*, so that the rest fit their share. A withdrawn message is
+   * refused, unless a listener has taken it in the meantime. None is returned twice.
+   */
   chooseWithdrawals(): InboxMessage[] {
     const remaining = new Set([...this.messages].filter((message) => !this.#withdrawn.has(message)))
     const chosen: InboxMessage[] = []

@@ -11,11 +11,12 @@ import type { MessageStore } from './store.ts'
 import type { Neighbour } from './types.ts'
 import type { Wants } from './wants.ts'
 
-/**
- * A probe tests our neighbours by requesting a message that we already have. It uses a message of
- * at most `bytesMax` bytes, and waits `afterMs` so that the neighbours have received it too.
- */
-const PROBE = { bytesMax: 4_096, afterMs: 5_000 } as const
+/** The size of the largest message that a probe requests. */
+const PROBE_BYTES_MAX = 4_096
+/** How long a probe waits after its message has arrived, so that the neighbours have it too. */
+const PROBE_DELAY_MS = 5_000
+/** A neighbour is probed only if its link is older than this. */
+const LINK_AGE_MIN_MS = 2 * PROBE_DELAY_MS
 
 interface Ports {
   readonly settings: GossipSettings
@@ -51,14 +52,14 @@ export class Prober {
    * also probe, because their few neighbours may all be dropping messages.
    */
   consider(message: TopicMessage, nowMs: number): void {
-    const isSuitable = message.isReliable && message.bytes.length <= PROBE.bytesMax
+    const isSuitable = message.isReliable && message.bytes.length <= PROBE_BYTES_MAX
     if (nowMs < this.#nextAtMs || !isSuitable) {
       return
     }
 
     // The message is cached so that the replies can be compared with it.
     this.#ports.store.cache(message)
-    this.#planned = { id: message.id, atMs: nowMs + PROBE.afterMs }
+    this.#planned = { id: message.id, atMs: nowMs + PROBE_DELAY_MS }
     this.#nextAtMs = nowMs + this.#ports.settings.probeMs
   }
 
@@ -70,7 +71,7 @@ export class Prober {
     }
 
     for (const [neighbour, { isForwarder, linkedAtMs }] of this.#ports.neighbours) {
-      if (isForwarder && linkedAtMs + 2 * PROBE.afterMs < nowMs) {
+      if (isForwarder && linkedAtMs + LINK_AGE_MIN_MS < nowMs) {
         this.#ports.wants.request(neighbour, [planned.id], nowMs)
       }
     }

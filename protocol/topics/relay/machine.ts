@@ -4,7 +4,8 @@
 //
 // A *publisher key* is the short-lived record with which a peer's messages are verified. When the
 // object hibernates, it loses everything except one stored *row*, which holds its place in the
-// tree, and the *attachment* that Cloudflare keeps with each socket.
+// tree, and the *attachment* that Cloudflare keeps with each socket. The *log* of recent messages
+// is therefore saved in one socket's attachment. A *node* is an object's name within the tree.
 //
 // Rules
 // 1. An object forwards a message once, and only after this object or another has verified its
@@ -149,7 +150,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   receive(input: RelayInput<Socket>, nowMs: number): readonly RelayEffect<Socket>[] {
     const wasEmpty = this.tree.isEmpty()
 
-    // A close event means that a socket survived, so the object was hibernating and did not crash.
+    // If the first input is `leave`, the object still had a socket, and was woken by its closing.
+    // So it was hibernating, and did not crash.
     if (this.#hasCrashed && input.kind !== 'leave') {
       this.#reportLoss(undefined, nowMs)
     }
@@ -233,7 +235,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   /**
    * Places a new subscriber. Returns undefined if it may join here, and otherwise the node that now
-   * expects it. Dispatch `wake` after a redirect, so that this node is told.
+   * expects it. Dispatch `wake` after a redirect, so that the other node is told.
    */
   redirectFor(
     { region, redirect }: Pick<NewSubscriber, 'region' | 'redirect'>,
@@ -409,12 +411,14 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
     subscriber.publisherKey = publisherKey
 
-    // The new key needs space on the attachment, and may replace a key that logged messages still
-    // need. Saving the log again solves both problems.
+    // This attachment may also hold the keys of logged messages from publishers that are not
+    // connected here. We clear those to make space, and save the log again. That also stores the
+    // subscriber's previous key, if logged messages still need it.
     subscriber.absentPublisherKeys = []
     this.#savedLog.isOutdated = true
 
-    // Return the endorsed key, so that the publisher can present it to neighbours that request it.
+    // An edge that requires tokens *endorses* a key by signing it, which makes the key longer. We
+    // send it back, so that the publisher can present it to other peers that request it.
     const isEndorsed = publisherKey.bytes.length > PUBLISHER_KEY_BYTES
     if (isEndorsed) {
       this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
@@ -498,7 +502,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   /**
    * Notifies every subscriber and object that would have received the lost messages through this
-   * object.
+   * object. `call` brought the news of the loss, and is undefined if this object itself crashed.
    */
   #reportLoss(call: RelayCall | undefined, nowMs: number): void {
     this.#log.completeSinceMs = Math.max(this.#log.completeSinceMs, nowMs)

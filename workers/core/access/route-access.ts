@@ -60,6 +60,7 @@ async function admitPassHolder(
   { right, anonymous, owner, scope, isForRecovery }: PeerAccess,
   { responses, onDenied }: Route,
 ): Promise<HttpRefusal | undefined> {
+  // A route that declares the status 101 (Switching Protocols) is a WebSocket.
   const isSocket = 101 in responses
   const isOpenEdge = accessMode(c) === 'open'
 
@@ -87,6 +88,8 @@ async function admitPassHolder(
   const lease = isOpenEdge
     ? undefined
     : await grantLease(c, pass.subject, token, right, roomOrDocument)
+
+  // In place of a lease, `grantLease` resolves to a string with the reason for a denial.
   if (typeof lease === 'string') {
     return refuseDenied(c, pass.subject, lease, onDenied)
   }
@@ -96,6 +99,8 @@ async function admitPassHolder(
     return revocation
   }
 
+  // Someone who has stolen the peer's key could use up its rate limit, or get it banned. Neither
+  // therefore applies to the routes with which a user locks out such a thief.
   const limitRefusal = isForRecovery ? undefined : await limitPeer(c, pass.subject)
   if (limitRefusal !== undefined) {
     return limitRefusal

@@ -169,7 +169,7 @@ export class Upload {
     let refusals = 0
 
     // A peer that has only lost its connection is waited for indefinitely. One that has left gets a
-    // grace period, during which its reloaded page may still appear.
+    // grace period, during which its reloaded page may still appear. We look once every tick.
     for (let sinceLeftMs = 0; sinceLeftMs < RECONNECT_GRACE_MS; await sleep(TICK_MS)) {
       checkSignal(options.signal)
 
@@ -182,6 +182,7 @@ export class Upload {
         continue
       }
 
+      // No other upload of this call may now take this endpoint for its receiver's reloaded page.
       knownEndpoints.add(endpoint.connectionId)
 
       try {
@@ -199,11 +200,12 @@ export class Upload {
         // We try again after another outage, and while the receiver does not list us as a member
         // yet. Any other error is final.
         const isOutage = code === 'peer-unreachable'
-        const isNotListedYet = !isOutage && cause === 'not-a-member'
-        if (isNotListedYet && refusals < REFUSALS_MAX) {
+        if (!isOutage) {
+          if (cause !== 'not-a-member' || refusals >= REFUSALS_MAX) {
+            throw error
+          }
+
           refusals += 1
-        } else if (!isOutage) {
-          throw error
         }
 
         // This new endpoint has had no chance to answer, so it may get another offer.

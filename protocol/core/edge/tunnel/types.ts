@@ -1,5 +1,9 @@
-// The inputs and effects of the client's side of a tunnel (machine.ts). `socket` is a socket's
-// number, which counts from 0 in the order of the `add` inputs.
+// The inputs and effects of the client's side of a *tunnel* (machine.ts), which stands in for
+// WebSockets on a network that blocks them. One long HTTP response, the *stream*, carries what
+// several sockets receive, and everything that they send is a POST request.
+//
+// `socket` is a socket's number, which counts from 0 in the order of the `add` inputs. `key`
+// authorizes our requests, and the edge sends it once the first socket has opened.
 
 import type { TunnelEvent } from './events.ts'
 

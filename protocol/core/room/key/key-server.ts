@@ -1,11 +1,13 @@
 // Answers the key requests of other members.
 //
-// A key goes only to a member that is in the room now and that the key names as a holder, and never
-// from before that member's own step. A request that we cannot answer yet waits, because we are
-// probably fetching the same key, or are about to see the asker join.
+// A room's keys form *chains* (chain.ts). A chain begins with a secret for the members who are in
+// the room at the time, its *founders*, and each later join advances the key by one *step*. Each
+// chain also has a separate key for the members' presence. The answer to a request is a *grant*,
+// which holds the secret from which the asker computes its keys.
 //
-// Keys form *chains* (chain.ts): each join advances the key by one *step*. The answer to a request
-// is a *grant*, which holds the secret from which the asker computes its keys.
+// A chain's keys go only to a member that is in the room now, and that founded the chain or joined
+// during it. It gets no keys from before its own step. A request that we cannot answer yet waits,
+// because we are probably fetching the same key, or are about to see the asker join.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { take } from '../../base/token-bucket.ts'
@@ -87,13 +89,13 @@ export class KeyServer {
       return { kind: 'drop', reason: 'rate-limited' }
     }
 
-    // We store the updated rate limit only if we answer. A waiting request is tried again after
-    // every input, and would otherwise use up the asker's allowance.
     const message = this.#findAnswer(request, currentChain)
     if (message === undefined) {
       return undefined
     }
 
+    // The asker's rate limit is charged only now that we answer. A waiting request is tried again
+    // after every input, and would otherwise use up the allowance.
     asker.answersPaidUntilMs = allowance.paidUntilMs
     return { kind: 'answer', to: request.asker, message }
   }
@@ -116,8 +118,8 @@ export class KeyServer {
     }
 
     for (const { chain } of this.#store.withKey(wanted)) {
-      // A member that joined while an epoch was being announced asks for its first key, and gets
-      // the keys from its own step on.
+      // A member that joined while the chain was being announced asks for the chain's first key,
+      // which it may not have. It gets the keys from its own step on instead.
       const seed = chain.seedFor(asker, wanted) ?? chain.seedFor(asker, chain.newest.id)
       if (seed !== undefined) {
         return this.#createGrant(request, chain, seed)
@@ -128,7 +130,7 @@ export class KeyServer {
   }
 
   #createGrant({ wanted, expectedList }: KeyRequest, chain: KeyChain, seed: ChainSeed): KeyAnswer {
-    // The list of founders can be long, so it is left out if the asker has guessed it.
+    // The list of founders can be long, so it is left out if the asker has sent its correct hash.
     const knowsFounders = expectedList === chain.listHash
 
     // A newcomer also needs the older keys under which the members have published their presence.

@@ -47,10 +47,10 @@ export const DISAGREEMENT_PATIENCES = 10
 
 // Limits on memory, traffic and computation.
 
-/** The number of members that ask one member for a key, if all slots are occupied. */
+/** Members form a tree, and ask their parent for keys. Each has at most this many children. */
 export const CHILDREN_PER_MEMBER = 8
 
-/** The most members that can found an epoch, which is the size of the largest possible room. */
+/** The most members in a room when an epoch begins, which is the largest possible room's size. */
 export const FOUNDERS_MAX = 30_000
 
 /** The most joins in one epoch. It bounds the hashing that one answer can cause. */
@@ -65,20 +65,23 @@ export const CHAINS_MAX = 32
  */
 export const FORMER_MEMBERS_MAX = 4_096
 
-/** The most presence keys in one answer. The asker fetches any others one by one. */
+/**
+ * Each epoch has a separate key that encrypts the members' presence. One answer holds at most this
+ * many of them, and the asker fetches any others one by one.
+ */
 export const PRESENCE_KEYS_PER_GRANT = 64
 
 /**
- * A member's presence stays in the roster under the key that it was encrypted with, so the roster
- * would depend on ever more old keys. Each member therefore encrypts its presence again after
- * between one and two times this many epochs. Doing so in every epoch would cost n² bytes per
- * leave.
+ * The room's member list keeps each member's presence as it was encrypted, so reading the list
+ * would need ever more old keys. Each member therefore encrypts its presence again after between
+ * one and two times this many epochs. Doing so in every epoch would make all n members send it to
+ * all others whenever one leaves.
  */
 export const PRESENCE_EPOCHS = 24
 
 /**
- * The most keys that we fetch at once for frames. A fetch stops counting after a few patiences, so
- * that keys which nobody has cannot hold up the others for long.
+ * The most keys that we fetch at once in order to decrypt received frames. A fetch stops counting
+ * after `FRAME_FETCH_PATIENCES`, so that keys which nobody has cannot hold up the others for long.
  */
 export const FRAME_FETCHES_MAX = 2
 export const FRAME_FETCH_PATIENCES = 4
@@ -105,12 +108,12 @@ export const ANSWER_RATE: Rate = { perSecond: 1, burst: 16 }
 export const WAITING_ASKERS_MAX = 256
 export const WAITING_REQUESTS_PER_ASKER = 4
 
-/** Limits on the reliable frames that wait to be opened. Further frames are dropped. */
+/** Limits on the reliable frames that wait to be decrypted. Further frames are dropped. */
 export const WAITING_BYTES_PER_PEER = 4 * MIB
 export const WAITING_BYTES_MAX = 32 * MIB
 
 /** Each peer may use this much even beyond the shared limit, so that others cannot silence it. */
 export const RESERVED_BYTES_PER_PEER = 128 * KIB
 
-/** The most unreliable frames that are being opened at once. Further ones are dropped. */
+/** The most unreliable frames that are being decrypted at once. Further ones are dropped. */
 export const UNRELIABLE_FRAMES_MAX = 256
