@@ -105,7 +105,7 @@ export async function startMiniflareEdge(options: LaunchOptions): Promise<Minifl
         return
       }
 
-      platform.isClosed = true
+      platform.close()
       gateway.close()
       await miniflare.dispose()
     }

@@ -21,14 +21,22 @@ const CONTROL_METHODS = [
 ] as const
 
 export class PlatformClient {
-  /** miniflare-edge.ts sets this on closing. It ends the ticks, and silences aborted calls. */
-  isClosed = false
+  #isClosed = false
   readonly #origin: URL
   /** The pings that are still being counted. Controls wait for them, so that meters are exact. */
   readonly #pendingPings = new Set<Promise<unknown>>()
 
   constructor(origin: URL) {
     this.#origin = origin
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed
+  }
+
+  /** Ends `keepTicking`, and silences the failures of background calls from now on. */
+  close(): void {
+    this.#isClosed = true
   }
 
   controls(): Controls {

@@ -1,8 +1,10 @@
-// `connect()` with the option `auth`. It opens the identity of the user whom the application's
-// login handler names. Without an answer, it opens that of the last user.
+// Implements `connect()` with the option `auth`. It asks the application's login handler who is
+// logged in, and opens that user's *identity* (their keys) on this device. If the handler cannot be
+// reached, it opens the identity of the device's last user.
 //
 // The handler is a route on the application's server. Its answer for a logged-in user is a *grant*:
-// the user's id, a token for the edge, and the id of the user's identity if there is one yet.
+// the user's id, a token for the edge, and the id of the user's identity if there is one yet. With
+// the option `replace: { identity: true }`, the user gets a new identity.
 
 import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
@@ -31,6 +33,7 @@ const URI_COMPONENT = /^(?:[\w.!~*'()-]|%[0-9A-F]{2})+$/
 /** `waypost/node` adds the folder in which identities are stored. */
 type LoginOptions = ConnectOptions & { readonly directory?: string }
 
+/** `sentRequest` is the first request to the handler, if the caller has already sent it. */
 export async function connectWithLogin(
   loginOptions: LoginOptions,
   sentRequest: FirstRequest | undefined,
@@ -82,10 +85,10 @@ export async function connectWithLogin(
     throw isConflict ? conflictError(session) : error
   })
 
-  // The identity that we have opened must be the one that the server knows for this user.
+  // If the server knows an identity for this user, we must have opened it, unless we replace it.
   const waypost = client.api
-  const currentId = isReplacing ? waypost.id : (session.grant?.id ?? waypost.id)
-  if (currentId !== waypost.id) {
+  const idAtServer = session.grant?.id ?? waypost.id
+  if (!isReplacing && idAtServer !== waypost.id) {
     await waypost.close()
     throw conflictError(session)
   }

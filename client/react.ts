@@ -85,7 +85,7 @@ const CLIENTS: HandleKind<
 
     return connecting
   },
-  showsOpening: true,
+  showsOpening: true, // Puts the promise that `open` returns into the status, as `opening`.
   watch: (waypost, onChange) => [waypost.on('close', onChange), waypost.on('status', onChange)],
   read: (waypost) =>
     closedClients.has(waypost)
@@ -204,7 +204,7 @@ const DOCUMENTS: HandleKind<
   DocumentDetails
 > = {
   open: loadAndOpenDocument,
-  openEarly: loadAndOpenDocument,
+  openEarly: loadAndOpenDocument, // Used instead of `open` if the parent is a promise.
   watch: (document, onChange) =>
     (['state', 'status', 'members'] as const).map((event) => document.on(event, onChange)),
   read: ({ state, error, role, saved, members }) => ({
@@ -249,13 +249,14 @@ export function useDocument(
   parent: Pending<Waypost | JoinedRoom>,
   ...rest: [(DocumentName | DocumentOptions | null | undefined)?, (DocumentOptions | undefined)?]
 ): [SharedDocument | undefined, HandleStatus & Partial<DocumentDetails>] {
-  const [second, third] = rest
+  const [nameOrOptions, optionsAfterName] = rest
 
   // The parent may still be a promise, so the other arguments tell the two forms apart.
-  const hasOnlyOptions = typeof second === 'object' && second !== null && !('room' in second)
+  const hasOnlyOptions =
+    typeof nameOrOptions === 'object' && nameOrOptions !== null && !('room' in nameOrOptions)
   const isForRoom = rest.length === 0 || hasOnlyOptions
-  const name = isForRoom ? ROOM_DOCUMENT : (second as DocumentName | null | undefined)
-  const options = isForRoom ? (second as DocumentOptions | undefined) : third
+  const name = isForRoom ? ROOM_DOCUMENT : (nameOrOptions as DocumentName | null | undefined)
+  const options = isForRoom ? (nameOrOptions as DocumentOptions | undefined) : optionsAfterName
 
   return useHandle(DOCUMENTS, parent, name, options)
 }

@@ -121,8 +121,11 @@ export class Proposals {
   }
 
   #sign(content: ProposalContent): Promise<Vertex> {
-    const { founding, number } = this.#member.machine.ledger
-    const draft = { agreement: founding.id, timeMs: Date.now(), seen: number - 1, ...content }
+    // A proposal names its agreement by the id of the first vertex, and states the number of the
+    // newest decision that its proposer has seen.
+    const { founding, number: decisionInProgress } = this.#member.machine.ledger
+    const seen = decisionInProgress - 1
+    const draft = { agreement: founding.id, timeMs: Date.now(), seen, ...content }
     return signVertex(this.#host.suite.hash, this.#host.self.key, draft)
   }
 }

@@ -49,6 +49,7 @@ const DHT_TRIES_MAX = 3
  */
 const MESH_EAGER_WRITE_BYTES_MAX = 12 * KIB
 
+const ANY_REGION = ''
 const THOROUGH = true
 const NOT_THOROUGH = false
 
@@ -145,7 +146,7 @@ export class DhtQueries {
     isThorough = false,
   ): Promise<readonly Provider[]> {
     const check = (answer: DhtAnswer) => this.#checkProviders(answer, key, limit)
-    const request = { kind: 'providers', key, limit, near: '' } as const
+    const request = { kind: 'providers', key, limit, near: ANY_REGION } as const
     const { edge, mesh } = this.#queryBoth(request, check, signal, isThorough)
 
     return unwrapVerdict(await awaitBestVerdict(edge, mesh)) ?? []
@@ -158,6 +159,8 @@ export class DhtQueries {
 
     const dateMs = this.#host.edge.clock.dateMs()
     const record = await verifyRecord(this.#host.suite, answer.bytes, key, dateMs)
+
+    // A string is the reason why the record is invalid.
     if (typeof record === 'string') {
       return this.#dropInvalid(record)
     }

@@ -33,9 +33,11 @@ const SWEEP_INTERVAL_MS = 15_000
 interface Options {
   readonly time: Time
   readonly membership: Membership
+  /** This device's copy of the log, with the local edits that are not in the log yet. */
   readonly device: DeviceLog
-  /** We keep its `otherClientCount` up to date. */
+  /** Holds `otherClientCount`, the number of other clients at the edge. We keep it up to date. */
   readonly appends: AppendSchedule
+  /** Owns the socket. Its `idle` resolves once its queued work, such as reading, has finished. */
   readonly log: Pick<LogSync, 'send' | 'maySend' | 'idle'>
   readonly presenceSync: PresenceSync
   readonly peers: Pick<PeerSync, 'setOffline'>
@@ -108,7 +110,9 @@ export class LiveFrames {
 
   // ---- receiving --------------------------------------------------------------------------------
 
+  /** In a `joined` frame, `number` counts the other clients. In the rest, it is an address. */
   async receive({ kind, number, payload }: DocumentFrame): Promise<void> {
+    // Only the application's server has an opaque copy, and it never applies a document's content.
     if (this.#options.device.isOpaque) {
       return
     }
@@ -138,6 +142,8 @@ export class LiveFrames {
 
   async #receivePresence(address: number, payload: Uint8Array): Promise<void> {
     const relayed = decode(RELAYED_PRESENCE, payload)
+
+    // If the frame does not name its sender, we use the one that we know for this address.
     const newSender = parseSender(relayed.sender)
     if (newSender !== undefined) {
       this.#options.presenceSync.setSender(address, newSender)
@@ -163,8 +169,11 @@ export class LiveFrames {
   async #decrypt(
     open: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
   ): Promise<Uint8Array | undefined> {
-    const attempt = () => this.#options.membership.keys && open(this.#options.membership.keys)
-    return (await attempt()) ?? this.#options.log.idle.then(attempt)
+    const { membership, log } = this.#options
+    const attempt = () => membership.keys && open(membership.keys)
+
+    const plaintext = await attempt()
+    return plaintext ?? log.idle.then(attempt)
   }
 
   // ---- who is connected -------------------------------------------------------------------------
@@ -175,6 +184,7 @@ export class LiveFrames {
   }
 
   async #handleJoin(otherClientCount: number, payload: Uint8Array): Promise<void> {
+    // We need the keys to send anything below, and they may be in a page that is still being read.
     if (this.#options.membership.keys === undefined) {
       await this.#options.log.idle
     }

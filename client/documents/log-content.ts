@@ -4,7 +4,10 @@
 //
 // A *checkpoint* is a snapshot that replaces the beginning of the log. An entry is *void* if its
 // author has been removed, and the removal did not list it as still valid. An update is *harmful*
-// if it would damage a Y.Doc. A *schema* is a version of the application's data model.
+// if it would damage a Y.Doc. A *schema* is a version of the application's data model. The copy is
+// *opaque* at the application's server, which never lets Yjs parse the content.
+//
+// Throwing a `SyncFailure` ends the connection. If it names no problem, the client just reconnects.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -90,7 +93,8 @@ export class LogContent {
     const checkpoint =
       page.checkpoint.length > 0 ? await this.#readCheckpoint(connection, page) : undefined
 
-    // The page must continue our log, unless it replaces it.
+    // A page normally continues our copy. With `isRestart`, our copy is not a prefix of the edge's
+    // log, so the page replaces it.
     let position: LogPosition = page.isRestart ? (checkpoint ?? LOG_START) : device.position
     if (page.after !== position.seq) {
       throw new SyncFailure()
@@ -171,6 +175,8 @@ export class LogContent {
   #mergeRows(): MergedLog | undefined {
     const device = this.#device
     const merge = () => mergeLog(device.rows.map((row) => row.update))
+
+    // If the rows cannot be merged, we try once more without the harmful ones.
     let update = merge()
     if (update === undefined) {
       device.dropHarmful()
@@ -199,9 +205,10 @@ export class LogContent {
   }
 
   /**
-   * Downloads the newest version that the edge had stored by this date. No entry is treated as void
-   * here. A removal lists only entries of the current log as still valid, so the older work of a
-   * removed member would otherwise be missing.
+   * Downloads the newest version of the content that the edge had stored by this date.
+   *
+   * No entry is treated as void here. A removal lists only entries of the current log as still
+   * valid, so the older work of a removed member would otherwise be missing.
    */
   async readVersion(connection: LogConnection, dateMs: number): Promise<StoredVersion> {
     const updates: Uint8Array[] = []
@@ -300,6 +307,8 @@ export class LogContent {
     }
 
     const { epochs, roster } = this.#membership
+
+    // Use the keys that were current at the version of the member list that the entry names.
     const keys = epochs[roster.epochAt(entry.version)]
     if (keys === undefined) {
       throw new SyncFailure('unverified')

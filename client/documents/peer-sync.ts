@@ -221,7 +221,7 @@ export class PeerSync {
     const update = this.#options.mayShare() ? Y.encodeStateAsUpdate(doc, stateVector) : EMPTY_UPDATE
     await this.#sendUpdate(peer, update)
 
-    // If both of us reach the edge again, its presence comes from there instead of the link.
+    // Once both of us reach the edge again, the peer's presence comes from there, not by the link.
     if (!this.#receivers.includes(peer)) {
       presence.closeRoute(peer.name)
     }
@@ -234,7 +234,8 @@ export class PeerSync {
     const isForGroup = this.#options.membership.group !== undefined
     const update = await (isForGroup ? keys?.openLive(sealed) : keys?.open('peer', sealed))
 
-    const isWriter = (this.#findRole(peer) ?? 'read') !== 'read'
+    const role = this.#findRole(peer)
+    const isWriter = role !== undefined && role !== 'read'
     if (update !== undefined && isWriter && hasRight(peer, 'send')) {
       this.#options.apply(update, peer)
     }
@@ -247,8 +248,8 @@ export class PeerSync {
     }
 
     const state = await this.#findKeys(epoch)?.open(presenceUse(sender.id), sealed)
-    const isMember = this.#findRole(peer) !== undefined && this.#receivers.includes(peer)
-    if (state !== undefined && isMember && hasRight(peer, 'presence')) {
+    const isSyncing = this.#findRole(peer) !== undefined && this.#receivers.includes(peer)
+    if (state !== undefined && isSyncing && hasRight(peer, 'presence')) {
       this.#options.presence.receive(peer.name, { ...sender, connectionId: peer.name }, state)
     }
   }
@@ -282,12 +283,12 @@ export class PeerSync {
       return false
     }
 
-    // While we are connected, we take an admin's entries only from the edge (or our other tabs),
-    // because the edge refuses those of a device that the admin has removed. Such a device could
-    // otherwise send us a removal of members, which is final as soon as we accept it.
+    // An admin's entry can remove members, which is final as soon as we accept it. It might come
+    // from a device that the admin has since removed, whose entries the edge refuses. So we take
+    // such entries from a peer only while we cannot reach the edge, or if it is one of our tabs.
     if (needsSendRight(entry)) {
-      const isOnlySource = this.#isOffline || isOtherTabs(peer)
-      return isOnlySource && hasRight(peer, 'send')
+      const mayBypassEdge = this.#isOffline || isOtherTabs(peer)
+      return mayBypassEdge && hasRight(peer, 'send')
     }
 
     // That leaves the entries that members sign for themselves. A `join` must use an unexpired
@@ -317,24 +318,21 @@ export class PeerSync {
     return receivers
   }
 
-  /**
-   * Returns a peer's role, or undefined if we must not sync with it.
-   *
-   * The users of a password or of a group are not listed in the roster. They count as writers here,
-   * and the keys that they encrypt with prove their access. An unused invitation has no role.
-   * Otherwise its holder could connect with the invitation's key, and take part without being
-   * listed as a member, even after the invitation has expired.
-   */
+  /** Returns a peer's role, or undefined if we must not sync with it. */
   #findRole({ name, id, deniedRights }: SyncPeer) {
     if (deniedRights() === undefined || (this.#isSuspended && name !== OTHER_TABS)) {
       return undefined
     }
 
+    // The roster does not list the users of a password or of a group. We treat them as writers, and
+    // rely on the keys that they encrypt with to prove their access.
     const { hasPassword, group, roster } = this.#options.membership
     if (hasPassword || group !== undefined) {
       return 'write'
     }
 
+    // The roster also lists the keys of unused invitations. These get no role, or their holders
+    // could take part without ever joining, even after the invitation has expired.
     const slot = roster.find(id)
     return slot?.invitation ? undefined : slot?.role
   }

@@ -13,16 +13,23 @@ export function findProblem(replica: Replica): DocumentProblem | undefined {
   return findContentProblem(replica) ?? storageProblem ?? log.problem ?? findReaderProblem(replica)
 }
 
-/** Ignores a failure of the device's storage, because edits can still reach the edge then. */
+/**
+ * Returns the error that keeps the document from syncing. A failure of the device's storage does
+ * not count, because edits can still reach the edge then.
+ */
 export function findSyncError(replica: Replica): WaypostError | undefined {
   const { log } = replica
+
+  // While we are not synced, `confirmedProblem` leaves out what stored data merely suggests.
   const problem = findContentProblem(replica) ?? log.confirmedProblem ?? findReaderProblem(replica)
   if (problem === undefined) {
     return undefined
   }
 
-  if (problem === 'refused' || problem === log.refusal?.error.code) {
-    return log.refusal?.error ?? new WaypostError('not-allowed', 'the edge refused this client')
+  // If the error that ended the connection describes this problem, we pass it on as it is.
+  const connectionError = log.refusal?.error
+  if (problem === 'refused' || problem === connectionError?.code) {
+    return connectionError ?? new WaypostError('not-allowed', 'the edge refused this client')
   }
 
   return problemError(problem)
@@ -41,7 +48,7 @@ function findContentProblem({ log, isDamaged, isDiscarded }: Replica): DocumentP
   return isDamaged ? 'damaged' : undefined
 }
 
-/** A reader's Y.Doc has diverged from the others' if the application has edited it anyway. */
+/** Returns `read-only` if the user may only read, but the application has edited the Y.Doc. */
 function findReaderProblem({ membership, hasDiverged }: Replica): DocumentProblem | undefined {
   return hasDiverged && membership.isReader ? 'read-only' : undefined
 }

@@ -220,6 +220,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
    * address, and returns false if the frame must be dropped.
    */
   chargeFanOut(from: WebSocket, copies: number, length: number): boolean {
+    // Each copy costs one token per 4 KiB.
     const cost = copies * Math.ceil(length / (4 * KIB))
     const bucket = this.#bucketName(from)
     return this.#fanOutBuckets.take(bucket, COPIES_RATE, Date.now(), WHOLE_BURST, cost).ok

@@ -5,8 +5,9 @@
 // docs/decisions/0023-metrics-and-backups.md describes the costs.
 //
 // A report has *gauges*, which describe its source's current state, and may have *counts* of events
-// since the last one. Its rows are charged to a *payer*, the client that caused it. If that payer
-// has no allowance left, the report waits in the *backlog* instead of going into the tables.
+// since the last one. The database rows that it writes are charged to a *payer*, the client that
+// caused it. If that payer has no allowance left, the report waits in the *backlog* instead of
+// going into the tables. The *history* holds the counts and gauges of past minutes and hours.
 
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -95,6 +96,10 @@ export class MetricsService implements SourceService, MetricsApi {
     }
   }
 
+  /**
+   * Stores an isolate's counts, and clients' attempts to connect directly. Returns the pairs of
+   * providers and NAT types for which such attempts should be skipped.
+   */
   reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[] {
     const nowMs = Date.now()
     const isPaid = this.#backlog.tryCharge(payer, ROWS_PER_ENTRY, nowMs)
@@ -157,6 +162,7 @@ export class MetricsService implements SourceService, MetricsApi {
     return { details: all.slice(0, limit).map(({ detail }) => detail), total: all.length }
   }
 
+  /** Returns the metrics and alerts of all networks, up to the step that contains `untilMs`. */
   deployment(range: RangeName, untilMs = Date.now()) {
     const nowMs = Date.now()
     this.#alerting.check(nowMs)
@@ -167,8 +173,9 @@ export class MetricsService implements SourceService, MetricsApi {
     let peers = 0
 
     for (const network of this.#sources.networks('room')) {
-      const { regions, unlisted } = distinctPeers(this.#readRooms(network, nowMs))
-      peers += regions.size + unlisted
+      // `unlisted` is the number of members that rooms have counted without listing their ids.
+      const { regions: regionByPeer, unlisted } = distinctPeers(this.#readRooms(network, nowMs))
+      peers += regionByPeer.size + unlisted
     }
 
     return {
@@ -201,11 +208,12 @@ export class MetricsService implements SourceService, MetricsApi {
   #addToHistory(network: string, counts: Metrics, isFromRoom: boolean): void {
     const nowMs = Date.now()
     const updateGauges = (gauges: Metrics | null) => {
-      const shouldRecompute = isFromRoom && (gauges?.sources ?? 0) < MANY_ROOMS
+      const roomCount = gauges?.sources ?? 0
+      const shouldRecompute = isFromRoom && roomCount < MANY_ROOMS
       return shouldRecompute ? this.#sources.sum('room', network, nowMs) : gauges
     }
 
-    // A roll-up happens once an hour, which is also often enough to clean up the other tables.
+    // Once an hour, the history rolls its minutes up into hours. We then clean up other tables too.
     if (this.#history.rollUp(nowMs)) {
       this.#sources.deleteExpired(nowMs)
       pruneAttempts(this.#tables)

@@ -3,10 +3,10 @@
 // themselves. This class feeds both to the room monitor (protocol/monitoring/room-monitor.ts), and
 // keeps the monitor's state while the room hibernates.
 //
-// The state lives in the attachments of the members' sockets, which cost no rows. Each attachment
-// has a JSON note with that member's last report, and the first member's note also holds the state
-// of the room. Other members' notes may still hold older copies of the room's state, so each copy
-// has a version.
+// The state lives in the attachments of the members' sockets, which need no storage. Each
+// attachment has a JSON note with that member's last report, and the first member's note also holds
+// the state of the room. Other members' notes may still hold older copies of the room's state, so
+// each copy has a version.
 
 import type { Access } from '../../protocol/core/access/access.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
@@ -73,7 +73,8 @@ export class RoomReporter implements RoomObserver {
       this.#restoreNote(member)
     }
 
-    // The room lost its members on waking, without any effect that would trigger a report.
+    // A room that wakes after the edge's settings have changed closes its sockets. We get no
+    // `remove` effects for those members, so nothing else would trigger a report.
     if (room.hasClosedStale()) {
       this.#reporter.scheduleReport(undefined)
     }

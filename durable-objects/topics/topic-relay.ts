@@ -77,8 +77,9 @@ type VerifyEffect = Extract<RelayEffect<WebSocket>, { kind: 'verify' }>
 const TREE_KEY = 'tree'
 
 /**
- * Sweeps do not count as activity. Otherwise an idle topic would keep calling the blacklist and the
- * metrics service.
+ * Subscribers send `sweep` only to wake the object, so that it removes those that have stopped
+ * pinging. That does not count as activity, or an idle topic would keep calling the blacklist and
+ * the metrics service.
  */
 const isSweep = (frame: TopicFrame) => frame.kind === 'sweep'
 

@@ -1,7 +1,8 @@
-// The limits of a DAG.
+// The limits of a DAG, a graph of signed changes that its members make final by voting.
 //
 // A *vertex* is one signed change, and a *batch* is the set of vertices that one decision makes
-// final. Its *tips* are those without children. *Validators* are the members who vote.
+// final. Its *tips* are those without children, and a *checkpoint* is the state after it.
+// *Validators* are the members who vote.
 
 import { KIB, MIB } from '../core/base/units.ts'
 

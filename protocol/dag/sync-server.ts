@@ -45,7 +45,7 @@ export class SyncServer {
       return { kind: 'rate-limited' }
     }
 
-    // Answers also count by their size, because a tiny request can have a large one.
+    // A tiny request can have a large answer, so we also charge the time that sending it takes.
     const answer = this.#buildAnswer(peer, request, checkpoint)
     const sendingMs = (1_000 * answerBytes(answer)) / answerBytesPerSecond(peer.id, this.#roles)
     this.#buckets.set(peer.id, charge.paidUntilMs + sendingMs)
@@ -61,6 +61,7 @@ export class SyncServer {
     const batch = this.#findBatch(request.digest)
     const peerCheckpointNumber = request.number
 
+    // The reason `behind` means that the peer asks for a batch that has already been decided.
     if (batch === undefined && request.reason === 'behind') {
       const isPeerBehind = checkpoint.number > peerCheckpointNumber
       return isPeerBehind ? { kind: 'checkpoint', checkpoint } : { kind: 'nothing' }

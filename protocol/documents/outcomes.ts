@@ -1,27 +1,30 @@
-// Decides when work that a client does on a closed document is over, and whether a failure is worth
-// another attempt. That work is either a sync in the background
-// (client/documents/closed-documents.ts), or a *move* of the membership to the user's new identity
-// (client/documents/replacement.ts).
+// Decides whether to try again when work on a document that the application has not opened fails.
+// There are two kinds of such work:
+//
+// - A background sync (client/documents/closed-documents.ts).
+// - A *move*. When a user's identity is replaced, as after a theft, each of the user's documents
+//   must make the new identity a member instead of the old one (client/documents/replacement.ts).
 
 import type { Refusal, SyncProblem } from './sync-state.ts'
 
 /** What keeps the document from syncing, if anything. */
 export interface SyncObstacle {
   readonly problem: SyncProblem | undefined
+  /** The error that ended the last connection, if there was one. */
   readonly refusal: Refusal | undefined
 }
 
 /**
- * Judges a background sync that has ended with unsaved edits or an incomplete copy. After
- * `refused`, the document counts as checked, or every later round would choose it again.
+ * Judges a background sync that has ended with unsaved edits or an incomplete copy. The result
+ * `refused` stands for any lasting problem other than a deletion.
  */
 export function judgeFailedSync({
   problem,
   refusal,
 }: SyncObstacle): 'retry' | 'deleted' | 'refused' {
-  const hasNoAnswer = problem === undefined
+  const isCauseUnknown = problem === undefined
   const isTemporary = problem === 'quota' || refusal?.isPermanent === false
-  if (hasNoAnswer || isTemporary) {
+  if (isCauseUnknown || isTemporary) {
     return 'retry'
   }
 
@@ -54,16 +57,19 @@ export type MoveStatus =
   | 'unrotated'
   /** The document can never move, for example because the user has been removed. */
   | 'lost'
-  /** A thief can get the old identity banned, which is no reason to give the document up. */
+  /** The edge has banned our identity. That says nothing about the document, so it is not lost. */
   | 'banned'
+  /** A quota of the edge is used up. */
   | 'quota'
+  /** The move is still in progress. */
   | 'waiting'
 
 export function judgeMove(progress: MoveProgress): MoveStatus {
   const { hasMoved, needsNewKeys, isDeleted, willRotate, problem, refusal } = progress
 
   // A deleted document gets new keys when it is undeleted.
-  if (hasMoved && (!needsNewKeys || isDeleted)) {
+  const areKeysSettled = !needsNewKeys || isDeleted
+  if (hasMoved && areKeysSettled) {
     return 'moved'
   }
 

@@ -3,8 +3,9 @@
 // A socket reconnects by itself until the edge refuses it. The application has no handle with which
 // to open a mailbox again, so the client then keeps trying with new sockets, at a slower pace.
 //
-// If it was the user whom the edge refused, the client remembers that, and fails further attempts
-// without a request. So now and then we also tell it to forget that answer.
+// A new socket may need a token from the application's `token()` callback. If that callback has
+// refused the user, the client remembers it, and does not call it again. The user may sign in
+// later, so now and then we also emit `forgetRefusal`, which lets the client ask once more.
 
 import { backoffMs } from '../core/base/backoff.ts'
 import type { Machine } from '../core/base/machine-interface.ts'
@@ -15,7 +16,7 @@ import type { SocketEnd } from '../core/reconnecting-socket/types.ts'
 export const REOPEN_BASE_MS = 2_000
 export const REOPEN_MAX_MS = 15 * MINUTE_MS
 
-/** The minimum time between two `forgetRefusal` effects, each of which lets `token()` be called. */
+/** The minimum time between two `forgetRefusal` effects. */
 export const REFUSAL_STANDS_MS = MINUTE_MS
 
 /** After these refusals the client closes, so there is nothing to retry. */
@@ -83,7 +84,7 @@ export class ReopeningMachine<Mailbox>
   }
 
   #recordRefusal(backoff: MailboxBackoff, reason: SocketEnd, nowMs: number): void {
-    // Only the first of a series of refusals starts this wait, so retries cannot prolong it.
+    // Only the first of a series of refusals postpones `forgetRefusal`, or it might never come.
     if (backoff.reason === undefined) {
       this.#nextForgetAtMs = nowMs + REFUSAL_STANDS_MS
     }

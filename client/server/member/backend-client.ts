@@ -42,6 +42,7 @@ export class BackendClient implements HostedMember {
     this.#host = host
     this.#laterJobs = new LaterJobs(host.store)
 
+    // The schedule says when the alarm must open the client to retry the mail in its outbox.
     const stored = readValue(host.store, SCHEDULE_KEY)
     this.#mailSchedule = stored === undefined ? NO_MAIL : (decodeCbor(stored)[0] as MailSchedule)
 
@@ -104,7 +105,10 @@ export class BackendClient implements HostedMember {
    */
   async #waitForOutbox(session: Session): Promise<void> {
     await session.waitForOutbox()
-    if (session.backlog !== 'unsent') {
+
+    // Starting from `NO_MAIL` sets the count to zero.
+    const isAllSent = session.backlog !== 'unsent'
+    if (isAllSent) {
       this.#reschedule(scheduleWhileOpen(NO_MAIL, wallClockMs()))
     }
   }

@@ -61,7 +61,7 @@ export function readPage(
   // Only the first page has the schema and the alarm.
   const schema = JSON.stringify(readSchema(storage).map(({ sql }) => sql))
   const head = cursor === undefined ? `"schema":${schema},"alarmAtMs":${alarmAtMs},` : ''
-  const content = `{${head}"rows":[${rows}],"entries":[${entries}]}`
+  const content = `{${head}"rows":[${rows.join(',')}],"entries":[${entries.join(',')}]}`
 
   return `{"content":${content},"next":${JSON.stringify(nextCursor)},"version":"${version}"}`
 }
@@ -116,12 +116,15 @@ function rowReader({ sql }: DurableObjectStorage, table: string): BatchReader {
   const keyColumns =
     primaryKey.length === 0 ? ['rowid'] : primaryKey.map(({ name }) => quoted(name))
 
-  return (key) => {
-    const where = key === undefined ? '' : `WHERE (${keyColumns}) > (${keyColumns.map(() => '?')})`
-    const query = `SELECT ${keyColumns}, * FROM ${quoted(table)} ${where} ORDER BY ${keyColumns} LIMIT ${PAGE_BATCH_ROWS}`
+  const keyList = keyColumns.join(',')
+  const placeholders = keyColumns.map(() => '?').join(',')
+
+  return (afterKey) => {
+    const where = afterKey === undefined ? '' : `WHERE (${keyList}) > (${placeholders})`
+    const query = `SELECT ${keyList}, * FROM ${quoted(table)} ${where} ORDER BY ${keyList} LIMIT ${PAGE_BATCH_ROWS}`
 
     // The query selects the key's columns in front of the row's own.
-    return [...sql.exec(query, ...(key ?? [])).raw()].map((row) => ({
+    return [...sql.exec(query, ...(afterKey ?? [])).raw()].map((row) => ({
       table,
       key: row.slice(0, keyColumns.length),
       values: [table, ...row.slice(keyColumns.length)],

@@ -1,5 +1,6 @@
-// Divides the total upload bandwidth among the kinds of traffic, which are called shares, by
-// weighted fair queueing.
+// Divides the total upload bandwidth among the kinds of traffic, which are called *shares*, by
+// weighted fair queueing. A sender pushes a request for each chunk, and may send that chunk once
+// `takeReady` has returned the request.
 
 import { type Priority, PriorityQueue } from '../../core/base/priority-queue.ts'
 import { SHARES, type Share } from '../../core/base/traffic.ts'
@@ -44,10 +45,7 @@ interface ShareQueue {
   weightedBytes: number
 }
 
-/**
- * Divides the upload between shares by weighted fair queueing. Within a share, the four priorities
- * are weighted by `priorityRatio`.
- */
+/** Within a share, the four priorities are weighted by the setting `priorityRatio`. */
 export class Shares {
   readonly #settings: ConnectionSettings
   readonly #upload = new Bucket()

@@ -1,11 +1,15 @@
-// Tracks the neighbour slots of one peer in an overlay, for the topology machine (machine.ts). It
-// decides which slots are empty, who may fill them, and who is pruned first. Only that machine
-// changes the public fields.
+// Tracks the neighbour slots of one peer in an *overlay*, a mesh of direct links among many peers.
+// It decides which slots are empty, who may fill them, and who is pruned first. Only the topology
+// machine (machine.ts) changes the public fields.
 //
 // A slot is `near` (low latency), `random`, or `super` (a link to a supernode). A *forwarder*
 // passes on the messages of others, and a *light peer* does not. A neighbour is *chosen* if we
 // asked for the link, rather than the peer. In a `complete` overlay everyone links to everyone, so
 // only the total is limited.
+//
+// A *supernode* serves the whole overlay, a *hub* serves the peers near it, and the rest are
+// *leaves*. A *group* is a hidden room in which the overlay's peers meet. A peer's *network* is its
+// internet provider.
 
 import { DEGREE_MAX } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
@@ -38,8 +42,10 @@ export class Slots {
   readonly #settings: ConnectionSettings
   /** The peers in our slots, by key. This includes those that have not accepted yet. */
   readonly occupants = new Map<string, Neighbour>()
+  /** Our own entry in the list of members. */
   self: OverlayMember
   shape: Shape = 'complete'
+  /** The members of our own group. */
   home = Group.fromRoster(NO_MEMBERS)
   /**
    * The cluster of each member of the home group. Undefined while latency clusters are disabled.
@@ -72,9 +78,8 @@ export class Slots {
   }
 
   /**
-   * How full this peer is as a hub: the number of leaves (peers without a special role) that it
-   * serves over near links, as a percentage of that number plus its free slots. A peer that accepts
-   * no more links is at 100.
+   * How full this peer is as a hub. It is 0 if it has room but serves no leaves over near links,
+   * and 100 if it has no free slots for forwarders.
    */
   get loadPercent(): number {
     const served = this.count(
@@ -119,11 +124,11 @@ export class Slots {
       return slot === 'random' && this.occupants.size < this.#forwardersMax
     }
 
-    const chosen = this.count((other) => other.slot === slot && other.isChosen)
+    const chosenCount = this.count((other) => other.slot === slot && other.isChosen)
 
     // Incoming links never fill these slots, so attackers cannot isolate a peer by flooding it with
-    // `graft` messages.
-    if (slot === 'random' && chosen < CHOSEN_LINKS) {
+    // requests for links.
+    if (slot === 'random' && chosenCount < CHOSEN_LINKS) {
       return true
     }
 
@@ -132,7 +137,7 @@ export class Slots {
     }
 
     if (slot === 'super') {
-      return this.shape === 'star' && this.self.isForwarder && chosen < superLinks
+      return this.shape === 'star' && this.self.isForwarder && chosenCount < superLinks
     }
 
     // A supernode keeps its remaining slots free for the ordinary peers that connect to it.
@@ -148,7 +153,7 @@ export class Slots {
 
   /**
    * Returns true if a link to the member would respect the rules for light peers and the
-   * per-network limit.
+   * per-network limit. `replaced` is a neighbour to leave out of the count.
    */
   fits(member: OverlayMember, replaced?: Neighbour): boolean {
     if (this.shape === 'complete') {
@@ -226,7 +231,8 @@ export class Slots {
       return this.occupants.size < this.#forwardersMax
     }
 
-    const quota = isForwarder ? this.#forwardersMax : this.#neighboursMax - DEGREE_MAX
+    const lightPeersMax = this.#neighboursMax - DEGREE_MAX
+    const quota = isForwarder ? this.#forwardersMax : lightPeersMax
     const used = this.count(({ member }) => member.isForwarder === isForwarder)
     return used < quota && this.occupants.size < this.#neighboursMax
   }

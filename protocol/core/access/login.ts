@@ -3,6 +3,10 @@
 //
 // The page posts a `LoginRequest` as JSON. The response is a `LoginGrant`, status 204 after signing
 // out, or an error status with a `LoginRefusal`.
+//
+// A user's *identity* is the set of keys that all of their devices derive from one *secret*. The
+// action `replace` gives the user a new identity. `add-user` publishes the keys of another user who
+// has never logged in, so that the page can reach them.
 
 import type { Access } from './access.ts'
 
@@ -42,7 +46,7 @@ export interface LoginGrant extends Pick<Access, 'rooms' | 'documents'> {
   readonly issuesSecrets: boolean
   /** Absent unless it was requested, and the server has an IDENTITY_SECRET. */
   readonly secret?: string | undefined
-  /** The secrets of earlier replacements that were never finished. */
+  /** The secrets that earlier `replace` actions began to use, but never made current. */
   readonly abandonedSecrets?: readonly string[] | undefined
 }
 

@@ -66,6 +66,7 @@ export function readValue(from: Reader, depth: number, head = from.u8()): unknow
     return readTagged(from, count, depth)
   }
 
+  // Only arrays and objects remain, apart from the simple values and floats that we do not support.
   if (depth === DEPTH_MAX || type === SIMPLE_OR_FLOAT) {
     throw new RangeError()
   }
@@ -74,6 +75,7 @@ export function readValue(from: Reader, depth: number, head = from.u8()): unknow
 }
 
 function readCount(from: Reader, head: number): number {
+  // The low five bits are either the count itself, or say how wide the count after them is.
   const info = head & 31
   if (info < INLINE_COUNT_LIMIT) {
     return info

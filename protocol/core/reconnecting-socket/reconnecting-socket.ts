@@ -162,6 +162,7 @@ export class ReconnectingSocket {
         }
         return input.isPermanent ? this.#end('no-pass') : this.#scheduleRetry(nowMs)
 
+      // The client has just abandoned another socket to the same object, which may yet connect.
       case 'preceded':
         this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
         return
@@ -184,6 +185,7 @@ export class ReconnectingSocket {
       case 'moved':
         return this.#moveToOtherEdge(nowMs)
 
+      // Another connection has gone silent, so this one may be dead too.
       case 'suspected':
         return this.#probe(nowMs)
     }
@@ -348,6 +350,7 @@ export class ReconnectingSocket {
     }
 
     if (refusal === 'pass-expired' || refusal === 'pass-forged') {
+      // The close reason is the refusal's name, perhaps followed by a challenge for a new pass.
       const [, challenge] = reason.split(' ')
       return this.#onPassRefused(challenge, nowMs)
     }

@@ -97,7 +97,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       ({ publisherKey }) => {
         // A subscriber has left, and its socket's attachment is gone. Logged messages may still
         // need its publisher key, so we save the log again, which stores that key alongside it.
-        this.#savedLog.isOutdated ||= publisherKey !== undefined
+        if (publisherKey !== undefined) {
+          this.#savedLog.markOutdated()
+        }
       },
     )
 
@@ -109,7 +111,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#restore(subscriber)
 
       if (subscriber.log !== undefined) {
-        this.#savedLog.holder = socket
+        this.#savedLog.restoreHolder(socket)
       }
     }
 
@@ -305,8 +307,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     this.#restore(attachment)
-    this.#savedLog.isOutdated ||=
-      attachment.log !== undefined || attachment.publisherKey !== undefined
+    if (attachment.log !== undefined || attachment.publisherKey !== undefined) {
+      this.#savedLog.markOutdated()
+    }
 
     if (attachment.log !== undefined) {
       this.#updateCompleteness(nowMs)
@@ -412,7 +415,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     // The new key needs space on the attachment, and may replace a key that logged messages still
     // need. Saving the log again solves both problems.
     subscriber.absentPublisherKeys = []
-    this.#savedLog.isOutdated = true
+    this.#savedLog.markOutdated()
 
     // Return the endorsed key, so that the publisher can present it to neighbours that request it.
     const isEndorsed = publisherKey.bytes.length > PUBLISHER_KEY_BYTES
@@ -493,7 +496,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     this.#log.restore(call.log)
-    this.#savedLog.isOutdated = true
+    this.#savedLog.markOutdated()
   }
 
   /**
@@ -502,7 +505,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    */
   #reportLoss(call: RelayCall | undefined, nowMs: number): void {
     this.#log.completeSinceMs = Math.max(this.#log.completeSinceMs, nowMs)
-    this.#savedLog.isOutdated = true
+    this.#savedLog.markOutdated()
     this.#subscribers.writeAll([{ kind: 'missed' }])
 
     for (const node of this.tree.nextHops(call?.from, call?.regions ?? [])) {
@@ -526,7 +529,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     this.#log.add(message, nowMs)
-    this.#savedLog.isOutdated ||= message.isReliable
+    if (message.isReliable) {
+      this.#savedLog.markOutdated()
+    }
+
     this.#batcher.add(queued)
     this.messageCount++
   }

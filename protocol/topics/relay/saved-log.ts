@@ -23,12 +23,8 @@ const ATTACHED_KEY_FIELDS_BYTES = 160
 
 export class SavedLog<Socket> {
   /** The socket whose attachment carries the log. If it closes, another one takes over. */
-  holder: Socket | undefined
-  /**
-   * True if the log, or the keys that its messages need, have changed since the last save. The
-   * relay machine sets it.
-   */
-  isOutdated = false
+  #holder: Socket | undefined
+  #isOutdated = false
   readonly #log: ReplayLog
   readonly #subscribers: ReadonlyMap<Socket, Subscriber>
   readonly #publisherKeys: KeyCache
@@ -43,14 +39,24 @@ export class SavedLog<Socket> {
     this.#publisherKeys = publisherKeys
   }
 
+  /** Call this after hibernation, with the socket in whose attachment the log was found. */
+  restoreHolder(socket: Socket): void {
+    this.#holder = socket
+  }
+
+  /** Call this when the log, or the keys that its messages need, must be saved again. */
+  markOutdated(): void {
+    this.#isOutdated = true
+  }
+
   /** Returns the effect that saves the log, unless the copy is current or we have no socket. */
   save(nowMs: number): RelayEffect<Socket> | undefined {
-    const hasHolder = this.holder !== undefined && this.#subscribers.has(this.holder)
-    if (hasHolder && !this.isOutdated) {
+    const hasHolder = this.#holder !== undefined && this.#subscribers.has(this.#holder)
+    if (hasHolder && !this.#isOutdated) {
       return undefined
     }
 
-    const socket = hasHolder ? this.holder : this.#subscribers.keys().next().value
+    const socket = hasHolder ? this.#holder : this.#subscribers.keys().next().value
     if (socket === undefined) {
       return undefined
     }
@@ -58,12 +64,13 @@ export class SavedLog<Socket> {
     const subscriber = this.#subscribers.get(socket) as Subscriber
     subscriber.log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
 
+    // The same attachment also holds this subscriber's own key. Other keys get the remaining space.
     const ownKeyBytes = (subscriber.publisherKey?.bytes.length ?? 0) + ATTACHED_KEY_FIELDS_BYTES
     const freeBytes = ATTACHED_BYTES_MAX - subscriber.log.bytes.length - ownKeyBytes
     subscriber.absentPublisherKeys = this.#absentPublisherKeys(freeBytes, nowMs)
 
-    this.holder = socket
-    this.isOutdated = false
+    this.#holder = socket
+    this.#isOutdated = false
 
     return { kind: 'save', socket, subscriber }
   }
@@ -74,6 +81,7 @@ export class SavedLog<Socket> {
    * hibernated.
    */
   #absentPublisherKeys(bytesMax: number, nowMs: number): PublisherKey[] {
+    // A message names its publisher's key by the id `session`.
     const newestFirst = this.#log.since(0, nowMs).reverse()
     const absent = new Set(newestFirst.map(({ session }) => session))
     for (const { publisherKey } of this.#subscribers.values()) {

@@ -1,8 +1,9 @@
 // The inputs and effects of the relay machine, and the calls between relay objects.
 //
 // A relay object is a Durable Object that distributes a topic's messages. A large topic has a tree
-// of them. A socket's *attachment* is the data that Cloudflare keeps with it while the object
-// hibernates.
+// of them, in which each object is a *node*. Each keeps its recent messages in a *replay log*, for
+// subscribers that reconnect. A *publisher key* verifies the messages of one publisher. A socket's
+// *attachment* is the data that Cloudflare keeps with it while the object hibernates.
 
 import type { Region } from '../../core/edge/regions.ts'
 import type { RefusalCode } from '../../core/wire/frame-registry.ts'
@@ -26,6 +27,7 @@ export interface NewSubscriber {
   readonly redirect?: Redirect | undefined
 }
 
+/** An object's answer that a new subscriber should connect to another node. */
 export interface Redirect {
   readonly node: string
   /**
@@ -56,7 +58,7 @@ export interface Subscriber extends Pick<NewSubscriber, 'peer' | 'connectionId' 
   absentPublisherKeys?: readonly PublisherKey[]
 }
 
-/** A call from one relay object to another. */
+/** A call from one relay object to another. It and its reply both carry a `Tally` of counts. */
 export interface RelayCall extends Tally {
   readonly from: string
   readonly messages: readonly TopicMessage[]
@@ -150,7 +152,10 @@ export type RelayEffect<Socket> =
    * signature is invalid.
    */
   | ({ readonly kind: 'verify' } & Verification<Socket>)
-  /** Assign the subscriber to two of the `count` groups, and send it their names. */
+  /**
+   * Assign the subscriber to two of the `count` groups, and send it their names. A *group* is a
+   * hidden room in which subscribers find peers to link to.
+   */
   | {
       readonly kind: 'sendGroups'
       readonly socket: Socket

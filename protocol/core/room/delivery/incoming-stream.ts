@@ -1,8 +1,9 @@
-// The reliable messages of one sender and priority that cannot be delivered yet. inbox.ts decides
-// when they can, and updates the public fields.
+// The reorder buffer for the reliable messages of one sender and priority in a room. inbox.ts
+// decides when a waiting message is delivered, and updates the public fields as it does so.
 //
-// The sender numbers its *room-wide* messages. Each arrives as a *copy* over the link, as a *frame*
-// in the room's log, or both. An *addressed* message is for us alone, and has no number of its own.
+// The sender numbers its *room-wide* messages. Each can reach us in two ways, or in both: as a
+// *copy* over our link to the sender, or as a *frame* in the room's *log*, which the edge forwards
+// to all members. An *addressed* message is for us alone, and has no number of its own.
 
 import { Queue } from '../../base/queue.ts'
 import { NEVER } from '../../base/units.ts'
@@ -12,8 +13,9 @@ export interface WaitingMessage<Message> {
   readonly number: number
   /** The message that must be delivered first. The numbers in between may be skipped. */
   readonly previous: number
-  /** Where it came from. `awaitsCopy` is a frame that tells us to wait for the copy. */
+  /** `awaitsCopy` is a frame from the log which says that we are also being sent a copy. */
   readonly source: 'link' | 'log' | 'awaitsCopy'
+  /** Undefined for a frame without content, such as one that only announces a copy. */
   readonly message: Message | undefined
   /** The number of bytes that count against the inbox's memory limit. */
   readonly cost: number
@@ -29,28 +31,32 @@ interface AddressedMessage<Message> {
 
 export class IncomingStream<Message> {
   readonly sender: string
-  /** The number of the next room-wide message. */
+  /** The number of the room-wide message whose turn it is. */
   next = 1
   /**
-   * Whether we know the number of the sender's first message that is meant for us. It is `unknown`
-   * until the first message after our join. It is `blocked` after we have blocked the sender,
-   * which means that the stream resumes at whichever message comes next, and reports no loss.
+   * Whether we know at which number our part of the sequence begins. The sender may have been in
+   * the room long before us, so that need not be 1.
+   *
+   * - `unknown`: no message since our join has told us.
+   * - `blocked`: we have blocked the sender. We resume at any later message, and report no loss.
    */
   start: 'known' | 'unknown' | 'blocked' = 'unknown'
-  /** The numbers that we skipped because the first frame that we saw came after them. */
+  /** The numbers before the first frame that we saw, which we took to be from before our join. */
   skipped = { from: 0, through: 0 }
   /** The number of the last room-wide message that was given to the application. */
   lastDelivered = 0
   /**
-   * The highest number that a message on the link has had or followed. A link preserves order, so
-   * no copy up to this number is still on its way.
+   * How far the link has got: the highest `number` of a copy, or `after` of an addressed message. A
+   * link preserves order, so no copy up to this number is still on its way.
    */
   highestByLink = 0
   /**
-   * The inbox's count of gaps in the log, as it was when this stream's last frame arrived. If the
-   * count has grown since, the log may have lost a frame of this stream.
+   * How often we had missed a part of the log when this stream's last frame arrived. If that has
+   * happened again since, we may have missed a frame of this stream.
    */
   logGapsAtLastFrame = 0
+
+  // The waiting messages.
   readonly addressed = new Queue<AddressedMessage<Message>>()
   readonly waitingByNumber = new Map<number, WaitingMessage<Message>>()
   /** The total cost of the waiting room-wide messages. */

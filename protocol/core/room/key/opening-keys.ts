@@ -1,6 +1,9 @@
-// Answers the host's requests for the keys with which it *opens* (decrypts) received frames. A
-// frame whose key we have is answered at once. Any other waits while its key is fetched, unless we
-// can tell that the key will not come. machine.ts calls `retryAll` when a key has arrived.
+// Finds the key with which to *open* (decrypt) each frame that arrives in a room. The caller makes
+// a `request`, and gets the key, or the reason why there is none, in an `openWith` effect.
+//
+// If we have the key, we answer at once. Otherwise the frame waits while its key is fetched from
+// other members, unless we can tell that it will not come. machine.ts calls `retryAll` when a key
+// has arrived.
 
 import { NO_KEY } from './frames.ts'
 import type { RoomKeyEffect } from './host-interface.ts'
@@ -46,9 +49,10 @@ export class OpeningKeys {
     }
   }
 
-  /** A join has advanced the room key, which may open waiting frames. */
+  /** The room's key advances when a member joins, and waiting frames may need the new one. */
   retryAfterJoin(nowMs: number): void {
-    // A join yields no key for presence, and a large room can have such a frame for every member.
+    // Presence frames are skipped, because a join yields no key for them, and a large room can have
+    // one waiting for every member.
     this.#options.frames.removeWhere(
       (frame) => frame.frameKind !== 'presence' && this.#tryToAnswer(frame, nowMs),
     )
@@ -63,8 +67,8 @@ export class OpeningKeys {
     const { store, markUsed, emit } = this.#options
     const { token, frameKind, keyId } = frame
 
-    const key = store.keyFor(frameKind, keyId) ?? this.#reasonNotToFetch(frame)
-    if (key === undefined) {
+    const keyOrFailure = store.keyFor(frameKind, keyId) ?? this.#reasonNotToFetch(frame)
+    if (keyOrFailure === undefined) {
       return false
     }
 
@@ -73,7 +77,7 @@ export class OpeningKeys {
       markUsed(epoch, nowMs)
     }
 
-    emit({ kind: 'openWith', token, key })
+    emit({ kind: 'openWith', token, key: keyOrFailure })
     return true
   }
 
@@ -81,8 +85,8 @@ export class OpeningKeys {
   #reasonNotToFetch({ sender, frameKind, keyId, seen }: WaitingFrame): KeyFailure | undefined {
     const { members, log, isConnected } = this.#options
 
-    // A presence frame stays in the roster after later joins, and newcomers are given its key, so
-    // none of the reasons below applies to it.
+    // A member's last presence frame stays in the list of members, for newcomers to read. They are
+    // given its key even if it is from before their join, so that key is always worth fetching.
     if (frameKind === 'presence') {
       return undefined
     }
@@ -92,13 +96,13 @@ export class OpeningKeys {
       return 'not-for-us'
     }
 
-    // This frame only reports that a message was lost, and has no key.
+    // With such a frame, a sender only says that we may have missed a message. Nobody can open it.
     if (keyId === NO_KEY) {
       return 'key-unavailable'
     }
 
-    // Once a sender has used a key that nobody gave us, we ask only that sender for its keys. So we
-    // give up if it names the same key again, or if it has left.
+    // If an earlier key of this sender could not be fetched (see `fail`), we no longer ask other
+    // members for its keys. So we give up if this is the same key again, or if the sender has left.
     const failedKeyId = members.known(sender)?.unavailableKeyId
     const hasNobodyToAsk = failedKeyId !== undefined && members.present(sender) === undefined
     return failedKeyId === keyId || hasNobodyToAsk ? 'key-unavailable' : undefined

@@ -7,9 +7,9 @@
 // that return. Everything else about a member is current state, which a returning client reads from
 // the *roster*, the list of members.
 //
-// A join's `stay` is the part with which a client resumes its membership. An *absentee* is an
-// endpoint outside the room that may still hold its key (absentees.ts). welcome.ts builds the
-// frames that a new socket receives.
+// An *endpoint* is one running client, such as a tab, and is named by its peer id and its
+// *session*. A join's `stay` is the part with which an endpoint resumes its membership. An
+// *absentee* is an endpoint outside the room that may still hold its key (absentees.ts).
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
@@ -40,7 +40,10 @@ export interface MembershipContext {
   readonly members: MemberDirectory
   readonly config: RoomConfig
   readonly state: RoomState
-  /** In a group, the metadata of each join begins with the member's origin (../origin.ts). */
+  /**
+   * In a *group* (a hidden room in which peers choose neighbours), the edge puts this many bytes
+   * about each member's location in front of its metadata (../origin.ts).
+   */
   readonly originBytes: number
   /** Members whose sockets are removed. The host lists them until it has performed the effects. */
   readonly removed: WeakSet<ConnectedMember>
@@ -60,7 +63,7 @@ export class Membership {
 
   // ---- joining ----------------------------------------------------------------------------------
 
-  /** `access` is the frame with the member's rights on a closed edge, and otherwise empty. */
+  /** `access` is the frame with the member's rights. It is empty if the edge checks no rights. */
   join(join: JoinFrame, access: Uint8Array, source: JoinSource | undefined): void {
     const isOverIpLimit =
       source !== undefined && this.#countReservedPlaces(source, join) >= source.freePlaces
@@ -206,8 +209,8 @@ export class Membership {
   }
 
   /**
-   * Records the endpoints that a member (the `witness`) knew before a restart, and still awaits.
-   * They may have been banned in the meantime.
+   * After the room has restarted, a member that returns (the `witness`) names the other members
+   * that it still expects back. We record them as absentees, and check whether they are banned.
    */
   addAwaited(endpoints: readonly Endpoint[], witness: ConnectedMember): void {
     const { removed, nowMs, emit } = this.#context
@@ -240,9 +243,9 @@ export class Membership {
   }
 
   /**
-   * Returns the lowest free slot. One always exists, because `peersMax` is below the number of
-   * slots. Slots of members removed by this input count as taken: frames to them may still be in
-   * flight.
+   * Returns the lowest free index in the table of members, which becomes part of the newcomer's
+   * address. One always exists, because `peersMax` is below the number of slots. The slots of
+   * members that this input has removed count as taken, since frames to them may be in flight.
    */
   #findFreeSlot(): number {
     let slot = 0
@@ -255,7 +258,10 @@ export class Membership {
 
   // ---- leaving ----------------------------------------------------------------------------------
 
-  /** Removes a member's socket. The member leaves if it wanted to or was banned. */
+  /**
+   * Removes a member's socket. The member leaves at once if it wanted to or has lost access.
+   * Otherwise it keeps its place for what remains of its grace period.
+   */
   disconnect(member: ConnectedMember, reason: RemovalReason, notice: RemovalNotice = {}): void {
     const { members, removed, nowMs, emit } = this.#context
     const untilMs = Math.floor(this.#lostAtMs(member, reason) + RECONNECT_GRACE_MS)
@@ -291,8 +297,8 @@ export class Membership {
   }
 
   /**
-   * Makes the members exclude a banned peer's endpoints that have no socket. With `session`, only
-   * that endpoint has lost access.
+   * Tells the members that a peer has lost access. This covers its endpoints that have no socket:
+   * the reconnecting ones and the absentees. With `session`, only that endpoint has lost access.
    */
   revoke(peer: Uint8Array, session?: Uint8Array): void {
     const isAffected = (endpoint: Endpoint) =>

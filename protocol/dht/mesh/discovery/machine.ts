@@ -4,8 +4,8 @@
 // Each room is named after a prefix of node ids. The nodes with that prefix are the room's
 // "residents", and the room is their "neighbourhood". residence.ts moves the node between
 // neighbourhoods as they split and merge. This file connects it to the nearest residents, and has
-// it briefly join other rooms to fill the distant buckets of its routing table. README.md has the
-// details.
+// it briefly join other rooms to fill the distant buckets of its routing table. Bucket n holds the
+// nodes whose ids share exactly n leading bits with ours. README.md has the details.
 //
 // Invariants
 // 1. A node is in at most three rooms: its neighbourhood, a split room in which it has stayed
@@ -119,10 +119,14 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
       case 'linked': {
         const { peer, node } = input
-        // A link is inbound unless we were connecting to the peer. A known link keeps its
-        // direction.
-        const known = this.#linkedPeers.get(peer)
-        const isInbound = known?.isInbound ?? !this.#roomByConnectingPeer.delete(peer)
+
+        // A link that we already know keeps its direction.
+        let isInbound = this.#linkedPeers.get(peer)?.isInbound
+        if (isInbound === undefined) {
+          const wasConnecting = this.#roomByConnectingPeer.delete(peer)
+          isInbound = !wasConnecting
+        }
+
         this.#linkedPeers.set(peer, { peer, node, isInbound })
         return
       }
