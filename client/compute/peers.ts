@@ -1,6 +1,6 @@
-// Tracks which room members have opened compute, and carries the frames between them on behalf of
-// averages.ts, jobs.ts, checkpoints.ts and worker-pool.ts. Members first exchange `hello` frames as
-// ordinary messages. All other frames are sent on streams (see peer-streams.ts).
+// *Compute* lets the members of a room share calculations. This file tracks which of them have
+// opened it, and carries the frames between them for the other files in this folder. Members first
+// exchange `hello` frames as ordinary messages. All other frames go on streams (peer-streams.ts).
 //
 // A *member* is anyone in the room who may send, and a *peer* is a member whose hello we have
 // received. Peers are identified by their connection ids.
@@ -49,7 +49,7 @@ export class Peers {
   readonly workers: number
   /** The current peers. Each change makes a new list. */
   list: readonly ComputePeer[] = []
-  /** When a chunk of a large frame last arrived. */
+  /** When a chunk of a large frame last arrived. averages.ts reads it to tell slow from stalled. */
   progressAtMs = 0
   readonly #host: FeatureHost
   readonly #access: ApplicationRoom
@@ -108,6 +108,7 @@ export class Peers {
     from: Endpoint,
     stream: WaypostStream,
   ): Promise<void> {
+    // We learn the room only from the first frame, so progress is recorded from the second one on.
     let peers: Peers | undefined
     const frames = readFrames(stream.readable, () => {
       if (peers !== undefined) {
@@ -268,7 +269,9 @@ export class Peers {
       return
     }
 
-    if (known === undefined && this.#peers.size + 1 >= PEERS_MAX) {
+    // The limit includes ourselves.
+    const isFull = this.#peers.size + 1 >= PEERS_MAX
+    if (known === undefined && isFull) {
       return this.#host.report.dropped('too-large')
     }
 

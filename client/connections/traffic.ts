@@ -3,8 +3,10 @@
 // (protocol/connections/bandwidth), and makes the sender wait until the machine allows it.
 //
 // Each request to send gets a *ticket*, which the machine answers with a *grant* of bytes. A
-// *share* is a kind of traffic, such as `live` or `bulk`. A *lane* is one of the ordered queues of
-// a link.
+// *share* is a kind of traffic, such as `live` or `bulk`, and `exempt` traffic has no limit.
+//
+// A link has several ordered queues, called *lanes*. It sends a message in *fragments*, and
+// encrypts them in packets called *records*.
 
 import { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
 import type {
@@ -58,9 +60,9 @@ export class Traffic implements StreamShaper {
   /** When a stream with the share `live` last asked to send. */
   #liveStreamAtMs = 0
 
-  constructor(host: FeatureHost, settings: ConnectionSettings, isLive: () => boolean) {
+  constructor(host: FeatureHost, settings: ConnectionSettings, isInteractive: () => boolean) {
     this.#host = host
-    this.#isInteractive = isLive
+    this.#isInteractive = isInteractive
     this.#machine = new Bandwidth({
       settings,
       isLive: () => this.isLive,
@@ -151,16 +153,19 @@ export class Traffic implements StreamShaper {
     lane: string,
     options: Parameters<FeatureHost['peers']['send']>[2] = {},
   ): ((bytes: number) => boolean) | undefined {
-    const isChannelLane = lane === 'control' || lane === 'replies'
-    const { priority = 'normal', share = isChannelLane ? 'live' : 'exempt' } = options
+    // The application's messages use the lane `control`, and its replies and presence `replies`.
+    // By default, the other lanes are not limited here.
+    const isApplicationLane = lane === 'control' || lane === 'replies'
+    const { priority = 'normal', share = isApplicationLane ? 'live' : 'exempt' } = options
+    const peer = toEndpointKey(link)
 
-    // A channel message counts towards `sendsPerSecond` once, with its first request.
+    // An application's message also counts towards `sendsPerSecond`, but only once.
     let isCounted = lane === 'control'
-    if (share === 'exempt' || !this.#machine.limitsMessage(toEndpointKey(link), { isCounted })) {
+    if (share === 'exempt' || !this.#machine.limitsMessage(peer, { isCounted })) {
       return undefined
     }
 
-    const request = { kind: 'fragment', peer: toEndpointKey(link), share, priority } as const
+    const request = { kind: 'fragment', peer, share, priority } as const
     const credit = this.#getCredit(link, lane)
 
     return (bytes: number) => {
@@ -178,14 +183,15 @@ export class Traffic implements StreamShaper {
         isCounted = false
       }
 
-      // A closing client has only a second to send its last messages, so the limits no longer
-      // apply.
-      if (credit.bytes < bytes) {
-        return this.#host.signal.aborted
+      // The grant may have come at once, so we look at the credit again.
+      if (credit.bytes >= bytes) {
+        credit.bytes -= bytes
+        return true
       }
 
-      credit.bytes -= bytes
-      return true
+      // A closing client has only a second to send its last messages, so it needs no credit.
+      const isClosing = this.#host.signal.aborted
+      return isClosing
     }
   }
 
@@ -206,8 +212,8 @@ export class Traffic implements StreamShaper {
       return undefined
     }
 
-    // All frames use one priority, so that they stay in order. If the queue is full, the frame is
-    // sent anyway.
+    // All frames use one priority, so that they stay in order. If the machine's queue is full, it
+    // grants no bytes, but that resolves the promise too, and the frame is sent anyway.
     const request = {
       peer: EDGE_PEER,
       bytes,
@@ -310,6 +316,7 @@ export class Traffic implements StreamShaper {
         return onGrant?.(effect.bytes)
       }
 
+      // The effects `probe` and `limit` are also the frames that we send to the peer.
       case 'probe': {
         const { peer } = effect
         this.sendNow(parseEndpointKey(peer), effect).then(() =>

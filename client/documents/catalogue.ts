@@ -45,7 +45,10 @@ export interface CatalogueContents {
   readonly unopened: readonly ReceivedShare[]
   /** The names of the documents that the user opens by name, by id. */
   readonly namesById: ReadonlyMap<string, string | undefined>
-  /** True once a device has copied the catalogue of the identity's predecessor into this one. */
+  /**
+   * A user who replaces their identity gets a new catalogue. True once a device has copied the old
+   * identity's catalogue into this one.
+   */
   readonly isInherited: boolean
   /** The state of the catalogue's own sync when it was read. */
   readonly sync: Pick<SyncedDocument, 'synced' | 'saved' | 'problem' | 'error'> | undefined
@@ -64,7 +67,8 @@ export async function readCatalogue(
     return catalogue.read().finally(() => replica.close())
   }
 
-  return runSync(documents, access, replica, { timeoutMs }, (document) => catalogue.read(document))
+  const read = (connection?: SyncedDocument) => catalogue.read(connection)
+  return runSync(documents, access, replica, { timeoutMs }, read)
 }
 
 /** Resolves to the name under which a document is listed, or to an empty string. */
@@ -114,6 +118,7 @@ export class Catalogue {
     const notes = await storage.list(FOLDERS.opened)
 
     for (const [key, bytes] of notes) {
+      // A note's key begins with `opened/<document id>/<day>`.
       const [, id = '', day] = key.split('/')
       const oldItem = items.get(id)
       const days = [...new Set([...(oldItem?.days ?? []), Number(day)])]
@@ -126,6 +131,7 @@ export class Catalogue {
       items.set(id, deletedAtMs === undefined ? item : { ...item, deletedAtMs })
     }
 
+    // The notes may be deleted only once the catalogue that contains them is on disk.
     await device.commit()
 
     if (device.isStored && notes.length > 0) {
@@ -133,17 +139,16 @@ export class Catalogue {
     }
   }
 
-  /**
-   * Returns what the catalogue lists now. `document` is its connection to the edge, if it has one.
-   */
-  async read(document?: SyncedDocument): Promise<CatalogueContents> {
+  /** Returns what the catalogue lists now. `connection` syncs the catalogue with the edge. */
+  async read(connection?: SyncedDocument): Promise<CatalogueContents> {
     const { doc } = this.replica
 
-    if (document?.synced) {
+    // If this identity has replaced another, it takes over that one's list.
+    if (connection?.synced) {
       await inherit(this.#documents, this.replica)
     }
 
-    const shares = await this.inbox.read({ isSynced: document?.synced ?? false })
+    const shares = await this.inbox.read({ isSynced: connection?.synced ?? false })
     const allItems = [...doc.getMap<CatalogueItem>('documents')]
 
     // Another device's report of a deletion is no proof. While this device has a copy, the document
@@ -156,14 +161,16 @@ export class Catalogue {
       }
     }
 
+    // `isRemoved` means that this identity is no longer a member of the document.
     const isListed = (id: string, item: CatalogueItem) =>
       item.isDeleted ? !deleted.has(id) : !item.isRemoved
     const items = new Map(allItems.filter(([id, item]) => isListed(id, item)))
     const namesById = new Map(
       allItems.filter(([, item]) => isOpenedByName(item)).map(([id, { name }]) => [id, name]),
     )
+
     const deletedItems = allItems.filter(([id]) => deleted.has(id))
-    const unopened = this.#processShares(shares, items, new Map(deletedItems), document)
+    const unopened = this.#processShares(shares, items, new Map(deletedItems), connection)
 
     for (const [id, item] of items) {
       items.set(id, { ...this.#origins.get(id), ...item })
@@ -171,11 +178,11 @@ export class Catalogue {
 
     await this.#storeSeeds(items)
 
-    const sync = document && {
-      synced: document.synced,
-      saved: document.saved,
-      problem: document.problem,
-      error: document.error,
+    const sync = connection && {
+      synced: connection.synced,
+      saved: connection.saved,
+      problem: connection.problem,
+      error: connection.error,
     }
 
     return {
@@ -207,7 +214,7 @@ export class Catalogue {
     shares: readonly ReceivedShare[],
     items: ReadonlyMap<string, CatalogueItem>,
     deletedItems: ReadonlyMap<string, CatalogueItem>,
-    catalogue: SyncedDocument | undefined,
+    connection: SyncedDocument | undefined,
   ): Map<string, ReceivedShare> {
     const { host } = this.#documents
     const unopened = new Map<string, ReceivedShare>()
@@ -216,10 +223,12 @@ export class Catalogue {
       const { document: id, atMs, ...origin } = share
       const item = items.get(id)
 
-      // A share from after a deletion means that the document has been undeleted.
+      // A document without an item is unopened, unless it is deleted. A share that is newer than
+      // the deletion shows that the document has been undeleted.
       const deletedAtMs = deletedItems.get(id)?.deletedAtMs ?? 0
       if (item === undefined && atMs > deletedAtMs) {
-        unopened.set(id, unopened.get(id) ?? share)
+        const firstShare = unopened.get(id) ?? share
+        unopened.set(id, firstShare)
         continue
       }
 
@@ -231,8 +240,8 @@ export class Catalogue {
 
       // We delete a share only when the edge has the catalogue entry that replaces it. If that
       // fails, the next sync tries again.
-      const shareId = id + atMs
-      const isCatalogueSaved = catalogue?.synced && catalogue.saved === 'edge'
+      const shareId = `${id}${atMs}`
+      const isCatalogueSaved = connection?.synced && connection.saved === 'edge'
       if (isCatalogueSaved && !this.#deletedShares.has(shareId)) {
         this.#deletedShares.add(shareId)
         deleteShare(this.#documents, id).catch(host.report.failure('deleting a share'))

@@ -1,8 +1,8 @@
 // The peers that have left a document's hidden room (member-room.ts), but still count as members.
 //
 // A peer that leaves the room may only have lost its connection to the edge, so it still counts as
-// a member while our link to it is up. On a closed edge, a peer may also leave because its access
-// was revoked. On such an edge, a departed peer therefore counts as a member only while we are
+// a member while our link to it is up. On a closed edge (one with access control), a peer may also
+// leave because its access was revoked. There, a departed peer counts as a member only while we are
 // disconnected from the room ourselves, and so cannot know why the peer left.
 
 import type { Endpoint, FeatureHost } from '../core/index.ts'

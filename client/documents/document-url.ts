@@ -1,8 +1,11 @@
 // The URLs of documents. A URL carries its secret in the fragment, which browsers never send to a
 // server.
 //
-// After `#waypost=` comes the document's id. A room's document adds a dot and the room's name, and
-// an invitation adds its seed and the document's name. All of this is in base64url.
+// There are three forms. Brackets stand for base64url, and the *seed* is an invitation's secret.
+//
+//   a document          #waypost=[id]
+//   a room's document   #waypost=[id].[room name]
+//   an invitation       #waypost=[id, seed, document name]
 
 import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -49,15 +52,15 @@ export function formatUrl({ id, seed, name = '', room }: DocumentUrl): string {
 /** Returns undefined if the text is a document name rather than a URL. */
 export function parseUrl(text: string): DocumentUrl | undefined {
   // Email clients may percent-encode the equals sign.
-  const token = text.replace('#waypost%3D', FRAGMENT_PREFIX).split(FRAGMENT_PREFIX)[1]
+  const payload = text.replace('#waypost%3D', FRAGMENT_PREFIX).split(FRAGMENT_PREFIX)[1]
 
   // Reject other URLs and fragments below, instead of opening an empty document with that name.
   const looksLikeUrl = /^(#|https?:\/\/)/.test(text)
-  if (token === undefined && !looksLikeUrl) {
+  if (payload === undefined && !looksLikeUrl) {
     return undefined
   }
 
-  const [code = '', roomCode = ''] = token?.trim().split('.') ?? []
+  const [code = '', roomCode = ''] = payload?.trim().split('.') ?? []
   const bytes = fromBase64url(code)
 
   // An id alone names a document. Anything longer is an invitation.

@@ -1,5 +1,8 @@
 // A hidden room for the members who are editing a document at the same time. It gives them direct
 // links that survive an edge outage, and lets each member see the others' rights.
+//
+// The core runs the room, which it calls a `Meeting`. This file decides whom we accept there, and
+// to whom we keep a link. A `Replica` is this device's copy of the document.
 
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -35,13 +38,14 @@ export async function joinMemberRoom(
   name: string,
   onPeerChange: PeerListener,
 ): Promise<() => void> {
-  // The holder has no links until the room gives it some, so it cannot report one before then.
+  // `changed` may use `room` before its declaration, because the holder has no links yet.
   const holder = await openHolder(host.waypost, {
     changed: (endpoint, state) => {
       if (state === 'failed') {
         room.reconnectSoon(endpoint)
       }
     },
+    // If the client has too many links, this is the one that we give up.
     leastUseful: ([oldest]) => oldest,
   })
 
@@ -99,8 +103,11 @@ class MemberRoom {
   async #accept(peer: KnownMember): Promise<boolean> {
     const { replica, onPeerChange } = this.#options
     const { membership, log } = replica
+
+    // Log entries that are still being processed may change the list of members.
     await log.idle
 
+    // The peer may have left while we waited.
     if (!this.#meeting.has(peer)) {
       return false
     }
@@ -111,6 +118,7 @@ class MemberRoom {
     this.#departed.delete(connectionId)
     onPeerChange(peer, true)
 
+    // The users of a password-protected document are not listed individually.
     const isMember = membership.hasPassword || membership.roster.find(parsePeerId(id)) !== undefined
     if (isMember) {
       this.#members.set(connectionId, { id, connectionId })
@@ -129,7 +137,10 @@ class MemberRoom {
     this.#options.holder.hold(endpoint, () => this.#meeting.connect(endpoint))
   }
 
-  /** Without the room we would not learn about revoked members. Updates still reach the edge. */
+  /**
+   * Called when the room has closed. We would no longer learn that a peer's access was revoked, so
+   * we stop counting any peer as present. Our updates still reach the others through the edge.
+   */
   #reportAllGone(): void {
     for (const endpoint of [...this.#members.values(), ...this.#departed.values()]) {
       this.#options.onPeerChange(endpoint, false)

@@ -15,17 +15,23 @@ export async function listDeletions(
   return new Map(stored.flat().map(([key]) => [key, undefined]))
 }
 
-/** Deletes a document's data in these folders and its small records, and marks it as deleted. */
+/**
+ * Deletes a document's data in these folders, and everything else that lets this device open it
+ * quickly. It leaves a mark, so that opening the document by name does not create it again.
+ */
 export async function eraseStoredCopy(
   storage: Storage,
   id: string,
   folders: string[],
 ): Promise<void> {
   const changes = await listDeletions(storage, id, folders)
+
+  // These folders have a single key for each document.
   for (const folder of [FOLDERS.confirmed, FOLDERS.checked, FOLDERS.role]) {
     changes.set(folder + id, undefined)
   }
 
+  // A shortcut maps the arguments of `openDocument()` to this id.
   for (const key of await listShortcutKeys(storage, id)) {
     changes.set(key, undefined)
   }
@@ -43,16 +49,18 @@ export async function deleteUnusedLogs(
   isInUse: (id: string) => boolean,
 ): Promise<boolean> {
   const listIds = async (folder: string) => {
+    // Each key begins with `<folder>/<document id>`.
     const stored = await storage.list(folder)
     return new Set(stored.map(([key]) => key.split('/')[1] ?? ''))
   }
 
-  const unsent = await listIds(FOLDERS.pending)
-  const ids = await listIds(FOLDERS.roster)
+  const idsWithUnsentEdits = await listIds(FOLDERS.pending)
+  // Every stored document has a roster, which is its list of members.
+  const allIds = await listIds(FOLDERS.roster)
   let hasDeleted = false
 
-  for (const id of ids) {
-    if (unsent.has(id) || isInUse(id)) {
+  for (const id of allIds) {
+    if (idsWithUnsentEdits.has(id) || isInUse(id)) {
       continue
     }
 

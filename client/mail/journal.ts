@@ -11,7 +11,7 @@ import type { Changes } from './storage.ts'
 const RETRY_MS = 2_000
 
 export class Journal {
-  /** Called each time a commit fails. */
+  /** Called each time a commit fails. The outbox (outbox.ts) sets it, to reject waiting sends. */
   onFailure: (problem: unknown) => void = () => {}
   readonly #storage: Storage
   readonly #commits = new SerialQueue()

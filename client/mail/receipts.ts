@@ -28,6 +28,7 @@ interface Outcome {
 
 export class Receipts {
   readonly #context: LeaderContext
+  /** The stored receipts that no listener has had yet, by `order`, oldest first. */
   readonly #waiting = new Map<number, StoredReceipt>()
   readonly #openedAtMs = nowMs()
   #lastOrder: number
@@ -75,20 +76,23 @@ export class Receipts {
 
   delete(order: number): void {
     if (this.#waiting.delete(order)) {
+      // A write without a value deletes the record.
       RECEIPTS.write(this.#context.state.journal, String(order))
     }
   }
 
+  /** `dateMs` is calendar time, like a receipt's `atMs`. `nowMs()` only measures durations. */
   #dropOld(dateMs: number): void {
     const isPastStartup = nowMs() > this.#openedAtMs + STARTUP_GRACE_MS
 
     for (const { order, atMs } of this.#waiting.values()) {
       const isOld = isPastStartup && dateMs > atMs + RECEIPT_LIFETIME_MS
-      if (!isOld && this.#waiting.size < RECEIPTS_MAX) {
+      const isFull = this.#waiting.size >= RECEIPTS_MAX
+      if (isOld || isFull) {
+        this.delete(order)
+      } else {
         return
       }
-
-      this.delete(order)
     }
   }
 }

@@ -37,6 +37,9 @@ export function connectTabs(
   }
 
   let isClosed = false
+
+  // A broadcast reaches only the clients in this process. `remote` reaches the other processes, and
+  // resolves to undefined if it could not be opened.
   const local = connectByBroadcast(`${name} ${PROCESS_ID}`, device, receive)
   const onFailure = host.report.failure('reaching other processes')
   const options = { storage, processId: PROCESS_ID, receive, onFailure }
@@ -84,7 +87,8 @@ function connectByBroadcast(
 
   channel.onmessage = async ({ data }: MessageEvent<Broadcast>) => {
     const { from, message } = data
-    if (from === (await device) && !isClosed) {
+    const isFromThisDevice = from === (await device)
+    if (isFromThisDevice && !isClosed) {
       receive(message as TabMessage)
     } else if (from === echoId) {
       pendingDrains.shift()?.()
@@ -120,6 +124,7 @@ function connectByBroadcast(
         resolve()
       }
 
+      // `post` waits for `device` too, so this lets earlier messages go out first.
       void device.then(() => channel.close())
     },
   }

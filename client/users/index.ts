@@ -7,15 +7,17 @@ import { type DeviceReplacement, Users } from './users.ts'
 export type { DeviceReplacement, Users }
 
 /**
- * Moves the documents to the next identity. `finish` is called with a client of that identity, once
- * the directory has accepted it.
+ * When a user replaces their identity, this moves their documents to the `next` one. `finish` is
+ * called with a client of that identity, once the edge's directory of users has accepted it.
  * @hidden
  */
 export type DocumentMover = (
   waypost: Waypost,
   next: OpenIdentity,
 ) => Promise<{
+  /** The documents that could not be moved. */
   readonly lost: string[]
+  /** The documents that have moved, but whose keys an admin has yet to change. */
   readonly unrotated: string[]
   finish(successor: Waypost): Promise<void>
 }>
@@ -23,8 +25,8 @@ export type DocumentMover = (
 const usersOfHost = oncePer((host: FeatureHost) => new Users(host))
 
 /**
- * Returns the client's view of the user directory. It also exists for ephemeral identities and on
- * open edges, where it finds nobody.
+ * Returns the client's view of the directory, which maps user ids to identities. Every client has
+ * one. With an ephemeral identity, or on an edge without access control, it finds nobody.
  */
 export function getUsers(waypost: Waypost): Users {
   return usersOfHost(getFeatureHost(waypost, 'users'))

@@ -17,6 +17,7 @@ export function Switches({ playground }: Props) {
     <div class="switches">
       {EXPERIMENTS.map((experiment) => {
         const isOn = playground.switchedOn.has(experiment)
+        // An experiment that cannot be stopped runs once, and so is an ordinary button.
         const isSwitch = experiment.stop !== undefined
         const aria = isSwitch ? { role: 'switch', 'aria-checked': String(isOn) } : {}
 
@@ -47,9 +48,9 @@ export function Explanation({ playground }: Props) {
         <h3>{experiment.explanation}</h3>
         <ol class="steps">
           {state.phase === 'starting' && <li data-state="running">Starting two clients</li>}
-          {story?.steps.map(({ text, state }) => (
-            <li key={text} data-state={state}>
-              {text}
+          {story?.steps.map((step) => (
+            <li key={step.text} data-state={step.state}>
+              {step.text}
             </li>
           ))}
           {story?.suggestion && (

@@ -23,11 +23,14 @@ export function Page({ isVisible }: PageProps) {
   const isAdaReconnecting = stage?.ada.room.state === 'reconnecting'
   useLayoutEffect(checkHealth, [isAdaReconnecting])
 
-  // A phone cannot show everything at once, so each click scrolls to its effect.
+  // A phone cannot show everything at once, so each click on a switch scrolls to its effect. A
+  // switch runs an `experiment`, and begins a new `story`: the list of steps that have happened.
   useLayoutEffect(() => {
     if (experiment !== WELCOME) {
       const showsAtEdge = experiment === WIRETAP || experiment === ADD_PEERS
-      const part = showsAtEdge ? '.between' : '.account'
+      const edgeView = '.between'
+      const explanation = '.account'
+      const part = showsAtEdge ? edgeView : explanation
       document.querySelector(`.playground ${part}`)?.scrollIntoView({ block: 'nearest' })
     }
   }, [story])
@@ -89,6 +92,7 @@ function focusSwitches(): void {
 
 /** Starts the playground, and renders its changes at most once per animation frame. */
 function usePlayground(isVisible: boolean): Playground {
+  // Nothing reads this state. Setting it to a new time is what causes a render.
   const [, setRenderedAt] = useState(0)
   const [playground] = useState(() => {
     let animationFrame = 0

@@ -117,6 +117,7 @@ function describeSaving({ notes, room }: User): string {
   return saved === 'device' && room.state !== 'connected' ? 'Saved on this device' : 'Saving…'
 }
 
+/** A run is a stretch of text with a single author. */
 function highlight({ text, author }: Run) {
   return author === undefined ? <span>{text}</span> : <mark data-user={author}>{text}</mark>
 }

@@ -5,7 +5,12 @@
 // so any decision that a client receives has been stored.
 //
 // A *vertex* is a signed proposal to set a key to a value, and is *open* while it awaits a
-// decision. A *certificate* holds the votes that decided a vertex.
+// decision. A *certificate* holds the votes that decided a vertex. The *ledger* is the state that
+// the decisions have produced. The *founding* vertex comes first, and names the edge and the first
+// members.
+//
+// An agreement belongs to a room, whose peers found it, or to a whole network. The edge founds a
+// network's agreement itself, and proposes its members.
 
 import { costOfFounding, costOfMessage } from '../../protocol/agreement/cost.ts'
 import {
@@ -132,7 +137,8 @@ export class StoredLog {
     const { vertex } = message
     // The value of a founding vertex begins with the id of the edge that it is meant for.
     const isFoundingByPeer = vertex.key === 'founding' && vertex.proposer === peer
-    if (!isFoundingByPeer || (vertex.value as string[])[0] !== this.edge) {
+    const isForThisEdge = isFoundingByPeer && (vertex.value as string[])[0] === this.edge
+    if (!isForThisEdge) {
       return false
     }
 
@@ -181,7 +187,8 @@ export class StoredLog {
       return
     }
 
-    // Current members keep their voting device, and new ones vote on the one that is connected.
+    // Each member votes from one device. Current members keep theirs, and a new member gets the one
+    // that is connected now.
     const connections = new Map(connected.map(({ peer, connectionId }) => [peer, connectionId]))
     const devices = value.map(
       (peer) => (this.ledger?.votingDevice(peer) ?? connections.get(peer)) as string,
@@ -189,7 +196,7 @@ export class StoredLog {
     const draft = {
       agreement: founding.id,
       timeMs: Date.now(),
-      seen: number - 1,
+      seen: number - 1, // The newest finished decision.
       key: 'members',
       value,
     }
@@ -197,8 +204,10 @@ export class StoredLog {
     const vertex = await signVertex(suite.hash, this.#key, { ...draft, devices })
 
     // There are no members yet who could vote on the first list, so the edge decides it alone.
-    const message: Message =
-      number > 1 ? { kind: 'proposal', vertex } : await this.#certify(number, vertex)
+    const hasVoters = number > 1
+    const message: Message = hasVoters
+      ? { kind: 'proposal', vertex }
+      : await this.#certify(number, vertex)
     await this.#dispatch(this.edge, message)
   }
 
@@ -221,11 +230,13 @@ export class StoredLog {
       return { kind: 'invalid' }
     }
 
-    // An honest member's vote may arrive after its decision is over.
+    // The message is about another decision than the current one. That is no fault, because an
+    // honest member's vote may arrive late.
     if (message === 'other-number') {
       return { kind: 'handled' }
     }
 
+    // A `sync` asks for the decisions from a given number on.
     if (message.kind === 'sync') {
       const wantsCheckpoint = message.takesCheckpoint && this.ledger?.isNetworkWide
       const messages = wantsCheckpoint
@@ -248,7 +259,9 @@ export class StoredLog {
 
     // A duplicate, or a proposal that the rules forbid, stores nothing and so costs nothing.
     const effects = await this.#dispatch(from, message)
-    const wasStored = effects.some(({ kind }) => kind.startsWith('store'))
+    const wasStored = effects.some(
+      ({ kind }) => kind === 'storeProposal' || kind === 'storeOffer' || kind === 'storeDecision',
+    )
     if (cost !== undefined && !wasStored) {
       budget.refund(payer, cost)
     }
@@ -278,8 +291,9 @@ export class StoredLog {
   }
 
   /**
-   * Resolves to one page of the checkpoint (see checkpoint-index.ts). If there are more pages, the
-   * trailing `head` message prompts the peer to request the next one.
+   * Resolves to one page of the *checkpoint*, a shortened log with only the newest decision for
+   * each key. If there are more pages, the trailing `head` message prompts the peer to ask for the
+   * next.
    */
   async #checkpointFrom(first: number): Promise<readonly Uint8Array[]> {
     const { kv } = this.#owner
@@ -317,17 +331,20 @@ export class StoredLog {
       return
     }
 
+    // The ledger keeps its entries, the newest decision for each key, in our storage.
     const entries: LedgerEntries = {
       get: (key) => kv.get<LedgerEntry>(`entry/${key}`),
       set: (key, entry) => {
         if (this.ledger?.isNetworkWide) {
-          this.#checkpointIndex.replace(entries.get(key)?.number ?? 0, entry.number)
+          const replacedNumber = entries.get(key)?.number ?? 0
+          this.#checkpointIndex.replace(replacedNumber, entry.number)
         }
 
         kv.put(`entry/${key}`, entry)
       },
     }
 
+    // An *epoch* is a member list, together with the vertex that set it.
     const epoch = new Epoch(kv.get<Vertex>('epoch') ?? founding)
     const ledger = new Ledger(founding, entries, this.#head.number, epoch)
 
@@ -339,8 +356,8 @@ export class StoredLog {
     const offerRecord = kv.get<OfferRecord>('offer')
     this.#machine = new LogMachine(ledger, offerRecord)
 
-    // The object may have hibernated with its sockets open. A `head` message makes members resend
-    // their approvals and votes.
+    // Votes are not stored, so we have lost them if the object has hibernated with its sockets
+    // open. A `head` message makes the members send them again.
     if (open.length > 0) {
       this.#owner.broadcast(encodeBatch([this.#encodeHead()]))
     }

@@ -34,8 +34,8 @@ export interface ObjectFeature {
   /** Returns the feature's check of which peers may connect to this object, such as a blacklist. */
   admit?(object: ConnectedObject): PeerAdmission
   /**
-   * Says whether a grant has been revoked. If it is valid, the feature must call `recheckSockets`
-   * on the object at the user's next revocation.
+   * Says whether a grant has been revoked. If it is still valid, the feature must remember which
+   * object asked, and call that object's `recheckSockets` when any of the user's access is revoked.
    */
   checkGrant?(question: GrantQuestion): Promise<GrantStatus>
   /** Returns undefined if the feature has nothing to do in this room. */

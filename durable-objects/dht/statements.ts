@@ -1,6 +1,10 @@
 // The prepared SQL statements with which sqlite-store.ts reads and writes the tables of a DHT
 // shard. schema.ts describes those tables. A record's *slot* is its kind, as an index into `SLOTS`,
 // and a *sweep* deletes a table's rows that are due for deletion, one page at a time.
+//
+// A *provider* row says that a peer has the content of a key. A peer signs many such keys at once,
+// and their rows share the signed header, or *head*, whose `uses` counts them. A *usage* row holds
+// how much of its quota one owner has used.
 
 import { and, asc, count, desc, eq, gt, gte, lt, lte, min, sql } from 'drizzle-orm'
 import type { SQLiteColumn } from 'drizzle-orm/sqlite-core'
@@ -26,6 +30,7 @@ export function prepareStatements(db: Database) {
     setUsage: upsert(db, usages, usages.owner),
     removeUsage: db.delete(usages).where(isOwner).prepare(),
     state: db.select().from(states).prepare(),
+    // This table has a single row, whose key is the column `one`.
     setState: upsert(db, states, states.one),
     sweep: {
       records: sweepStatements(db, records, [records.slot, records.key], {
@@ -61,9 +66,9 @@ function recordStatements(db: Database) {
       .limit(placeholder('limit'))
       .prepare()
 
-  // Finds the records for a key in all the slots that this kind of lookup accepts. The slot numbers
-  // are written into the SQL as constants. The caller filters out expired rows, because SQLite
-  // would re-plan the statement for every bound timestamp.
+  // Finds the records for a key in all the slots that this kind of lookup accepts. Expired rows are
+  // left for the caller to filter out. With the time as a parameter, SQLite would plan the
+  // statement again for every call.
   const prepareLookup = (kind: LookupKind) => {
     const slotNumbers = SLOTS_BY_KIND[kind].map((name) => SLOTS.indexOf(name))
     const slots = sql.raw(slotNumbers.join(', '))
@@ -136,6 +141,8 @@ interface QuotaColumns {
 /**
  * Prepares the statements that sweep one page of a table. They find the page's last row, count the
  * rows that stay, and list and delete those whose `endsAtMs` has passed.
+ *
+ * A page begins after the primary key (`first`, `second`), and ends at (`lastFirst`, `lastSecond`).
  */
 function sweepStatements(
   db: Database,

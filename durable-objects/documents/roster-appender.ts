@@ -4,6 +4,10 @@
 //
 // A *run* is a series of roster entries of which only the last is signed. An *envelope* holds the
 // document's keys, encrypted for one member. A *seq* numbers the entries of the log of edits.
+//
+// Several rules protect a user whose identity has been stolen from the *thief*, who can sign
+// entries in that user's name. `client.record` is what the edge remembers about the client's
+// socket.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -87,7 +91,8 @@ export class RosterAppender {
       return 'not-allowed'
     }
 
-    // An entry that is not the next one is useful only if it brings envelopes that we lack.
+    // An entry that is not the next one is useful only if we have stored it without some of its
+    // envelopes, and this upload brings them.
     if (entry.version !== log.roster.version) {
       return this.#addMissingEnvelopes(client, entry, signatures)
     }
@@ -98,32 +103,26 @@ export class RosterAppender {
       return 'not-allowed'
     }
 
-    const { bytesMax, nowMs } = this.#options
-
-    // A removal lists the removed member's entries that stay valid, so its author must have read
-    // the checkpoint and the whole log. If it has not, we pause edits so that it can catch up.
+    // A removal lists which of the removed member's edits stay valid, so its author must have read
+    // the whole log. If it has not, we pause other writers so that it can catch up.
     const hasUnreadChanges = unreadSeq <= log.head.seq || !client.record.isCurrent
     const isBehind = unreadSeq !== NO_READ_CHECK && hasUnreadChanges
     if (kind === 'remove' && isBehind) {
-      this.#options.pauses.pauseForRemoval(nowMs())
+      this.#options.pauses.pauseForRemoval(this.#options.nowMs())
       return 'stale'
     }
 
-    // A writer must not be able to block its own removal by filling the log. So only `create`,
-    // `invite` and `add` count the whole log against the limit. Other entries count half the
-    // roster's size, which lets the roster grow to about twice the limit. `undelete` is exempt.
-    const countsWholeLog = kind === 'create' || kind === 'invite' || kind === 'add'
-    const usedBytes = countsWholeLog ? log.bytes : log.rosterBytes / 2
-    if (kind !== 'undelete' && usedBytes + storedBytes(run) > bytesMax) {
+    if (this.#exceedsSizeLimit(kind, run)) {
       return 'over-quota'
     }
 
+    // A member's removal is paid for when the member is added, so that it is always affordable.
     const isPrepaid = run.length === 1 && isPrepaidRemoval(log, entry, change)
     if (!isPrepaid) {
       await this.#payForRun(client, run, change)
     }
 
-    // The device may have been removed while we were verifying and paying.
+    // The client may have lost its access while we were verifying and paying.
     const hasAccess = await client.confirmAccess?.()
     if (hasAccess === false) {
       return 'not-allowed'
@@ -146,6 +145,21 @@ export class RosterAppender {
     }
 
     return 'ok'
+  }
+
+  /**
+   * A writer must not be able to block its own removal by filling the log with edits. So the whole
+   * log counts against the limit only for entries that admit somebody. For the others, only the
+   * roster counts, and it may grow to about twice the limit.
+   */
+  #exceedsSizeLimit(kind: EntryKind, run: readonly LogEntry[]): boolean {
+    if (kind === 'undelete') {
+      return false
+    }
+
+    const admitsSomebody = kind === 'create' || kind === 'invite' || kind === 'add'
+    const usedBytes = admitsSomebody ? this.#log.bytes : this.#log.rosterBytes / 2
+    return usedBytes + storedBytes(run) > this.#options.bytesMax
   }
 
   /** Charges for a run of roster entries. Demotions and `RESERVE_KINDS` may use the reserve. */
@@ -180,13 +194,14 @@ export class RosterAppender {
       return false
     }
 
-    // A key is *exposed* if a thief may have it. Honest members upload each other's entries, and
-    // would do so for a thief's too, so it is not enough to check the uploader. We refuse any entry
-    // signed with an exposed key, unless this socket is restoring a lost document.
+    // A socket that has uploaded the first entry may be restoring a document that the edge has
+    // lost. Its old entries must be accepted, whoever signed them.
     if (signer === undefined || client.record.hasCreated) {
       return true
     }
 
+    // A key is *exposed* if a thief may have it. We check the signer and not the uploader, because
+    // honest members upload each other's entries, and would upload a thief's too.
     const standing = await this.#access.checkKeyStanding(signer, client)
     return standing !== 'exposed'
   }
@@ -225,9 +240,9 @@ export class RosterAppender {
   ): void {
     const log = this.#log
 
-    // A removal replaces the members' envelopes. The bytes of the old ones are credited to the
-    // budget only as far as the new ones were paid for. This includes new envelopes that the entry
-    // should have brought but left out, or the next free removal could add them unpaid.
+    // A removal replaces the members' envelopes, and the old ones' space is credited to the budget.
+    // We hold back the space for new envelopes that nobody has paid for. That includes any which
+    // the entry has left out, because a later prepaid removal could add them for free.
     const dueEnvelopeBytes = (change.rotation?.envelopes.size ?? 0) * KEY_ENVELOPE_BYTES
     const unpaidBytes = Math.max(0, dueEnvelopeBytes - paidEnvelopeBytes)
     const freedBytes = log.changeRoster(entry, change, this.#options.nowMs()) - unpaidBytes

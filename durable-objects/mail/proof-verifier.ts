@@ -35,6 +35,7 @@ export class ProofVerifier {
    * Verifies a batch in order, and returns the puts that have passed. It stops at a request that
    * could not be decoded, at the first refusal, and after the first proof of work.
    *
+   * @param audience A hash that identifies this edge and network. A proof of work is bound to it.
    * @param address The keyed hash of the sender's network address, or undefined if the edge does
    * not apply limits per address.
    */
@@ -60,6 +61,8 @@ export class ProofVerifier {
 
       const { id, sender } = result
       const { priority, ttlS, envelope } = request
+
+      // Strangers are also limited per network address, for which `source` stands.
       const source =
         sender === 'stranger' ? await senderSource(this.#hash, this.#mailbox, address) : undefined
       puts.push({ id, sender, source, priority, ttlMs: ttlS * 1_000, envelope })

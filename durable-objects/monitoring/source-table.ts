@@ -2,8 +2,10 @@
 // and adds up their *gauges*, the numbers that describe each source's current state.
 //
 // Each client may cause only so many row writes a day. A report beyond that allowance is
-// *deferred*: it is held in the backlog (backlog.ts) instead of the table. Every read therefore
-// merges the two, and a deferred report takes precedence over its source's row.
+// *deferred*: it goes into the *backlog* (backlog.ts), a map that is saved as one row at most once
+// a minute. Every read merges the table and the backlog, whose report is the newer one.
+//
+// The tables are created by the first write. Until then, `#tables.read()` returns undefined.
 
 import { and, eq, gt, inArray, lte } from 'drizzle-orm'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
@@ -51,7 +53,8 @@ export class SourceTable {
 
   /** Stores a report, replacing any deferred one. A report without gauges removes its source. */
   put(id: RowId, state: SourceState, nowMs: number): void {
-    if (this.#backlog.state.sources.delete(backlogKey(id))) {
+    const wasDeferred = this.#backlog.state.sources.delete(backlogKey(id))
+    if (wasDeferred) {
       this.#backlog.saveSoon()
     }
 
@@ -71,11 +74,12 @@ export class SourceTable {
     deferred.delete(backlogKey(id))
 
     // A removal needs an entry only if there is a stored row for it to hide.
-    const hasRow = () =>
-      this.#tables.read()?.select().from(sources).where(whereSource(id)).get() !== undefined
-    if (state.gauges !== undefined || hasRow()) {
-      deferred.set(backlogKey(id), toRow(id, state, nowMs))
+    const isRemoval = state.gauges === undefined
+    if (isRemoval && this.#findRow(id) === undefined) {
+      return
     }
+
+    deferred.set(backlogKey(id), toRow(id, state, nowMs))
   }
 
   /** Yields the sources that have not expired. */
@@ -132,10 +136,9 @@ export class SourceTable {
    * up to `sumCacheLifetimeMs`.
    */
   cachedSum(kind: SourceKind, network: string, nowMs: number): Metrics {
-    for (const { name, gauges } of this.#listDeferred('sum', network, nowMs)) {
-      if (name === kind) {
-        return gauges
-      }
+    const cached = this.#listDeferred('sum', network, nowMs).find(({ name }) => name === kind)
+    if (cached !== undefined) {
+      return cached.gauges
     }
 
     const gauges = this.sum(kind, network, nowMs)
@@ -156,6 +159,10 @@ export class SourceTable {
   deleteExpired(nowMs: number): void {
     const isExpired = and(inArray(sources.kind, ['room', 'topic']), lte(sources.expiresAtMs, nowMs))
     this.#tables.write().delete(sources).where(isExpired).run()
+  }
+
+  #findRow(id: RowId) {
+    return this.#tables.read()?.select().from(sources).where(whereSource(id)).get()
   }
 
   /** Leaves out the rows that the backlog has replaced. */

@@ -50,8 +50,8 @@ export class TopicReporter {
     const { everyMs } = this.#reporter
 
     const last = this.#lastSummary
-    const isUnchanged = last?.objects === objects && !hasDrifted(size, last.size)
-    if (isUnchanged && nowMs - last.reportedAtMs < everyMs) {
+    const isAlmostUnchanged = last?.objects === objects && !hasDrifted(size, last.size)
+    if (isAlmostUnchanged && nowMs - last.reportedAtMs < everyMs) {
       return
     }
 
@@ -66,6 +66,7 @@ export class TopicReporter {
       this.#window = { atMs: nowMs, messageCount }
     }
 
+    // A topic's tag is derived from its password, and is empty if it has none.
     const { name, tag } = this.#topic
     this.#lastSummary = {
       name,

@@ -6,8 +6,9 @@
 // take honest vertices down with its own. The methods scan the pool instead of keeping indexes,
 // because the pool is bounded, and each vertex costs a signature check anyway.
 //
-// The *tips* are the vertices without children. A *batch* is what one decision makes final, and a
-// *checkpoint* is the state after a batch.
+// The members vote on which vertices become *final*. A *batch* is the vertices of one such
+// decision, and a *checkpoint* is the numbered state after it. A vertex that stays pending for too
+// many checkpoints *expires*. The *tips* are the vertices without children.
 
 import { findTips, isExpired, totalBytes } from './batch.ts'
 import type { Checkpoint, Vertex } from './crypto/wire.ts'
@@ -26,8 +27,9 @@ export class Pool {
    * before their children.
    */
   readonly ready = new Map<string, number>()
-  /** The final vertices that have not expired, and the number of our newest checkpoint. */
+  /** The final vertices that have not expired. */
   #recentFinalIds = new Set<string>()
+  /** The number of our newest checkpoint. */
   #checkpointNumber = 0
 
   isSettled(id: string): boolean {
@@ -92,11 +94,19 @@ export class Pool {
    * the newest tips.
    */
   parentsAfter(previousId?: string): string[] {
-    const previous = previousId !== undefined && this.ready.has(previousId) ? [previousId] : []
+    const parents = new Set<string>()
+    if (previousId !== undefined && this.ready.has(previousId)) {
+      parents.add(previousId)
+    }
+
     // If no vertex is ready, the newest final one keeps the graph connected.
     const tips =
       this.ready.size > 0 ? findTips(this.#readyVertices()) : [...this.#recentFinalIds].slice(-1)
-    return [...new Set([...previous, ...tips.reverse()])].slice(0, PARENTS_MAX)
+    for (const tip of tips.toReversed()) {
+      parents.add(tip)
+    }
+
+    return [...parents].slice(0, PARENTS_MAX)
   }
 
   /**
@@ -139,7 +149,8 @@ export class Pool {
     const ordered = new Set<Vertex>()
     const stack = tips.toReversed()
 
-    // Each id is pushed back below its parents, so it comes up again once they are in the order.
+    // Each id comes off the stack twice. The first time, we push it back with its parents on top.
+    // The second time, those parents are in `ordered`, so it can follow them.
     for (let id = stack.pop(); id !== undefined; id = stack.pop()) {
       const known = entered.get(id)
       if (known !== undefined) {
@@ -151,6 +162,7 @@ export class Pool {
         continue
       }
 
+      // `seen` is the checkpoint that the vertex's author had reached. We must have reached it too.
       const vertex = find(id)
       if (vertex === undefined || vertex.seen > this.#checkpointNumber) {
         return undefined

@@ -1,9 +1,9 @@
 // Decides when a member of a DAG requests the signed changes (*vertices*) that it lacks, and whom
 // it asks. The DAG's state machine (machine.ts) sends the requests.
 //
-// A slow member lacks vertices mostly because it has not verified them yet, and an answer only adds
-// to its backlog. So it waits for the backlog first, asks one peer at a time, and doubles the wait
-// after each request.
+// A slow member has a *backlog* of messages whose signatures it has not verified yet. The vertices
+// that it lacks are usually among them, and an answer would only add to them. So it works off the
+// backlog first, asks one peer at a time, and doubles the wait after each request.
 
 import type { Random } from '../core/base/machine-interface.ts'
 import { pickOne } from '../core/base/random.ts'
@@ -20,13 +20,13 @@ const BACKLOG_WAIT_MAX_MS = 8_000
 export type Peer = { readonly id: string; readonly connectionId: string }
 
 export class RequestSchedule {
-  /** When the next request is due. */
+  /** When the next request is due. Only this class changes this field and the next. */
   dueAtMs = NEVER
   /** How long to wait before the request after that. */
   waitMs = VERTEX_WAIT_MS
   /** Since when a due request has been held back, because messages still await verification. */
   #backlogSinceMs = NEVER
-  /** How often we have asked each endpoint since the last checkpoint, by connection id. */
+  /** How often we have asked each peer since the last `reset`, by connection id. */
   readonly #timesAsked = new Map<string, number>()
 
   /** Makes sure that a request is due no later than `atMs`. */

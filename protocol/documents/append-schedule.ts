@@ -13,9 +13,8 @@
 // - If an edit stays out of the log, for example because its author has crashed, any writer
 //   *adopts* it, because its own edits may depend on it.
 //
-// A writer pays for its entries, while a live edit costs its author nothing. Carrying and adopting
-// therefore each have a daily allowance. Nothing here decides whether an edit is saved: it counts
-// as saved only once the client has read it in the log.
+// Entries count against their writer's storage budget, while live edits are free. So that nobody
+// can use up another writer's budget, carrying and adopting each have a daily allowance.
 
 import { DAY_MS, MIB, NEVER } from '../core/base/units.ts'
 import { ADOPT_BATCH_MS, ADOPT_DELAY_MS, ADOPTED_PER_DAY, DOCUMENT_RETRY_MS } from './limits.ts'
@@ -35,11 +34,15 @@ const LEADER_JITTER_MS = 4_000
 const CARRIED_BYTES_PER_DAY = 4 * MIB
 
 /**
- * A checkpoint is a snapshot that replaces the log. A writer *repairs* a false one by appending
- * whatever it has left out, which can be the whole document. After this much in a day, further
- * false checkpoints make the writer wait for their author's removal.
+ * Any writer may replace the log with a snapshot, called a *checkpoint*, and a dishonest one may
+ * leave content out. We *repair* that by appending the missing content, which can be the whole
+ * document. After repairing this much in a day, we stop appending until the day ends, or until the
+ * dishonest writer may have been removed (see `setEpoch`).
  */
 const REPAIRED_BYTES_PER_DAY = 4 * MIB
+
+/** A time by which every edit is due, to pass to `adopt`. */
+const ALL_EDITS = NEVER
 
 export class AppendSchedule {
   /** The number of other clients that are connected. live-frames.ts keeps it up to date. */
@@ -98,12 +101,12 @@ export class AppendSchedule {
   fillEntry(nowMs: number, { isUrgent }: { isUrgent: boolean }): void {
     const hasOwnEdits = [...this.#edits.values()].some(({ dueAtMs }) => dueAtMs === IN_NEXT_ENTRY)
     if (this.#isCrowded && this.#mayCarry && hasOwnEdits) {
-      this.#today.carriedBytes += this.adopt(NEVER)
+      this.#today.carriedBytes += this.adopt(ALL_EDITS)
       return
     }
 
     // Otherwise the entry has only the edits whose authors are overdue, or all if it is urgent.
-    const bytes = this.adopt(isUrgent ? NEVER : nowMs)
+    const bytes = this.adopt(isUrgent ? ALL_EDITS : nowMs)
     if (bytes > 0) {
       this.#today.adoptedBytes += bytes
       this.#today.adoptedEntries += 1
@@ -155,8 +158,8 @@ export class AppendSchedule {
   }
 
   /**
-   * Called with the document's *epoch*, which increases with each key rotation. A rotation may have
-   * removed the author of the false checkpoints, so we allow repairs again.
+   * Called with the document's *epoch*, which increases when its key is replaced to shut a member
+   * out. That member may be the author of the incomplete checkpoints, so we allow repairs again.
    */
   setEpoch(epoch: number): void {
     if (epoch > this.#epoch) {
@@ -190,13 +193,13 @@ export class AppendSchedule {
   adoptAtMs(nowMs: number): number {
     // Beyond the daily allowance, edits wait for the next batch, so that they share one entry.
     const hasEntriesLeft = this.#today.adoptedEntries < ADOPTED_PER_DAY.entries
-    const periodMs = hasEntriesLeft ? 1 : ADOPT_BATCH_MS
-    const periodEndMs = Math.ceil(nowMs / periodMs) * periodMs
+    const nextBatchAtMs = Math.ceil(nowMs / ADOPT_BATCH_MS) * ADOPT_BATCH_MS
+    const waitFromMs = hasEntriesLeft ? Math.ceil(nowMs) : nextBatchAtMs
 
     const leaderDelayMs = this.#isCrowded ? LEADER_JITTER_MS : 0
     const delayMs = ADOPT_DELAY_MS * (1 + this.#jitter) + leaderDelayMs
 
-    return periodEndMs + delayMs
+    return waitFromMs + delayMs
   }
 
   /** Includes the edits that are due by `dueByMs` in the next entry, and returns their size. */

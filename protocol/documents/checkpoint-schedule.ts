@@ -5,27 +5,34 @@
 import type { RequestResult } from './frames.ts'
 
 /**
- * How long a client waits after the edge has refused its checkpoint, because merging is expensive.
- * Edits are stored meanwhile, and report the problem themselves once they no longer fit.
+ * Building a checkpoint is expensive, so a client waits this long after the edge has refused one.
+ * Editing continues meanwhile, and the user sees an error only if the log becomes full.
  */
 const CHECKPOINT_RETRY_MS = 300_000
 
 export class CheckpointSchedule {
   #retryAtMs = 0
+  /** The base of the request that `defer` has kept. */
   #deferredBase: number | undefined
 
   mayBuild(nowMs: number): boolean {
     return nowMs >= this.#retryAtMs
   }
 
-  /** The edge has answered our checkpoint. `stale` only means that the log has moved on. */
+  /**
+   * Starts the wait if our upload has failed. `stale` is no failure: it only means that the log
+   * changed while we were building.
+   */
   recordResult(result: RequestResult | undefined, nowMs: number): void {
     if (result !== 'ok' && result !== 'stale') {
       this.#retryAtMs = nowMs + CHECKPOINT_RETRY_MS
     }
   }
 
-  /** Keeps the edge's request, for a client that relies on its caller to build checkpoints. */
+  /**
+   * Keeps the edge's request for later. An application's server stores the log without applying it,
+   * so it cannot build a checkpoint at once.
+   */
   defer(base: number): void {
     this.#deferredBase = base
   }

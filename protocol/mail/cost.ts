@@ -1,6 +1,10 @@
 // The costs that a mailbox's writes charge to the storage budgets
 // (protocol/core/edge/budget/machine.ts). Each cost includes the rows needed to delete the data
 // later, so reading, acknowledging and deleting mail are always free.
+//
+// Cloudflare bills each row that is written or deleted, so a cost counts rows as well as bytes.
+// *Prekeys* are the public keys to which senders encrypt a first message, and an *envelope* is one
+// encrypted message.
 
 import { DAY_MS, KIB } from '../core/base/units.ts'
 import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
@@ -31,10 +35,11 @@ export const NEW_DEVICE_COST = ownerCost(6)
 export const PREKEY_DRAW_COST = ownerCost(2)
 
 /**
- * Returns the cost of publishing prekeys (the public keys to which senders encrypt a first
- * message): storing the new publication, deleting the old one, clearing the record of who has taken
- * prekeys, and recording what was paid. A mailbox retains two publications, so its owner never pays
- * for the bytes of more than two. `paidBytes` is what it has paid for so far.
+ * Returns the cost of publishing prekeys: storing the new publication, deleting the old one,
+ * clearing the record of who has taken prekeys, and recording what was paid.
+ *
+ * A mailbox retains two publications, so its owner never pays for the bytes of more than two.
+ * `paidBytes` is what it has paid for so far.
  */
 export function publicationCost(bytes: number, paidBytes: number): Cost {
   const unpaidBytes = Math.max(0, 2 * bytes - paidBytes)

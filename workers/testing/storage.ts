@@ -36,6 +36,7 @@ export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord
 
   meterSql(storage, bill)
 
+  // The asynchronous and the synchronous key-value API.
   for (const store of [storage, storage.kv]) {
     meterKeys(store, bill)
   }
@@ -50,6 +51,7 @@ export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord
 }
 
 function meterAlarm(storage: DurableObjectStorage, object: ObjectRecord, bill: Bill): void {
+  // `alarmAtMs` is null if there is no alarm, and undefined if only workerd knows its time.
   intercept(storage, 'getAlarm', async (get) =>
     object.alarmAtMs === undefined ? get() : object.alarmAtMs,
   )
@@ -58,7 +60,7 @@ function meterAlarm(storage: DurableObjectStorage, object: ObjectRecord, bill: B
     bill('rowsWritten', () => 1)
     object.alarmAtMs = Number(at)
 
-    // workerd's alarm runs on the real clock.
+    // workerd's alarm runs on the real clock, which is `aheadMs` behind the test's.
     return setAlarm(Math.max(1, Number(at) - clock.aheadMs))
   })
 
@@ -89,8 +91,8 @@ function meterSql(storage: DurableObjectStorage, bill: Bill): void {
       return cursor
     }
 
-    const isLimited = ledger.findLimitError(Date.now(), 'rowsWritten', 'storedBytes') !== undefined
-    const cursor = isLimited ? storage.transactionSync(runWithinLimits) : run()
+    const isAtLimit = ledger.findLimitError(Date.now(), 'rowsWritten', 'storedBytes') !== undefined
+    const cursor = isAtLimit ? storage.transactionSync(runWithinLimits) : run()
     bill('rowsRead', () => cursor.rowsRead)
     bill('rowsWritten', () => cursor.rowsWritten)
 

@@ -35,7 +35,7 @@ export interface EdgeInfo {
   readonly iceServers: readonly IceServer[]
   /** True if GET /v1/turn provides additional ICE servers with credentials. */
   readonly turn: boolean
-  /** The prices of the paths between peers, and a hash that identifies our public address. */
+  /** The price of TURN, the most that we should pay for a path, and a hash of our IP address. */
   readonly paths: PathInfo
   /** What the client needs to report direct connection attempts, and to skip hopeless ones. */
   readonly attempts: AttemptInfo | undefined
@@ -81,6 +81,8 @@ export async function readEdgeInfo(
   }
 
   const info = parseInfo(body, url)
+
+  // A client without a persistent identity has no storage yet.
   edge.client.storage ??= memoryStorage()
 
   // If this edge goes down, failover needs its list of other edges and can no longer ask for it. So
@@ -158,7 +160,7 @@ function parseInfo(body: unknown, url: URL): EdgeInfo {
     reportEveryMs: Number(reportEveryMs) || 0,
     traceSample: Number(traceSample) || 0,
     region: isRegion(region) ? region : '',
-    others: parseOtherEdges(relays, url),
+    others: parseOtherEdges(relays, url), // The response calls other edges `relays`.
     dateMs: parseEdgeTime(body as { challenge?: unknown }),
   }
 }
@@ -198,6 +200,9 @@ function parseOtherEdges(list: unknown, ownUrl: URL): string[] {
 /**
  * Returns false if the client may contact only edges that the application configured. This matters
  * because an edge sees the client's IP address and its token.
+ *
+ * `notDirect` is the reason why the client makes no direct connections, if it has one. `tokens` is
+ * set if the client sends access tokens.
  */
 export function mayUseDiscoveredEdges(client: {
   readonly notDirect?: string | undefined

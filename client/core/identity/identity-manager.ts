@@ -2,7 +2,8 @@
 //
 // The *root* is the secret seed from which an identity's keys are derived. It is random, or comes
 // from the application's `secret()`. A key that the edge has refused is marked as *outdated*, and
-// is derived again the next time.
+// is derived again the next time. Roots that have been replaced stay in the storage as *former*
+// roots.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
@@ -44,8 +45,8 @@ export async function openPersistentIdentity(
   signal = new AbortController().signal,
   device?: Device,
 ): Promise<OpenIdentity> {
-  // During a replacement, a second client connects with the new identity before it is stored.
-  // `choice` is then that open identity rather than a name.
+  // While an identity is being replaced (identity-replacement.ts), a second client connects with
+  // the new one before it is stored. `choice` is then that open identity rather than a name.
   if (successors.has(choice as object)) {
     return choice as unknown as OpenIdentity
   }
@@ -57,9 +58,11 @@ export async function openPersistentIdentity(
   try {
     const unlocked = await unlockOrCreate(location, database, secret, signal)
     const { id, secrets, storage } = unlocked
-    const opened = await deriveKeys(location, unlocked, await readRoots(storage, FORMER_PREFIX))
+    const formerRoots = await readRoots(storage, FORMER_PREFIX)
+    const opened = await deriveKeys(location, unlocked, formerRoots)
     wipe(secrets)
 
+    // `ended` resolves if the identity is replaced or deleted, for example by another tab.
     const { ended, stop } = watchEnd(location.device, database, name, id)
     const release = async (error?: WaypostError) => {
       stop()
@@ -105,21 +108,21 @@ async function unlockOrCreate(
   }
 
   // Without `secret`, an outdated key cannot be derived again, so it is used as it is.
-  const isUsable = async ({ id, storage }: UnlockedIdentity) =>
-    !secret || !(await storage.get(OUTDATED_PREFIX + id))
+  const needsRenewal = async ({ id, storage }: UnlockedIdentity) =>
+    secret && (await storage.get(OUTDATED_PREFIX + id))
 
   let unlocked = await unlockStored()
-  if (unlocked && (await isUsable(unlocked))) {
+  if (unlocked && !(await needsRenewal(unlocked))) {
     return unlocked
   }
 
   // Tabs that start at the same time take turns, so that only the first one calls `secret()`, which
   // may prompt the user.
-  const release = secret && (await database.lock(SECRET_LOCK, { signal }))
+  const releaseLock = secret && (await database.lock(SECRET_LOCK, { signal }))
   try {
     // Another tab may have done the work while we waited for the lock.
     unlocked = await unlockStored()
-    if (unlocked && (await isUsable(unlocked))) {
+    if (unlocked && !(await needsRenewal(unlocked))) {
       return unlocked
     }
 
@@ -135,7 +138,7 @@ async function unlockOrCreate(
     // Read the identity back, because another tab may have stored its own first.
     return await unlock(location, database, await database.identity())
   } finally {
-    release?.()
+    releaseLock?.()
   }
 }
 
@@ -180,13 +183,14 @@ async function signOut(
   if (keepsUnsent && (await readIdentity(device, name)) !== undefined) {
     await withUnlocked(location, async ({ id, storage }) => {
       const hasFormer = (await storage.list(FORMER_PREFIX)).length > 0
-      await waitUntilSent(client, await storageOfKey(storage, id, hasFormer), options.timeoutMs)
+      const keyStorage = await storageOfKey(storage, id, hasFormer)
+      await waitUntilSent(client, keyStorage, options.timeoutMs)
     })
   }
 
   const leave = async () => {
-    // We close the other tabs before the edge removes this device. Otherwise the edge would close
-    // them first, with `device-removed` instead of `signed-out`.
+    // `announce` closes the clients in other tabs, and `stop` keeps it from closing ours. This must
+    // precede the removal at the edge, which would close them with `device-removed` instead.
     opened.stop()
     announce(device, name)
     await attemptAtEdge(client.features?.extensions.leave?.())
@@ -242,8 +246,8 @@ async function forget(directory: string | undefined, name: string): Promise<void
     throw notFoundError(device, name)
   }
 
-  // We announce the deletion beforehand, because other clients would otherwise mistake it for an
-  // eviction. The second announcement reaches any that have opened in between.
+  // We tell the identity's open clients first, or they would think that the browser had evicted
+  // their storage. The second announcement reaches any that have opened in between.
   announce(device, name)
   await device.erase(name)
   announce(device, name)

@@ -42,9 +42,11 @@ export const successors = new WeakSet<object>()
  * Makes `root` the identity's root seed, and keeps the old one as a former root.
  *
  * The old root is saved as a former root before it is overwritten, so a crash between the two steps
- * loses nothing. The data of other keys is deleted only with `isAccepted`, which means that an edge
- * has accepted the new key. Without that, `secret()` may have given a wrong answer, and the old key
- * may return.
+ * loses nothing.
+ *
+ * `isAccepted` means that an edge has accepted the new key. Only then do we delete the data that
+ * belongs to earlier keys. Otherwise the application's `secret()` may have returned a wrong secret,
+ * and the next call may bring the old key back.
  */
 export async function exchangeRoot(
   location: IdentityLocation,
@@ -56,20 +58,22 @@ export async function exchangeRoot(
   const peer = await identityFromRoot(location.cryptography.suite, root)
   const id = peerIdText(peer.id)
   if (id === old.id) {
-    // The secret gives the same key as before, so we only remove the mark that calls it outdated.
+    // The key is the same as before. We only delete the *outdated* mark, which was stored when an
+    // edge refused the key, and which makes `connect()` call `secret()` again.
     return old.storage.commit(new Map([[OUTDATED_PREFIX + id, undefined]]))
   }
 
   const changes = new Map(isAccepted ? await leftoverDeletions(old.storage, id) : [])
 
   // The identity's first key stores its data at the top level, and later keys in folders. If we are
-  // replacing the first key, we mark it, so that it finds its data if it returns.
+  // replacing the first key, we record its id, so that its data is found if it is used again.
   const formerRoots = await old.storage.list(FORMER_PREFIX)
   if (formerRoots.length === 0) {
     changes.set(FIRST_PREFIX + old.id, NO_BYTES)
   }
 
-  // Unfinished replacements may have moved documents to other roots, so those become former roots.
+  // An unfinished replacement may already have given some documents to its attempted root. We keep
+  // that root as a former one, so that we can still open those documents.
   for (const [key, attemptedRoot] of await old.storage.list(ATTEMPTED_PREFIX)) {
     if (key !== ATTEMPTED_PREFIX + id) {
       changes.set(key.replace(ATTEMPTED_PREFIX, FORMER_PREFIX), attemptedRoot)
@@ -80,15 +84,18 @@ export async function exchangeRoot(
   changes.set(OUTDATED_PREFIX + id, undefined)
   await old.storage.commit(changes)
 
+  // `isOriginal` is true only for a root that was generated on this device.
   const secrets = { ...old.secrets, root, isOriginal: false }
   await storeIdentity(location, database, secrets, { overwrites: true })
+
+  // Clients that still use the old key, in any tab, close when they hear this.
   announce(location.device, location.name, id)
 }
 
 /**
  * Replaces the identity whose id is `id` with the one that `secret` yields. `handOver` moves the
- * user's documents to the new identity, and only then is the stored root exchanged. This implements
- * `IdentityLifecycle.replace`.
+ * user's documents to the new identity, and only then is the stored root exchanged.
+ * `abandoned` are the secrets of replacements that other devices began but never finished.
  */
 export function replace<Result>(
   location: IdentityLocation,
@@ -119,20 +126,20 @@ export function replace<Result>(
     const secrets = { ...old.secrets, root, isOriginal: false }
     const peer = await identityFromRoot(location.cryptography.suite, root)
 
-    // Another device may have begun a replacement with yet another secret, and moved documents to
-    // that identity. We store its root too, so that the new identity can reach those documents.
+    // Documents may have moved to an abandoned identity. We store its root too, so that the new
+    // identity can reach them.
     for (const abandonedSecret of abandoned) {
       await storeAttempt(location, storage, abandonedSecret)
     }
 
     const attemptedRoots = await readRoots(storage, ATTEMPTED_PREFIX)
-    const keys = await deriveKeys(location, { storage, secrets, peer }, [
-      ...usedRoots,
-      ...attemptedRoots,
-    ])
+    const earlierRoots = [...usedRoots, ...attemptedRoots]
+    const keys = await deriveKeys(location, { storage, secrets, peer }, earlierRoots)
+
     // Store the new root before any document moves to it, in case we are interrupted.
     await storage.commit(new Map([[ATTEMPTED_PREFIX + keys.identity.id, root]]))
 
+    // The new identity borrows our storage, so its client has nothing to release.
     const next = { ...keys, release: async () => {} }
     successors.add(next)
 

@@ -7,8 +7,8 @@ export function memoryStorage(): Storage {
   const values = new Map<string, Uint8Array>()
   const locks = new Map<string, Promise<void>>()
 
-  // The first collator of a page takes more than 10 ms to create, so it must not be created during
-  // `connect()`.
+  // Keys sort with numbers in numeric order, so that 'log/9' precedes 'log/10'. The collator is
+  // created on first use, because the first one of a page would delay `connect()` by over 10 ms.
   let collator: Intl.Collator | undefined
   const compareKeys = (one: string, other: string) => {
     collator ??= new Intl.Collator('en', { numeric: true })
@@ -55,7 +55,8 @@ export function memoryStorage(): Storage {
 
       return resolve
     },
-    // No other tab shares this storage, so there is nothing to fence against.
+    // A fence stops the writes of a tab that another has taken over from. No other tab shares this
+    // storage, so an ordinary `commit` will do.
     fence: async () => storage.commit,
   }
 

@@ -10,7 +10,7 @@ import { retryDelayMs } from '../../../protocol/server/schedule.ts'
 import { wallClockMs } from '../../core/index.ts'
 
 const PREFIX = 'later/'
-/** The first key after all those with the prefix. */
+/** The first key after all those with the prefix, because '0' follows '/' in ASCII. */
 const PREFIX_END = 'later0'
 
 interface LaterJob {

@@ -62,6 +62,7 @@ function findBinding(id: DurableObjectId, name: string, env: object): string | u
 
 class Recovery implements ObjectPart {
   readonly #ctx: DurableObjectState
+  /** Keeps this object listed in the catalog while it has data. */
   readonly #entry: CatalogEntry
   /**
    * Each page carries a version, which shows whether the object was written to between two pages.
@@ -94,6 +95,7 @@ class Recovery implements ObjectPart {
       case 'write':
         return this.#write(query)
 
+      // The Worker stores a marker before a rewind. If it is gone afterwards, the rewind worked.
       case 'mark':
         storage.kv.put(RESTORE_KEY, query.restore)
         return
@@ -102,7 +104,8 @@ class Recovery implements ObjectPart {
         return this.#rewind(query.toMs)
 
       case 'erase':
-        // The catalog must hear of the deletion before the restart cuts off our calls to it.
+        // `settled` waits for our calls to the catalog. Deleting causes one more, which must finish
+        // before the restart cuts it off.
         await this.#entry.settled
         return this.#restartAfter(() => deleteEverything(storage).then(() => this.#entry.settled))
 

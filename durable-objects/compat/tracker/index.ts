@@ -51,6 +51,7 @@ interface Bindings extends SocketSettings {
 interface SocketState {
   /** This shard's index, a space, and a random suffix. */
   readonly id: SocketId
+  /** The swarms that the socket is in, by info hash. */
   readonly joined: Memberships
 }
 
@@ -96,6 +97,7 @@ export class Tracker extends SocketObject<Bindings> {
       return undefined
     }
 
+    // `readTrackerRequest` also records any change of membership in `joined`.
     const membershipBefore = socketState.joined.get(fields.info_hash as string)
     const request = readTrackerRequest(fields, socketState.joined, Date.now(), Math.random)
     if (request === undefined) {
@@ -111,8 +113,8 @@ export class Tracker extends SocketObject<Bindings> {
       return
     }
 
-    // `readTrackerRequest` has updated `joined`, but only if the membership has changed.
-    if (socketState.joined.get(request.hash) !== membershipBefore) {
+    const hasMembershipChanged = socketState.joined.get(request.hash) !== membershipBefore
+    if (hasMembershipChanged) {
       this.sockets.saveValue(socket, socketState)
     }
 
@@ -197,6 +199,8 @@ export class Tracker extends SocketObject<Bindings> {
     const countsByShard = await Promise.all(
       groups.map(([index, group]) => this.#shards.call(index, (shard) => shard.counts(group))),
     )
+
+    // The reply must say how many downloads have finished, which we do not count.
     const files = countsByShard.flat().map(([hash, counts]) => [hash, { ...counts, downloaded: 0 }])
     this.sockets.send(
       socket,

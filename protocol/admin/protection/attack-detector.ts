@@ -106,8 +106,10 @@ export class AttackDetector {
       return undefined
     }
 
-    // The refusals come from too few addresses to penalize everyone who matches the pattern.
-    if (tally.cappedRefusals < requestsMin * ATTACK_REFUSED_SHARE) {
+    // An attack from a few addresses is returned to the caller, but not remembered. So the other
+    // clients that match its pattern are not penalized.
+    const isNarrow = tally.cappedRefusals < requestsMin * ATTACK_REFUSED_SHARE
+    if (isNarrow) {
       return { ...pattern, sinceMs: nowMs, untilMs: nowMs, isBlocked: false, isNarrow: true }
     }
 
@@ -164,14 +166,14 @@ export class AttackDetector {
 
   /**
    * Adds a tally using the Space-Saving algorithm, which never evicts a pattern that has more than
-   * 1/64 of all requests.
+   * one in `PATTERNS_MAX` of all requests.
    */
   #addTally(key: string): Tally {
     let inheritedRequests = 0
     if (this.#tallies.size >= PATTERNS_MAX) {
-      const estimates = [...this.#tallies].map(([key, tally]) => ({
-        key,
-        requests: tally.requests + tally.inheritedRequests,
+      const estimates = [...this.#tallies].map(([otherKey, other]) => ({
+        key: otherKey,
+        requests: other.requests + other.inheritedRequests,
       }))
       const smallest = estimates.reduce((a, b) => (b.requests < a.requests ? b : a))
 

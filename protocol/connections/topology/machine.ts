@@ -206,8 +206,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       return
     }
 
-    neighbour.state = 'grafting'
-    neighbour.sinceMs = this.#nowMs
+    neighbour.enterState('grafting', this.#nowMs)
     this.#send(peer, {
       kind: 'graft',
       slot: neighbour.slot,
@@ -337,8 +336,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       return
     }
 
-    neighbour.state = 'joined'
-    neighbour.sinceMs = this.#nowMs
+    neighbour.enterState('joined', this.#nowMs)
     this.#effects.push({ kind: 'neighbour', peer: neighbour.member.peer, isNeighbour: true })
 
     const replaced =

@@ -1,6 +1,7 @@
-// Tracks the state, behaviour and score of a neighbour in an overlay, or of a peer that is about to
-// become one. The topology machine (machine.ts) updates the public fields, and uses the score to
-// decide which neighbour to replace or to drop first.
+// What we know about one neighbour in an *overlay*, a mesh where each peer links to a few others.
+// The topology machine (machine.ts) uses the score to decide which neighbour to drop first.
+//
+// A peer becomes our neighbour in two steps: we connect to it, and it accepts our `graft` request.
 
 import { HOUR_MS } from '../../core/base/units.ts'
 import type { Coordinate } from '../frames.ts'
@@ -22,18 +23,23 @@ export interface Candidate {
 }
 
 export class Neighbour {
-  member: OverlayMember
   readonly role: Role
   /** The purpose of the link: low latency, random connectivity, or reaching a supernode. */
   readonly slot: Slot
   /** True if we initiated the link, and false if the peer did. */
   readonly isChosen: boolean
-  /** The state is `grafting` while we wait for the answer to our request to become neighbours. */
+  /** The state is `grafting` while we wait for the answer to our `graft`. See `enterState`. */
   state: 'connecting' | 'grafting' | 'joined' = 'connecting'
   /** When the current state began. */
   sinceMs: number
+  /** Set by `recordDelivery` while the neighbour delivers too few of the messages it advertises. */
+  failingSinceMs: number | undefined
+
+  // machine.ts updates the next fields as messages arrive. rounds.ts, which does the periodic
+  // upkeep, refreshes the first two.
+  member: OverlayMember
   roundTripMs: number | undefined
-  /** The network coordinate that the neighbour last sent. */
+  /** The neighbour's position in a space in which distances predict round-trip times. */
   coordinate: Coordinate | undefined
   /**
    * The neighbour that this peer replaces. The old neighbour is pruned once this peer has accepted
@@ -42,8 +48,7 @@ export class Neighbour {
   replaces: string | undefined
   /** The number of messages with a wrong signature that the neighbour has forwarded. */
   forgedMessages = 0
-  /** Set while the neighbour delivers too few of the messages that it advertises. */
-  failingSinceMs: number | undefined
+
   #advertised = 0
   #delivered = 0
 
@@ -57,6 +62,11 @@ export class Neighbour {
     this.role = role
     this.slot = slot
     this.isChosen = isChosen
+    this.sinceMs = nowMs
+  }
+
+  enterState(state: 'grafting' | 'joined', nowMs: number): void {
+    this.state = state
     this.sinceMs = nowMs
   }
 

@@ -99,6 +99,8 @@ export class Encoder {
     } else {
       const offset = this.#reserve(9)
       this.#view.setUint8(offset, (type << 5) | COUNT_64_BITS)
+
+      // The high and the low half. `setUint32` drops the fraction and any bits beyond 32.
       this.#view.setUint32(offset + 1, count / 2 ** 32)
       this.#view.setUint32(offset + 5, count)
     }
@@ -234,11 +236,12 @@ export class Encoder {
 
   /** Writes a typed array or an ArrayBuffer, and throws for an instance of any other class. */
   #writeBinary(value: object): void {
+    // A Uint8Array is a plain byte string. Every other binary type has a tag that names it.
     const tag = BINARY_TAGS.find(({ type }) => value instanceof type)?.tag
     if (tag !== undefined) {
       this.#writeHead(TAG, tag)
     } else if (!(value instanceof Uint8Array)) {
-      // `#writeObject` has already pushed the value, which must appear only once in the path.
+      // The error's path is `#parents` plus the value, so we take the value off `#parents` first.
       this.#parents.pop()
       throw this.#createError(value, `is an instance of ${value.constructor.name}`)
     }
@@ -252,7 +255,8 @@ export class Encoder {
   #createError(value: unknown, problem: string): TypeError {
     const path = [...this.#parents, value]
     const segments = path.slice(1).map((child, i) => describePathSegment(path[i] as object, child))
-    const advice = / (Blob|File)$/.test(problem)
+    const isFile = / (Blob|File)$/.test(problem)
+    const advice = isFile
       ? 'Send a file with `sendFile`'
       : 'Send text, numbers, bytes, Date, Map, Set, plain objects and arrays'
 

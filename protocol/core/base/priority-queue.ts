@@ -85,7 +85,8 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     this.#nextPriority = undefined
 
     // Charge the priority for this item. Each lower priority costs `ratio` times as much.
-    const ratio = this.#settings?.priorityRatio ?? COST.high
+    // The default gives the costs in `COST`: 1, 2, 4 and 8.
+    const ratio = this.#settings?.priorityRatio ?? 2
     this.#lastServedCost = this.#totalCost[priority]
     this.#totalCost[priority] += ratio ** PRIORITIES.indexOf(priority)
 

@@ -120,8 +120,8 @@ export async function verifyRecord(
     case 'announcement':
       return verifySigned(suite, parsed, bytes, key, nowMs)
 
-    // IPNS signatures cannot be verified here. The edge accepts IPNS records only at
-    // /routing/v1/ipns.
+    // An IPNS record (a name from IPFS) is always refused here, because we cannot verify its kind
+    // of signature. The edge accepts such records only at /routing/v1/ipns.
     case 'ipns': {
       const expectedKey = await ipnsKey(suite.hash, parsed.name)
       return equalBytes(expectedKey, key) ? 'wrong-signature' : 'wrong-key'

@@ -22,8 +22,8 @@ const MESH_FORWARDED_PER_NEIGHBOUR_MAX = 64
 export type PathAnswer = Exclude<MeshAnswer, { kind: 'refused' }>
 
 /**
- * One path of a lookup that this node started. Exactly one of the two methods is called, unless the
- * lookup ends first.
+ * A lookup that this node starts follows several *paths* through the mesh, each beginning at a
+ * different neighbour. Exactly one of a path's two methods is called, unless the lookup ends first.
  */
 export interface OwnPath {
   /** Neighbours that have already been the first hop of a path in this lookup. */
@@ -46,11 +46,14 @@ export function isOwnPath(origin: Requester | OwnPath): origin is OwnPath {
   return !('entry' in origin)
 }
 
+/** A request that we send on, whether it comes from a neighbour or from a lookup of our own. */
 export interface ForwardedRequest {
   /** The request as it was received, or as it was built for one of our own paths. */
   readonly message: MeshRequest
   readonly origin: Requester | OwnPath
   readonly deadlineMs: number
+
+  // The router updates the next four fields as it works on the request.
   /** The neighbours that the request has been sent to. */
   readonly tried: Neighbour[]
   /**
@@ -58,13 +61,14 @@ export interface ForwardedRequest {
    * found nothing.
    */
   reroutes: number
-  /** Number of copies that this node has stored itself. */
+  /** For a write, the number of copies of the record that this node has stored itself. */
   copies: 0 | 1
-  /** Number of neighbours that may still answer. */
-  inFlightCount: number
-  /** Number of answers that are being verified. */
+  /** Number of answers whose signatures are being verified. */
   verifyingCount: number
-  /** True once the request has been answered or abandoned. */
+
+  /** Number of neighbours that may still answer. Only this table changes it. */
+  inFlightCount: number
+  /** Set by the router when it has answered or given up, and by `forget`. */
   isOver: boolean
 }
 
@@ -95,7 +99,7 @@ export interface RequestTimer {
 const FINISHED_MAX = 256
 
 export class RequestTable {
-  /** Requests that await an answer, by token. */
+  /** Requests that await an answer, by *token*: the number that the answer must repeat. */
   readonly #sent = new Map<number, SentRequest>()
   /** The neighbours that may still send a late answer, by token. */
   readonly #finished = new BoundedMap<number, Neighbour>(FINISHED_MAX)

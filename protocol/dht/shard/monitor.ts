@@ -1,7 +1,8 @@
-// Collects the metrics of a DHT shard, which are plain counts and never include keys or owners. A
-// shard reports whenever its number of records changes. A shard that serves only reads reports only
-// if it stays awake long enough. If it serves one read and then hibernates, that read is never
-// counted.
+// Collects the metrics of a DHT shard, the Durable Object that stores one range of keys. They are
+// plain counts, and never include keys or owners.
+//
+// A shard reports whenever its number of records changes. One that only serves reads reports after
+// it has been awake for a while. If it hibernates before that, those reads are never counted.
 
 import { addMetric, type Metrics, type SourceState } from '../../core/edge/metrics.ts'
 import type { ShardAnswer, ShardRequest } from '../types.ts'
@@ -80,13 +81,16 @@ export class ShardMonitor {
   }
 
   /**
-   * Returns the report and resets the counts. Every region holds all records, so replicas report
-   * zero records to avoid double counting.
+   * Returns the report and resets the counts. A *replica* is another region's copy of a shard. It
+   * reports zero records, so that each record is counted once.
    */
   report({ records, bytes, isSplit }: ShardGauges, isReplica: boolean): SourceState {
     const counts = this.#counts
     this.#counts = undefined
-    const gauges = { [isSplit ? 'splits' : 'shards']: 1, records: isReplica ? 0 : records, bytes }
+
+    // The metrics service adds up the reports, so each shard counts itself as 1.
+    const shardKind = isSplit ? 'splits' : 'shards'
+    const gauges = { [shardKind]: 1, records: isReplica ? 0 : records, bytes }
 
     const wasEverWritten = bytes > 0
     return { gauges: wasEverWritten ? gauges : undefined, counts }

@@ -17,7 +17,8 @@ export type Scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number)
 export function nearestKeys(prefix: string, target: Key, limit: number, scan: Scan): Key[] {
   const found: Key[] = []
   let depth = prefix.length
-  // The scans start at `pivot`, and stay among the keys that share its first `depth` bits.
+  // The scans start at `pivot`, and stay among the keys that share its first `depth` bits. It
+  // begins as the target, with its first bits replaced by the prefix.
   let pivot = keyWithPrefix(lowestKey(prefix), depth, target)
   let missingCount = limit
 
@@ -25,8 +26,10 @@ export function nearestKeys(prefix: string, target: Key, limit: number, scan: Sc
     // We scan in both directions from the pivot. That finds the keys that share the longest
     // prefixes with it, but among keys that share equally many bits, the sort order is not the
     // order of distance. One round may therefore not find all of the nearest keys.
-    const above = scan(pivot, keyWithPrefix(pivot, depth, 1), 'up', missingCount)
-    const below = scan(pivot, keyWithPrefix(pivot, depth, 0), 'down', missingCount)
+    const highest = keyWithPrefix(pivot, depth, 1)
+    const lowest = keyWithPrefix(pivot, depth, 0)
+    const above = scan(pivot, highest, 'up', missingCount)
+    const below = scan(pivot, lowest, 'down', missingCount)
     const candidates = [...above, ...below].sort((a, b) => compareDistance(a, b, pivot))
 
     const hasScannedAll = above.length < missingCount && below.length < missingCount
@@ -47,11 +50,19 @@ export function nearestKeys(prefix: string, target: Key, limit: number, scan: Sc
 
     // The remaining keys differ from `pivot` in the next bit. Flipping that bit in `pivot` does not
     // change their order by distance, and moves the next scan into their range.
-    pivot = pivot.slice()
-    pivot[sharedBitCount >>> 3] =
-      (pivot[sharedBitCount >>> 3] ?? 0) ^ (0x80 >>> (sharedBitCount & 7))
+    pivot = withFlippedBit(pivot, sharedBitCount)
     depth = sharedBitCount + 1
   }
 
   return found
+}
+
+/** Returns a copy of the key with one bit inverted. Bit 0 is the most significant one. */
+function withFlippedBit(key: Uint8Array, bit: number): Uint8Array {
+  const byteIndex = Math.floor(bit / 8)
+  const mask = 0x80 >>> (bit % 8)
+
+  const flipped = key.slice()
+  flipped[byteIndex] = (key[byteIndex] ?? 0) ^ mask
+  return flipped
 }

@@ -2,8 +2,11 @@
 // It collects that call's changes in memory, and `flush` writes them at the end, so a call with a
 // thousand keys updates a single usage row.
 //
-// The keys of a provider list share one signed header, the list's *head*. A head is stored and
-// charged once, so this class also counts the rows that refer to it.
+// An *owner* is a peer id or stands for a client's network address.
+//
+// A peer can announce in one signed list that it provides the content of many keys. Each key gets a
+// row, and all of them refer to the list's signed header, its *head*. A head is stored and charged
+// once, so this class also counts the rows that refer to it.
 
 import { isSource } from '../client-source.ts'
 import { keyText } from '../key-space.ts'
@@ -11,8 +14,8 @@ import type { ShardConfig } from './config.ts'
 import type { HeadRow, ShardStore, ShardUsage } from './types.ts'
 
 /**
- * A local edge sees no client addresses, so all of its IPNS records share one quota. That quota is
- * this many times the quota of a single peer.
+ * IPNS records are charged to the client's address. A local edge sees no addresses, so there they
+ * all have the same empty owner, whose quota is this many times that of a peer.
  */
 export const SHARD_ANONYMOUS_SHARES = 16
 /**
@@ -53,14 +56,15 @@ export class Quota {
       return true
     }
 
-    const isAnonymous = owner.length === 0
-    const shares = isAnonymous ? SHARD_ANONYMOUS_SHARES : 1
     const { usage } = this.#getAccount(owner)
 
     // This owner is a client address rather than a peer, and only its number of records is limited.
     if (isSource(owner)) {
       return usage.records + records <= this.#config.DHT_ADDRESS_RECORDS
     }
+
+    const isAnonymous = owner.length === 0
+    const shares = isAnonymous ? SHARD_ANONYMOUS_SHARES : 1
 
     return (
       usage.records + records <= this.#config.DHT_PEER_RECORDS * shares &&

@@ -3,6 +3,9 @@
 // Writing a row costs a thousand times as much as reading one, and peers refresh their records
 // constantly. A refresh is therefore skipped while the stored record still has enough lifetime
 // left.
+//
+// A *value* is immutable. Every other record has a sequence number, and the higher one wins. An
+// *IPNS* record is a name in the format of IPFS. A row's `slot` is the kind of its record.
 
 import { NO_BYTES, SECOND_MS } from '../../core/base/units.ts'
 import { compareBytes } from '../key-space.ts'
@@ -16,7 +19,7 @@ import type { RecordRow } from './types.ts'
 const TIMES_START = 16
 const TIMES_END = 28
 
-/** Returns the row of a new record. The caller may set a later `endsAtMs`. */
+/** Returns the row of a new record. It is served until `expiresAtMs`, and kept until `endsAtMs`. */
 export function toRecordRow(
   record: StoredRecord,
   owner: Uint8Array | undefined,
@@ -59,23 +62,13 @@ export function compareRows(incoming: RecordRow, existing: RecordRow, nowMs: num
     return incoming.sequence > existing.sequence ? 'write' : 'stale'
   }
 
-  // The sequence numbers are equal. A refresh has the same content and only a different lifetime.
+  if (isRefreshOf(incoming, existing)) {
+    return isWorthWriting(incoming.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'unchanged'
+  }
+
   const digestOrder = compareBytes(incoming.digest, existing.digest)
-  const isRefresh =
-    incoming.slot === 'value' ||
-    (incoming.slot !== 'ipns' && hasSameContent(incoming.bytes, existing.bytes))
-  if (isRefresh) {
-    return isWorthWriting(incoming.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'unchanged'
-  }
-
-  const isIdentical = digestOrder === 0
-  if (isIdentical) {
+  if (digestOrder === 0) {
     return 'unchanged'
-  }
-
-  // IPNS republishes a record with the same sequence number and a later expiry.
-  if (incoming.slot === 'ipns' && incoming.expiresAtMs > existing.expiresAtMs) {
-    return isWorthWriting(incoming.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'unchanged'
   }
 
   if (incoming.slot === 'ipns' && incoming.expiresAtMs < existing.expiresAtMs) {
@@ -84,6 +77,24 @@ export function compareRows(incoming: RecordRow, existing: RecordRow, nowMs: num
 
   // Two different records have the same sequence number. Everyone prefers the greater digest.
   return digestOrder > 0 ? 'write' : 'stale'
+}
+
+/** Given equal sequence numbers, returns true if the new row only renews the stored one. */
+function isRefreshOf(incoming: RecordRow, existing: RecordRow): boolean {
+  switch (incoming.slot) {
+    case 'value':
+      // A value's key is its hash, so the content is always the same.
+      return true
+
+    case 'ipns': {
+      // IPNS republishes a record by signing it again with a later expiry.
+      const isSignedAgain = compareBytes(incoming.digest, existing.digest) !== 0
+      return isSignedAgain && incoming.expiresAtMs > existing.expiresAtMs
+    }
+
+    default:
+      return hasSameContent(incoming.bytes, existing.bytes)
+  }
 }
 
 /**

@@ -30,7 +30,7 @@ const MAILBOX_STRANGERS_SHARE = 0.25
 const MAILBOX_SOURCE_SHARE = 0.25
 /** The share of the strangers' rate limits that one network address can use. */
 const MAILBOX_SOURCE_RATE_SHARE = 0.5
-/** Envelopes above this size count as large. A short first message has exactly this size. */
+/** Envelopes above this size count as large. A short first message is padded to this size. */
 const MAILBOX_SMALL_BYTES_MAX = 16 * KIB
 /** The share of the strangers' space that large envelopes can fill. */
 const MAILBOX_LARGE_SHARE = 0.5
@@ -47,6 +47,7 @@ export function checkSizes({ id, envelope }: Pick<Put, 'id' | 'envelope'>): Refu
     return refused('too-large')
   }
 
+  // Envelopes are padded to one of a few sizes, to hide the length of the message.
   const sizes: readonly number[] = MAIL_ENVELOPE_CLASSES
   const isWellFormed = id.length === ENVELOPE_ID_BYTES && sizes.includes(envelope.length)
 
@@ -81,7 +82,7 @@ interface Buckets {
   readonly bytes: number
 }
 
-/** The state that the token buckets would have after a put. */
+/** The state that the token buckets would have after a put, by kind of sender and by source. */
 type Charge = Map<SenderKind | number, Buckets>
 
 /**
@@ -157,8 +158,9 @@ interface Quota {
  * reserved for urgent messages.
  */
 function listQuotas({ priority, sender, source, bytes }: QuotaFields): Quota[] {
-  const priorities =
-    sender === 'stranger' ? PRIORITIES : PRIORITIES.slice(0, PRIORITIES.indexOf(priority) + 1)
+  // `PRIORITIES` begins with the most urgent one.
+  const countsAs = sender === 'stranger' ? 'low' : priority
+  const priorities = PRIORITIES.slice(0, PRIORITIES.indexOf(countsAs) + 1)
   const quotas = priorities.map((group): Quota => ({ group, share: MAILBOX_SHARES[group] }))
 
   if (sender !== 'stranger') {

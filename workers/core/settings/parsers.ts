@@ -41,8 +41,8 @@ function matchesWithValidPort(match: RegExpExecArray | null): boolean {
 }
 
 /**
- * Returns undefined unless the text is empty, or an HTTP URL without credentials. Credentials
- * belong in the headers.
+ * Parses the address to which traces are sent. It must be empty, or an HTTP URL without
+ * credentials, because those belong in the headers.
  */
 export function parseCollector(text: string): string | undefined {
   if (text === '') {

@@ -146,7 +146,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
 
   /** Delivers whatever the sender's streams still hold, and remembers only their counters. */
   #removeSender(id: string, { isBlocked }: { readonly isBlocked: boolean }): void {
-    if (!isBlocked && !this.#senders.has(id)) {
+    // A block must be recorded even for a sender from whom we have had nothing yet.
+    const hasWork = isBlocked || this.#senders.has(id)
+    if (!hasWork) {
       return
     }
 
@@ -171,7 +173,9 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       this.#removeSender(id, { isBlocked: false })
     }
 
-    for (const stream of [...this.#formerSenders.values()].flatMap(({ streams }) => streams)) {
+    // If we join again, we must find out anew at which number each sender's messages to us begin.
+    const allStreams = [...this.#formerSenders.values()].flatMap(({ streams }) => streams)
+    for (const stream of allStreams) {
       stream.start = 'unknown'
     }
 
@@ -183,6 +187,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   // ---- arriving messages ------------------------------------------------------------------------
   //
   // Each reliable message is first added to its stream, and then delivered if its turn has come.
+  // A stream's `next` is the number that it expects next, and its `head` is the waiting room-wide
+  // message with the lowest number. A message's `previous` must be delivered before it.
 
   #receiveByLink({ sender, position, message }: ReceivedByLink<Message>): void {
     const stream = this.#getOrCreateStream(sender, position.stream)
@@ -210,8 +216,12 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     const stream = this.#getOrCreateStream(frame.sender, frame.stream)
     stream.logGapsAtLastFrame = this.#logGapCount
 
+    // A frame lists the members to whom the sender has sent a copy over the link. A sender that has
+    // given up on a message appends a *loss report* in its place.
     const { alias } = this.#getOrCreateSender(frame.sender)
-    const namesUs = frame.byLink.some((name) => name === alias || name === this.#connectionId)
+    const isCopySentToUs = frame.byLink.some(
+      (name) => name === alias || name === this.#connectionId,
+    )
     const isLost = isLossReport(frame)
     const wasSkipped = number >= stream.skipped.from && number <= stream.skipped.through
 
@@ -219,7 +229,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       // This is the first frame that we see, so the earlier numbers are from before our join, and
       // we skip them. If this frame reports a loss that concerns us, we stop just before it, so
       // that the application hears of that loss.
-      const through = isLost && namesUs ? number - 1 : previous
+      const through = isLost && isCopySentToUs ? number - 1 : previous
       stream.skipped = { from: stream.next, through }
       stream.next = Math.max(stream.next, through + 1)
       stream.start = 'known'
@@ -230,7 +240,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       this.#reportLoss(stream)
     }
 
-    const mustAwaitCopy = namesUs && !isLost
+    const mustAwaitCopy = isCopySentToUs && !isLost
     const cost = frame.bytes + FRAME_OVERHEAD_BYTES
     this.#addWaiting(stream, {
       number,
@@ -314,7 +324,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       const lacksPredecessor = head.previous >= stream.next
       // The frame has told us to wait for the copy, and the link has not reached that number yet.
       const isCopyComing = head.source === 'awaitsCopy' && stream.highestByLink < head.number
-      if (!isRepeat && (lacksPredecessor || isCopyComing)) {
+      const mustWait = lacksPredecessor || isCopyComing
+      if (mustWait && !isRepeat) {
         break
       }
 
@@ -362,7 +373,10 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
   }
 
-  /** Delivers the addressed messages whose preceding room-wide messages are done. */
+  /**
+   * Delivers the addressed messages whose preceding room-wide messages are done. One that has come
+   * too late to be delivered in order is reported as `overtaken`.
+   */
   #deliverAddressed({ addressed, next, lastDelivered }: IncomingStream<Message>): void {
     let first = addressed.at(0)
 

@@ -14,6 +14,9 @@
 //
 // Waits for other members are measured in *patiences*. A patience is one second, or longer on an
 // overloaded device. An *outsider* is someone who holds a key but is not in the room.
+//
+// An epoch's `chain` is the keys of it that we have. An epoch is `spare` from when we obtain or
+// create it until it becomes current.
 
 import { FULL, take } from '../../base/token-bucket.ts'
 import { NEVER } from '../../base/units.ts'
@@ -60,7 +63,7 @@ export interface EpochsOptions {
 /** The state of the room key's machine that decisions about epochs depend on. */
 export interface EpochContext {
   readonly self: MemberEntry
-  /** The last join or record that we have seen. */
+  /** How far we have read the room's log: the position of its last join or record. */
   readonly seen: LogPosition
   /** The unit of all waits for other members (limits.ts). */
   readonly patienceMs: number
@@ -111,6 +114,7 @@ export class Epochs {
   #ownTurn: { readonly atMs: number; readonly isUrgent: boolean } | undefined
   /** When we first noticed that another member keeps using a different epoch. */
   #disagreedAtMs = NEVER
+  /** Set by `excludeOutsiders`, until no outsider holds the current key. */
   #mustExcludeOutsiders = false
   #wakeAtMs = NEVER
   /** The number of epochs that have been current. */
@@ -137,7 +141,7 @@ export class Epochs {
 
   // ---- events in the room -----------------------------------------------------------------------
 
-  /** Restarts our fetches. A member without a key asks those that joined before it. */
+  /** We have joined or reconnected. Restarts our fetches, and asks for a key if we have none. */
   onEntered({ self, nowMs }: EpochContext): void {
     if (this.#announcement !== undefined) {
       this.#announcement.fetch = undefined
@@ -171,9 +175,9 @@ export class Epochs {
 
     // If a member keeps using another epoch, the room is split, and a new epoch will reunite it.
     const { current } = this.#store
-    const isOtherChain = current !== undefined && !epoch.chain.key(current.chain.newest.id)
+    const isOtherEpoch = current !== undefined && !epoch.chain.key(current.chain.newest.id)
     const hasHadTimeToSwitch = nowMs > epoch.sinceMs + DISAGREEMENT_PATIENCES * patienceMs
-    if (isOtherChain && hasHadTimeToSwitch) {
+    if (isOtherEpoch && hasHadTimeToSwitch) {
       this.#disagreedAtMs = Math.min(this.#disagreedAtMs, nowMs)
     }
   }
@@ -188,7 +192,8 @@ export class Epochs {
     // An honest announcer can have seen only entries that precede its record.
     const isPlausible = isAfter(position, record.seen)
     const isTrusted = nowMs >= announcer.distrustedUntilMs
-    if (!isPlausible || !isTrusted || this.#isSuperseded(record.seen)) {
+    const mayWin = isPlausible && isTrusted && !this.#isSuperseded(record.seen)
+    if (!mayWin) {
       return
     }
 
@@ -230,6 +235,7 @@ export class Epochs {
     const pending = this.#pendingEpoch
     this.#pendingEpoch = undefined
 
+    // There is nothing to do if we started no epoch, or if it has already been current.
     if (pending?.epoch.state !== 'spare') {
       return
     }
@@ -266,8 +272,8 @@ export class Epochs {
       this.#announcement = undefined
     }
 
-    // A key that is already due for replacement counts as a failure. Otherwise a member could take
-    // every turn by announcing such keys.
+    // A key that is already due for replacement is useless, and counts as a failure. Otherwise a
+    // hostile member could keep the room without a good key, by announcing only such keys.
     if (isAnnounced && isExpiring(epoch, nowMs)) {
       this.#failedAnnouncements += 1
     }
@@ -324,8 +330,9 @@ export class Epochs {
   }
 
   /**
-   * Ends a newcomer's fetch if it has failed. We wait longer once any member has acknowledged the
-   * request. If slow members were mistaken for frozen ones, every newcomer would start an epoch.
+   * Ends our request for the current key if it has failed, so that we start an epoch of our own.
+   * We give up early only if no member has even acknowledged it, as when their tabs are frozen.
+   * Otherwise every newcomer to a room of slow devices would start an epoch.
    */
   #watchNewcomerFetch({ patienceMs, nowMs }: EpochContext): void {
     const fetch = this.#newcomerFetch
@@ -377,6 +384,7 @@ export class Epochs {
    * undefined beyond it.
    */
   #fetchAnnounced(announcement: Announcement, nowMs: number): Fetch | undefined {
+    // An epoch is expected if our own would be due now or soon.
     const isExpected = this.#nextEpochDueAtMs() < nowMs + FORMER_HOLDER_MS
     if (!isExpected) {
       const allowance = take(this.#unexpectedPaidUntilMs, UNEXPECTED_EPOCH_RATE, 1, nowMs)
@@ -394,6 +402,7 @@ export class Epochs {
       source: announcer.entry.hash,
       mayHold: ({ joinedAt }: MemberEntry) => !isAfter(joinedAt, record.seen),
       madeAt: record.seen,
+      // *Founders* get the epoch's first key. They are the members at the time of the record.
       expectedFounders: isBeforeOurJoin ? undefined : members.foundersAt(record.seen),
     }
 
@@ -407,6 +416,8 @@ export class Epochs {
       return LONG_AGO
     }
 
+    // A split room gets the same time to reunite as it has to shut out a member that has left. The
+    // epoch is due a little before the deadline, so that senders need not wait for it.
     const deadlineMs = Math.min(sendDeadlineMs(current), this.#disagreedAtMs + FORMER_HOLDER_MS)
     return deadlineMs - EPOCH_LEAD_MS
   }
@@ -485,7 +496,8 @@ export class Epochs {
       return false
     }
 
-    // If we joined after the record, we cannot have its first key, but we have its presence key.
+    // If we joined after the record, we cannot have the epoch's first key. We then recognize it by
+    // the key for members' presence, which stays the same for the whole epoch.
     const { record, isBeforeOurJoin } = this.#announcement
     return isBeforeOurJoin
       ? chain.presence.id === record.presenceId

@@ -1,6 +1,8 @@
-// Holds received frames whose room key we lack, and starts the fetches for those keys. machine.ts
-// removes a frame when its key arrives or its wait ends. Each sender has at most one frame of each
-// kind here, because the machine's host queues the sender's further reliable and presence frames.
+// Holds received frames that we cannot decrypt yet, because we lack their key, and asks other
+// members for those keys. machine.ts removes a frame when its key arrives or its wait ends.
+//
+// A frame is reliable, unreliable, or carries its sender's presence. We hold at most one of each
+// kind per sender. The client queues that sender's further reliable and presence frames behind it.
 //
 // Any member can name a key that does not exist. So each sender causes one fetch at a time and only
 // a few per minute, and after one has failed we ask nobody but that sender.
@@ -20,11 +22,11 @@ import type { FrameKind, LogPosition } from './types.ts'
 export interface WaitingFrame {
   /** The number by which the host identifies the frame. */
   readonly token: number
-  /** The sender's member hash. */
+  /** The hash that identifies the sender in the `MemberTable`. */
   readonly sender: string
   readonly frameKind: FrameKind
   readonly keyId: string
-  /** The last join or key change that the sender had seen in the log when it sealed the frame. */
+  /** How far the sender had read the room's log of joins and key changes when it sent the frame. */
   readonly seen: LogPosition
   readonly arrivedAtMs: number
 }
@@ -34,7 +36,7 @@ interface MissingKey {
   frames: WaitingFrame[]
   /** When the first of these frames arrived, or when we last reconnected. */
   arrivedAtMs: number
-  /** Later than `arrivedAtMs` if the first frame was queued behind others of its sender. */
+  /** When `add` got the first frame. It may have waited in the client's queue before that. */
   readonly addedAtMs: number
   fetch?: Fetch | undefined
 }
@@ -55,7 +57,7 @@ export class WaitingFrames {
   add(frame: WaitingFrame, nowMs: number): void {
     const { keyId, arrivedAtMs, sender, frameKind } = frame
 
-    // Unreliable frames are here only to cause a fetch, so one per sender is enough.
+    // Unreliable frames may be lost. We keep one per sender, only so that its key is fetched.
     if (frameKind === 'unreliable' && this.#hasUnreliableFrom(sender)) {
       return
     }
@@ -166,6 +168,7 @@ export class WaitingFrames {
         continue
       }
 
+      // `fetchesPaidUntilMs` is the state of the sender's token bucket for fetches.
       const allowance = take(member.fetchesPaidUntilMs, FETCH_RATE, 1, nowMs)
       if (!allowance.ok) {
         continue
@@ -176,7 +179,8 @@ export class WaitingFrames {
       // If the sender has named an unavailable key before, we ask nobody else for this one.
       const mayAskOthers = member.unavailableKeyId === undefined
 
-      // Newcomers are given the presence keys, but no other key from before their join.
+      // Selects whom to ask besides the sender. A member that joined after the frame was sent can
+      // have its key only if it is a presence key, because newcomers get no other old keys.
       const mayHold = ({ joinedAt }: MemberEntry) => {
         const hasJoinedSince = isAfter(joinedAt, seen)
         return mayAskOthers && (frameKind === 'presence' || !hasJoinedSince)

@@ -15,8 +15,8 @@
 //    every entry after its welcome, in order, or is closed.
 // 4. Every message is charged to its sender, even a malformed one. A frame gets at most one error
 //    reply.
-// 5. Nobody is sent a frame or a leave from before its own join, unless a member that has seen that
-//    entry awaits it after a restart.
+// 5. Nobody is sent a frame or a leave from before its own join. The exception is a member that
+//    returns after the room has restarted, if another member says that it was here before.
 //
 // The machine's *host* is the Durable Object (durable-objects/core/signaling-room.ts) or the
 // simulator. It stores the members, in socket attachments at the edge and in memory in the
@@ -64,7 +64,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   readonly wakeAtMs = undefined
   readonly #members: MemberDirectory
   readonly #config: RoomConfig
-  /** How many bytes the edge writes in front of each member's metadata. 0 outside groups. */
+  /** The size of the origin in front of each member's metadata, or 0 (see the constructor). */
   readonly #originBytes: number
   /** Members whose sockets are removed. The host lists them until it has performed the effects. */
   readonly #removed = new WeakSet<ConnectedMember>()
@@ -77,8 +77,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   #effects: RoomEffect[] = []
 
   /**
-   * A *group* is a hidden room in which peers choose their neighbours. There, the metadata of each
-   * join begins with the member's origin (../origin.ts).
+   * A *group* is a hidden room in which peers choose their neighbours. There, the edge puts a few
+   * bytes in front of each member's metadata that say where it connects from: its *origin*.
    */
   constructor(members: MemberDirectory, config: RoomConfig, isGroup = false) {
     this.#originBytes = isGroup ? ORIGIN_BYTES : 0
@@ -107,7 +107,9 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#nowMs = nowMs
     this.#dispatch(input)
 
-    for (const member of this.#state?.commit() ?? []) {
+    // The room's state is saved with its members' sockets, so that it survives hibernation.
+    const changedMembers = this.#state?.commit() ?? []
+    for (const member of changedMembers) {
       this.#emit({ kind: 'save', member })
     }
 
@@ -148,7 +150,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
           return this.#restart(member)
         }
 
-        // A lease also ends when a renewal fails temporarily, so that member may still return.
+        // A *lease* is a member's time-limited access. It also ends if the server that renews it is
+        // briefly down, so the member may still return.
         const reason = code === 'lease-ended' ? 'lost' : 'revoked'
         return this.#disconnect(member, reason, { code, retryAfterMs })
       }
@@ -173,7 +176,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#createMembership().join(join, access, source)
   }
 
-  /** Applies a ban to the endpoints that have no socket. The host closes the others itself. */
+  /**
+   * Applies a ban to those who have no socket, but may hold the room's key: members that are
+   * reconnecting, and *absentees*, such as those who have just left. The host closes the others.
+   */
   #banWhere(isBanned: (peer: Uint8Array, access: Uint8Array) => boolean): void {
     const state = this.#loadState()
     const reconnecting = [...state.reconnecting()].map(({ member, access }) => ({
@@ -188,7 +194,10 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     }
   }
 
-  /** Removes an endpoint whose reconnect the Worker has refused, so that the key is replaced. */
+  /**
+   * The Worker has refused to let a member reconnect. We remove it as revoked, which tells the
+   * other members to replace the key with which they encrypt their messages.
+   */
   #revokeRefused({ peer, session }: Endpoint): void {
     // The room may not have noticed yet that the endpoint's socket is lost.
     const connections = this.#members.ofPeer(peer)
@@ -207,9 +216,9 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         return 'closed'
 
       case CLOSE_REVOKED: {
-        // The client says that it has lost its access. On an open edge there is no access to lose,
-        // so we treat this as an ordinary leave. Otherwise any member could force a new room key at
-        // will.
+        // The client says that it has lost its access. That makes the others replace the room's
+        // key. On an edge without access control, any member could force this at will, so there it
+        // is an ordinary leave.
         const hadAccess = this.#members.getAccess(member).length > 0
         return hadAccess ? 'revoked' : 'closed'
       }

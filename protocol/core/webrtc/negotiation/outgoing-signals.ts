@@ -1,6 +1,9 @@
 // Sends our offers, answers and ICE candidates to the peer, for the negotiation in machine.ts.
 // These *signals* travel through the room and can be lost, so we keep them and repeat them. A
 // *round* is one offer and its answer.
+//
+// This class has no state of its own. It records what has been sent, and when to repeat it, in the
+// `Connection` that machine.ts passes in.
 
 import { NEVER } from '../../base/units.ts'
 import type { SignalFrame } from '../../wire/frames.ts'
@@ -66,13 +69,14 @@ export class OutgoingSignals {
   sendCandidates(connection: Connection, nowMs: number): void {
     connection.candidatesDueAtMs = undefined
 
+    // An offer or answer has no `frame` until the browser has created it.
     const description = connection.pendingOffer ?? connection.lastAnswer
     const isBeingCreated = description !== undefined && description.frame === undefined
     if (isBeingCreated) {
       return
     }
 
-    // Without new candidates we repeat the old ones, but only during an attempt or a restart.
+    // Without new candidates we repeat the old ones, but only while ICE is trying to connect.
     const hasSentAll = connection.candidatesSent === connection.candidates.length
     if (hasSentAll) {
       if (!isNegotiating(connection)) {
