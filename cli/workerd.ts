@@ -28,7 +28,10 @@ export interface WorkerOptions extends WorkerSetup, ProcessOptions {}
 
 export interface Workerd {
   readonly child: ChildProcess
-  /** Resolves once all sockets listen. If that fails, it rejects after the process has ended. */
+  /**
+   * Resolves once all sockets listen. If that fails, it rejects after the process has ended.
+   * `sparePorts` are those of the Worker's additional isolates (`spareIsolates`), if it has any.
+   */
   readonly listening: Promise<{ readonly port: number; readonly sparePorts: readonly number[] }>
   /** Resolves when workerd exits, for any reason. */
   readonly ended: Promise<void>

@@ -1,5 +1,8 @@
-// Says which keys of an agreement have a special meaning, and checks the keys and values that the
-// application proposes.
+// An *agreement* is a map of keys and values that its members change by voting. This file says
+// which keys have a special meaning, and checks the keys and values that the application proposes.
+//
+// The agreement's own rules depend on the *rule keys*: `owner`, `ban/…`, `role/…`, and the
+// *housekeeping keys* `device/…` and `withdrawn/…`, which an application cannot propose.
 
 import { encodeValue } from '../../protocol/agreement/crypto/wire.ts'
 import { isHousekeepingKey, isRuleKey, type Ledger } from '../../protocol/agreement/ledger.ts'

@@ -53,6 +53,7 @@ export class Circuits {
   readonly #host: FeatureHost
   readonly #settings: ConnectionSettings
   readonly #traffic: Traffic
+  /** Returns true if a feature has asked the connection pool to keep this link open. */
   readonly #isHeld: (peer: string) => boolean
   readonly #table: RelayTable
   /** Forwards for other peers, when we are the middle of their circuit. */
@@ -197,8 +198,8 @@ export class Circuits {
 
     // We have no circuit to the peer, or ours leads through another forwarder.
     if (circuit?.route.forwarder !== forwarder) {
-      // The other end still believes that this circuit is open. If it is an overlay's circuit, no
-      // probe would reveal the mistake, so we answer with `closed`.
+      // The other end still believes that this circuit is open. Only room circuits are tested with
+      // probes, so an overlay's would never find out unless we answer with `closed`.
       if (as === 'record' && this.#isNeighbour(forwarder)) {
         this.#sendThrough(forwarder, peer, 'closed', NO_BYTES)
       }
@@ -404,9 +405,12 @@ export class Circuits {
     // replacement, and says nothing about this one.
     if (isAnswered && this.#circuits.get(peer) === circuit) {
       this.#table.recordProbeAnswer(route)
-      end.confirm(() => {
+
+      // If the link's resends later fail to get through, the table's next tick sees this flag.
+      const onStall = () => {
         route.isStalled = true
-      })
+      }
+      end.confirm(onStall)
     }
   }
 }

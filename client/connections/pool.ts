@@ -2,7 +2,8 @@
 // reports the state of the core's links to it, and opens and closes links as it decides.
 //
 // The manager decides which direct links are open. Each feature that needs links gets a *holder*,
-// and a link stays open while somebody holds it. Peers are identified by their endpoint keys.
+// and a link stays open while somebody holds it. Peers are identified by their endpoint keys, which
+// combine a peer id and a connection id.
 
 import { parseEndpointKey, toEndpointKey } from '../../protocol/connections/frames.ts'
 import { CONNECTING_MAX } from '../../protocol/connections/limits.ts'
@@ -139,6 +140,9 @@ export class Pool {
     for (const { endpoint, isReachable, isConnecting, isUsed, receivedAtMs } of links) {
       const peer = toEndpointKey(endpoint)
       const isCircuit = this.#circuits.has(peer)
+
+      // `isConnecting` stays true once the direct connection is open, so this skips only the links
+      // that have neither a circuit nor any attempt at a direct connection.
       if (!isConnecting && !isCircuit) {
         continue
       }

@@ -36,7 +36,7 @@ export interface LogRow extends LogPosition {
   readonly previous: Uint8Array | undefined
   /** The entry that this row came from. */
   readonly source: Pick<LogEntry, 'hash' | 'signer' | 'schema'>
-  /** The Yjs update. Empty if a removal has invalidated the entry, or it would damage a Y.Doc. */
+  /** The Yjs update. Empty if a member's removal has voided it, or it would damage a Y.Doc. */
   readonly update: Uint8Array
 }
 
@@ -75,6 +75,7 @@ export class DeviceLog {
   readonly pending = new Map<string, PendingUpdate>()
   /** True if the last commit has failed. */
   hasFailed = false
+  /** Called after each attempt to commit, whether or not it has succeeded. */
   onCommit = () => {}
   /**
    * Called when a new checkpoint lacks some content of the rows that it replaces. That content has
@@ -205,6 +206,7 @@ export class DeviceLog {
     this.#bufferChange(`${FOLDERS.roster}${this.#options.name}/${index}`, bytes)
   }
 
+  /** Loads the hash of the newest roster version that we know the edge to have too. */
   loadConfirmedHash(): Promise<Uint8Array | undefined> {
     return this.#options.storage.get(FOLDERS.confirmed + this.#options.name)
   }
@@ -242,7 +244,10 @@ export class DeviceLog {
     }
   }
 
-  /** Returns the next update to append, as `mergeDue` describes. */
+  /**
+   * Merges the oldest pending updates that are due into the next update to append. The result is
+   * `unloggedContent` (all that the Y.Doc has beyond the log) if that has them too, and is smaller.
+   */
   nextEdit(dueByMs: number, unloggedContent?: Uint8Array): Uint8Array | undefined {
     return mergeDue(this.pending.values(), dueByMs, unloggedContent)
   }
@@ -257,11 +262,7 @@ export class DeviceLog {
       this.#saveRow(row)
     }
 
-    for (const [key, { coverage }] of this.pending) {
-      if (this.coverage.contains(coverage)) {
-        this.#dropPending(key)
-      }
-    }
+    this.#dropLoggedPending()
   }
 
   /**
@@ -289,7 +290,7 @@ export class DeviceLog {
       this.onOmission(omittedBytes)
     }
 
-    this.extend([]) // Drops the pending updates that the new log contains.
+    this.#dropLoggedPending()
   }
 
   /**
@@ -437,6 +438,15 @@ export class DeviceLog {
   #dropPending(key: string): void {
     this.pending.delete(key)
     this.#bufferChange(key, undefined)
+  }
+
+  /** Drops the pending updates that the log contains. */
+  #dropLoggedPending(): void {
+    for (const [key, { coverage }] of this.pending) {
+      if (this.coverage.contains(coverage)) {
+        this.#dropPending(key)
+      }
+    }
   }
 
   /** Replaces the small pending updates of our next entry with one, if there are enough of them. */

@@ -4,6 +4,7 @@
 // After connecting, the client reads the log in batches called *pages* (log-reader.ts). From then
 // on it writes changes of the *roster*, which is the signed list of members (roster-writer.ts), its
 // own edits (edit-writer.ts), and the snapshots that the edge asks for (checkpoint-writer.ts).
+// Such a snapshot is a *checkpoint*. An edit is *pending* until we have read it back from the log.
 //
 // Cryptography is asynchronous, so all of this runs as tasks in a single queue. A task that fails
 // ends the connection, and the next connection resumes from what the device has stored.
@@ -162,8 +163,12 @@ export class LogSync {
         return await this.#content.readVersion(connection, dateMs)
       } catch (error) {
         const problem = toProblem(error)
+        if (problem === 'unverified') {
+          throw problemError(problem)
+        }
+
         if (problem !== undefined) {
-          throw problem === 'unverified' ? problemError(problem) : error
+          throw error
         }
 
         if (connection.isOpen) {
@@ -327,11 +332,18 @@ export class LogSync {
       return 'version-mismatch'
     }
 
+    // The remaining problems only matter while we have edits to upload.
     const { device, membership, appends, time } = this.#options
-    const writeProblem = appends.isRepairPaused(time.nowMs()) ? 'quota' : this.#state.writeProblem
-    const problem = membership.isWriter ? writeProblem : 'read-only'
+    if (device.pending.size === 0) {
+      return undefined
+    }
 
-    return device.pending.size > 0 ? problem : undefined
+    if (!membership.isWriter) {
+      return 'read-only'
+    }
+
+    // We upload again whatever another writer's snapshot has left out, but only so much per day.
+    return appends.isRepairPaused(time.nowMs()) ? 'quota' : this.#state.writeProblem
   }
 
   /**
@@ -372,6 +384,7 @@ export class LogSync {
     return this.#rosterWriter.tasks
   }
 
+  /** The edge's answer to our automatic replacement of the document's keys, if we tried one. */
   get rotationResult(): RequestResult | undefined {
     return this.#rosterWriter.rotationResult
   }
@@ -393,11 +406,15 @@ export class LogSync {
 
   // ---- failing and disconnecting ----------------------------------------------------------------
 
-  /** Queues a task. If the task fails, its connection is closed and reopened. */
+  /**
+   * Queues a task. It is skipped if its connection has closed in the meantime. If the task fails,
+   * its connection is closed and reopened.
+   */
   enqueue(task: () => Promise<unknown>, connection?: LogConnection): Promise<void> {
     return this.#tasks.run(async () => {
       try {
-        if (connection?.isOpen !== false) {
+        const isObsolete = connection !== undefined && !connection.isOpen
+        if (!isObsolete) {
           await task()
         }
       } catch (error) {

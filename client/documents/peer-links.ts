@@ -55,7 +55,8 @@ export class PeerLinks {
       return new PeerLinks(host, replica, tag)
     }
 
-    // The keys of the first epoch are the only ones that every member has, whenever it joined.
+    // A document's keys can be replaced, and each set of keys is an *epoch*. Those of the first
+    // epoch are the only ones that every member has, whenever it joined.
     const firstKey = replica.membership.epochs[0]?.readKey
     if (firstKey === undefined) {
       return undefined
@@ -174,9 +175,9 @@ export class PeerLinks {
       return member.access?.denied ?? ALL_RIGHTS
     }
 
-    // Send nothing to peers outside the members' room, because any message would let them test
-    // password guesses. On an open edge, a document without a password is protected by its roster
-    // alone.
+    // The peer is not in the members' room. If the document has a password, any message would let
+    // it test guesses. If the edge has logins, only that room could tell us its rights. In all
+    // other cases, the document's own list of members is the only protection that it needs.
     const needsRoom = this.#replica.membership.hasPassword || this.#host.edge.checksAccess
     return needsRoom ? undefined : ALL_RIGHTS
   }

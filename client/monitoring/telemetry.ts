@@ -55,6 +55,8 @@ export class TelemetryCollector {
     const inRooms = new Set(rooms.flatMap(({ links }) => links.map(({ peer }) => peer)))
     const byPeer = new Map(extensions?.topicLinks?.().map((link) => [link.peer, link]))
 
+    // If there are too many links, we choose by a rank that both ends compute alike, so that they
+    // tend to report the same ones.
     return [...byPeer.values()]
       .filter(({ peer }) => !inRooms.has(peer))
       .map((link) => ({ link, rank: pairRank(self, parsePeerId(link.peer)) }))

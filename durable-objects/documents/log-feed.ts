@@ -24,6 +24,7 @@ interface Options {
   readonly clients: ReadonlySet<LogClient>
   readonly access: LogAccess
   readonly live: LiveRelay
+  /** True once the document is deleted, and that can no longer be undone. */
   isPastUndeleting(): boolean
 }
 
@@ -48,11 +49,14 @@ export class LogFeed {
       return this.#buildPage({ roster, after: request.seq })
     }
 
-    // A client whose position is not in this log has to start again from the checkpoint.
-    const base = log.checkpoint.seq
-    const isRestart = request.base > base || !log.has(request)
-    const after = isRestart ? base : request.seq
-    const checkpoint = isRestart || request.base < base ? log.checkpoint.entry : NO_BYTES
+    // `request.base` is the seq of the client's checkpoint. If that is newer than ours, or the
+    // client's position is not in this log, the client has to start again from our checkpoint.
+    const checkpointSeq = log.checkpoint.seq
+    const isRestart = request.base > checkpointSeq || !log.has(request)
+    const needsCheckpoint = isRestart || request.base < checkpointSeq
+
+    const after = isRestart ? checkpointSeq : request.seq
+    const checkpoint = needsCheckpoint ? log.checkpoint.entry : NO_BYTES
     const entries = log.entriesAfter(after)
     const isLast = after + entries.length === log.head.seq
 
@@ -122,7 +126,10 @@ export class LogFeed {
     client.send(documentFrame('denied', this.#options.log.roster.version, reason))
   }
 
-  /** Denies the sockets of removed members. A member whose role has changed keeps its sockets. */
+  /**
+   * Called with the slots that a change of the roster has ended. A member that now has another
+   * slot, as after a change of its role, keeps its sockets. A removed member's are denied.
+   */
   reassignSockets(endedSlots: readonly RosterSlot[]): void {
     for (const client of this.#options.clients) {
       const ended = endedSlots.find(({ number }) => number === client.record.slot)

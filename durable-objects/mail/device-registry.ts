@@ -22,13 +22,16 @@ const ROSTER_KEY = 'roster'
 const REMOVED_PREFIX = 'removed/'
 
 interface Tombstone {
-  /** True if the tombstone is kept even when an abandoned mailbox is deleted. */
+  /**
+   * True if a logged-in user removed the device from another device. Only such a tombstone is kept
+   * when an abandoned mailbox is deleted.
+   */
   readonly outlivesMailbox: boolean
   /** When the removed device had logged in. A later login lets the device enrol again. */
   readonly loggedInAtMs?: number | undefined
 }
 
-/** A value for `removedAtMs` that marks a roster as signed out, but not as changed recently. */
+/** A roster's `removedAtMs` says when a device last left. This value makes that long ago. */
 const LONG_AGO_MS = 0
 
 export class DeviceRegistry {
@@ -88,9 +91,10 @@ export class DeviceRegistry {
     const { id, isUser, isSelf } = removal
     const key = REMOVED_PREFIX + id
 
-    // A user's removal of another device is permanent, so a later sign-out must not overwrite it.
-    const hasPermanentTombstone = this.#kv.get<Tombstone>(key)?.outlivesMailbox
-    if (!hasPermanentTombstone) {
+    // A tombstone that outlives the mailbox must not be overwritten by one that does not, as would
+    // happen if the removed device then signed itself out.
+    const hasLastingTombstone = this.#kv.get<Tombstone>(key)?.outlivesMailbox
+    if (!hasLastingTombstone) {
       const isRemovedByUser = isUser && !isSelf
       const devices = removableDevices(this.roster)
       const loggedInAtMs = devices.find((device) => device.id === id)?.loggedInAtMs

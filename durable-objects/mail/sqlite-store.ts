@@ -1,7 +1,8 @@
 // A mailbox's storage in SQLite, as used by relay-mailbox.ts. `SqliteEnvelopeStore` holds the
 // envelopes (encrypted messages). `SqliteOwnerStore` holds the owner's access rules and prekeys,
-// the public keys with which senders start sessions. The tables are only created when the owner
-// opens the mailbox, so requests to a mailbox that does not exist store nothing.
+// the public keys with which senders start sessions. A *publication* is one upload of prekeys, and
+// a *draw* is a sender's request for a prekey. The tables are only created when the owner opens the
+// mailbox, so requests to a mailbox that does not exist store nothing.
 //
 // Cloudflare bills each row written, so the mailbox's counters have no row of their own. Deleting
 // envelopes empties one of their rows and leaves the counters in it, and the row with the highest
@@ -199,7 +200,7 @@ export class SqliteOwnerStore implements OwnerStore {
 
   setAccess({ keys, strangers }: AccessRules): void {
     upsert(this.#tables.write().db, owners, owners.one).run({
-      one: 1,
+      one: 1, // The table has a single row, whose key is always 1.
       strangers,
       keys: t.encode(ACCESS_KEYS, keys),
     })

@@ -21,15 +21,15 @@ const longTermCost = ({ rows, bytes }: Pick<Cost, 'rows' | 'bytes'>): Cost => ({
  */
 export const NEW_AGREEMENT_COST = longTermCost({ rows: 8, bytes: 24_576 })
 /**
- * Rows budgeted per decision. They cover writing and deleting the proposal and its offer.
- * They also cover the decision, the key's entry and index, the current decision number and a
- * possible ban.
+ * Rows budgeted per decision. They cover writing and deleting both the proposal and its *offer*,
+ * the signed message that puts it to the vote. They also cover the decision, the entry and index of
+ * the key that it sets, the current decision number and a possible ban.
  */
 const DECISION_ROWS = 16
 
 /**
  * Returns the cost of a message, or undefined if it causes no extra writes. `length` is the size of
- * its frame in bytes.
+ * its frame in bytes. `epoch` describes the current members and their quorum.
  */
 export function costOfMessage(message: Message, length: number, epoch: Epoch): Cost | undefined {
   // The size counts twice, because the value is stored both in the decision and in the entry for
@@ -39,7 +39,7 @@ export function costOfMessage(message: Message, length: number, epoch: Epoch): C
     return longTermCost({ rows: DECISION_ROWS, bytes: 2 * length + votesBytes })
   }
 
-  // A member uploads a decision that the validators have made without the edge.
+  // The signed votes of a decision that was made without the edge, which a member now uploads.
   if (message.kind === 'certificate' && message.phase === 'commit') {
     return longTermCost({ rows: DECISION_ROWS, bytes: 2 * length })
   }

@@ -1,6 +1,7 @@
 // The frames of the compute feature, with which the peers of a room average vectors (`ready` to
 // `base`, see averaging/) and run each other's tasks (`task` to `drop`, see tasks/). In averaging,
-// one peer is the *coordinator*, which forms the group for each round.
+// one peer is the *coordinator*, which forms the group for each round. The vector is cut into
+// *segments*, and the member that averages a segment is its *owner*.
 //
 // Each frame is a type byte followed by the fields listed in `FRAME`. Peers are identified by their
 // connection ids.
@@ -24,9 +25,11 @@ const FRAME = t.union({
    */
   ready: {
     tag: text,
+    /** A random number that identifies this request. */
     ticket: t.u32,
     round: t.u32,
     length: t.u32,
+    /** True if the values are sent without compression. */
     isExact: t.flag,
     base: text,
     /** Rates are 0 until they are measured. */

@@ -2,6 +2,7 @@
 //
 // A record is a value (stored under its hash), a name or an announcement (signed by a peer), or an
 // IPNS record. A "provider" is a peer that has signed a list of the keys whose content it serves.
+// At the edge, a "shard" stores the keys that begin with one prefix, and splits when it grows.
 
 import type { DropReason } from '../core/base/drops.ts'
 

@@ -97,6 +97,7 @@ export class Meeting {
       this.#roomListener = this.#room.connection.listener
       this.#room.connection.listener = this.#createSelectingListener(this.#roomListener, selection)
 
+      // Membership of a room in this set does not keep a link in use, so a feature may close it.
       if (!selection.keepsLinks) {
         roomsWithoutHold.add(this.#room)
       }
@@ -140,6 +141,7 @@ export class Meeting {
 
   /** The room of the same name that the application has joined, if it has replaced ours. */
   get #applicationRoom(): ActiveRoom | undefined {
+    // A room is hidden while only features have joined it.
     const room = this.#client.rooms.get(this.#room.name)
     return room !== this.#room && room?.isHidden === false ? room : undefined
   }
@@ -185,8 +187,8 @@ export class Meeting {
     const others = (meetingCounts.get(this.#room) ?? 1) - 1
     meetingCounts.set(this.#room, others)
 
-    const isUnused = others === 0 && this.#room.isHidden
-    if (isUnused) {
+    const isApplicationThere = !this.#room.isHidden
+    if (others === 0 && !isApplicationThere) {
       roomsWithoutHold.add(this.#room)
       void this.#room.leave()
     }
@@ -214,7 +216,10 @@ export class Meeting {
     return links.to(member)
   }
 
-  /** Holds back each member's arrival from the room until one of us wants a link to the other. */
+  /**
+   * Wraps the room's listener. The room creates a link when it hears that a member has arrived, so
+   * we withhold that event until the feature connects to the member, or an accepted member writes.
+   */
   #createSelectingListener(
     room: ConnectionListener,
     selection: MemberSelection,

@@ -144,7 +144,8 @@ export class Coordinator {
   /** New members of the last group may still be downloading its base, and get extra time. */
   #graceEndsAtMs(tag: string, { ready }: Gathering): number {
     const last = this.#lastGroups.get(tag)
-    const isDownloading = last?.base && last.members.some(({ hasBase }) => !hasBase)
+    const hadBase = last !== undefined && last.base !== NO_BASE_HASH
+    const isDownloading = hadBase && last.members.some(({ hasBase }) => !hasBase)
     const lengths = [...ready.values()].map(({ length }) => length)
     const extraMs = isDownloading ? baseDownloadMs(median(lengths)) : 0
 
@@ -160,7 +161,8 @@ export class Coordinator {
     // Each member averages the segment of the vector that matches its position. We rotate the order
     // in every round, so that no peer controls the same segment for long.
     ready.sort((a, b) => (a.peer < b.peer ? -1 : 1))
-    const plan = planRound(orderByLatency(ready, round) ?? rotate(ready, round))
+    const ordered = orderByLatency(ready, round) ?? rotate(ready, round)
+    const plan = planRound(ordered)
     const members = plan.members.map((member) => ({
       peer: member.peer,
       uplinkKbps: member.uplinkKbps,
@@ -172,7 +174,7 @@ export class Coordinator {
       ...plan,
       kind: 'group',
       tag,
-      // Replaced below by the ticket of each recipient.
+      // Each recipient's copy gets the random ticket that its own `ready` frame carried.
       ticket: 0,
       id,
       round: round + 1,

@@ -18,10 +18,11 @@ const COORDINATOR_SILENCE_MS = 2_000
  */
 export const SKIP_COORDINATOR_MS = 60_000
 /**
- * Values that arrive before the `group` frame are buffered, up to a limit for each sender.
- * Each frame counts as this much larger than its data, and the slack below leaves room for that.
+ * Other members may send us their values before our own `group` frame has arrived. We buffer those
+ * frames up to a limit for each sender, and count each as this much larger than its data.
  */
 const EARLY_FRAME_OVERHEAD_BYTES = 256
+/** Added to a sender's limit, to leave room for that overhead. */
 const EARLY_SLACK_BYTES = 4_096
 
 /** What a `ready` frame says about our vector. */
@@ -83,9 +84,12 @@ export class GroupRequest {
       })
     }
 
-    const next = [...peers]
-      .filter((peer) => !skippedCoordinators.has(peer) && !this.#timedOut.includes(peer))
-      .reduce((a, b) => (isNearer(this.#vector.tag, a, b) ? a : b), self)
+    // We are always a candidate ourselves, so there is a coordinator even if all others time out.
+    const candidates = [...peers].filter(
+      (peer) => !skippedCoordinators.has(peer) && !this.#timedOut.includes(peer),
+    )
+    const nearer = (a: string, b: string) => (isNearer(this.#vector.tag, a, b) ? a : b)
+    const next = candidates.reduce(nearer, self)
     if (next === current && !isOverdue) {
       return
     }
@@ -165,6 +169,7 @@ export class GroupRequest {
 
 /** Returns true if `a` is closer to the tag than `b` is, by XOR distance. */
 function isNearer(tag: string, a: string, b: string): boolean {
+  // The first character in which the two ids differ decides.
   let i = 0
   while (i < a.length && a[i] === b[i]) {
     i++

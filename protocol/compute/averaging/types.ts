@@ -25,8 +25,8 @@ export interface AveragingConfig {
   readonly random: Random
   linkTo(peer: string): Link
   /**
-   * Whether to report round trips to the coordinator, so that it can put nearby peers in the same
-   * row of a grid.
+   * Whether to report round trips to the coordinator, so that it can have nearby peers
+   * exchange values with each other in a large group.
    */
   readonly clusters?: boolean
   /**
@@ -37,7 +37,7 @@ export interface AveragingConfig {
 }
 
 export type AveragingInput =
-  /** A peer has opened or closed compute. */
+  /** A peer has started or stopped taking part in the room's computations. */
   | { readonly kind: 'peer'; readonly peer: string; readonly isPresent: boolean }
   | { readonly kind: 'frame'; readonly from: string; readonly frame: AveragingFrame }
   /** The machine takes ownership of the vector. */
@@ -104,7 +104,7 @@ export type StepValues = Pick<Frame<'values'>, 'step' | 'counted' | 'data'>
 export interface ExchangeSetup {
   readonly group: Frame<'group'>
   readonly compress: Compress
-  /** Our values. After a compressed exchange, they hold the residual that was not delivered. */
+  /** Our values. After a compressed exchange, they hold the part that compression left out. */
   readonly values: Vector
   /** False for a new peer, which averages the others' values but contributes none of its own. */
   readonly contributes: boolean

@@ -120,9 +120,9 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#effects = []
     this.#handle(input)
 
-    // We grant requests only on a timer or on a new request. Other inputs, such as
-    // acknowledgements, arrive in batches. If each of those granted a request, a share that has
-    // just been served would lose its turns before it could ask again (see `Shares.takeReady`).
+    // Only the timer and new requests (the inputs with a `ticket`) lead to grants. Other inputs,
+    // such as acknowledgements, arrive in batches. If each of those led to a grant, a share that
+    // has just been served would lose its turns before it could ask again.
     const isSendRequest = 'ticket' in input
     if (input.kind === 'wake' || isSendRequest) {
       this.#grant(nowMs)
@@ -181,6 +181,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
           this.#peers.delete(input.peer)
           this.#download.forget(input.peer)
         } else if (this.#peers.has(input.peer)) {
+          // The pacer's measurements date from before the change, so we start afresh.
           this.#getPeerState(input.peer).pacer = undefined
         }
     }
@@ -196,6 +197,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
 
     const isFull = this.#delayed.length + this.#shares.length >= WAITING_MESSAGES_MAX
     if (isFull || (forOthers && !this.#tryChargeForwarding(request, { isSlow }))) {
+      // A grant of zero bytes is a refusal.
       this.#effects.push({ kind: 'grant', ticket, bytes: 0 })
       return
     }

@@ -1,7 +1,10 @@
-// Chooses the neighbours of one peer in one overlay. The peer has slots for near, random and
-// supernode links (slots.ts). To fill a slot, the peer picks a candidate (candidates.ts), holds a
-// link to that candidate, and sends `graft`. The candidate answers with `accept` or `prune`.
-// Empty slots are retried in periodic rounds, which also replace neighbours (rounds.ts). See
+// Chooses the neighbours of one peer in one *overlay*, a mesh of direct links. The peer has *slots*
+// (slots.ts) for links to nearby peers, to random peers, and to *supernodes*, which serve the whole
+// overlay. How many it has depends on the overlay's *shape*, such as complete or star.
+//
+// To fill a slot, the peer picks a candidate (candidates.ts), holds a link to it, and sends `graft`
+// ("be my neighbour"). The answer is `accept` or `prune`, which also ends an existing link. Empty
+// slots are retried in periodic *rounds*, which also replace neighbours (rounds.ts). See
 // ../README.md.
 //
 // Candidates come from *groups*, which are hidden rooms whose member lists are called *rosters*.
@@ -291,10 +294,11 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #onPrune(neighbour: Neighbour): void {
     const hasMisbehaved =
       neighbour.forgedMessages > 0 || neighbour.deliveryRatio < DELIVERY_RATIO_MIN
-    const isBrief = neighbour.state === 'joined' && this.#nowMs - neighbour.sinceMs < RETRY_MS
+    const hasLeftQuickly =
+      neighbour.state === 'joined' && this.#nowMs - neighbour.sinceMs < RETRY_MS
     this.#drop(neighbour, hasMisbehaved ? 'avoid' : 'retry', { sendsPrune: false })
 
-    if (isBrief && !hasMisbehaved) {
+    if (hasLeftQuickly && !hasMisbehaved) {
       this.#candidates.backoff.avoid(neighbour.member.peer, this.#nowMs, RETRY_MS)
     }
   }
@@ -376,6 +380,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       }
     }
 
+    // From time to time, a round marks one random neighbour for replacement. That is a *rotation*.
     if (this.#rounds.rotating !== undefined) {
       this.#tryFill('random', this.#rounds.rotating)
     }

@@ -7,7 +7,7 @@ import { ANSWER_WAIT_MS } from '../limits.ts'
 import type { Group } from './group.ts'
 
 export class TemporaryGroup {
-  /** Undefined until the roster has arrived. */
+  /** The group's members. machine.ts sets this when the roster arrives. */
   group: Group | undefined
   /** True from our request to join until we leave. */
   isJoined = false

@@ -1,6 +1,6 @@
 // Decides which devices of an identity have a mailbox. The list of these devices is the *roster*.
 // The functions here are pure: they return a new roster, which the caller stores. Decision 12
-// explains the design.
+// (in docs/decisions) explains the design.
 //
 // An identity has a few *slots*, each with one mailbox. A device can lose its slot in two ways. It
 // is *replaced* when a new device needs the slot, and may enrol again like any new device. It is
@@ -48,8 +48,8 @@ export interface DeviceRoster {
   readonly removedAtMs?: number
   /**
    * A device that replaces another inherits its slot's mailbox, which must be emptied first. That
-   * mailbox may be another Durable Object, so the call can fail. These are the new devices for
-   * which it has not succeeded yet, and is repeated.
+   * mailbox may be another Durable Object, so emptying it can fail and need a retry. These are the
+   * new devices whose mailbox has not been emptied yet.
    */
   readonly unclearedIds?: readonly string[]
 }
@@ -140,6 +140,7 @@ export function admitDevice(
   }
 
   const slot = devices.indexOf(replaced)
+  // The time must be later than that of the previous replacement (invariant 3).
   const atMs = Math.max(nowMs, (replacements.at(-1)?.atMs ?? 0) + 1)
   const replacement = { atMs, device: replaced, by: { id, name } }
   const withReplacement = {
@@ -171,8 +172,9 @@ function withDevice(roster: DeviceRoster, slot: number, device: ListedDevice): D
 }
 
 /**
- * Marks a device as removed, whether it has a slot or has been replaced. A device that has signed
- * itself out may still be hostile, so removing it again counts as a removal.
+ * Marks a device as removed, whether it has a slot or has been replaced. From then on, a new device
+ * needs a token at least as recent as the caller's. That also applies if the device has already
+ * signed itself out, because it may have kept its token.
  */
 export function removeDevice(
   roster: DeviceRoster,
@@ -217,8 +219,13 @@ export function removableDevices({ devices, replacements }: DeviceRoster) {
 /** Returns the replacements that have happened since the device in this slot first enrolled. */
 export function replacementsFor(roster: DeviceRoster, slot: number): Replacement[] {
   const current = roster.devices[slot]
-  const earliest = roster.replacements.find(({ device }) => device.id === current?.id)?.device
-  const sinceMs = (earliest ?? current)?.enrolledAtMs ?? Number.POSITIVE_INFINITY
+  if (current === undefined) {
+    return []
+  }
+
+  // If the device was itself replaced and has come back, we count from its earlier enrolment.
+  const ownReplacement = roster.replacements.find(({ device }) => device.id === current.id)
+  const sinceMs = (ownReplacement?.device ?? current).enrolledAtMs
 
   return roster.replacements.filter(({ atMs }) => atMs >= sinceMs)
 }

@@ -1,7 +1,8 @@
 // Types of the mailbox machine: inputs, effects, and the stores it uses.
 //
 // A *put* is a sender's request to store an envelope, and a *draw* is its request for a one-time
-// prekey. The *owner* is the device whose mail the mailbox holds.
+// prekey. The *owner* is the device whose mail the mailbox holds. A *prekey* is a public key with
+// which a sender starts an encrypted session, and a *publication* is one upload of them.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { Metrics } from '../../core/edge/metrics.ts'

@@ -7,6 +7,9 @@
 // peers, called *hops*. The user keeps its entry hop and its delivery hop, the *ends* of its route,
 // and picks a new middle hop for each cell. A *loop* is a cell that the user sends to itself to
 // test the route.
+//
+// The edge publishes the list of all hops, the *directory*. The hops for one position in a route
+// form a *layer*.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
@@ -229,8 +232,8 @@ export class SenderMachine<Item extends Outgoing>
       }
     }
 
-    // We may have chosen this hop while its layer was too small to be ranked. If it is in the
-    // ranking now, the layer has grown, so we choose again among all its hops.
+    // The *ranking* is our order of preference, which omits the hops of a layer that is too small.
+    // If a provisional hop appears in it, its layer has grown, so we choose again among all hops.
     if (chosen?.isProvisional && this.choice.ranking.includes(chosen.hop.id)) {
       this.#abandonHop(end, 'provisional')
     }
@@ -291,8 +294,8 @@ export class SenderMachine<Item extends Outgoing>
   }
 
   /**
-   * Checks that we have the same list as our entry hop. An edge that served us different keys than
-   * everyone else could recognize our cells.
+   * Checks that we have the same directory as our entry hop. An edge that gave us other public keys
+   * for the hops than it gives everyone else could recognize our cells.
    */
   #hasCommonList(): boolean {
     const ownDigest = this.#ports.listDigest(this.#tick)
@@ -329,6 +332,8 @@ export class SenderMachine<Item extends Outgoing>
       return undefined
     }
 
+    // The schedule spreads our cells evenly over all delivery hops, with or without messages. Each
+    // *slot* is one turn of one delivery hop. A cell without a message takes the first slot.
     const slots = this.#schedule.advanceTo(tick, deliveries)
     const pickMiddle = (excluded?: PeerId) => {
       const choices = middles.filter((id) => id !== excluded)
@@ -365,7 +370,7 @@ function isUnlisted({ hop }: ChosenHop, layer: readonly Hop[]): boolean {
 
 /** `other` is the hop at the other end of the route. */
 function isSilent(chosen: ChosenHop, other: ChosenHop | undefined): boolean {
-  // A new hop gets extra time for its first frame.
+  // A hop that has never sent a frame counts as silent only from `SILENT_TICKS` after we chose it.
   const silentTicks = chosen.silentTicks ?? chosen.ageTicks - SILENT_TICKS
 
   // If both ends are silent, our own connection may be down. We wait for the next directory poll to

@@ -21,6 +21,7 @@ interface WantedItem {
 }
 
 export class Wants {
+  /** When the owner must next call `wake`. Only this class changes it. */
   wakeAtMs = NEVER
   readonly #settings: GossipSettings
   readonly #emit: Emit
@@ -37,8 +38,8 @@ export class Wants {
   }
 
   /**
-   * Records that a neighbour has an item. `requestAtMs` delays the request, so that a working relay
-   * has time to deliver the message first.
+   * Records that a neighbour has an item. `requestAtMs` delays the request, so that the edge has
+   * time to deliver the message first.
    */
   recordAnnouncement(id: string, source: string, requestAtMs: number): void {
     const wanted = this.#wanted.get(id) ?? { sources: [], requestAtMs }

@@ -4,7 +4,7 @@
 //
 // The log lives in memory, because a storage write for each message would cost more than relaying
 // it. A small snapshot of the log is saved with one of the sockets, so that it survives hibernation
-// (saved-log.ts). A new child object is sent a full snapshot.
+// (saved-log.ts). A topic's objects form a tree, and a new child is sent a full snapshot.
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import * as t from '../../core/base/codec.ts'
@@ -30,8 +30,9 @@ const ENTRY_HEADER_BYTES = 10
 
 export class ReplayLog {
   /**
-   * The log holds every reliable message relayed since this time. The value is `NEVER` while
-   * messages may bypass the object. The relay machine updates it after a bypass or a loss.
+   * The log holds every reliable message of the topic since this time. machine.ts moves it forward
+   * when messages were lost. It also sets it to `NEVER` while this is a child object without
+   * subscribers, because such an object is not sent the topic's messages.
    */
   completeSinceMs: number
   /** The reliable messages by id, oldest first. */

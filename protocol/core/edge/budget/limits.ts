@@ -48,9 +48,9 @@ export const PAYER_RESERVE = { rows: 1_500, bytes: 10 * MB } as const
 /** The sum of all payers' reserves. One payer cannot use it up, even with all of its refills. */
 export const DEPLOYMENT_RESERVE = { rows: 10_000, bytes: 60 * MB } as const
 /**
- * A thief who uses a stolen device may use up the user's reserve, so revoking access refills it.
- * This is the number of such refills per day. It applies to each `Refill.cause` separately, and
- * allows one refill for the thief's login and one for the owner's.
+ * Someone who steals a user's device could use up the user's reserve, and so block the recovery.
+ * Revoking access therefore refills the reserve. This is the number of refills per day for each
+ * kind of revocation (`Refill.cause`). It allows one by the thief and one by the real user.
  */
 export const REFILLS_PER_DAY = 2
 /**

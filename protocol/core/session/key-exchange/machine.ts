@@ -6,6 +6,9 @@
 // including a direct connection, is then added to the session with a short exchange called a *join*
 // (path-keys.ts). This file decides when a new session is needed, and connects those two.
 //
+// A handshake has three messages, M1, M2 and M3. To *dial* is to start one, as its *initiator*. The
+// *responder* *answers* it.
+//
 // The machine does no cryptography itself. It has the host run each side of a handshake or join as
 // a *task*, whose outcome returns as a `result` input (types.ts).
 //
@@ -234,14 +237,14 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       return
     }
 
-    // A new handshake would wait in the same queue. If our M3 was lost instead, the peer is still
-    // waiting for it.
+    // In a large room, the peer may still be working through its handshakes with the other members,
+    // and a new one would only join that queue. We repeat our M3 instead, in case it was lost.
     if (this.#paths.loadOn(session.path)?.mayBeQueued(session.sinceMs, nowMs)) {
       return this.#handshakes.repeatM3(session.sinceMs, nowMs)
     }
 
-    // The pause applies only once a record has confirmed our last handshake. Until then, the peer
-    // may really lack its keys.
+    // `NEW_SESSION_PAUSE_MS` applies only once we know that the peer has completed our last
+    // handshake. Until then, the peer may really lack its keys.
     if (this.#handshakes.isLastDialConfirmed && nowMs < this.#newSessionAllowedAtMs) {
       return
     }
@@ -320,8 +323,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     load?.onStep(nowMs)
     this.#handshakes.scheduleM3Repeat(task, nowMs)
 
-    // In a large room, tell the link how slow this round trip was, since its records will queue
-    // too.
+    // In a large room, this handshake may have waited behind those of other members. Records will
+    // be delayed in the same way, so we pass on how long the round trip took.
     const roundTripMs = load?.mayBeQueued(sinceMs, nowMs) ? nowMs - sinceMs : undefined
     this.#paths.adopt(this.#session, roundTripMs)
   }
