@@ -32,8 +32,8 @@ export function exampleFiles(example: string): ReadonlyMap<string, string> {
     // The shared files end up beside the others, and the app does not use our linter.
     const plain = text.replaceAll('../shared/', './').replace(/^.* biome-ignore .*\n/gm, '')
 
-    // Unless the server has a tsconfig of its own, the main one must check any functions that the
-    // developer adds later.
+    // The shared tsconfig.json excludes the server's files. Unless the server has a tsconfig of its
+    // own, we remove that exclusion, so that any functions that the developer adds are checked.
     return hasServerConfig ? plain : plain.replace(', "functions.ts", "worker.ts"]', ']')
   }
 

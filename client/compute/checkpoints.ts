@@ -43,6 +43,9 @@ const QUEUED_DOWNLOADS_MAX = 8
  */
 const MAGIC = utf8('waypost/float32\n')
 
+/** A checkpoint holds its values as plain 32-bit floats. */
+const NO_COMPRESSION = false
+
 interface ReplicationRequest {
   readonly peer: string
   readonly cid: string
@@ -87,7 +90,7 @@ export class Checkpoints {
 
   async save(values: unknown, options: CallOptions = {}): Promise<string> {
     checkOptions('save', options, ['timeoutMs', 'signal'])
-    const data = encodeValues(readVector('save', values, CHECKPOINT_BYTES_MAX), false)
+    const data = encodeValues(readVector('save', values, CHECKPOINT_BYTES_MAX), NO_COMPRESSION)
     const bytes = new Writer(MAGIC.length + data.length).bytes(MAGIC).bytes(data).done()
 
     return this.#withLimits('save', options, async (limits) => {
@@ -113,8 +116,9 @@ export class Checkpoints {
     return this.#withLimits('load', options, async (limits) => {
       const bytes = await this.#fetch(cid, limits, options.onProgress)
       const data = bytes.subarray(MAGIC.length)
+      const valueCount = data.length / Float32Array.BYTES_PER_ELEMENT
 
-      return decodeValues(data, data.length / Float32Array.BYTES_PER_ELEMENT, false) as Vector
+      return decodeValues(data, valueCount, NO_COMPRESSION) as Vector
     })
   }
 
@@ -129,8 +133,8 @@ export class Checkpoints {
     work: (limits: CallOptions & { readonly signal: AbortSignal }) => Promise<Result>,
   ): Promise<Result> {
     const limits = { timeoutMs: timeoutMs ?? Infinity, signal, closed: this.#peers.closed }
-    return within(what, limits, (signal) =>
-      work(timeoutMs === undefined ? { signal } : { signal, timeoutMs }),
+    return within(what, limits, (workSignal) =>
+      work(timeoutMs === undefined ? { signal: workSignal } : { signal: workSignal, timeoutMs }),
     )
   }
 
@@ -143,11 +147,12 @@ export class Checkpoints {
     const notACheckpoint = () =>
       new RangeError(`load: ${cid} is not a checkpoint; use a CID that save() returned`)
     const tooLarge = new AbortController()
+    const signals = limits.signal ? [limits.signal, tooLarge.signal] : [tooLarge.signal]
 
     try {
       const bytes = await this.#dht.get(cid, {
         ...limits,
-        signal: AbortSignal.any([limits.signal ?? tooLarge.signal, tooLarge.signal]),
+        signal: AbortSignal.any(signals),
         onProgress: (fraction, { total = 0 }) => {
           if (total > MAGIC.length + CHECKPOINT_BYTES_MAX) {
             tooLarge.abort()
@@ -181,8 +186,8 @@ export class Checkpoints {
   }
 
   /**
-   * Has other peers store the checkpoint. If the room simply has too few peers, fewer replicas are
-   * enough. This fails only if one is missing and a peer that failed to make it is still here.
+   * Has other peers store the checkpoint. If the room has too few peers, fewer replicas are enough.
+   * So this rejects only if we got too few replicas, and a peer that failed us is still present.
    */
   async #replicateToPeers(cid: string, signal: AbortSignal): Promise<void> {
     const candidates = this.#peers.list.map(({ connectionId }) => connectionId)

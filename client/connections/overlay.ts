@@ -3,8 +3,9 @@
 // This file runs it, and connects it to the client's rooms, connection pool and bandwidth shaping.
 //
 // Our *neighbours* are the few peers of the overlay to which we are linked. Candidates come from
-// hidden rooms called groups (groups.ts). A peer asks to become a neighbour with `graft`, and
-// refuses or leaves with `prune`.
+// *groups* (groups.ts), which are rooms that the application does not see. Each member publishes
+// its *traits* there, such as whether it forwards messages for others. The message `prune` tells a
+// peer that we are no longer its neighbour.
 
 import {
   type OverlayFrame,
@@ -94,7 +95,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       this.#runner.dispatch(input)
     })
 
-    // Our location (`cell`) and network are placeholders until the roster reports them.
+    // Our location (`cell`) and network are placeholders until the member list reports them.
     this.#machine = new Topology({
       self: {
         peer: toEndpointKey(host.self),
@@ -117,9 +118,10 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       },
     })
 
-    // A hidden tab stops forwarding for others, which its group needs to know.
     const { signal } = this.#leaving
     host.signal.addEventListener('abort', () => this.leave(), { signal })
+
+    // A hidden tab stops forwarding for others, which its group needs to know.
     globalThis.document?.addEventListener('visibilitychange', () => this.#groups.publishTraits(), {
       signal,
     })
@@ -131,6 +133,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
 
   // ---- the public API ---------------------------------------------------------------------------
 
+  /** We stay in the group `home`, and join `temporary` only while the machine asks for it. */
   setGroups(home: string, temporary?: string): void {
     if (!this.#leaving.signal.aborted) {
       this.#groups.set(home, temporary)
@@ -244,6 +247,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     this.#listener.message(neighbour.endpoint, frame.bytes)
   }
 
+  /** Counts one message against the neighbour's rate limit. Returns false if it is exceeded. */
   #takeToken(neighbour: Neighbour): boolean {
     const { messagesPerSecond: perSecond, messagesBurst: burst } = this.#connections.settings
     const charge = take(neighbour.paidUntilMs, { perSecond, burst }, 1, nowMs())
@@ -297,6 +301,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       return effect.isWanted ? this.#groups.joinTemporary() : this.#groups.leaveTemporary()
     }
 
+    // From our placement, the other members estimate our load and their latency to us.
     if (effect.kind === 'place') {
       return this.#groups.publishPlacement(effect.placement)
     }

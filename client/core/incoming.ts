@@ -1,6 +1,8 @@
-// Routes the messages that arrive over a link, which is the connection to one endpoint of a peer.
-// A message of the application goes to a room, or to one of the client's own channels. A *service
-// message* is internal, and goes to a feature or to the exchange of a room's key.
+// Routes the messages that arrive over a link, which is the connection to one running client of a
+// peer. A message of the application goes to a room, or to one of the client's own channels. A
+// *service message* is internal, and goes to a feature or to the exchange of a room's key.
+//
+// `handling` has the callbacks that acknowledge or refuse a message to its sender.
 
 import { hasContent } from '../../protocol/core/channels/messages.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
@@ -42,7 +44,7 @@ export function routeMessage(
   via: Via,
   handling: Handling,
 ): void {
-  // Unreliable messages from features also arrive here.
+  // Reliable service messages go straight to `routeServiceMessage`, but unreliable ones come here.
   if (bytes[0] === SERVICE_FEATURE) {
     return routeServiceMessage(client, from, bytes, handling.finish)
   }
@@ -57,8 +59,8 @@ export function routeMessage(
     return routeToRoom(client, message)
   }
 
-  // So far only features use this link, but its endpoint may be about to join one of the
-  // application's rooms.
+  // The application is in no room with the sender, so only features use this link so far. The
+  // sender may be about to join one of our rooms, so the message is held for a while.
   if (!from.isVisible) {
     return client.features
       ? client.features.hold(from, bytes, via, handling)
@@ -66,8 +68,8 @@ export function routeMessage(
   }
 
   const sender = { id: from.id, userId: from.access?.userId }
-  const deliver = (handling: Handling) =>
-    client.channels.receive({ ...message, handling, from: sender })
+  const deliver = (finalHandling: Handling) =>
+    client.channels.receive({ ...message, handling: finalHandling, from: sender })
 
   // The feature `mail` inspects messages and requests first. Replies go straight to the channels.
   const router = client.features?.extensions.messageRouter
@@ -78,7 +80,7 @@ export function routeMessage(
   }
 }
 
-/** Decodes a message and checks its sender. Otherwise rejects it, and returns undefined. */
+/** Decodes a message and checks its sender. If either fails, rejects it and returns undefined. */
 export function checkMessage(
   client: ClientServices,
   from: Endpoint,
@@ -97,6 +99,7 @@ export function checkMessage(
     return
   }
 
+  // Sending outside a room needs the right `mail`.
   if (isForClientChannel(message) && lacks(from, DENIED.mail)) {
     reject(client, message, 'not-allowed')
     return
@@ -120,7 +123,7 @@ function routeToRoom(client: Receivers, message: ReceivedMessage): void {
   }
 }
 
-/** Calling `finish` lets the sender send more. */
+/** Routes a service message by its first byte. Calling `finish` lets the sender send more. */
 export function routeServiceMessage(
   client: Receivers,
   from: PeerLink,

@@ -50,11 +50,15 @@ export async function openFound(
     settings: { version: settings.schema, doc: options.doc },
     create: async (resource) => {
       const documents = OpenDocuments.of(host)
+
+      // The application's Y.Doc may still belong to a document that has stopped syncing.
       await documents.releaseDoc(settings.doc)
 
       const { access } = await found
       resource.closed.throwIfAborted()
 
+      // If the page already shows this document, the replica takes it over. The application's early
+      // handles move over only later, and until then they must keep this document open.
       const early = claimEarlyDocument(host.waypost, toBase64url(access.id))
       early?.keepOpen(resource)
 
@@ -62,10 +66,12 @@ export async function openFound(
       const { replica, recordInCatalogue } = await loading.finally(() => {
         early?.release().catch(reportUncaught)
       })
+
       resource.timeoutError = (timeoutMs) =>
         callLimits('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).timeoutError()
 
-      // If every caller has given up, this closes the replica again.
+      // Each caller has its own timeout. If all of them give up, `resource.closed` aborts, and this
+      // call closes the replica again.
       const document = await documents.connect(
         access,
         replica,
@@ -162,15 +168,12 @@ async function loadReplica(
   replica.presence.update(options.presence ?? {})
   replica.presence.identify({ id, connectionId, userId })
 
-  const item = {
-    schema,
-    openedAtMs: Date.now(),
-    ...origin,
-  }
+  const item = { schema, openedAtMs: Date.now(), ...origin }
 
   const recordInCatalogue = () => {
     const { membership, log, device } = replica
-    if (membership.role === undefined || ACCESS_PROBLEMS.includes(log.problem)) {
+    const lacksAccess = membership.role === undefined || ACCESS_PROBLEMS.includes(log.problem)
+    if (lacksAccess) {
       return
     }
 
@@ -215,6 +218,7 @@ async function initialUpdate(hash: Hash, initial: (doc: Y.Doc) => void): Promise
     return Y.encodeStateAsUpdate(doc)
   }
 
+  // The content is built twice: with a fixed id to get its hash, and then with the derived id.
   const digest = await hash.sha256(buildUpdate(0))
   const clientId = new DataView(digest.buffer, digest.byteOffset).getUint32(0)
 

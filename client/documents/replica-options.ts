@@ -1,5 +1,6 @@
-// What a *replica* (replica.ts) is made from: the platform's APIs, the application's options, and
-// this device's stored copy of the document.
+// A *replica* (replica.ts) connects a Y.Doc to this device's storage, to the edge and to peers.
+// This file has what it is made from: the platform's APIs, the application's options, and the
+// `DeviceLog`, which is this device's stored copy of the document's updates.
 
 import type * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -26,11 +27,11 @@ export interface ReplicaOptions {
   readonly doc: Y.Doc
   /** The version of the application's data model. */
   readonly schema: number
-  /** Set if the page has opened `doc` from storage already. The replica takes it over. */
+  /** Set if the page showed `doc` from storage before the client started. We take it over. */
   readonly early?: EarlyDocument | undefined
   /**
-   * Verifies the log without decrypting it, which is enough to change the roster. Only for the
-   * application's server.
+   * Verifies the document's updates without decrypting them, which is enough to change its list of
+   * members (the roster). Only for the application's server.
    */
   readonly isRosterOnly?: boolean
   /**
@@ -40,8 +41,8 @@ export interface ReplicaOptions {
 }
 
 export function newDeviceLog(ports: ReplicaPorts, access: DocumentAccess, options: ReplicaOptions) {
-  // The catalogue is the document that lists the user's other documents. The '~' tells `signOut()`
-  // that its pending updates are not the user's work.
+  // `signOut()` waits for unsent edits, but skips those with a '~' in their storage key. We put one
+  // there for the catalogue, the document that only lists the user's other documents.
   const isCatalogue = access.creation?.salt === CATALOGUE_SALT
   const tabPrefix = isCatalogue ? '~' : ''
 

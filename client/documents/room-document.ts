@@ -1,8 +1,9 @@
 // Finds the id and the keys of a room's document. They come from the room's password if it has one,
 // and otherwise from the application's server, which room-admin.ts implements.
 //
-// The server's key belongs to a *group*, which is one member that all users with the same role
-// share. It changes whenever a user loses access.
+// The server gives all users with the same role the same key, so the document's list of members has
+// one entry for all of them, called a *group*. The server replaces that key after a user has lost
+// access.
 
 import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -46,14 +47,15 @@ export async function roomAccess(
     return { ...access, room }
   }
 
-  // We use the stored key, unless its document has been deleted and erased here. The room may then
-  // have a new document, so we ask the server. A caller that passes an id wants that particular
-  // document, so it gets the stored key regardless.
-  const stored = await readStoredKey(documents, room.name)
-  const namesOneDocument = id !== undefined
-  const isUsable =
-    stored !== undefined && (namesOneDocument || !(await isErased(documents, stored)))
-  const key = isUsable ? stored : await fetchKey(documents, room.name, {})
+  let key = await readStoredKey(documents, room.name)
+
+  // If the stored key's document has been deleted, the room may have a new one, so we ask the
+  // server. A caller that passes an id wants that particular document, and keeps the stored key.
+  if (key !== undefined && id === undefined && (await isErased(documents, key))) {
+    key = undefined
+  }
+
+  key ??= await fetchKey(documents, room.name, {})
 
   if (id !== undefined && !equalBytes(id, toBytes(key.id))) {
     throw new WaypostError('not-allowed', `this device has no key for that document of the room`, {
@@ -65,7 +67,7 @@ export async function roomAccess(
   return { id: toBytes(key.id), room, self, group }
 }
 
-/** Derives the group's keys, and the function that fetches the next ones once they are denied. */
+/** Derives the group's keys. `renew` fetches new ones once the edge no longer accepts these. */
 async function deriveGroupAccess(
   documents: OpenDocuments,
   room: string,
@@ -91,6 +93,7 @@ async function deriveGroupAccess(
   return { self, group: { role, renew } }
 }
 
+/** True if this device knows that the key's document was deleted, and has no copy of it left. */
 async function isErased(documents: OpenDocuments, { id }: RoomKey): Promise<boolean> {
   const mark = await documents.host.storage.get(FOLDERS.deleted + id)
   return mark !== undefined && !(await documents.hasCopy(id))

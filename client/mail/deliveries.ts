@@ -1,12 +1,12 @@
-// Passes received messages and receipts to this tab's channels, each once and in order. mail.ts
-// calls it with what the leader announces, and calls.ts with the outcomes of `send()`.
+// Passes received messages and receipts to this tab's channels, each once and in order. A *receipt*
+// says what became of a message that we have sent.
 //
-// A copy for our own devices (`copyToSelf`) is mail to our own identity, with an id of its own. It
-// contains the recipient and the original message.
+// The *leader* is the one tab of this device that stores mail. It announces each message to all
+// tabs, and keeps it until one reports its *fate*, which is `handled` or `refused`. A message is
+// *unheard* while its channel has no listener.
 //
-// The *leader* is the one tab of this device that stores mail. It keeps each message until a tab
-// reports its *fate*, which is `handled` or `refused`. A message is *unheard* while its channel has
-// no listener.
+// With the option `copyToSelf`, a sender also mails an *own copy* to its other devices. That is a
+// message to its own identity, which contains the recipient and the original message.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -84,11 +84,12 @@ export class Deliveries {
       this.#pendingFates.set(key, outcome)
       void outcome.then((fate) => {
         this.#pendingFates.delete(key)
-        this.#recentMessages.set(key, outcome)
+        this.#recentMessages.set(key, outcome) // It may have been evicted while it waited.
         this.#context.toLeader({ kind: 'finished', from, id, fate })
       })
     }
 
+    // A leader that repeats a message may not know yet that it is unheard here.
     if (this.#unheard.has(key)) {
       this.reportUnheard([message])
     }
@@ -197,6 +198,8 @@ export class Deliveries {
   /** Marks a receipt as reported, so that it is not emitted again and the leader can delete it. */
   dismiss({ id, state, order }: ChannelReceipt): void {
     this.#recentReceipts.set(`${id} ${state}`, true)
+
+    // `order` identifies the receipt in the leader's storage. It is absent if it was never stored.
     if (order !== undefined) {
       this.#context.toLeader({ kind: 'receiptHeard', order })
     }
@@ -235,6 +238,7 @@ export class Deliveries {
       return 'refused'
     }
 
+    // The queue keeps own copies in order while their recipients are looked up.
     await this.#ownCopyQueue.run(async () => {
       const to = { id: copy.to, userId: copy.userId ?? (await users.tryFindUserId(copy.to)) }
       port.deliver({ from, to }, copy.original, via, handling)

@@ -4,7 +4,8 @@
 // those are on disk.
 //
 // The machine never holds a message's content. `add` stores that separately, and it is read back
-// and split into *parts* for each attempt to send it, over a link or through a mailbox.
+// and split into *parts* for each attempt to send it, over a link or through a mailbox. A
+// *put* writes messages into a device's mailbox at the edge, where they are encrypted *envelopes*.
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -81,14 +82,15 @@ export class Outbox {
   }
 
   /**
-   * Stores a message and queues it. If that commit fails, the message is rejected. `wasStored`
-   * prevents that for a message from unaddressed.ts, which is already on disk in another form.
+   * Stores a message and queues it. If storing fails, the message is rejected, unless `wasStored`
+   * says that it is on disk already because it had to wait for its recipient to be looked up.
    */
   add({ data, ttlMs, formerIds, ...fields }: OutgoingMessage, { wasStored = false } = {}): void {
     const { host, state, announce } = this.#context
     const { id, to, userId } = fields
 
-    // A tab hands its messages to each new leader, whose predecessor may have stored them.
+    // When the leader changes, each tab hands its pending messages to the new one. The previous
+    // leader may have stored this one already.
     const known = this.machine.find(id)
     if (known !== undefined) {
       if (known.state !== 'queued') {
@@ -145,7 +147,10 @@ export class Outbox {
     return false
   }
 
-  /** Fetches a peer's devices, and repairs or retires our sessions with them. */
+  /**
+   * Fetches a peer's devices from the edge, and updates our encryption sessions with them. The
+   * machine is told of each device that has lost mail of ours.
+   */
   async listDevices(to: PeerId): Promise<Listing | undefined> {
     const { state, directory, writer } = this.#context
     const list = await directory.fetch(to)
@@ -164,13 +169,13 @@ export class Outbox {
       }
     })
 
-    // This device is left out, so that mail to our own identity goes only to our other devices. The
-    // edge must not list the id that is reserved for the next login either.
+    // This device is left out, so that mail to our own identity goes only to our other devices. So
+    // is the placeholder id for the device on which a user will next log in, which no real one has.
     const ownDevice = peerIdText(state.device)
+    const devices = list.devices.filter((id) => id !== ownDevice && id !== nextLoginDevice(to))
+
     return {
-      devices: list.devices.filter(
-        (id) => id !== ownDevice && id !== nextLoginDevice(to),
-      ) as PeerId[],
+      devices: devices as PeerId[],
       version: list.version ?? NO_LIST_VERSION,
       hadDevices: list.hasRemovals === true || list.devices.includes(ownDevice),
     }

@@ -12,7 +12,8 @@
 //   prekeys, accessKey   this client's own keys
 //
 // A *stream* is the numbered messages from one device to one identity at one priority. A large
-// message travels in several *parts*.
+// message travels in several *parts*. A *receipt* tells the application what became of a message
+// that it has sent. An *access key* lets its holder write to a mailbox without a proof of work.
 //
 // Storage is authenticated, so a record that cannot be parsed must come from another version, and
 // is ignored.
@@ -59,6 +60,7 @@ const text = t.sized(t.text)
 const userId = t.sized(t.optional(t.text))
 const accessKey = maybe(t.bytes(ACCESS_KEY_BYTES))
 const via = t.oneOf('direct', 'relay', 'mailbox')
+/** When the mailbox stored the data, by the edge's clock. Absent if it came over a link. */
 const storedAtMs = maybe(t.u48)
 
 export const OUT_MESSAGES = table(
@@ -70,8 +72,11 @@ export const OUT_MESSAGES = table(
     channel: text,
     priority: priorityCodec,
     expiresAtMs: t.u48,
+    /** If the recipient has no device, the message waits at the edge instead of failing. */
     keepForNextLogin: t.flag,
+    /** The size of its data under `plaintext/`, or 0 once that has been erased. */
     bytes: t.u32,
+    /** Its position in its stream. */
     number: t.u64,
     state: t.oneOf('queued', 'sent', 'delivered', 'finished'),
   }),
@@ -92,16 +97,24 @@ const UNADDRESSED_MESSAGE = t.record({
 export type StoredUnaddressed = t.Infer<typeof UNADDRESSED_MESSAGE>
 export const UNADDRESSED = table('toUser/', UNADDRESSED_MESSAGE)
 
+/** How far a stream has got at one of the recipient's devices. */
 const DEVICE_CURSOR = t.record({
   id: peerIdCodec,
+  /** The number of the last message that the device's mailbox has accepted. */
   stored: t.u64,
+  /** The number of the last message that the device itself has acknowledged. */
   acknowledged: t.u64,
+  /** When to send the unacknowledged messages again, if the mailbox will delete them early. */
   repeatAtMs: maybe(t.u48),
 })
+
+/** The secret with which one device encrypts its acknowledgements of a stream. */
 const ACK_KEY = t.record({
   key: ackKeyCodec,
   device: peerIdCodec,
+  /** The number of the last message that was sent with this key. */
   through: t.u64,
+  /** True if the key is sent with no new messages. */
   isRetired: t.flag,
 })
 
@@ -113,8 +126,11 @@ export const OUT_STREAMS = table(
     priority: priorityCodec,
     lastNumber: t.u64,
     usedAtMs: t.u48,
+    /** The version of the recipient's list of devices. */
     listVersion: text,
+    /** When the edge last confirmed that list. */
     listedAtMs: t.u48,
+    /** The number of the last message that was added before that confirmation. */
     listedThrough: t.u64,
     devices: t.list(DEVICE_CURSOR, { count: t.u8 }),
     keys: t.list(ACK_KEY),
@@ -155,30 +171,34 @@ export const IN_STREAMS = table(
   t.record({
     from: peerIdCodec,
     id: streamIdCodec,
+    /** The device that gets our acknowledgements. */
     device: peerIdCodec,
     accessKey,
     ackKey: ackKeyCodec,
+    /** The highest message number that has arrived. */
     newest: t.u64,
     usedAtMs: t.u48,
+    /** Counts the changes of the stream. */
     revision: t.u48,
+    /** True until the sender or its mailbox has the acknowledgement of this revision. */
     isAckOwed: t.flag,
+    /** What became of each message, as ranges of numbers. */
     runs: RUNS,
   }),
 )
 
 const PEER = t.record({
   address: text,
-  /** The peer's access key, with which we can write to its mailbox without a proof of work. */
   accessKey,
   /** True once we have written to the device. Such a record is never evicted to make room. */
   isContact: t.flag,
-  /** The tag of the device's mailbox in the last list that had it, or '' if none has. */
+  /** Changes if the device loses its mailbox. It is '' until a list of devices has named it. */
   mailboxTag: text,
   /** When the device was first missing from its identity's list. */
   departedAtMs: maybe(t.u48),
-  /** Since when the same session has been the most recently used one. */
+  /** Since when the same encryption session has been the most recently used one. */
   settledAtMs: t.u48,
-  /** Our latest envelopes, which the device may report as unreadable. */
+  /** Our latest encrypted messages, which the device may report as unreadable. */
   envelopeIds: t.list(t.base64url(ENVELOPE_ID_BYTES), { count: t.u8 }),
   sessionRecord: SESSION_RECORD,
 })

@@ -1,6 +1,9 @@
 // The messages between the tabs of one device. One tab, the *leader*, runs the outbox and the inbox
 // for all of them. It also sends these messages to itself, so that mail works in the same way
 // whichever tab the application or a link is in. mail.ts routes them.
+//
+// A *link* is a live connection to one tab of a peer. A *receipt* tells the application what became
+// of a message that it has sent.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { LinkFrame } from '../../protocol/mail/envelope-content.ts'
@@ -25,7 +28,7 @@ export interface UnaddressedMessage extends Omit<OutgoingMessage, 'to' | 'former
 
 export interface ReceivedMessage {
   readonly from: PeerId
-  /** The sender's user, as the room of a link or the directory has confirmed it. */
+  /** The sender's user, as confirmed by a room that we share, or by the edge's user directory. */
   readonly userId: string | undefined
   readonly id: string
   readonly data: Uint8Array
@@ -36,12 +39,13 @@ export interface ReceivedMessage {
 
 /** A link from one of our tabs to a tab of a peer. */
 export interface MailLink {
-  /** The connection ids of the two tabs. */
+  /** The connection id of our tab. */
   readonly tab: string
+  /** The connection id of the peer's tab. */
   readonly endpoint: string
   readonly peer: PeerId
   readonly userId: string | undefined
-  /** The device that the endpoint claims to be. It has none without a persistent identity. */
+  /** The device that the peer's tab claims to be on. Undefined without a persistent identity. */
   readonly device: PeerId | undefined
 }
 
@@ -70,8 +74,10 @@ export type ToLeader =
       readonly via: Via
       readonly frame: LinkFrame
     }
-  /** `joined` asks for the unhandled messages, and `flush` sends the pending acknowledgements. */
-  | { readonly kind: 'joined' | 'flush' }
+  /** Asks for the received messages that no tab has handled yet. */
+  | { readonly kind: 'joined' }
+  /** Asks the leader to send the pending acknowledgements. */
+  | { readonly kind: 'flush' }
 
 export type FromLeader =
   /** The message has reached a device or its mailbox, so `send()` can resolve. */
@@ -85,7 +91,7 @@ export type FromLeader =
       readonly receipt: StoredReceipt
       readonly failure?: Failure | undefined
     }
-  /** A tab also sends this itself, for a message that is not mail but is meant for all tabs. */
+  /** Any tab also posts this, to share a message for all tabs that came over one of its links. */
   | { readonly kind: 'received'; readonly message: ReceivedMessage }
   /** Tabs refuse this message if it is still waiting for a listener. */
   | { readonly kind: 'withdrawn'; readonly from: PeerId; readonly id: string }

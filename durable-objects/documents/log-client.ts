@@ -1,7 +1,8 @@
 // One socket of a document, as log-server.ts sees it. The Durable Object implements this interface,
 // and so does the simulator, which leaves out the optional parts.
 //
-// A *slot* is a member's place in the document's signed list of members, the *roster*.
+// The edge stores a document as a *log* of encrypted entries. A *slot* is a member's place in the
+// document's signed list of members, the *roster*.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import type { Amount } from '../../protocol/core/edge/budget/machine.ts'
@@ -15,12 +16,13 @@ export interface SocketRecord {
   readonly address: number
   /** The document's id. */
   readonly id: Uint8Array
-  /** The socket's slot in the roster, after a valid `read`. */
+  /** The socket's slot in the roster, once it has sent a valid request to read the log. */
   slot?: number | undefined
   /** True while the socket has read the whole log. New entries are pushed to such sockets. */
   isCurrent?: boolean
   /**
-   * True once the socket has caught up for the first time. Live frames are relayed to such sockets.
+   * True once the socket has read the whole log for the first time. From then on, we relay the
+   * other sockets' live frames to it.
    */
   isPresent?: boolean
   /** True if this socket has uploaded the first entry, and so may be restoring lost data. */
@@ -28,8 +30,11 @@ export interface SocketRecord {
 }
 
 /**
- * How an identity's key relates to a socket's user. It is `foreign` if it belongs to another user,
- * and `exposed` if that user has also removed a device that has it, or has replaced it.
+ * Whether a socket's user may use an identity's key.
+ * - `usable`: the key belongs to this user, or to no user.
+ * - `foreign`: it belongs to another user.
+ * - `exposed`: it belongs to another user, who has replaced it or has removed a device that holds
+ *   it. It may therefore have been stolen.
  */
 export type KeyStanding = 'usable' | 'foreign' | 'exposed'
 
@@ -48,11 +53,11 @@ export interface LogClient {
   checkKeyStanding?(id: Uint8Array): Promise<KeyStanding>
   /** The account whose storage budget this socket's writes count against. */
   payer?(): Payer
-  /** The peer id that the socket's pass proves. */
+  /** The peer id with which the socket has authenticated to the edge. */
   peer?(): Uint8Array | undefined
   /** The peer and the user that the other members see. */
   sender(): Sender
-  /** Credits the storage budget with the bytes that a checkpoint or a removal has freed. */
+  /** Credits the storage budget with bytes that the log no longer occupies. */
   release?(bytes: number): void
 }
 
@@ -64,8 +69,8 @@ export function lacksRight(client: LogClient, right: 'send' | 'presence'): boole
 }
 
 /**
- * In a room's document, members share group slots, and the user's token decides whether a member
- * gets the writers' key or the readers'. Returns true if the client has used a key that does not
+ * In a room's document, all writers share one slot and its key, and all readers another. The user's
+ * token decides which key a client gets. Returns true if the client has used a key that does not
  * match its token, such as one stored before its rights changed. It must then ask for the other.
  */
 export function hasWrongRole(client: LogClient, { isGroup, role }: RosterSlot): boolean {

@@ -44,11 +44,14 @@ export class MailboxExpiry {
   /**
    * Records that the owner has connected. This postpones the deletion of the mailbox. The write is
    * charged to the storage budget, so that one address cannot keep any number of mailboxes alive
-   * for free. Storing the first expiry time is included in the cost of creating the mailbox.
+   * for free.
    */
   noteOwnerSeen(budget: Budget, payer: Payer): void {
     const storedMs = this.#ctx.storage.kv.get<number>(EXPIRY_KEY)
     const needsRenewal = storedMs !== undefined && storedMs < Date.now() + MAILBOX_ABANDONED_MS
+
+    // There is nothing to charge if the owner has no account to charge, if the stored time is still
+    // far enough away, or for the first write, which was paid for when the mailbox was created.
     if (payer === undefined || !needsRenewal) {
       this.#postpone()
       return
@@ -86,14 +89,12 @@ export class MailboxExpiry {
    * alarm. Call this only when the mailbox is empty.
    */
   async check(isInUse: boolean, erase: () => Promise<void>): Promise<void> {
-    // A mailbox that is in use has its expiry postponed, whatever time is stored.
-    const storedMs = isInUse ? undefined : this.#ctx.storage.kv.get<number>(EXPIRY_KEY)
-    const atMs = storedMs ?? this.#postpone()
+    const atMs = isInUse ? this.#postpone() : this.#readOrStartExpiry()
     if (atMs > Date.now()) {
       return this.#alarm.noLaterThan(atMs)
     }
 
-    // Block other requests, so that no put is confirmed between this decision and the deletion.
+    // Block other requests, so that no mail is accepted between this decision and the deletion.
     await this.#ctx.blockConcurrencyWhile(async () => {
       // If another object cannot be reached, we keep the mailbox and check again later.
       const isRetired = await this.#tryToRetire().catch(() => false)
@@ -103,6 +104,10 @@ export class MailboxExpiry {
         this.#alarm.noLaterThan(Date.now() + EXPIRY_PRECISION_MS)
       }
     })
+  }
+
+  #readOrStartExpiry(): number {
+    return this.#ctx.storage.kv.get<number>(EXPIRY_KEY) ?? this.#postpone()
   }
 
   /** Removes the mailbox from the metrics. Resolves to false if the mailbox is still needed. */

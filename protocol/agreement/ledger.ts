@@ -1,6 +1,8 @@
 // Tracks an agreement's decisions and open proposals, and enforces the rules on who may propose
 // what. The edge and every peer each have a ledger. A *vertex* is a signed proposal of a value for
-// a key, and *validators* are the members who propose and vote.
+// a key, and *validators* are the members who propose and vote. Decisions are numbered, and each
+// vertex says in `seen` which was the newest that its proposer knew. The *founding* vertex starts
+// the agreement. Its value lists the id of the edge, and then the first members.
 //
 // Two kinds of decision are housekeeping. Only the member named in the key may propose them, and
 // all members approve them automatically.
@@ -14,7 +16,8 @@ import type { Vertex } from './types.ts'
 
 /**
  * A member votes from one device at a time. This name stands for the device that generated the
- * member's identity, which holds the vote if the member list names no device for it.
+ * member's identity, which holds the vote if the member list names no device for it. It is 16 zero
+ * bytes in base64url.
  */
 export const ORIGINAL_DEVICE = 'A'.repeat(22)
 
@@ -102,6 +105,7 @@ export class Ledger {
   readonly founding: Vertex
   /** The id of the key with which the edge signs in this agreement. */
   readonly edge: string
+  /** The current members. `append` replaces this when a new list is decided. */
   epoch: Epoch
   /** The number of the decision in progress. The founding vertex is decision 0. */
   number: number
@@ -239,10 +243,9 @@ export class Ledger {
    * Makes the vertex the next decision. Returns the other open vertices that the rules now forbid.
    */
   append(vertex: Vertex): readonly Vertex[] {
-    this.#entries.set(vertex.key, {
-      number: this.number++,
-      value: isRuleKey(vertex.key) ? vertex.value : undefined,
-    })
+    const number = this.number++
+    const value = isRuleKey(vertex.key) ? vertex.value : undefined
+    this.#entries.set(vertex.key, { number, value })
 
     if (vertex.key === 'members') {
       this.epoch = new Epoch(vertex)
@@ -299,9 +302,9 @@ export class Ledger {
    */
   #isSmallChange(next: readonly string[]): boolean {
     const { members } = this.epoch
-    const remaining = next.filter((peer) => this.epoch.isValidator(peer)).length
-    const removed = members.length - remaining
-    const added = next.length - remaining
+    const staying = next.filter((peer) => this.epoch.isValidator(peer)).length
+    const removed = members.length - staying
+    const added = next.length - staying
 
     const isFirstList = this.number === 1
     return isFirstList || removed + added <= memberChangesMax(members.length)
@@ -337,5 +340,6 @@ function isValidValue(key: string, value: unknown): boolean {
     return value === null
   }
 
+  // An agreement cannot be founded again. Any other key may have any value.
   return key !== 'founding'
 }

@@ -3,7 +3,8 @@
 // the entry makes, or undefined if that change is not allowed. Nothing here modifies the roster.
 //
 // A *slot* holds the public keys and the role of one member or invitation. A *group* is a slot that
-// all users with one role in a room share.
+// all users with one role in a room share. An *envelope* holds the document's keys, encrypted for
+// one slot. A *rotation* replaces those keys, and so starts a new *epoch*.
 
 import { equalBytes, type Reader } from '../core/base/bytes.ts'
 import { SIZES } from '../core/crypto/suite.ts'
@@ -40,6 +41,7 @@ export const REPLACEMENTS_MAX = 8
 /** How often a document can be deleted, so that its roster's versions keep fitting in 16 bits. */
 const DELETIONS_MAX = 100
 
+/** A rotation includes the previous epoch's key, encrypted with the new epoch's. */
 const PREVIOUS_KEY_BYTES = SIZES.nonce + SIZES.aeadKey + SIZES.tag
 
 /** What the rules need to know about the roster before the entry. */
@@ -64,7 +66,10 @@ export interface RosterState {
   signerOf(entry: EntryFields): RosterSlot | undefined
 }
 
-/** Applies the rules for the entry's signer and kind. Throws a WireError if `body` is malformed. */
+/**
+ * Applies the rules for the entry's signer and kind. The change is empty for an entry that is
+ * allowed but affects no slot. Throws a WireError if `body` is malformed.
+ */
 export function decideChange(
   roster: RosterState,
   entry: EntryFields,
@@ -180,8 +185,10 @@ function add(roster: RosterState, signer: RosterSlot, body: Reader): RosterChang
   }
 
   const isDemoted = existing !== undefined && isLowerRole(added.role, existing.role)
-  const proof = body.bytes(body.remaining > 0 ? SIZES.signature : 0)
   const ended = existing ? [existing] : []
+
+  // The proof is the new member's own signature, which this kind of entry may omit.
+  const proof = body.bytes(body.remaining > 0 ? SIZES.signature : 0)
 
   return { added: { ...added, isAdded: true, isDemoted }, ended, proof }
 }
@@ -199,6 +206,7 @@ function addGroup(roster: RosterState, body: Reader): RosterChange | undefined {
     isGroup: true,
   }
 
+  // A roster that has grown beyond its `create` entry without a group is one of individual members.
   const hasMemberList = roster.version > 1 && !roster.hasGroups
   const hasGroupForRole = roster.active.some(({ role }) => role === added.role)
   const isFull = roster.slots.length >= SLOTS_MAX
@@ -262,6 +270,7 @@ function remove(roster: RosterState, signer: RosterSlot, body: Reader): RosterCh
     return undefined
   }
 
+  // The hashes of the removed members' edits that stay valid.
   const retained = Array.from({ length: body.u16() }, () => body.bytes(SIZES.hash))
   const previousKey = body.bytes(PREVIOUS_KEY_BYTES)
 
@@ -279,14 +288,14 @@ function readEnvelopeLocation(roster: RosterState, body: Reader): EnvelopeLocati
 }
 
 /**
- * True for the entries that even a deleted document accepts. A thief may have deleted the document
- * with a stolen identity, and its owner must be able to move to a new key and still undelete it.
+ * True for the entries that even a deleted document accepts. If someone steals an admin's key and
+ * deletes the document, that admin must be able to move to a new key and then undelete it.
  */
 export const isChangeOfKey = (kind: EntryKind) => kind === 'replace' || kind === 'leave'
 
 /**
- * True if the change adds a slot with the access hash of another member. The edge identifies
- * members by that hash, so the new one could take over the other's sockets.
+ * The edge recognizes a member by the `accessHash` in its slot. True if the change adds a slot with
+ * another member's hash, with which the new member could take over the other's sockets.
  */
 export function copiesAccessHash({ slots }: RosterState, { added }: RosterChange): boolean {
   if (added === undefined) {

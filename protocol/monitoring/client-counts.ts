@@ -27,7 +27,8 @@ export function addClientCounts(sum: Metrics, report: ClientReport, region: stri
   addMetric(sum, `delivered ${region}`, Math.round(delivered * scale))
   addMetric(sum, `undelivered ${region}`, Math.round(failed * scale))
 
-  // `lossy` and `interrupted` count reports, so that an alert can require several affected clients.
+  // `lossy`, like `interrupted` below, adds 1 for each affected report, so that an alert can
+  // require several affected clients.
   addMetric(sum, `lossy ${region}`, failed > 0 ? 1 : 0)
 
   // `watchedMs` is the time that the report covers.
@@ -59,6 +60,7 @@ export function addClientCounts(sum: Metrics, report: ClientReport, region: stri
 function addConsensusCounts(sum: Metrics, counts: ClientCounts): void {
   const { ballots = 0, votes = 0, decisions = 0, decisionMs = 0 } = counts
 
+  // The client could have voted on `ballots` decisions, and did vote on `votes` of them.
   if (ballots > 0) {
     const counted = Math.min(ballots, REPORT_DECISIONS_MAX)
     addMetric(sum, 'ballots', counted)

@@ -3,7 +3,8 @@
 // job and its outcome are encoded as CBOR, so the Worker need not look inside them.
 //
 // The *backend* is a client that runs in that Durable Object, and acts for the application's
-// server. It is the admin of every room's document, and hands out that document's keys.
+// server. It is the admin of every room's document, and hands out that document's keys. When a user
+// loses access, it *rotates* the keys: it replaces them, so that the user's copy stops working.
 
 import { decodeCbor, encodeCbor } from '../core/base/cbor.ts'
 import { type ErrorCode, type ErrorReason, WaypostError } from '../core/base/errors.ts'
@@ -23,7 +24,10 @@ export interface Jobs {
   }): undefined
   /** Returns the decrypted updates of a room's document, which the caller applies. */
   readDocument(input: DocumentAt): DocumentLog
-  /** Offers the snapshot that `readDocument` has asked for. The edge may no longer want it. */
+  /**
+   * The result of `readDocument` may ask the caller to merge the updates into one. This job offers
+   * that merged `update` to the edge, which may no longer want it.
+   */
   compactDocument(input: {
     readonly room: string
     readonly request: CheckpointRequest
@@ -47,14 +51,15 @@ export interface Jobs {
   withdrawRoomKey(input: { readonly userId: string; readonly room: string }): void
   /** Finishes the rotations that were postponed or interrupted. */
   rotateRoomKeys(input: Record<string, never>): void
-  /** Both of these resolve to the message's id. */
+  /** Returns the message's id. */
   sendToUser(input: Message & { readonly userId: string }): string
+  /** Returns the message's id. */
   sendToRoom(input: Message & { readonly room: string }): string
 }
 
 interface DocumentAt {
   readonly room: string
-  /** Names an earlier version. */
+  /** Set this to read the document as it was at an earlier time. */
   readonly at?: Date | undefined
 }
 

@@ -8,6 +8,8 @@
 //
 // Unreliable messages are refused first. They never empty the bucket, and they do not make their
 // sender count as busy.
+//
+// A bucket is stored as one number, `paidUntilMs`: the time at which it will be full again.
 
 import { FULL, type Rate, take } from '../core/base/token-bucket.ts'
 import { rateFor } from './limits.ts'
@@ -47,6 +49,7 @@ export class FairRate {
    * must wait.
    */
   take(sender: string, message: Reliability, cost: number, nowMs: number): number {
+    // For an unreliable message, `rateFor` halves the burst.
     const { perSecond, burst } = rateFor(this.#rate, message)
     const isQuiet = message.isReliable && this.#chargeQuietShare(sender, cost, nowMs)
     const rate = { perSecond, burst: isQuiet ? 2 * burst : burst }
@@ -61,8 +64,8 @@ export class FairRate {
   }
 
   /**
-   * Charges for a message that another relay object admitted. Such messages can use only half of
-   * the extra burst, so that the other half remains for this object's quiet senders.
+   * Charges for a message that another of the topic's Durable Objects has admitted. Such messages
+   * can use only half of the extra burst, so that the rest remains for our own quiet senders.
    */
   chargeForwarded(message: Reliability, cost: number, nowMs: number): void {
     const { perSecond, burst } = rateFor(this.#rate, message)
@@ -87,7 +90,8 @@ export class FairRate {
       senders.delete(oldest)
     }
 
-    const share = { perSecond: this.#rate.perSecond / 2 / (senders.size + 1), burst: QUIET_BURST }
+    const activeCount = senders.size + 1 // This sender is not in the map at the moment.
+    const share = { perSecond: this.#rate.perSecond / 2 / activeCount, burst: QUIET_BURST }
     const charge = take(paidUntilMs, share, cost, nowMs)
     senders.set(sender, {
       paidUntilMs: charge.ok ? charge.paidUntilMs : paidUntilMs,

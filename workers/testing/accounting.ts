@@ -13,7 +13,7 @@ import { clock } from './clock.ts'
 export interface Invocation {
   readonly label: string
   readonly object?: ObjectRecord
-  /** Shared by all invocations that the same request caused. */
+  /** The calls to objects so far. All invocations that the same request caused share this list. */
   readonly calls: string[]
   /** The longest chain of consecutive object calls that has finished so far. */
   chain: readonly string[]
@@ -47,6 +47,8 @@ export function checkLimits(...meters: readonly (keyof Usage)[]): void {
 
 /** The simulated platform's record of one object. The record outlives the object's instances. */
 export class ObjectRecord {
+  // objects.ts and storage.ts write these four fields as they observe the object.
+
   /** The deployment that the running instance belongs to. Undefined while the object hibernates. */
   version: number | undefined
   /**
@@ -57,6 +59,7 @@ export class ObjectRecord {
   /** The message that the runtime answers without waking the object. */
   ping: string | undefined
   storedBytes = 0
+
   /** Awake time has been billed up to here. For an idle object, this is when it was last busy. */
   billedUntilMs = 0
   /** One entry for each event, timer or socket that keeps the object awake. */
@@ -106,14 +109,18 @@ export class ObjectRecord {
   }
 }
 
-// An object cannot hibernate while it has a pending timer, or a socket that it accepted without the
-// hibernation API.
-clock.onTimer = () => invocations.getStore()?.object?.hold()
+/** Keeps the object whose code is running awake, until the returned function is called. */
+const holdCurrentObject = () => invocations.getStore()?.object?.hold()
+
+// An object cannot hibernate while it has a pending timer.
+clock.onTimer = holdCurrentObject
+
+// Nor can it while it has a socket that it accepted without the hibernation API.
 const { accept } = WebSocket.prototype
 WebSocket.prototype.accept = function (...options) {
   accept.apply(this, options)
 
-  const release = clock.onTimer()
+  const release = holdCurrentObject()
   if (release !== undefined) {
     for (const end of ['close', 'error'] as const) {
       this.addEventListener(end, release)

@@ -10,16 +10,17 @@ const WAITING_STREAMS_MAX = 16
 
 /** The part of `Channels` that incoming streams use. */
 export interface StreamChannels<From> {
-  /** Returns undefined if the channel is new, and the peer may not make us create more. */
+  /** Finds or creates the channel. Returns undefined if the peer may not make us create another. */
   admit(name: string, from: From): StreamChannel<From> | undefined
 }
 
 interface StreamChannel<From> {
   readonly listeners: Listeners<ChannelEvents<unknown, unknown, From>>
+  /** `passToChannel` creates this. The channel calls `deliver` when it gets a listener. */
   streams: { deliver(): void } | undefined
 }
 
-/** Passes a stream whose sender is allowed to open it to the channel that it names. */
+/** Passes a stream to the channel that it names. The sender's rights must have been checked. */
 export function passToChannel<From extends Contact>(
   channels: StreamChannels<From>,
   incoming: IncomingStream,

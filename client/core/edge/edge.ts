@@ -39,12 +39,14 @@ export type EdgeSockets = typeof import('./node-web-socket.ts')
 export const loadRequests = (options?: LoadOptions) =>
   loadCode(() => import('./requests.ts'), options)
 
+/** What an `Edge` needs from the client that it belongs to. */
 export interface EdgeClient {
   readonly network: string
-  /** The reason why this client never connects directly, if that is the case. */
+  /** The reason why this client never connects directly to peers, if that is the case. */
   readonly notDirect?: DeclineReason | undefined
   readonly identity: Identity
   readonly suite: Suite
+  /** If there is none, the code that first needs it sets this to a storage in memory. */
   storage?: Storage
   readonly failures: Failures
   readonly tokens?: TokenProvider | undefined
@@ -107,7 +109,10 @@ export class Edge {
    * which reports no cause of its own. Cleared when the edge answers or accepts a socket.
    */
   problem: WaypostError | undefined
-  /** Why the last of the other HTTP requests failed. edge-fetch.ts sets and clears this. */
+
+  // The code that makes requests and opens sockets keeps its findings in the next four fields.
+
+  /** Why the last HTTP request, other than for `info`, failed. edge-fetch.ts sets and clears it. */
   declare lastFailure: WaypostError | undefined
   /** Opens sockets over HTTP. diagnosis.ts sets this while the network blocks WebSockets. */
   tunnel: TunnelTransport | undefined
@@ -123,6 +128,8 @@ export class Edge {
    * edge-socket.ts add the entries.
    */
   readonly denials = new Map<string, WaypostError>()
+
+  /** `Edges` replaces this when it takes over an edge that was created before it. */
   client: EdgeClient
   /** Set by `setRefusal`. Until it expires, `pass` rejects with its error. */
   #refusal: { readonly error: WaypostError; readonly untilMs: number } | undefined
@@ -204,10 +211,12 @@ export class Edge {
   }
 
   /**
-   * Resolves to the credentials for a socket: the pass, followed by the token if there is one.
-   * `socket` must be the same object for each attempt of one socket.
+   * Resolves to the credentials for a socket: the pass, followed by the token for `room` if there
+   * is one. `socket` is any object that stays the same across one socket's attempts. The token
+   * provider uses it to recognize a first attempt, for which a recent token will do.
    */
   async passWithToken(options: PassOptions, room: string | undefined, socket: object) {
+    // The provider returns the token with its separating dot.
     const parts = await Promise.all([this.pass(options), this.client.tokens?.fresh(room, socket)])
     return parts.join('')
   }

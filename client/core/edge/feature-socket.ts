@@ -33,11 +33,14 @@ export interface FeatureSocketOptions {
   readonly path: string
   /** If set, the socket needs the same token and access as joining the room of this name. */
   readonly room?: string
-  /** If set, the socket needs the token of a shared document. See `DOCUMENT_SCOPE`. */
+  /** For a shared document, the name that its token is requested for, in place of a room's. */
   readonly scope?: string | undefined
   /** Returns the subprotocols for a connection attempt. `defaults` are those of a room's join. */
   subprotocols?(pass: string, defaults: string[]): string[]
-  /** If the subprotocols carry credentials of the feature, the same ones as headers. */
+  /**
+   * Set this if the subprotocols carry credentials of the feature. Each renewal of the socket's
+   * access (its *lease*) must present them again, and does so in these headers.
+   */
   readonly leaseHeaders?: Record<string, string>
   /**
    * Receives each binary message. Call `markAccepted` here as soon as a frame shows that the edge
@@ -85,7 +88,7 @@ export class FeatureSocket {
   /** When each unanswered ping on the current connection was sent. */
   #pingsAtMs: number[] = []
 
-  /** Without `edge`, the socket follows the edge in use. */
+  /** Without `edge`, the socket connects to whichever of `edges` the client currently uses. */
   constructor(edges: Edges, edge: Edge | undefined, options: FeatureSocketOptions) {
     const { path, room, scope, subprotocols = (_pass, defaults) => defaults } = options
     const dispatch = (input: Input) => this.#runner.dispatch(input)
@@ -189,7 +192,7 @@ export class FeatureSocket {
     this.#socket.setPass(pass)
   }
 
-  /** Handles a refusal frame as if the socket had already closed with this code. */
+  /** Call this if a message says that the edge refuses the socket. It then counts as closed. */
   handleRefusal(code: number): void {
     const { socket } = this.#machine
     if (socket !== undefined) {

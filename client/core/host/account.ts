@@ -1,4 +1,6 @@
-// Gives the feature `users` access to the client's login, and lets it replace the identity.
+// The parts of the client that the feature `users` needs, beyond what every feature gets.
+// `getAccount` gives it the client's login. `getReplacement` lets it replace the client's
+// *identity*, the key pair by which peers know it, for example after that has been stolen.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { ClientEvents, Waypost } from '../api.ts'
@@ -10,6 +12,7 @@ import type { FeatureHost, OwnIdentity } from './feature-host.ts'
 import { getFeatureName } from './feature-registry.ts'
 import { toOwnIdentity } from './own-identity.ts'
 
+/** The option `replace` of `connect()`. */
 interface ReplaceRequest {
   readonly identity?: boolean
   /** What `replaceIdentity()` leaves at the edge for the user's other devices. */
@@ -21,7 +24,6 @@ export interface Account {
   readonly hasToken: boolean
   /** Set if the application has passed `auth` to `connect()`. */
   readonly login: Login | undefined
-  /** The option `replace` of `connect()`. */
   readonly replace: ReplaceRequest | undefined
   /**
    * Gets a pass, the edge's credential for this client, without proof of work. The voucher comes
@@ -32,6 +34,7 @@ export interface Account {
   setUserId(userId: string | undefined): void
   /** Checks again whether the members of all rooms are the users that they claim to be. */
   checkUsers(): void
+  /** Emits the client's `keychange` event, which says that a user has a new key. */
   emitKeyChange(change: Parameters<ClientEvents['keychange']>[0]): void
   /** Closes the client, and passes the error to the application's `close` listeners. */
   close(error?: WaypostError): Promise<void>
@@ -40,7 +43,7 @@ export interface Account {
 export interface IdentityReplacement {
   /** The identities that this client's identity has replaced on this device. */
   readonly former: readonly Identity[]
-  /** Returns what `host.self` would be with a former identity, or with the next one. */
+  /** Returns what `host.self`, a feature's view of the identity, would be with another one. */
   selfAs(identity: Identity): OwnIdentity
   /** Undefined unless the identity is persistent. */
   readonly replaceIdentity: IdentityLifecycle['replace'] | undefined

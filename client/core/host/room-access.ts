@@ -10,7 +10,7 @@ import { getClient, type WaypostClient } from '../client.ts'
 export interface ApplicationRoom {
   readonly name: string
   readonly waypost: Waypost
-  /** The other members right now, with their rights. Empty after the room has closed. */
+  /** The other members' running clients, with their rights. Empty after the room has closed. */
   readonly members: readonly Endpoint[]
   /**
    * Returns true if the member cannot be reached through the edge, because its socket or ours is
@@ -21,8 +21,8 @@ export interface ApplicationRoom {
   /** Throws `not-allowed` if this user lacks the right `send` in the room. */
   requireSend(): void
   /**
-   * Hides the members for which `isExcluded` is true, including those who join later. Call this
-   * again whenever the predicate's results change.
+   * Hides from the application the members for which `isExcluded` is true, including those who join
+   * later. Call this again whenever the predicate's results change.
    */
   exclude(isExcluded: (member: Endpoint) => boolean): void
   /**
@@ -64,8 +64,11 @@ export function createRoomAccess(
   name: string,
   isOpen = true,
 ): ApplicationRoom {
-  // After a room has closed, the application may have joined a new room with the same name.
+  // The view holds the members and listeners that the application sees. We do not look it up for a
+  // closed room, because the application may have joined a new room with the same name.
   const view = isOpen ? client.views.get(name) : undefined
+
+  // The machine tracks the room's socket, and the edge's list of members (the roster).
   const getMachine = () => client.rooms.get(name)?.connection.machine
 
   return {

@@ -1,5 +1,5 @@
-// Signing out deletes everything that an identity has stored on this device. This file first waits
-// until none of that is an edit or a message that exists nowhere else.
+// Signing out deletes everything that an identity has stored on this device. Before that, this file
+// waits until the document edits and the mail in that storage have been sent, so that none is lost.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -76,13 +76,15 @@ export async function waitUntilSent(
 
 /** Reads the documents' storage directly, because this page may not have loaded their code. */
 async function describeUnsentEdits(documents: Storage): Promise<string[]> {
+  // Unsent edits are stored below `pending/<document id>/`.
   const pending = await documents.list('pending/')
 
-  // A key with a '~' holds bookkeeping rather than an edit.
+  // A '~' in the key marks a change to the user's list of documents, which is only bookkeeping.
   const edits = pending.filter(([key]) => !key.includes('~'))
   const documentIds = new Set(edits.map(([key]) => key.split('/')[1]))
 
-  // A mail history is stored as a document, but the user does not know it as one.
+  // `openMailHistory()` stores conversations as documents, which `history/<document id>` marks. The
+  // user does not know them as documents, so we describe them separately.
   const histories = await documents.list('history/')
   const unsentHistories = histories.filter(([key]) => documentIds.has(key.split('/')[1]))
   const editedCount = documentIds.size - unsentHistories.length

@@ -4,7 +4,8 @@
 // The outbox numbers our reliable messages, and the inbox puts those of others in order. A
 // *room-wide* message reaches a member as a *copy* over its link, or as an encrypted *frame* in the
 // log that the edge keeps. A *stream* here is the sequence of one priority's messages, and `member`
-// is a connection id.
+// is a connection id. To *seal* a frame is to encrypt and sign it, and to *append* it is to have
+// the edge add it to the log.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -77,7 +78,7 @@ export class MessageDelivery {
   readonly #unfinished = new Set<Promise<unknown>>()
   /** The connection ids of the members that hold the room key although we have blocked them. */
   readonly #blocked = new Set<string>()
-  /** Aborts the frames that are waiting for a key. */
+  /** Aborts the frames that cannot be sealed until we have the room's key. */
   #sealAborter = new AbortController()
   /** Set while we are leaving, and wait for the outbox to become idle. */
   #onIdle: (() => void) | undefined
@@ -99,6 +100,7 @@ export class MessageDelivery {
     this.#formerRooms = formerRooms
     this.#listener = listener
 
+    // If we have been in this room before, we continue with the message numbers from that time.
     const former = formerRooms.take(connection.name, client.parts.identity.connectionId)
     this.#outboxMachine = new RoomOutbox(former.handover, Math.random)
     this.#inboxMachine = former.inbox
@@ -197,7 +199,7 @@ export class MessageDelivery {
     return this.#track(sending).finally(cancelDeadline)
   }
 
-  /** The message does not wait for room-wide messages or for a slow listener. */
+  /** Sends a message to one member, without waiting for room-wide messages or a slow listener. */
   sendUnordered(data: Uint8Array, options: LinkSendOptions, to: string): Promise<Via> {
     return this.#track(sendOverLink(this.#client.links, to, 'replies', data, options))
   }
@@ -257,8 +259,10 @@ export class MessageDelivery {
 
   /** Encrypts a message for the log, once the bandwidth limit allows it and there is a key. */
   async #seal(request: SealRequest): Promise<void> {
-    const { append, stream, number: counter, withoutFormerMembers } = request
+    const { append: appendId, stream, number: counter, withoutFormerMembers } = request
     const { signal } = this.#sealAborter
+
+    // Our first frame in a room also carries our presence.
     const presence = request.isIntroduction ? this.#listener.encodePresence() : undefined
     const plaintext = encodeLogged({ ...request, presence })
 
@@ -267,7 +271,7 @@ export class MessageDelivery {
     const content = { kind: 'reliable', stream, counter, plaintext } as const
     const frame = await this.#frames.keys.seal(content, { withoutFormerMembers, signal })
     if (frame !== undefined) {
-      this.#dispatchToOutbox({ kind: 'sealed', append, frame })
+      this.#dispatchToOutbox({ kind: 'sealed', append: appendId, frame })
     }
   }
 
@@ -313,6 +317,7 @@ export class MessageDelivery {
   }
 
   #sendByLink({ member }: LinkMessage, bytes: Uint8Array, options: LinkSendOptions): Promise<Via> {
+    // Despite its name, `control` is the link's lane for the application's ordered messages.
     return this.#track(sendOverLink(this.#client.links, member, 'control', bytes, options))
   }
 

@@ -1,7 +1,8 @@
 // Builds the message pipeline of a room for room-view.ts, from two parts that call each other.
 // `SealedFrames` encrypts and decrypts *frames*, the messages that go to the whole room through the
 // edge. `MessageDelivery` puts messages in order. In between, each decrypted frame is decoded here,
-// and waits until its sender is a member.
+// and waits until its sender is a member. A member's *presence* is the state that it publishes to
+// the room.
 
 import { decodeMessage } from '../../../protocol/core/channels/messages.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
@@ -21,13 +22,14 @@ export interface TrafficListener extends DeliveryListener {
   readonly holders: WeakSet<KnownMember>
   /** Holds the item until its sender is a member, and then lets it proceed or refuses it. */
   admit(arrival: Arrival): void
-  /** Without a connection id, we do not know whose messages are missing. */
+  /** Reports that messages were lost. There is no connection id if we do not know whose. */
   missed(connectionId?: string): void
   onPresence(from: KnownMember, version: number, presence: object): void
   /** Our presence must be encrypted again, with a newer key. */
   resealPresence(): void
 }
 
+/** Each client remembers its message numbers in the rooms that it has left, in case it rejoins. */
 const getFormerRooms = oncePer((_: FramesClient) => new FormerRooms())
 
 export function openTraffic(
@@ -38,9 +40,12 @@ export function openTraffic(
   const frames = new SealedFrames(active, client, {
     holders: listener.holders,
     opened: receiveFrame,
+    // A frame could not be decrypted, so later messages must not wait for it.
     unreadable: (sender, label, isForUs) =>
       admit(sender, 0, () => delivery.skipUnreadable(sender, label, isForUs)),
+    // The edge has added one of our frames to the room's log.
     appended: (id) => delivery.confirm(id),
+    // We could not read a part of that log.
     onGap: () => {
       delivery.reportGap()
       listener.missed()
@@ -87,12 +92,16 @@ export function openTraffic(
     admit(from, plaintext.length, () => delivery.receiveLogged(from, frame, logged))
   }
 
-  /** Calls `proceed` once the sender's `join` event has been emitted. */
+  /**
+   * Calls `proceed` once the sender's `join` event has been emitted. Until then, `bytes` counts
+   * against the room's limit on waiting data.
+   */
   function admit(from: KnownMember, bytes: number, proceed: () => void): void {
     const refuse = (reason: Rejection) => {
       reject(client, { handling: UNACKNOWLEDGED }, reason)
 
-      // The sender of a frame never learns of a refusal, so we report the loss to our application.
+      // We had no room to hold the frame. Its sender never learns that, so we report the loss to
+      // our own application.
       if (reason === 'overloaded') {
         listener.missed()
       }

@@ -67,11 +67,15 @@ export class PeerStream implements WaypostStream {
   readonly id: number
   readonly peer: PeerId
   readonly label: string
-  share: Share = 'bulk'
-  readable: ReadableStream<Uint8Array<ArrayBuffer>>
   readonly writable: WritableStream<Uint8Array>
-  // Whoever opens or receives the stream sets the next three fields (see channels/transfers.ts).
 
+  // channels/transfers.ts and channels/files/upload.ts set these five fields while they set up the
+  // stream.
+
+  /** Replaced once the stream's header has been read, so that it yields only the rest. */
+  readable: ReadableStream<Uint8Array<ArrayBuffer>>
+  /** The part of the bandwidth that the stream draws on. */
+  share: Share = 'bulk'
   /** The room that the stream belongs to. The stream ends when that room is closed. */
   room: string | undefined
   /**
@@ -81,6 +85,7 @@ export class PeerStream implements WaypostStream {
   hasWriteTimeout = false
   /** True if the writer never changes an array that it has written, so none has to be copied. */
   ownsChunks = false
+
   /** Undefined unless the application has chosen a timeout. */
   #timeoutMs: number | undefined
   /**
@@ -154,7 +159,7 @@ export class PeerStream implements WaypostStream {
     return this.#port.remote
   }
 
-  /** See `StreamsMachine.progressAtMs`. */
+  /** Returns when the stream last made progress. For `expectsData`, see `watch`. */
   progressAtMs(expectsData: boolean): number {
     return this.#port.progressAtMs(this.id, expectsData)
   }

@@ -33,6 +33,7 @@ export class BaseDownload {
       .sort((a, b) => linkTo(a).roundTripMs - linkTo(b).roundTripMs)
   }
 
+  /** When the current request counts as stalled. */
   get wakeAtMs(): number {
     const attempt = this.#attempt
     return attempt ? stallsAtMs(this.#context, attempt.beganAtMs, this.#group.timeMs) : Infinity
@@ -61,7 +62,10 @@ export class BaseDownload {
     return 'ok'
   }
 
-  /** Requests the received base's hash. Returns false if we were not waiting for this peer. */
+  /**
+   * Decodes a received base of `length` values, and emits the effect that hashes it. Returns false
+   * if we were not waiting for this peer.
+   */
   receive(from: string, data: Uint8Array, length: number): boolean {
     const attempt = this.#attempt
     if (attempt?.from !== from || attempt.vector !== undefined) {
@@ -79,10 +83,12 @@ export class BaseDownload {
     return true
   }
 
+  /** True if this vector is the one whose hash we are waiting for. */
   isChecking(vector: Vector): boolean {
     return this.#attempt?.vector === vector
   }
 
+  /** Gives up on the current member, so that `advance` asks the next one. */
   endAttempt(): void {
     this.#attempt = undefined
   }

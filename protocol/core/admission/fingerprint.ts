@@ -4,7 +4,7 @@
 // Sockets survive a deployment while their Durable Object hibernates, so a client could stay
 // connected under settings that would now refuse it. The Worker therefore tags each socket with the
 // fingerprint under which it was admitted, and the object closes the socket when its own
-// fingerprint differs (decision 2).
+// fingerprint differs (docs/decisions/0002-access.md).
 
 import { sha256 } from '@noble/hashes/sha2.js'
 import { utf8 } from '../base/bytes.ts'

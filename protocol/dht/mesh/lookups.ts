@@ -38,8 +38,8 @@ import type { RoutingEntry } from './routing-table.ts'
 import { type ItemKind, type MeshConfig, NODE_BYTES, type VerifiedItem } from './types.ts'
 
 /**
- * The result of one path. It may contain several items to verify, but counts only once towards the
- * quorum.
+ * The result of one path. A search ends early once enough paths have a result, so a path counts
+ * only once, however many items it has returned.
  */
 interface PathResult {
   readonly hops: number
@@ -65,6 +65,7 @@ function itemsIn(answer: PathAnswer): readonly Uint8Array[] {
   return answer.kind === 'providers' ? answer.provided : []
 }
 
+/** The request that stores each kind of item: a record, or an entry that names a provider. */
 const STORE_REQUESTS = { record: 'store', provided: 'addProvider' } as const
 
 export class Lookups {
@@ -96,6 +97,7 @@ export class Lookups {
 
   // ---- starting and finishing lookups -----------------------------------------------------------
 
+  /** Searches for a key. A thorough search allows each path more detours. */
   find(hostId: number, kind: RequestKind, key: Key, isThorough: boolean): void {
     const lookup = this.#begin({
       hostId,
@@ -152,6 +154,7 @@ export class Lookups {
     }
   }
 
+  /** Adds an item to those that `onWake` republishes. */
   publish(itemKind: ItemKind, key: Key, item: VerifiedItem): void {
     this.#republisher.add({ itemKind, key: key.slice(), item }, this.#state.nowMs)
   }
@@ -299,7 +302,7 @@ export class Lookups {
       onUnanswered: () => {
         openPaths.delete(path)
 
-        // The router adds each neighbour that it sends to.
+        // The router adds a neighbour to `firstHops` when it sends the request there.
         const wasSent = firstHops.size > firstHopsBefore
         if (wasSent) {
           listener.onUnanswered()

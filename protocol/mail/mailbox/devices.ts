@@ -1,6 +1,6 @@
-// Types and helpers for the devices of an identity, and for the names of their mailboxes. A
-// device's index in the list is its slot, and each slot has its own mailbox object. The mailbox in
-// slot 0 stores the list, and handles requests that do not name a device.
+// Types and helpers for the list of an identity's devices, and for the names of their mailboxes. A
+// device's index in that list is its *slot*, and each slot has its own mailbox, a Durable Object.
+// The mailbox in slot 0 stores the list, and handles requests that do not name a device.
 
 import { isNetworkName } from '../../core/base/names.ts'
 import { isPeerId, type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
@@ -51,7 +51,7 @@ export interface ListedDevice {
    * keep theirs.
    */
   readonly isRemoved?: boolean
-  /** True if the device has come back after its first day, which a private window does not. */
+  /** True if the device has returned after its first day, unlike a private browser window. */
   readonly isRegular: boolean
 }
 
@@ -63,21 +63,22 @@ export interface DeviceList {
   /** One for each device. It changes if the device has lost its mailbox and got an empty one. */
   readonly mailboxTags?: readonly string[]
   /**
-   * True if senders must use mailboxes instead of links, because a removed device may still have
-   * open links on which it could pose as another device.
+   * True if senders must use mailboxes instead of live connections, because a removed device may
+   * still have connections open, on which it could pose as another device.
    */
   readonly isMailOnly?: boolean
   /** True if a device has ever been removed or has signed out. */
   readonly hasRemovals?: boolean
-  /** The ids of the latest envelopes that a device could not decrypt. */
+  /** The ids of the latest messages (envelopes) that a device could not decrypt. */
   readonly unreadable?: readonly string[]
 }
 
 type DeviceActivity = Pick<ListedDevice, 'id' | 'seenAtMs' | 'isRemoved'>
 
 /**
- * Returns the devices that should receive mail, which leaves out those whose prekeys have expired.
- * The most recently seen device is always included.
+ * Returns the devices that should receive mail. That leaves out a device which has been away so
+ * long that its *prekeys*, the public keys that senders encrypt to, have expired. We measure that
+ * time against the most recently seen device, which is therefore always included.
  */
 export function activeDevices(all: readonly DeviceActivity[]): string[] {
   const devices = all.filter(({ isRemoved }) => !isRemoved)
@@ -125,6 +126,7 @@ function findMatch(patterns: Record<string, RegExp>, userAgent: string): string 
  */
 export type DeviceAddress = string
 
+/** For a peer without a device id, pass the peer's own id as `device`. */
 export function deviceAddress(peer: PeerId, device: PeerId): DeviceAddress {
   return device === peer ? peer : `${peer}.${device}`
 }

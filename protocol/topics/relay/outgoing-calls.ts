@@ -4,6 +4,9 @@
 //
 // If a call with reliable messages fails, the subscribers behind that object have missed them. We
 // then keep trying to send it a *loss notice*, which makes it tell them so.
+//
+// The *replay log* holds recent messages, for subscribers that reconnect. `node` is an object's
+// name in the tree.
 
 import type { KeyCache } from './key-cache.ts'
 import type { ReplayLog } from './replay-log.ts'
@@ -86,8 +89,8 @@ export class OutgoingCalls {
   }
 
   /**
-   * Forwards queued messages, counts and loss notices to other objects. Returns the number of calls
-   * made.
+   * Forwards queued messages, counts and loss notices to other objects. `cause` is the input that
+   * the machine is handling. Returns the number of calls made.
    */
   send(queue: readonly QueuedMessage[], cause: RelayInput<unknown>, nowMs: number): number {
     const batches = this.#planCalls(queue, cause, nowMs)
@@ -105,15 +108,16 @@ export class OutgoingCalls {
     nowMs: number,
   ): Map<string, QueuedMessage[]> {
     const batches = new Map<string, QueuedMessage[]>()
-    const planCall = (node: string) => {
+    const planCall = (node: string, ...messages: QueuedMessage[]) => {
       const batch = batches.get(node) ?? []
+      batch.push(...messages)
       batches.set(node, batch)
-      return batch
     }
 
+    // `queued.call` brought us the message. It is undefined if our own subscriber published it.
     for (const queued of queue) {
       for (const node of this.#tree.nextHops(queued.call?.from, queued.call?.regions ?? [])) {
-        planCall(node).push(queued)
+        planCall(node, queued)
       }
     }
 
@@ -143,7 +147,7 @@ export class OutgoingCalls {
 
   /** Calls one object with its messages, their keys, our counts, and any notice that is pending. */
   #call(to: string, batch: readonly QueuedMessage[], nowMs: number): void {
-    // A new child also gets our replay log, and the keys of the messages in it.
+    // A new child also gets our replay log, and the public keys that verify the messages in it.
     const isNewChild = this.#newChildren.delete(to)
     const log = isNewChild ? this.#log.snapshot(nowMs) : undefined
     const logged = isNewChild ? this.#log.since(0, nowMs) : []
@@ -158,6 +162,7 @@ export class OutgoingCalls {
       from: this.#tree.node,
       messages,
       publisherKeys: [...publisherKeys],
+      // This tells a nearly empty child to disconnect its subscribers, who then reconnect to us.
       mustMerge: messages.length > 0 && to === this.#tree.childToMerge(nowMs),
       hasLost: this.#lossNotices.delete(to),
       log,

@@ -1,6 +1,7 @@
 // The state that a room has besides its sockets: its log, and the members that are reconnecting.
 // The room uses no storage. Instead, this class saves both in the attachments of the connected
-// members' sockets, and rebuilds them after hibernation.
+// members' sockets (data that Cloudflare keeps while the object hibernates), and rebuilds them when
+// the object wakes.
 //
 // Log entries and reconnecting members are spread over all attachments (shares.ts). The room's
 // counters form a small *header*, which each change writes to a few attachments. The copy with the
@@ -33,11 +34,13 @@ const TERM_LEAD_MAX_MS = 60_000
 export class RoomState {
   /** Identifies the log. Positions of different logs cannot be compared. */
   readonly logId: number
+  /** The clients that are not in the room, but may still hold its key. */
   readonly absentees = new Absentees()
+  /** Decides which member's attachment holds each log entry and each reconnecting member. */
   readonly #shares = new Shares()
   readonly #log = new RoomLog((entry) => this.#shares.delete(entry))
   readonly #reconnecting = new Map<string, ReconnectingMember>()
-  /** The slots of the reconnecting members, which newcomers must not get. */
+  /** A member's address contains a slot number. Newcomers must not get a reconnecting member's. */
   readonly #reservedSlots = new Set<number>()
   /** The revision of the header from which this state was restored. */
   readonly #loadedRevision: number
@@ -46,6 +49,7 @@ export class RoomState {
   #lastConnectedAtMs: number
   /** When the last of the reconnecting members must have returned. */
   #lastGraceEndMs = 0
+  /** True if the next `commit` must write a new header. */
   #hasChanged = false
 
   private constructor({ logId, revision, position, lastConnectedAtMs }: RoomHeader) {
@@ -189,6 +193,7 @@ export class RoomState {
       kind: 'entry',
       position,
       atMs,
+      // The remaining fields are empty, unless `details` has them.
       token: 0,
       owner: '',
       audience: 0,

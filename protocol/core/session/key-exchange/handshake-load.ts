@@ -1,10 +1,11 @@
-// Tells the key exchanges of one room whether an overdue message is more likely to be queued than
-// lost.
+// Estimates whether an overdue handshake message is still queued rather than lost, in which case it
+// should not be sent again yet. All key exchanges of one room share this estimate.
 //
-// A member that sends to each peer of a large room by name starts a handshake with them all. These
-// handshakes wait for each other in that member's uplink, downlink and CPU, where retransmissions
-// would only lengthen the queue. The member itself can see that its other handshakes are advancing.
-// Its peers cannot, so they go by the size of the room. Decision 5 explains why.
+// A member that sends to each peer of a large room individually starts a handshake with them all.
+// These handshakes wait for each other in that member's uplink, downlink and CPU, where
+// retransmissions would only lengthen the queue. The member itself can see that its other
+// handshakes are advancing. Its peers cannot, so they go by the size of the room
+// (docs/decisions/0005-handshake.md).
 
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 

@@ -10,8 +10,8 @@ import { isNatType, type NatType, predictOutcome } from './nat.ts'
 /** How many TURN servers a pair of peers measures. */
 const MEASURED_SERVERS_MAX = 3
 /**
- * Maximum size of a profile, which is enough for `TURN_SERVERS_NAMED` servers with long names. A
- * larger profile is malformed.
+ * Maximum size of a profile, which is enough for the most TURN servers that an edge lists, with
+ * long names. A larger profile is malformed.
  */
 const PROFILE_BYTES_MAX = 16 * KIB
 
@@ -134,7 +134,8 @@ export function skipReason(
   }
 
   const outcome = predictOutcome(own.nat ?? 'unknown', peer.nat ?? 'unknown')
-  if (outcome !== 'direct' && outcome !== 'uncertain') {
+  const isBoundToFail = outcome !== 'direct' && outcome !== 'uncertain'
+  if (isBoundToFail) {
     return outcome
   }
 
