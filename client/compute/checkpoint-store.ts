@@ -54,8 +54,9 @@ export class CheckpointStore {
       }
 
       while (totalSize(stored) + bytes.length > CHECKPOINTS_BYTES_MAX) {
-        const evicted = stored.reduce((a, b) =>
-          bytesUsedBy(b.owner) > bytesUsedBy(a.owner) ? b : a,
+        // The list is oldest first, and a tie keeps the earlier entry.
+        const evicted = stored.reduce((chosen, next) =>
+          bytesUsedBy(next.owner) > bytesUsedBy(chosen.owner) ? next : chosen,
         )
         stored.splice(stored.indexOf(evicted), 1)
         await this.#dht.forget(evicted.cid)

@@ -8,6 +8,7 @@
 
 import { placementCodec, toEndpointKey } from '../../protocol/connections/frames.ts'
 import type { OverlayMember } from '../../protocol/connections/topology/types.ts'
+import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { encode, tryDecode } from '../../protocol/core/base/codec.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import { isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/origin.ts'
@@ -76,9 +77,7 @@ export class GroupRoom {
     })
   }
 
-  /**
-   * The permanent members of the group. The list includes this client if this is its home group.
-   */
+  /** The members that have not joined only temporarily, which may include this client. */
   get permanentMembers(): readonly OverlayMember[] {
     return [...this.#members.values()]
       .filter(({ isTemporary }) => !isTemporary)
@@ -100,14 +99,15 @@ export class GroupRoom {
 
   /** Updates our roster entry, unless its bytes would stay the same. */
   publishTraits(traits: Traits): void {
-    const before = this.#encodeMetadata().join()
+    const before = this.#encodeMetadata()
     this.#traits = traits
 
-    if (this.#encodeMetadata().join() === before) {
+    const after = this.#encodeMetadata()
+    if (equalBytes(after, before)) {
       return
     }
 
-    this.#room.describe(this.#encodeMetadata())
+    this.#room.describe(after)
     this.#notifyChange()
   }
 

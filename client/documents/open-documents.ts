@@ -58,8 +58,9 @@ export class OpenDocuments {
    * handle's or the client's `close()` has reported it.
    */
   readonly unreportedLosses = new Map<string, WaypostError>()
+  /** background-sync.ts sets this, so that it can send what a closed document has left unsent. */
   onClosedWithUnsentEdits = () => {}
-  /** Resolves when the erasures that have begun so far are over. */
+  /** Resolves when we have finished erasing our copies of the documents deleted so far. */
   erasures: Promise<unknown> = Promise.resolve()
   readonly #documents = new Map<SyncedDocument, OpenDocument>()
   readonly #linkedPeers = new Set<Endpoint>()
@@ -129,8 +130,8 @@ export class OpenDocuments {
   // ---- opening ----------------------------------------------------------------------------------
 
   /**
-   * Loads a replica from storage without connecting it. `intercept` lets the catalogue take the
-   * shares that arrive on its socket.
+   * Loads a replica from storage without connecting it. `intercept` can wrap the listener of its
+   * socket. The catalogue uses that to hear of documents that others have shared with the user.
    */
   load(
     access: DocumentAccess,
@@ -250,7 +251,8 @@ export class OpenDocuments {
 
       const { problem } = log
       if (problem === 'deleted' && !hasHandledLossOfAccess) {
-        // The device log is frozen if the application has called `discardUnsent()`.
+        // The application has asked for the erasure if it has called `delete()`, or has called
+        // `discardUnsent()`, which freezes the stored copy.
         const isRequested = document.isDeleting || device.isFrozen
         hasHandledLossOfAccess = this.#eraseCopy(access, replica, { isRequested })
       }
@@ -313,7 +315,8 @@ export class OpenDocuments {
     const { cause } = this.host.signal.reason
     this.unreportedLosses.clear()
 
-    // An ordinary sign-out reports no loss. One with a `reason`, such as a removed device, does.
+    // We report no loss if the user chose to sign out. A sign-out with a `reason` was forced, for
+    // example because this device was removed.
     const hasUserSignedOut = cause?.code === 'signed-out' && cause.reason === undefined
     if (loss === undefined || hasUserSignedOut) {
       return
@@ -379,9 +382,9 @@ export class OpenDocuments {
    * Erases this device's copy of a document whose deletion the replica has verified. After a
    * failure, the background sync tries again.
    *
-   * Returns false, and erases nothing, if the copy consists only of unsent edits. They are not
-   * changes to the deleted content, but new work, typically from a new device that has opened the
-   * name. Only the application may give them up.
+   * Returns false, and erases nothing, if the copy consists only of unsent edits. That typically
+   * happens when a new device opens a document by name, and does not know yet that it was deleted.
+   * Such edits are new work, so we erase them only if the application asks (`isRequested`).
    */
   #eraseCopy(
     access: DocumentAccess,

@@ -74,6 +74,7 @@ interface StoredRecord extends SocketRecord {
 
 export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
+  /** `true` tells it that an alarm from before hibernation may still be pending. */
   readonly #alarm = new Alarm(this.ctx, true)
   protected readonly sockets: LeasedSockets<LogClient> = new LeasedSockets(this.ctx, this.env, {
     binding: 'DOCUMENT_LOGS',
@@ -189,17 +190,18 @@ export class DocumentLog extends SocketObject<LogSettings> {
       return
     }
 
+    // With `sweep`, a client asks us to close the sockets that have stopped pinging.
     if (frame.kind === 'sweep') {
       this.sockets.sweep()
       return
     }
 
-    // A live edit is relayed without being stored, but the members who receive it may append it to
-    // the log, even if it came from a revoked device. An edit on a new socket therefore waits until
-    // we know that the socket's token has not been revoked.
-    const firstCheck = frame.kind === 'edit' ? this.sockets.getPendingCheck(socket) : undefined
-    if (firstCheck !== undefined) {
-      return firstCheck.then(() => this.#passToServer(socket, client, frame))
+    // We only relay an `edit`, but the members who receive it may then append it to the log. A
+    // device whose token was revoked could write in that way. So an edit on a new socket waits
+    // until that socket's token has been checked.
+    const tokenCheck = frame.kind === 'edit' ? this.sockets.getPendingCheck(socket) : undefined
+    if (tokenCheck !== undefined) {
+      return tokenCheck.then(() => this.#passToServer(socket, client, frame))
     }
 
     return this.#passToServer(socket, client, frame)
@@ -274,7 +276,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
       return 'usable'
     }
 
-    return owner.isKeyExposed || owner.id !== id ? 'exposed' : 'foreign'
+    const wasReplaced = owner.id !== id
+    return owner.isKeyExposed || wasReplaced ? 'exposed' : 'foreign'
   }
 
   /**
@@ -347,6 +350,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     this.#shares.delete(document, sender)
   }
 
+  /** A socket is *present* once it has caught up with the log for the first time. */
   #sendToPresent(frame: Uint8Array): void {
     this.sockets.closeExpired()
     for (const client of this.sockets.all.values()) {
@@ -375,7 +379,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
     this.#scheduleErasure()
 
-    // The time for undeleting may have run out since the check above.
+    // A deleted document can be restored for a while. That may have ended since the check above.
     if (this.#server.isPastUndeleting && !this.#attachments.isEmpty) {
       return this.#deleteAttachments()
     }

@@ -4,7 +4,8 @@
 //
 // This class accepts the owner's socket, and the RPC calls with which the Worker acts for senders
 // and for the owner. It verifies that a sender may write, and leaves the envelopes themselves to
-// envelope-queue.ts.
+// envelope-queue.ts. A *contact* is a sender that has one of the owner's access keys. Any other
+// sender is a *stranger*, and needs a proof of work.
 //
 // Cloudflare's output gate holds back responses until earlier writes are durable, so a confirmed
 // put is on disk.
@@ -236,14 +237,18 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       return
     }
 
-    // The only other valid frame asks for a new pass. Anything else is answered with a refusal.
+    // The only other valid frame asks for a new *pass*, the credential that proves the owner's peer
+    // id. Anything else is answered with a refusal.
     const wantsPass = bytes.length === 1 && bytes[0] === FRAME.passWanted
     const tokens = wantsPass ? TOKEN_COST.pass : TOKEN_COST.message
 
     if (!this.sockets.spend(socket, OWNER_RATE, tokens)) {
       this.sockets.noteDropped(socket, 'flooding')
       this.sockets.close(socket, 'flooding')
-    } else if (wantsPass) {
+      return
+    }
+
+    if (wantsPass) {
       this.ctx.waitUntil(this.#renewPass(socket))
     } else if (frame?.kind !== 'ack') {
       const undecodedCode = isTooLarge ? 'too-large' : 'malformed'
@@ -462,7 +467,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     // A known device must always be able to read its mail, so if its budget is used up we just skip
-    // updating its last-seen time. A new login is always stored, because a removal must end it.
+    // updating its last-seen time. We store a new login even then, because removing the device must
+    // end its current login.
     const hasNewLogin =
       this.#registry.roster.devices[preview.slot]?.loggedInAtMs !== request.loggedInAtMs
     const isPaid = preview.needsWrite && (await this.#budget.tryToPay(payer, ownerCost(1)))

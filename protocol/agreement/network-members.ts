@@ -50,13 +50,15 @@ export function nextMembers(
     .filter((peer) => !chosen.has(peer))
     .slice(0, members.length - NETWORK_MEMBERS_MIN)
   const joining = [...chosen].filter((peer) => !members.includes(peer))
+
+  // Only a few members may change at once, so some of these have to wait for the next list.
   const changes = [...leaving, ...joining].slice(0, memberChangesMax(members.length))
   if (changes.length === 0) {
     return undefined
   }
 
   const staying = members.filter((peer) => !changes.includes(peer))
-  const added = changes.filter((peer) => chosen.has(peer))
+  const added = joining.filter((peer) => changes.includes(peer))
   return [...staying, ...added]
 }
 

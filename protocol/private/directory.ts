@@ -57,7 +57,8 @@ export interface HopList {
   readonly keyTicks: number
   readonly hops: readonly ListedHop[]
   /**
-   * A `storedId` for each envelope that hops have put into a mailbox since the reader last polled.
+   * The ids of the messages that hops have put into mailboxes since the reader last polled. A
+   * sender looks for its own, and so learns of a delivery without revealing which message it sent.
    */
   readonly stored: readonly string[]
 }
@@ -74,7 +75,8 @@ export function chooseLayer(hops: readonly Hop[], asn: number, wanted?: Layer): 
   const hasSlot = (layer: Layer) => {
     const listed = hopsIn(hops, layer)
     const sameAsnCount = listed.filter((hop) => asn !== UNKNOWN_ASN && hop.asn === asn).length
-    const isWithinShare = sameAsnCount === 0 || 3 * (sameAsnCount + 1) <= listed.length + 1
+    const wouldHoldAtMostAThird = 3 * (sameAsnCount + 1) <= listed.length + 1
+    const isWithinShare = sameAsnCount === 0 || wouldHoldAtMostAThird
 
     return listed.length < LAYER_HOPS_MAX && isWithinShare
   }
@@ -107,6 +109,8 @@ export function takeCensus(listed: readonly Hop[]): Census {
 /** The service that lists the hops of one network. */
 export interface HopDirectoryService {
   list(sinceMs: number): HopList
+  /** Lists a hop or renews its entry. Returns its layer, or undefined if it is not admitted. */
   renew(peer: Pick<Hop, 'id' | 'asn' | 'country'>, application: HopApplication): Layer | undefined
+  /** A delivery hop reports that it has put the message with this id into a mailbox. */
   stored(hop: PeerId, id: string): void
 }

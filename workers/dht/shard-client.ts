@@ -79,10 +79,7 @@ export function queryShards(
   return paidWrite(c, cost, execute, (answers) => answers.some(mayHaveWritten))
 }
 
-/**
- * Asks one site after another until all requests are settled. A site is one region's copy of the
- * DHT.
- */
+/** Asks one site after another until all requests are settled. */
 async function querySites(
   c: EdgeContext,
   sites: readonly ShardSite[],
@@ -142,8 +139,8 @@ async function callShard(
 ): Promise<readonly ShardAnswer[] | undefined> {
   const options: { locationHint?: Region } = hint === undefined ? {} : { locationHint: hint }
   const name = shardObjectName(c.get('network'), shard, region)
-  const execute = async (requests: readonly ShardRequest[]) =>
-    (c.env as Bindings).SHARDS.getByName(name, options).execute(requests, await getPayer(c))
+  const execute = async (batch: readonly ShardRequest[]) =>
+    (c.env as Bindings).SHARDS.getByName(name, options).execute(batch, await getPayer(c))
 
   try {
     const [request] = requests
@@ -169,9 +166,10 @@ async function callShard(
 }
 
 /**
- * In a small network, `closest` has to query every shard to find enough peers, so one anonymous
- * request would cost 16 object requests. However, a shard with fewer peers than the limit returns
- * all of them for any target, so the isolate can reuse that answer.
+ * Asks a shard for the peers closest to a key, through a cache. In a small network, such a search
+ * has to query every shard to find enough peers, so one anonymous request would cost 16 object
+ * requests. However, a shard with fewer peers than the limit returns all of them for any target, so
+ * the isolate can reuse that answer.
  */
 async function queryClosest(
   name: string,

@@ -2,7 +2,10 @@
 // skip because they rarely work between two internet providers and types of NAT. As part of its
 // regular report (isolate-report.ts), an isolate sends the attempts to the metrics service and
 // receives the list of attempts to skip. No request therefore waits for the service.
-// Both ends' providers are verified, with the signed *tickets* of tickets.ts.
+//
+// A client could lie about its peer's provider. So the edge gives each client a signed *ticket*
+// that names its provider, and a report must include the peer's ticket. A ticket is bound to `tab`,
+// the connection id of its client.
 
 import type { AttemptInfo } from '../../protocol/core/edge/bootstrap.ts'
 import { ATTEMPT_REPORTS_MAX } from '../../protocol/core/webrtc/paths/limits.ts'

@@ -1,12 +1,13 @@
 // Enrols identities and devices in the user directory. Enrolling a new identity for a known user
 // replaces the old one. protocol/users/directory.ts has the rules.
 //
-// A *guest* is a caller whose token names no user. The *reserve* is the part of a user's storage
-// budget that is kept for recovering from a theft.
-//
 // An *identity* is the key pair, and thus the peer id, that all of a user's devices share. The
 // directory is spread over Durable Objects called *shards*. The shard of the user id holds the
 // user's entry, and the shard of the peer id holds a *claim*, which says whose identity that is.
+//
+// A user replaces their identity if a device was stolen, because the thief then has its key. The
+// *reserve* is the part of a user's storage budget that is kept for this. A *guest* is a caller
+// whose token names no user.
 
 import { presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -60,8 +61,8 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
     mayReplace: callerMayReplace(c),
   }
 
-  // The access check used a cache, which may not show a recent revocation. We check again with
-  // fresh data, because a thief who has just been revoked must not be able to spend the reserve.
+  // The token was checked against a cache, which may not show a recent revocation. We check again
+  // with fresh data, so that a stolen device that has just lost access cannot spend the reserve.
   const standing = await getUserShard(c, userId).standing(userId)
   if (isRevoked(applicant, standing)) {
     return refuse(c, ...userRefusal('token-expired'))
@@ -83,6 +84,7 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
     invalidateCachedUser(c, userId, [id, ...entry.previousIds])
   }
 
+  // If the caller asks for a replacement that has already happened, it may have been interrupted.
   if (isNewIdentity || request.replaces === 'any') {
     await retirePreviousIdentity(c, entry, { isRepeated: !isNewIdentity })
   }
@@ -168,6 +170,7 @@ export async function enrolWithoutDevice(
  * sending mail with a key that they never enrol.
  */
 async function enrolGuest(c: EdgeContext, id: PeerId): Promise<void> {
+  // A token without a list of rights has all of them.
   const access = c.get('access')
   const mayMail = access !== undefined && (access.rights?.includes('mail') ?? true)
   if (!mayMail || (await getUserShard(c, id).isGuest(id))) {

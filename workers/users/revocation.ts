@@ -1,5 +1,9 @@
 // Ends the access that a user has been granted so far. Removing a device, replacing an identity and
 // the calls of the application's server all go through `revokeAccess`.
+//
+// A user's *identity* is the key pair that all of their devices share, so whoever steals a device
+// can act as that user. A *login* is a session of the application, identified by the time at which
+// it began, and it can fetch new tokens until it is ended.
 
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import type { Refill } from '../../protocol/core/edge/budget/machine.ts'
@@ -69,8 +73,9 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
   const unreachedObjects = await getUserShard(c, userId).recheckSockets(userId)
   await Promise.all(c.get('features').map((feature) => feature.onAccessRevoked?.(c, revocation)))
 
-  // Only these two reasons restore the user's allowances, because a thief can cause the others at
-  // will. `removeDevice` makes that decision for itself.
+  // Someone with a stolen device could cause the other kinds of revocation again and again, and get
+  // a fresh budget each time. So only these two restore it here. After the removal of a device,
+  // devices.ts decides whether to do so.
   if (reason === 'signed-out-everywhere') {
     await restoreAllowances(c, userId, { cause: 'logins', sparedLoginMs, isByServer })
   } else if (reason === 'user-revoked') {
@@ -87,9 +92,9 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
 }
 
 /**
- * Undoes what a thief with the user's key may have done to keep the user from recovering. It
- * refills the *reserve*, the part of the user's storage budget that is kept for recovery, and lets
- * the features lift an automatic ban of the user's identity.
+ * Someone with a stolen device may have used up the user's storage budget, or got the identity
+ * banned, which would keep the user from recovering. This refills the *reserve*, the part of that
+ * budget that is kept for recovery, and lets the features lift an automatic ban.
  */
 export async function restoreAllowances(
   c: EdgeContext,

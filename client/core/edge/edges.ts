@@ -42,16 +42,15 @@ export class Edges {
   readonly configured: readonly Edge[]
   /** The edge in use, at which rooms are joined. */
   current: Edge
-  /**
-   * Edge URLs recommended by peers, in order of preference. They are used when no other edge
-   * responds.
-   */
-  recommended: readonly string[] = []
+  /** Undefined until failover has started. */
   failover: Failover | undefined
-  /**
-   * What `status()` shows if peers have recommended other edges, but failover has not started.
-   */
+
+  // host/edge-directory.ts sets these two when peers recommend other edges.
+  /** The recommended URLs, in order of preference. They are used when no other edge responds. */
+  recommended: readonly string[] = []
+  /** What `status` returns until failover has started. */
   initialStatus: readonly EdgeStatus[] | undefined
+
   readonly events = new Listeners<EdgeEvents>('edges', [
     'moved',
     'outage',
@@ -102,8 +101,8 @@ export class Edges {
   }
 
   /**
-   * Allows background work to retry after a refusal by `token()` or by an edge, because the user
-   * may have signed in since.
+   * The client remembers when the application's `token()` callback or an edge has refused the user.
+   * This forgets that, so that background work tries again. The user may have signed in since.
    */
   forgetRefusal(): void {
     this.client.tokens?.forgetRefusal()
@@ -156,8 +155,8 @@ export class Edges {
     }
 
     if (outcome === 'accepted') {
-      // Reading the edge's description stores its list of fallback edges, for a later outage. If
-      // the request fails, `edge.problem` records the error.
+      // The edge's description lists fallback edges. Fetching it stores that list on this device,
+      // for a later outage. If the request fails, `edge.problem` records the error.
       if (this.client.isPersistent) {
         edge.fetchInfo().catch(() => {})
       }

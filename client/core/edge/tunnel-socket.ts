@@ -17,7 +17,7 @@ export class TunnelSocket {
   binaryType: BinaryType = 'arraybuffer'
   onmessage: ((event: MessageEvent) => void) | null = null
   onclose: ((event: CloseEvent) => void) | null = null
-  /** Undefined while the socket waits for a tunnel. */
+  /** Undefined until a tunnel takes this socket on, and sets it. */
   port: TunnelPort | undefined
 
   /** True until the socket starts to close. */
@@ -32,7 +32,7 @@ export class TunnelSocket {
   /** Sends what is queued, and emits `close` when the edge has closed its end. */
   close(code = CLOSE_NORMAL): void {
     if (this.port === undefined) {
-      // The socket has no tunnel yet, so there is nobody to tell.
+      // The socket has no tunnel yet, so there is nobody to tell. It closes at once, as if broken.
       this.receive(BROKEN)
     } else if (this.isWanted) {
       this.readyState = WebSocket.CLOSING
@@ -49,7 +49,8 @@ export class TunnelSocket {
     }
 
     if ('key' in event) {
-      // The edge has opened its end. A socket that the owner has closed meanwhile stays closing.
+      // The edge sends the tunnel's credential (`key`) when it has opened its end. If `close()` was
+      // called in the meantime, the socket stays closing.
       this.readyState = this.isWanted ? WebSocket.OPEN : WebSocket.CLOSING
     } else if ('message' in event) {
       const { message } = event

@@ -1,5 +1,6 @@
-// Remembers the message numbers of rooms that we have left. Members may not notice that we left and
-// joined again, so the numbers in both directions must continue from where they stopped.
+// Remembers the sequence numbers of the messages that we have sent and received in rooms that we
+// have left. If we join such a room again, its members may not have noticed our absence, so the
+// numbers must continue from where they stopped.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { RoomInbox } from '../../../protocol/core/room/delivery/inbox.ts'
@@ -17,14 +18,12 @@ export interface FormerRoom {
 
 export class FormerRooms {
   readonly #rooms = new BoundedMap<string, FormerRoom>(FORMER_ROOMS_MAX, ({ handover }) => {
-    // Called when the oldest room is evicted to make space.
-    this.#evictedCountMax = Math.max(
-      this.#evictedCountMax,
-      ...handover.streams.map(({ count }) => count),
-    )
+    // Called when the oldest room is evicted. Each message priority has a sequence of its own.
+    const lastNumbers = handover.streams.map(({ count }) => count)
+    this.#highestEvictedNumber = Math.max(this.#highestEvictedNumber, ...lastNumbers)
   })
-  /** An upper bound on the message numbers used in rooms that have been evicted from `#rooms`. */
-  #evictedCountMax = 0
+  /** The highest number that we have sent in any room that has been evicted from `#rooms`. */
+  #highestEvictedNumber = 0
 
   /**
    * Removes and returns a room's state. If we have none, the room may still be one that we have
@@ -34,7 +33,10 @@ export class FormerRooms {
     const former = this.#rooms.get(room)
     this.#rooms.delete(room)
     return (
-      former ?? { handover: newHandover(this.#evictedCountMax), inbox: new RoomInbox(connectionId) }
+      former ?? {
+        handover: newHandover(this.#highestEvictedNumber),
+        inbox: new RoomInbox(connectionId),
+      }
     )
   }
 

@@ -2,7 +2,8 @@
 // group in a grid, and assigns each owner its segment.
 //
 // There are two schedules. In a *butterfly*, each member owns a segment of the vector, and averages
-// that segment for everyone. In a *ring*, segments travel from neighbour to neighbour.
+// that segment for everyone. In a *ring*, segments travel from neighbour to neighbour. A round is
+// *exact* if its values are not compressed.
 
 import { clusterByRoundTrip } from '../../connections/clustering.ts'
 import type { Frame } from '../frames.ts'
@@ -62,11 +63,16 @@ export function planRound(members: readonly Candidate[]): Plan {
 
   // Each peer reports its own measurements, and may lie. We use medians and bounds, so that one
   // false report cannot slow the group down much.
-  const bits = median(members.map(({ length }) => length)) * (isExact ? 32 : 8)
+  const bitsPerValue = isExact ? 32 : 8
+  const bits = median(members.map(({ length }) => length)) * bitsPerValue
   const roundTrips = members.map(({ roundTripMs }) => roundTripMs)
-  const latencyMs = Math.min(Math.max(...roundTrips), 4 * median(roundTrips)) / 2
+  const longestRoundTripMs = Math.min(Math.max(...roundTrips), 4 * median(roundTrips))
+  const latencyMs = longestRoundTripMs / 2
+
   // Each member uploads all segments but one, twice: to be averaged, and as the result.
-  const uplinkMs = (2 * bits * (count - 1)) / count / Math.min(...estimateUplinks(members))
+  const uploadedBits = (2 * bits * (count - 1)) / count
+  const slowestUplinkKbps = Math.min(...estimateUplinks(members))
+  const uplinkMs = uploadedBits / slowestUplinkKbps
 
   // A relayed link carries one segment in each of those two steps. A rate of 0 is unmeasured.
   const names = new Set(members.map(({ peer }) => peer))
@@ -204,10 +210,11 @@ export function orderByLatency(
   const roundTripBetween = (a: Candidate, b: Candidate) => Math.max(reported(a, b), reported(b, a))
   const clustered = clusterByRoundTrip(members, roundTripBetween, Number.POSITIVE_INFINITY).flat()
 
-  // Cut the clustered list into rows, and interleave them in the order in which a grid is filled.
-  const rows = arrangeGrid(members).rows.map(({ length }) =>
-    rotate(clustered.splice(0, length), round),
-  )
+  // Cut the clustered list into rows. Each round shifts the members within their row.
+  const rowLengths = arrangeGrid(members).rows.map((row) => row.length)
+  const rows = rowLengths.map((length) => rotate(clustered.splice(0, length), round))
+
+  // `arrangeGrid` deals the members out to the rows like cards, so we collect them in that order.
   return members.map((_, i) => rows[i % rows.length]![Math.floor(i / rows.length)]!)
 }
 

@@ -88,9 +88,11 @@ export class Ring implements Exchange {
    */
   #segment(step: number): Vector {
     const count = this.#members.length
-    const index = (this.#position - step + 2 * count) % count
-    const bound = (i: number) => Math.round((i * this.#mean.length) / count)
 
-    return this.#mean.subarray(bound(index), bound(index + 1))
+    // Each step goes back by one segment. Adding two laps keeps the index from being negative.
+    const index = (this.#position - step + 2 * count) % count
+    const startOf = (segment: number) => Math.round((segment * this.#mean.length) / count)
+
+    return this.#mean.subarray(startOf(index), startOf(index + 1))
   }
 }

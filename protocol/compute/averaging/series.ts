@@ -4,7 +4,8 @@
 // that the group shares.
 //
 // A call first asks one peer, the coordinator, for a group (group-request.ts). It then runs a
-// *round* with that group. If the round fails, the call asks again.
+// *round* with that group. If the round fails, the call asks again. Without compression, the mean
+// is *exact*: the peers exchange their whole vectors, and need no base.
 
 import type { Frame } from '../frames.ts'
 import { ATTEMPTS_MAX, RING_PEERS_MAX } from '../limits.ts'
@@ -27,7 +28,7 @@ export class Series {
   readonly #compress: Compress
   /**
    * The current base and the previous one. We retain the previous base because a new peer may still
-   * request it. Exact means do not use a base.
+   * request it.
    */
   #bases: { readonly vector: Vector; readonly hash: string }[] = []
   /**
@@ -63,6 +64,7 @@ export class Series {
   // ---- inputs -----------------------------------------------------------------------------------
 
   begin(values: Vector): void {
+    // A vector that we compress is kept in a shuffled order until `receiveHash` restores it.
     const vector = this.#compress === false ? values : interleave(values, 'spread')
     this.#call = {
       vector,
@@ -190,18 +192,19 @@ export class Series {
     // compare with, so it contributes nothing in this round.
     const { vector } = call
     const contributes = ownBase !== undefined || group.base === NO_BASE_HASH
-    const unsent = contributes ? vector.slice() : new Float32Array(vector.length)
+    const contribution = contributes ? vector.slice() : new Float32Array(vector.length)
 
     if (ownBase !== undefined) {
-      add(unsent, ownBase.vector, -1)
+      add(contribution, ownBase.vector, -1)
     }
 
     if (this.#residual !== undefined) {
-      add(unsent, this.#residual)
+      add(contribution, this.#residual)
     }
 
     // A peer that is alone has nothing to exchange, and its own vector is the mean.
-    const exchange = names.size > 1 ? this.#createExchange(group, unsent, contributes) : undefined
+    const exchange =
+      names.size > 1 ? this.#createExchange(group, contribution, contributes) : undefined
     for (const early of request.earlyValues) {
       if (early.frame.id === group.id) {
         exchange?.receive(early.from, early.frame)
@@ -219,7 +222,7 @@ export class Series {
       kind: 'round',
       group,
       exchange,
-      unsent,
+      unsent: contribution, // The exchange leaves in it only what was not delivered.
       download: new BaseDownload(this.#context, group),
       base,
       mean: exchange ? undefined : vector,
@@ -230,8 +233,8 @@ export class Series {
   }
 
   #createExchange(group: Frame<'group'>, values: Vector, contributes: boolean): Exchange {
-    // The first round exchanges whole vectors rather than changes, and `top` would discard nearly
-    // all of their values.
+    // The compression `top` sends only the largest values. That suits changes, but the first round
+    // exchanges whole vectors, and would lose nearly all of their values.
     const compress =
       this.#compress === 'top' && group.base === NO_BASE_HASH ? 'int8' : this.#compress
     const send = (to: string, stepValues: StepValues) =>

@@ -10,7 +10,7 @@ const STREAM_ID_LIMIT = 2 ** 32
 
 export class StreamTable {
   readonly #streams = new Map<number, Stream>()
-  /** How much the windows of all streams together may still grow. */
+  /** How much the flow-control windows of all streams together may still grow. */
   readonly #pool: GrowthPool = { bytes: STREAMS_GROWTH_BYTES_MAX }
   /** The number of the peer's first stream, 0 or 1. All its streams have the same parity. */
   readonly #firstRemoteId: number
@@ -40,7 +40,10 @@ export class StreamTable {
   }
 
   get hasHadStreams(): boolean {
-    return this.wasUsed(0) || this.wasUsed(1)
+    const hasUsedEvenNumber = this.wasUsed(0)
+    const hasUsedOddNumber = this.wasUsed(1)
+
+    return hasUsedEvenNumber || hasUsedOddNumber
   }
 
   get(id: number): Stream | undefined {
@@ -102,7 +105,7 @@ export class StreamTable {
     return id < nextId
   }
 
-  /** The peer will open no stream with a lower number. A number of ours is ignored. */
+  /** Marks the peer's numbers under `below` as used. Does nothing if `below` has our parity. */
   skipRemoteIds(below: number): void {
     if (this.#isRemoteId(below)) {
       this.#nextRemoteId = Math.max(this.#nextRemoteId, below)

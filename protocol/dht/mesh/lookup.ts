@@ -32,9 +32,8 @@ const MESH_PATHS_AFTER_NOTHING = 2
  */
 const MESH_COPIES_WANTED = 20
 /**
- * After storing a record, a lookup reads it back. If the record is not found, this number is
- * subtracted from the count of reported copies, so that the lookup stores the record along about
- * two more paths.
+ * Nodes may falsely report that they have stored a record. If the record then cannot be read back,
+ * we count this many copies fewer, so that the lookup stores it along about two more paths.
  */
 const MESH_COPIES_DISCOUNTED = 10
 /**
@@ -68,24 +67,26 @@ export interface LookupPlan {
 export class Lookup {
   readonly plan: LookupPlan
   readonly deadlineMs: number
-  /** Neighbours that have already been the first hop of a path. The router adds to them. */
+
+  // This class only holds these two sets. The code that sends the requests fills them.
+  /** The neighbours to which a path has been sent. Each new path must start at another one. */
   readonly firstHops = new Set<Neighbour>()
-  /** True once every neighbour has been used as a first hop. */
-  #hasUsedAllNeighbours = false
-  /** The paths that await an answer, including the read-back. */
+  /** The unanswered requests, which are dropped when the lookup ends. */
   readonly openPaths = new Set<OwnPath>()
-  /** Number of results that are being verified. lookups.ts updates this and `copies`. */
-  verifyingCount = 0
-  /** Number of copies that have been reported as stored. */
-  copies = 0
+
+  #hasUsedAllNeighbours = false
   #runningPaths = 0
   #startedPaths = 0
   #parallelPathsMax: number
+  /** When to *hedge*: to allow one more parallel path, in case the running ones are stuck. */
+  #hedgeAtMs: number
 
+  /** Number of copies that have been reported as stored. */
+  #copies = 0
+  /** Number of received items that are still being verified. */
+  #verifyingCount = 0
   /** Number of paths that returned a verified result. */
   #resultCount = 0
-  /** When to allow one more parallel path, in case the running ones are stuck. */
-  #hedgeAtMs: number
   /** When to stop waiting for further results. Undefined until the first has arrived. */
   #graceEndsAtMs: number | undefined
   /** The newest version of the record so far. */
@@ -122,7 +123,7 @@ export class Lookup {
     }
 
     // Once there is a result, run only as many paths as the quorum still needs.
-    const possibleResults = this.#resultCount + this.#runningPaths + this.verifyingCount
+    const possibleResults = this.#resultCount + this.#runningPaths + this.#verifyingCount
     return this.#resultCount === 0 || possibleResults < MESH_QUORUM
   }
 
@@ -146,7 +147,22 @@ export class Lookup {
   /** The record was not found, so we discount the reported copies, which starts more paths. */
   failReadBack(): void {
     this.#readBack = 'pending'
-    this.copies = Math.min(this.copies, MESH_COPIES_WANTED) - MESH_COPIES_DISCOUNTED
+
+    // Without this cap, an exaggerated count could still be enough after the discount.
+    const cappedCopies = Math.min(this.#copies, MESH_COPIES_WANTED)
+    this.#copies = cappedCopies - MESH_COPIES_DISCOUNTED
+  }
+
+  addCopies(count: number): void {
+    this.#copies += count
+  }
+
+  onVerificationStarted(): void {
+    this.#verifyingCount++
+  }
+
+  onVerificationEnded(): void {
+    this.#verifyingCount--
   }
 
   get #canStartPath(): boolean {
@@ -168,7 +184,7 @@ export class Lookup {
     this.#parallelPathsMax += MESH_PATHS_AFTER_NOTHING
   }
 
-  /** Called when a path could not start because every neighbour has been used. */
+  /** Takes back `onPathStarted` for a path that could not be sent, and allows no further paths. */
   onPathUnavailable(): void {
     this.#runningPaths--
     this.#startedPaths--
@@ -198,13 +214,13 @@ export class Lookup {
     }
 
     const hasNothingLeftToDo =
-      this.#runningPaths === 0 && this.verifyingCount === 0 && !this.wantsPath
+      this.#runningPaths === 0 && this.#verifyingCount === 0 && !this.wantsPath
     if (hasNothingLeftToDo) {
       return true
     }
 
     if (isPut(this.plan.kind)) {
-      return this.copies >= MESH_COPIES_WANTED
+      return this.#copies >= MESH_COPIES_WANTED
     }
 
     // An immutable value cannot have a newer version, so one result is enough.
@@ -227,13 +243,13 @@ export class Lookup {
   }
 
   /**
-   * Counts a path that returned a valid result. After the first result, the other paths have only a
-   * short grace period in which to answer.
+   * Counts a path that returned a valid result. After the first result, the other paths have only
+   * `graceMs` in which to answer.
    */
-  countResult(hops: number, nowMs: number, hedgeAfterMs: number): void {
+  countResult(hops: number, nowMs: number, graceMs: number): void {
     this.#resultCount++
     this.#firstResultHops ??= hops
-    this.#graceEndsAtMs ??= nowMs + hedgeAfterMs
+    this.#graceEndsAtMs ??= nowMs + graceMs
   }
 
   /**
@@ -270,6 +286,6 @@ export class Lookup {
     const nodes = [...this.#nodes.values()].sort(byDistance(this.plan.key)).slice(0, MESH_NODES_MAX)
     const hops = this.#firstResultHops ?? this.#longestPathHops
 
-    return { items, nodes, copies: this.copies, hops, paths: this.#startedPaths }
+    return { items, nodes, copies: this.#copies, hops, paths: this.#startedPaths }
   }
 }

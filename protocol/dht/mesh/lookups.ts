@@ -148,7 +148,7 @@ export class Lookups {
     const { store, links, dateMs } = this.#state
     const isNear = links.neighbours.countNearerThanUs(key) < MESH_STORING_NODES
     if (isNear && store.put(itemKind, key, item, dateMs)) {
-      lookup.copies++
+      lookup.addCopies(1)
     }
   }
 
@@ -347,7 +347,7 @@ export class Lookups {
     lookup.onPathEnded(hops)
 
     if (answer.kind === 'stored') {
-      lookup.copies += Math.min(answer.copies, MESH_PATH_COPIES_MAX)
+      lookup.addCopies(Math.min(answer.copies, MESH_PATH_COPIES_MAX))
     }
 
     // A search for nodes wants this answer. For any other search, it means that nothing was found.
@@ -366,7 +366,7 @@ export class Lookups {
       if (lookup.hasItem(bytes)) {
         this.#countResult(lookup, result)
       } else {
-        lookup.verifyingCount++
+        lookup.onVerificationStarted()
         this.#state.verify(toItemKind(kind), key, bytes, (item) =>
           this.#onVerified(lookup, from, result, item),
         )
@@ -385,7 +385,7 @@ export class Lookups {
       return
     }
 
-    lookup.verifyingCount--
+    lookup.onVerificationEnded()
 
     if (item === undefined) {
       return this.#state.reject(from, 'unverified')

@@ -2,9 +2,10 @@
 // writes the resulting rows. The shard's machine (machine.ts) calls `executeRequest` once it has
 // fetched everything that the request needs from the shard's parent.
 //
-// The "view" overlays the shard's rows on those that its parent still holds from before it split. A
-// "provider" is a peer that has signed a list of the keys whose content it serves, and the "head"
-// is the signed part of that list.
+// A shard is created when its *parent* splits, and the parent still holds the rows from before
+// that. The *view* shows both sets of rows, and a row of ours hides the parent's. A *provider* is a
+// peer that has signed a list of the keys whose content it serves, and the *head* is the signed
+// part of that list.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { isSource, regionOfSource } from '../client-source.ts'
@@ -78,6 +79,7 @@ function findClosest(
   return { kind: 'closest', records: records.slice(0, limit).map(toClosestEntry) }
 }
 
+/** If the row is charged to a client's address (a *source*), that also tells us its region. */
 function toClosestEntry({ key, bytes, owner }: RecordRow): ClosestEntry {
   return isSource(owner) ? { key, bytes, region: regionOfSource(owner) } : { key, bytes }
 }

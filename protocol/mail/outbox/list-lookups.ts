@@ -1,6 +1,9 @@
-// Before the outbox can mail a recipient, it must look up the recipient's devices at the edge. This
-// file decides when a stream (stream.ts) makes those lookups. A failed lookup is retried with
-// backoff, an empty list is polled a few times, and a valid list is refreshed at growing intervals.
+// Before the outbox can mail a recipient, it must look up the list of the recipient's devices at
+// the edge. This file decides when. A failed lookup is retried with backoff, an empty list is
+// polled a few times, and a valid list is refreshed at growing intervals.
+//
+// Each *stream* (stream.ts) makes its own lookups. A stream is the sequence of numbered messages to
+// one recipient at one priority.
 
 import { backoffMs } from '../../core/base/backoff.ts'
 import type { Random } from '../../core/base/machine-interface.ts'
@@ -8,18 +11,21 @@ import { HOUR_MS } from '../../core/base/units.ts'
 import { MAIL_DEVICE_CACHE_MS, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../limits.ts'
 import type { StreamRecord } from './types.ts'
 
-/** A new identity opens its mailbox after `connect()`, so we look for it a few times. */
+/** A recipient that has only just connected may have no mailbox yet, so we look a few times. */
 const NEW_MAILBOX_LOOKUPS = 6
 const NEW_MAILBOX_POLL_MS = 1_000
 /**
- * While mail is unacknowledged, we look for new devices and broken sessions. Each pause is this
- * many times as long as the stream has been quiet, up to the maximum.
+ * The pause before a refresh is this many times the age that the newest message had at the last
+ * lookup, up to the maximum.
  */
 const LIST_PAUSE_FACTOR = 30
 const LIST_PAUSE_MAX_MS = 6 * HOUR_MS
 
 export class ListLookups {
-  /** True if the list must be fetched before more is put into a mailbox. stream.ts sets it. */
+  /**
+   * True if we must fetch the list before we send more mail to a mailbox. The stream sets this when
+   * it has no list, or suspects that the devices have changed.
+   */
   isStale = false
   /** No lookup starts before this time. */
   retryAtMs = 0
@@ -41,7 +47,7 @@ export class ListLookups {
     this.#inFlightThrough = newestNumber
   }
 
-  /** Returns the number of the last message to which the lookup's answer applies. */
+  /** Returns the number that `begin` was given. The answer may be too old for later messages. */
   end(): number {
     const through = this.#inFlightThrough ?? 0
     this.#inFlightThrough = undefined
@@ -79,12 +85,15 @@ export function nextRefreshDateMs(
   { listedAtMs, listedThrough, usedAtMs, lastNumber }: Omit<StreamRecord, 'devices'>,
   confirmedThrough: number,
 ): number {
-  // If one device has confirmed everything, the others only lack copies, which are not urgent.
-  const lacksOnlyCopies = Math.min(confirmedThrough, listedThrough) >= lastNumber
-  if (lacksOnlyCopies) {
+  // A refresh is not urgent once the recipient has every message on at least one device, and our
+  // list is newer than all of those messages.
+  const hasAllArrived = confirmedThrough >= lastNumber
+  const isListNewerThanMessages = listedThrough >= lastNumber
+  if (hasAllArrived && isListNewerThanMessages) {
     return listedAtMs + LIST_PAUSE_MAX_MS
   }
 
-  const pauseMs = Math.min(LIST_PAUSE_FACTOR * (listedAtMs - usedAtMs), LIST_PAUSE_MAX_MS)
+  const newestMessageAgeMs = listedAtMs - usedAtMs
+  const pauseMs = Math.min(LIST_PAUSE_FACTOR * newestMessageAgeMs, LIST_PAUSE_MAX_MS)
   return listedAtMs + Math.max(MAIL_DEVICE_CACHE_MS, pauseMs)
 }

@@ -65,18 +65,18 @@ export class Loops {
     for (const [sentTick, loop] of this.#inTransit) {
       // The delivery hop also drops loops when the user's queue is full. We ignore those losses, so
       // that an attacker cannot force the user to switch hops by flooding that queue.
-      const isConclusive = loop.hasReturned || loop.otherEnvelopes < USER_QUEUE_MAX
-      const mayStillReturn =
-        !loop.hasReturned && tick - sentTick <= LOOP_TICKS + loop.otherEnvelopes
-      if (isConclusive && mayStillReturn) {
+      const mayHaveOverflowed = !loop.hasReturned && loop.otherEnvelopes >= USER_QUEUE_MAX
+      if (mayHaveOverflowed) {
+        this.#inTransit.delete(sentTick)
+        continue
+      }
+
+      const isOverdue = tick - sentTick > LOOP_TICKS + loop.otherEnvelopes
+      if (!loop.hasReturned && !isOverdue) {
         break
       }
 
       this.#inTransit.delete(sentTick)
-      if (!isConclusive) {
-        continue
-      }
-
       this.#finished = [...this.#finished, loop].slice(-FINISHED_MAX)
 
       if (!loop.hasReturned) {
@@ -104,7 +104,8 @@ export class Loops {
     const finished = this.#finished
 
     // Consecutive losses through several middle hops point to one of the ends.
-    const lostInARow = finished.slice(finished.findLastIndex(({ hasReturned }) => hasReturned) + 1)
+    const lastReturnedIndex = finished.findLastIndex(({ hasReturned }) => hasReturned)
+    const lostInARow = finished.slice(lastReturnedIndex + 1)
     if (new Set(lostInARow.map(({ middle }) => middle)).size >= LAYER_HOPS_MIN) {
       return { kind: 'ends' }
     }

@@ -367,8 +367,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const isFirstCopy = this.#references.trackOriginal(publisherKey, message, nowMs)
     this.#references.checkPredecessor(publisherKey, message, nowMs)
 
-    // An unacceptable message was still signed by its publisher, so it counts as seen and leaves no
-    // gap.
+    // An unacceptable message is authentic, but fails another check, such as the application's
+    // schema. We have recorded it above like any other, so that it is not reported as missing.
     if (verdict === 'unacceptable') {
       this.#store.markUnacceptable(id)
       return this.#emit({ kind: 'drop', reason: 'malformed' })
@@ -428,6 +428,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       this.#mode.expectFromRelay(id, nowMs)
     }
 
+    // An *unrelayed* message is one that the relay might not have received.
     if (isUnrelayed && isFromPublisher) {
       this.#submitForNeighbour(publisherKey, message, nowMs)
     }

@@ -2,7 +2,7 @@
 // routes.
 //
 // Unlike Waypost's clients, they have no key with which to prove a peer id. The blacklist therefore
-// identifies such a client by its user id, or by its address if it has no user id (decision 3).
+// identifies such a client by its user id, or by its address if it has no user id.
 // They also cannot renew their authorization. So on a *closed* edge, which admits only users whom
 // the application authorizes, their sockets get a fixed expiry time.
 
@@ -33,7 +33,8 @@ export async function admitCompatClient(
 ): Promise<HttpRefusal | undefined> {
   const isOpenEdge = accessMode(c) === 'open'
 
-  // An application that sends access tokens relies on the edge to keep strangers out.
+  // An application that sends an access token expects the edge to keep strangers out, which an open
+  // edge does not do. `hasOwnToken` marks clients that use `?token=` for something else.
   if (isOpenEdge && !hasOwnToken && c.req.query('token')) {
     return [403, 'not-allowed', UNEXPECTED_TOKEN_MESSAGE, { detail: UNEXPECTED_TOKEN_MESSAGE }]
   }
@@ -45,6 +46,8 @@ export async function admitCompatClient(
   }
 
   const address = await hashAddress(c.req.raw, c.env, 'a compat client')
+
+  // The checks below expect a peer id, so a hash of the user id takes its place.
   const userPeer = access?.userId === undefined ? undefined : await compatUserPeer(access.userId)
 
   const revocation = userPeer && (await checkGrantedAccess(c, userPeer))
@@ -85,7 +88,10 @@ export function compatUserPeer(userId: string): Promise<Uint8Array> {
   return hashText(`waypost/1 compat user ${userId}`)
 }
 
-/** The token is in the query, because these clients cannot set headers. */
+/**
+ * Resolves to the client's access, or to the reason for refusing it. The token is in the query,
+ * because these clients cannot set headers.
+ */
 async function decideRoomAccess(c: EdgeContext, room: string): Promise<Access | string> {
   const token = c.req.query('token')
   if (token === undefined && accessMode(c) === 'token') {

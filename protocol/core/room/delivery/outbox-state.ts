@@ -2,9 +2,13 @@
 // some queries on it. The last section defines the *handover*: the part of this data that is passed
 // to the next outbox when we leave the room and join it again.
 //
-// A *room-wide* message reaches a member as a *copy* over its link, or as a *frame* in the room's
-// log. A frame without content is a *placeholder*, which tells members to wait for their copies. An
-// *addressed* message is for one member. Each priority is a *stream* with its own order.
+// A *room-wide* message can reach a member in two ways: as a *copy* over our link to that member,
+// or as a *frame* in the room's log, which the edge passes on to everyone. A frame without content
+// is a *placeholder*, which tells members to wait for their copies. An *addressed* message is for
+// one member, and goes over its link.
+//
+// Each priority is a *stream* with its own order. A *number* counts the room-wide messages of one
+// stream, whereas a *serial number* counts everything that we send over links.
 
 import { PRIORITIES } from '../../base/priority-queue.ts'
 import { NO_BYTES } from '../../base/units.ts'
@@ -72,8 +76,8 @@ export interface RetainedMessage extends SendRequest {
   /** True if every member was sent a copy. Otherwise they depend on the log. */
   readonly isCopied: boolean
   /**
-   * True if the log may get only a placeholder, because the message is large or a link is
-   * backlogged.
+   * True if the content travels only in the copies, and the log gets at most a placeholder. That is
+   * so if the message is too large for a frame, or a link is backlogged.
    */
   readonly isBulky: boolean
   /** The members that were sent a copy and have not answered it. */
@@ -115,7 +119,7 @@ export interface OutgoingStream {
   readonly retained: Map<number, RetainedMessage>
 }
 
-/** Returns the `addressees` of a message that is sent now. */
+/** Returns the members to which an addressed message is on its way, with its serial number. */
 export function findPendingAddressees(
   members: readonly OutboxMember[],
   stream: number,
@@ -132,7 +136,7 @@ export function findPendingAddressees(
   return addressees
 }
 
-/** Returns the addressees whose addressed message and copy are both still on their way. */
+/** Returns the members that still await both their copy and an earlier addressed message. */
 export function remainingAddressees(message: RetainedMessage): OutboxMember[] {
   const remaining: OutboxMember[] = []
 
@@ -191,7 +195,7 @@ export function newHandover(count: number): Handover {
  * copies, so we mark them all as failed, and all retained messages as due for the log.
  */
 export function copyForHandover({ count, lastLogged, retained }: OutgoingStream): OutgoingStream {
-  const copies = new Map<number, RetainedMessage>()
+  const handedOver = new Map<number, RetainedMessage>()
 
   for (const [number, message] of retained) {
     const unanswered: RetainedMessage['unanswered'] = new Map()
@@ -201,7 +205,7 @@ export function copyForHandover({ count, lastLogged, retained }: OutgoingStream)
 
     // The log never gets the content of a bulky message, so it need not stay in memory.
     const data = message.isBulky ? NO_BYTES : message.data
-    copies.set(number, {
+    handedOver.set(number, {
       ...message,
       token: HANDED_OVER_TOKEN,
       data,
@@ -210,5 +214,5 @@ export function copyForHandover({ count, lastLogged, retained }: OutgoingStream)
     })
   }
 
-  return { count, lastLogged, dueThrough: count, retained: copies }
+  return { count, lastLogged, dueThrough: count, retained: handedOver }
 }

@@ -6,9 +6,9 @@
 // host's requests for keys, and waiting-frames.ts decides which missing keys to fetch.
 //
 // An *epoch* is a series of keys that begins with a fresh secret, and is announced by a *record* in
-// the log. Its *holders* are the members that may have its keys. To *seal* a frame is to encrypt
-// and sign it, and to *open* it is the reverse. The machine's *host*
-// (client/core/room/key-session.ts) does that with the keys that it gets from here.
+// the log. Its *holders* are the members that may have its keys, and an *outsider* is a holder that
+// is not in the room. To *seal* a frame is to encrypt and sign it, and to *open* it is the reverse.
+// The machine's *host* (client/core/room/key-session.ts) does that with the keys from here.
 
 import type { Machine } from '../../base/machine-interface.ts'
 import { NEVER } from '../../base/units.ts'
@@ -61,8 +61,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
    */
   readonly #pendingJoins = new Map<string, MemberEntry>()
 
-  /** The unit of all waits for other members. It grows on an overloaded device (limits.ts). */
+  /** Our timeouts are multiples of this duration, which grows on an overloaded device. */
   #patienceMs = PATIENCE_MIN_MS
+  /** True while the host measures this device's speed, from which we derive `#patienceMs`. */
   #isMeasuring = false
   #wakeAtMs = NEVER
   #isClosed = false
@@ -320,7 +321,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   #receiveAnswer(from: string, answer: KeyAnswer, nowMs: number): void {
     const { wanted } = answer
 
-    // `close` fails unless we have asked this member, so unsolicited answers match no fetch.
+    // Find the fetch that has an open request to this member, and close that request. `close`
+    // returns false if there is none, so unsolicited answers match no fetch.
     const fetchesOfKey = this.#fetches.filter(({ options }) => options.wanted === wanted)
     const fetch = fetchesOfKey.find((candidate) => candidate.close(from))
     if (fetch === undefined) {
@@ -339,16 +341,16 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
     this.#openingKeys.retryAll(nowMs)
 
-    // The member that used this key named one that exists, so we stop holding an earlier
-    // unavailable key against it.
+    // A fetch's *source* is the member that announced or used the key. Once a member has used a key
+    // that nobody could give us, we ask only that member for its keys. A valid answer ends that.
     const sourceHash = fetch.options.source
     const source = sourceHash === undefined ? undefined : this.#members.known(sourceHash)
     if (isAccepted && source !== undefined) {
       source.unavailableKeyId = undefined
     }
 
-    // If even the member that used a key cannot supply it, its frames need not wait for others.
-    if (from === fetch.options.source) {
+    // If the source itself has answered, we give up on its frames that still lack this key.
+    if (from === sourceHash) {
       this.#openingKeys.fail(
         this.#waitingFrames.removeWhere(({ sender, keyId }) => sender === from && keyId === wanted),
       )
@@ -370,20 +372,23 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   #acceptGrant(from: string, grant: KeyGrant, fetch: Fetch, nowMs: number): boolean {
     const { wanted, expectedFounders = [], madeAt } = fetch.options
 
-    // The supplier omits the founders if we have guessed them.
+    // The *founders* are the members that were in the room when the epoch began. Our request may
+    // contain a guess of that list, and if the guess was right, the answer omits the list.
     const founders = grant.founders.length > 0 ? grant.founders : expectedFounders
     const plausibleFoundersMax = 2 * this.#members.size + FORMER_MEMBERS_MAX
     if (founders.length > plausibleFoundersMax) {
       return false
     }
 
-    // The supplier must be a holder. Otherwise its departure would not make us replace the key.
+    // The member that sent the keys must be listed as a holder, as must we. Otherwise its departure
+    // would not make us replace the key.
     const chain = KeyChain.from(this.#options.tag, { ...grant, founders })
     if (!chain?.isHeldBy(from, grant.step) || !chain.isHeldBy(this.#options.self)) {
       return false
     }
 
-    // A newcomer wants no key in particular, and may have joined too late for an announced one.
+    // The answer may lack the key that we named in two cases: we asked for whichever key is current
+    // (`CURRENT`), or it belongs to the epoch that the log has announced.
     const hasWantedKey = chain.key(wanted) !== undefined
     if (!hasWantedKey && !this.#epochs.isAnswer(chain, fetch)) {
       return false

@@ -1,6 +1,9 @@
-// Answers the host's requests for the keys with which it *seals* (encrypts and signs) our frames.
-// After every input, machine.ts passes the *epoch* (the series of keys) under which we may send, if
-// there is one. Until there is, reliable frames and presence wait, and unreliable ones are dropped.
+// Hands out the keys with which we *seal* (encrypt and sign) the frames that we send to a room.
+//
+// A room replaces its secret from time to time, for example after a member has left. The keys that
+// come from one secret are an *epoch*. After every input, machine.ts calls `serve` with the epoch
+// under which we may send. If there is none, reliable frames and presence updates wait, and
+// unreliable frames are dropped.
 
 import type { Random } from '../../base/machine-interface.ts'
 import { NEVER } from '../../base/units.ts'
@@ -13,13 +16,14 @@ import type { LogProgress } from './log-progress.ts'
 import type { FrameKind } from './types.ts'
 
 interface SealingKeysOptions {
-  /** Our own member hash. */
+  /** The hash that identifies us among the room's members. */
   readonly self: string
   readonly store: KeyStore
   readonly log: LogProgress
+  /** Counts the epochs that we have gone through so far. */
   readonly epochs: Pick<Epochs, 'count'>
   readonly random: Random
-  /** Starts the time for which the epoch may be used, if it has not started yet. */
+  /** An epoch may be used for a limited time, which begins with its first use. */
   markUsed(epoch: Epoch, nowMs: number): void
   emit(effect: RoomKeyEffect): void
 }
@@ -29,14 +33,14 @@ export class SealingKeys {
   #waitingSenders: WaitingSender[] = []
   /** True if we have dropped an unreliable frame since we last had a usable key. */
   #isDroppingFrames = false
-  /** The count of epochs at which our presence must be sealed with a newer key. */
+  /** When `epochs.count` reaches this number, our presence is sealed again. */
   #resealAtEpoch = NEVER
 
   constructor(options: SealingKeysOptions) {
     this.#options = options
   }
 
-  /** True if the application wants to send, but has not been given a key. */
+  /** True if a frame of the application is waiting for a key, or was dropped for lack of one. */
   get hasWaitingSender(): boolean {
     return this.#waitingSenders.length > 0 || this.#isDroppingFrames
   }
@@ -69,7 +73,7 @@ export class SealingKeys {
         const key = this.#takeKey(usable, frameKind, nowMs)
         emit({ kind: 'sealWith', token, key, seen: log.lastSeen })
       } else if (frameKind === 'unreliable') {
-        // An unreliable frame is dropped rather than delayed.
+        // An unreliable frame must not be delayed. An answer without a key makes the host drop it.
         this.#isDroppingFrames = true
         emit({ kind: 'sealWith', token, key: undefined, seen: log.lastSeen })
       } else {
@@ -89,6 +93,7 @@ export class SealingKeys {
       return epoch.chain.newest
     }
 
+    // Presence has a separate key. The store must know which one we use, so that it keeps that key.
     store.notePresence(self, epoch.chain.presence.id, nowMs)
 
     // The random factor keeps the members from all sealing their presence again in the same epoch.
@@ -97,7 +102,10 @@ export class SealingKeys {
     return epoch.chain.presence
   }
 
-  /** Our presence in the roster would otherwise keep its old key in use for ever. */
+  /**
+   * Our sealed presence stays in the room's member list until we replace it, and everyone needs its
+   * key for that long. We seal it again now and then, so that old keys can be erased.
+   */
   resealPresenceIfDue(): void {
     const { epochs, emit } = this.#options
     if (epochs.count >= this.#resealAtEpoch) {
@@ -107,7 +115,8 @@ export class SealingKeys {
   }
 }
 
-/** True if the epoch's keys meet the sender's condition. */
+/** Some frames may only be sealed with a key that nobody outside the room holds. */
 export function meetsSendingRule(epoch: Epoch, { withoutFormerMembers }: SendingRule): boolean {
-  return !withoutFormerMembers || epoch.outsiders.size === 0
+  const isHeldOnlyByMembers = epoch.outsiders.size === 0
+  return withoutFormerMembers ? isHeldOnlyByMembers : true
 }

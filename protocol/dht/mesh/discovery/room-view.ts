@@ -14,8 +14,8 @@ export interface DiscoveryMember {
   readonly peer: string
   readonly node: Uint8Array
   /**
-   * True if the member belongs to a child neighbourhood, and stays here only to signal that this
-   * room has split.
+   * A room can split into rooms with longer prefixes. A marker belongs to one of those, and stays
+   * here only to signal the split.
    */
   readonly isMarker: boolean
 }
@@ -42,6 +42,8 @@ export class RoomView {
   readonly #self: Uint8Array
   /** Set by the machine once it has tried to connect to a member. */
   hasTriedMember = false
+  /** When this node joined the room, or undefined while the join is still in progress. */
+  joinedAtMs: number | undefined
   readonly #members = new Map<string, TrackedMember>()
   /**
    * These two lists are cached until the membership changes, because the machine reads them for
@@ -49,8 +51,6 @@ export class RoomView {
    */
   #residents: readonly DiscoveryMember[] | undefined
   #residentsByDistance: readonly DiscoveryMember[] | undefined
-  /** When this node joined the room, or undefined while the join is still in progress. */
-  joinedAtMs: number | undefined
   /** When a member last joined or changed its metadata. */
   #lastUpdateAtMs = 0
 
