@@ -65,7 +65,8 @@ export async function deploy(
     return
   }
 
-  // Open tabs still need the files of earlier releases. This one is archived only if it succeeds.
+  // Tabs that are already open still need the files of earlier releases, so a generated Worker
+  // serves those too. `record` adds this release to them, once it has been published.
   const workFolder = project.workFolder('deploy')
   const release =
     worker && addEarlierReleases(join(workFolder, 'site'), join(workFolder, 'releases'))
@@ -135,6 +136,8 @@ async function publish(project: Project, target: Target, options: DeployOptions)
     ...vars,
     ...Object.fromEntries(existingSecrets.map((secret) => [secret, true])),
   }
+
+  // Stop if the edge restricts access in development, but would admit everyone in production.
   refuseAccidentalOpening(
     project.folder,
     production,
@@ -175,7 +178,10 @@ async function publish(project: Project, target: Target, options: DeployOptions)
   warnOfOpenEdge({ ...production, ...turn?.secrets }, commandToSet('TOKEN_SECRET'))
 }
 
-/** Builds the site, unless it is already in `folder`. An own Worker gets its dashboard here. */
+/**
+ * Builds the site, unless it is already in `folder`. If the application has a Worker of its own,
+ * this also adds the dashboard to it.
+ */
 async function siteToDeploy(
   project: Project,
   folder: string | undefined,

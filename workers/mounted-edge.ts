@@ -36,8 +36,8 @@ export function edgeWith(
   features: Readonly<Record<string, EdgeFeature>>,
   objectFeatures: readonly Configurable[] = [],
 ) {
-  return ({ path = '/edge', authorize, ...others }: EdgeOptions = {}): MountedEdge => {
-    const allFeatures = withCore(applyOptions(others, features, objectFeatures))
+  return ({ path = '/edge', authorize, ...featureOptions }: EdgeOptions = {}): MountedEdge => {
+    const allFeatures = withCore(applyOptions(featureOptions, features, objectFeatures))
     const worker = createEdge(allFeatures, authorize)
     const base = path.replace(/\/+$/, '')
 
@@ -69,10 +69,11 @@ function applyOptions(
   features: Readonly<Record<string, EdgeFeature>>,
   objectFeatures: readonly Configurable[],
 ): Record<string, EdgeFeature> {
-  const all: Record<string, EdgeFeature> = { ...features, ...exportedFeatures }
+  // `exportedFeatures` are the optional ones, which an application enables by exporting them.
+  const enabled: Record<string, EdgeFeature> = { ...features, ...exportedFeatures }
 
   for (const [name, option] of Object.entries(options)) {
-    if (name in OPTIONAL_FEATURES && !(name in all)) {
+    if (name in OPTIONAL_FEATURES && !(name in enabled)) {
       throw new TypeError(
         `edge: ${name} is disabled; add this line to your Worker: ${exportLine(name)}`,
       )
@@ -80,16 +81,16 @@ function applyOptions(
 
     // We reject unknown options, because ignoring a misspelt `authorize` would leave the edge open
     // to everyone.
-    const configure = all[name]?.configure
+    const configure = enabled[name]?.configure
     if (configure === undefined) {
-      const configurable = Object.keys(all).filter((feature) => all[feature]?.configure)
+      const configurable = Object.keys(enabled).filter((feature) => enabled[feature]?.configure)
       const known = ['path', 'authorize', ...configurable]
       throw new TypeError(`edge: unknown option '${name}'; use ${known.join(' or ')}`)
     }
 
     objectFeatures.find((feature) => feature.name === name)?.configure?.(option)
-    all[name] = configure(option)
+    enabled[name] = configure(option)
   }
 
-  return all
+  return enabled
 }

@@ -17,9 +17,9 @@ export function signFounding(
 ): Promise<Vertex> {
   return signVertex(suite.hash, self.key, {
     ...membership,
-    agreement: roomHash,
+    agreement: roomHash, // The agreement has no id yet.
     timeMs: Date.now(),
-    seen: 0,
+    seen: 0, // The number of the newest decision that we know.
     key: 'founding',
     value: [edgeId, ...membership.value],
   })
@@ -47,6 +47,7 @@ export async function hasFirstMembers(
   )
 }
 
+/** True if the vertex's proposer is the edge that its value names. */
 export function isFoundedByEdge({ proposer, value }: Vertex): boolean {
   const [edgeId] = value as string[]
   return proposer === edgeId

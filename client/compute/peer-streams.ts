@@ -1,6 +1,8 @@
-// The streams on which compute exchanges frames with one peer, on behalf of peers.ts. Different
-// kinds of frame use different streams, so that a large vector does not hold up a heartbeat. Each
-// stream carries frames in one direction, and is opened on first use.
+// The feature `compute` lets the peers of a room run each other's tasks, and average their vectors.
+// These are the streams on which it exchanges frames with one peer, on behalf of peers.ts.
+//
+// Different kinds of frame use different streams, so that a large vector does not hold up a
+// heartbeat. Each stream carries frames in one direction, and is opened on first use.
 
 import type { Frame } from '../../protocol/compute/frames.ts'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -20,8 +22,8 @@ type StreamName = keyof typeof BANDWIDTH_CLASSES
 /** Each side opens at most one stream of each name. */
 const PEER_STREAMS_MAX = 2 * Object.keys(BANDWIDTH_CLASSES).length
 /**
- * The stream that each kind of frame uses. `drop` shares a stream with the tasks, so that it cannot
- * overtake them. Kinds that are not listed use the `control` stream.
+ * The stream that each kind of frame uses. `drop` cancels a job's tasks, and shares their stream so
+ * that it cannot overtake them. Kinds that are not listed use the `control` stream.
  */
 const STREAM_BY_KIND: Partial<Record<Frame['kind'], StreamName>> = {
   values: 'averages',
@@ -58,7 +60,7 @@ export class PeerStreams {
   readonly #streams = new Set<WaypostStream>()
   readonly #writers = new Map<StreamName, WritableStreamDefaultWriter<Uint8Array>>()
   #unsentBytes = 0
-  /** Once we average with the peer, we hold a direct link to it open. */
+  /** Keeps a direct link to the peer open, from the time that we open the stream `averages`. */
   #link: HeldLink | undefined
   /** Resolves once `#link` is set, or holding it has failed. */
   #linkAttempt: Promise<unknown> | undefined

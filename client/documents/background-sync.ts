@@ -35,6 +35,7 @@ class BackgroundSync {
     const { host } = documents
     this.#documents = documents
 
+    // A note is a change of the catalogue that this device has stored, but not yet merged into it.
     documents.notes.listeners.add(() => this.dispatch({ kind: 'catalogueChanged' }))
     documents.onClosedWithUnsentEdits = () => this.dispatch({ kind: 'closedWithUnsentEdits' })
     getEdges(host).on('online', (isOnline, hadFailed) => {
@@ -59,7 +60,7 @@ class BackgroundSync {
       return
     }
 
-    const nowMs = leaseClockMs()
+    const nowMs = leaseClockMs() // This clock also counts the time that the device has slept.
     for (const round of this.#schedule.receive(input, nowMs)) {
       void this.#runRound(round).then((outcome) => this.dispatch({ kind: 'roundEnded', outcome }))
     }
@@ -70,7 +71,7 @@ class BackgroundSync {
     if (wakeAtMs !== undefined) {
       const delayMs = Math.min(Math.max(0, wakeAtMs - nowMs), TIMER_MAX_MS)
       this.#timer = setTimeout(() => this.dispatch({ kind: 'wake' }), delayMs)
-      // Unlike an alarm, this timer does not keep a Node process alive.
+      // The timer must not keep a Node process alive.
       ;(this.#timer as { unref?: () => void }).unref?.()
     }
   }

@@ -40,7 +40,11 @@ export function claimEarlyDocument(waypost: Waypost, id: string): EarlyDocument 
   const early = documents?.byId.get(id)
   documents?.claimedIds.add(id)
 
-  return early?.state === 'open' && early.identityId === waypost.id ? early.retain() : undefined
+  if (early?.state !== 'open' || early.identityId !== waypost.id) {
+    return undefined
+  }
+
+  return early.retain()
 }
 
 /** Resolves to undefined if the document has to wait for the client. */
@@ -91,7 +95,12 @@ async function readIfAllowed(
 ): Promise<StoredContent | undefined> {
   try {
     const [storage, content] = await Promise.all([opening, reading])
-    return storage && content && (await mayShow(storage, content)) ? content : undefined
+    if (storage === undefined || content === undefined) {
+      return undefined
+    }
+
+    const isAllowed = await mayShow(storage, content)
+    return isAllowed ? content : undefined
   } catch (error) {
     void (await opening)?.close()
     throw error

@@ -2,8 +2,9 @@
 // this device that runs the outbox and the inbox. It tracks the links of all tabs by the device at
 // the far end, and asks the tab that owns a link to do the sending.
 //
-// A link proves a peer's identity but not its device, and a removed device still has that
-// identity's key. Where users log in, we therefore ask the edge before we trust a link.
+// A user's devices all share one identity key, and a device that the user has removed still has it.
+// A link proves only that key. Where users log in, we therefore get the edge's list of the user's
+// devices before we trust a link.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -59,9 +60,13 @@ export class DeviceLinks {
       return false
     }
 
+    // For a message, as opposed to a frame such as an acknowledgement, a cached list of several
+    // devices is not enough, because one of them may just have removed another.
+    const isMessage = frames[0]?.kind === 'content'
+    const checking = this.#isTrusted(link, { watchesRemovals: isMessage })
+
     // Checks run concurrently and can finish in any order, so a queue keeps the frames to each peer
     // in the order of the calls.
-    const checking = this.#isTrusted(link, { watchesRemovals: frames[0]?.kind === 'content' })
     return this.#sending.run(to, async () => {
       const isTrusted = await checking
       if (isTrusted) {

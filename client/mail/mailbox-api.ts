@@ -4,6 +4,10 @@
 //
 // Each of a peer's devices has a mailbox. A request names its device in `?device=`, and one that
 // names none goes to the mailbox of the peer's *first device*.
+//
+// An *envelope* is an encrypted message, and *prekeys* are the public keys with which a sender
+// encrypts its first one. A sender who knows a mailbox's *access key* counts as a contact. Any
+// other must answer a *challenge* from the edge with a proof of work.
 
 import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { type Challenge, readChallenge } from '../../protocol/core/admission/challenge.ts'
@@ -41,8 +45,9 @@ import { parseEdgeError } from '../core/internals.ts'
  * response is treated as a failed request.
  */
 const MAIL_RESPONSE_BYTES_MAX = 64 * KIB
-/** A page has up to 1 MiB of envelopes in base64url. The largest mailbox has fewer pages. */
+/** A page of a mailbox's contents has up to 1 MiB of envelopes, which base64url makes larger. */
 const PAGE_BYTES_MAX = 2 * MIB
+/** Even the largest mailbox has fewer pages than this. */
 const SCAN_PAGES_MAX = 4_096
 
 /** A put request, and the hash of its envelope. */
@@ -94,7 +99,7 @@ export class MailboxApi {
   #inFlight = new AbortController()
 
   /**
-   * `onUserDenied` is called when a closed edge or the application's `token()` refuses the user.
+   * `onUserDenied` is called when the edge or the application's `token()` refuses the user.
    * `ownDevice` is needed only for requests to this device's own mailbox.
    */
   constructor(
@@ -125,7 +130,8 @@ export class MailboxApi {
    * Puts envelopes into a mailbox. The request does not identify its sender, and has no content
    * type so that browsers skip the CORS preflight. The response must echo each envelope's id, which
    * shows that it came from a server that received the envelope. A refusal applies to the first
-   * envelope.
+   * envelope. With `listVersion`, the edge refuses the request if the recipient's list of devices
+   * no longer has that version.
    */
   async put(
     mailbox: DeviceAddress,
@@ -256,8 +262,8 @@ export class MailboxApi {
   }
 
   /**
-   * Lets the senders of these envelopes find out that we could not decrypt them. If this fails,
-   * their next envelope is reported.
+   * Lets the senders of these envelopes find out that we could not decrypt them. A failed request
+   * is not repeated, because we report their next unreadable envelope too.
    */
   reportUnreadable(owner: DeviceAddress, ids: readonly Uint8Array[]): void {
     const path = `messages/${ids.map(toBase64url).join()}?unreadable=1`
@@ -293,8 +299,8 @@ export class MailboxApi {
       throw new Error(`${failure} did not answer`)
     }
 
-    const reason = parseEdgeError(answer.body).message ?? 'no reason given'
     if (answer.status >= 300) {
+      const reason = parseEdgeError(answer.body).message ?? 'no reason given'
       throw new Error(`${failure} answered with status ${answer.status}: ${reason}`)
     }
   }
@@ -367,7 +373,7 @@ function readRefusalReason(answer: Answer | undefined): PutRefusal['reason'] {
     return 'unreachable'
   }
 
-  const { code } = parseEdgeError(answer?.body)
+  const { code } = parseEdgeError(answer.body)
   if (code === 'devices-changed') {
     return code
   }

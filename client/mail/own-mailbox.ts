@@ -117,14 +117,15 @@ export class OwnMailbox {
 
     if (this.#connection !== undefined) {
       const { client } = this.#connection
-      client.ack(ids.filter((id) => client.held.has(toBase64url(id))))
+      const idsFromThisMailbox = ids.filter((id) => client.held.has(toBase64url(id)))
+      client.ack(idsFromThisMailbox)
       client.flush()
     }
   }
 
   /**
-   * Rotates the prekeys if that is due. It also sets the access key again, which tells the edge
-   * that this device is still in use.
+   * Rotates the prekeys if that is due. It also uploads the mailbox's access key (by which the edge
+   * recognizes our contacts) again, which tells the edge that this device is still in use.
    */
   refreshKeys(): void {
     this.#prekeys.markAccessKeyDue()
@@ -142,7 +143,7 @@ export class OwnMailbox {
 
   #createClient(socket: FeatureSocket): MailboxClient {
     return new MailboxClient(socket, {
-      onReady: (_stored, oneTimeLeft) => {
+      onReady: (_envelopeCount, oneTimeLeft) => {
         this.#listener.onConnected()
         this.#isSocketConnected = true
         this.#prekeys.beginConnection(oneTimeLeft)

@@ -1,4 +1,6 @@
-// The chunk of the feature `calls`, which carries the audio and video that applications share.
+// Sets up the feature `calls`, which carries the audio and video that applications share. It
+// implements `addMedia`, and passes the peers' messages to `Calls` (calls.ts). index.ts loads this
+// file on demand.
 
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -39,7 +41,8 @@ export function open(waypost: Waypost): void {
     return
   }
 
-  openConnections(waypost) // It makes streams yield to calls.
+  // That feature slows down bulk transfers, such as files, so that they do not delay a call.
+  openConnections(waypost)
 
   getRooms(host).onMembersChange(() => calls?.updateCalls())
   host.peers.onMessage((from, bytes) => getCalls().receive(from, bytes))

@@ -42,17 +42,18 @@ export interface PublisherPorts {
   trace(message: TopicMessage, sent: Promise<void>): void
 }
 
-/** The pause before an announcement that has failed is tried again. */
+/** The pause before `announceLastMessage` tries again. */
 const ANNOUNCE_RETRY_MS = 1_000
 
+/** One message on its way. We resolve or reject its promise when we know the outcome. */
 interface OutgoingMessage extends PromiseWithResolvers<void> {
   /** The encoded value, before compression and encryption. */
   readonly plain: Uint8Array
   readonly flags: Omit<MessageFlags, 'isCompressed'>
   /** Aborted when the caller stops waiting. */
-  ended?: AbortSignal
-  /** Settles like the call of `send`. */
-  sent?: Promise<void>
+  callSignal?: AbortSignal
+  /** What the caller waits for. Unlike `promise`, it also rejects on a timeout or an abort. */
+  callResult?: Promise<void>
   /** Undefined until the message has been signed. */
   id?: string
   /** The id that the message had first, if it has been signed again with a new timestamp. */
@@ -160,17 +161,17 @@ export class Publisher {
       closed,
       timeoutError: () => timeoutError(timeoutMs, outgoing),
     }
-    const sent = within('send', limits, (ended) => {
-      outgoing.ended = ended
+    const callResult = within('send', limits, (callSignal) => {
+      outgoing.callSignal = callSignal
       this.#signInTurn(outgoing)
       return outgoing.promise
     })
 
-    this.#pending.add(sent)
-    outgoing.sent = sent
+    this.#pending.add(callResult)
+    outgoing.callResult = callResult
 
-    await sent.finally(() => {
-      this.#pending.delete(sent)
+    await callResult.finally(() => {
+      this.#pending.delete(callResult)
 
       // A message that still awaits its outcome has timed out or was aborted.
       const { id } = outgoing
@@ -204,7 +205,7 @@ export class Publisher {
       originalId,
     })
 
-    if (outgoing.ended?.aborted) {
+    if (outgoing.callSignal?.aborted) {
       return
     }
 
@@ -217,8 +218,8 @@ export class Publisher {
       this.#predecessors.push(id)
     }
 
-    if (outgoing.sent !== undefined) {
-      this.#ports.trace(signed.message, outgoing.sent)
+    if (outgoing.callResult !== undefined) {
+      this.#ports.trace(signed.message, outgoing.callResult)
     }
 
     dispatch({ kind: 'publish', ...signed })

@@ -1,5 +1,6 @@
-// What keeps visitors apart. Each browser has one room, one document and two identities, and uses
-// them again on every visit, so reloading the page stores nothing new here or at the edge.
+// Keeps the playground's visitors apart. Each browser has one room, one document and two identities
+// (the users Ada and Bob). It uses them again on every visit, so reloading the page stores nothing
+// new here or at the edge.
 
 export interface Visit {
   readonly edge: string

@@ -30,8 +30,9 @@ export class ShareList {
   }
 
   /**
-   * Stores a share, and sends it to the user's connected devices. Resolves to
-   * false if too many shares are waiting already. Rejects if the sender's budget is used up.
+   * Stores a share, and sends it to the user's connected devices. Resolves to false if too many
+   * shares are waiting already. Rejects if the sender's budget is used up. With `isNewObject`, the
+   * catalogue is still empty, and the sender also pays the cost of a new document.
    */
   async put(
     share: Share,
@@ -45,7 +46,8 @@ export class ShareList {
       return mayAddShare(fromSender.length, all.length)
     }
 
-    if (storage.kv.get(shareKey(share)) !== undefined) {
+    const isAlreadyStored = storage.kv.get(shareKey(share)) !== undefined
+    if (isAlreadyStored) {
       return true
     }
 
@@ -82,7 +84,7 @@ export class ShareList {
       this.#ctx.storage.kv.delete(shareKey(share))
       this.#ctx.waitUntil(this.#budget.release(shareFrame(share).length))
 
-      // An empty share means a deletion.
+      // The devices take a share without content to mean that it has been deleted.
       this.#announce(shareFrame({ ...share, sealed: NO_BYTES }))
     }
   }

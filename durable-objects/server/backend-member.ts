@@ -22,6 +22,7 @@ export class BackendMember extends EdgeObject<MemberHost['env'] & ServiceEnv> {
       env: this.env,
       store: new ObjectStore(this.ctx.storage),
       safeguard: this.#createSafeguard(),
+      // This id changes whenever the object is restored from a backup.
       restoreId: this.ctx.storage.kv.get<string>(RESTORE_KEY) ?? '',
       setAlarm: (atMs) => this.#setAlarm(atMs),
     }),
@@ -42,8 +43,9 @@ export class BackendMember extends EdgeObject<MemberHost['env'] & ServiceEnv> {
   probe(): void {}
 
   /**
-   * Keeps the backend's secret and its list of rooms in the user directory, where they survive a
-   * loss of this object. No route offers these calls, so not even TOKEN_SECRET reveals the secret.
+   * Keeps the secret of the member's identity, and its list of rooms, in the user directory. There
+   * they survive a loss of this object. No HTTP route offers these calls, so even someone who can
+   * sign tokens cannot read the secret.
    */
   #createSafeguard(): Safeguard {
     const shard = () => directoryShard(this.env, this.#network, SERVER_USER_ID)

@@ -80,8 +80,9 @@ const TYPES = {
 } as const
 
 /**
- * Why the edge has denied a key: it is not in the roster, its slot has ended, its membership has
- * moved to another key, or it belongs to a group whose role is not the one in the user's token.
+ * Why the edge has denied a key: it is not in the roster, its membership has ended, or its
+ * membership has moved to another key. In a room's document, everyone with the same role shares one
+ * membership, and `wrong-role` means that the user's token has a different role.
  */
 export const DENIALS = ['unknown', 'removed', 'replaced', 'wrong-role'] as const
 export type Denial = (typeof DENIALS)[number]

@@ -16,8 +16,8 @@ export const DOCUMENT_BYTES_MAX = /* @__PURE__ */ integer(
  */
 export const DOCUMENT_CHECKPOINT_ENTRIES = 500
 /**
- * A device that is in use checks each of its closed documents at least this often. The edge's
- * expiry is 180 days longer, so that a user can stay away for that long.
+ * A device that is in use checks each of its closed documents at least this often. By default the
+ * edge keeps an unused document 180 days longer, so that a user can stay away for that long.
  */
 export const DOCUMENT_KEEP_ALIVE_MS = 90 * DAY_MS
 export const DOCUMENT_IDLE_MS = /* @__PURE__ */ integer(
@@ -40,7 +40,7 @@ export const UNDELETE_PERIOD_MS = 7 * DAY_MS
 export const REMOVAL_PAUSE_MS = 10_000
 /**
  * Maximum size of a checkpoint or a large edit. A larger edit stays on its device with the problem
- * `over-quota`.
+ * `too-large`.
  */
 export const BLOB_BYTES_MAX = 16 * MIB
 /**

@@ -2,7 +2,8 @@
 // and the client both use this class, so they reach the same decisions.
 //
 // Each member or invitation has a numbered *slot*, which holds its public keys and role. Every
-// removal starts a new *epoch* with new keys. The roster's *version* is its number of entries.
+// removal starts a new *epoch* with new keys (a *rotation*). A *key envelope* holds an epoch's
+// keys, encrypted for one slot. The roster's *version* is its number of entries.
 //
 // An entry is added in two steps: `check` returns the change that it would make (roster-rules.ts),
 // and `apply` makes that change. In between, crypto/signatures.ts verifies the signatures.
@@ -14,6 +15,7 @@ import { copiesAccessHash, decideChange, isChangeOfKey } from './roster-rules.ts
 import type { EnvelopeLocation, RosterChange, RosterSlot } from './roster-slot.ts'
 
 interface Epoch {
+  /** The first roster version of this epoch. */
   readonly since: number
   /** The previous epoch's read key, encrypted with this epoch's key. */
   readonly previousKey?: Uint8Array
@@ -59,7 +61,10 @@ export class DocumentRoster {
     return this.entries.filter(({ kind }) => kind === 'delete').length
   }
 
-  /** True for a room's document. Its creator stays the only admin, and adds only groups. */
+  /**
+   * True for a room's document. Its creator stays the only admin, and adds only *groups*: slots
+   * that are shared by everyone with the same role. The first group follows the creation entry.
+   */
   get hasGroups(): boolean {
     return this.entries[1]?.kind === 'group'
   }
@@ -89,9 +94,9 @@ export class DocumentRoster {
   // ---- key envelopes ----------------------------------------------------------------------------
 
   /**
-   * The version up to which no key envelope of the current epoch is missing. Such an envelope holds
-   * the epoch's keys, encrypted for one slot. An entry is valid without its envelopes, so whoever
-   * passes it on can leave them out. Devices and the edge compare this number to fill their gaps.
+   * The version up to which we have every key envelope of the current epoch. An entry is valid
+   * without its envelopes, so whoever passes it on can leave them out. Devices and the edge compare
+   * this number to fill their gaps.
    */
   get completeVersion(): number {
     return Math.min(this.version, ...this.missingEnvelopes.map(({ version }) => version))
@@ -212,6 +217,9 @@ export class DocumentRoster {
     }
 
     body.end()
+
+    // The edge identifies members by their access hashes, so a new slot with another member's hash
+    // could take over that member's sockets.
     return copiesAccessHash(this, change) ? undefined : change
   }
 
@@ -270,9 +278,11 @@ export class DocumentRoster {
       return false
     }
 
-    // Drop the slots that the discarded entries added, and reopen those that they ended.
     this.entries.length = length
-    this.slots.length = this.slots.findLastIndex(({ since }) => since <= length) + 1
+
+    // Drop the slots that the discarded entries added, and reopen those that they ended.
+    const lastKeptSlot = this.slots.findLastIndex(({ since }) => since <= length)
+    this.slots.length = lastKeptSlot + 1
 
     for (const slot of this.slots) {
       if (slot.until > length) {

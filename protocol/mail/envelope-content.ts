@@ -50,9 +50,12 @@ export const PART = t.checked(
 export type Part = t.Infer<typeof PART>
 
 const CONTENT = t.record({
-  /** The sender's access key, with which the recipient can answer without a proof of work. */
+  /** The key to the sender's mailbox, with which the recipient can answer without proof of work. */
   accessKey: maybe(t.bytes(ACCESS_KEY_BYTES)),
-  /** Shows that the sending device also knows another session (see `deviceProof`). */
+  /**
+   * Two devices may each have begun an encrypted session with the other. This hash of both session
+   * ids shows that the same device is in both (see `deviceProof`).
+   */
   proof: maybe(t.bytes(32)),
   /** Missing if the envelope is an empty reply, which only gives the session new keys. */
   part: t.optional(PART),

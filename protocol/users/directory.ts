@@ -48,7 +48,10 @@ export const NOTE_BYTES_MAX = 4 * KIB
  */
 export const PREVIOUS_IDS_MAX = 32
 
-/** The cost of writing an entry and its reverse entry, and of listing both objects for backups. */
+/**
+ * The cost of writing an entry and its *reverse entry* (from the peer id back to the user), and of
+ * listing both of their shards for backups.
+ */
 export function entryCost(bytes: number) {
   return { rows: 6, bytes: KIB + bytes, retentionDays: RETENTION_DAYS_MAX }
 }
@@ -89,13 +92,13 @@ export interface UserStanding {
   readonly logins: Logins
 }
 
-/** A token of an ended login is refused even if it is newer than the revocation that ended it. */
+/** True if the token was issued before the user's last revocation, or its login has ended. */
 export function isRevoked({ issuedAtMs, loggedInAtMs }: Grant, standing: UserStanding): boolean {
   const hasLoginEnded = loggedInAtMs !== undefined && hasEnded(standing.logins, loggedInAtMs)
   return hasLoginEnded || issuedAtMs < standing.tokensFromMs
 }
 
-/** The context in which an identity signs its sealing key. */
+/** The context in which an identity signs its *sealing key*, to which others can encrypt. */
 export const SEALING_KEY_CONTEXT = utf8('waypost/1 user sealing key')
 
 /**

@@ -34,7 +34,11 @@ export interface RosterListing {
 /** The methods of the mailbox object that the Worker calls. */
 export interface MailboxStub extends LeaseStub {
   fetch(request: Request): Promise<Response>
-  /** Stores a batch of envelopes. `audience` names this edge, and `address` hashes the sender's. */
+  /**
+   * Stores a batch of envelopes (encrypted messages). `audience` is a hash of the edge's origin and
+   * the network, to which a sender's proof of work is bound. `address` stands for the sender's IP
+   * address. `isFromBackend` is true if the sender is the application's server.
+   */
   put(
     audience: Uint8Array,
     batch: Uint8Array,
@@ -71,7 +75,10 @@ export interface MailboxStub extends LeaseStub {
   announce(frame: Uint8Array): Promise<void>
   /** Closes the owner's socket, and deletes the envelopes and prekeys. */
   vacate(reason: 'device-removed' | 'identity-replaced' | 'superseded'): Promise<void>
-  /** Vacates the mailbox, once, for the device that enrolled at this time. */
+  /**
+   * Empties the mailbox for a new device that takes it over from another. A repeated call with the
+   * same enrolment time does nothing, so that it does not delete the new device's own mail.
+   */
   clearFor(enrolledAtMs: number): Promise<void>
   /** Records in the roster that `clearFor` has succeeded for this device. */
   markCleared(device: string): Promise<void>

@@ -1,7 +1,9 @@
 // Counts the requests of this isolate by region and cause, and reports them to the metrics service
-// together with the direct attempts that clients have reported. An isolate may be evicted after any
-// request. The first request that has something to report therefore stays alive for a while through
-// `waitUntil`, and then sends (*flushes*) all that has been collected. No response waits for that.
+// together with the outcomes of clients' attempts to connect directly to each other.
+//
+// An isolate may be evicted after any request. The first request that has something to report
+// therefore stays alive for a while through `waitUntil`, and then sends (*flushes*) all that has
+// been collected. No response waits for that.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
@@ -33,11 +35,13 @@ export const FLUSH_AFTER_MS = 20_000
  */
 const MONITORING_URL = /^\w+:\/\/[^/]+\/(?:network\/|(?:health|metrics)(?:\?|$))/
 
-/**
- * The attempts at direct connections that clients have reported since the last flush, and the kinds
- * of attempt that they should skip. attempts.ts adds to `waiting`, and `flushMetrics` empties it.
- */
-export const directAttempts = { waiting: [] as Attempt[], rarelyWorking: kindsByProvider([]) }
+export const directAttempts = {
+  /** The attempts that clients have reported. attempts.ts adds them, and a flush removes them. */
+  waiting: [] as Attempt[],
+  /** For each internet provider, the kinds of attempt to skip. Each flush replaces this. */
+  rarelyWorking: kindsByProvider([]),
+}
+
 /** When the next report is due, or 0 if there is nothing to report. */
 let flushAtMs = 0
 
@@ -99,13 +103,13 @@ function scheduleFlush({ request, env, context }: Exchange): void {
   flushAtMs = atMs
 
   const flush = async () => {
-    // Storing the report is charged to the storage budget of the request that scheduled it.
-    // Determining that request's account, its *payer*, fails only if the edge's settings are
-    // invalid.
+    // The report is charged to the storage budget of whoever made this request (its *payer*).
+    // Looking that up fails only if the edge's settings are invalid.
     const payer = await getRequestPayer(request, env).catch(() => UNATTRIBUTED_PAYER)
 
-    // An operator's request may have sent the report early.
-    if (flushAtMs === atMs) {
+    // Meanwhile, an operator's request may have called `flushMetrics` and sent the report early.
+    const isStillScheduled = flushAtMs === atMs
+    if (isStillScheduled) {
       await flushMetrics(env, payer)
     }
   }
@@ -126,10 +130,11 @@ export async function flushMetrics(env: Env, payer?: Payer): Promise<void> {
   const { counts } = unreported
   unreported.counts = {}
 
-  const pairs = await metricsService(env)
+  // The service answers with the pairs of providers and NAT types that rarely connect directly.
+  const pairsToSkip = await metricsService(env)
     .reportIsolate(counts, directAttempts.waiting.splice(0), payer)
     .catch(logFailure('reporting metrics'))
-  directAttempts.rarelyWorking = kindsByProvider(pairs ?? [])
+  directAttempts.rarelyWorking = kindsByProvider(pairsToSkip ?? [])
 }
 
 /** Returns the interval at which clients and rooms send reports, or 0 if reporting is disabled. */

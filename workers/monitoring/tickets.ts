@@ -1,10 +1,12 @@
 // Signs and verifies the tickets that prove where on the internet a client is.
 //
-// Clients could lie about their providers, so the bootstrap response gives each *endpoint* (one
-// running client, such as a tab) a signed *ticket* that names its provider and address prefix. A
-// client passes its ticket to the peer, and the peer includes that ticket when it reports the
-// attempt. As a result, neither end can claim a different provider, or report on behalf of many
-// networks. A ticket is bound to `tab`, the connection id of its endpoint.
+// Clients report whether their attempts to connect directly succeed, so the edge learns between
+// which internet providers that rarely works (attempts.ts). A client could lie about either end's
+// provider, or report on behalf of many networks.
+//
+// The edge therefore gives each *endpoint* (one running client, such as a tab) a signed *ticket*
+// that names its provider and address prefix. The endpoint passes it to its peer, which includes it
+// in the report. A ticket is bound to `tab`, the connection id of its endpoint.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

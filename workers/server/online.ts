@@ -32,8 +32,8 @@ async function listOnline(c: EdgeContext): Promise<Response> {
   // A user with several tabs or devices is listed once, and so is a guest's peer id. The
   // application's own server is left out.
   const users = new Map<string, OnlineUser>()
-  for (const { peer, user } of members) {
-    const online: OnlineUser = { id: peerIdText(peer), ...JSON.parse(user) }
+  for (const { peer, user: userJson } of members) {
+    const online: OnlineUser = { id: peerIdText(peer), ...JSON.parse(userJson) }
     const key = online.userId === undefined ? `peer ${online.id}` : `user ${online.userId}`
 
     if (online.userId !== SERVER_USER_ID) {

@@ -20,14 +20,15 @@ export async function findUser(c: EdgeContext): Promise<Response> {
     return c.json({ isGuest: true })
   }
 
-  // A client automatically looks up the user of every peer that it deals with. If its token allows
-  // no lookups, we answer that the peer is unknown instead of returning an error.
+  // A token that allows no lookups by user id allows none by peer id either.
   const allowed = allowedLookups(access)
-  if (!allowed.byUser && peer) {
-    return c.json({})
-  }
-
   if (!allowed.byUser) {
+    // A client automatically looks up the user of every peer that it deals with, so we answer that
+    // the peer is unknown instead of returning an error.
+    if (peer) {
+      return c.json({})
+    }
+
     const message = "looking up users needs the right 'mail', or a `userId` with a room or document"
     return refuse(c, 403, 'not-allowed', message)
   }
@@ -60,7 +61,7 @@ async function findByPeer(
     return c.json({ deviceId })
   }
 
-  // A peer without a user is either a guest, whose token names none, or has not enrolled yet.
+  // A peer without a user is either a guest, whose token names none, or not in the directory yet.
   if (entry === undefined) {
     return c.json({ isGuest: await getUserShard(c, peer).isGuest(peer) })
   }

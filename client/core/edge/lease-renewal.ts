@@ -62,7 +62,9 @@ export function scheduleRenewal(
       room,
       signal: AbortSignal.any([signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]),
     })
-    const isRefused = await renewal.then(
+
+    // Either the edge's response denies the user access, or the request fails with `not-allowed`.
+    const denial = await renewal.then(
       readDenial,
       // Other failures are retried. If the lease ends first, the edge closes the socket, and the
       // attempt to reconnect reports the cause.
@@ -73,7 +75,7 @@ export function scheduleRenewal(
       return
     }
 
-    if (isRefused) {
+    if (denial) {
       onRefused()
     } else {
       alarm = setAlarm(nowMs() + backoffMs(retries++, RETRY_BASE_MS, RETRY_MAX_MS), renew)

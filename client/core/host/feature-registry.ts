@@ -83,8 +83,8 @@ export function watchSends(host: FeatureHost, listener: SendListener): () => voi
 
   sendListeners.add(listener)
   client.channels.onSend = (...call) => {
-    for (const each of sendListeners) {
-      each(...call)
+    for (const sendListener of sendListeners) {
+      sendListener(...call)
     }
   }
 
@@ -110,8 +110,11 @@ export function getRegistry(client: WaypostClient): FeatureRegistry {
 
 class FeatureRegistry implements ClientFeatures {
   readonly extensions: Extensions = {}
+  /** Called on every change of a link. link-control.ts adds to this list. */
   readonly linkHandlers: ((endpoint: Endpoint) => void)[] = []
+  /** Called when a room's members have changed. application-rooms.ts adds to this list. */
   readonly memberHandlers: (() => void)[] = []
+  /** The listeners that were passed to `watchSends`. */
   readonly sendListeners = new Set<SendListener>()
   /** For each extension, the name of the feature that supplies it. */
   readonly #suppliers = new Map<string, string>()
@@ -238,11 +241,10 @@ class FeatureRegistry implements ClientFeatures {
     const link = links.all.get(connectionId)
     const access = link?.featureAccess
 
-    // We know no rights for an endpoint that has never shared a room with us. If the edge does not
-    // restrict access, that does not matter. If it does, we allow such an endpoint only if it is
-    // visible to the application.
-    const isAllowedWithoutRights = link?.isVisible || !links.hasSeenRights
-    const isAllowed = access ? !lacks({ access }, DENIED[right]) : isAllowedWithoutRights
+    // A room reports its members' rights only if the edge restricts access. Without such a report,
+    // we allow an endpoint if it is visible, or if we have seen no sign of such a restriction.
+    const isAllowedByDefault = link?.isVisible || !links.hasSeenRights
+    const isAllowed = access ? !lacks({ access }, DENIED[right]) : isAllowedByDefault
     if (!isAllowed) {
       this.#client.dropped('not-allowed')
     }
@@ -300,7 +302,8 @@ class FeatureRegistry implements ClientFeatures {
     }
 
     const isConnected = isUsableByFeatures(link) && !link.isClosed
-    if (this.#connected.has(link) === isConnected) {
+    const wasConnected = this.#connected.has(link)
+    if (isConnected === wasConnected) {
       return
     }
 

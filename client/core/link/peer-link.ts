@@ -90,19 +90,39 @@ export class PeerLink implements Endpoint, ConnectableLink {
   declare readonly id: PeerId
   declare readonly connectionId: string
   readonly settings: PeerLinkSettings
+
+  // Other classes record what they learn about the endpoint in the next five fields.
+
   /**
    * True once the application is in a room with the endpoint. Until then, only features use the
    * link. `Links.reveal` sets this.
    */
   isVisible = false
+  /** True while only circuits vouch for the endpoint's id. `Links` and `Circuit` set this. */
+  declare isUnverified: boolean
+  /** `ActiveRoom` sets this at each departure: true unless a lost connection was the cause. */
+  hasLeft = false
+  /** The circuit through which the endpoint is known to answer. `Circuit.confirm` sets this. */
+  declare confirmedCircuit: { unanswered(): void } | undefined
+  /**
+   * Measures reliability and bandwidth. `attachMeter` sets this when the features load, so that its
+   * code is not in the core.
+   */
+  declare meter:
+    | { track(bytes: number, sending: Promise<LinkVia>): void; read(): LinkQuality }
+    | undefined
+
+  // Only this class changes the remaining fields.
+
+  isClosed = false
+  /** When we last sent a datagram. */
+  datagramAtMs = 0
   /** The rights that apply while the endpoint is in none of the application's rooms. */
   #accessOutsideRooms: Endpoint['access']
   /** The rights that the endpoint had when it left its last room, including hidden rooms. */
   #lastAccess: Endpoint['access']
   readonly #options: PeerLinkOptions
   readonly #listener: LinkListener
-  /** True while only circuits vouch for the endpoint's id. `Links` and `Circuit` set this. */
-  declare isUnverified: boolean
   /** Maps each room that the endpoint is in to the path through that room, if one is available. */
   readonly #rooms = new Map<Relay, RelayPath | undefined>()
   readonly #machine: LinkMachine
@@ -117,20 +137,6 @@ export class PeerLink implements Endpoint, ConnectableLink {
   #connectAlarm: Alarm | undefined
   /** Until this time we make no offer, because we expect one from the endpoint. */
   #awaitsOfferUntilMs = 0
-  isClosed = false
-  /** `ActiveRoom` sets this at each departure: true unless a lost connection was the cause. */
-  hasLeft = false
-  /** The circuit through which the endpoint is known to answer. `Circuit.confirm` sets this. */
-  declare confirmedCircuit: { unanswered(): void } | undefined
-  /** When we last sent a datagram. */
-  datagramAtMs = 0
-  /**
-   * Measures reliability and bandwidth. It is attached when the features load, so that its code is
-   * not in the core.
-   */
-  declare meter:
-    | { track(bytes: number, sending: Promise<LinkVia>): void; read(): LinkQuality }
-    | undefined
 
   constructor(options: PeerLinkOptions, listener: LinkListener) {
     this.id = options.endpoint.id

@@ -154,7 +154,8 @@ export class KeySession {
     }
 
     return this.#sealQueues[content.kind].run(async () => {
-      // A member may be banned while we encrypt. The frame is then sealed again, under a new key.
+      // The key may become unusable while we encrypt, for example because a member that has it is
+      // banned. The frame is then sealed again, under a new key.
       let frame = await this.#sealOnce(content, options)
       while (frame !== undefined && !this.#isSendable(frame, options)) {
         frame = await this.#sealOnce(content, options)
@@ -201,6 +202,8 @@ export class KeySession {
     this.#keyWaiters.set(token, (choice) => {
       this.#keyWaiters.delete(token)
       signal?.removeEventListener('abort', cancel)
+
+      // There is no key if the frame was cancelled, or if the machine has decided to drop it.
       sealed.resolve(choice?.key && this.#cipher.seal(choice.key, content, choice.seen))
     })
 

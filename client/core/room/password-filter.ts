@@ -75,7 +75,7 @@ export async function joinWithPassword(room: ProtectedRoom, owner: FilterOwner):
   connection.dispatch({
     kind: 'identify',
     credentials: membership.credentials,
-    audience: deriveAudience(key),
+    audience: deriveAudience(key), // The edge groups the members that share a password by this.
   })
 
   await connection.start()
@@ -119,6 +119,7 @@ class PasswordFilter implements ConnectionListener {
     return new WaypostError('timeout', `the members of '${name}' did not confirm the password`)
   }
 
+  /** Returns true if the member's link may be used. If not, it also asks for the link proof. */
   permitsLink(member: string): boolean {
     const isPermitted = this.#machine.permitsLink(member)
     this.#requestLinkProof(member)

@@ -31,11 +31,15 @@ export class Reservations {
     return Date.now() < untilMs ? owner : undefined
   }
 
-  /** Reserves the id of a connected client, in case the object crashes. */
+  /**
+   * Reserves an id, without an expiry, while its client is still connected. If the object crashes,
+   * it has no chance to do that when the socket is lost.
+   */
   reserve(id: string, owner: string): void {
     this.#kv.put(id, { owner })
   }
 
+  /** Reserves the id of a client that has been disconnected, so that it has time to return. */
   reserveBriefly(id: string, owner: string): void {
     this.#kv.put(id, { owner, untilMs: Date.now() + PEERJS_RESERVED_MS })
   }

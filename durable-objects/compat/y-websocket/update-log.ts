@@ -20,6 +20,7 @@ const MERGED_ROW_BYTES_MAX = 4 * KIB
 export class UpdateLog {
   readonly #storage: DurableObjectStorage
   readonly #tables: Tables
+  /** The number of stored updates. Those that were merged into one row count as one. */
   updateCount = 0
   /**
    * The last row, which new changes can be merged into. Nothing is merged into the first update,
@@ -61,6 +62,7 @@ export class UpdateLog {
 
   /** Returns the cost of storing an update in rows of its own, as `replace` does. */
   rowsToInsert(update: Uint8Array): number {
+    // Each row is written twice: once now, and once when it is deleted.
     return 2 * Math.ceil(update.length / UPDATE_ROW_BYTES_MAX)
   }
 

@@ -1,15 +1,15 @@
 // The configuration, inputs and effects of the connection manager, which decides which direct links
 // a client keeps open.
 //
-// A *holder* is a feature, or a call of `hold()`, that asks for a link to stay open. Peers are
-// identified by their endpoint keys.
+// A *holder* is a feature, or a call of `hold()`, that asks for a link to stay open. A `peer` is
+// a string made of the peer id and the connection id of one running client.
 
 import type { ConnectionSettings } from '../settings.ts'
 
 /** A link is `suspected` while it is open but silent. It may still recover. */
 export type LinkState = 'up' | 'suspected' | 'failed'
 
-/** The state of a direct connection or circuit that is open or connecting. */
+/** The state of a link that is open or connecting, directly or through a third peer. */
 export interface LinkReport {
   readonly peer: string
   readonly isUp: boolean

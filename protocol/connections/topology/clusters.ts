@@ -1,7 +1,9 @@
-// Divides a group into clusters of peers with short round trips between them, and chooses the hubs
-// of each cluster. No peer coordinates this. Every member publishes a *placement* in the group's
-// roster (its member list). The placement holds its network coordinate (coordinates.ts) and, for a
-// hub, its load. All members derive the same clusters and hubs from that roster.
+// Divides a *group* (a room of about a hundred peers) into clusters with short round trips, and
+// chooses each cluster's *hubs*, the members to which the others link first.
+//
+// No peer coordinates this. Every member publishes a *placement* in the group's roster (its member
+// list). The placement holds its network coordinate (coordinates.ts) and, for a hub, its load. All
+// members derive the same clusters and hubs from that roster.
 //
 // The members that may be hubs are ranked, with the application's preferred peers first and the
 // rest from oldest to youngest (group.ts). The best `hubsMin` of a cluster are always hubs. While
@@ -9,9 +11,6 @@
 // placement. While it is low, the last hub steps down in the same way. Such a claim counts only if
 // the member's rank is within half the cluster's size, so a newcomer cannot appoint itself. A hub
 // that steps down keeps its links until the topology machine's periodic rounds replace them.
-//
-// A *hub* is a member to which the others in its cluster link first. A *group* is the room in which
-// about a hundred peers of an overlay meet.
 
 import { clusterByRoundTrip } from '../clustering.ts'
 import type { Placement } from '../frames.ts'
@@ -91,7 +90,8 @@ export function byJoinTime(a: OverlayMember, b: OverlayMember): number {
  */
 export function shouldBeHub(peer: string, cluster: Cluster, settings: ConnectionSettings): boolean {
   const { candidates, hubs, loadPercent } = cluster
-  if (!hubs.some((hub) => hub.peer === peer)) {
+  const isHub = hubs.some((hub) => hub.peer === peer)
+  if (!isHub) {
     const next = candidates.find((candidate) => !hubs.includes(candidate))
     return next?.peer === peer && loadPercent > settings.hubPromotePercent
   }

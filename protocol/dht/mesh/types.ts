@@ -1,6 +1,8 @@
 // The configuration, inputs and effects of the mesh machine (machine.ts). The mesh is the
 // peer-to-peer half of the DHT, in which each node forwards requests to its linked *neighbours*.
 // The *host* is the code that runs the machine, sends its messages and verifies signatures for it.
+//
+// A lookup sends its request along several *paths* in parallel, because any one of them may fail.
 
 import type { DropReason } from '../../core/base/drops.ts'
 import type { Machine, Random, ToWallClock } from '../../core/base/machine-interface.ts'
@@ -131,7 +133,7 @@ export type MeshEffect =
   | { readonly kind: 'found'; readonly lookup: number; readonly item: VerifiedItem }
   /** A lookup that the host started has ended. */
   | { readonly kind: 'done'; readonly lookup: number; readonly result: LookupResult }
-  /** The mesh needs links to nodes in these buckets. */
+  /** The mesh needs links to nodes in these Kademlia buckets (ranges of distance from us). */
   | { readonly kind: 'wanted'; readonly buckets: readonly number[] }
   /**
    * The mesh does not need this link, because the bucket is full or the neighbour does not answer.

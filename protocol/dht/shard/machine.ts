@@ -5,6 +5,9 @@
 // lookups for older records. Once the parent has no rows left it is "drained", and the children
 // stop asking it.
 //
+// A Worker chooses the shard that it calls, and may reach a child whose parent has not split yet.
+// So a new child first asks its parent. Until then, `#state.parent` is `unknown`.
+//
 // Invariants
 // 1. A record that was acknowledged with `stored` can be found until it expires, either in this
 //    shard or in its parent.
@@ -83,8 +86,8 @@ export class ShardMachine<Origin, Child>
   /** Total number of requests in those calls. */
   #heldRequests = 0
   #nextToken = 0
-  /** True if the shard has been written to since its size was last checked. */
-  #hasGrown = true
+  /** Set by every write, and cleared once the shard is found to be within its size limits. */
+  #needsSizeCheck = true
   #effects: ShardEffect<Origin, Child>[] = []
 
   /** Loads the shard's state from the store, and propagates the store's errors. */
@@ -233,8 +236,10 @@ export class ShardMachine<Origin, Child>
     view: RecordView,
     nowMs: number,
   ): void {
-    // If our parent has split and we have not, the child's keys are ours, so we redirect it to us.
-    if (!this.isSplit && this.#state.parent !== 'unknown') {
+    // A child can be called before we have split. If our own parent has split (or we have none),
+    // the child's keys are still ours, so we tell it to send its caller to us.
+    const isInCharge = !this.isSplit && this.#state.parent !== 'unknown'
+    if (isInCharge) {
       return this.#redirect(call, this.#splits.redirect())
     }
 
@@ -278,7 +283,7 @@ export class ShardMachine<Origin, Child>
     try {
       const answers = hasWrites ? store.atomically(executeAll) : executeAll()
       this.#state.rowCount += quota.addedRows
-      this.#hasGrown ||= hasWrites
+      this.#needsSizeCheck ||= hasWrites
 
       for (const answer of answers) {
         if (answer.kind === 'stored' && answer.isNew) {
@@ -410,9 +415,11 @@ export class ShardMachine<Origin, Child>
     }
 
     // Reading the database's size costs as much as a `get`, so the size is checked only after
-    // writes.
-    const isTooBig = this.#hasGrown && this.#isTooBig
-    this.#hasGrown = isTooBig // If the split below fails, the next call checks again.
+    // writes. The flag stays set while the shard is too big, in case the split below fails.
+    const isTooBig = this.#needsSizeCheck && this.#isTooBig
+    if (!isTooBig) {
+      this.#needsSizeCheck = false
+    }
 
     const isTooBusy = this.#load.perSecond(nowMs) > this.#config.DHT_SPLIT_PER_SECOND
     if (isTooBig || isTooBusy) {

@@ -29,6 +29,7 @@ export const LINK_WINDOW: BatchWindow = { messages: 128, bytes: MIB }
 export const PROBE_WINDOW: BatchWindow = { messages: 1, bytes: Infinity }
 
 interface SelectionRequest {
+  /** Names the device, and says how far it has acknowledged the stream. */
   readonly cursor: DeviceCursor
   /** The batch begins after the message with this number. */
   readonly start: number
@@ -47,6 +48,8 @@ export function selectMessages(
   { to, listedThrough }: Pick<StreamRecord, 'to' | 'listedThrough'>,
   { cursor, start, window, dateMs }: SelectionRequest,
 ): SelectedMessage[] {
+  // A user who has signed out everywhere has no device. Mail can then wait for the device on which
+  // the user logs in next, but has to be encrypted to a long-term key.
   const isForNextLogin = cursor.id === nextLoginDevice(to)
   const selected: SelectedMessage[] = []
   const predecessors: Predecessor[] = []
@@ -56,10 +59,10 @@ export function selectMessages(
     const { number, expiresAtMs } = message
     const isPending = number > cursor.acknowledged && hasPlaintext(message) && expiresAtMs > dateMs
 
-    // Mail for the next login is encrypted to a long-term key. The sender must have opted in, and
-    // the edge must have said, after the message was added, that the user has no device.
-    const mayUseLongTermKey =
-      message.keepForNextLogin && !isConfirmed(message) && number <= listedThrough
+    // The sender must have opted in to the long-term key, no device may have acknowledged the
+    // message, and the edge must have confirmed the list of devices since the message was added.
+    const isDeviceListNewer = number <= listedThrough
+    const mayUseLongTermKey = message.keepForNextLogin && !isConfirmed(message) && isDeviceListNewer
     if (!isPending || (isForNextLogin && !mayUseLongTermKey)) {
       continue
     }

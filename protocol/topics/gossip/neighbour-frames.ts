@@ -2,6 +2,10 @@
 // to which it has direct links. Neighbours announce, request and push messages, and also the
 // *publisher keys* with which messages are verified.
 //
+// Messages normally arrive from the *relay* at the edge, and neighbours only announce their ids. A
+// subscriber whose relay fails asks them for whole messages (*bodies*) instead. Its *mode* says
+// which of the two it wants, and whether it forwards messages.
+//
 // A neighbour is not trusted. The work that its frames cause is charged to its rate limit, and a
 // new message is only passed on for verification. The gossip machine (machine.ts) delivers it.
 
@@ -38,7 +42,7 @@ interface Ports {
   /** The messages and keys that neighbours have announced, and that we still lack. */
   readonly wants: Wants
   readonly publisherKeys: PublisherKeys
-  /** Our own messages, for which we track whether they have reached our neighbours. */
+  /** Our own messages. An *echo* is a sign that one of them has reached a neighbour. */
   readonly outbox: Outbox
   readonly confirmations: Confirmations
   readonly emit: Emit
@@ -128,8 +132,8 @@ export class NeighbourFrames {
   ): void {
     const wasRequested = this.#ports.wants.recordAnswer(publisherKey.session, from)
     if (!wasRequested) {
-      // A late key still counts if this neighbour's message is waiting for it, because during an
-      // outage there may be no other source.
+      // We have no open request for this key. We still take it if we need it to verify a message
+      // from this neighbour, because during an outage there may be no other source.
       const isAwaited = this.#ports.publisherKeys.isAwaited(publisherKey.session, from)
       if (!isAwaited || !this.#tryCharge(neighbour, messageCost(publisherKey), nowMs)) {
         return
@@ -167,7 +171,10 @@ export class NeighbourFrames {
     return paid.ok
   }
 
-  /** Handles a whole message from a neighbour, whether or not we requested it. */
+  /**
+   * Handles a whole message from a neighbour, whether or not we requested it. It comes as
+   * `unrelayed` if subscribers might not get it from the relay, so that we should forward it.
+   */
   #onPushedMessage(
     from: string,
     neighbour: Neighbour,
@@ -176,11 +183,12 @@ export class NeighbourFrames {
   ): void {
     const { id } = message
 
-    // Answering our request improves the neighbour's score. We do not verify duplicates, so a
-    // neighbour could earn that with any bytes under a known id. We therefore ignore a duplicate
-    // unless it matches our copy exactly.
+    // `recordAnswer` credits a neighbour that answers our request. We do not verify a message that
+    // we already have, so any bytes under its id would earn that credit, unless we compare them.
     const ourCopy = this.#ports.store.get(id)
-    if (ourCopy !== undefined && ourCopy !== message && !equalBytes(ourCopy.bytes, message.bytes)) {
+    const differsFromOurCopy =
+      ourCopy !== undefined && ourCopy !== message && !equalBytes(ourCopy.bytes, message.bytes)
+    if (differsFromOurCopy) {
       return
     }
 

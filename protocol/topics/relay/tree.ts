@@ -46,7 +46,8 @@ const COUNT_REPEAT_MS = 60_000
 /** The counts that are included in every call and reply between relay objects. */
 export interface Tally {
   /**
-   * For a child, the subscribers outside its subtree. For others, those in the sender's subtree.
+   * The subscribers in the sender's subtree. A parent that reports to its child instead counts all
+   * those outside the child's subtree, so that the child can compute the size of the topic.
    */
   readonly size: number
   /** Number of objects in the sender's subtree, including the sender. */
@@ -95,16 +96,19 @@ export function hasDrifted(count: number, before: number | undefined): boolean {
   return before === undefined || Math.abs(count - before) > before * COUNT_DRIFT
 }
 
-/** Returns 1, 7, 43 and so on. */
+/** Counts the objects in a tree of this depth whose parents all have `BRANCHES_MAX` children. */
 function countObjectsInFullTree(levels: number): number {
   return levels === 1 ? 1 : 1 + BRANCHES_MAX * countObjectsInFullTree(levels - 1)
 }
 
 export class Tree {
   readonly node: string
-  /** The number of subscribers connected to this object. The relay machine keeps it up to date. */
+  /** The number of subscribers connected to this object. machine.ts keeps it up to date. */
   localSize = 0
-  /** The number of subscribers outside our subtree, as the parent or a redirect last stated it. */
+  /**
+   * The number of subscribers outside our subtree. It comes from the parent's tally, and machine.ts
+   * also sets it when a subscriber that was redirected to us brings that number along.
+   */
   outsideSize: number
   readonly #socketsMax: number
   readonly #parent: string | undefined
@@ -180,8 +184,10 @@ export class Tree {
    * published it. The sender has already forwarded it to `reachedRegions` itself.
    */
   nextHops(from: string | undefined, reachedRegions: readonly string[]): string[] {
+    // A message from our own subtree also goes to the parent, and directly to the other regions.
     const isFromBelow = from === undefined || this.#isParentOf(from)
     const above = isFromBelow && this.#parent !== undefined ? [this.#parent, ...this.#siblings] : []
+
     const below = [...this.#children.keys()].filter(
       (child) => child !== from && !reachedRegions.includes(child),
     )
@@ -315,8 +321,9 @@ export class Tree {
    */
   childToMerge(nowMs: number): string | undefined {
     for (const [node, { size, objects, retainedUntilMs }] of this.#children) {
-      const fits = objects === 1 && this.localSize + size <= this.#socketsMax * MERGE_FILL
-      if (fits && !isRegion(node) && nowMs >= retainedUntilMs) {
+      const isLeaf = objects === 1
+      const fits = this.localSize + size <= this.#socketsMax * MERGE_FILL
+      if (isLeaf && fits && !isRegion(node) && nowMs >= retainedUntilMs) {
         return node
       }
     }
@@ -373,6 +380,7 @@ export class Tree {
     return { stored: this.#stored }
   }
 
+  /** True if the children or regions have changed, or a count has drifted from the stored one. */
   #differsFrom({ children, outside, regions }: StoredTree): boolean {
     const hasChildChanged = ([node, storedSize]: StoredTree['children'][number]) => {
       const child = this.#children.get(node)

@@ -41,8 +41,8 @@ type Classes = Readonly<Record<string, string>>
 type ProbedNamespace = Namespace<{ probe(): Promise<unknown> }>
 
 export function healthRoute(features: readonly EdgeFeature[]): Route {
-  const objects: Classes = Object.assign({}, ...features.map((feature) => feature.objects))
-  const probes = Object.fromEntries(Object.values(objects).map((name) => [name, Probe]))
+  const classes: Classes = Object.assign({}, ...features.map((feature) => feature.objects))
+  const probes = Object.fromEntries(Object.values(classes).map((name) => [name, Probe]))
   const body = s.object(
     {
       status: s.oneOf(['ok', 'quota', 'unavailable', 'overloaded']),
@@ -77,7 +77,7 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
       503: s.json('A quota is used up, an object did not answer, or the edge is overloaded', body),
     },
     errors: ADMIN_ERRORS,
-    handler: (c) => serveHealth(c, objects),
+    handler: (c) => serveHealth(c, classes),
   }
 }
 
@@ -117,13 +117,16 @@ async function serveHealth(c: EdgeContext, classes: Classes): Promise<Response> 
   }
 
   const failedProbe = probes.find(({ status }) => status !== 'ok')
+
+  // There is no usage to report if the budget service has not answered.
   const { today, storedBytes } = budget.value ?? {}
+  const usage = today && { rowsToday: today.rows, bytesToday: today.bytes, storedBytes }
 
   return respond(c, failedProbe ?? budget, {
     uptimeMs,
     warning: budgetWarning(budget.value),
     objects,
-    budget: today && { rowsToday: today.rows, bytesToday: today.bytes, storedBytes },
+    budget: usage,
   })
 }
 

@@ -1,16 +1,18 @@
 // Remembers how far we have read a room's *log*, the edge's numbered sequence of joins and frames,
-// and where our membership began in it. Every frame says how far its sender had read, so a receiver
-// can tell whether the sender knew of it, and chose a key that it can have.
+// and where our membership began in it.
+//
+// Every encrypted frame says how far its sender had read the log. If the sender had not yet seen us
+// join, it used a key that is not meant for us.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { isAfter } from './position.ts'
 import type { LogPosition } from './types.ts'
 
-/** The number of the room's earlier logs whose frames we accept as sent after our join. */
+/** How many logs we remember. A position in any other log counts as before our join. */
 const KNOWN_LOGS_MAX = 8
 
 export class LogProgress {
-  /** The position of the last join or new key that we have seen. */
+  /** The position of the last join, or announcement of a new key, that we have seen. */
   lastSeen: LogPosition = { log: 0, index: 0 }
   /** Where our membership began. A restart of the edge does not end a membership. */
   #membershipStart: LogPosition = this.lastSeen
