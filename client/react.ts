@@ -85,7 +85,7 @@ const CLIENTS: HandleKind<
 
     return connecting
   },
-  showsOpening: true,
+  showsOpening: true, // Puts the promise that `open` returns into the status, as `opening`.
   watch: (waypost, onChange) => [waypost.on('close', onChange), waypost.on('status', onChange)],
   read: (waypost) =>
     closedClients.has(waypost)
@@ -204,7 +204,7 @@ const DOCUMENTS: HandleKind<
   DocumentDetails
 > = {
   open: loadAndOpenDocument,
-  openEarly: loadAndOpenDocument,
+  openEarly: loadAndOpenDocument, // Used instead of `open` if the parent is a promise.
   watch: (document, onChange) =>
     (['state', 'status', 'members'] as const).map((event) => document.on(event, onChange)),
   read: ({ state, error, role, saved, members }) => ({
@@ -221,7 +221,8 @@ const DOCUMENTS: HandleKind<
 /**
  * Opens a document while the component is mounted. The component re-renders when the document's
  * status or members change, but not on every edit. Use `useContent` or an editor to show the
- * content. After edits have been discarded, the hook opens a new copy.
+ * content. After edits have been discarded, the hook opens a new copy. A document that closes with
+ * an error of its own, such as `removed`, is still returned, so that its content can be shown.
  *
  * Given the result of `connect()`, it returns this device's copy while the client starts.
  *
@@ -249,13 +250,14 @@ export function useDocument(
   parent: Pending<Waypost | JoinedRoom>,
   ...rest: [(DocumentName | DocumentOptions | null | undefined)?, (DocumentOptions | undefined)?]
 ): [SharedDocument | undefined, HandleStatus & Partial<DocumentDetails>] {
-  const [second, third] = rest
+  const [nameOrOptions, optionsAfterName] = rest
 
   // The parent may still be a promise, so the other arguments tell the two forms apart.
-  const hasOnlyOptions = typeof second === 'object' && second !== null && !('room' in second)
+  const hasOnlyOptions =
+    typeof nameOrOptions === 'object' && nameOrOptions !== null && !('room' in nameOrOptions)
   const isForRoom = rest.length === 0 || hasOnlyOptions
-  const name = isForRoom ? ROOM_DOCUMENT : (second as DocumentName | null | undefined)
-  const options = isForRoom ? (second as DocumentOptions | undefined) : third
+  const name = isForRoom ? ROOM_DOCUMENT : (nameOrOptions as DocumentName | null | undefined)
+  const options = isForRoom ? (nameOrOptions as DocumentOptions | undefined) : optionsAfterName
 
   return useHandle(DOCUMENTS, parent, name, options)
 }
@@ -292,7 +294,6 @@ const HISTORIES: HandleKind<
   },
   watch: (history, onChange) => [history.on('change', onChange)],
   read: ({ state, error, messages }) => ({ state, error, messages }),
-  isReadableWhenClosed: true,
 }
 
 /**

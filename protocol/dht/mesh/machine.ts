@@ -68,7 +68,7 @@ export class MeshNode implements MeshMachine {
     this.#state.beginInput(nowMs, this.#toWallClock?.(nowMs) ?? nowMs)
 
     this.#applyInput(input)
-    this.#lookups.settle()
+    this.#lookups.settle() // Any input may have finished a lookup, or let it go on.
 
     return this.#state.effects
   }
