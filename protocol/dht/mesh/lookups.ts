@@ -38,8 +38,8 @@ import type { RoutingEntry } from './routing-table.ts'
 import { type ItemKind, type MeshConfig, NODE_BYTES, type VerifiedItem } from './types.ts'
 
 /**
- * The result of one path. It may contain several items to verify, but counts only once towards the
- * quorum.
+ * The result of one path. A search ends early once enough paths have a result, so a path counts
+ * only once, however many items it has returned.
  */
 interface PathResult {
   readonly hops: number
@@ -65,6 +65,7 @@ function itemsIn(answer: PathAnswer): readonly Uint8Array[] {
   return answer.kind === 'providers' ? answer.provided : []
 }
 
+/** The request that stores each kind of item: a record, or an entry that names a provider. */
 const STORE_REQUESTS = { record: 'store', provided: 'addProvider' } as const
 
 export class Lookups {
@@ -96,6 +97,7 @@ export class Lookups {
 
   // ---- starting and finishing lookups -----------------------------------------------------------
 
+  /** Searches for a key. A thorough search allows each path more detours. */
   find(hostId: number, kind: RequestKind, key: Key, isThorough: boolean): void {
     const lookup = this.#begin({
       hostId,
@@ -148,10 +150,11 @@ export class Lookups {
     const { store, links, dateMs } = this.#state
     const isNear = links.neighbours.countNearerThanUs(key) < MESH_STORING_NODES
     if (isNear && store.put(itemKind, key, item, dateMs)) {
-      lookup.copies++
+      lookup.addCopies(1)
     }
   }
 
+  /** Adds an item to those that `onWake` republishes. */
   publish(itemKind: ItemKind, key: Key, item: VerifiedItem): void {
     this.#republisher.add({ itemKind, key: key.slice(), item }, this.#state.nowMs)
   }
@@ -299,7 +302,7 @@ export class Lookups {
       onUnanswered: () => {
         openPaths.delete(path)
 
-        // The router adds each neighbour that it sends to.
+        // The router adds a neighbour to `firstHops` when it sends the request there.
         const wasSent = firstHops.size > firstHopsBefore
         if (wasSent) {
           listener.onUnanswered()
@@ -347,7 +350,7 @@ export class Lookups {
     lookup.onPathEnded(hops)
 
     if (answer.kind === 'stored') {
-      lookup.copies += Math.min(answer.copies, MESH_PATH_COPIES_MAX)
+      lookup.addCopies(Math.min(answer.copies, MESH_PATH_COPIES_MAX))
     }
 
     // A search for nodes wants this answer. For any other search, it means that nothing was found.
@@ -366,7 +369,7 @@ export class Lookups {
       if (lookup.hasItem(bytes)) {
         this.#countResult(lookup, result)
       } else {
-        lookup.verifyingCount++
+        lookup.onVerificationStarted()
         this.#state.verify(toItemKind(kind), key, bytes, (item) =>
           this.#onVerified(lookup, from, result, item),
         )
@@ -385,7 +388,7 @@ export class Lookups {
       return
     }
 
-    lookup.verifyingCount--
+    lookup.onVerificationEnded()
 
     if (item === undefined) {
       return this.#state.reject(from, 'unverified')
