@@ -98,7 +98,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       ({ publisherKey }) => {
         // A subscriber has left, and its socket's attachment is gone. Logged messages may still
         // need its publisher key, so we save the log again, which stores that key alongside it.
-        this.#savedLog.isOutdated ||= publisherKey !== undefined
+        if (publisherKey !== undefined) {
+          this.#savedLog.markOutdated()
+        }
       },
     )
 
@@ -110,7 +112,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#restore(subscriber)
 
       if (subscriber.log !== undefined) {
-        this.#savedLog.holder = socket
+        this.#savedLog.restoreHolder(socket)
       }
     }
 
@@ -307,8 +309,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     this.#restore(attachment)
-    this.#savedLog.isOutdated ||=
-      attachment.log !== undefined || attachment.publisherKey !== undefined
+    if (attachment.log !== undefined || attachment.publisherKey !== undefined) {
+      this.#savedLog.markOutdated()
+    }
 
     if (attachment.log !== undefined) {
       this.#updateCompleteness(nowMs)
@@ -415,7 +418,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     // connected here. We clear those to make space, and save the log again. That also stores the
     // subscriber's previous key, if logged messages still need it.
     subscriber.absentPublisherKeys = []
-    this.#savedLog.isOutdated = true
+    this.#savedLog.markOutdated()
 
     // An edge that requires tokens *endorses* a key by signing it, which makes the key longer. We
     // send it back, so that the publisher can present it to other peers that request it.
@@ -497,7 +500,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     this.#log.restore(call.log)
-    this.#savedLog.isOutdated = true
+    this.#savedLog.markOutdated()
   }
 
   /**
@@ -506,7 +509,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    */
   #reportLoss(call: RelayCall | undefined, nowMs: number): void {
     this.#log.completeSinceMs = Math.max(this.#log.completeSinceMs, nowMs)
-    this.#savedLog.isOutdated = true
+    this.#savedLog.markOutdated()
     this.#subscribers.writeAll([{ kind: 'missed' }])
 
     for (const node of this.tree.nextHops(call?.from, call?.regions ?? [])) {
@@ -530,7 +533,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     this.#log.add(message, nowMs)
-    this.#savedLog.isOutdated ||= message.isReliable
+    if (message.isReliable) {
+      this.#savedLog.markOutdated()
+    }
+
     this.#batcher.add(queued)
     this.messageCount++
   }
