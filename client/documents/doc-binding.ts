@@ -56,6 +56,8 @@ export class DocBinding {
 
   apply(updates: readonly Uint8Array[], source: UpdateSource): void {
     const { doc, device, origin, isClosed, onError } = this.#options
+
+    // An opaque copy is the application server's, which never applies a document's content.
     if (isClosed() || device.isOpaque || updates.length === 0) {
       return
     }
@@ -71,6 +73,7 @@ export class DocBinding {
     this.#applyingFrom = undefined
     this.#detectDamage()
 
+    // Remove the stored updates that cause the damage, so that the document can be opened again.
     if (this.isDamaged) {
       device.dropHarmful()
     }
@@ -79,9 +82,9 @@ export class DocBinding {
   /**
    * Applies a whole document without reporting it, and then starts reporting changes.
    *
-   * If an `update` listener is attached, Yjs encodes everything that was applied for it. So we
-   * attach ours afterwards. But an observer may react to the content with an edit of its own, which
-   * we must not miss, so `listenIfLocal` then attaches it early.
+   * We attach our `update` listener only afterwards, because Yjs would otherwise encode the whole
+   * document for it. However, an observer may react to the content with an edit of its own. We must
+   * not miss that edit, so `listenIfLocal` attaches the listener early if one occurs.
    */
   load(updates: readonly Uint8Array[]): void {
     const { doc, origin } = this.#options
@@ -130,8 +133,10 @@ export class DocBinding {
     }
 
     // Yjs tidies up formatting by itself after a remote edit, and such a transaction is no edit.
-    const isAutomatic = this.#applyingFrom !== undefined || transaction.deleteSet.clients.size === 0
-    if (isFormatCleanup(transaction) && isAutomatic) {
+    // Nor is one that has changed nothing, which `isFormatCleanup` accepts too.
+    const followsRemoteUpdate = this.#applyingFrom !== undefined
+    const hasDeletedNothing = transaction.deleteSet.clients.size === 0
+    if (isFormatCleanup(transaction) && (followsRemoteUpdate || hasDeletedNothing)) {
       return
     }
 

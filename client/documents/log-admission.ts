@@ -3,7 +3,8 @@
 // into a membership. protocol/documents/admission.ts decides which of them is next.
 //
 // The *roster* is the document's signed list of members, and its *version* is its number of
-// entries. A *group* is the one member that all users with the same role in a room share.
+// entries. A *group* is the one member that all users with the same role in a room share. A
+// *former identity* is one that this user has replaced.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -82,9 +83,11 @@ export class LogAdmission {
       case 'refused':
         throw new SyncFailure(next)
       case 'replaced':
-        // Unlike `removed`, this leaves the document in the user's list.
+        // The user is still a member, under a newer identity than ours. Unlike `removed`, this
+        // leaves the document in the user's list.
         return interrupt({ problem: 'refused', refusal: replacedRefusal() })
       case 'upload-roster':
+        // The edge cannot know our key yet, because the document is new or the edge has lost data.
         await rosterWriter.upload(connection, edgeVersion)
         break
       case 'discard-invitation':
@@ -140,6 +143,7 @@ export class LogAdmission {
   async handleDeletion(connection: LogConnection, edgeVersion: number): Promise<void> {
     const { membership, interrupt } = this.#options
 
+    // Taking over needs the *envelope* that holds the document's keys, which may not have arrived.
     const takeOverEntry = membership.lacksEnvelope ? undefined : await membership.changes.takeOver()
     if (takeOverEntry !== undefined) {
       return this.takeOver(connection, edgeVersion, takeOverEntry)

@@ -103,8 +103,8 @@ export class RosterChanges {
 
   /**
    * Adds an identity by its published keys. If it is already a member, possibly under a newer key,
-   * this changes its role instead. `previousIds` are the user's earlier identities. A thief may
-   * hold those, so their slots can be demoted but are never promoted.
+   * this changes its role instead. `previousIds` are the user's earlier identities. Their keys
+   * may have been stolen, so their slots can be demoted but are never promoted.
    *
    * An entry changes one slot, so the caller repeats the call until it resolves to undefined.
    */
@@ -115,6 +115,8 @@ export class RosterChanges {
     previousIds: readonly Uint8Array[] = [],
   ): Promise<LogEntry | undefined> {
     const keys = this.#requireAdminKeys()
+
+    // `follow` returns the active slots of an id, and of every key that has replaced it.
     const currentSlots = this.#roster.follow(identity.id)
     const previousSlots = previousIds.flatMap((id) => this.#roster.follow(id))
     const slotToChange =
@@ -188,18 +190,18 @@ export class RosterChanges {
    */
   async takeOver(): Promise<LogEntry | undefined> {
     const { roster, slot, self } = this.#member
-    const signer = this.#member.former.find(({ id }) => roster.find(id))
-    const formerSlot = signer && roster.find(signer.id)
-    if (signer === undefined || formerSlot === undefined) {
+    const former = this.#member.former.find(({ id }) => roster.find(id))
+    const formerSlot = former && roster.find(former.id)
+    if (former === undefined || formerSlot === undefined) {
       return undefined
     }
 
     if (slot !== undefined) {
-      const leaver = isLowerRole(slot.role, formerSlot.role) ? self : signer
+      const leaver = isLowerRole(slot.role, formerSlot.role) ? self : former
       return this.#member.sign('leave', NO_BYTES, { signer: leaver })
     }
 
-    return this.#takePlace('replace', formerSlot, signer)
+    return this.#takePlace('replace', formerSlot, former)
   }
 
   /**
@@ -305,13 +307,14 @@ export class RosterChanges {
   /**
    * A removal invalidates all log entries of the departing members, except those whose hashes it
    * lists. This returns that list. Entries that would damage a Y.Doc are left out, so that devices
-   * that join later ignore them too. A roster-only log has no content to test, so it lists all
-   * entries, and each device has to detect the harmful ones itself.
+   * that join later ignore them too. The application's server may have the entries without their
+   * content (`isRosterOnly`). It then lists them all, and each device detects the harmful ones.
    */
   #findRetainedHashes(remainingNumbers: readonly number[]): Uint8Array[] {
     const device = this.#device
     device.dropHarmful()
 
+    // An earlier rotation has already listed the entries of the members that had left by then.
     const isDeparting = (signer: number) =>
       !remainingNumbers.includes(signer) && !this.#roster.isRotatedOut(signer)
 

@@ -29,7 +29,8 @@ export function createSharing(
     async listKeys(userId) {
       const pin = await users.findPin(userId, { isFresh: true })
 
-      // A new key that still awaits the application's approval counts too.
+      // The *pin* is the key that this device has recorded for the user. Its `change` is a newer
+      // key that still awaits the application's approval, and counts too.
       const records = pin.change === undefined ? [pin] : [pin, pin.change]
       return records.flatMap((record) => [...users.pins.table.listFormerKeys(record), record.id])
     },

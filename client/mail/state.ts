@@ -122,10 +122,10 @@ export class MailState {
         // We may have several sessions with a device. Once the same one has been in use for as long
         // as an envelope can be delayed, no message can arrive in the others, so they are erased.
         const isSessionStable = peer.settledAtMs + MAIL_LATE_MS < dateMs
-        const sessions = isSessionStable
+        const trimmedRecord = isSessionStable
           ? forgetOtherSessions(peer.sessionRecord, dateMs)
           : peer.sessionRecord
-        const sessionRecord = forgetOldKeys(sessions, dateMs)
+        const sessionRecord = forgetOldKeys(trimmedRecord, dateMs)
 
         const { departedAtMs } = peer
         const isLongGone = departedAtMs !== undefined && departedAtMs + MAIL_LATE_MS < dateMs
@@ -258,7 +258,8 @@ export class MailState {
         this.setPeer(address, { sessionRecord, envelopeIds: [] }, changes)
       } else if (list.hasRemovals && !known.sessionRecord.isStrict) {
         // The peer has removed a device, which may have been stolen, so a session that the other
-        // side began may be the thief's. From now on we send only in verified sessions.
+        // side began may be the thief's. A *strict* record sends only in sessions whose other side
+        // is known to be the device that owns the mailbox.
         const sessionRecord = { ...known.sessionRecord, isStrict: true }
         this.setPeer(address, { sessionRecord }, changes)
       }

@@ -192,6 +192,7 @@ export class Neighbours {
       return
     }
 
+    // We stay in the home group, and visit the temporary one to get links to random peers.
     const { home, temporary } = this.#groups
     this.#overlay.setGroups(
       `waypost/group/${home}`,

@@ -151,6 +151,7 @@ export class Subscription {
         this.#publisher.send(message, options),
     }
 
+    // `guard` aborts a call when the handle closes. 1 is the position of `send`'s options.
     return handle.guard(api, { send: 1 })
   }
 
@@ -201,6 +202,7 @@ export class Subscription {
   #onWelcome(edgeKey: Uint8Array): void {
     this.#codec.trust(edgeKey)
 
+    // After a switch, an empty message tells the subscribers the id of our previous one.
     if (this.#hasSwitchedEdge) {
       this.#hasSwitchedEdge = false
       void this.#publisher.announceLastMessage()

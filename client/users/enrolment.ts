@@ -7,6 +7,9 @@
 //
 // An *attempt* is one enrolment at one edge. Every path below gets it from `#getOrStartAttempt`,
 // and differs only in who waits for it, and in whether a failure is retried.
+//
+// A *replacement* gives the user a new identity in place of the old one (`connect({ replace })`). A
+// *closed* edge requires the application's permission, and an *open* one admits every peer.
 
 import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
@@ -167,8 +170,8 @@ export class Enroller {
   }
 
   /**
-   * A mailbox is told when its device has been removed or its identity replaced. A client without
-   * one has to ask whether it may go on.
+   * Enrols again, to find out whether this device has been removed or its identity replaced. A
+   * client that uses mail does not need this, because its mailbox is told.
    */
   #recheckAccess(): void {
     if (this.#user === undefined) {
@@ -212,8 +215,8 @@ export class Enroller {
   }
 
   /**
-   * An edge that has missed a replacement reports a conflict. It accepts the identity once another
-   * edge has told us whom it replaced.
+   * An edge that has missed a replacement reports a conflict with the user's old identity.
+   * Enrolling at the other edges tells us the earlier identities, which our retry then names.
    */
   async #retryAfterOtherEdges(edge: EdgeAccess, error: WaypostError): Promise<void> {
     const others = getEdges(this.#host).configured.filter((other) => other !== edge)
@@ -264,8 +267,9 @@ export class Enroller {
   }
 
   /**
-   * Throws unless the edge names the user that we expect or, at first, any that we have not
-   * verified. By renaming our user, an edge could unpin it, or hide the pin of a verified user.
+   * Checks the user id that the edge has given this identity. It must be the one that we already
+   * know. If we know none yet, it must not belong to a user whose key this device has verified.
+   * A malicious edge could otherwise get around the keys that this device has recorded for users.
    */
   #checkOwnUser(userId: string): void {
     const expectedUserId = this.#user?.userId ?? getAccount(this.#host).login?.userId

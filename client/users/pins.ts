@@ -78,7 +78,7 @@ export class Pins {
     this.#emitChange()
   }
 
-  /** Returns the error with which sending to this user or key must fail, if it must. */
+  /** Returns a `key-changed` error if the recipient's user has a new key that awaits approval. */
   findRefusal(to: To): WaypostError | undefined {
     const { id, userId = '' } = parseRecipient(to)
     const pin = id === undefined ? this.table.get(userId) : this.table.withKey(id)

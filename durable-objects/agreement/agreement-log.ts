@@ -195,7 +195,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       }
 
       await deleteEverything(this.ctx.storage)
-      this.#alarm.onFired()
+      this.#alarm.onFired() // Forget the pending alarm.
       this.#log = undefined
     })
   }
@@ -250,6 +250,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       return
     }
 
+    // The *ledger* is the agreement's current state, which exists once it has been founded.
     if (log.ledger === undefined) {
       return this.#receiveFounding(log, socket, peer, bytes)
     }
@@ -331,8 +332,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
   /** Closes the peer's oldest sockets, so that one more fits within its limit. */
   #closeSurplusSockets(peer: string): void {
     const peerSockets = [...this.sockets.all].filter(([, attachment]) => attachment.peer === peer)
-    // Select all but the newest `PEER_SOCKETS_MAX - 1` sockets.
-    const surplus = peerSockets.slice(0, -(PEER_SOCKETS_MAX - 1))
+    const keptCount = PEER_SOCKETS_MAX - 1
+    const surplus = peerSockets.slice(0, -keptCount)
 
     for (const [socket] of surplus) {
       this.sockets.close(socket, 'edge-busy')

@@ -35,10 +35,11 @@ export function recordAttempts(
       votes = withVote(votes, attempt, nowMs)
     }
 
-    // Null keeps a pair that works out of the table's partial index.
+    // A pair that works is stored with null, which keeps it out of the table's partial index.
+    const untilMs = Math.round(rarelyWorkingUntilMs(votes, nowMs))
     const columns = {
       reportedAtMs: nowMs,
-      rarelyWorkingUntilMs: Math.round(rarelyWorkingUntilMs(votes, nowMs)) || null,
+      rarelyWorkingUntilMs: untilMs || null,
       votes,
     }
 

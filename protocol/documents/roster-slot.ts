@@ -12,14 +12,14 @@ export interface RosterSlot extends MemberRecord {
   readonly role: DocumentRole
   /** The first roster version that includes this slot. */
   readonly since: number
-  /** The first roster version that no longer includes this slot. */
+  /** The first roster version that no longer includes this slot. Infinity while it is active. */
   until: number
   /** Set if the slot is an invitation. `atSeconds` comes from the inviting admin's clock. */
   readonly invitation?: { readonly by: number; readonly atSeconds: number }
   /**
-   * True if an admin added this member directly. The admin cannot know the member's keys for this
-   * document, so the slot has the identity's published sealing key, and the edge admits the member
-   * by its pass instead of an access key.
+   * True if an admin added this member directly, without an invitation. The admin cannot know the
+   * keys that the member derives for this document. Envelopes are therefore encrypted to the public
+   * key that the member's identity has published, and the edge admits the member by its peer id.
    */
   readonly isAdded?: boolean
   /** True if everyone who has this role in a room's document shares the slot. */
@@ -67,7 +67,10 @@ export interface RosterChange {
   }
 }
 
-/** True for the only slot of a password-protected document, which all of its users share. */
+/**
+ * True for the only slot of a password-protected document, which all of its users share. Slot 0 is
+ * the creator's, and in any other document the creator is an admin.
+ */
 export function isPasswordSlot({ number, role }: RosterSlot): boolean {
   return number === 0 && role !== 'admin'
 }

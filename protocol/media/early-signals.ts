@@ -1,6 +1,6 @@
-// Holds the signals of endpoints that may not call us yet. A peer can see us join a room, and start
-// its call, before we have the room's list of members. Any linked peer can send such signals, so
-// they are limited in age and size.
+// Holds the signalling messages of a media call until their sender is allowed to call us. A peer
+// can see us join a room, and start its call, before we have the room's list of members. Any linked
+// peer can send such signals, so they are limited in age and size.
 
 export const EARLY_AGE_MAX_MS = 30_000
 export const EARLY_BYTES_OF_PEER_MAX = 256_000
@@ -36,8 +36,11 @@ export class EarlySignals<Sender extends { readonly id: string }> {
     this.#signals.push(signal)
 
     let droppedCount = 0
-    for (let excess = totalCost(this.#signals) - EARLY_BYTES_MAX; excess > 0; droppedCount++) {
-      excess -= totalCost(this.#signals.splice(0, 1))
+    let heldBytes = totalCost(this.#signals)
+    while (heldBytes > EARLY_BYTES_MAX) {
+      const oldest = this.#signals.splice(0, 1)
+      heldBytes -= totalCost(oldest)
+      droppedCount++
     }
 
     return droppedCount

@@ -8,6 +8,7 @@
 //
 // A member's *condition* is its own view of its health and its backlog. A *group* is a hidden room
 // in which some peers of a topic meet, and an *outside link* leads from there to another group.
+// An *address* is the number that identifies a member within the room.
 
 import { PRIORITIES } from '../core/base/priority-queue.ts'
 import { FULL, take } from '../core/base/token-bucket.ts'
@@ -86,8 +87,8 @@ export class RoomMonitor {
     }
 
     const links = report.links.map(
-      ({ address, direct, roundTripMs = null, ...quality }) =>
-        [address, direct, roundTripMs, quality] as const,
+      ({ address: otherEnd, direct, roundTripMs = null, ...quality }) =>
+        [otherEnd, direct, roundTripMs, quality] as const,
     )
     const { native, delivered, failed, counts } = report
     const traffic = addMetrics({ ...previous?.traffic }, { delivered, failed })
@@ -141,8 +142,8 @@ export class RoomMonitor {
   }
 
   /**
-   * Records that a member has gone. It counts as disconnected if it did not say that it was
-   * leaving.
+   * Records that a member has gone. `wasLost` means that it did not say that it was leaving, in
+   * which case it is listed as disconnected for a while.
    */
   removeMember(
     member: Pick<MonitoredMember, 'address' | 'peer'>,
@@ -170,6 +171,7 @@ export class RoomMonitor {
    */
   claimDueReport(memberCount: number, nowMs: number): boolean {
     const { state } = this
+    // `wasComplete` records that all members had reported before.
     const haveAllJustReported =
       !state.wasComplete && memberCount > 1 && this.members.size === memberCount
     const isPeriodOver = memberCount > 0 && nowMs - state.reportedAtMs >= this.#everyMs
@@ -200,6 +202,8 @@ export class RoomMonitor {
     }
 
     state.reportedAtMs = nowMs
+
+    // A room that has shrunk this far counts as new again in `claimDueReport`.
     if (members.length < 2) {
       state.wasComplete = false
     }

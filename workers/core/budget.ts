@@ -19,11 +19,12 @@ const ACCOUNTS_PER_RANGE = 8
  */
 export async function getPayer(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
   const payer = await getRequestPayer(c.req.raw, c.env, userId)
-  // A thief with a stolen device may have used up the user's budget. Requests that recover from the
-  // theft may therefore also draw on a small reserve.
+  // If a user's device is stolen, the thief can use up the user's budget. Requests that recover
+  // from the theft may therefore also draw on a small reserve.
   return c.get('mayUseReserve') ? withReserve(payer) : payer
 }
 
+/** Resolves to undefined for a local request, such as one in development, which has no account. */
 export async function getRequestPayer(request: Request, env: Env, userId?: string): Promise<Payer> {
   const address = limitedAddress(request, env)
   if (address === undefined) {

@@ -13,6 +13,9 @@ import { deviceMailbox, mailboxQuery, OWNER, refuseUnknownDevice } from './admis
 
 const ENDPOINT_LENGTH_MAX = 2_048
 
+/** The storage rows that are charged for a subscription. */
+const SUBSCRIPTION_ROWS = 3
+
 const OWNER_ROUTE = { access: OWNER, path: { id: s.peerId }, query: mailboxQuery } as const
 
 export const pushRoutes: Routes = {
@@ -100,7 +103,7 @@ async function storeSubscription(
   // subscription later. The subscription's bytes are covered by the cost of the mailbox, because
   // each subscription replaces the previous one.
   if (subscription !== null) {
-    await pay(c, ownerCost(3))
+    await pay(c, ownerCost(SUBSCRIPTION_ROWS))
   }
 
   await mailbox.subscribe(subscription)

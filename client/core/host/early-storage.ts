@@ -35,9 +35,15 @@ export interface EarlyStorage {
   readonly identityId: PeerId
   readonly network: string
   readonly suite: Pick<Suite, 'hash' | 'random'>
-  /** The same entries as in `FeatureHost.storage`, for a feature whose data outlasts a key. */
+  /**
+   * The same entries as in `FeatureHost.storage`, provided that the feature keeps its data when the
+   * identity's key is replaced, as documents do.
+   */
   readonly storage: Storage
-  /** A feature may read ahead, but must show nothing unless this resolves to true. */
+  /**
+   * Resolves to true if `connect()` is expected to start with this identity. The feature may read
+   * the storage before that, but must show nothing.
+   */
   readonly isAllowed: Promise<boolean>
   /** Resolves when any tab has deleted or replaced the identity, or it has been evicted. */
   readonly ended: Promise<WaypostError>
@@ -102,12 +108,13 @@ export function runBeforeClient(connecting: Promise<Waypost>, work: Promise<unkn
   }
 }
 
-/**
- * Resolves to true if the promise has already settled, without waiting for it. `Promise.race` picks
- * the first entry that is settled, so `false` wins only while the promise is pending.
- */
+/** Resolves to true if the promise has already settled, without waiting for it. */
 function hasSettled(promise: Promise<object>): Promise<boolean> {
-  return Promise.race([promise, false]).then(Boolean, () => true)
+  // `Promise.race` picks the first entry that is settled, which a plain value always is.
+  return Promise.race([promise, 'pending']).then(
+    (winner) => winner !== 'pending',
+    () => true,
+  )
 }
 
 /** Resolves to the name of the identity that `connect()` will open, if it can be opened early. */
@@ -140,19 +147,19 @@ async function unlock(
   database: Database,
   feature: string,
 ): Promise<EarlyStorage | undefined> {
-  const stored = await database.identity()
-  if (stored === undefined || stored === 'damaged') {
+  const record = await database.identity()
+  if (record === undefined || record === 'damaged') {
     return undefined
   }
 
   const cryptography = storageCryptography()
-  const { id, locked, key, sealed } = stored
+  const { id, locked, key, sealed } = record
   const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, undefined)
   if (typeof secrets === 'string') {
     return undefined // The string names the problem, which `connect()` will report.
   }
 
-  // We need only the key of the storage, and not the seed of the identity's keys.
+  // `root` is the seed of the identity's signing keys. We need only `store`, the storage's key.
   secrets.root.fill(0)
   const identityStorage = await encryptedStorage(cryptography, secrets.store, database)
   secrets.store.fill(0)
@@ -160,16 +167,17 @@ async function unlock(
   const identityId = peerIdText(id)
   const { network = DEFAULT_NETWORK } = options
 
-  // These checks run while the feature reads ahead. They predict whether `connect()` will start
-  // with this identity.
+  // These checks run while the feature reads. The edge must not have refused the identity's key.
+  // With `auth`, the same user must still be logged in. Without it, this device must not have been
+  // removed from the user's account.
   const isCurrentKey = identityStorage
     .get(OUTDATED_PREFIX + identityId)
     .then((mark) => mark === undefined)
-  const isCurrentUser =
+  const hasAccess =
     loginRequest === undefined
       ? isRemoved(identityStorage, identityId, network).then((removed) => !removed)
       : isLoggedIn(loginRequest, identityId)
-  const checks = Promise.all([isCurrentKey, isCurrentUser])
+  const checks = Promise.all([isCurrentKey, hasAccess])
 
   const { ended, stop } = watchEnd(browserDevice, database, name, identityId)
 
@@ -180,7 +188,10 @@ async function unlock(
     storage: storageBelow(identityStorage, `${feature}/${network}/`),
     isAllowed: checks.then(
       (results) => results.every(Boolean) && !options.signal?.aborted,
-      (error) => ignoreStorageFailure(error) ?? false,
+      (error) => {
+        ignoreStorageFailure(error) // Rethrows any other error.
+        return false
+      },
     ),
     ended,
     close() {
@@ -217,10 +228,10 @@ async function isLoggedIn(request: FirstRequest, id: PeerId): Promise<boolean> {
   try {
     const answer = await awaitAnswer(request)
     if (answer === 'done' || answer === 'signed-out') {
-      return false
+      return false // Either answer means that nobody is logged in now.
     }
 
-    // The handler does not always name the id of the user's identity.
+    // The login handler does not always name the id of the user's identity.
     const isLastUser = answer.userId === request.lastUserId
     const isSameIdentity = (answer.id ?? id) === id
     return isLastUser && isSameIdentity

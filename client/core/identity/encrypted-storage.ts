@@ -68,6 +68,7 @@ export async function encryptedStorage(
     commit: async (changes) => {
       await commit(changes)
     },
+    // Returns a `commit` that works until any tab or process sets a new fence of this name.
     fence: async (name, onLost) => {
       const fence = {
         name: await encryption.encryptKey(name),

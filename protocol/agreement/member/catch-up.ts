@@ -5,6 +5,8 @@
 // A member that is behind is usually just slow, and already has those decisions in its queue. If
 // every peer that noticed sent them again, the copies would slow it down further. Peers therefore
 // only announce their decision number with `head`, and the member asks one of them at a time.
+//
+// The *ledger* is our state of the agreement. Its `number` is that of the decision in progress.
 
 import { NEVER } from '../../core/base/units.ts'
 import type { Ledger } from '../ledger.ts'
@@ -31,7 +33,7 @@ export class CatchUp {
   readonly #answeredAtMs = new Map<string, number>()
   /** The first decision of the last batch that we uploaded to an edge that was behind. */
   #lastUploadStart = 0
-  /** The number of the last decision that we got as part of a checkpoint. */
+  /** The number of the last decision that we got in a checkpoint (see `followCheckpoint`). */
   #checkpointEnd = 0
 
   /** `decisions` is the machine's own list, which grows with each decision. */
@@ -94,18 +96,19 @@ export class CatchUp {
 
     if (number > this.#ledger.number) {
       // Only voting members get a place in the queue, so that others cannot fill it with false
-      // claims. A newer one is asked once we have the decision that appointed it.
+      // claims. A new member gets its place only once we have the decision that appointed it.
       if (this.#ledger.epoch.isValidator(peer)) {
         this.#peersAhead.set(peer, number)
       }
     } else if (kind === 'status') {
+      // The sender is still working on an earlier decision, so we tell it how far we are.
       this.#send(peer, { kind: 'head', number: this.#ledger.number, isFull: false })
     } else if (kind === 'sync') {
       this.#answerSync(peer, number, nowMs)
     }
   }
 
-  /** Asks the next peer that is ahead, if it is time. If it announces again, it queues again. */
+  /** If it is time, asks the next peer that is ahead, and removes it from the queue. */
   askNextPeer(nowMs: number): void {
     if (nowMs < this.wakeAtMs) {
       return
@@ -156,6 +159,7 @@ export class CatchUp {
       return
     }
 
+    // Our list can have gaps before the checkpoint's end, so we count back from its last entry.
     const missedCount = this.#ledger.number - first
     const missed = this.#decisions.slice(-missedCount)
 

@@ -5,7 +5,8 @@
 //
 // A *vertex* is a signed proposal. An *answer* says whether a member's application approves it, and
 // goes to the proposer. A *status* lists all approvals of a member, and goes to whoever may lead
-// the vote. That leader then *offers* one approved vertex to be voted on.
+// the vote. That leader then *offers* one approved vertex to be voted on. Each new leader begins a
+// *round*. The *ledger* holds the open proposals, and the current members (its `epoch`).
 //
 // Refusals are not binding, because a malicious member can refuse and then vote, and a later list
 // of members can approve. A proposer that has collected enough refusals therefore proposes to
@@ -185,8 +186,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.approved.delete(evicted.id)
     }
 
-    const isAllowed = this.ledger.open.has(vertex.id)
-    if (!isAllowed) {
+    const wasAdded = this.ledger.open.has(vertex.id)
+    if (!wasAdded) {
       return
     }
 
@@ -321,36 +322,37 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
 
     // We compare the state before and after the message, to see what progress it has brought.
-    const {
-      round,
-      requestedRound,
-      lockedRound,
-      hasSomethingToDecide: hadSomethingToDecide,
-    } = voting
+    const before = {
+      round: voting.round,
+      requestedRound: voting.requestedRound,
+      lockedRound: voting.lockedRound,
+      hasSomethingToDecide: voting.hasSomethingToDecide,
+    }
     voting.receive(from, message, nowMs)
 
     // Enough validators want a new leader that we have joined them, so we tell the others.
-    if (voting.requestedRound > requestedRound) {
+    if (voting.requestedRound > before.requestedRound) {
       this.#isStalled = true
       this.#sendStatus(VALIDATORS)
     }
 
-    // A new round is progress, so the timeout restarts, and is a little longer in later rounds. So
-    // is a new lock (a quorum of `prepare` votes), because a slow device may have spent its whole
-    // timeout verifying it.
-    if (voting.round > round || voting.lockedRound > lockedRound) {
+    // A new round restarts the timeout, which is a little longer in later rounds. A new lock (a
+    // quorum of `prepare` votes) restarts it too, because a slow device may have spent its whole
+    // timeout verifying those votes.
+    if (voting.round > before.round || voting.lockedRound > before.lockedRound) {
       const stretch = 1 + Math.log2(Math.max(1, voting.round))
       this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * stretch
     }
 
-    if (hadSomethingToDecide || !voting.hasSomethingToDecide) {
+    const hasBecomeDecidable = !before.hasSomethingToDecide && voting.hasSomethingToDecide
+    if (!hasBecomeDecidable) {
       return
     }
 
     // There is now something to decide. If a status caused that, the approvals that we received
     // over direct links have only just reached a quorum, so the edge gets a moment to make its
     // offer.
-    if (message.kind === 'status' && round === 0) {
+    if (message.kind === 'status' && before.round === 0) {
       this.#expectProgress(nowMs, EDGE_GRACE_MS)
     } else {
       this.#expectProgress(nowMs)

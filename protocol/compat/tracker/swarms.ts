@@ -38,10 +38,7 @@ export class Swarms {
 
   join(hash: string, socket: SocketId, membership: Membership): Swarm {
     const swarm = this.#swarms.get(hash) ?? new Swarm()
-    if (swarm.size === 0) {
-      this.#swarms.set(hash, swarm)
-    }
-
+    this.#swarms.set(hash, swarm)
     swarm.set(socket, membership)
     return swarm
   }
@@ -74,12 +71,10 @@ export class Swarms {
   /** Adds or updates the member, replies with the swarm's size, and passes its offers on. */
   #announce(from: SocketId, request: Extract<SwarmRequest, { kind: 'announce' }>): void {
     const { hash, membership, offers, cursor } = request
-    const receivers = this.join(hash, from, membership).chooseOtherMembers(
-      from,
-      cursor,
-      offers.length,
-    )
+    const swarm = this.join(hash, from, membership)
+    const receivers = swarm.chooseOtherMembers(from, cursor, offers.length)
 
+    // A member's first few announces have an interval of their own.
     const isWarmingUp = membership.announces < TRACKER_WARM_UP.announces
     const interval = isWarmingUp ? TRACKER_WARM_UP.intervalSeconds : TRACKER_INTERVAL_SECONDS
     this.#send(from, this.#buildReply(hash, interval))
@@ -112,7 +107,7 @@ interface SwarmMember {
 /** The members of one swarm, indexed so that announces stay fast in a swarm of any size. */
 class Swarm {
   seeders = 0
-  /** Sorted by socket, so that the rotation has the same order after hibernation. */
+  /** Sorted by socket, so that offers go round the members in the same order after hibernation. */
   readonly #members: SwarmMember[] = []
   readonly #byPeerId = new Map<string, readonly SwarmMember[]>()
 
@@ -166,7 +161,7 @@ class Swarm {
     }
   }
 
-  /** Returns up to `count` other members, beginning at the cursor. */
+  /** Returns up to `count` other members in turn, after skipping `cursor` of them. */
   chooseOtherMembers(socket: SocketId, cursor: number, count: number): readonly SocketId[] {
     const ownIndex = this.#indexOf(socket)
     const otherCount = this.size - 1

@@ -5,6 +5,9 @@
 // vector (their "parts"), averages the parts, and sends the result back. A large group forms a
 // grid, in which members exchange parts only within their row. In that case, the owners in each
 // column also average their results before sending them back.
+//
+// `compress` is false for an exact mean, `int8` for 8 bits per value, or `top` for only the largest
+// values. With compression, whatever was not delivered stays in `setup.values` for the next round.
 
 import { decodeValues, encodeValues, SEGMENT_ONE_IN } from './compression.ts'
 import { arrangeGrid, segmentBounds, stallsAtMs } from './plan.ts'
@@ -28,7 +31,10 @@ const SEGMENTS_STEP = 2
 
 interface Received {
   readonly values: Vector
-  /** A bit mask of the members whose values are included. 0 means nobody's. */
+  /**
+   * Which members' values are included, as a bit mask over the sender's row. A part has 1 if it
+   * should be counted, and 0 otherwise.
+   */
   readonly counted: number
 }
 
@@ -65,8 +71,8 @@ export class Butterfly implements Exchange {
     this.#beganAtMs = context.nowMs
 
     const { rows, columns } = arrangeGrid(setup.group.members)
-    const names = rows.map((row) => row.map(({ peer }) => peer))
-    this.#row = names.find((row) => row.includes(context.self))!
+    const grid = rows.map((row) => row.map(({ peer }) => peer))
+    this.#row = grid.find((row) => row.includes(context.self))!
     this.#position = this.#row.indexOf(context.self)
 
     // In a single row, an owner with a faster uplink gets a larger segment. In a grid, all rows
@@ -75,9 +81,12 @@ export class Butterfly implements Exchange {
       rows.length === 1 ? rows[0]! : Array.from({ length: columns }, () => ({ uplinkKbps: 0 }))
     this.#bounds = segmentBounds(owners, setup.values.length)
 
+    // A row may have one extra member, which owns no segment and only waits for the results.
     const isOwner = this.#position < columns
-    const column = isOwner && rows.length > 1 ? names.map((row) => row[this.#position]!) : []
-    const sendersByStep = [isOwner ? this.#row : [], column, this.#row.slice(0, columns)]
+    const partSenders = isOwner ? this.#row : []
+    const columnSenders = isOwner && rows.length > 1 ? grid.map((row) => row[this.#position]!) : []
+    const segmentSenders = this.#row.slice(0, columns)
+    const sendersByStep = [partSenders, columnSenders, segmentSenders]
     this.#steps = sendersByStep.map((senders) => ({ senders, received: new Map() }))
     this.#step = isOwner ? PARTS_STEP : SEGMENTS_STEP
 
@@ -159,7 +168,8 @@ export class Butterfly implements Exchange {
       const awaited = isInTime ? missing.filter((peer) => this.#isAwaited(peer)) : []
 
       // Without compression the mean must be exact, so the round fails if we give up on any sender.
-      if (this.#setup.compress === false && awaited.length < missing.length) {
+      const hasGivenUpOnSender = awaited.length < missing.length
+      if (this.#setup.compress === false && hasGivenUpOnSender) {
         return 'failed'
       }
 
@@ -185,8 +195,8 @@ export class Butterfly implements Exchange {
    */
   #isAwaited(peer: string): boolean {
     const parts = this.#steps[PARTS_STEP]!
-    const isSilent =
-      this.#step === SEGMENTS_STEP && parts.senders.length > 0 && !parts.received.has(peer)
+    const isOwner = parts.senders.length > 0
+    const isSilent = this.#step === SEGMENTS_STEP && isOwner && !parts.received.has(peer)
     return this.#context.peers.has(peer) && !isSilent
   }
 

@@ -49,7 +49,7 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
     this.#context.nowMs = nowMs
     this.#effects = []
 
-    // A coordinator that timed out is passed over only for a while.
+    // Peers that have timed out as coordinators are skipped in that role, but only for a while.
     for (const [peer, { untilMs }] of skippedCoordinators) {
       if (nowMs >= untilMs) {
         skippedCoordinators.delete(peer)

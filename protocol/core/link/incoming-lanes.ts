@@ -1,5 +1,9 @@
 // The receiving half of a link. It accepts the data frames of each lane, and decides when to
 // acknowledge them.
+//
+// A *link* connects two peers, and a *lane* is one ordered sequence of messages within it. On some
+// lanes, the code that runs the link accepts or rejects each message, which is its *verdict*. The
+// *window* is the number of bytes that the peer may still send on a lane.
 
 import type { PathName } from '../base/traffic.ts'
 import { LANE, type Rejection } from '../wire/frame-registry.ts'
@@ -119,6 +123,7 @@ export class IncomingLanes {
 
   // ---- acknowledging ----------------------------------------------------------------------------
 
+  /** Without a `rejection`, the message is accepted. A verdict from an earlier epoch is ignored. */
   applyVerdict(
     { epoch, lane, seq }: Ticket,
     rejection: Rejection | undefined,

@@ -61,7 +61,7 @@ export interface Acknowledgement {
 }
 
 export class ReceivingLane {
-  /** Bytes accepted since the last acknowledgement. */
+  /** Bytes accepted since the last acknowledgement. incoming-lanes.ts resets it as it sends one. */
   unacknowledgedBytes = 0
   readonly #unread: UnreadBytes
   /** The sequence number of the next fragment in order. */
@@ -105,8 +105,9 @@ export class ReceivingLane {
       .filter(({ seq }) => seq < verdictsUntil)
       .sort((a, b) => a.seq - b.seq)
 
+    const firstUnlisted = rejected[REJECTIONS_MAX]
     return {
-      next: rejected[REJECTIONS_MAX]?.seq ?? verdictsUntil,
+      next: firstUnlisted?.seq ?? verdictsUntil,
       rejected: rejected.slice(0, REJECTIONS_MAX),
     }
   }

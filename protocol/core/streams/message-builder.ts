@@ -67,7 +67,10 @@ interface Draft extends Omit<BuiltMessage, 'message'> {
 export class MessageBuilder {
   /** The `refuse` frames that wait to be sent. */
   readonly refusals = new Queue<{ readonly id: number; readonly reason: StreamRefusal }>()
-  /** An `over` frame for the next message. It tells the peer that we have abandoned all streams. */
+  /**
+   * An `over` frame, which tells the peer that we have abandoned all streams. machine.ts sets it,
+   * and the next message takes it.
+   */
   overFrame: StreamFrame | undefined
   /** The streams that have control frames to send. */
   readonly #controlQueue = new Queue<Stream>()
@@ -171,16 +174,12 @@ export class MessageBuilder {
    * stream's `open` frame must come first.
    */
   #writeControlFrames({ writer, senders, maybeEnded }: Draft): boolean {
-    for (
-      let stream = this.#controlQueue.at(0);
-      stream !== undefined;
-      stream = this.#controlQueue.at(0)
-    ) {
+    while (this.#controlQueue.length > 0) {
       if (freeBytes(writer) < CONTROL_BYTES_MAX) {
         return false
       }
 
-      this.#controlQueue.shift()
+      const stream = this.#controlQueue.shift() as Stream
       stream.isControlQueued = false
 
       if (stream.isForgotten) {
@@ -245,8 +244,10 @@ export class MessageBuilder {
 
   /** Gives the streams their turns until the message is full. One with more data queues again. */
   #writeTurns(draft: Draft): void {
-    for (let stream = this.#dataQueue.at(0); stream !== undefined; stream = this.#dataQueue.at(0)) {
-      if (!stream.isForgotten && !this.#writeTurn(stream, draft)) {
+    while (this.#dataQueue.length > 0) {
+      const stream = this.#dataQueue.at(0) as Stream
+      const isTurnOver = stream.isForgotten || this.#writeTurn(stream, draft)
+      if (!isTurnOver) {
         return
       }
 

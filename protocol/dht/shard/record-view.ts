@@ -5,6 +5,9 @@
 //
 // The shard's machine (machine.ts) first calls `listMissingLookups`, and sends those to the parent,
 // which replies with "findings". After that, the view can answer every read synchronously.
+//
+// A key has one *slot* for each kind of record. A *provider* is a peer that offers a key's content,
+// and a *head* is the signed part of a provider's list of keys. A row is *live* until it expires.
 
 import { NO_BYTES } from '../../core/base/units.ts'
 import { compareDistance, keyText } from '../key-space.ts'
@@ -254,7 +257,7 @@ export class RecordView {
   retainRecordUntilMs(slot: Slot, key: Key): number {
     const localRow = this.localRecord(slot, key)
     if (localRow !== undefined) {
-      return localRow.endsAtMs
+      return localRow.endsAtMs // When the row may be deleted, which can be after it expires.
     }
 
     const inherited = this.#findings.get(recordLookup(slot, key))?.records[0]

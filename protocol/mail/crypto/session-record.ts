@@ -6,6 +6,9 @@
 // state. A session is *verified* if its other side is known to be the device that owns the mailbox.
 // A *strict* record sends only in verified sessions. We start a session from the peer's *bundle* of
 // published keys, and add our *introduction* to each message until the peer replies.
+//
+// A *turn* is a run of messages that one side sends before it gets a reply, and has its own *chain*
+// of keys. Turns count from 0. A session's `receiving` lists the peer's turns, newest first.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { HOUR_MS } from '../../core/base/units.ts'

@@ -4,7 +4,7 @@
 //
 // A user sends one *cell*, a packet of fixed size, in each *tick*. The *delivery hop* is the last
 // peer on a cell's route. It hands a message to the recipient, or puts it into the recipient's
-// mailbox.
+// mailbox. The *middle hop* comes before it, and is chosen anew for each cell.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import { shuffled } from '../../core/base/random.ts'
@@ -126,7 +126,8 @@ export class PrivateOutbox<Item extends Outgoing> {
 
   /**
    * Starts an attempt for the oldest item that is due and whose delivery hop has a free slot.
-   * `deliveries` lists all delivery hops. `pickMiddle` must return another hop than its argument.
+   * `slots` comes from `DeliverySchedule.advanceTo`, and `deliveries` lists all delivery hops.
+   * `pickMiddle` must return a middle hop other than its argument.
    */
   beginAttempt(
     tick: number,
@@ -136,10 +137,10 @@ export class PrivateOutbox<Item extends Outgoing> {
   ): Attempt<Item> | undefined {
     for (const [item, progress] of this.#items) {
       const { lastAttempt } = progress
-      const hop = item.delivery()
+      const recipientHop = item.delivery()
 
       // If the recipient's delivery hop is not listed, the message goes to its mailbox sooner.
-      if (!deliveries.includes(hop)) {
+      if (!deliveries.includes(recipientHop)) {
         progress.mailboxFromTick ??= tick + RETRY_TICKS
       }
 
@@ -152,19 +153,21 @@ export class PrivateOutbox<Item extends Outgoing> {
       // If the recipient has a new delivery hop, or we have switched to its mailbox, we send at
       // once.
       const isRepeat =
-        lastAttempt?.destination === destination && (goesToMailbox || lastAttempt.delivery === hop)
+        lastAttempt?.destination === destination &&
+        (goesToMailbox || lastAttempt.delivery === recipientHop)
       if (isRepeat && tick < lastAttempt.tick + RETRY_TICKS) {
         continue
       }
 
-      // Any delivery hop can store an envelope, so a second attempt uses another one.
+      // Any delivery hop can reach the mailbox, so for that we avoid the hop of the last attempt.
       const delivery = slots.find((slot) =>
-        goesToMailbox ? slot !== lastAttempt?.delivery : slot === hop,
+        goesToMailbox ? slot !== lastAttempt?.delivery : slot === recipientHop,
       )
       if (delivery === undefined) {
         continue
       }
 
+      // A message goes to the mailbox if it is still here two retry intervals after its first try.
       progress.mailboxFromTick ??= tick + 2 * RETRY_TICKS
       progress.lastAttempt = {
         item,

@@ -48,7 +48,7 @@ const newCounters = () => ({
 
 export const counters: Readonly<ReturnType<typeof newCounters>> = newCounters()
 
-/** Counts that this isolate has not yet reported to the metrics service. */
+/** Counts that the metrics service has not been sent yet. isolate-report.ts empties them. */
 export const unreported = { counts: {} as Metrics }
 
 export function countRefusal(code: string, over: 'http' | 'socket'): void {

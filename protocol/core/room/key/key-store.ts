@@ -59,7 +59,9 @@ function addOutsider(epoch: Epoch, member: string, excludedAtMs: number): void {
 /** The time from which we may no longer send under an epoch's keys. */
 export function sendDeadlineMs({ chain, excludedAtMs, firstUsedAtMs }: Epoch): number {
   // A full chain cannot advance for further joins, so its deadline has always passed.
-  return chain.isFull ? -NEVER : Math.min(excludedAtMs, firstUsedAtMs + EPOCH_USE_MS)
+  return chain.isFull
+    ? Number.NEGATIVE_INFINITY
+    : Math.min(excludedAtMs, firstUsedAtMs + EPOCH_USE_MS)
 }
 
 export class KeyStore {
@@ -99,6 +101,7 @@ export class KeyStore {
 
     // An epoch may be used for `EPOCH_USE_MS` after its first use. If we have fetched this one
     // before, it inherits that time, so that fetching it again does not extend the limit.
+    // All copies of an epoch have the same presence key.
     const copies = this.#epochs.filter((other) => other.chain.presence.id === chain.presence.id)
     const epoch: Epoch = {
       chain,

@@ -34,9 +34,12 @@ export interface ObservedMember {
   presenceId?: string
   /** The last key that this member used and nobody gave us. */
   unavailableKeyId?: string | undefined
-  /** We ignore the member's epoch records until this time. */
+  /** Until this time, we ignore the member's *epoch records*, which announce new epochs. */
   distrustedUntilMs: number
-  /** Token buckets for its epoch records, the fetches that it causes, and our answers to it. */
+  /**
+   * Rate limits on its epoch records, the key fetches that it causes, and our answers to it. Each
+   * is a token bucket, stored as the time at which it will be full again.
+   */
   recordsPaidUntilMs: number
   fetchesPaidUntilMs: number
   answersPaidUntilMs: number
@@ -109,7 +112,7 @@ export class MemberTable {
     }
   }
 
-  /** The sorted hashes of the present members that had joined by the given position. */
+  /** The sorted hashes of the present members that had joined by this point in the room's log. */
   foundersAt(position: LogPosition): string[] {
     return this.all()
       .filter(({ entry }) => !isAfter(entry.joinedAt, position))

@@ -207,6 +207,7 @@ export class MembershipMachine<Message>
 
     switch (input.kind) {
       case 'replacing':
+        // The member is about to join again, so a visit that has ended unannounced cannot wait.
         if (member.departure !== undefined) {
           this.#announce(member)
         }
@@ -231,6 +232,7 @@ export class MembershipMachine<Message>
         return this.#ownPresence.onSettled(member, input.isDelivered)
 
       case 'addressing':
+        // We are about to send a message over the member's link.
         return this.#ownPresence.sendBeforeMessage(member)
     }
   }
@@ -392,6 +394,8 @@ export class MembershipMachine<Message>
 
   #markLeft(member: TrackedMember): void {
     member.state = 'left'
+
+    // If the member returns, we accept its last presence again, but no older one.
     this.#formerVersions.set(member.peer + member.id, member.nextVersion - 1)
   }
 
@@ -400,6 +404,7 @@ export class MembershipMachine<Message>
     this.#members.delete(id)
     this.#deadlines.delete(member)
 
+    // `silenced` tells the host that nothing more will arrive over the member's link.
     this.#effects.push({ kind: 'silenced', member: id })
     if (emitsLeave) {
       this.#effects.push({ kind: 'leave', member: id })
@@ -408,8 +413,8 @@ export class MembershipMachine<Message>
   }
 
   /**
-   * Announces the members whose presence is overdue, forgets those that left, and refuses
-   * strangers.
+   * Announces the members whose presence is overdue, forgets those that left, and refuses the held
+   * messages of senders that have not arrived in time.
    */
   #handleTimeouts(): void {
     for (const [member, atMs] of [...this.#deadlines]) {
