@@ -162,7 +162,7 @@ export class Deliveries {
   report(receipt: ChannelReceipt): void {
     const { host, port, users } = this.#context
     const { id, to, state, channel } = receipt
-    const key = `${id} ${state}`
+    const key = receiptKey(id, state)
     const isListening = () =>
       !host.signal.aborted && port.channelsWithListener('receipt').includes(channel)
 
@@ -186,7 +186,7 @@ export class Deliveries {
       const [userId] = await ready
       this.#queuedReceipts.delete(key)
 
-      if (this.#recentReceipts.has(`${id} read`)) {
+      if (this.#recentReceipts.has(receiptKey(id, 'handled'))) {
         this.dismiss(receipt) // A stored `delivered` was replayed too late.
       } else if (isListening()) {
         this.dismiss(receipt)
@@ -197,7 +197,7 @@ export class Deliveries {
 
   /** Marks a receipt as reported, so that it is not emitted again and the leader can delete it. */
   dismiss({ id, state, order }: ChannelReceipt): void {
-    this.#recentReceipts.set(`${id} ${state}`, true)
+    this.#recentReceipts.set(receiptKey(id, state), true)
 
     // `order` identifies the receipt in the leader's storage. It is absent if it was never stored.
     if (order !== undefined) {
@@ -273,4 +273,8 @@ function observeFate(inner: Handling, onFate: (fate: Fate) => void): Handling {
       inner.finish()
     },
   }
+}
+
+function receiptKey(id: string, state: ChannelReceipt['state']): string {
+  return `${id} ${state}`
 }

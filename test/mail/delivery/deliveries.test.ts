@@ -29,3 +29,21 @@ it('queues a message once, however many others pass while it waits for a listene
 
   expect(deliver).not.toHaveBeenCalled()
 })
+
+it('does not report a stored `delivered` receipt after `handled`', async () => {
+  const emitReceipt = vi.fn()
+  const context = {
+    host: { self: { id: 'ada' }, signal: new AbortController().signal },
+    port: { emitReceipt, channelsWithListener: () => ['chat'] },
+  }
+  const deliveries = new Deliveries(context as unknown as TabContext)
+  const receipt = { id: 'first', to: 'bob' as PeerId, userId: 'bob', channel: 'chat' }
+
+  deliveries.report({ ...receipt, state: 'handled' })
+  deliveries.report({ ...receipt, state: 'delivered' })
+  deliveries.report({ ...receipt, id: 'second', state: 'delivered' })
+
+  const reported = () => emitReceipt.mock.calls.map(([{ id, state }]) => `${id} ${state}`)
+  await expect.poll(reported).toContain('second delivered')
+  expect(reported()).toEqual(['first handled', 'second delivered'])
+})
