@@ -70,6 +70,10 @@ export class OpenAgreement {
   readonly #resource: Resource<AgreementEvents>
   /** The newest decision for each key. */
   readonly #newestDecisions = new Map<string, Decision>()
+  /**
+   * Other features, such as the DAG, can claim a reserved key. They then get its proposals and
+   * decisions in place of the application.
+   */
   readonly #claimants = new Map<string, Claimant>()
   /** Undefined until we have the founding record. */
   #parts: Parts | undefined
@@ -334,13 +338,16 @@ export class OpenAgreement {
         void approvals.request(report.vertex)
         return
 
+      // Too many members have refused our proposal.
       case 'withdraw':
         proposals.withdraw(report.vertex).catch((error) => this.#resource.end(error))
         return
 
+      // A proposal can no longer be decided.
       case 'closed':
         return proposals.rejectCall(report.vertex, report.objection)
 
+      // The edge says which decision is being voted on, and whether its storage is full.
       case 'head':
         if (report.isFull && !this.#isEdgeFull) {
           this.#resource.emit('problem', fullError(), [])
@@ -355,6 +362,7 @@ export class OpenAgreement {
         }
         return
 
+      // The edge has put two different proposals to the same vote.
       case 'accuse': {
         const error = conflictingOffersError(report.offers[0].number)
         this.#resource.emit('problem', error, report.offers.map(encodeMessage))

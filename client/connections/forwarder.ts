@@ -28,6 +28,7 @@ const DRAIN_MS = 20
 const INTRODUCTION_BYTES = 64 * KIB
 const INTRODUCED_PAIRS_MAX = 100
 
+/** `as` says what the bytes are: a record, a request for a circuit, or the notice `closed`. */
 interface WaitingFrame extends Pick<CircuitFrame, 'as' | 'bytes'> {
   readonly from: string
   readonly to: string
@@ -135,7 +136,10 @@ export class Forwarder {
   /** Returns `high` while the pair's allowance lasts, and deducts the frame from it. */
   #takePriority({ from, to, as, bytes }: WaitingFrame): 'high' | 'normal' {
     const pair = [from, to].sort().join()
-    const bytesLeft = as === 'overlayRequest' ? INTRODUCTION_BYTES : this.#urgentBytesLeft.get(pair)
+
+    // Two peers that we have introduced begin with this request, which fills their allowance.
+    const isIntroduction = as === 'overlayRequest'
+    const bytesLeft = isIntroduction ? INTRODUCTION_BYTES : this.#urgentBytesLeft.get(pair)
     if (bytesLeft === undefined || bytesLeft < bytes.length) {
       return 'normal'
     }

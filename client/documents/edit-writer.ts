@@ -42,8 +42,9 @@ export class EditWriter {
   }
 
   /**
-   * A waiting `sync()` makes its edits urgent, unless the edge has refused them. But until we have
-   * read our last entry back, its edits still look unsent, and must not be appended twice.
+   * True if a call of `sync()` is waiting for edits, so that we should append them at once. It is
+   * false if the edge has refused them. It is also false until we have read our last entry back
+   * from the log, because until then its edits look unsent and would be appended twice.
    */
   isSyncWaiting(connection: LogConnection): boolean {
     const { state, syncCalls } = this.#options
@@ -57,10 +58,15 @@ export class EditWriter {
   /** Appends one entry. An urgent one includes all edits of other writers that are pending. */
   async append(connection: LogConnection, { isUrgent }: { isUrgent: boolean }): Promise<void> {
     const { device, time, appends, membership, schema, state, content } = this.#options
+
+    // If a checkpoint (a snapshot of the log) omits content, writers append that content again.
+    // Such repairs have a daily allowance. Once it is used up we append nothing, because the next
+    // entry would contain the repair too.
     if (appends.isRepairPaused(time.nowMs())) {
       return
     }
 
+    // Mark the edits that go into this entry as `IN_NEXT_ENTRY`, and merge them into one update.
     appends.fillEntry(time.nowMs(), { isUrgent })
 
     const edit = device.nextEdit(IN_NEXT_ENTRY, this.#options.findUnloggedContent())
@@ -68,22 +74,27 @@ export class EditWriter {
       return
     }
 
+    // The edge keeps one unfinished upload per client, so a large edit waits for our checkpoint.
     if (this.#options.checkpoints.wouldBeDisplacedBy(edit)) {
       appends.postpone(time.nowMs())
       return
     }
 
-    const earlierCalls = this.#options.syncCalls.list()
+    const earlierSyncCalls = this.#options.syncCalls.list()
 
-    // An admin who has yet to rotate the keys sends nothing, and reports why the rotation failed.
+    // While an admin's former identity, which may have been stolen, knows the current keys, the
+    // admin must send no edits. The outcome of its last attempt to replace the keys stands in.
     const result = membership.mustRotate
       ? this.#options.rosterWriter.rotationResult
       : await content.append(connection, edit, schema)
     state.recordAppendResult(result)
     appends.recordAppend(time.nowMs(), { isRefused: state.writeProblem !== undefined })
 
-    for (const call of earlierCalls) {
-      call.isAnswered ||= result === 'ok'
+    // A `sync()` needs an answer from the edge to a request that was sent after the call.
+    if (result === 'ok') {
+      for (const call of earlierSyncCalls) {
+        call.isAnswered = true
+      }
     }
   }
 }

@@ -45,6 +45,7 @@ const DOWNLOADS: readonly DocumentFrame['kind'][] = [
   'readVersion',
 ]
 
+/** `responseBytes` is how large the response may be, if it is a page or a download. */
 type SendFrame = (frame: Uint8Array, responseBytes?: number) => void
 
 interface AppendOptions {
@@ -57,14 +58,14 @@ interface AppendOptions {
 
 /** Matches requests to responses on one socket. A request rejects if the socket is lost. */
 export class LogConnection {
-  isOpen = true
-  downloadedPartCount = 0
+  #isOpen = true
+  #downloadedPartCount = 0
   /**
    * A response is handled as soon as it arrives, but pages wait in a queue until log-reader.ts
    * reads them. These counts tell whether it has read all pages that arrived before a response. The
    * response `stale` means that a request was based on an outdated state of the document.
    */
-  readonly pages = {
+  readonly #pages = {
     received: 0,
     read: 0,
     /** How many had been received when the edge last answered `stale`. */
@@ -79,17 +80,26 @@ export class LogConnection {
     this.#send = send
   }
 
+  get isOpen(): boolean {
+    return this.#isOpen
+  }
+
+  /** How many pages and parts of blobs have arrived. */
+  get progress(): number {
+    return this.#pages.received + this.#downloadedPartCount
+  }
+
   /**
    * True if the edge rejected a request as stale, and the client has not yet read the log pages
    * that arrived before that rejection.
    */
   get isBehind(): boolean {
-    return this.pages.read < this.pages.beforeStale
+    return this.#pages.read < this.#pages.beforeStale
   }
 
   /** True once the client has read the pages that arrived before the edge's latest response. */
   get hasReadEarlierPages(): boolean {
-    return this.pages.read >= this.pages.beforeResult
+    return this.#pages.read >= this.#pages.beforeResult
   }
 
   /**
@@ -114,17 +124,26 @@ export class LogConnection {
     }
   }
 
+  countReceivedPage(): void {
+    this.#pages.received++
+  }
+
+  countReadPage(): void {
+    this.#pages.read++
+  }
+
+  /** Handles the response to the request in flight. Its `number` is an index into `RESULTS`. */
   receiveResult(frame: DocumentFrame): void {
     if (RESULTS[frame.number] === 'stale') {
-      this.pages.beforeStale = this.pages.received
+      this.#pages.beforeStale = this.#pages.received
     }
 
-    this.pages.beforeResult = this.pages.received
+    this.#pages.beforeResult = this.#pages.received
     this.#response?.resolve(frame)
   }
 
   close(): void {
-    this.isOpen = false
+    this.#isOpen = false
     this.#response?.reject(new SyncFailure())
   }
 
@@ -142,9 +161,9 @@ export class LogConnection {
       const response = await runStep(() => this.#request(kind, number, payload))
       return RESULTS[response.number]
     }
-    const append = () => request('append', unreadSeq, encodeLogEntry(entry))
+    const appendEntry = () => request('append', unreadSeq, encodeLogEntry(entry))
 
-    const result = await append()
+    const result = await appendEntry()
     if (result !== 'needs-blob' || blob === undefined) {
       return result
     }
@@ -157,7 +176,7 @@ export class LogConnection {
       }
     }
 
-    return append()
+    return appendEntry()
   }
 
   /** Appends a series of membership entries, of which only the last needs a signature. */
@@ -197,12 +216,13 @@ export class LogConnection {
       }
 
       parts.push(payload)
-      this.downloadedPartCount += 1
+      this.#downloadedPartCount += 1
     }
 
     return concat(parts)
   }
 
+  /** Depending on the kind, `number` is a seq or the index of a part. It is 0 if unused. */
   #request(
     kind: DocumentFrame['kind'],
     number: number,

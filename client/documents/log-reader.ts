@@ -3,6 +3,8 @@
 //
 // A page is read in three steps: the *roster* (the signed list of members, whose *version* is its
 // number of entries), then our keys, which an *envelope* in the roster holds, and then the edits.
+// A roster entry can travel without its envelopes. `completeVersion` is the version up to which a
+// copy of the roster has all envelopes of the current keys.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'
@@ -43,7 +45,7 @@ export class LogReader {
   async read(connection: LogConnection, page: LogPage): Promise<void> {
     const { membership, appends, state, admission, rosterWriter } = this.#options
     const { roster } = membership
-    connection.pages.read++
+    connection.countReadPage()
 
     if (!page.isLast) {
       state.markBehind()
@@ -79,8 +81,7 @@ export class LogReader {
     const { membership, admission, interrupt } = this.#options
     const { roster } = membership
 
-    // An entry can arrive without its envelopes. If the edge has some that we lack, we read those
-    // entries again.
+    // If the edge has envelopes that we lack, we read their entries again.
     const hasEdgeMoreEnvelopes =
       page.version === roster.version && page.completeVersion > roster.completeVersion
     if (hasEdgeMoreEnvelopes) {
@@ -101,8 +102,8 @@ export class LogReader {
       return admission.takeOver(connection, page.version, takeOverEntry)
     }
 
-    // Without the current keys, a room's user asks the application's server for them, and anybody
-    // else has been removed.
+    // In a room's document, our key is that of a `group`, and the application's server can supply
+    // the current one. Anybody else who lacks the current keys has been removed.
     if (membership.keys === undefined && membership.group !== undefined) {
       return admission.renewGroup(connection, membership.group, { edgeVersion: page.version })
     }
@@ -120,7 +121,8 @@ export class LogReader {
     const { membership, device, state, content, admission, rosterWriter } = this.#options
     const { roster } = membership
 
-    // A removal has invalidated edits that we had accepted, so we read the log from its beginning.
+    // The removal of a member has invalidated edits that we had accepted. We reconnect, and read
+    // the log from its beginning.
     if (content.hasVoidRows) {
       device.dropHarmful()
       device.restart()
@@ -159,6 +161,9 @@ export class LogReader {
   /** An edit is *pending* until we see it in the log, so each page can change which ones are. */
   #reviewPendingEdits(page: LogPage): void {
     const { device, appends, state, syncCalls } = this.#options
+
+    // A checkpoint is a snapshot that replaces the beginning of the log. It may have freed the
+    // space for an entry that the edge had refused.
     const hasCheckpoint = page.checkpoint.length > 0
     if (hasCheckpoint) {
       appends.endPause()
@@ -169,7 +174,10 @@ export class LogReader {
       syncCalls.includePendingEdits()
     }
 
-    if ([...device.pending.values()].every(({ dueAtMs }) => dueAtMs !== IN_NEXT_ENTRY)) {
+    // A failure to write no longer matters once we have nothing left to write.
+    const pendingEdits = [...device.pending.values()]
+    const hasEditsToAppend = pendingEdits.some(({ dueAtMs }) => dueAtMs === IN_NEXT_ENTRY)
+    if (!hasEditsToAppend) {
       state.clearWriteProblem()
     }
   }

@@ -139,7 +139,7 @@ export class LogSync {
 
   #receivePage(connection: LogConnection, payload: Uint8Array): void {
     const { appends, time } = this.#options
-    connection.pages.received++
+    connection.countReceivedPage()
 
     if (this.#state.isCurrent) {
       appends.recordNewEntry(time.nowMs())
@@ -361,8 +361,7 @@ export class LogSync {
 
   /** How many pages and parts of blobs have arrived on the current connection. */
   get progress(): number {
-    const connection = this.#connection
-    return connection ? connection.pages.received + connection.downloadedPartCount : 0
+    return this.#connection?.progress ?? 0
   }
 
   /** Resolves when all currently queued tasks have finished. */

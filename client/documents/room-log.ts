@@ -17,7 +17,7 @@ import type { Replica } from './replica.ts'
 import type { SyncedDocument } from './synced-document.ts'
 import { mergeInHalves } from './updates.ts'
 
-/** The pause before another attempt, for instance while the edge waits for a rotation. */
+/** The pause before another attempt to read or append. */
 const RETRY_MS = 100
 /** Concurrent edits share an entry up to this size, or a burst would exceed the socket's rate. */
 const BATCH_BYTES = CHUNK_BYTES / 2
@@ -54,7 +54,10 @@ export class RoomLog {
     return this.#document.hasEnded
   }
 
-  /** True if the room's last document is deleted for good, and nobody has written since. */
+  /**
+   * True if this document is a *successor*, which has taken the place of one that was deleted for
+   * good, and its log is still empty.
+   */
   get isUnusedSuccessor(): boolean {
     return this.#isSuccessor && this.#replica.device.position.seq === 0
   }
@@ -124,6 +127,8 @@ export class RoomLog {
   async delete(): Promise<void> {
     await this.#document.sync()
     await this.#document.delete()
+
+    // Wait until the copy in our own storage has been erased too.
     await OpenDocuments.of(this.#host).erasures
   }
 

@@ -52,14 +52,16 @@ export class Reports {
     this.#settings = settings
     this.#telemetry?.configure(settings)
 
-    if (this.#hasSeenTrouble || settings.traceSample || this.#source.extensions?.topicLinks) {
+    // The links of topics are reported by telemetry.ts too.
+    const usesTopics = this.#source.extensions?.topicLinks !== undefined
+    if (this.#hasSeenTrouble || settings.traceSample || usesTopics) {
       this.#loadTelemetry()
     }
   }
 
   /**
    * Called for each link that is used or reported. A client whose links are all healthy has nothing
-   * to report between periods, so we load the code for that only at the first sign of trouble.
+   * to report between periods, so we load telemetry.ts at the first sign of trouble.
    */
   readonly observe = (link: LinkMeasurements, hasFailed = false): void => {
     const { roundTripMs = 0, loss = 0, waitingMessages = 0 } = link
@@ -112,6 +114,7 @@ export class Reports {
     const maySkipEmpty = this.#periodNumber % REPORT_SILENT_PERIODS !== 0
     this.#periodNumber++
 
+    // True if the platform provides all of our cryptographic algorithms itself.
     const native = Object.values(suite.status).every((backend) => backend === 'native')
 
     // Both ends of a link report it in the same room, which is their first shared room in this

@@ -46,10 +46,11 @@ export class EdgeClock {
   every(ticks: number, work: () => Promise<unknown> | undefined, { afterTicks = 0 } = {}): void {
     let isBusy = false
     const run = async () => {
-      // Schedule from the planned time, because accumulated drift would make the client skip a
-      // version of the list.
-      const nextMs = alarm.atMs + ticks * this.tickMs
-      alarm = setAlarm(nextMs > nowMs() ? nextMs : nowMs() + ticks * this.tickMs, run)
+      // Count from the time at which this run was due, so that delays do not add up. If we are a
+      // whole period late, count from now.
+      const periodMs = ticks * this.tickMs
+      const plannedMs = alarm.atMs + periodMs
+      alarm = setAlarm(plannedMs > nowMs() ? plannedMs : nowMs() + periodMs, run)
 
       if (isBusy) {
         return

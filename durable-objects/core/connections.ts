@@ -143,6 +143,7 @@ export class Connections implements MemberDirectory {
   /** Returns the hash of the member's IP address, or an empty string if it is unknown. */
   getSourceHash(member: ConnectedMember): string {
     const socket = this.#lastSockets.get(member)
+    // The socket's tag `address` is that hash, and not the member's address within the room.
     return (socket && this.sockets.tagsOf(socket).address) ?? ''
   }
 

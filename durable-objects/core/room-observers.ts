@@ -52,6 +52,7 @@ export class RoomObservers {
     return observer.receive(from, decoded.bytes, nowMs)
   }
 
+  /** Hands a feature's observer the data that another object of that feature has sent. */
   call(feature: string, data: unknown): void {
     this.#byFeature.get(feature)?.call?.(data)
   }

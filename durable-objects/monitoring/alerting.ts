@@ -61,6 +61,7 @@ export class Alerting {
 
   /** Raises an alert for each threshold that the recent metrics exceed. */
   check(nowMs: number): void {
+    // Returns the totals of each minute in the last `ms`.
     const lastMinutes = (ms: number) => [
       ...this.#history.totals(MINUTE_MS, nowMs - ms + 1, nowMs + 1).values(),
     ]
@@ -94,11 +95,11 @@ export class Alerting {
   async sendDue(): Promise<void> {
     this.#alarm.onFired()
 
-    // Count this alarm against `ALARM_RATE`. It has fired already, so it takes a token even if the
-    // bucket is empty, which `take` would refuse to do.
+    // Count this alarm against `ALARM_RATE`, whose token bucket is stored as the time at which it
+    // is full again. The alarm has fired already, so it takes a token even if the bucket is empty.
     const { state } = this.#backlog
-    state.alarmsPaidUntilMs =
-      Math.max(state.alarmsPaidUntilMs, Date.now()) + 1_000 / ALARM_RATE.perSecond
+    const tokenRefillMs = 1_000 / ALARM_RATE.perSecond
+    state.alarmsPaidUntilMs = Math.max(state.alarmsPaidUntilMs, Date.now()) + tokenRefillMs
 
     // Check the thresholds again, so that an alert does not end merely because no report has
     // arrived.
@@ -123,6 +124,7 @@ export class Alerting {
       return
     }
 
+    // This only asks when a token will be available. `sendDue` takes it when the alarm fires.
     const token = take(this.#backlog.state.alarmsPaidUntilMs, ALARM_RATE, 1, Date.now())
     const earliestMs = token.ok ? 0 : Date.now() + token.retryAfterMs
     this.#alarm.noLaterThan(Math.max(earliestMs, this.#alerts.wakeAtMs(Date.now())))

@@ -2,7 +2,8 @@
 // either the edge or a validator.
 //
 // An *approval* is an unsigned statement that a validator would vote for a proposal (a *vertex*).
-// *Votes* are signed, and a quorum of them forms a certificate.
+// *Votes* are signed, and a quorum of them forms a certificate. A round has three *phases*: the
+// leader offers a vertex, and the validators then vote on it twice.
 
 import type { Epoch, Ledger } from './ledger.ts'
 import type { Certificate, Phase, Vertex, Vote } from './types.ts'

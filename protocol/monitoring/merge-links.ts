@@ -12,7 +12,7 @@ import { type Link, shorterRoundTrip, toLinkFields } from './room-detail.ts'
 const LISTED_LINKS_MAX = 24_000
 const LINK_QUALITIES_MAX = 2_000
 
-/** The values of a link's `oneSided` field. */
+/** The values of a link's `oneSided` field. A link is confirmed once both ends have reported it. */
 const ONE_SIDED = true
 const CONFIRMED = false
 
@@ -51,7 +51,7 @@ export function mergeLinks(members: readonly ReportingMember[]): Link[] {
 
       const a = Math.min(from, to)
       const b = Math.max(from, to)
-      const key = a * members.length + b
+      const key = a * members.length + b // The same number for both ends of the link.
 
       const mayListQuality = merged.size < LINK_QUALITIES_MAX
       const ownPath = isDirect ? 'direct' : 'relay'
@@ -82,10 +82,13 @@ function mergeQuality(one: LinkQuality = {}, other: LinkQuality = {}): LinkQuali
     reliability: Math.min,
   }
 
-  const entries = (Object.keys(pickWorse) as (keyof LinkQuality)[]).flatMap((name) => {
+  const merged: Partial<Record<keyof LinkQuality, number>> = {}
+  for (const name of Object.keys(pickWorse) as (keyof LinkQuality)[]) {
     const known = [one[name], other[name]].filter((value) => value !== undefined)
-    return known.length === 0 ? [] : [[name, pickWorse[name](...known)]]
-  })
+    if (known.length > 0) {
+      merged[name] = pickWorse[name](...known)
+    }
+  }
 
-  return Object.fromEntries(entries)
+  return merged
 }

@@ -85,6 +85,7 @@ export class Tunnel {
         return
 
       case 'deliver':
+        // The edge confirms that it has opened a socket by sending the key for our requests.
         if ('key' in effect.event) {
           this.#started.resolve()
         }

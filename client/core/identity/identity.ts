@@ -105,8 +105,10 @@ export interface IdentityLifecycle {
   signOut(client: ManagedClient, options?: SignOutOptions): Promise<void>
   /**
    * Derives the next identity from a secret, and stores it in place of this one once `handOver` has
-   * succeeded. `next` can be passed to `connect()` as its `identity`. It also knows the keys of
-   * `abandoned`, which are the secrets of unfinished replacements on other devices.
+   * moved the user's documents to it. `next` can be passed to `connect()` as its `identity`.
+   *
+   * Other devices may have begun a replacement and never finished it. Pass their secrets as
+   * `abandoned`, so that the next identity can reach the documents that they have already moved.
    */
   replace<Result>(
     secret: IdentitySecret,

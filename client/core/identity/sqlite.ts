@@ -152,7 +152,7 @@ class SqliteDatabase implements Database {
       return 'damaged'
     }
 
-    // The end of a range is exclusive, so this range holds exactly one key.
+    // `read` excludes the end of its range, so we end at the same key followed by a space.
     const [row] = await this.read(IDENTITY_ROW, `${IDENTITY_ROW} `)
     return row && decodeIdentity(this.#subtle, row.bytes)
   }
@@ -176,11 +176,15 @@ class SqliteDatabase implements Database {
     )
   }
 
-  /** Makes this fencing token the only one of its name with which `write` succeeds. */
+  /**
+   * Stores a fencing token. From now on, `write` refuses changes that come with any other token of
+   * the same name.
+   */
   async setFence({ name, token }: Fence): Promise<void> {
     await this.write(new Map([[FENCE_ROW + name, utf8(token)]]))
   }
 
+  /** Resolves to false if the changes were refused, because the fencing token is outdated. */
   async write(
     changes: ReadonlyMap<string, Uint8Array | undefined>,
     fence?: Fence,
@@ -201,7 +205,7 @@ class SqliteDatabase implements Database {
     return this.#files.statSync(this.#path, { throwIfNoEntry: false })?.ino
   }
 
-  /** Resolves to false, and changes nothing, if a newer token has replaced that of the fence. */
+  /** Checks the fencing token and applies the changes, in one transaction. */
   #commit(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
     return attempt('SQLite', () => {
       this.#connection.exec('BEGIN IMMEDIATE')

@@ -1,6 +1,10 @@
 // The inputs and effects of the member machine (machine.ts), which runs one peer's side of an
 // agreement. A *vertex* is a signed proposal. The *host* is the client code that feeds the machine
 // its inputs and carries out its effects.
+//
+// Each decision takes one or more *rounds*. In a round, a leader *offers* one vertex, and the
+// validators vote on it twice: first to *prepare* it, and then to commit it. A *certificate* holds
+// the signatures of one such step.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Ledger, Objection } from '../ledger.ts'
@@ -14,9 +18,12 @@ export interface VotingRecord {
   /** The number of the decision that this record is about. */
   readonly number: number
   readonly round: number
-  /** The vertex that the member prepared in this round. */
+  /** The id of the vertex that the member has voted to prepare in this round. */
   readonly voted?: string | undefined
-  /** The newest certificate of `prepare` votes that the member has seen. */
+  /**
+   * The newest certificate of `prepare` votes that the member has seen. While it holds one, the
+   * member prepares no other vertex.
+   */
   readonly lock?: Certificate | undefined
 }
 

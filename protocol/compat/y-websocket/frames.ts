@@ -94,11 +94,11 @@ function readEntries(reader: Reader): readonly AwarenessEntry[] {
     const length = readVarint(reader)
     const text = reader.text(length)
 
-    // We parse the state to validate it, because invalid JSON would cause an exception in every
-    // client that receives it.
     const isWithinLimits = length <= AWARENESS_STATE_BYTES_MAX && clock <= AWARENESS_CLOCK_MAX
     if (isWithinLimits) {
-      entries.push({ client, clock, state: JSON.parse(text) === null ? null : text })
+      // Parsing also rejects invalid JSON, which would throw in every client that receives it.
+      const hasLeft = JSON.parse(text) === null
+      entries.push({ client, clock, state: hasLeft ? null : text })
     }
   }
 

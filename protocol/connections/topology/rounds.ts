@@ -27,7 +27,10 @@ interface Actions {
 export class Rounds {
   /** When the next round is due. */
   wakeAtMs = NEVER
-  /** The random neighbour that is due for rotation. The machine looks for its replacement. */
+  /**
+   * The random neighbour that is due for rotation. The machine looks for its replacement, and
+   * clears this field.
+   */
   rotating: Neighbour | undefined
   readonly #config: TopologyConfig
   readonly #slots: Slots
@@ -79,6 +82,8 @@ export class Rounds {
 
     if (nowMs >= this.#rotateAtMs && this.#slots.shape !== 'complete') {
       this.#rotateAtMs = nowMs + ROTATE_INTERVAL_MS
+
+      // We rotate only links that we initiated (`isChosen`).
       this.rotating = this.#slots.joined.find(
         ({ slot, isChosen, sinceMs }) =>
           slot === 'random' && isChosen && nowMs - sinceMs >= ROTATE_AGE_MS,
@@ -98,6 +103,7 @@ export class Rounds {
       }
     }
 
+    // Give past deliveries less weight, so that a long good record cannot hide recent failures.
     for (const neighbour of slots.joined) {
       neighbour.decay()
     }
@@ -113,12 +119,13 @@ export class Rounds {
     }
   }
 
-  /** Replaces the worst near neighbour once two consecutive rounds have found a better one. */
+  /** Replaces the worst near neighbour once two optimisations in a row have found a better one. */
   #replaceWorstNearLink(nowMs: number): void {
     const { self, joined } = this.#slots
     const candidates = this.#candidates
 
-    // Links to light peers and links that hold latency clusters together are never replaced.
+    // We never replace a link to a peer that does not forward messages. Nor do we replace one that
+    // holds a cluster of nearby peers together, by leading to its hub or from one hub to another.
     const isReplaceable = ({ slot, member, roundTripMs }: Neighbour) =>
       slot === 'near' &&
       member.isForwarder &&
@@ -126,7 +133,7 @@ export class Rounds {
       !candidates.isClusterLink(member, self, roundTripMs)
     const worst = minBy(joined.filter(isReplaceable), (neighbour) => neighbour.score(nowMs))
 
-    const outscoredLastRound = this.#outscored
+    const outscoredLastTime = this.#outscored
     this.#outscored = undefined
     if (worst === undefined) {
       return
@@ -138,7 +145,7 @@ export class Rounds {
       return
     }
 
-    if (worst === outscoredLastRound) {
+    if (worst === outscoredLastTime) {
       this.#actions.replace(worst, better)
     } else {
       this.#outscored = worst

@@ -30,8 +30,10 @@ export type SignedKind = keyof typeof SIGNED_KIND
 const MAGIC = 'WPM1'
 /** Offset of the kind in a record. `recordBytesMax` reads it before the record is parsed. */
 export const SIGNED_KIND_OFFSET = 1 + MAGIC.length
+/** The size of the fields from the kind to the TTL, and of the two lengths. */
+const NUMBER_FIELDS_BYTES = 26
 /** The size of a record without its salt and value, which is 5,325 bytes. */
-const FIXED_BYTES = SIGNED_KIND_OFFSET + 3 + 8 + 8 + 4 + 1 + 2 + PUBLIC_KEY_BYTES + SIGNATURE_BYTES
+const FIXED_BYTES = SIGNED_KIND_OFFSET + NUMBER_FIELDS_BYTES + PUBLIC_KEY_BYTES + SIGNATURE_BYTES
 const VALUE_BYTES_MAX = {
   name: DHT_NAME_BYTES_MAX,
   announcement: DHT_ANNOUNCEMENT_BYTES_MAX,
@@ -65,6 +67,7 @@ const SIGNED_PART = withMagic(
   t.checked(
     t.record({
       kind: t.code(SIGNED_KIND),
+      // The flags and the suite are constant, so they are just a prefix of the next field.
       sequence: withSuite(bigU64),
       createdMs: timestamp,
       ttlSeconds: t.u32,

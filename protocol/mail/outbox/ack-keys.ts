@@ -45,8 +45,9 @@ export function findOrAddAckKey(
  * left the recipient's device list, because a stolen device may have learned the keys of the others
  * by posing as them.
  *
- * A retired key can still confirm the messages that its device has acknowledged, or that were added
- * before we last checked the list. It cannot confirm newer ones, which may never have been sent.
+ * A retired key can still confirm the messages that its device has acknowledged, and those that
+ * were added before we last checked the device list (up to `listedThrough`). It cannot confirm
+ * newer ones, which may never have been sent.
  */
 export function retireAckKeys(
   stream: KeyedStream,
@@ -55,13 +56,15 @@ export function retireAckKeys(
   for (const key of stream.keys.filter(({ isRetired }) => !isRetired)) {
     const device = devices.get(key.device)
     const acknowledged = device?.cursor.acknowledged ?? 0
-    key.through = Math.min(key.through, Math.max(stream.listedThrough, acknowledged))
+    const confirmableThrough = Math.max(stream.listedThrough, acknowledged)
+    key.through = Math.min(key.through, confirmableThrough)
     key.isRetired = true
 
-    // If we did put a newer message into the device's mailbox, the retired key cannot confirm it.
-    // We therefore send it again, with a new key.
-    const sentThrough = Math.max(device?.cursor.stored ?? 0, device?.put?.through ?? 0)
-    if (sentThrough > key.through) {
+    // A newer message may be in the device's mailbox already, or on its way there. The retired key
+    // cannot confirm it, so we send it again with a new key.
+    const storedThrough = device?.cursor.stored ?? 0
+    const inFlightThrough = device?.put?.through ?? 0
+    if (Math.max(storedThrough, inFlightThrough) > key.through) {
       device?.rewind()
     }
   }

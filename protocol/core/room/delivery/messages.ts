@@ -28,7 +28,7 @@ interface LinkPosition {
 }
 
 /** The position of a message to the whole room. */
-interface CopyPosition extends LinkPosition {
+interface RoomWidePosition extends LinkPosition {
   readonly kind: 'roomWide'
   readonly number: number
 }
@@ -39,13 +39,13 @@ interface AddressedPosition extends LinkPosition {
   /** The number of the room-wide message that precedes it, or 0 if there is none. */
   readonly after: number
   /**
-   * The random number by which the sender's frames will name the receiver. All members read those
-   * frames, and the alias hides from them who is getting addressed messages.
+   * A random number that stands for the receiver in `LoggedMessage.byLink`. All members read the
+   * log, and the alias hides from them who is getting addressed messages.
    */
   readonly alias: number
 }
 
-export type Position = CopyPosition | AddressedPosition
+export type Position = RoomWidePosition | AddressedPosition
 
 /** A member's alias, or its connection id if it does not know its alias yet. */
 export type Recipient = number | string
@@ -58,8 +58,8 @@ export interface LoggedMessage {
    */
   readonly previous: number
   /**
-   * The members for which this frame does not deliver the message. They must wait for it on
-   * their links, or report it as missed if this frame is a loss report.
+   * The members that get this message over their links instead of from this frame. If the frame
+   * is a loss report (see `isLossReport`), they report the message as missed.
    */
   readonly byLink: readonly Recipient[]
   /** Undefined in a loss report, and in a placeholder for a message that takes only links. */

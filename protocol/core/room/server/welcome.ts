@@ -62,6 +62,7 @@ export function welcomeFrames(
     nowMs: Math.floor(nowMs),
   })
 
+  // Members that have lost their socket keep their place for a while, so we send their rights too.
   const rights = [...state.reconnecting()].map(({ access }) => access)
   const roster = rosterFrames(context.roster)
   const replay = missedFrames(context, member, join)
@@ -99,16 +100,19 @@ function missedFrames(
 }
 
 /**
- * Returns the entries of a new log that the member may see. Anyone can claim to have been a
- * member before the restart, so that claim counts only if another member awaits this one. The
- * joins of the current members are always included, because the roster lists them anyway.
+ * Returns the entries that a member may see if it last read the log before the room restarted.
+ *
+ * Anyone can claim to have been here before, so the replay normally begins at the member's own
+ * join. If a member that returned earlier has vouched for this one, it begins at the join of that
+ * witness instead. The joins of the current members are always included, because the roster lists
+ * them anyway.
  */
 function entriesSinceRestart(
   { state, roster }: WelcomeContext,
   member: ConnectedMember,
 ): StoredEntry[] {
-  const awaitedFrom = state.absentees.replayFrom(member)
-  const first = Math.min(member.joinPosition, awaitedFrom)
+  const witnessJoinPosition = state.absentees.replayFrom(member) // Infinite without a witness.
+  const first = Math.min(member.joinPosition, witnessJoinPosition)
   const joinPositions = new Set(roster.map(({ joinPosition }) => joinPosition))
 
   return state
@@ -120,11 +124,12 @@ function entriesSinceRestart(
 function replayFrames(entry: StoredEntry, member: ConnectedMember): Uint8Array[] {
   const { sender, position, token, frame } = entry
   if (sender === ROOM_ITSELF) {
-    // A member's rights precede its join.
+    // The announcement of a join is preceded by the frame with that member's rights.
     return frame[0] === FRAME.joined ? [entry.access, frame] : [frame]
   }
 
-  // The address may have belonged to another member before this one joined.
+  // The member needs only a confirmation of its own frames. Addresses are reused, so an entry from
+  // before its join is somebody else's.
   const isOwnFrame = sender === member.address && position > member.joinPosition
   if (isOwnFrame) {
     return [encode({ kind: 'appended', position, token })]

@@ -5,6 +5,10 @@
 // peer starts is an *answer*. The host does the cryptography of each in a *task*. In a large room,
 // handshakes queue behind each other, so the timeouts first ask the room's `HandshakeLoad` whether
 // a delay is to be expected.
+//
+// Each handshake runs on one *path*: a direct connection, or the relay of a room that both peers
+// are in. `PathKeys` tracks the paths, sends our messages with backoff, and feeds the peer's
+// messages to their tasks.
 
 import { equalBytes } from '../../base/bytes.ts'
 import type { Role } from '../handshake/session.ts'

@@ -1,4 +1,5 @@
-// Tracks the paths between two peers, and extends their session's keys to each path.
+// Tracks the paths between two peers, and extends their session's keys to each path. A *path* is a
+// direct connection, or the relay of a room that both peers are in.
 //
 // A handshake gives keys only to the path on which it ran. Every other path is added with a *join*:
 // the session's initiator sends a request on that path, and the responder accepts it. A path is
