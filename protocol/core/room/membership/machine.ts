@@ -208,6 +208,7 @@ export class MembershipMachine<Message>
 
     switch (input.kind) {
       case 'replacing':
+        // The member is about to join again, so a visit that has ended unannounced cannot wait.
         if (member.departure !== undefined) {
           this.#announce(member)
         }
@@ -390,6 +391,8 @@ export class MembershipMachine<Message>
 
   #markLeft(member: TrackedMember): void {
     member.state = 'left'
+
+    // If the member returns, we accept its last presence again, but no older one.
     this.#formerVersions.set(member.peer + member.id, member.nextVersion - 1)
   }
 
@@ -398,6 +401,7 @@ export class MembershipMachine<Message>
     this.#members.delete(id)
     this.#deadlines.delete(member)
 
+    // `silenced` tells the host that nothing more will arrive over the member's link.
     this.#effects.push({ kind: 'silenced', member: id })
     if (emitsLeave) {
       this.#effects.push({ kind: 'leave', member: id })
@@ -406,8 +410,8 @@ export class MembershipMachine<Message>
   }
 
   /**
-   * Announces the members whose presence is overdue, forgets those that left, and refuses
-   * strangers.
+   * Announces the members whose presence is overdue, forgets those that left, and refuses the held
+   * messages of senders that have not arrived in time.
    */
   #handleTimeouts(): void {
     for (const [member, atMs] of [...this.#deadlines]) {
