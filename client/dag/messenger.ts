@@ -129,7 +129,6 @@ export class Messenger {
     const bytes = concat([this.#prefix, wire.encodeMessage(message)])
 
     // A `sync` message is our own request for vertices, and so is never held back.
-
     const isLargeAnswer = message.kind !== 'sync' && bytes.length > LARGE_ANSWER_BYTES
     if (!isLargeAnswer) {
       return this.#transmit(to, bytes)

@@ -27,7 +27,7 @@ export async function waitForAdmission(
   { invitation }: DocumentAccess,
   limits?: CallOptions,
 ): Promise<void> {
-  // `unverified` means that the edge has sent a forged history.
+  // `unverified` means that the edge has sent something that we cannot verify or decrypt.
   const isRefused = () =>
     ACCESS_PROBLEMS.includes(document.problem) || document.problem === 'unverified'
   await document.until('openDocument', () => document.synced || isRefused(), limits)

@@ -84,7 +84,7 @@ export class SyncCalls {
     const device = this.#device
 
     // Computing the log's coverage is expensive, so we skip it when nothing is pending. That proves
-    // nothing if the log is *frozen*: it is being erased, and has discarded its pending updates.
+    // nothing if the log is *frozen*: after a deletion or a discard, it drops its pending updates.
     const isEverythingLogged = device.pending.size === 0 && !device.isFrozen
     return isEverythingLogged || device.coverage.contains(edits)
   }

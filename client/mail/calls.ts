@@ -156,7 +156,7 @@ export class Calls {
     const keepForNextLogin =
       options.keepForNextLogin ?? getAccount(host).login?.hasServerSecret ?? false
 
-    // If the lookup finds nothing here, the leader takes it over and later calls `setRecipient`.
+    // If the lookup is slow or must be repeated, the leader takes it over and calls `setRecipient`.
     const { id: peer, userId } = parseRecipient(routed.to)
     const recipient =
       peer === undefined

@@ -29,7 +29,10 @@ export interface SealedEnvelope extends Pick<HashedPut, 'envelope' | 'digest' | 
 
 interface PutOptions {
   readonly accessKey: Uint8Array | undefined
-  /** The version of the peer's device list that we know. The edge refuses an outdated one. */
+  /**
+   * The version of the peer's device list that we know. The edge refuses an outdated one, but
+   * `NO_LIST_VERSION` skips that check.
+   */
   readonly listVersion: string
   /** Whether to do a proof of work if the mailbox refuses the access key. */
   readonly allowsProofOfWork: boolean

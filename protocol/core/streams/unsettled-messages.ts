@@ -8,7 +8,6 @@ import type { Stream } from './stream.ts'
 interface UnsettledMessage {
   readonly bytes: number
   /** The streams that have an `open`, `data` or `end` frame among this message's frames. */
-
   readonly senders: readonly Stream[]
 }
 

@@ -10,7 +10,7 @@
 // the machine's own time, and `dateMs` the date by the edge's clock.
 //
 // A message is `queued`, then `sent` once it is in the mailboxes, and `delivered` once a device has
-// acknowledged it. It is `finished` when the recipient's application has handled or refused it.
+// acknowledged it. It is `finished` once it has had its last receipt, such as `handled`.
 // Acknowledgements come over a link, or wait in our own mailbox until we *catch up* by reading it.
 
 import { type Rate, take } from '../../core/base/token-bucket.ts'
@@ -581,8 +581,8 @@ export class OutboxStream {
 
       const fate = findFate(runs, message.number)
 
-      // `skipped` means that the device never got the message. A fate that equals the message's
-      // state has already been reported.
+      // `skipped` confirms nothing: the device only no longer waits for the message. A fate that
+      // equals the message's state has already been reported.
       const isUnreported = fate !== 'skipped' && fate !== message.state
       if (isUnreported) {
         this.#reportFate(message, fate, via)
