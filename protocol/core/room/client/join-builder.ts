@@ -47,7 +47,7 @@ export class JoinBuilder {
   /** `log` says which of the room's logs we have read, and how far. */
   nextJoin(log: { readonly id: number; readonly position: number }): JoinFrame {
     const { peer, sessionSecret, dropsLostMembers } = this.#config
-    // A room that drops members as soon as they lose their socket offers no replay.
+    // A client that drops members as soon as they lose their socket asks for no replay.
     const wantsReplay = !dropsLostMembers && this.#unfinishedReplays < UNFINISHED_REPLAYS_MAX
     this.#metadataInLastJoin = this.metadata
 

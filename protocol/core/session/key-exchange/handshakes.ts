@@ -6,9 +6,9 @@
 // handshakes queue behind each other, so the timeouts first ask the room's `HandshakeLoad` whether
 // a delay is to be expected.
 //
-// Each handshake runs on one *path*: a direct connection, or the relay of a room that both peers
-// are in. `PathKeys` tracks the paths, sends our messages with backoff, and feeds the peer's
-// messages to their tasks.
+// A *path* is a direct connection, or the relay of a room that both peers are in. A handshake
+// always runs on a relay. `PathKeys` tracks the paths, sends our messages with backoff, and feeds
+// the peer's messages to their tasks.
 
 import { equalBytes } from '../../base/bytes.ts'
 import type { Role } from '../handshake/session.ts'
