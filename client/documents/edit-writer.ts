@@ -80,7 +80,7 @@ export class EditWriter {
       return
     }
 
-    const earlierSyncCalls = this.#options.syncCalls.list()
+    const markSyncCallsAnswered = this.#options.syncCalls.beginRequest()
 
     // While an admin's former identity, which may have been stolen, knows the current keys, the
     // admin must send no edits. The outcome of its last attempt to replace the keys stands in.
@@ -92,9 +92,7 @@ export class EditWriter {
 
     // A `sync()` needs an answer from the edge to a request that was sent after the call.
     if (result === 'ok') {
-      for (const call of earlierSyncCalls) {
-        call.isAnswered = true
-      }
+      markSyncCallsAnswered()
     }
   }
 }

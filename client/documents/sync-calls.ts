@@ -15,6 +15,7 @@ export interface SyncCall {
   readonly edits: Coverage
   /** True once the edge has answered a request that we sent after the call. */
   isAnswered: boolean
+  /** Resolves the caller's promise. The caller then deletes the call. */
   resolve(): void
 }
 
@@ -39,13 +40,23 @@ export class SyncCalls {
     this.#calls.delete(call)
   }
 
-  list(): SyncCall[] {
-    return [...this.#calls]
+  /**
+   * Call this before sending a request, and call the returned function once the edge has answered
+   * it. That saves the calls that are waiting now a round trip of their own.
+   */
+  beginRequest(): () => void {
+    const earlierCalls = [...this.#calls]
+
+    return () => {
+      for (const call of earlierCalls) {
+        call.isAnswered = true
+      }
+    }
   }
 
   /** True if a call waits for edits that are not in the log yet. */
   get isWaitingForEdits(): boolean {
-    return this.list().some((call) => !this.#isLogged(call))
+    return [...this.#calls].some((call) => !this.#isLogged(call))
   }
 
   /** Call this when the log may have lost edits, so that all calls wait for those too. */
@@ -56,12 +67,12 @@ export class SyncCalls {
   }
 
   /**
-   * Resolves the calls whose edits are in the log. If one of them has had no answer yet, this first
-   * sends a request for the sake of its answer. If there is still something to read before that
-   * answer, the calls stay, and reading it leads here again.
+   * Resolves the calls whose edits are in the log, after a round trip to the edge (a *barrier*) if
+   * one of them still needs an answer. While log pages that arrived before the answer are unread,
+   * the calls keep waiting. This method runs again once those pages have been read.
    */
   async resolveFinished(connection: LogConnection): Promise<void> {
-    const calls = this.list().filter((call) => this.#isLogged(call))
+    const calls = [...this.#calls].filter((call) => this.#isLogged(call))
     if (calls.some(({ isAnswered }) => !isAnswered)) {
       await connection.barrier()
     }
@@ -83,8 +94,8 @@ export class SyncCalls {
   #isLogged({ edits }: SyncCall): boolean {
     const device = this.#device
 
-    // Computing the log's coverage is expensive, so we skip it when nothing is pending. That proves
-    // nothing if the log is *frozen*: after a deletion or a discard, it drops its pending updates.
+    // Computing the log's coverage is expensive, so we skip it when nothing is pending. A *frozen*
+    // log is the exception: a deletion or a discard has dropped its pending edits unsent.
     const isEverythingLogged = device.pending.size === 0 && !device.isFrozen
     return isEverythingLogged || device.coverage.contains(edits)
   }

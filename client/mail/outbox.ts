@@ -165,7 +165,7 @@ export class Outbox {
       }
 
       for (const device of devicesWithLoss) {
-        this.dispatch({ kind: 'lost', to, device })
+        this.dispatch({ kind: 'envelopesLost', to, device })
       }
     })
 

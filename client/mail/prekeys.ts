@@ -6,8 +6,8 @@
 // lets our contacts write to the mailbox without a proof of work.
 //
 // The mailbox reports its signed prekey on each connection, and we publish whenever that is not our
-// newest one. This one rule covers rotation, further edges, restored storage, and a mailbox that
-// was emptied while this device was replaced.
+// newest one (`#isNewest`). So the cause does not matter: we may have rotated it at another edge,
+// the edge's storage may have been restored, or the mailbox may be new or have been emptied.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -53,7 +53,7 @@ interface PublishedPrekeys {
 interface PublisherListener {
   /** Called if the mailbox may have lost what this device had stored there. */
   restoreSettings(): Promise<void>
-  /** Called if the mailbox has no prekeys, as soon as our contacts can write to it again. */
+  /** Called if the mailbox is new or was emptied. By then, it has our access key again. */
   onEmptied(): void
 }
 
@@ -105,15 +105,19 @@ export class PrekeyPublisher {
   publish(): Promise<void> {
     this.#nextAttempt ??= this.#queue.run(() => {
       this.#nextAttempt = undefined
-      return this.#publish(this.#published)
+
+      // A reconnect replaces `#published`. The attempt keeps the record with which it began, so
+      // that its result cannot overwrite what the new connection reports.
+      const published = this.#published
+      return this.#restoreMailbox(published).then(() => this.#publishPrekeys(published))
     })
 
     return this.#nextAttempt
   }
 
-  async #publish(published: PublishedPrekeys): Promise<void> {
+  /** Gives the mailbox our access key and our settings, if it may have lost them. */
+  async #restoreMailbox(published: PublishedPrekeys): Promise<void> {
     const { address, accessKey } = this.#state
-
     const isOutdated = !(await this.#isNewest(published.signedPrekey))
 
     // A mailbox with other prekeys may have lost our access key and our settings as well.
@@ -130,7 +134,10 @@ export class PrekeyPublisher {
     if (isOutdated) {
       await this.#listener.restoreSettings()
     }
+  }
 
+  async #publishPrekeys(published: PublishedPrekeys): Promise<void> {
+    const { address } = this.#state
     const publication = await this.#state.exclusively(() => this.#prepare(published))
     if (publication === undefined) {
       return
@@ -162,7 +169,8 @@ export class PrekeyPublisher {
 
     // Retry a rejected publication instead of generating another one, because new prekeys would
     // push older ones out of storage.
-    if (await this.#isNewest(this.#unconfirmed?.signedPrekey)) {
+    const canRetry = await this.#isNewest(this.#unconfirmed?.signedPrekey)
+    if (canRetry) {
       return this.#unconfirmed
     }
 
@@ -171,7 +179,8 @@ export class PrekeyPublisher {
     const mayReplenish = nowMs() - this.#generatedAtMs >= REPLENISH_INTERVAL_MS
     const hasNewest = await this.#isNewest(published.signedPrekey)
     if (!hasNewest) {
-      return this.#generate(replenish, mayReplenish ? MAIL_ONE_TIME_MAX : 0)
+      const oneTimeCount = mayReplenish ? MAIL_ONE_TIME_MAX : 0
+      return this.#generate(replenish, oneTimeCount)
     }
 
     if (mayReplenish && published.oneTimeLeft <= MAILBOX_PREKEYS_LOW) {
@@ -195,7 +204,8 @@ export class PrekeyPublisher {
       await storage.commit(changes)
     } catch (problem) {
       // Restore the old prekeys in memory, so that we never publish keys that are not on disk.
-      this.#state.setPrekeys(retained, new Map())
+      const neverCommitted: Changes = new Map()
+      this.#state.setPrekeys(retained, neverCommitted)
       throw problem
     }
 

@@ -35,7 +35,7 @@ export function explainRefusal({ reason, retryAfterMs }: PutRefusal, to: PeerId)
     case 'internal':
       return { kind: 'later', retryAfterMs }
     case 'rate-limited':
-      return { kind: 'later', retryAfterMs, isAnswered: true }
+      return { kind: 'later', retryAfterMs, isCertainlyNotStored: true }
     case 'devices-changed':
       return { kind: 'devicesChanged' }
     case 'no-such-mailbox':

@@ -70,7 +70,7 @@ export const IDLE_CLIENT: Resources = [
   { 'views.*': [{ channels: CHANNELS, delivery: ROOM_DELIVERY, '#machine': MEMBERSHIP }] },
   { 'allRooms.*.connection': ['#encrypting', { 'machine.outgoing': SEND_QUEUE }] },
   { 'links.all.*': PEER_LINK },
-  { 'streams.#links.*': ['#open', { '#machine': STREAMS }] },
+  { 'streams.#streamsByLink.*': ['#open', { '#machine': STREAMS }] },
 ]
 
 export const CLOSED_CLIENT: Resources = ['rooms', 'views', 'allRooms', { links: ['all'] }]

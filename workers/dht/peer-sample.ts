@@ -105,16 +105,12 @@ function toSampledPeers(answer: ShardAnswer | undefined): readonly SampledPeer[]
 }
 
 /** Picks up to `max` peers round-robin across regions, choosing at random within each region. */
-export function pickAcrossRegions(
-  peers: readonly SampledPeer[],
-  max: number,
-  random: () => number = Math.random,
-): SampledPeer[] {
+export function pickAcrossRegions(peers: readonly SampledPeer[], max: number): SampledPeer[] {
   // The first peer of each region gets rank 0, the second rank 1, and so on.
   const countByRegion = new Map<string, number>()
   const ranked: { peer: SampledPeer; rank: number }[] = []
 
-  for (const peer of shuffled(peers, random)) {
+  for (const peer of shuffled(peers, Math.random)) {
     const rank = countByRegion.get(peer.region) ?? 0
     countByRegion.set(peer.region, rank + 1)
     ranked.push({ peer, rank })

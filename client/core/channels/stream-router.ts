@@ -54,7 +54,7 @@ export interface StreamsOwner {
 
 export class Streams {
   readonly #owner: StreamsOwner
-  readonly #links = new Map<PeerLink, LinkStreams>()
+  readonly #streamsByLink = new Map<PeerLink, LinkStreams>()
   /**
    * When a link ends, its streams fail, but we keep the state machine that numbered them. An
    * endpoint that was merely offline may believe that these streams are still open. If it returns,
@@ -81,7 +81,7 @@ export class Streams {
 
   open(label: string, link: PeerLink): PeerStream {
     link.connect()
-    return this.#getStreams(link).open(label)
+    return this.#ensureStreams(link).open(label)
   }
 
   /** Receives a message of the streams protocol. */
@@ -92,26 +92,25 @@ export class Streams {
       return
     }
 
-    const isOutgoing = false
-    this.#owner.features?.extensions.streamShaper?.moved(link, isOutgoing, message.length)
-    this.#getStreams(link).receive(message)
+    this.#countTraffic(link, 'received', message.length)
+    this.#ensureStreams(link).receive(message)
   }
 
   count(link: PeerLink): number {
-    return this.#links.get(link)?.size ?? 0
+    return this.#streamsByLink.get(link)?.size ?? 0
   }
 
   // ---- changes of links, and closing ------------------------------------------------------------
 
   /** Fails the streams of a link that stays open, but has dropped some of their data. */
   failAll(link: PeerLink): void {
-    this.#links.get(link)?.failAll()
+    this.#streamsByLink.get(link)?.failAll()
   }
 
   /** Fails the link's streams. */
   linkEnded(link: PeerLink): void {
-    const machine = this.#links.get(link)?.detach()
-    this.#links.delete(link)
+    const machine = this.#streamsByLink.get(link)?.detach()
+    this.#streamsByLink.delete(link)
 
     if (machine !== undefined && link.isVisible) {
       this.#endedMachines.set(machineKey(link), machine)
@@ -121,7 +120,7 @@ export class Streams {
   /** When an endpoint returns with a new link, notifies it of the streams that it has lost. */
   linkChanged(link: PeerLink): void {
     if (link.isVisible && !link.isClosed && this.#endedMachines.has(machineKey(link))) {
-      this.#getStreams(link) // Taking over the old link's machine sends the notification.
+      this.#ensureStreams(link)
     }
   }
 
@@ -129,7 +128,7 @@ export class Streams {
   async closeRoom(room: string): Promise<void> {
     this.#downloads.close(new WaypostError('closed', `the room '${room}' is closed`), room)
 
-    const notifications = [...this.#links].map(([link, streams]) => {
+    const notifications = [...this.#streamsByLink].map(([link, streams]) => {
       const notified = streams.closeRoom(room)
       return link.isReachable ? notified : undefined
     })
@@ -143,22 +142,23 @@ export class Streams {
   async close(): Promise<void> {
     this.#downloads.close(new WaypostError('closed', 'this Waypost is closed'))
 
-    const reachable = [...this.#links].filter(([link]) => link.isReachable)
+    const reachable = [...this.#streamsByLink].filter(([link]) => link.isReachable)
     const notifications = reachable.map(([, streams]) => streams.shutDown())
     await withDeadline(Promise.all(notifications), FLUSH_TIMEOUT_MS, () => {})
 
-    for (const streams of this.#links.values()) {
+    for (const streams of this.#streamsByLink.values()) {
       streams.close()
     }
 
-    this.#links.clear()
+    this.#streamsByLink.clear()
   }
 
   /**
-   * Creates the link's streams on first use, with the machine of an earlier link if there is one.
+   * Creates the link's streams on first use. If the endpoint had an earlier link, they take over
+   * its machine, and notify the endpoint of the streams that it has lost.
    */
-  #getStreams(link: PeerLink): LinkStreams {
-    const existing = this.#links.get(link)
+  #ensureStreams(link: PeerLink): LinkStreams {
+    const existing = this.#streamsByLink.get(link)
     if (existing !== undefined) {
       return existing
     }
@@ -169,10 +169,10 @@ export class Streams {
     // Both ends compare the same two ids, so exactly one of them uses the even stream numbers.
     const even = this.#owner.parts.identity.connectionId < link.connectionId
     const streams = new LinkStreams({ peer: link.id, even, machine }, this.#createListener(link))
-    this.#links.set(link, streams)
+    this.#streamsByLink.set(link, streams)
 
     if (machine !== undefined) {
-      streams.failAll() // This notifies the endpoint, which the old link could no longer do.
+      streams.failAll() // The old link could no longer send this notification.
     }
 
     return streams
@@ -186,9 +186,7 @@ export class Streams {
         // One lost message would corrupt every stream on the link, so these messages never time
         // out. Each stream has its own timeout instead.
         await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
-
-        const isOutgoing = true
-        this.#owner.features?.extensions.streamShaper?.moved(link, isOutgoing, length)
+        this.#countTraffic(link, 'sent', length)
       },
       requestTurn: (share, bytes) =>
         this.#owner.features?.extensions.streamShaper?.turn(link, share, bytes),
@@ -197,6 +195,10 @@ export class Streams {
       onStream: (stream) => this.#receiveStream(stream, link),
       dropped: (reason) => this.#owner.dropped(reason),
     }
+  }
+
+  #countTraffic(link: PeerLink, direction: 'sent' | 'received', bytes: number): void {
+    this.#owner.features?.extensions.streamShaper?.moved(link, direction === 'sent', bytes)
   }
 
   // ---- routing incoming streams -----------------------------------------------------------------
@@ -310,6 +312,7 @@ function createRemote(firstLink: PeerLink, links: Links): Remote {
   }
 
   return {
+    // A link's `hasLeft` is about the latest departure. We may still share another room.
     hasLeft: () => currentLink().hasLeft && !currentLink().isInRoom,
     probe,
     // All endpoints of the same peer that share a room with us.

@@ -177,10 +177,13 @@ export class ActiveRoom {
 
   /** All other endpoints in the room. */
   get members(): readonly KnownMember[] {
-    const { machine, listener } = this.connection
+    // In a room with a password, password-filter.ts has put its filter in place of our listener.
+    // Only that filter has `proven`, the members that know the password.
+    const { machine, listener: passwordFilter } = this.connection
 
-    // `proven` exists only in a room with a password, and holds the members that know it.
-    return [...machine.roster.members()].filter((member) => listener.proven?.has(member) ?? true)
+    return [...machine.roster.members()].filter(
+      (member) => passwordFilter.proven?.has(member) ?? true,
+    )
   }
 
   get status(): RoomStatus {
@@ -233,13 +236,14 @@ export class ActiveRoom {
    * for members to confirm the password, deriving a key from the password, or reaching the edge.
    */
   #timeoutError(timeoutMs: number): WaypostError {
-    const { listener, problem, edge } = this.connection
-    if (listener.timeoutError) {
-      return listener.timeoutError
+    // As in `members`, the listener has this property only if it is the password filter.
+    const { listener: passwordFilter, problem, edge } = this.connection
+    if (passwordFilter.timeoutError) {
+      return passwordFilter.timeoutError
     }
 
-    // The edge is not to blame if the password's key is still being derived (the difference is then
-    // -Infinity), or was ready only in the second half of the timeout.
+    // The edge is not to blame if deriving the password's key has left it less than half of the
+    // timeout, or no time at all.
     const hasEdgeHadLittleTime = nowMs() - this.#passwordReadyAtMs < timeoutMs / 2
     if (this.password && !problem && hasEdgeHadLittleTime) {
       return new WaypostError('timeout', `preparing the password of '${this.name}' took too long`)
@@ -276,8 +280,8 @@ export class ActiveRoom {
 
   async #leave(sending?: Promise<unknown>): Promise<void> {
     if (this.view || sending) {
-      const streams = this.view && this.#owner.streams?.closeRoom(this.name)
-      await withDeadline(Promise.all([sending, streams]), FLUSH_TIMEOUT_MS, () => {})
+      const closingStreams = this.view && this.#owner.streams?.closeRoom(this.name)
+      await withDeadline(Promise.all([sending, closingStreams]), FLUSH_TIMEOUT_MS, () => {})
     }
 
     this.connection.dispatch({ kind: 'leave' })

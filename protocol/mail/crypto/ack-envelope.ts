@@ -9,13 +9,13 @@ import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
 import {
   deriveSaltedKey,
+  LOOKUP_TAG_BYTES,
   openBody,
   readOutside,
   SALT_BYTES,
   SLOT_OFFSET,
   sealBody,
   sizeFor,
-  TAG_BYTES,
   writeOutside,
 } from './envelope.ts'
 import { ACK_BODY, ACK_TAG } from './labels.ts'
@@ -27,7 +27,7 @@ export async function sealAcknowledgement(
   content: Uint8Array,
 ): Promise<Uint8Array> {
   const salt = suite.random(SALT_BYTES)
-  const tag = await expand(suite.hash, key, ACK_TAG, [salt], TAG_BYTES)
+  const tag = await expand(suite.hash, key, ACK_TAG, [salt], LOOKUP_TAG_BYTES)
   const bodyKey = await deriveSaltedKey(suite, key, ACK_BODY, salt)
 
   return sealBody(bodyKey, writeOutside({ salt, tag }), content, sizeFor('later', content.length))
@@ -44,7 +44,7 @@ export async function openAcknowledgement(
     return undefined
   }
 
-  const tag = await expand(suite.hash, key, ACK_TAG, [outside.salt], TAG_BYTES)
+  const tag = await expand(suite.hash, key, ACK_TAG, [outside.salt], LOOKUP_TAG_BYTES)
   if (!equalMacs(tag, outside.tag)) {
     return undefined
   }

@@ -12,9 +12,9 @@ import {
   HEADER,
   HEADER_BYTES,
   hasSlot,
+  LOOKUP_TAG_BYTES,
   SALT_BYTES,
   sealBody,
-  TAG_BYTES,
   writeOutside,
 } from './envelope.ts'
 import { deriveAddressKey, deriveIntroductionKey, encapsulateTo } from './initial-message.ts'
@@ -36,7 +36,7 @@ export async function sealFirst(
   // The envelope starts with unencrypted fields. In a later message, the tag identifies the
   // session. A first message has a random one, so that it looks the same.
   const salt = suite.random(SALT_BYTES)
-  const outside = writeOutside({ salt, tag: suite.random(TAG_BYTES) })
+  const outside = writeOutside({ salt, tag: suite.random(LOOKUP_TAG_BYTES) })
   const { ciphertext: encapsulation, sharedSecret } = await encapsulateTo(suite, signedPrekey)
   const prefix = concat([outside, encapsulation])
 

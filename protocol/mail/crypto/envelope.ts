@@ -10,8 +10,8 @@
 //   first  version ‖ salt ‖ tag ‖ slot ‖ address ‖ introduction ‖ body
 //   later  version ‖ salt ‖ tag ‖ slot (except in the smallest size) ‖ header ‖ body
 //
-// The parts after the slot are encrypted separately, and each ends with an AEAD tag (`SIZES.tag`).
-// The tag after the salt (`TAG_BYTES`) is a different thing: it lets the recipient find the key.
+// The *lookup tag* after the salt lets the recipient find the key. The parts after the slot are
+// encrypted separately, and each ends with an AEAD tag (`SIZES.tag`).
 
 import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
@@ -29,14 +29,57 @@ import {
 
 export const VERSION = 1
 export const SALT_BYTES = 16
-export const TAG_BYTES = 16
+export const LOOKUP_TAG_BYTES = 16
 /** The size of a message number, or of a time in hours. */
 const U32_BYTES = 4
-export const SLOT_OFFSET = 1 + SALT_BYTES + TAG_BYTES
+export const SLOT_OFFSET = 1 + SALT_BYTES + LOOKUP_TAG_BYTES
+
+/**
+ * The encrypted header of a `later` message. Messages of kind `first` carry an introduction
+ * instead.
+ */
+export const HEADER = t.record({
+  /**
+   * Encapsulates the secret of this turn (the messages that one side sends before it gets a reply)
+   * to the recipient's latest ratchet key.
+   */
+  ciphertext: t.bytes(SIZES.kemCiphertext),
+  ratchetKey: t.bytes(SIZES.kemPublicKey),
+  /** When the sender created its session record. */
+  createdAtMs: t.u48,
+  number: t.u32,
+  /** The number of messages in the sender's previous turn. */
+  before: t.u32,
+})
+
 export const HEADER_BYTES =
   SIZES.kemCiphertext + SIZES.kemPublicKey + CREATED_AT_BYTES + 2 * U32_BYTES
+
+/**
+ * The part of a first message that names its one-time prekey and its session, and encapsulates the
+ * session's secret.
+ */
+export const ADDRESS = t.record({
+  oneTimeId: t.bytes(ID_BYTES),
+  ciphertext: t.bytes(SIZES.kemCiphertext),
+  session: t.bytes(SESSION_ID_BYTES),
+  number: t.u32,
+})
+
 const ADDRESS_BYTES = ID_BYTES + SIZES.kemCiphertext + SESSION_ID_BYTES + U32_BYTES
-export const INTRODUCTION_BYTES =
+
+/** The plaintext of an introduction. */
+export const INITIAL_MESSAGE = t.record({
+  publicKey: t.bytes(SIZES.signaturePublicKey),
+  signature: t.bytes(SIZES.signature),
+  /** When the introduction was signed, in hours since 1970. */
+  hour: t.u32,
+  createdAtMs: t.u48,
+  mailbox: t.bytes(MAILBOX_BYTES),
+  ratchetKey: t.bytes(SIZES.kemPublicKey),
+})
+
+export const INITIAL_MESSAGE_BYTES =
   SIZES.signaturePublicKey +
   SIZES.signature +
   U32_BYTES +
@@ -46,7 +89,7 @@ export const INTRODUCTION_BYTES =
 
 export const ADDRESS_OFFSET = SLOT_OFFSET + SIZES.kemCiphertext
 export const INTRODUCTION_OFFSET = ADDRESS_OFFSET + ADDRESS_BYTES + SIZES.tag
-const FIRST_BODY_OFFSET = INTRODUCTION_OFFSET + INTRODUCTION_BYTES + SIZES.tag
+const FIRST_BODY_OFFSET = INTRODUCTION_OFFSET + INITIAL_MESSAGE_BYTES + SIZES.tag
 const LENGTH_BYTES = 4
 
 /** Until the peer has replied, every message is of kind `first` and includes an introduction. */
@@ -72,8 +115,8 @@ export function bodyOffset(kind: MessageKind, size: number): number {
  * is too small for this kind of message.
  */
 export function contentMax(kind: MessageKind, size: EnvelopeSize): number | undefined {
-  const room = size - bodyOffset(kind, size) - SIZES.tag - LENGTH_BYTES
-  return room < 0 ? undefined : room
+  const freeBytes = size - bodyOffset(kind, size) - SIZES.tag - LENGTH_BYTES
+  return freeBytes < 0 ? undefined : freeBytes
 }
 
 /** Returns the smallest size that fits the content. Throws a RangeError if no size does. */
@@ -91,46 +134,6 @@ export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
   const max = contentMax(kind, MAIL_ENVELOPE_CLASSES.at(-1) ?? SMALLEST_SIZE)
   throw new RangeError(`a ${kind} message holds at most ${max} bytes, not ${contentBytes}`)
 }
-
-/**
- * The encrypted header of a `later` message. Messages of kind `first` carry an introduction
- * instead.
- */
-export const HEADER = t.record({
-  /**
-   * Encapsulates the secret of this turn (the messages that one side sends before it gets a reply)
-   * to the recipient's latest ratchet key.
-   */
-  ciphertext: t.bytes(SIZES.kemCiphertext),
-  ratchetKey: t.bytes(SIZES.kemPublicKey),
-  /** When the sender created its session record. */
-  createdAtMs: t.u48,
-  number: t.u32,
-  /** The number of messages in the sender's previous turn. */
-  before: t.u32,
-})
-
-/**
- * The part of a first message that names its one-time prekey and its session, and encapsulates the
- * session's secret.
- */
-export const ADDRESS = t.record({
-  oneTimeId: t.bytes(ID_BYTES),
-  ciphertext: t.bytes(SIZES.kemCiphertext),
-  session: t.bytes(SESSION_ID_BYTES),
-  number: t.u32,
-})
-
-/** The plaintext of an introduction. */
-export const INITIAL_MESSAGE = t.record({
-  publicKey: t.bytes(SIZES.signaturePublicKey),
-  signature: t.bytes(SIZES.signature),
-  /** When the introduction was signed, in hours since 1970. */
-  hour: t.u32,
-  createdAtMs: t.u48,
-  mailbox: t.bytes(MAILBOX_BYTES),
-  ratchetKey: t.bytes(SIZES.kemPublicKey),
-})
 
 /** The fields of an envelope that are not encrypted. */
 export interface Outside {

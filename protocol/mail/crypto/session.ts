@@ -8,7 +8,7 @@
 import * as t from '../../core/base/codec.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
-import { INTRODUCTION_BYTES } from './envelope.ts'
+import { INITIAL_MESSAGE_BYTES } from './envelope.ts'
 import { copied, ID_BYTES, MAILBOX_BYTES, SESSION_ID_BYTES, shortList } from './layout.ts'
 
 const VERSION = 1
@@ -69,7 +69,7 @@ const INTRODUCTION = t.record({
   /** HPKE's pre-shared key for encrypting `initialMessage`. */
   psk: key,
   /** The encoded `InitialMessage`, before encryption. */
-  initialMessage: copied(INTRODUCTION_BYTES),
+  initialMessage: copied(INITIAL_MESSAGE_BYTES),
   /** After this time, the introduction is no longer sent, and a new session is needed. */
   untilMs: t.u48,
 })

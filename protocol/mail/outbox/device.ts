@@ -161,7 +161,7 @@ export class DeviceProgress {
     const isCurrent = this.put?.isObsolete === false
 
     // A request without an answer may still have stored its messages.
-    if (outcome.kind === 'later' && !outcome.isAnswered) {
+    if (outcome.kind === 'later' && !outcome.isCertainlyNotStored) {
       this.unansweredThrough = Math.max(this.unansweredThrough, this.put?.through ?? 0)
     }
 

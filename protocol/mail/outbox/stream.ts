@@ -413,7 +413,7 @@ export class OutboxStream {
       device.resetLink('none')
     } else if (kind === 'linkFailed' && device.link !== 'none') {
       device.resetLink('stalled')
-    } else if (kind === 'lost') {
+    } else if (kind === 'envelopesLost') {
       device.rewind()
     }
   }

@@ -10,7 +10,7 @@ import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Acknowledgement } from '../acknowledgement.ts'
 import type { Heading, Path } from '../envelope-content.ts'
 
-/** Stands for an unknown list of devices. A put that names no version is not checked. */
+/** Stands for an unknown list of devices. The edge then has no version to check a put against. */
 export const NO_LIST_VERSION = ''
 
 export type ReceiptState = 'delivered' | 'handled' | 'failed' | 'expired'
@@ -95,7 +95,10 @@ export interface StreamRecord {
   listVersion: string
   /** When the edge last confirmed that list. */
   listedAtMs: number
-  /** The last message that was added before the edge confirmed the list of devices. */
+  /**
+   * The last message that was added before the edge confirmed the list of devices. Only up to here
+   * do we know every device that must get a message. For later ones, our list may lack one.
+   */
   listedThrough: number
   keys: readonly AckKey[]
   readonly devices: readonly DeviceCursor[]
@@ -117,8 +120,12 @@ export type PutOutcome =
   | { readonly kind: 'stored'; readonly through: number; readonly repeatAtMs?: number | undefined }
   /** The device list has changed or may have, and must be fetched again. */
   | { readonly kind: 'devicesChanged' }
-  /** A temporary failure. Unless the mailbox has answered, it may have stored the messages. */
-  | { readonly kind: 'later'; readonly retryAfterMs: number; readonly isAnswered?: boolean }
+  /** A temporary failure. If only the response was lost, the mailbox has stored the messages. */
+  | {
+      readonly kind: 'later'
+      readonly retryAfterMs: number
+      readonly isCertainlyNotStored?: boolean
+    }
   | { readonly kind: 'refused'; readonly failure: Failure }
 
 /** Messages for one device, in order. */
@@ -154,9 +161,9 @@ export interface DeviceInput {
   /**
    * `linked` and `unlinked` mean that a link to the device has opened or closed, and `linkFailed`
    * that a batch could not be sent on it. `seen` means that the device has written to us, and
-   * `lost` that it cannot read what we stored.
+   * `envelopesLost` that it could not decrypt our envelopes, or that its mailbox was emptied.
    */
-  readonly kind: 'linked' | 'unlinked' | 'linkFailed' | 'seen' | 'lost'
+  readonly kind: 'linked' | 'unlinked' | 'linkFailed' | 'seen' | 'envelopesLost'
   readonly to: PeerId
   readonly device: PeerId
 }

@@ -263,7 +263,7 @@ it.for(Array.from({ length: cases(100) }, (_, index) => index + 1))(
         () => conversation.restartReceiver(device),
         () =>
           conversation.toSender({
-            kind: pick(['linked', 'unlinked', 'lost'] as const),
+            kind: pick(['linked', 'unlinked', 'envelopesLost'] as const),
             to: BOB,
             device,
           }),
@@ -386,7 +386,7 @@ it.for(['gap', 'lost', 'new device', 'greeting'] as const)(
 
       const inputs = {
         gap: acknowledge(first, { hasGap: true }),
-        lost: { kind: 'lost', to: BOB, device: LAPTOP },
+        lost: { kind: 'envelopesLost', to: BOB, device: LAPTOP },
         'new device': { kind: 'seen', to: BOB, device: invented },
         greeting: { kind: 'linked', to: BOB, device: LAPTOP },
       } as const
