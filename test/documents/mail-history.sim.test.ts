@@ -44,6 +44,28 @@ it('lists both sides once on each device, even on one that logs in later', async
   expect(await tablet.tab.run((waypost) => team.sdk.listDocuments(waypost))).toEqual([])
 })
 
+it.each(['the sender', 'the older device'])(
+  'gets a message to a device that logged in after it was sent, once %s is back',
+  async (returning) => {
+    const [ada, laptop] = [await open('ada'), await open('bob')]
+    await team.advance(MINUTE)
+    await laptop.tab.run((waypost) => waypost.close())
+
+    await ada.send('Lunch?', 'bob')
+    await team.until(() => ada.history.messages[0]?.state === 'sent')
+    await ada.tab.run((waypost) => waypost.close())
+
+    // The message was encrypted for the laptop, so the new phone cannot read it.
+    const phone = await open('bob', 'phone')
+    await team.advance(MINUTE)
+    expect(phone.history.messages).toEqual([])
+
+    await open(returning === 'the sender' ? 'ada' : 'bob')
+    await team.advance(5 * MINUTE)
+    expect(linesOf(phone.history)).toEqual(['from ada: Lunch? (unread)'])
+  },
+)
+
 it('does not bring a deleted message back when another device receives it late', async () => {
   const [laptop, phone, bob] = [await open('ada'), await open('ada', 'phone'), await open('bob')]
   await team.advance(MINUTE)
