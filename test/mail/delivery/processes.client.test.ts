@@ -34,7 +34,7 @@ it('sends and receives mail in a second process, before and after the first one 
   createInterface(second.stdout).on('line', (line) => events.push(JSON.parse(line)))
   const count = (kind: string) => events.filter((event) => event.kind === kind).length
 
-  await expect.poll(() => count('handled')).toBeGreaterThan(0)
+  await expect.poll(() => count('receipt')).toBeGreaterThan(0)
   await bob.mail.send({ n: 0 }, { to: leader.id })
   await expect.poll(() => count('handled')).toBe(1)
   await expect.poll(() => bob.receipts.at(-1)?.state).toBe('handled')
