@@ -195,7 +195,9 @@ it('writes about one row per minute while a client keeps joining rooms, and stil
     await openSocket(url, '/v1/rooms/late'),
     await openSocket(edge.url, '/v1/rooms/honest'),
   ]
-  expect(await peers()).toBe(3)
+  const count = await peers()
+  expect([early, ...late].filter(({ readyState }) => readyState !== WebSocket.OPEN)).toEqual([])
+  expect(count).toBe(3)
 
   for (const socket of [early, ...late]) {
     socket.close()
