@@ -24,6 +24,8 @@ export interface DocumentAccess {
   readonly group?: GroupAccess
   /** True for the application's server, which is the only admin of a room's document. */
   readonly isServer?: boolean
+  /** True if this client undoes the document's deletion, instead of erasing its copy. */
+  readonly wantsUndelete?: boolean
 }
 
 export interface GroupAccess {

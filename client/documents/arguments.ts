@@ -2,6 +2,7 @@
 
 import * as Y from 'yjs'
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
+import type { PasswordScope } from '../../protocol/documents/crypto/password.ts'
 import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import { checkOptions } from '../core/index.ts'
 import { mergePresence } from '../core/internals.ts'
@@ -32,6 +33,11 @@ export function parseTarget(document: unknown): DocumentTarget {
   }
 
   return { room }
+}
+
+/** The same password leads to a different document for each name, and for each room. */
+export function toPasswordScope({ name = '', room }: DocumentTarget): PasswordScope {
+  return room === undefined ? name : { room }
 }
 
 /**

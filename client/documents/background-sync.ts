@@ -36,8 +36,8 @@ class BackgroundSync {
     this.#documents = documents
 
     // A note is a change of the catalogue that this device has stored, but not yet merged into it.
-    documents.notes.listeners.add(() => this.dispatch({ kind: 'catalogueChanged' }))
-    documents.onClosedWithUnsentEdits = () => this.dispatch({ kind: 'closedWithUnsentEdits' })
+    documents.notes.onStored(() => this.dispatch({ kind: 'catalogueChanged' }))
+    documents.setUnsentEditsListener(() => this.dispatch({ kind: 'closedWithUnsentEdits' }))
     getEdges(host).on('online', (isOnline, hadFailed) => {
       if (isOnline && hadFailed) {
         this.dispatch({ kind: 'online' })

@@ -38,7 +38,7 @@ import type {
   ListOptions,
   SharedDocument,
 } from './api.ts'
-import { checkSettings, type DocumentTarget, parseTarget } from './arguments.ts'
+import { checkSettings, type DocumentTarget, parseTarget, toPasswordScope } from './arguments.ts'
 import { syncInBackground } from './background-sync.ts'
 import { derivePasswordSeed, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
 import { parseUrl } from './document-url.ts'
@@ -46,7 +46,7 @@ import type { MailHistory, MailHistoryOptions } from './mail-history.ts'
 import { OpenDocuments } from './open-documents.ts'
 import { type FoundDocument, openFound } from './opening.ts'
 import { saveShortcut } from './shortcuts.ts'
-import { FOLDERS, MARK, SUCCESSOR } from './storage-keys.ts'
+import { FOLDERS, MARK, SUCCESSOR_MARKS } from './storage-keys.ts'
 
 /** How long `listDocuments` waits for catalogue updates from the identity's other devices. */
 const LIST_WAIT_MS = 3_000
@@ -71,7 +71,8 @@ export async function openDocument(
   const lookup = findAccess(host, target, password).then((found) => {
     if (host.self.isPersistent && !isServer()) {
       const owner = { storage: host.storage, suite: host.suite, identityId: host.self.id }
-      saveShortcut(owner, { ...target, password }, toBase64url(found.access.id)).catch(
+      const seed = password === undefined ? undefined : found.origin.seed
+      saveShortcut(owner, { ...target, seed }, toBase64url(found.access.id)).catch(
         host.report.failure("storing a document's shortcut"),
       )
     }
@@ -105,19 +106,20 @@ export function openJoinedRoom(room: Room, options: DocumentOptions): Promise<Sh
  */
 async function findAccess(
   host: FeatureHost,
-  { name = '', url, room }: DocumentTarget,
+  target: DocumentTarget,
   password: string | undefined,
 ): Promise<FoundDocument> {
+  const { name = '', url, room } = target
   const documents = OpenDocuments.of(host)
 
   // This device may still be erasing its copy of a deleted document, which could be this one.
-  await documents.erasures
+  await documents.waitForErasures()
 
   // A password yields a seed for the keys. A plain URL has no secret, but this device may have
   // stored the seed when it opened that document by its password.
   let seed: Uint8Array | undefined
   if (password !== undefined) {
-    seed = await derivePasswordSeed(host, room === undefined ? name : { room }, password)
+    seed = await derivePasswordSeed(host, toPasswordScope(target), password)
   } else if (url !== undefined && url.seed === undefined) {
     seed = await host.storage.get(FOLDERS.seed + toBase64url(url.id))
   }
@@ -142,9 +144,7 @@ async function findAccess(
   // erased the document after a deletion, we leave `creation` out. Opening then waits for the edge,
   // which knows whether the document has been undeleted.
   const { creation, ...access } = await ownAccess(documents, name)
-  const id = toBase64url(access.id)
-  const deletionMark = await host.storage.get(FOLDERS.deleted + id)
-  if (deletionMark !== undefined && !(await documents.hasCopy(id))) {
+  if (await documents.hasErased(toBase64url(access.id))) {
     return { access, origin, wasDeleted: true }
   }
 
@@ -165,7 +165,7 @@ async function ownAccess(documents: OpenDocuments, name: string): Promise<Docume
     getReplacement(host).former.length > 0 || getExtensions(host).hasPredecessor?.()
   const [derived, isSuccessor] = await Promise.all([
     privateAccess(host, `name ${name}`),
-    isKnownSuccessor || host.storage.get(SUCCESSOR + host.self.id),
+    isKnownSuccessor || host.storage.get(SUCCESSOR_MARKS.isSuccessor + host.self.id),
   ])
 
   if (!isSuccessor) {

@@ -46,14 +46,19 @@ export interface CatalogueNote {
 }
 
 export class CatalogueNotes {
-  /** Called when a note has been stored. */
-  readonly listeners = new Set<() => void>()
   readonly #host: FeatureHost
+  readonly #listeners = new Set<() => void>()
   /** The encoded notes that the device has not stored yet, by storage key. */
   readonly #unstoredNotes = new Map<string, Uint8Array>()
 
   constructor(host: FeatureHost) {
     this.#host = host
+  }
+
+  /** Calls the listener whenever notes have been stored. Returns a function that removes it. */
+  onStored(listener: () => void): () => void {
+    this.#listeners.add(listener)
+    return () => this.#listeners.delete(listener)
   }
 
   /**
@@ -101,7 +106,7 @@ export class CatalogueNotes {
     }
 
     if (stored.length > 0) {
-      for (const listener of this.listeners) {
+      for (const listener of this.#listeners) {
         listener()
       }
     }

@@ -25,9 +25,6 @@ import { deleteShare, type ReceivedShare, ShareInbox } from './shares.ts'
 import { FOLDERS } from './storage-keys.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
-/** Pass this as the time to wait for the edge, in order to read only this device's copy. */
-export const LOCAL_COPY_ONLY = 0
-
 export interface CatalogueItem extends CatalogueNote {
   /** The days on which the document was opened, as days since 1970 in ascending order. */
   readonly days: readonly number[]
@@ -50,34 +47,42 @@ export interface CatalogueContents {
    * identity's catalogue into this one.
    */
   readonly isInherited: boolean
-  /** The state of the catalogue's own sync when it was read. */
-  readonly sync: Pick<SyncedDocument, 'synced' | 'saved' | 'problem' | 'error'> | undefined
+  /** The state of the catalogue's own sync when it was read. Undefined if it was not connected. */
+  readonly sync: CatalogueSync | undefined
+}
+
+interface CatalogueSync extends Pick<SyncedDocument, 'synced' | 'saved' | 'error'> {
+  /** True if the catalogue has synced, or has failed to for a known reason. */
+  readonly hasEdgeAnswered: boolean
+}
+
+/** Resolves to this device's copy of the catalogue, without contacting the edge. */
+export async function readStoredCatalogue(documents: OpenDocuments): Promise<CatalogueContents> {
+  const catalogue = await Catalogue.load(documents)
+  await catalogue.mergeNotes()
+
+  return catalogue.read().finally(() => catalogue.replica.close())
 }
 
 /** Syncs the catalogue, for at most `timeoutMs`, and resolves to its contents. */
-export async function readCatalogue(
+export async function syncCatalogue(
   documents: OpenDocuments,
   timeoutMs: number,
 ): Promise<CatalogueContents> {
-  const catalogue = await Catalogue.load(documents)
-  const { access, replica } = catalogue
-  await catalogue.mergeNotes()
-
-  if (!documents.host.self.isPersistent || timeoutMs === LOCAL_COPY_ONLY) {
-    return catalogue.read().finally(() => replica.close())
+  // A temporary identity has no other devices.
+  if (!documents.host.self.isPersistent) {
+    return readStoredCatalogue(documents)
   }
 
-  const read = (connection?: SyncedDocument) => catalogue.read(connection)
-  return runSync(documents, access, replica, { timeoutMs }, read)
+  const catalogue = await Catalogue.load(documents)
+  await catalogue.mergeNotes()
+
+  const read = (document?: SyncedDocument) => catalogue.read(document)
+  return runSync(documents, catalogue.access, catalogue.replica, { timeoutMs }, read)
 }
 
-/** Resolves to the name under which a document is listed, or to an empty string. */
-export async function listedName(
-  documents: OpenDocuments,
-  id: string,
-  edgeWaitMs: number,
-): Promise<string> {
-  const { items } = await readCatalogue(documents, edgeWaitMs)
+/** Returns the name under which a document is listed, or an empty string. */
+export function listedName({ items }: CatalogueContents, id: string): string {
   const item = items.get(id)
   return item?.name ?? item?.invitedTo ?? ''
 }
@@ -150,16 +155,7 @@ export class Catalogue {
 
     const shares = await this.inbox.read({ isSynced: connection?.synced ?? false })
     const allItems = [...doc.getMap<CatalogueItem>('documents')]
-
-    // Another device's report of a deletion is no proof. While this device has a copy, the document
-    // stays listed and keeps syncing, until this device has verified the deletion and erased the
-    // copy.
-    const deleted = new Set<string>()
-    for (const [id, { isDeleted }] of allItems) {
-      if (isDeleted && !(await this.#documents.hasCopy(id))) {
-        deleted.add(id)
-      }
-    }
+    const deleted = await this.#findDeleted(allItems)
 
     // `isRemoved` means that this identity is no longer a member of the document.
     const isListed = (id: string, item: CatalogueItem) =>
@@ -178,13 +174,6 @@ export class Catalogue {
 
     await this.#storeSeeds(items)
 
-    const sync = connection && {
-      synced: connection.synced,
-      saved: connection.saved,
-      problem: connection.problem,
-      error: connection.error,
-    }
-
     return {
       items,
       deleted,
@@ -194,8 +183,23 @@ export class Catalogue {
       unopened: [...unopened.values()],
       namesById,
       isInherited: doc.getMap('flags').has('isInherited'),
-      sync,
+      sync: connection && describeSync(connection),
     }
+  }
+
+  /**
+   * Another device's report of a deletion is no proof. While this device has a copy, the document
+   * stays listed and keeps syncing, until this device has verified the deletion and erased the copy.
+   */
+  async #findDeleted(items: Iterable<[string, CatalogueItem]>): Promise<Set<string>> {
+    const deleted = new Set<string>()
+    for (const [id, { isDeleted }] of items) {
+      if (isDeleted && !(await this.#documents.hasCopy(id))) {
+        deleted.add(id)
+      }
+    }
+
+    return deleted
   }
 
   /**
@@ -271,6 +275,10 @@ export class Catalogue {
       await storage.commit(seeds)
     }
   }
+}
+
+function describeSync({ synced, saved, error, problem }: SyncedDocument): CatalogueSync {
+  return { synced, saved, error, hasEdgeAnswered: synced || problem !== undefined }
 }
 
 function isRecentlyDeleted({ deletedAtMs = 0, isRemoved }: CatalogueItem): boolean {

@@ -26,13 +26,17 @@ interface Options extends Pick<LogSyncOptions, 'device' | 'time'> {
 class UnwantedCheckpoint extends Error {}
 
 export class CheckpointWriter {
-  /** Set while a checkpoint is being written. It resolves when that ends, and never rejects. */
-  upload: Promise<void> | undefined
   readonly #options: Options
   readonly #schedule = new CheckpointSchedule()
+  #upload: Promise<void> | undefined
 
   constructor(options: Options) {
     this.#options = options
+  }
+
+  /** Set while a checkpoint is being written. It resolves when that ends, and never rejects. */
+  get upload(): Promise<void> | undefined {
+    return this.#upload
   }
 
   /**
@@ -50,13 +54,13 @@ export class CheckpointWriter {
   /** Returns true, once per request, if the caller should build a checkpoint of an opaque log. */
   takeRequest(): boolean {
     const { device, time } = this.#options
-    return this.#schedule.takeDeferred(device.base, time.nowMs()) && this.upload === undefined
+    return this.#schedule.takeDeferred(device.base, time.nowMs()) && this.#upload === undefined
   }
 
   /** Starts writing a checkpoint. Without `merged`, it is built from this device's copy. */
   start(connection: LogConnection, base: number, merged?: MergedLog): void {
-    this.upload ??= this.#write(connection, base, merged).finally(() => {
-      this.upload = undefined
+    this.#upload ??= this.#write(connection, base, merged).finally(() => {
+      this.#upload = undefined
       this.#options.onFinished()
     })
   }
@@ -66,7 +70,7 @@ export class CheckpointWriter {
    * single frame would need an upload, and so would discard the checkpoint that we are uploading.
    */
   wouldBeDisplacedBy(edit: Uint8Array): boolean {
-    return this.upload !== undefined && edit.length > CHUNK_BYTES / 2
+    return this.#upload !== undefined && edit.length > CHUNK_BYTES / 2
   }
 
   /**

@@ -10,13 +10,13 @@ import type { RoundOutcome } from '../../protocol/documents/background-sync.ts'
 import { judgeFailedSync } from '../../protocol/documents/outcomes.ts'
 import { type Storage, wallClockMs } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
-import { type CatalogueContents, type CatalogueItem, readCatalogue } from './catalogue.ts'
+import { type CatalogueContents, type CatalogueItem, syncCatalogue } from './catalogue.ts'
 import { sharedAccess, urlAccess } from './document-access.ts'
 import { parseId } from './document-url.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { roomAccess } from './room-document.ts'
 import { runSync } from './run-sync.ts'
-import { FOLDERS } from './storage-keys.ts'
+import { documentIdOf, FOLDERS } from './storage-keys.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
 const SYNC_TIMEOUT_MS = 60_000
@@ -32,13 +32,12 @@ export function syncClosedDocuments(
   { isRefresh } = { isRefresh: true },
 ): Promise<RoundOutcome> {
   return withRoundLock(documents.host.storage, async () => {
-    const { items, sync } = await readCatalogue(documents, SYNC_TIMEOUT_MS)
+    const { items, sync } = await syncCatalogue(documents, SYNC_TIMEOUT_MS)
     if (sync?.error?.code === 'not-allowed') {
       throw sync.error
     }
 
-    const hasEdgeAnswered = sync?.synced || sync?.problem !== undefined
-    if (!hasEdgeAnswered) {
+    if (!sync?.hasEdgeAnswered) {
       return 'failed'
     }
 
@@ -105,19 +104,18 @@ async function withRoundLock(
  * Resolves to the ids of the documents with stored edits that this client is not sending. Even an
  * open document can have some, if another tab made them while this one was frozen.
  */
-async function findUnsent(documents: OpenDocuments): Promise<Set<string | undefined>> {
+async function findUnsent(documents: OpenDocuments): Promise<Set<string>> {
   const pending = await documents.host.storage.list(FOLDERS.pending)
   const notBeingSent = pending.filter(([key]) => !documents.isSending(key))
 
-  // Each key begins with `pending/<document id>/`.
-  return new Set(notBeingSent.map(([key]) => key.split('/')[1]))
+  return new Set(notBeingSent.map(([key]) => documentIdOf(key)))
 }
 
 /** Collects what `planRound` needs to know about each document that it may choose. */
 async function describeClosed(
   documents: OpenDocuments,
   items: CatalogueContents['items'],
-  unsentIds: ReadonlySet<string | undefined>,
+  unsentIds: ReadonlySet<string>,
 ): Promise<ClosedDocument[]> {
   const { storage } = documents.host
   const checkDates = new Map(await storage.list(FOLDERS.checked))
@@ -202,7 +200,7 @@ async function syncDocument(
 
   if (outcome === 'deleted') {
     // The replica is erasing this device's copy. We wait until that is done.
-    await documents.erasures
+    await documents.waitForErasures()
     return 'done'
   }
 

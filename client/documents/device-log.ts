@@ -22,12 +22,12 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { LOG_START, type LogEntry, type LogPosition } from '../../protocol/documents/entry.ts'
 import { LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
-import { IN_NEXT_ENTRY, NOT_SHARED } from '../../protocol/documents/waiting-edit.ts'
+import { isInNextEntry, type WaitingEdit } from '../../protocol/documents/waiting-edit.ts'
 import { oncePerMicrotask, type Storage } from '../core/index.ts'
 import type { StorageEntry } from '../core/internals.ts'
 import type { Role } from './api.ts'
 import { Coverage } from './coverage.ts'
-import { mergeBatch, mergeDue, type PendingUpdate } from './pending-updates.ts'
+import { mergeBatch, type PendingUpdate } from './pending-updates.ts'
 import { FOLDERS } from './storage-keys.ts'
 import { findHarmfulUpdates } from './updates.ts'
 
@@ -70,18 +70,11 @@ export const TAB_ID_BYTES = 9
 
 export class DeviceLog {
   /** The checkpoint if there is one, then the entries after it. */
-  rows: LogRow[] = []
+  #rows: LogRow[] = []
   /** Pending updates, by storage key. */
-  readonly pending = new Map<string, PendingUpdate>()
-  /** True if the last commit has failed. */
-  hasFailed = false
-  /** Called after each attempt to commit, whether or not it has succeeded. */
-  onCommit = () => {}
-  /**
-   * Called when a new checkpoint lacks some content of the rows that it replaces. That content has
-   * become pending again, and `bytes` is its size.
-   */
-  onOmission: (bytes: number) => void = () => {}
+  readonly #pending = new Map<string, PendingUpdate>()
+  #hasFailed = false
+  #onCommit: (() => void) | undefined
   #options: DeviceLogOptions
   #role: Role | undefined
   /** The writes for the next commit. An undefined value deletes its key. */
@@ -97,13 +90,31 @@ export class DeviceLog {
     this.#options = options
   }
 
+  /** Sets the one listener that is called after each attempt to commit, even a failed one. */
+  setCommitListener(listener: () => void): void {
+    this.#onCommit = listener
+  }
+
+  get rows(): readonly LogRow[] {
+    return this.#rows
+  }
+
+  get pending(): ReadonlyMap<string, PendingUpdate> {
+    return this.#pending
+  }
+
+  /** True if the last commit has failed. */
+  get hasFailed(): boolean {
+    return this.#hasFailed
+  }
+
   get position(): LogPosition {
-    return this.rows.at(-1) ?? LOG_START
+    return this.#rows.at(-1) ?? LOG_START
   }
 
   /** The seq of the checkpoint, or 0. */
   get base(): number {
-    const [first] = this.rows
+    const [first] = this.#rows
     const startsWithCheckpoint = first !== undefined && !first.previous
     return startsWithCheckpoint ? first.seq : 0
   }
@@ -138,7 +149,7 @@ export class DeviceLog {
       return new Coverage()
     }
 
-    this.#coverage ??= this.rows.reduce(
+    this.#coverage ??= this.#rows.reduce(
       (all, { update }) => all.add(Coverage.fromUpdate(update)),
       new Coverage(),
     )
@@ -166,10 +177,10 @@ export class DeviceLog {
     this.#role = role && (new TextDecoder().decode(role) as Role)
 
     const rows = stored.map(([, bytes]) => decodeCbor(bytes)[0] as LogRow)
-    this.rows = followChain(rows)
+    this.#rows = followChain(rows)
 
     // Rows outside the chain either follow a damaged row or belong to a log that the edge has lost.
-    const chain = new Set(this.rows)
+    const chain = new Set(this.#rows)
     const strays = rows.filter((row) => !chain.has(row))
 
     for (const entry of pending) {
@@ -223,11 +234,10 @@ export class DeviceLog {
   // ---- pending updates --------------------------------------------------------------------------
 
   /**
-   * Records an update as pending, unless the log already contains it. `dueAtMs` is when this client
-   * should append it, which is `IN_NEXT_ENTRY` for its own edits. `sharedAtMs` is when the other
-   * connected clients saw it live.
+   * Records an update as pending, unless the log already contains it. Pass `adoptAtMs` for another
+   * client's edit, which we append only if its author has not done so by then.
    */
-  addPending(update: Uint8Array, dueAtMs: number, sharedAtMs = NOT_SHARED): void {
+  addPending(update: Uint8Array, times: Omit<WaitingEdit, 'update'> = {}): void {
     if (this.isOpaque) {
       return
     }
@@ -237,19 +247,11 @@ export class DeviceLog {
       return
     }
 
-    this.#storePending({ update, coverage, dueAtMs, sharedAtMs, isOwn: dueAtMs === IN_NEXT_ENTRY })
+    this.#storePending({ update, coverage, ...times, isOwn: times.adoptAtMs === undefined })
 
     if (this.#nextPendingNumber % MERGE_AT_ROWS === 0) {
       this.#mergePending()
     }
-  }
-
-  /**
-   * Merges the oldest pending updates that are due into the next update to append. The result is
-   * `unloggedContent` (all that the Y.Doc has beyond the log) if that has them too, and is smaller.
-   */
-  nextEdit(dueByMs: number, unloggedContent?: Uint8Array): Uint8Array | undefined {
-    return mergeDue(this.pending.values(), dueByMs, unloggedContent)
   }
 
   // ---- changing the log -------------------------------------------------------------------------
@@ -257,7 +259,7 @@ export class DeviceLog {
   /** Adds rows to the log, and drops the pending updates that it now contains. */
   extend(rows: readonly LogRow[]): void {
     for (const row of rows) {
-      this.rows.push(row)
+      this.#rows.push(row)
       this.#coverage?.add(Coverage.fromUpdate(row.update))
       this.#saveRow(row)
     }
@@ -267,13 +269,13 @@ export class DeviceLog {
 
   /**
    * Restarts the log from a checkpoint, or empties it. Old content that is missing from the new log
-   * becomes pending again.
+   * becomes pending again, and `omittedBytes` is its size.
    */
-  restart(checkpoint?: LogRow, { keepsLaterRows = false } = {}): void {
+  restart(checkpoint?: LogRow, { keepsLaterRows = false } = {}): { omittedBytes: number } {
     const isRetained = ({ seq }: LogRow) => keepsLaterRows && seq > (checkpoint?.seq ?? 0)
-    const oldRows = this.rows
+    const oldRows = this.#rows
     const retained = oldRows.filter(isRetained)
-    this.rows = checkpoint ? [checkpoint, ...retained] : retained
+    this.#rows = checkpoint ? [checkpoint, ...retained] : retained
     this.#coverage = undefined
 
     // `#deleteRows` makes pending whatever the new log lacks, so the growth in pending bytes is the
@@ -286,11 +288,8 @@ export class DeviceLog {
       this.#saveRow(checkpoint)
     }
 
-    if (checkpoint && omittedBytes > 0) {
-      this.onOmission(omittedBytes)
-    }
-
     this.#dropLoggedPending()
+    return { omittedBytes }
   }
 
   /**
@@ -303,16 +302,16 @@ export class DeviceLog {
     }
 
     const harmful = findHarmfulUpdates(
-      [...this.rows, ...this.pending.values()].map(({ update }) => update),
+      [...this.#rows, ...this.#pending.values()].map(({ update }) => update),
     )
 
-    for (const [key, { update }] of this.pending) {
+    for (const [key, { update }] of this.#pending) {
       if (harmful.includes(update)) {
         this.#dropPending(key)
       }
     }
 
-    this.rows = this.rows.map((row) =>
+    this.#rows = this.#rows.map((row) =>
       harmful.includes(row.update) ? this.#saveRow({ ...row, update: NO_BYTES }) : row,
     )
     this.#coverage = undefined
@@ -326,7 +325,7 @@ export class DeviceLog {
    */
   freeze(): Promise<void> {
     this.#isFrozen = true
-    this.pending.clear()
+    this.#pending.clear()
 
     for (const key of this.#unstoredChanges.keys()) {
       if (key.startsWith(FOLDERS.pending)) {
@@ -367,17 +366,17 @@ export class DeviceLog {
           }
         }
 
-        this.hasFailed = false
+        this.#hasFailed = false
       } catch {
-        this.hasFailed = true // The application sees the problem `storage-failed`.
+        this.#hasFailed = true // The application sees the problem `storage-failed`.
       }
 
-      this.onCommit()
+      this.#onCommit?.()
     })
   }
 
   get #pendingBytes(): number {
-    return [...this.pending.values()].reduce((sum, { update }) => sum + update.length, 0)
+    return [...this.#pending.values()].reduce((sum, { update }) => sum + update.length, 0)
   }
 
   #isMemoryOnly(key: string): boolean {
@@ -407,7 +406,7 @@ export class DeviceLog {
   #deleteRows(rows: readonly LogRow[]): void {
     for (const row of rows) {
       this.#bufferChange(this.#rowKey(row), undefined)
-      this.addPending(row.update, IN_NEXT_ENTRY)
+      this.addPending(row.update)
     }
   }
 
@@ -416,13 +415,7 @@ export class DeviceLog {
     if (coverage === undefined || this.coverage.contains(coverage)) {
       this.#bufferChange(key, undefined)
     } else {
-      this.pending.set(key, {
-        update,
-        coverage,
-        dueAtMs: IN_NEXT_ENTRY,
-        sharedAtMs: NOT_SHARED,
-        isOwn: true,
-      })
+      this.#pending.set(key, { update, coverage, isOwn: true })
     }
   }
 
@@ -431,18 +424,18 @@ export class DeviceLog {
     const key = `${FOLDERS.pending}${name}/${tab}/${this.#nextPendingNumber}`
     this.#nextPendingNumber++
 
-    this.pending.set(key, pending)
+    this.#pending.set(key, pending)
     this.#bufferChange(key, pending.update)
   }
 
   #dropPending(key: string): void {
-    this.pending.delete(key)
+    this.#pending.delete(key)
     this.#bufferChange(key, undefined)
   }
 
   /** Drops the pending updates that the log contains. */
   #dropLoggedPending(): void {
-    for (const [key, { coverage }] of this.pending) {
+    for (const [key, { coverage }] of this.#pending) {
       if (this.coverage.contains(coverage)) {
         this.#dropPending(key)
       }
@@ -451,9 +444,9 @@ export class DeviceLog {
 
   /** Replaces the small pending updates of our next entry with one, if there are enough of them. */
   #mergePending(): void {
-    const isSmallAndDue = ({ update, dueAtMs }: PendingUpdate) =>
-      dueAtMs === IN_NEXT_ENTRY && update.length < LIVE_BYTES_MAX
-    const small = new Map([...this.pending].filter(([, pending]) => isSmallAndDue(pending)))
+    const isSmallAndDue = (pending: PendingUpdate) =>
+      isInNextEntry(pending) && pending.update.length < LIVE_BYTES_MAX
+    const small = new Map([...this.#pending].filter(([, pending]) => isSmallAndDue(pending)))
     if (small.size < MERGE_AT_ROWS / 2) {
       return
     }
@@ -469,9 +462,10 @@ export class DeviceLog {
       this.#dropPending(key)
     }
 
-    const sharedAtMs = parts.reduce((oldest, part) => Math.min(oldest, part.sharedAtMs), Infinity)
+    const sharedTimes = parts.flatMap((part) => part.sharedAtMs ?? [])
+    const sharedAtMs = sharedTimes.length === parts.length ? Math.min(...sharedTimes) : undefined
     const isOwn = parts.some((part) => part.isOwn)
-    this.#storePending({ update, coverage, dueAtMs: IN_NEXT_ENTRY, sharedAtMs, isOwn })
+    this.#storePending({ update, coverage, sharedAtMs, isOwn })
   }
 }
 

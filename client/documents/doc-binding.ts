@@ -31,13 +31,17 @@ export interface DocBindingOptions {
 }
 
 export class DocBinding {
-  isDamaged = false
   readonly #options: DocBindingOptions
   /** Where the updates being applied came from. Undefined outside of `apply`. */
   #applyingFrom: UpdateSource | undefined
+  #isDamaged = false
 
   constructor(options: DocBindingOptions) {
     this.#options = options
+  }
+
+  get isDamaged(): boolean {
+    return this.#isDamaged
   }
 
   /** Starts watching for divergence and damage. Edits are reported only after `load`. */
@@ -74,9 +78,25 @@ export class DocBinding {
     this.#detectDamage()
 
     // Remove the stored updates that cause the damage, so that the document can be opened again.
-    if (this.isDamaged) {
+    if (this.#isDamaged) {
       device.dropHarmful()
     }
+  }
+
+  /** An update may be new if it has changed the Y.Doc, or waits for updates that it depends on. */
+  applyOne(update: Uint8Array, source: UpdateSource): { mayBeNew: boolean } {
+    const { doc } = this.#options
+    let hasChanged = false
+    const recordChange = () => {
+      hasChanged = true
+    }
+
+    doc.on('update', recordChange)
+    this.apply([update], source)
+    doc.off('update', recordChange)
+
+    const hasMissingDependencies = doc.store.pendingStructs !== null || doc.store.pendingDs !== null
+    return { mayBeNew: hasChanged || hasMissingDependencies }
   }
 
   /**
@@ -151,11 +171,11 @@ export class DocBinding {
    * transactions, so a leftover means that one has thrown midway, and that the Y.Doc is damaged.
    */
   #detectDamage(): void {
-    if (this.isDamaged || this.#options.doc._transactionCleanups.length === 0) {
+    if (this.#isDamaged || this.#options.doc._transactionCleanups.length === 0) {
       return
     }
 
-    this.isDamaged = true
+    this.#isDamaged = true
     this.#options.onProblem()
   }
 }

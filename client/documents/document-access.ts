@@ -4,19 +4,15 @@
 // `former` those of the identities that this one has replaced. `creation` is set if this client can
 // create the document in case it does not exist yet.
 
-import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import {
-  deriveDocumentKey,
-  memberKeys,
-  type PasswordScope,
-  passwordSeed,
-} from '../../protocol/documents/crypto/keys.ts'
+import { deriveDocumentKey, memberKeys } from '../../protocol/documents/crypto/keys.ts'
+import type { PasswordScope } from '../../protocol/documents/crypto/password.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { type FeatureHost, loadCode } from '../core/index.ts'
-import { getReplacement, type Identity, requireSubtle } from '../core/internals.ts'
+import { getReplacement, type Identity } from '../core/internals.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { DocumentUrl } from './document-url.ts'
+import { findSeed, saveSeed } from './password-seeds.ts'
 
 /**
  * Derives a private document's id and keys from a label. Every device of the identity gets the same
@@ -78,26 +74,15 @@ export async function sharedAccess(
   }
 }
 
-/**
- * Derives a seed from a password. The hash is slow, so the result is cached in the identity's
- * storage.
- */
+/** Resolves to the secret from which all users of a password derive the document's keys. */
 export async function derivePasswordSeed(
-  host: FeatureHost,
-  name: PasswordScope,
+  { waypost, storage, suite, self, report }: FeatureHost,
+  scope: PasswordScope,
   password: string,
 ): Promise<Uint8Array> {
-  const { storage, suite } = host
-  const { network } = host.self
-  const hash = await suite.hash.sha256(utf8(JSON.stringify([name, password])))
-  const key = `passwords/${toBase64url(hash)}`
+  const store = { storage, suite, network: self.network }
+  const seed = await findSeed(waypost, store, { scope, password })
+  saveSeed(store, { scope, password }, seed).catch(report.failure('caching the key of a password'))
 
-  const stored = await storage.get(key)
-  if (stored !== undefined) {
-    return stored
-  }
-
-  const seed = await passwordSeed(requireSubtle('document passwords'), network, name, password)
-  storage.commit(new Map([[key, seed]])).catch(host.report.failure('caching the key of a password'))
   return seed
 }

@@ -156,7 +156,7 @@ function createUnguardedCalls(
       whenOpen('delete', options, async ({ document, documents }) => {
         handle.signal.throwIfAborted()
         await document.delete(options)
-        await documents.erasures // Wait until this device's stored copy has been erased too.
+        await documents.waitForErasures()
       }),
     discardUnsent: () =>
       whenOpen('discardUnsent', {}, ({ document, documents }) => documents.discardUnsent(document)),

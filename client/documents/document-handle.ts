@@ -36,7 +36,7 @@ export function connectHandles(
   { ownsDoc }: { readonly ownsDoc: boolean },
 ): void {
   const { doc } = document
-  document.hasHandles = true
+  document.markOpenedByApplication()
   documentsByDoc.set(doc, document)
 
   const updateState = () => {
@@ -132,9 +132,8 @@ export function reportLossOnClose(
   const close = async () => {
     await release()
 
-    const loss = documents.unreportedLosses.get(handle.id)
+    const loss = documents.takeLoss(handle.id)
     if (loss !== undefined) {
-      documents.unreportedLosses.delete(handle.id)
       throw loss
     }
   }

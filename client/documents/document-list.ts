@@ -11,8 +11,8 @@ import {
   Catalogue,
   type CatalogueContents,
   type CatalogueItem,
-  LOCAL_COPY_ONLY,
-  readCatalogue,
+  readStoredCatalogue,
+  syncCatalogue,
 } from './catalogue.ts'
 import { formatUrl, parseId } from './document-url.ts'
 import type { OpenDocuments } from './open-documents.ts'
@@ -28,7 +28,7 @@ export async function listCatalogue(
   edgeWaitMs: number,
   { deleted = false } = {},
 ): Promise<ListedDocument[]> {
-  const contents = await readCatalogue(documents, edgeWaitMs)
+  const contents = await syncCatalogue(documents, edgeWaitMs)
   if (!deleted) {
     return toList(contents)
   }
@@ -45,7 +45,7 @@ export async function listCatalogue(
  * the catalogue would stay listed regardless, so this throws if this device's copy has one.
  */
 export async function dismissShare(documents: OpenDocuments, id: string): Promise<void> {
-  const { items } = await readCatalogue(documents, LOCAL_COPY_ONLY)
+  const { items } = await readStoredCatalogue(documents)
   const item = items.get(id)
   if (item !== undefined && !item.isUnlisted) {
     throw new WaypostError('not-found', 'this document is not a pending share', {
@@ -70,7 +70,7 @@ export async function watchCatalogue(
 
   const queue = new SerialQueue()
   let isQueued = false
-  let lastReported = ''
+  let lastReported: string | undefined
   let list: ListedDocument[] = []
 
   const update = async () => {
@@ -108,17 +108,17 @@ export async function watchCatalogue(
 
   // The list depends on the shares in the inbox, on the catalogue itself, and on the notes of
   // recently opened documents that have not been merged into the catalogue yet.
-  catalogue.inbox.onChange = queueUpdate
+  catalogue.inbox.setListener(queueUpdate)
   document.doc.on('update', queueUpdate)
   document.on('status', queueUpdate)
-  documents.notes.listeners.add(queueUpdate)
+  const stopWatchingNotes = documents.notes.onStored(queueUpdate)
   queueUpdate()
 
   if (!signal.aborted) {
     await new Promise((resolve) => signal.addEventListener('abort', resolve))
   }
 
-  documents.notes.listeners.delete(queueUpdate)
+  stopWatchingNotes()
   await document.close()
 }
 

@@ -14,14 +14,13 @@
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import { IN_NEXT_ENTRY } from '../../protocol/documents/waiting-edit.ts'
 import { Listeners, OpenHandle } from '../core/index.ts'
 import type { EarlyStorage, Shared } from '../core/internals.ts'
 import type { DocumentEvents, Role, SharedDocument } from './api.ts'
 import { DeviceLog, type DeviceLogOptions, TAB_ID_BYTES } from './device-log.ts'
 import { diverged, openDiscardChannel } from './divergence.ts'
 import { DocumentPresence } from './presence.ts'
-import { problemError, unsavedEditsError } from './problems.ts'
+import { isVoluntarySignOut, problemError, unsavedEditsError } from './problems.ts'
 import { applyUpdates } from './updates.ts'
 
 export interface StoredContent {
@@ -62,6 +61,14 @@ export async function readContent(
   return { id, role, doc, device, roster }
 }
 
+type EarlyState =
+  /** We store the edits. */
+  | 'open'
+  /** The client has taken over, and stores them from now on. */
+  | 'handed-over'
+  /** The client will not take over, and nobody stores them. */
+  | 'ended'
+
 export class EarlyDocument {
   readonly id: string
   readonly role: Role
@@ -70,11 +77,10 @@ export class EarlyDocument {
   readonly device: DeviceLog
   readonly roster: readonly Uint8Array[]
   readonly events = new Listeners<{ change(): void }>('early document', ['change'])
-  /** Edits are stored only while the state is `open`. Only this class changes it. */
-  state: 'open' | 'handed-over' | 'ended' = 'open'
   readonly #storage: EarlyStorage
   /** Tells us when another tab discards the document's unsent edits. */
   readonly #discardChannel: BroadcastChannel | undefined
+  #state: EarlyState = 'open'
   #referenceCount = 0
   /** The ordinary document that the running client opens, and that takes over from this one. */
   #clientDocument: Shared<DocumentEvents> | undefined
@@ -91,10 +97,14 @@ export class EarlyDocument {
     this.#storage = storage
 
     doc.on('update', this.#storeEdit)
-    device.onCommit = () => this.#updateStatus()
+    device.setCommitListener(() => this.#updateStatus())
     void storage.ended.then((error) => this.end(error))
     this.#discardChannel = openDiscardChannel(storage.network, storage.identityId, id)
     this.#discardChannel?.addEventListener('message', () => this.#discard())
+  }
+
+  get state(): EarlyState {
+    return this.#state
   }
 
   get identityId(): string {
@@ -125,7 +135,7 @@ export class EarlyDocument {
 
   /** True if the client's document has taken over and then closed, so that nobody stores edits. */
   get isAbandoned(): boolean {
-    return this.state === 'handed-over' && this.#clientDocument?.released !== undefined
+    return this.#state === 'handed-over' && this.#clientDocument?.released !== undefined
   }
 
   /** Adds a reference, for a handle or a replica that is loading. Call `release()` to drop it. */
@@ -143,7 +153,7 @@ export class EarlyDocument {
     }
 
     // This was the last one. After a handover, the client's document looks after the edits.
-    if (this.state === 'handed-over') {
+    if (this.#state === 'handed-over') {
       return this.#placeholder?.close()
     }
 
@@ -151,9 +161,8 @@ export class EarlyDocument {
     await this.device.commit()
 
     // Edits that the user has given up, by discarding them or by signing out, are no loss.
-    // A `signed-out` error has a reason if it was forced on the user, as when a device is removed.
-    const hasUserSignedOut = this.#error?.code === 'signed-out' && this.#error.reason === undefined
-    if (this.saved === 'memory' && !this.device.isFrozen && !hasUserSignedOut) {
+    const isGivenUp = this.device.isFrozen || isVoluntarySignOut(this.#error)
+    if (this.saved === 'memory' && !isGivenUp) {
       throw unsavedEditsError(this.#error)
     }
   }
@@ -183,7 +192,7 @@ export class EarlyDocument {
 
   /** Stores the edits so far, and no later ones. */
   async end(error?: WaypostError): Promise<void> {
-    if (this.state !== 'open') {
+    if (this.#state !== 'open') {
       return
     }
 
@@ -193,12 +202,12 @@ export class EarlyDocument {
     await this.#storage.close()
   }
 
-  #stop(state: EarlyDocument['state']): void {
+  #stop(state: EarlyState): void {
     this.doc.off('update', this.#storeEdit)
     this.#discardChannel?.close()
 
-    if (this.state === 'open') {
-      this.state = state
+    if (this.#state === 'open') {
+      this.#state = state
       this.events.emit('change')
     }
   }
@@ -208,7 +217,7 @@ export class EarlyDocument {
     if (this.role === 'read') {
       diverged.add(this.doc)
     } else {
-      this.device.addPending(update, IN_NEXT_ENTRY)
+      this.device.addPending(update)
     }
 
     this.#updateStatus()
@@ -222,7 +231,7 @@ export class EarlyDocument {
 
   #updateStatus(): void {
     const problem = this.#problem
-    if (this.state === 'open' && problem !== this.#error?.code) {
+    if (this.#state === 'open' && problem !== this.#error?.code) {
       this.#error = problem && problemError(problem)
     }
 

@@ -4,6 +4,7 @@
 // before or after the client starts.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { isUnguessable } from '../../protocol/documents/crypto/password.ts'
 import { oncePer, type Waypost } from '../core/index.ts'
 import {
   type EarlyStorage,
@@ -11,9 +12,11 @@ import {
   openEarlyStorage,
   runBeforeClient,
 } from '../core/internals.ts'
+import { type DocumentTarget, toPasswordScope } from './arguments.ts'
 import { openDiscardChannel } from './divergence.ts'
 import { EarlyDocument, readContent, type StoredContent } from './early-document.ts'
-import { readShortcut, type Shortcut } from './shortcuts.ts'
+import { findSeed } from './password-seeds.ts'
+import { readShortcut } from './shortcuts.ts'
 
 interface EarlyDocuments {
   readonly byId: Map<string, EarlyDocument>
@@ -50,7 +53,8 @@ export function claimEarlyDocument(waypost: Waypost, id: string): EarlyDocument 
 /** Resolves to undefined if the document has to wait for the client. */
 export async function openEarlyDocument(
   connecting: Promise<Waypost>,
-  shortcut: Shortcut,
+  target: DocumentTarget,
+  password: string | undefined,
 ): Promise<EarlyDocument | undefined> {
   const { byId, claimedIds } = getEarlyDocuments(connecting)
   const opening = openEarlyStorage(connecting, 'documents')
@@ -58,9 +62,14 @@ export async function openEarlyDocument(
   // A failure can be ignored here, because the client reads the same entries, and then repairs the
   // damage or reports the failure.
   const reading = opening
-    .then((storage) => storage && findContent(storage, shortcut))
+    .then((storage) => storage && findContent(connecting, storage, target, password))
     .catch(ignoreStorageFailure)
-  runBeforeClient(connecting, reading)
+
+  // Reading is quick, so the client lets it go first. But a password that could be guessed takes a
+  // slow derivation (password-seeds.ts), and the client might as well start meanwhile.
+  if (password === undefined || isUnguessable(password)) {
+    runBeforeClient(connecting, reading)
+  }
 
   const content = await readIfAllowed(opening, reading)
   const storage = await opening
@@ -128,10 +137,17 @@ async function mayShow(storage: EarlyStorage, { id }: StoredContent): Promise<bo
  * the same arguments of `openDocument()` led to last time.
  */
 async function findContent(
+  connecting: Promise<Waypost>,
   storage: EarlyStorage,
-  shortcut: Shortcut,
+  target: DocumentTarget,
+  password: string | undefined,
 ): Promise<StoredContent | undefined> {
-  const id = await readShortcut(storage, shortcut)
+  let seed: Uint8Array | undefined
+  if (password !== undefined) {
+    seed = await findSeed(connecting, storage, { scope: toPasswordScope(target), password })
+  }
+
+  const id = await readShortcut(storage, { ...target, seed })
   return id === undefined ? undefined : readContent(storage, id)
 }
 

@@ -38,7 +38,7 @@ export async function openWhileConnecting(
   const openStoredCopy = async (stepSignal: AbortSignal) => {
     const storedCopy = options.doc
       ? undefined
-      : await openEarlyDocument(connecting, { ...target, password })
+      : await openEarlyDocument(connecting, target, password)
 
     // If the call has been given up meanwhile, nobody else will release the copy.
     if (stepSignal.aborted) {

@@ -2,11 +2,13 @@
 // the edge. protocol/documents/append-schedule.ts decides when they are due, and which edits of
 // other writers go with them. log-sync.ts calls this class from its queue, one task at a time.
 
+import type { RequestResult } from '../../protocol/documents/frames.ts'
 import type { SyncState } from '../../protocol/documents/sync-state.ts'
-import { IN_NEXT_ENTRY } from '../../protocol/documents/waiting-edit.ts'
+import { isInNextEntry } from '../../protocol/documents/waiting-edit.ts'
 import type { CheckpointWriter } from './checkpoint-writer.ts'
 import type { LogConnection } from './log-connection.ts'
 import type { LogContent } from './log-content.ts'
+import { mergeOldest } from './pending-updates.ts'
 import type { RosterWriter } from './roster-writer.ts'
 import type { SyncCalls } from './sync-calls.ts'
 import type { LogSyncOptions } from './sync-types.ts'
@@ -57,7 +59,7 @@ export class EditWriter {
 
   /** Appends one entry. An urgent one includes all edits of other writers that are pending. */
   async append(connection: LogConnection, { isUrgent }: { isUrgent: boolean }): Promise<void> {
-    const { device, time, appends, membership, schema, state, content } = this.#options
+    const { time, appends, state, checkpoints, syncCalls } = this.#options
 
     // If a checkpoint (a snapshot of the log) omits content, writers append that content again.
     // Such repairs have a daily allowance. Once it is used up we append nothing, because the next
@@ -66,33 +68,46 @@ export class EditWriter {
       return
     }
 
-    // Mark the edits that go into this entry as `IN_NEXT_ENTRY`, and merge them into one update.
     appends.fillEntry(time.nowMs(), { isUrgent })
 
-    const edit = device.nextEdit(IN_NEXT_ENTRY, this.#options.findUnloggedContent())
+    const edit = this.#mergeNextEntry()
     if (edit === undefined) {
       return
     }
 
     // The edge keeps one unfinished upload per client, so a large edit waits for our checkpoint.
-    if (this.#options.checkpoints.wouldBeDisplacedBy(edit)) {
+    if (checkpoints.wouldBeDisplacedBy(edit)) {
       appends.postpone(time.nowMs())
       return
     }
 
-    const markSyncCallsAnswered = this.#options.syncCalls.beginRequest()
-
-    // While an admin's former identity, which may have been stolen, knows the current keys, the
-    // admin must send no edits. The outcome of its last attempt to replace the keys stands in.
-    const result = membership.mustRotate
-      ? this.#options.rosterWriter.rotationResult
-      : await content.append(connection, edit, schema)
+    const finishRoundTrip = syncCalls.beginRoundTrip()
+    const result = await this.#send(connection, edit)
     state.recordAppendResult(result)
     appends.recordAppend(time.nowMs(), { isRefused: state.writeProblem !== undefined })
 
-    // A `sync()` needs an answer from the edge to a request that was sent after the call.
     if (result === 'ok') {
-      markSyncCallsAnswered()
+      finishRoundTrip()
     }
+  }
+
+  #mergeNextEntry(): Uint8Array | undefined {
+    const { device, findUnloggedContent } = this.#options
+    const edits = [...device.pending.values()].filter(isInNextEntry)
+
+    return mergeOldest(edits, findUnloggedContent())
+  }
+
+  /**
+   * An admin who has replaced a stolen identity must first replace the document's keys, which the
+   * thief knows. Until then, its edits fail for the same reason as that replacement has.
+   */
+  #send(connection: LogConnection, edit: Uint8Array): Promise<RequestResult | undefined> {
+    const { membership, rosterWriter, content, schema } = this.#options
+    if (membership.mustRotate) {
+      return Promise.resolve(rosterWriter.rotationResult)
+    }
+
+    return content.append(connection, edit, schema)
   }
 }

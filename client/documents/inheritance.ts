@@ -13,7 +13,7 @@ import type { CatalogueNote } from './catalogue-notes.ts'
 import { deriveMemberKeys } from './document-access.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
-import { MARK, SUCCESSOR } from './storage-keys.ts'
+import { MARK, SUCCESSOR_MARKS } from './storage-keys.ts'
 
 /**
  * Call this only while the catalogue is synced, so that it cannot overwrite what other devices have
@@ -25,13 +25,13 @@ export async function inherit(documents: OpenDocuments, { doc, device }: Replica
   // A document's id is normally derived from the identity and the document's name. An inherited
   // document keeps its old id, so its name has to be looked up in the catalogue instead. If the
   // catalogue says that it has inherited, we store a mark on this device that turns the lookup on.
-  const successorKey = SUCCESSOR + host.self.id
+  const successorKey = SUCCESSOR_MARKS.isSuccessor + host.self.id
   const isInherited = doc.getMap('flags').has('isInherited')
   if (isInherited && !(await host.storage.get(successorKey))) {
     await host.storage.commit(new Map([[successorKey, MARK]]))
   }
 
-  const doneKey = `inherited/${host.self.id}`
+  const doneKey = SUCCESSOR_MARKS.hasInherited + host.self.id
   const hasFormerKeys = getReplacement(host).former.length > 0
   if (!hasFormerKeys || (await host.storage.get(doneKey))) {
     return

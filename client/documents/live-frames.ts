@@ -20,6 +20,7 @@ import type { DeviceLog } from './device-log.ts'
 import type { LogSync } from './log-sync.ts'
 import type { Membership } from './membership.ts'
 import type { PeerSync } from './peer-sync.ts'
+import { mergeOldest } from './pending-updates.ts'
 import type { OutgoingState, PresenceSync } from './presence-sync.ts'
 import { throttle } from './throttle.ts'
 import { mergeInHalves } from './updates.ts'
@@ -35,8 +36,7 @@ interface Options {
   readonly membership: Membership
   /** This device's copy of the log, with the local edits that are not in the log yet. */
   readonly device: DeviceLog
-  /** Holds `otherClientCount`, the number of other clients at the edge. We keep it up to date. */
-  readonly appends: AppendSchedule
+  readonly appends: Pick<AppendSchedule, 'setOtherClientCount'>
   /** Owns the socket. Its `idle` resolves once its queued work, such as reading, has finished. */
   readonly log: Pick<LogSync, 'send' | 'maySend' | 'idle'>
   readonly presenceSync: PresenceSync
@@ -52,15 +52,14 @@ interface Options {
 
 export class LiveFrames {
   readonly #options: Options
-  readonly #appends: AppendSchedule
   readonly #unsentEdits: Uint8Array[] = []
   readonly #sendEditsSoon: () => void
   #sweepAlarm: Alarm | undefined
+  #otherClientCount = 0
   #isClosed = false
 
   constructor(options: Options) {
     this.#options = options
-    this.#appends = options.appends
     this.#sendEditsSoon = throttle(options.time, LIVE_PERIOD_MS.edit, () =>
       this.#sendEdits(this.#unsentEdits.splice(0)),
     )
@@ -95,7 +94,7 @@ export class LiveFrames {
     kind: 'edit' | 'presence',
     seal: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
   ): void {
-    if (this.#appends.otherClientCount === 0) {
+    if (this.#otherClientCount === 0) {
       return
     }
 
@@ -178,8 +177,18 @@ export class LiveFrames {
 
   // ---- who is connected -------------------------------------------------------------------------
 
+  /** The number of other clients that are connected to this document at the edge. */
+  get otherClientCount(): number {
+    return this.#otherClientCount
+  }
+
+  #setOtherClientCount(count: number): void {
+    this.#otherClientCount = count
+    this.#options.appends.setOtherClientCount(count)
+  }
+
   #handleLeave(address: number): void {
-    this.#appends.otherClientCount = Math.max(0, this.#appends.otherClientCount - 1)
+    this.#setOtherClientCount(Math.max(0, this.#otherClientCount - 1))
     this.#options.presenceSync.closeRoute(address)
   }
 
@@ -189,7 +198,7 @@ export class LiveFrames {
       await this.#options.log.idle
     }
 
-    this.#appends.otherClientCount = otherClientCount
+    this.#setOtherClientCount(otherClientCount)
     this.#options.peers.setOffline(false)
 
     // All clients get a `joined` frame when one connects. Only the newcomer's has a payload, which
@@ -203,8 +212,8 @@ export class LiveFrames {
 
     // Send the joining client the edits that are not in the log yet, because later live edits
     // depend on them.
-    const { device } = this.#options
-    const pending = device.pending.size > 0 ? device.nextEdit(Number.POSITIVE_INFINITY) : undefined
+    const edits = this.#options.device.pending
+    const pending = edits.size > 0 ? mergeOldest(edits.values()) : undefined
     if (pending !== undefined) {
       this.#sendEdits([pending])
     }
@@ -214,7 +223,7 @@ export class LiveFrames {
   }
 
   handleEdgeLoss(): void {
-    this.#appends.otherClientCount = 0
+    this.#setOtherClientCount(0)
     this.#options.presenceSync.closeEdgeRoutes()
     this.#options.peers.setOffline(true)
   }
@@ -227,12 +236,12 @@ export class LiveFrames {
     const { time, random } = this.#options
     this.#sweepAlarm?.cancel()
 
-    if (this.#appends.otherClientCount === 0 || this.#isClosed) {
+    if (this.#otherClientCount === 0 || this.#isClosed) {
       return
     }
 
     // Every client does this, so the delay grows with their number to keep the total rate constant.
-    const delayMs = SWEEP_INTERVAL_MS * this.#appends.otherClientCount * (0.5 + random())
+    const delayMs = SWEEP_INTERVAL_MS * this.#otherClientCount * (0.5 + random())
     this.#sweepAlarm = time.setAlarm(time.nowMs() + delayMs, () => {
       this.#options.log.send(documentFrame('sweep'))
       this.#sweepLater()

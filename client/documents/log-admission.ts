@@ -91,7 +91,7 @@ export class LogAdmission {
         await rosterWriter.upload(connection, edgeVersion)
         break
       case 'discard-invitation':
-        membership.invitation = undefined
+        membership.discardInvitation()
         break
       case 'try-next-key':
         break
@@ -114,7 +114,7 @@ export class LogAdmission {
     }
 
     if (next === 'discard-invitation') {
-      membership.invitation = undefined
+      membership.discardInvitation()
     }
 
     connection.send(this.buildReadFrame())

@@ -148,7 +148,7 @@ export class LogConnection {
   }
 
   /** Resolves once everything that the edge had sent before this call has arrived. */
-  async barrier(): Promise<void> {
+  async roundTrip(): Promise<void> {
     await this.#request('barrier', 0, NO_BYTES)
   }
 

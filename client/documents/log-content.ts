@@ -41,6 +41,12 @@ export interface MergedLog {
   readonly position: LogPosition
 }
 
+export interface PageContent {
+  readonly updates: Uint8Array[]
+  /** How much content the page's checkpoint lacks, compared with the rows that it replaces. */
+  readonly omittedBytes: number
+}
+
 const toSource = ({ hash, signer, schema }: LogEntry) => ({ hash, signer, schema })
 
 export class LogContent {
@@ -72,13 +78,11 @@ export class LogContent {
    * keep the document read-only after it has been removed.
    */
   get schema(): number {
-    const { slots, version } = this.#membership.roster
+    const { roster } = this.#membership
     let highest = 0
 
     for (const { source } of this.#device.rows) {
-      // `until` is the version of the list of members at which the signer's membership ends.
-      const isByCurrentMember = (slots[source.signer]?.until ?? 0) > version
-      if (isByCurrentMember) {
+      if (roster.isActive(source.signer)) {
         highest = Math.max(highest, source.schema)
       }
     }
@@ -86,8 +90,8 @@ export class LogContent {
     return highest
   }
 
-  /** Verifies a page, adds it to the device's log, and resolves to its updates. */
-  async read(connection: LogConnection, page: LogPage): Promise<Uint8Array[]> {
+  /** Verifies a page, and adds it to the device's log. */
+  async read(connection: LogConnection, page: LogPage): Promise<PageContent> {
     const { signatures, roster } = this.#membership
     const device = this.#device
     const checkpoint =
@@ -113,14 +117,17 @@ export class LogContent {
 
     connection.throwIfClosed()
 
-    if (page.isRestart || checkpoint) {
-      device.restart(checkpoint, { keepsLaterRows: !page.isRestart })
+    let omittedBytes = 0
+    if (checkpoint !== undefined) {
+      omittedBytes = device.restart(checkpoint, { keepsLaterRows: !page.isRestart }).omittedBytes
+    } else if (page.isRestart) {
+      device.restart()
     }
 
     device.extend(rows)
 
     const added = checkpoint ? [checkpoint, ...rows] : rows
-    return added.map(({ update }) => update)
+    return { updates: added.map(({ update }) => update), omittedBytes }
   }
 
   /** Encrypts, signs and appends an edit. A large one goes into a blob. */

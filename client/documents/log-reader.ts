@@ -10,7 +10,7 @@ import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'
 import type { LogPage } from '../../protocol/documents/frames.ts'
 import type { Interruption, SyncState } from '../../protocol/documents/sync-state.ts'
-import { IN_NEXT_ENTRY } from '../../protocol/documents/waiting-edit.ts'
+import { isInNextEntry } from '../../protocol/documents/waiting-edit.ts'
 import type { LogAdmission } from './log-admission.ts'
 import { type LogConnection, SyncFailure } from './log-connection.ts'
 import type { LogContent } from './log-content.ts'
@@ -20,7 +20,8 @@ import type { SyncCalls } from './sync-calls.ts'
 import { missingKeysRefusal } from './sync-errors.ts'
 import type { LogSyncOptions } from './sync-types.ts'
 
-interface Options extends Pick<LogSyncOptions, 'membership' | 'device' | 'appends' | 'apply'> {
+interface Options
+  extends Pick<LogSyncOptions, 'membership' | 'device' | 'appends' | 'time' | 'apply'> {
   readonly state: SyncState
   readonly content: LogContent
   readonly admission: LogAdmission
@@ -34,8 +35,6 @@ interface Options extends Pick<LogSyncOptions, 'membership' | 'device' | 'append
 }
 
 export class LogReader {
-  /** True if the edge has said that the document's deletion can no longer be undone. */
-  isDeletedForGood = false
   readonly #options: Options
 
   constructor(options: Options) {
@@ -69,7 +68,7 @@ export class LogReader {
     appends.setEpoch(roster.epoch)
 
     if (roster.isDeleted) {
-      this.isDeletedForGood = page.isFinal === true
+      state.recordDeletion({ isFinal: page.isFinal === true })
       return admission.handleDeletion(connection, page.version)
     }
 
@@ -130,9 +129,9 @@ export class LogReader {
       throw new SyncFailure()
     }
 
-    const updates = await content.read(connection, page)
+    const { updates, omittedBytes } = await content.read(connection, page)
     state.clearReadProblem()
-    this.#reviewPendingEdits(page)
+    this.#reviewPendingEdits(page, omittedBytes)
     this.#options.apply(updates)
 
     if (!page.isLast) {
@@ -154,13 +153,13 @@ export class LogReader {
 
     connection.throwIfClosed()
     state.markCaughtUp()
-    rosterWriter.setConflict(false)
+    rosterWriter.endConflict()
     await this.#options.onCaughtUp(connection)
   }
 
   /** An edit is *pending* until we see it in the log, so each page can change which ones are. */
-  #reviewPendingEdits(page: LogPage): void {
-    const { device, appends, state, syncCalls } = this.#options
+  #reviewPendingEdits(page: LogPage, omittedBytes: number): void {
+    const { device, appends, time, state, syncCalls } = this.#options
 
     // A checkpoint is a snapshot that replaces the beginning of the log. It may have freed the
     // space for an entry that the edge had refused.
@@ -169,14 +168,17 @@ export class LogReader {
       appends.endPause()
     }
 
+    if (omittedBytes > 0) {
+      appends.recordOmission(omittedBytes, time.nowMs())
+    }
+
     // The log has been replaced, and whatever the new one lacks has become pending again.
     if (page.isRestart || hasCheckpoint) {
       syncCalls.includePendingEdits()
     }
 
     // A failure to write no longer matters once we have nothing left to write.
-    const pendingEdits = [...device.pending.values()]
-    const hasEditsToAppend = pendingEdits.some(({ dueAtMs }) => dueAtMs === IN_NEXT_ENTRY)
+    const hasEditsToAppend = [...device.pending.values()].some(isInNextEntry)
     if (!hasEditsToAppend) {
       state.clearWriteProblem()
     }

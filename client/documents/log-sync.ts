@@ -10,7 +10,7 @@
 // ends the connection, and the next connection resumes from what the device has stored.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { orAborted, SerialQueue } from '../../protocol/core/base/promises.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { earliestAppendAtMs } from '../../protocol/documents/append-schedule.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'
 import {
@@ -40,7 +40,6 @@ import { toProblem } from './sync-errors.ts'
 import type { LogSocket, LogSyncOptions, RosterTask } from './sync-types.ts'
 
 export class LogSync {
-  isClosed = false
   readonly #options: LogSyncOptions
   readonly #state = new SyncState()
   readonly #tasks = new SerialQueue()
@@ -56,6 +55,7 @@ export class LogSync {
   #connection: LogConnection | undefined
   /** Wakes us for the next append while we are connected, and for the next connection otherwise. */
   #alarm: Alarm | undefined
+  #isClosed = false
 
   constructor(options: LogSyncOptions) {
     const state = this.#state
@@ -99,17 +99,12 @@ export class LogSync {
           this.#socket?.send(frame, responseBytes),
         )
 
-        return this.readFrame
+        return this.#admission.buildReadFrame()
       },
       onFrame: (frame) => this.#receive(frame),
       onLost: (refusal) =>
         refusal ? this.#interrupt({ problem: 'refused', refusal }) : this.#handleConnectionLoss(),
     })
-  }
-
-  /** The `read` frame that requests everything this device is missing. */
-  get readFrame(): Uint8Array {
-    return this.#admission.buildReadFrame()
   }
 
   #receive(frame: DocumentFrame): void {
@@ -245,11 +240,17 @@ export class LogSync {
     // microtask makes sure that this edit is pending, and so is covered by the call.
     await Promise.resolve()
 
-    const { promise, resolve } = Promise.withResolvers<void>()
-    const call = this.#syncCalls.add(resolve)
+    const finished = this.#syncCalls.wait(signal)
+    void this.sendDue()
+    await finished
+  }
+
+  /** Starts a change of the members, and returns a function that cancels what is left of it. */
+  changeRoster(task: RosterTask): () => void {
+    this.#rosterWriter.addTask(task)
     void this.sendDue()
 
-    await orAborted(promise, signal).finally(() => this.#syncCalls.delete(call))
+    return () => this.#rosterWriter.cancelTask(task)
   }
 
   /**
@@ -375,12 +376,16 @@ export class LogSync {
   }
 
   get isDeletedForGood(): boolean {
-    return this.#reader.isDeletedForGood
+    return this.#state.isDeletedForGood
   }
 
-  /** The changes of membership that the application is waiting for. Call `sendDue` after adding. */
-  get rosterTasks(): Set<RosterTask> {
-    return this.#rosterWriter.tasks
+  get isClosed(): boolean {
+    return this.#isClosed
+  }
+
+  /** True while the application waits for a change of the members. */
+  get isChangingRoster(): boolean {
+    return this.#rosterWriter.hasTasks
   }
 
   /** The edge's answer to our automatic replacement of the document's keys, if we tried one. */
@@ -451,7 +456,7 @@ export class LogSync {
   }
 
   close(): void {
-    this.isClosed = true
+    this.#isClosed = true
     this.#disconnect()
     this.#rosterWriter.rejectTasks(new WaypostError('closed', 'this document is closed'))
   }
@@ -472,7 +477,7 @@ export class LogSync {
   }
 
   #setAlarm(atMs: number, run: () => void): void {
-    if (this.isClosed) {
+    if (this.#isClosed) {
       return
     }
 

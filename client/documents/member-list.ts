@@ -46,31 +46,26 @@ export interface Sharing {
   listKeys(userId: string): Promise<string[]>
   /** Throws if the peer's user has changed keys, and the application has not approved that yet. */
   checkKey(id: PeerId): void
-  /**
-   * Calls `addMember` with the user's published keys, and then puts the document into the user's
-   * list if it resolves to true.
-   */
-  share(
-    user: UserRecord,
-    addMember: (identity: PublishedIdentity) => Promise<boolean>,
-  ): Promise<void>
+  /** Fetches the user's published keys. Call `send` once the user is a member. */
+  prepareShare(user: UserRecord): Promise<{ identity: PublishedIdentity; send(): Promise<void> }>
   withdraw(id: PeerId): Promise<void>
 }
 
 type UserOrPeer = Parameters<DocumentMembers['add']>[0]
 
+/** Loads what only the application's own calls need, and the background sync does without. */
+interface SharingSource {
+  loadSharing(): Promise<Sharing>
+  /** Resolves to the name that invite URLs carry. */
+  findName(): Promise<string>
+}
+
 export class MemberList implements DocumentMembers {
-  /** Resolves to the name that invite URLs carry. opening.ts sets it. */
-  findName = async () => ''
-  /**
-   * Changes whenever a lookup finds another user id for a member. The document compares it with its
-   * previous value, to decide whether to emit a `members` event.
-   */
-  userIdsSnapshot = ''
   readonly #host: FeatureHost
   readonly #replica: Replica
   readonly #document: ListOwner
-  #loadSharing: (() => Promise<Sharing>) | undefined
+  #source: SharingSource | undefined
+  #userIdsFingerprint = ''
   /** The members about whom we have asked the directory since the document was opened. */
   readonly #lookedUpIds = new Set<string>()
   /** Lookups run one at a time, so that a large document stays within the client's rate limit. */
@@ -82,12 +77,13 @@ export class MemberList implements DocumentMembers {
     this.#document = document
   }
 
-  /**
-   * Enables the calls that need the user directory. A document that only syncs in the background
-   * does without them.
-   */
-  enableSharing(load: () => Promise<Sharing>): void {
-    this.#loadSharing = load
+  /** Changes whenever a lookup finds another user id for a member. */
+  get userIdsFingerprint(): string {
+    return this.#userIdsFingerprint
+  }
+
+  enableSharing(source: SharingSource): void {
+    this.#source = source
     this.identifyMembers()
   }
 
@@ -116,7 +112,7 @@ export class MemberList implements DocumentMembers {
   /** Access to the user directory, or undefined if this client has no logins. */
   get #directory(): Promise<Sharing> | undefined {
     const hasUsers = this.#host.edge.checksAccess || this.#host.waypost.userId !== undefined
-    return hasUsers ? this.#loadSharing?.() : undefined
+    return hasUsers ? this.#source?.loadSharing() : undefined
   }
 
   /**
@@ -140,7 +136,7 @@ export class MemberList implements DocumentMembers {
         this.#lookedUpIds.add(id)
 
         if (foundUserId !== userId) {
-          this.userIdsSnapshot = JSON.stringify(this.list().map((member) => member.userId))
+          this.#userIdsFingerprint = JSON.stringify(this.list().map((member) => member.userId))
           this.#document.reportChanges()
         }
       }
@@ -152,7 +148,7 @@ export class MemberList implements DocumentMembers {
   /** Resolves to undefined if a peer id belongs to no user that we can find. */
   async #findUser(who: UserOrPeer): Promise<UserRecord | undefined> {
     if (typeof who !== 'string') {
-      const sharing = await this.#loadSharing?.()
+      const sharing = await this.#source?.loadSharing()
       return sharing?.find(who.userId)
     }
 
@@ -173,23 +169,27 @@ export class MemberList implements DocumentMembers {
     }
 
     const { membership } = this.#replica
-    const add = async (identity: PublishedIdentity, previousIds: readonly string[]) => {
+    const add = (identity: PublishedIdentity, previousIds: readonly string[]) => {
       const build = () =>
         membership.changes.addMember(identity, role, wallClockMs(), previousIds.map(parsePeerId))
-      await this.#changeRoster('add', build, limits)
-
-      // The result says whether to send a share. If the member has since moved to another key, this
-      // identity is not in the roster and gets none.
-      return membership.roster.find(identity.id) !== undefined
+      return this.#changeRoster('add', build, limits)
     }
 
     const user = await this.#findUser(who)
 
     // A peer id stands for its user only if it is that user's current identity.
     const namesCurrentIdentity = typeof who !== 'string' || user?.id === who
-    if (user !== undefined && namesCurrentIdentity) {
-      const sharing = await this.#loadSharing?.()
-      return sharing?.share(user, (identity) => add(identity, user.previousIds))
+    if (user !== undefined && namesCurrentIdentity && this.#source !== undefined) {
+      const sharing = await this.#source.loadSharing()
+      const share = await sharing.prepareShare(user)
+      await add(share.identity, user.previousIds)
+
+      // If the member has since moved to another key, this identity is not in the roster.
+      if (membership.roster.find(share.identity.id) !== undefined) {
+        await share.send()
+      }
+
+      return
     }
 
     // Without a user, we have only the keys in the roster, so we can only change a member's role.
@@ -212,7 +212,7 @@ export class MemberList implements DocumentMembers {
     const { suite } = this.#host
     const seed = suite.random(INVITATION_SEED_BYTES)
     const guest = await memberKeys(suite, seed)
-    const name = await this.findName()
+    const name = (await this.#source?.findName()) ?? ''
 
     const build = () => this.#replica.membership.changes.invite(guest, role, wallClockMs())
     await this.#changeRoster('invite', build, options)
@@ -223,30 +223,13 @@ export class MemberList implements DocumentMembers {
   async #remove(who: UserOrPeer, limits: CallOptions): Promise<void> {
     this.requireMemberList('remove')
     const { membership } = this.#replica
-    const { suite, self } = this.#host
-
-    // `who` is an invite URL, a peer id or a user.
-    const seed = typeof who === 'string' ? parseUrl(who)?.seed : undefined
-    const peer = typeof who === 'string' && isPeerId(who) ? who : undefined
-    const userId = typeof who === 'string' ? undefined : who?.userId
-    if (seed === undefined && peer === undefined && typeof userId !== 'string') {
-      throw new TypeError('remove: expected { userId } or a peer id, or a URL from `invite`')
-    }
-
-    // A user may still be a member under identities that it has replaced, and those may have been
-    // stolen.
-    let peers: string[] = peer === undefined ? [] : [peer]
-    if (userId !== undefined) {
-      const sharing = await this.#loadSharing?.()
-      peers = (await sharing?.listKeys(userId)) ?? []
-    }
+    const ids = await this.#findIdsToRemove(who)
 
     // Removing oneself is leaving, which needs no admin.
-    if (peers.includes(self.id)) {
+    if (ids.some((id) => peerIdText(id) === this.#host.self.id)) {
       return this.#changeRoster('remove', () => membership.changes.leave(), limits)
     }
 
-    const ids = seed ? [(await memberKeys(suite, seed)).id] : peers.map(parsePeerId)
     let removed: RosterSlot | undefined
 
     // `follow` finds the slots of an id and of the keys that have replaced it. `build` removes one
@@ -269,6 +252,29 @@ export class MemberList implements DocumentMembers {
     if (removed) {
       await this.withdrawShare(removed)
     }
+  }
+
+  /** Resolves to the ids under which the roster may list a user, a peer or an invite URL. */
+  async #findIdsToRemove(who: UserOrPeer): Promise<Uint8Array[]> {
+    // A user may still be a member under identities that it has replaced, and those may have been
+    // stolen.
+    if (typeof who !== 'string' && typeof who?.userId === 'string') {
+      const sharing = await this.#source?.loadSharing()
+      const peerIds = (await sharing?.listKeys(who.userId)) ?? []
+      return peerIds.map(parsePeerId)
+    }
+
+    if (typeof who === 'string' && isPeerId(who)) {
+      return [parsePeerId(who)]
+    }
+
+    const seed = typeof who === 'string' ? parseUrl(who)?.seed : undefined
+    if (seed === undefined) {
+      throw new TypeError('remove: expected { userId } or a peer id, or a URL from `invite`')
+    }
+
+    const guest = await memberKeys(this.#host.suite, seed)
+    return [guest.id]
   }
 
   /** Returns true if the slot was an invitation, and the entry that ended it is a `join`. */

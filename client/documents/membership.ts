@@ -39,29 +39,19 @@ export class Membership {
   readonly signatures: EntrySignatures
   /** Builds the entries that change the roster. */
   readonly changes: RosterChanges
-  /** In a room's document, this and `group` change with each rotation. */
-  self: MemberKeys
-  group: GroupAccess | undefined
   readonly room: DocumentAccess['room']
   /** True if this client runs in the application's server. */
   readonly isServer: boolean
+  /** True if this client undoes a deletion, instead of erasing its copy. */
+  readonly wantsUndelete: boolean
   readonly former: readonly MemberKeys[]
-  /** The keys of each epoch, indexed by epoch number. */
-  epochs: EpochKeys[] = []
-
-  // Other files set the next three fields.
-  /**
-   * The invitation that this client can join with. synced-document.ts may supply a new one, and
-   * log-admission.ts or roster-writer.ts clears it once it is of no more use.
-   */
-  invitation: MemberKeys | undefined
-  /** True if this client undoes a deletion, instead of erasing its copy. Set by undelete.ts. */
-  wantsUndelete = false
-  /** Called when the roster has new entries. Set by replica.ts. */
-  onChange = () => {}
-
   readonly #suite: Suite
   readonly #device: DeviceLog
+  #self: MemberKeys
+  #group: GroupAccess | undefined
+  #invitation: MemberKeys | undefined
+  #epochs: EpochKeys[] = []
+  #onRosterChange: (() => void) | undefined
   /** The slot and epoch for which `epochs` was last decrypted. */
   #decryptedFor: string | undefined
   /** The newest version that the edge has confirmed to this device. */
@@ -69,24 +59,36 @@ export class Membership {
   /** The hash of the last edit that this tab signed. */
   #lastEditHash = ZERO_HASH
 
-  constructor(
-    suite: Suite,
-    { id, self, invitation, former = [], room, group, isServer = false }: DocumentAccess,
-    device: DeviceLog,
-  ) {
+  constructor(suite: Suite, access: DocumentAccess, device: DeviceLog) {
+    const { id, self, invitation, former = [], room, group } = access
     this.signatures = new EntrySignatures(suite, id, this.roster)
     this.changes = new RosterChanges(suite, this, device)
-    this.self = self
-    this.group = group
+    this.#self = self
+    this.#group = group
     this.room = room
-    this.isServer = isServer
+    this.isServer = access.isServer ?? false
+    this.wantsUndelete = access.wantsUndelete ?? false
     this.former = former
-    this.invitation = invitation
+    this.#invitation = invitation
     this.#suite = suite
     this.#device = device
   }
 
   // ---- this client's role and keys --------------------------------------------------------------
+
+  /** In a room's document, these are the keys of our `group`, and change with each rotation. */
+  get self(): MemberKeys {
+    return this.#self
+  }
+
+  get group(): GroupAccess | undefined {
+    return this.#group
+  }
+
+  /** The keys of each epoch, indexed by epoch number. */
+  get epochs(): readonly EpochKeys[] {
+    return this.#epochs
+  }
 
   get slot(): RosterSlot | undefined {
     return this.roster.find(this.self.id)
@@ -107,10 +109,7 @@ export class Membership {
     return this.role === 'read'
   }
 
-  /**
-   * True for a password-protected document, whose users share the creator's slot. In all other
-   * documents, the creator is an admin.
-   */
+  /** True for a password-protected document, whose users share the creator's slot. */
   get hasPassword(): boolean {
     return this.roster.slots[0]?.role === 'write'
   }
@@ -147,10 +146,7 @@ export class Membership {
 
     const isFormer = ({ number, id }: RosterSlot) =>
       number === slot.replaces?.slot || former.some((keys) => equalBytes(keys.id, id))
-    // Both are versions: the one at which the slot ended, and the one at which this epoch began.
-    const hasCurrentKeys = ({ until }: RosterSlot) => until > roster.epochSince
-
-    return roster.slots.some((other) => hasCurrentKeys(other) && isFormer(other))
+    return roster.slots.some((other) => !roster.isRotatedOut(other.number) && isFormer(other))
   }
 
   /** True if an entry has arrived without the envelope that this client needs. */
@@ -162,7 +158,28 @@ export class Membership {
     return slot?.envelope !== undefined && roster.envelopeAt(slot.envelope) === undefined
   }
 
+  // ---- the invitation ---------------------------------------------------------------------------
+
+  /** The invitation with which this client can join, or get a higher role. */
+  get invitation(): MemberKeys | undefined {
+    return this.#invitation
+  }
+
+  acceptInvitation(invitation: MemberKeys): void {
+    this.#invitation = invitation
+  }
+
+  /** Call this once the edge has refused the invitation. */
+  discardInvitation(): void {
+    this.#invitation = undefined
+  }
+
   // ---- following the roster ---------------------------------------------------------------------
+
+  /** Sets the one listener that is called when the roster has new entries. */
+  setRosterListener(listener: () => void): void {
+    this.#onRosterChange = listener
+  }
 
   /**
    * Loads the stored roster entries, which were verified when they arrived. Creates the document if
@@ -237,7 +254,7 @@ export class Membership {
     } finally {
       await this.openKeys()
       if (roster.version > versionBefore) {
-        this.onChange()
+        this.#onRosterChange?.()
       }
     }
   }
@@ -274,7 +291,7 @@ export class Membership {
       return
     }
 
-    this.epochs = await openEpochs(this.#suite, this.roster, slot, this.self)
+    this.#epochs = await openEpochs(this.#suite, this.roster, slot, this.self)
     this.#decryptedFor = slotAndEpoch
   }
 
@@ -283,11 +300,11 @@ export class Membership {
    * access has ended may know them.
    */
   async renewGroup(group: GroupAccess): Promise<void> {
-    this.epochs = []
+    this.#epochs = []
     const next = await group.renew()
 
-    this.self = next.self
-    this.group = next.group
+    this.#self = next.self
+    this.#group = next.group
     this.#decryptedFor = undefined
   }
 

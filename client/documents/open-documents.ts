@@ -35,7 +35,7 @@ import { openDiscardChannel } from './divergence.ts'
 import { canOpenOffline, waitForAdmission } from './first-admission.ts'
 import { openLogSocket } from './log-socket.ts'
 import { PeerLinks } from './peer-links.ts'
-import { reportUncaught } from './problems.ts'
+import { isVoluntarySignOut, reportUncaught } from './problems.ts'
 import { Replica } from './replica.ts'
 import type { ReplicaOptions } from './replica-options.ts'
 import { FOLDERS } from './storage-keys.ts'
@@ -53,17 +53,15 @@ interface OpenDocument {
 export class OpenDocuments {
   readonly host: FeatureHost
   readonly notes: CatalogueNotes
+  readonly #documents = new Map<SyncedDocument, OpenDocument>()
+  readonly #linkedPeers = new Set<Endpoint>()
   /**
    * The error of each document that was closed with unsaved edits, by id. An entry stays until the
    * handle's or the client's `close()` has reported it.
    */
-  readonly unreportedLosses = new Map<string, WaypostError>()
-  /** background-sync.ts sets this, so that it can send what a closed document has left unsent. */
-  onClosedWithUnsentEdits = () => {}
-  /** Resolves when we have finished erasing our copies of the documents deleted so far. */
-  erasures: Promise<unknown> = Promise.resolve()
-  readonly #documents = new Map<SyncedDocument, OpenDocument>()
-  readonly #linkedPeers = new Set<Endpoint>()
+  readonly #unreportedLosses = new Map<string, WaypostError>()
+  #erasures: Promise<unknown> = Promise.resolve()
+  #onClosedWithUnsentEdits: (() => void) | undefined
 
   static readonly of = oncePer((host: FeatureHost): OpenDocuments => new OpenDocuments(host))
 
@@ -191,7 +189,7 @@ export class OpenDocuments {
     if (!this.host.self.isPersistent && replica.hasUnsentEdits) {
       // A temporary identity's storage lives in memory, so edits that were unsent when the document
       // last closed counted as lost. We have just loaded them again, so they can still be sent.
-      this.unreportedLosses.delete(document.id)
+      this.#unreportedLosses.delete(document.id)
     }
 
     this.#followChanges(access, document, opened)
@@ -241,7 +239,7 @@ export class OpenDocuments {
     let hasHandledLossOfAccess = false
     let wasSynced = false
 
-    replica.onChange = () => {
+    replica.setChangeListener(() => {
       if (document.synced && !wasSynced) {
         device.saveCheckedDate(wallClockMs())
       }
@@ -264,7 +262,7 @@ export class OpenDocuments {
 
       opened.links?.joinRoomIfShared()
       document.reportChanges()
-    }
+    })
   }
 
   /** True if we hide a peer's presence, because it is blocked or poses as another user. */
@@ -306,19 +304,28 @@ export class OpenDocuments {
 
   // ---- closing ----------------------------------------------------------------------------------
 
+  /** Sets the one listener that is called when a document leaves edits on the device to be sent. */
+  setUnsentEditsListener(listener: () => void): void {
+    this.#onClosedWithUnsentEdits = listener
+  }
+
+  /** Returns the error, only once, if the document was closed with unsaved edits. */
+  takeLoss(id: string): WaypostError | undefined {
+    const loss = this.#unreportedLosses.get(id)
+    this.#unreportedLosses.delete(id)
+    return loss
+  }
+
   /** Closes all documents with the client, and reports the first one that has lost edits. */
   async #closeAll(): Promise<void> {
     await Promise.all([...this.#documents.keys()].map((document) => document.close()))
-    await this.erasures
+    await this.#erasures
 
-    const [loss] = this.unreportedLosses.values()
+    const [loss] = this.#unreportedLosses.values()
     const { cause } = this.host.signal.reason
-    this.unreportedLosses.clear()
+    this.#unreportedLosses.clear()
 
-    // We report no loss if the user chose to sign out. A sign-out with a `reason` was forced, for
-    // example because this device was removed.
-    const hasUserSignedOut = cause?.code === 'signed-out' && cause.reason === undefined
-    if (loss === undefined || hasUserSignedOut) {
+    if (loss === undefined || isVoluntarySignOut(cause)) {
       return
     }
 
@@ -336,9 +343,9 @@ export class OpenDocuments {
 
     const { lossError } = document
     if (lossError !== undefined) {
-      this.unreportedLosses.set(document.id, lossError)
+      this.#unreportedLosses.set(document.id, lossError)
     } else if (document.hasHandles && document.saved !== 'edge') {
-      this.onClosedWithUnsentEdits()
+      this.#onClosedWithUnsentEdits?.()
     }
   }
 
@@ -365,6 +372,17 @@ export class OpenDocuments {
   #openDiscardChannel(id: string): BroadcastChannel | undefined {
     const { self } = this.host
     return self.isPersistent ? openDiscardChannel(self.network, self.id, id) : undefined
+  }
+
+  /** Resolves when we have finished erasing our copies of the documents deleted so far. */
+  waitForErasures(): Promise<unknown> {
+    return this.#erasures
+  }
+
+  /** Resolves to true if this device has seen the document's deletion, and has no copy left. */
+  async hasErased(id: string): Promise<boolean> {
+    const mark = await this.host.storage.get(FOLDERS.deleted + id)
+    return mark !== undefined && !(await this.hasCopy(id))
   }
 
   /** Resolves to true if this device has stored the document's roster, or unsent edits of it. */
@@ -403,7 +421,7 @@ export class OpenDocuments {
       folders.push(FOLDERS.pending)
     }
 
-    this.erasures = Promise.all([this.erasures, device.freeze()])
+    this.#erasures = Promise.all([this.#erasures, device.freeze()])
       .then(async () => {
         await eraseStoredCopy(this.host.storage, id, folders)
         this.notes.add(access, { isDeleted: true, deletedAtMs: wallClockMs() })

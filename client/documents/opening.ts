@@ -137,16 +137,17 @@ function enableSharing(documents: OpenDocuments, document: SyncedDocument, name?
     const { createSharing } = await loadCode(() => import('./sharing.ts'))
     return createSharing(documents, document.id, name)
   })
-  document.members.enableSharing(loadSharing)
 
-  document.members.findName = async () => {
+  const findName = async () => {
     if (name !== undefined) {
       return name
     }
 
-    const { LOCAL_COPY_ONLY, listedName } = await loadCode(() => import('./catalogue.ts'))
-    return listedName(documents, document.id, LOCAL_COPY_ONLY)
+    const { listedName, readStoredCatalogue } = await loadCode(() => import('./catalogue.ts'))
+    return listedName(await readStoredCatalogue(documents), document.id)
   }
+
+  document.members.enableSharing({ loadSharing, findName })
 }
 
 /**

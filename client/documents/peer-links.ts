@@ -11,6 +11,7 @@
 
 import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
 import { type Contact, type Endpoint, type FeatureHost, loadCode } from '../core/index.ts'
@@ -30,6 +31,9 @@ const ROOM_NAME_LENGTH = 22
 /** Rights are expressed as a bit mask of what is denied, so a peer with all rights has 0. */
 const ALL_RIGHTS = 0
 
+/** A send fails with one of these codes if the link to the peer is lost. */
+const LINK_LOST_CODES: readonly ErrorCode[] = ['peer-unreachable', 'timeout', 'closed']
+
 export class PeerLinks {
   readonly #host: FeatureHost
   readonly #replica: Replica
@@ -43,6 +47,8 @@ export class PeerLinks {
   #tabs: BroadcastChannel | undefined
   /** The peers from the members' room that still count as members, by connection id. */
   readonly #members = new Map<string, Endpoint>()
+  /** The peers that have missed a message, because their link's queue was full. */
+  readonly #peersWithGaps = new WeakSet<SyncPeer>()
   /** Set once we join the members' room. It resolves to the function that leaves it. */
   #joiningRoom: Promise<(() => void) | undefined> | undefined
 
@@ -104,22 +110,42 @@ export class PeerLinks {
       return
     }
 
-    // A failed send is harmless: the log gets every edit too, and peers compare their states when
-    // they reconnect.
-    const send = (message: Uint8Array) => {
-      this.#host.peers.send(endpoint, concat([this.#tag, message])).catch(() => {})
-    }
-    const peer = {
+    const peer: SyncPeer = {
       name: endpoint.connectionId,
       id: parsePeerId(endpoint.id),
       deniedRights: () => this.#findDeniedRights(endpoint),
       contact: () => this.#describePeer(endpoint),
-      send,
+      send: (message) => void this.#send(endpoint, peer, message),
     }
 
     this.#peers.set(endpoint.connectionId, peer)
     this.#replica.peers.add(peer)
     this.updateRoomMembers()
+  }
+
+  /**
+   * Later edits may depend on one that a full queue has refused. So once the queue has room again,
+   * we greet the peer, which makes both sides compare their states, as they do on a new link.
+   */
+  async #send(endpoint: Endpoint, peer: SyncPeer, message: Uint8Array): Promise<void> {
+    try {
+      await this.#host.peers.send(endpoint, concat([this.#tag, message]))
+    } catch (error) {
+      const code = error instanceof WaypostError ? error.code : undefined
+      if (code === 'queue-full') {
+        this.#peersWithGaps.add(peer)
+      }
+
+      if (code === undefined || !LINK_LOST_CODES.includes(code)) {
+        this.#host.report.failure('sending to a peer')(error)
+      }
+
+      return
+    }
+
+    if (this.#peersWithGaps.delete(peer)) {
+      this.#replica.peers.greet(peer)
+    }
   }
 
   /** Follows the linked members of the application's room, if this is that room's document. */

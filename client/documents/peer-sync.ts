@@ -16,11 +16,11 @@
 // the live edits that the edge relays, which proves that its sender has the write key.
 
 import * as Y from 'yjs'
-import { NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { type EpochKeys, presenceUse } from '../../protocol/documents/crypto/keys.ts'
 import { encodeLogEntry, type LogEntry, needsSendRight } from '../../protocol/documents/entry.ts'
-import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
+import { invitationExpiresAtMs } from '../../protocol/documents/roster-slot.ts'
 import type { Contact } from '../core/index.ts'
 import type { Membership } from './membership.ts'
 import {
@@ -33,7 +33,7 @@ import {
 import type { OutgoingState, PresenceSync } from './presence-sync.ts'
 
 /** The name of the single peer that stands for all other tabs of this identity. */
-export const OTHER_TABS = ''
+export const OTHER_TABS = 'other tabs'
 
 export interface SyncPeer {
   /** The peer's connection id, or `OTHER_TABS`. */
@@ -298,8 +298,7 @@ export class PeerSync {
       return true
     }
 
-    const expiresAtMs = invitation.atSeconds * SECOND_MS + INVITATION_LIFETIME_MS
-    return this.#options.dateMs() <= expiresAtMs
+    return this.#options.dateMs() <= invitationExpiresAtMs(invitation)
   }
 
   /**

@@ -16,16 +16,15 @@ export interface PendingUpdate extends WaitingEdit {
 }
 
 /**
- * Returns the next update to append, by merging the oldest pending updates that are due by
- * `dueByMs`. `unloggedContent` is Yjs's own encoding of what the Y.Doc has beyond the log. It is
- * returned instead if it contains those updates and is smaller.
+ * Merges as many of the updates as fit into one entry of the log, oldest first. `unloggedContent`
+ * is Yjs's own encoding of what the Y.Doc has beyond the log. It is returned instead if it contains
+ * those updates and is smaller.
  */
-export function mergeDue(
+export function mergeOldest(
   pending: Iterable<PendingUpdate>,
-  dueByMs: number,
   unloggedContent?: Uint8Array,
 ): Uint8Array | undefined {
-  const batch = selectBatch(pending, dueByMs)
+  const batch = selectBatch(pending)
   const merged = mergeBatch(batch)
   const containsBatch = unloggedContent !== undefined && containsAll(unloggedContent, batch)
 
@@ -37,16 +36,12 @@ export function mergeDue(
   return merged ?? batch[0]?.update
 }
 
-/** Returns the due updates that fit into one entry of the log, and always at least the first. */
-function selectBatch(all: Iterable<PendingUpdate>, dueByMs: number): PendingUpdate[] {
+/** Returns the updates that fit into one entry of the log, and always at least the first. */
+function selectBatch(all: Iterable<PendingUpdate>): PendingUpdate[] {
   const batch: PendingUpdate[] = []
   let bytes = 0
 
   for (const pending of all) {
-    if (pending.dueAtMs > dueByMs) {
-      continue
-    }
-
     bytes += pending.update.length
     if (batch.length === 0 || bytes < BLOB_BYTES_MAX / 2) {
       batch.push(pending)

@@ -78,6 +78,11 @@ export function reportUncaught(error: unknown): void {
   ;(globalThis.reportError ?? console.error)(error)
 }
 
+/** A sign-out has a `reason` only if it was forced on the user, as when a device is removed. */
+export function isVoluntarySignOut(error: WaypostError | undefined): boolean {
+  return error?.code === 'signed-out' && error.reason === undefined
+}
+
 export function unsavedEditsError(cause: unknown): WaypostError {
   const reason = cause instanceof Error ? cause.message : 'the edge did not confirm them in time'
   return new WaypostError('unsent-work', `a document was closed with unsaved edits: ${reason}`, {

@@ -19,11 +19,11 @@ import { getFeatureHost, type Waypost, wallClockMs, within } from '../core/index
 import type { OpenIdentity } from '../core/internals.ts'
 import { getUsers } from '../users/index.ts'
 import type { DocumentAccess } from './access-types.ts'
-import { type CatalogueContents, LOCAL_COPY_ONLY, readCatalogue } from './catalogue.ts'
+import { type CatalogueContents, readStoredCatalogue, syncCatalogue } from './catalogue.ts'
 import { deriveMemberKeys, urlAccess } from './document-access.ts'
 import { formatUrl, parseId } from './document-url.ts'
 import { OpenDocuments } from './open-documents.ts'
-import { MARK } from './storage-keys.ts'
+import { MARK, SUCCESSOR_MARKS } from './storage-keys.ts'
 
 /** The timeout for each document, and for each sync of a catalogue. */
 const STEP_TIMEOUT_MS = 30_000
@@ -46,13 +46,11 @@ const notSyncedError = (cause?: WaypostError) =>
  */
 export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   const documents = OpenDocuments.of(getFeatureHost(waypost, 'documents'))
-  const catalogue = await readCatalogue(documents, STEP_TIMEOUT_MS)
-  const { sync } = catalogue
+  const catalogue = await syncCatalogue(documents, STEP_TIMEOUT_MS)
 
   // We need an answer from the edge, but a refusal will do. If the old key was stolen, the thief
   // may have locked us out of the catalogue, and we then go on with this device's copy.
-  const hasEdgeAnswered = sync?.synced || sync?.problem !== undefined
-  if (!hasEdgeAnswered) {
+  if (!catalogue.sync?.hasEdgeAnswered) {
     throw notSyncedError()
   }
 
@@ -63,9 +61,9 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   // the old one (inheritance.ts), and the second uploads the result to the edge.
   const finish = async (successor: Waypost) => {
     const newDocuments = OpenDocuments.of(getFeatureHost(successor, 'documents'))
-    await readCatalogue(newDocuments, STEP_TIMEOUT_MS)
+    await syncCatalogue(newDocuments, STEP_TIMEOUT_MS)
 
-    const { sync, isInherited } = await readCatalogue(newDocuments, STEP_TIMEOUT_MS)
+    const { sync, isInherited } = await syncCatalogue(newDocuments, STEP_TIMEOUT_MS)
     if (!isInherited || sync?.saved !== 'edge') {
       throw notSyncedError(sync?.error)
     }
@@ -186,7 +184,7 @@ async function move(
   const hasMoved = () =>
     membership.slot !== undefined && !former.some((keys) => roster.find(keys.id))
 
-  replica.onChange = () => {
+  replica.setChangeListener(() => {
     // Only an admin can *rotate* a document's keys, so that the old identity can read no more.
     const willRotate =
       membership.slot?.role === 'admin' && !isUnopened && log.rotationResult !== 'not-allowed'
@@ -203,7 +201,7 @@ async function move(
     } else if (outcome !== 'waiting') {
       resolve(outcome)
     }
-  }
+  })
 
   try {
     log.connect()
@@ -240,29 +238,36 @@ export async function inheritedAccess(
   derived: DocumentAccess,
 ): Promise<DocumentAccess> {
   const { host } = documents
-  const syncedNamesKey = `names/${host.self.id}`
-  const hasSyncedNames = (await host.storage.get(syncedNamesKey)) !== undefined
-  const { namesById, sync, isInherited } = await readCatalogue(
-    documents,
-    hasSyncedNames ? LOCAL_COPY_ONLY : NAMES_WAIT_MS,
-  )
-
-  if (!hasSyncedNames) {
-    // Until this device has synced the inherited names once, we fail rather than guess. Falling
-    // back on `derived` would show an empty document in place of the real one.
-    // A replacement that has moved documents leaves a `note` in the edge's record of the user. The
-    // catalogue must then contain the inherited documents.
-    const mustBeInherited = (await getUsers(host.waypost).enrolment())?.note !== undefined
-    if (!sync?.synced || (mustBeInherited && !isInherited)) {
-      throw notSyncedError(sync?.error)
-    }
-
-    await host.storage.commit(new Map([[syncedNamesKey, MARK]]))
-  }
+  const { namesById } = await readInheritedCatalogue(documents)
 
   // If several inherited documents have this name, every device chooses the same one.
   const [inheritedId] = [...namesById.keys()]
     .filter((id) => namesById.get(id) === name && id !== toBase64url(derived.id))
     .sort()
   return inheritedId === undefined ? derived : urlAccess(host, { id: parseId(inheritedId) })
+}
+
+/**
+ * Until this device has synced the inherited names once, we fail rather than guess. Otherwise a
+ * name could open an empty document in place of the real one.
+ */
+async function readInheritedCatalogue(documents: OpenDocuments): Promise<CatalogueContents> {
+  const { host } = documents
+  const markKey = SUCCESSOR_MARKS.hasSyncedNames + host.self.id
+  if ((await host.storage.get(markKey)) !== undefined) {
+    return readStoredCatalogue(documents)
+  }
+
+  const catalogue = await syncCatalogue(documents, NAMES_WAIT_MS)
+  const { sync, isInherited } = catalogue
+
+  // A replacement that has moved documents leaves a `note` in the edge's record of the user. The
+  // catalogue must then contain the inherited documents.
+  const mustBeInherited = (await getUsers(host.waypost).enrolment())?.note !== undefined
+  if (!sync?.synced || (mustBeInherited && !isInherited)) {
+    throw notSyncedError(sync?.error)
+  }
+
+  await host.storage.commit(new Map([[markKey, MARK]]))
+  return catalogue
 }

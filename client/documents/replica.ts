@@ -20,7 +20,6 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
 import { DOCUMENT_RETRY_MS, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
-import { IN_NEXT_ENTRY, NOT_SHARED } from '../../protocol/documents/waiting-edit.ts'
 import type { Alarm } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import { Coverage } from './coverage.ts'
@@ -51,8 +50,6 @@ export class Replica {
   readonly presence: DocumentPresence
   readonly presenceSync: PresenceSync
   readonly peers: PeerSync
-  /** Set by the replica's owner, to learn when the state below may have changed. */
-  onChange = () => {}
   readonly #ports: ReplicaPorts
   readonly #appends: AppendSchedule
   readonly #live: LiveFrames
@@ -60,9 +57,9 @@ export class Replica {
   readonly #queues = { in: new SerialQueue(), out: new SerialQueue(), peers: new SerialQueue() }
   readonly #binding: DocBinding
   #commitAlarm: Alarm | undefined
-  /** Set when `close` begins. `#isClosed` follows once the outgoing queue is empty. */
-  #isClosing = false
-  #isClosed = false
+  /** While `closing`, the replica still sends what is in its outgoing queue. */
+  #state: 'open' | 'closing' | 'closed' = 'open'
+  #onChange = () => {}
   #isDiscarded = false
 
   /**
@@ -112,7 +109,6 @@ export class Replica {
     { doc, schema, early }: ReplicaOptions,
     updates: Uint8Array[],
   ) {
-    const { time } = ports
     this.id = id
     this.doc = doc
     this.device = device
@@ -134,7 +130,7 @@ export class Replica {
       onLiveFrame: (frame) => this.#enqueue('in', () => this.#live.receive(frame)),
       onEdgeLost: () => this.#enqueue('in', async () => this.#live.handleEdgeLoss()),
       onConflictChange: (hasConflict) => this.peers.setSuspended(hasConflict),
-      onChange: () => this.onChange(),
+      onChange: () => this.#onChange(),
     })
 
     this.peers = new PeerSync({
@@ -149,15 +145,13 @@ export class Replica {
 
     this.#live = this.#createLiveFrames()
 
-    device.onCommit = () => this.#handleCommit()
-    device.onOmission = (bytes) => this.#appends.recordOmission(bytes, time.nowMs())
-
-    membership.onChange = () => {
+    device.setCommitListener(() => this.#handleCommit())
+    membership.setRosterListener(() => {
       this.peers.hideFormerMembers()
 
       // The keys may have changed, and others drop a presence that is encrypted with an old one.
       this.presenceSync.announce()
-    }
+    })
 
     if (early !== undefined) {
       early.handOver()
@@ -177,10 +171,10 @@ export class Replica {
       membership,
       device,
       origin: this,
-      isClosed: () => this.#isClosed,
+      isClosed: () => this.#state === 'closed',
       onLocalEdit: (update) => this.#handleLocalEdit(update),
       onRemoteUpdate: (update, source) => this.#forwardRemoteUpdate(update, source),
-      onProblem: () => this.onChange(),
+      onProblem: () => this.#onChange(),
       onError: (error) => this.#ports.onError(error),
     })
   }
@@ -197,12 +191,17 @@ export class Replica {
       appends: this.#appends,
       enqueueOutgoing: (task) => this.#enqueue('out', task),
       applyEdit: (update) => this.#applyUnlogged(update, 'live'),
-      isClosing: () => this.#isClosing,
-      onChange: () => this.onChange(),
+      isClosing: () => this.#state !== 'open',
+      onChange: () => this.#onChange(),
     })
   }
 
   // ---- state ------------------------------------------------------------------------------------
+
+  /** Sets the one listener that is called whenever the replica's state may have changed. */
+  setChangeListener(listener: () => void): void {
+    this.#onChange = listener
+  }
 
   /** The room whose document this is. */
   get room(): string | undefined {
@@ -211,7 +210,7 @@ export class Replica {
 
   /** The number of other clients that are connected to this document at the edge. */
   get otherClientCount(): number {
-    return this.#appends.otherClientCount
+    return this.#live.otherClientCount
   }
 
   /** True if the edge lacks edits that were made on this device. */
@@ -259,7 +258,7 @@ export class Replica {
       await deleteStored?.()
     } finally {
       this.#isDiscarded = true
-      this.onChange()
+      this.#onChange()
     }
   }
 
@@ -281,12 +280,15 @@ export class Replica {
    * everything.
    */
   async close(): Promise<void> {
-    this.#isClosing = true
+    if (this.#state === 'open') {
+      this.#state = 'closing'
+    }
+
     this.#binding.detach()
     this.presenceSync.close()
     await this.#queues.out.settled()
 
-    this.#isClosed = true
+    this.#state = 'closed'
     this.log.close()
     this.#live.close()
     this.#commitAlarm?.cancel()
@@ -298,12 +300,12 @@ export class Replica {
     const { time } = this.#ports
     this.#commitAlarm?.cancel()
 
-    if (this.device.hasFailed && !this.#isClosed) {
+    if (this.device.hasFailed && this.#state !== 'closed') {
       const retryAtMs = time.nowMs() + DOCUMENT_RETRY_MS
       this.#commitAlarm = time.setAlarm(retryAtMs, () => void this.device.commit())
     }
 
-    this.onChange()
+    this.#onChange()
   }
 
   // ---- local and remote updates -----------------------------------------------------------------
@@ -314,7 +316,7 @@ export class Replica {
    * use it only if there are none.
    */
   #applyLogged(updates: readonly Uint8Array[]): void {
-    if (!hasContent(this.doc) && !this.peers.isActive && !this.#isClosing) {
+    if (!hasContent(this.doc) && !this.peers.isActive && this.#state === 'open') {
       this.#binding.load(updates)
     } else {
       this.#binding.apply(updates, 'log')
@@ -333,7 +335,7 @@ export class Replica {
   /** Takes over the content that the application's own Y.Doc had before we opened it. */
   #addOwnContent(update: Uint8Array): void {
     if (!this.membership.isReader) {
-      this.device.addPending(update, IN_NEXT_ENTRY)
+      this.device.addPending(update)
       return
     }
 
@@ -354,7 +356,7 @@ export class Replica {
       this.#enqueue('out', () => this.peers.forwardUpdate(update))
     }
 
-    this.#addPending(update, IN_NEXT_ENTRY)
+    this.#addPending(update)
   }
 
   #forwardRemoteUpdate(update: Uint8Array, source: UpdateSource | undefined): void {
@@ -363,20 +365,21 @@ export class Replica {
     }
   }
 
-  #addPending(update: Uint8Array, dueAtMs: number): void {
+  /** Pass `adoptAtMs` for another client's edit. */
+  #addPending(update: Uint8Array, adoptAtMs?: number): void {
     const wasSeenLive = this.otherClientCount > 0 && update.length <= LIVE_BYTES_MAX
-    this.device.addPending(update, dueAtMs, wasSeenLive ? this.#ports.time.nowMs() : NOT_SHARED)
+    const sharedAtMs = wasSeenLive ? this.#ports.time.nowMs() : undefined
+
+    this.device.addPending(update, { adoptAtMs, sharedAtMs })
     this.log.scheduleAppend()
-    this.onChange()
+    this.#onChange()
   }
 
   /**
    * Applies a live edit or an update from a peer, which may not be in the log yet. A writer also
-   * records it as pending, but only if it changes the document or depends on updates that have not
-   * arrived yet. Yjs repeats all earlier deletions in a peer's reply, so many bring nothing new.
+   * records it as pending, in case it has to adopt it.
    */
   #applyUnlogged(update: Uint8Array, source: 'live' | SyncPeer): void {
-    const { doc } = this
     if (this.isDamaged) {
       return
     }
@@ -385,32 +388,21 @@ export class Replica {
       return this.#ports.onDropped('malformed')
     }
 
+    // A daily allowance limits how many edits others can make us adopt, and we drop the rest. It
+    // does not apply to our own tabs, or to peers while we are cut off from the edge.
     const nowMs = this.#ports.time.nowMs()
-
-    // We may have to adopt this edit. A daily allowance limits how much others can make us append,
-    // and edits beyond it are dropped. Edits from our own tabs are exempt. So are those from peers
-    // while we are cut off from the edge, because they have no other way to reach us.
     const isFromOwnTab = source !== 'live' && source.name === OTHER_TABS
     const isFromPeerWhileOffline = source !== 'live' && !this.log.isSynced
 
     if (isFromPeerWhileOffline) {
-      // Adopt the overdue edits here, where they are not charged to the allowance.
-      this.#appends.adopt(nowMs)
+      this.#appends.adoptOverdue(nowMs) // This keeps them from being charged to the allowance.
     } else if (!isFromOwnTab && !this.#appends.canAfford(update, nowMs)) {
       return this.#ports.onDropped('over-window')
     }
 
-    let isNew = false
-    const markAsNew = () => {
-      isNew = true
-    }
-
-    doc.on('update', markAsNew)
-    this.#binding.apply([update], source)
-    doc.off('update', markAsNew)
-
-    const hasMissingDependencies = doc.store.pendingStructs !== null || doc.store.pendingDs !== null
-    if (this.membership.isWriter && !this.isDamaged && (isNew || hasMissingDependencies)) {
+    // Yjs repeats all earlier deletions in a peer's reply, so many updates bring nothing new.
+    const { mayBeNew } = this.#binding.applyOne(update, source)
+    if (mayBeNew && this.membership.isWriter && !this.isDamaged) {
       this.#addPending(update, this.#appends.adoptAtMs(nowMs))
     }
   }
@@ -426,7 +418,7 @@ export class Replica {
   }
 
   #enqueue(queue: 'in' | 'out' | 'peers', task: () => Promise<void>): void {
-    if (this.#isClosed) {
+    if (this.#state === 'closed') {
       return
     }
 

@@ -111,7 +111,7 @@ export async function undeleteRoomDocument(waypost: Waypost, room: string): Prom
   await document.close()
 
   // Reading a deleted document erases our stored copy of it. That must be over first.
-  await OpenDocuments.of(host).erasures
+  await OpenDocuments.of(host).waitForErasures()
   await undeleteAtEdge(OpenDocuments.of(host), access, {})
 }
 

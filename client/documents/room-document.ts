@@ -51,7 +51,7 @@ export async function roomAccess(
 
   // If the stored key's document has been deleted, the room may have a new one, so we ask the
   // server. A caller that passes an id wants that particular document, and keeps the stored key.
-  if (key !== undefined && id === undefined && (await isErased(documents, key))) {
+  if (key !== undefined && id === undefined && (await documents.hasErased(key.id))) {
     key = undefined
   }
 
@@ -91,12 +91,6 @@ async function deriveGroupAccess(
 
   const self = await memberKeys(documents.host.suite, toBytes(seed))
   return { self, group: { role, renew } }
-}
-
-/** True if this device knows that the key's document was deleted, and has no copy of it left. */
-async function isErased(documents: OpenDocuments, { id }: RoomKey): Promise<boolean> {
-  const mark = await documents.host.storage.get(FOLDERS.deleted + id)
-  return mark !== undefined && !(await documents.hasCopy(id))
 }
 
 async function readStoredKey({ host }: OpenDocuments, room: string): Promise<RoomKey | undefined> {

@@ -27,9 +27,9 @@ import {
   type MemberRecord,
   ROLES,
 } from '../../protocol/documents/entry.ts'
-import { DOCUMENT_MEMBERS_MAX, INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
+import { DOCUMENT_MEMBERS_MAX } from '../../protocol/documents/limits.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
-import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import { invitationExpiresAtMs, type RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import type { DeviceLog } from './device-log.ts'
 
 /**
@@ -279,14 +279,14 @@ export class RosterChanges {
         return true
       }
 
-      const expiresAtMs = invitation.atSeconds * SECOND_MS + INVITATION_LIFETIME_MS
-      return remainingNumbers.includes(invitation.by) && nowMs < expiresAtMs
+      return remainingNumbers.includes(invitation.by) && nowMs < invitationExpiresAtMs(invitation)
     }
     const staying = active.filter((slot) => !removed.includes(slot) && isValid(slot))
     const ended = active.filter((slot) => !staying.includes(slot))
     const retained = this.#findRetainedHashes(remainingNumbers)
 
-    const keys = await EpochKeys.from(this.#suite, this.#suite.random(2 * SIZES.aeadKey), true)
+    const readAndWriteKeys = this.#suite.random(2 * SIZES.aeadKey)
+    const keys = await EpochKeys.from(this.#suite, readAndWriteKeys, { isWriter: true })
     const previousKey = await keys.seal('previous key', oldKeys.readKey)
     const envelopes = await Promise.all(
       staying.map((slot) => keys.envelopeFor(slot, this.#lastHash)),

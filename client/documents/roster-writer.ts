@@ -12,14 +12,10 @@ import type { LogSyncOptions, RosterTask } from './sync-types.ts'
 type Options = Pick<LogSyncOptions, 'membership' | 'device' | 'dateMs' | 'onConflictChange'>
 
 export class RosterWriter {
-  /** The changes that the application is waiting for. Each caller adds its own task to the set. */
-  readonly tasks = new Set<RosterTask>()
-  /**
-   * The edge's answer to this admin's last attempt to rotate the keys. It is `not-allowed` if the
-   * token is read-only.
-   */
-  rotationResult: RequestResult | undefined
   readonly #options: Options
+  /** The changes that the application is waiting for, oldest first. */
+  readonly #tasks = new Set<RosterTask>()
+  #rotationResult: RequestResult | undefined
   #hasConflict = false
 
   constructor(options: Options) {
@@ -28,65 +24,119 @@ export class RosterWriter {
 
   // ---- changes of membership --------------------------------------------------------------------
 
+  get hasTasks(): boolean {
+    return this.#tasks.size > 0
+  }
+
+  /**
+   * The edge's answer to this admin's last attempt to rotate the keys. It is `not-allowed` if the
+   * token is read-only.
+   */
+  get rotationResult(): RequestResult | undefined {
+    return this.#rotationResult
+  }
+
+  addTask(task: RosterTask): void {
+    this.#tasks.add(task)
+  }
+
+  cancelTask(task: RosterTask): void {
+    this.#tasks.delete(task)
+  }
+
+  rejectTasks(error: Error): void {
+    for (const { reject } of this.#tasks) {
+      reject(error)
+    }
+  }
+
   /**
    * Appends the next change of membership to the edge's log. `changed` means that the log has
    * grown, and the caller must read its new entries before it calls this again.
    */
   async appendNextChange(connection: LogConnection): Promise<'changed' | 'unchanged'> {
-    const { membership, device, dateMs } = this.#options
-
-    // The edge refuses a removal if its log has entries that we have not read yet.
-    const append = (entry: LogEntry) =>
-      connection.append(entry, { unreadSeq: device.position.seq + 1 })
-
-    // Two changes need no call from the application: joining with an invitation, and rotating the
-    // keys. A rotation is written as a `remove` entry.
-    const automaticEntry =
-      (await membership.changes.join()) ?? (await membership.changes.rotateIfDue(dateMs()))
-    const automaticResult = automaticEntry && (await append(automaticEntry))
-    this.rotationResult = automaticEntry?.kind === 'remove' ? automaticResult : undefined
-
-    if (hasLogChanged(automaticResult)) {
+    if (hasLogChanged(await this.#joinOrRotate(connection))) {
       return 'changed'
-    }
-
-    // The join was refused. Unless the edge was only out of quota, the invitation is useless.
-    if (automaticEntry?.kind === 'join' && automaticResult !== 'quota') {
-      membership.invitation = undefined
     }
 
     // Peers can send us roster entries that the edge does not have. A member could thus pretend to
     // have left, and a call to remove it would then succeed without doing anything. So the
     // application's changes wait until the edge has confirmed our whole roster.
-    if (!membership.isConfirmed) {
+    if (!this.#options.membership.isConfirmed) {
       return 'unchanged'
     }
 
-    for (const task of this.tasks) {
-      // There is no entry if the roster already has the change, or if building it has failed.
-      const entry = await task.build().catch(task.reject)
-      const result = entry ? await append(entry) : undefined
-
-      // A member that has left loses read access, so it must apply its own entry locally.
-      if (entry && result === 'ok' && entry.kind === 'leave') {
-        await membership.add([encodeLogEntry(entry)])
-      } else if (hasLogChanged(result)) {
+    for (const task of this.#tasks) {
+      if ((await this.#advanceTask(connection, task)) === 'unfinished') {
         return 'changed'
-      } else if (result !== undefined) {
-        task.reject(refusedChangeError(result))
       }
 
-      task.resolve() // This has no effect on a task that was rejected above.
-      this.tasks.delete(task)
+      this.#tasks.delete(task)
     }
 
     return 'unchanged'
   }
 
-  rejectTasks(error: Error): void {
-    for (const { reject } of this.tasks) {
-      reject(error)
+  /** Makes the two changes that need no call from the application, if one of them is due. */
+  async #joinOrRotate(connection: LogConnection): Promise<RequestResult | undefined> {
+    const { membership, dateMs } = this.#options
+
+    const joining = await membership.changes.join()
+    if (joining !== undefined) {
+      const result = await this.#append(connection, joining)
+      this.#rotationResult = undefined
+
+      const isInvitationRefused = !hasLogChanged(result) && result !== 'quota'
+      if (isInvitationRefused) {
+        membership.discardInvitation()
+      }
+
+      return result
     }
+
+    const rotation = await membership.changes.rotateIfDue(dateMs())
+    this.#rotationResult = rotation && (await this.#append(connection, rotation))
+    return this.#rotationResult
+  }
+
+  /** Appends a task's next entry. The task succeeds once it has nothing left to change. */
+  async #advanceTask(
+    connection: LogConnection,
+    task: RosterTask,
+  ): Promise<'settled' | 'unfinished'> {
+    let entry: LogEntry | undefined
+    try {
+      entry = await task.build()
+    } catch (error) {
+      task.reject(error)
+      return 'settled'
+    }
+
+    if (entry === undefined) {
+      task.resolve()
+      return 'settled'
+    }
+
+    const result = await this.#append(connection, entry)
+
+    // A member that has left can no longer read its entry back, so it applies that entry itself.
+    if (result === 'ok' && entry.kind === 'leave') {
+      await this.#options.membership.add([encodeLogEntry(entry)])
+      task.resolve()
+      return 'settled'
+    }
+
+    if (hasLogChanged(result)) {
+      return 'unfinished'
+    }
+
+    task.reject(refusedChangeError(result))
+    return 'settled'
+  }
+
+  /** We say how far we have read, because the edge refuses a removal unless that is everything. */
+  #append(connection: LogConnection, entry: LogEntry): Promise<RequestResult | undefined> {
+    return connection.append(entry, { unreadSeq: this.#options.device.position.seq + 1 })
   }
 
   // ---- keeping the edge's roster and ours the same ----------------------------------------------
@@ -128,11 +178,16 @@ export class RosterWriter {
       throw new SyncFailure(problem)
     }
 
-    this.setConflict(true)
+    this.#setConflict(true)
     throw new SyncFailure()
   }
 
-  setConflict(hasConflict: boolean): void {
+  /** Call this once the edge's roster has been read. */
+  endConflict(): void {
+    this.#setConflict(false)
+  }
+
+  #setConflict(hasConflict: boolean): void {
     if (this.#hasConflict === hasConflict) {
       return
     }

@@ -20,6 +20,7 @@ import {
 } from '../../protocol/documents/shares.ts'
 import { deriveUserSealingKeys, request, type UserKeys } from '../users/index.ts'
 import type { OpenDocuments } from './open-documents.ts'
+import { SHARES_KEY } from './storage-keys.ts'
 import type { SocketListener } from './sync-types.ts'
 
 export interface ReceivedShare {
@@ -62,12 +63,17 @@ export async function deleteShare(
  * are listed offline too.
  */
 export class ShareInbox {
-  onChange = () => {}
   readonly #host: OpenDocuments['host']
   readonly #sharesByKey = new Map<string, Share>()
+  #onChange: (() => void) | undefined
 
   constructor({ host }: OpenDocuments) {
     this.#host = host
+  }
+
+  /** Sets the one listener that is called when a share arrives or is deleted. */
+  setListener(listener: () => void): void {
+    this.#onChange = listener
   }
 
   /** Wraps the listener of the catalogue's socket, and takes the shares out of its frames. */
@@ -90,7 +96,7 @@ export class ShareInbox {
         this.#sharesByKey.delete(shareKey(share))
       }
 
-      this.onChange()
+      this.#onChange?.()
     },
   })
 
@@ -101,7 +107,7 @@ export class ShareInbox {
   async read({ isSynced }: { isSynced: boolean }): Promise<ReceivedShare[]> {
     const { storage, suite } = this.#host
     const received = [...this.#sharesByKey.values()].sort((a, b) => a.atMs - b.atMs)
-    const bytes = await storage.get('shares')
+    const bytes = await storage.get(SHARES_KEY)
     const stored = bytes ? (decodeCbor(bytes) as ReceivedShare[]) : []
 
     if (!isSynced) {
@@ -130,7 +136,7 @@ export class ShareInbox {
     const hasChanged =
       shares.length !== stored.length || shares.some((share) => !stored.includes(share))
     if (hasChanged) {
-      await storage.commit(new Map([['shares', encodeCbor(shares, 'shares')]]))
+      await storage.commit(new Map([[SHARES_KEY, encodeCbor(shares, 'shares')]]))
     }
 
     return shares

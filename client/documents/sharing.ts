@@ -6,7 +6,7 @@
 
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { fetchKeys, getUsers } from '../users/index.ts'
-import { listedName } from './catalogue.ts'
+import { listedName, syncCatalogue } from './catalogue.ts'
 import type { Sharing } from './member-list.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { deleteShare, putShare } from './shares.ts'
@@ -36,12 +36,17 @@ export function createSharing(
     },
     checkKey: (id) => users.checkKey(id),
     withdraw: (id) => deleteShare(documents, document, id),
-    async share(user, addMember) {
+    async prepareShare(user) {
       const keys = await fetchKeys(host, edge, user)
-      const name = knownName ?? (await listedName(documents, document, NAME_WAIT_MS))
-      const isMember = await addMember({ ...keys, id: parsePeerId(user.id) })
-      if (isMember && user.id !== host.self.id) {
-        await putShare(documents, document, name, keys)
+      const name = knownName ?? listedName(await syncCatalogue(documents, NAME_WAIT_MS), document)
+
+      return {
+        identity: { ...keys, id: parsePeerId(user.id) },
+        async send() {
+          if (user.id !== host.self.id) {
+            await putShare(documents, document, name, keys)
+          }
+        },
       }
     },
   }

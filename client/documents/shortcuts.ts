@@ -9,7 +9,14 @@ import type { DocumentTarget } from './arguments.ts'
 import { FOLDERS } from './storage-keys.ts'
 
 type ShortcutStore = Pick<EarlyStorage, 'storage' | 'suite' | 'identityId'>
-export type Shortcut = DocumentTarget & { readonly password: string | undefined }
+
+export interface Shortcut extends DocumentTarget {
+  /**
+   * The result of the password's slow derivation, if a password was passed. It stands in for the
+   * password, of which a shortcut must not contain a fast hash.
+   */
+  readonly seed?: Uint8Array | undefined
+}
 
 /** Resolves to the document's id. */
 export async function readShortcut(
@@ -47,9 +54,10 @@ export async function listShortcutKeys(
  */
 async function storageKey(
   { suite, identityId }: ShortcutStore,
-  { name, url, room, password }: Shortcut,
+  { name, url, room, seed }: Shortcut,
 ) {
-  const text = JSON.stringify({ identityId, name, id: url && toBase64url(url.id), room, password })
+  const id = url && toBase64url(url.id)
+  const text = JSON.stringify({ identityId, name, id, room, seed: seed && toBase64url(seed) })
   const hash = await suite.hash.sha256(utf8(text))
 
   return FOLDERS.shortcut + toBase64url(hash)

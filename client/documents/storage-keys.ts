@@ -23,6 +23,8 @@ export const FOLDERS = {
    * The seed of a password-protected document, so that its URL alone can open it on this device.
    */
   seed: 'seed/',
+  /** The same seed, after a hash of its password, if nobody could guess that password. */
+  password: 'passwords/',
   /** The id and the key of a room's document. This prefix is followed by the room's name. */
   roomKey: 'roomKey/',
   /**
@@ -46,11 +48,24 @@ export const FOLDERS = {
   history: 'history/',
 } as const
 
-/**
- * This prefix, followed by a peer id, marks an identity whose catalogue shows that it has replaced
- * another.
- */
-export const SUCCESSOR = 'successor/'
+/** Key prefixes for an identity that has replaced another. Each is followed by its peer id. */
+export const SUCCESSOR_MARKS = {
+  /** The identity's catalogue shows that it has replaced another. */
+  isSuccessor: 'successor/',
+  /** This device has copied its version of the old catalogue into the new one. */
+  hasInherited: 'inherited/',
+  /** This device has received the names of the inherited documents from the edge. */
+  hasSyncedNames: 'names/',
+} as const
+
+/** The notices of documents that others have shared with the user, who has not opened them yet. */
+export const SHARES_KEY = 'shares'
 
 /** The value of a key that matters only because it exists. */
 export const MARK = Uint8Array.of(1)
+
+/** Returns the id of the document that a key in one of the `FOLDERS` belongs to. */
+export function documentIdOf(key: string): string {
+  const [_folder, id = ''] = key.split('/')
+  return id
+}

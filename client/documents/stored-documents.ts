@@ -3,7 +3,7 @@
 
 import type { Storage } from '../core/index.ts'
 import { listShortcutKeys } from './shortcuts.ts'
-import { FOLDERS, MARK } from './storage-keys.ts'
+import { documentIdOf, FOLDERS, MARK } from './storage-keys.ts'
 
 /** Resolves to the changes that delete all of a document's data in these folders. */
 export async function listDeletions(
@@ -49,9 +49,8 @@ export async function deleteUnusedLogs(
   isInUse: (id: string) => boolean,
 ): Promise<boolean> {
   const listIds = async (folder: string) => {
-    // Each key begins with `<folder>/<document id>`.
     const stored = await storage.list(folder)
-    return new Set(stored.map(([key]) => key.split('/')[1] ?? ''))
+    return new Set(stored.map(([key]) => documentIdOf(key)))
   }
 
   const idsWithUnsentEdits = await listIds(FOLDERS.pending)

@@ -1,21 +1,20 @@
-// The calls of a document's `sync()` that have not resolved yet. A call promises two things:
+// Decides when the calls of a document's `sync()` resolve. Each call waits for two things:
 //
-// - The edits that were *pending* (not yet seen in the edge's log) at the time are in that log.
-// - This client has everything that the edge had at the time. That is so once the edge has answered
-//   a request that we sent after the call, and we have read all that arrived before the answer.
-//
-// A *coverage* is a set of Yjs edits, described by their ids.
+// 1. Our edits are in the edge's log. These are the edits that were *pending* (not yet seen in that
+//    log) at the time of the call.
+// 2. We have everything that the edge had at that time. One round trip proves this, because the
+//    edge sends its log before it answers a later request. Any request will do.
 
+import { orAborted } from '../../protocol/core/base/promises.ts'
 import { Coverage } from './coverage.ts'
 import type { DeviceLog } from './device-log.ts'
 import type { LogConnection } from './log-connection.ts'
 
-export interface SyncCall {
-  /** The edits that were pending at the time of the call, and those that the log has lost since. */
+interface SyncCall {
+  /** The ids of the edits that the call waits for. */
   readonly edits: Coverage
   /** True once the edge has answered a request that we sent after the call. */
-  isAnswered: boolean
-  /** Resolves the caller's promise. The caller then deletes the call. */
+  hasRoundTrip: boolean
   resolve(): void
 }
 
@@ -27,75 +26,74 @@ export class SyncCalls {
     this.#device = device
   }
 
-  /** Adds a call that waits for the edits that are pending now. It stays until it is deleted. */
-  add(resolve: () => void): SyncCall {
-    const call = { edits: new Coverage(), isAnswered: false, resolve }
-    this.#includePendingEdits(call)
-    this.#calls.add(call)
-
-    return call
+  /** True if a call waits for edits that are not in the log yet. */
+  get isWaitingForEdits(): boolean {
+    return [...this.#calls].some((call) => !this.#areEditsLogged(call))
   }
 
-  delete(call: SyncCall): void {
-    this.#calls.delete(call)
+  /** Adds a call, and resolves when it is finished. */
+  async wait(signal: AbortSignal): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const call = { edits: new Coverage(), hasRoundTrip: false, resolve }
+    this.#addPendingEdits(call)
+    this.#calls.add(call)
+
+    try {
+      await orAborted(promise, signal)
+    } finally {
+      this.#calls.delete(call)
+    }
   }
 
   /**
-   * Call this before sending a request, and call the returned function once the edge has answered
-   * it. That saves the calls that are waiting now a round trip of their own.
+   * Lets another request serve as the round trip of the calls that are waiting now. Call this
+   * before sending it, and call the returned function once the edge has answered.
    */
-  beginRequest(): () => void {
+  beginRoundTrip(): () => void {
     const earlierCalls = [...this.#calls]
 
     return () => {
       for (const call of earlierCalls) {
-        call.isAnswered = true
+        call.hasRoundTrip = true
       }
     }
-  }
-
-  /** True if a call waits for edits that are not in the log yet. */
-  get isWaitingForEdits(): boolean {
-    return [...this.#calls].some((call) => !this.#isLogged(call))
   }
 
   /** Call this when the log may have lost edits, so that all calls wait for those too. */
   includePendingEdits(): void {
     for (const call of this.#calls) {
-      this.#includePendingEdits(call)
+      this.#addPendingEdits(call)
     }
   }
 
-  /**
-   * Resolves the calls whose edits are in the log, after a round trip to the edge (a *barrier*) if
-   * one of them still needs an answer. While log pages that arrived before the answer are unread,
-   * the calls keep waiting. This method runs again once those pages have been read.
-   */
+  /** Resolves the calls that are finished. Call it whenever the log has been read to its end. */
   async resolveFinished(connection: LogConnection): Promise<void> {
-    const calls = [...this.#calls].filter((call) => this.#isLogged(call))
-    if (calls.some(({ isAnswered }) => !isAnswered)) {
-      await connection.barrier()
+    const calls = [...this.#calls].filter((call) => this.#areEditsLogged(call))
+    if (calls.some(({ hasRoundTrip }) => !hasRoundTrip)) {
+      await connection.roundTrip()
     }
 
     for (const call of calls) {
-      call.isAnswered = true
+      call.hasRoundTrip = true
+
+      // What the edge sent before its answer has arrived, but may still be waiting to be read.
       if (connection.hasReadEarlierPages) {
         call.resolve()
       }
     }
   }
 
-  #includePendingEdits({ edits }: SyncCall): void {
+  #addPendingEdits({ edits }: SyncCall): void {
     for (const { coverage } of this.#device.pending.values()) {
       edits.add(coverage)
     }
   }
 
-  #isLogged({ edits }: SyncCall): boolean {
+  #areEditsLogged({ edits }: SyncCall): boolean {
     const device = this.#device
 
-    // Computing the log's coverage is expensive, so we skip it when nothing is pending. A *frozen*
-    // log is the exception: a deletion or a discard has dropped its pending edits unsent.
+    // Searching the log is expensive, so we skip that if nothing is pending. But deleting or
+    // discarding a document freezes its stored copy, which drops the pending edits unsent.
     const isEverythingLogged = device.pending.size === 0 && !device.isFrozen
     return isEverythingLogged || device.coverage.contains(edits)
   }

@@ -50,7 +50,7 @@ export function replacedRefusal(): Refusal {
 }
 
 /** `quota` is about a quota of the whole edge, and `over-quota` about this document's size. */
-export function refusedChangeError(result: RequestResult): WaypostError {
+export function refusedChangeError(result: RequestResult | undefined): WaypostError {
   if (result === 'quota') {
     return new WaypostError(result, 'the edge cannot store the change, because a quota is used up')
   }

@@ -9,6 +9,7 @@
 import type { Doc } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
+import type { MemberKeys } from '../../protocol/documents/crypto/keys.ts'
 import {
   type CallOptions,
   checkOptions,
@@ -52,13 +53,6 @@ export class SyncedDocument {
   readonly presence: DocumentPresence
   readonly url: string
   readonly members: MemberList
-  /** True while `delete()` waits for the edge. */
-  isDeleting = false
-  /**
-   * False if only the background sync uses the document, so that the user cannot have edited it.
-   * document-handle.ts sets this when it creates a handle.
-   */
-  hasHandles = false
   /**
    * Aborted once the document has closed. Syncing uses this instead of the client's signal, which
    * aborts earlier, so that the last edits can still be sent while the client is closing.
@@ -73,6 +67,8 @@ export class SyncedDocument {
   #error: WaypostError | undefined
   /** True if the Y.Doc was edited after `close()`. Such edits are not saved. */
   #hasLateEdit = false
+  #isDeleting = false
+  #hasHandles = false
 
   constructor(host: FeatureHost, id: Uint8Array, replica: Replica, onClosed: () => void) {
     this.id = replica.id
@@ -86,7 +82,21 @@ export class SyncedDocument {
     this.#reportedFingerprints = this.#fingerprints
   }
 
+  markOpenedByApplication(): void {
+    this.#hasHandles = true
+  }
+
   // ---- status and errors ------------------------------------------------------------------------
+
+  /** False if only the background sync uses the document, so that the user cannot have edited it. */
+  get hasHandles(): boolean {
+    return this.#hasHandles
+  }
+
+  /** True while `delete()` waits for the edge. */
+  get isDeleting(): boolean {
+    return this.#isDeleting
+  }
 
   get isClosing(): boolean {
     return this.#closing !== undefined
@@ -182,7 +192,7 @@ export class SyncedDocument {
 
     // A frozen device stores nothing more, as after a deletion or `discardUnsent()`.
     const isGivenUp = isDiscarded || device.isFrozen
-    if (!this.hasHandles || isGivenUp) {
+    if (!this.#hasHandles || isGivenUp) {
       return false
     }
 
@@ -211,8 +221,8 @@ export class SyncedDocument {
 
   readonly on: On<SyncedDocumentEvents> = (event, listener) => this.#listeners.add(event, listener)
 
-  acceptInvitation(invitation: Replica['membership']['invitation']): void {
-    this.#replica.membership.invitation = invitation
+  acceptInvitation(invitation: MemberKeys): void {
+    this.#replica.membership.acceptInvitation(invitation)
     void this.#replica.log.sendDue()
   }
 
@@ -242,7 +252,7 @@ export class SyncedDocument {
     const problems = `${this.problem} ${this.#replica.log.confirmedProblem}`
     const status = `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasEnded}`
     const { version } = this.#replica.membership.roster
-    const members = `${version} ${this.hasLostAccess} ${this.members.userIdsSnapshot}`
+    const members = `${version} ${this.hasLostAccess} ${this.members.userIdsFingerprint}`
 
     return { status, members, roster: `${version} ${this.synced}` }
   }
@@ -311,13 +321,13 @@ export class SyncedDocument {
     }
 
     const { membership } = this.#replica
-    this.isDeleting = true
+    this.#isDeleting = true
 
     // The edge does not confirm a deletion separately. It tells all members that the document is
     // deleted, including us, which rejects every pending change with `deleted`. So that error means
     // success here.
     await this.changeRoster('delete', () => membership.changes.delete(), options).catch((error) => {
-      this.isDeleting = false
+      this.#isDeleting = false
       if (error.code !== 'deleted') {
         throw error
       }
@@ -349,7 +359,7 @@ export class SyncedDocument {
     // We wait for the edge only if it is connected, or if the user has the document open and no
     // attempt to connect has failed.
     const hasConnectionFailed = log.cause !== undefined
-    const mayBeReachable = log.isSynced || (this.hasHandles && !hasConnectionFailed)
+    const mayBeReachable = log.isSynced || (this.#hasHandles && !hasConnectionFailed)
     await Promise.all([
       mayBeReachable ? this.#flush(CLOSE_FLUSH_MS) : undefined,
       withDeadline(device.commit(), CLOSE_FLUSH_MS, () => {}),
@@ -393,7 +403,7 @@ export class SyncedDocument {
   /** Tries to send what is pending, including the edits that the user makes in the meantime. */
   async #flush(timeoutMs: number): Promise<void> {
     const replica = this.#replica
-    if (replica.device.pending.size === 0 && replica.log.rosterTasks.size === 0) {
+    if (replica.device.pending.size === 0 && !replica.log.isChangingRoster) {
       return
     }
 
@@ -422,10 +432,9 @@ export class SyncedDocument {
       throw log.refusal.error
     }
 
-    const task = { ...Promise.withResolvers<void>(), build }
-    log.rosterTasks.add(task)
-    void log.sendDue()
-    await this.within(what, () => task.promise, options).finally(() => log.rosterTasks.delete(task))
+    const { promise, resolve, reject } = Promise.withResolvers<void>()
+    const cancel = log.changeRoster({ build, resolve, reject })
+    await this.within(what, () => promise, options).finally(cancel)
   }
 
   /**

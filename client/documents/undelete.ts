@@ -43,8 +43,8 @@ export async function undeleteAtEdge(
   { creation: _, ...access }: DocumentAccess,
   limits: CallOptions,
 ): Promise<Replica> {
-  const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0 })
-  replica.membership.wantsUndelete = true
+  const options = { doc: new Y.Doc(), schema: 0 }
+  const replica = await documents.load({ ...access, wantsUndelete: true }, options)
 
   await waitForEdge(documents, access, replica, limits).catch((error) => {
     throw error.code === 'deleted' ? refusedUndeletionError(replica.membership) : error
@@ -102,11 +102,8 @@ async function notifyMembers(
     try {
       const userId = await sharing.findUserId(peerIdText(member.id))
       if (userId !== undefined) {
-        const user = await sharing.find(userId)
-
-        // `share` first calls this to add the user to the document, which a member does not need.
-        const skipAdding = async () => true
-        await sharing.share(user, skipAdding)
+        const share = await sharing.prepareShare(await sharing.find(userId))
+        await share.send()
       }
     } catch (error) {
       failures.push(error) // The other members are still notified.

@@ -373,18 +373,22 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const freedBytes = await this.#server.eraseIfDue()
     await this.#budget.release(freedBytes)
 
-    if (this.#server.isPastUndeleting && !this.#attachments.isEmpty) {
+    if (this.#hasAttachmentsToErase) {
       return this.#deleteAttachments()
     }
 
     this.#scheduleErasure()
 
-    // A deleted document can be restored for a while. That may have ended since the check above.
-    if (this.#server.isPastUndeleting && !this.#attachments.isEmpty) {
+    // The time for undeleting may have ended since the check above, and no alarm is set then.
+    if (this.#hasAttachmentsToErase) {
       return this.#deleteAttachments()
     }
 
     return this.#deleteIfIdle()
+  }
+
+  get #hasAttachmentsToErase(): boolean {
+    return this.#server.isPastUndeleting && !this.#attachments.isEmpty
   }
 
   /** Deletes the whole object if it has expired, or sets the alarm for its expiry. */

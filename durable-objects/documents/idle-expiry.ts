@@ -10,6 +10,7 @@ import type { Alarm } from '../core/alarm.ts'
 const EXPIRY_KEY = 'expiresAtMs'
 /** The value of DOCUMENT_IDLE_MS that disables the deletion of idle documents. */
 const NO_EXPIRY = 0
+/** With the default settings, this margin lets the stored expiry stand for about two days. */
 const MARGIN_FACTOR = 1.01
 
 type ExpiryEnv = RawValuesOf<{ DOCUMENT_IDLE_MS: typeof DOCUMENT_IDLE_MS }>
@@ -66,26 +67,22 @@ export class IdleExpiry {
     this.#ctx.waitUntil(postponing)
   }
 
-  /**
-   * Moves the expiry to one idle period from now, or removes it if the document must not expire.
-   * The time includes a margin of 1%, so that with the default settings it is rewritten about every
-   * two days rather than for every log entry.
-   */
+  /** Moves the expiry to one idle period from now, or removes it if the document must not expire. */
   postpone(): void {
     const { kv } = this.#ctx.storage
     const idleMs = this.#idleMs
-    const storedExpiryMs = kv.get<number>(EXPIRY_KEY) ?? 0
+    const storedExpiryMs = this.expiresAtMs
 
     const neverExpires = idleMs === NO_EXPIRY || this.#edgeHasLogins
     if (neverExpires) {
-      if (storedExpiryMs > 0) {
+      if (storedExpiryMs !== undefined) {
         kv.delete(EXPIRY_KEY)
       }
 
       return
     }
 
-    if (storedExpiryMs >= Date.now() + idleMs) {
+    if (storedExpiryMs !== undefined && storedExpiryMs >= Date.now() + idleMs) {
       return
     }
 

@@ -37,14 +37,13 @@ export class LogAccess {
    */
   async findSlot(accessKey: Uint8Array, peer: Uint8Array = NO_BYTES): Promise<RosterSlot | Denial> {
     const hash = await this.#options.suite.hash.sha256(accessKey)
-    const { slots, version } = this.#log.roster
-    const callerSlots = slots.filter(
+    const { roster } = this.#log
+    const callerSlots = roster.slots.filter(
       (slot) => equalBytes(slot.accessHash, hash) || (slot.isAdded && equalBytes(slot.id, peer)),
     )
 
-    // `until` is the first version of the roster that no longer has the slot.
-    const isActive = (slot: RosterSlot) => version < slot.until && !this.hasExpired(slot)
-    const current = callerSlots.findLast(isActive)
+    const isValid = (slot: RosterSlot) => roster.isActive(slot.number) && !this.hasExpired(slot)
+    const current = callerSlots.findLast(isValid)
     return current ?? this.explainDenial(callerSlots.at(-1))
   }
 

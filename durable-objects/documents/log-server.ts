@@ -18,6 +18,7 @@ import {
   type DocumentFrame,
   documentFrame,
   ENTRY_LIST,
+  type LogPage,
   pageFrame,
   parseRead,
   RESULTS,
@@ -32,7 +33,7 @@ import { LogAppender } from './log-appender.ts'
 import { type Caller, hasWrongRole, type LogClient, lacksRight } from './log-client.ts'
 import { LogFeed } from './log-feed.ts'
 import { type BlobKind, LogStore, type Rows } from './log-store.ts'
-import { NO_READ_CHECK, RosterAppender } from './roster-appender.ts'
+import { RosterAppender } from './roster-appender.ts'
 import { addUploadPart, dropUpload, uploadedParts } from './uploads.ts'
 
 export interface LogServerOptions {
@@ -214,14 +215,14 @@ export class LogServer {
       return this.#feed.deny(client, 'wrong-role')
     }
 
-    // `isCurrent` means that the socket has read the whole log. `isPresent` means that it has done
-    // so before, and already receives live frames.
     const page = this.#feed.nextPage(request, slot)
     const isMember = this.#access.maySeeContent(slot)
+    const hasReadEverything = isMember && page.isLast
+    const isFirstCatchUp = hasReadEverything && !record.isPresent
     record.slot = slot.number
-    record.isCurrent = isMember && page.isLast
+    record.isCurrent = hasReadEverything
 
-    if (record.isCurrent && !record.isPresent) {
+    if (isFirstCatchUp) {
       this.#options.onFirstCatchUp?.(client)
     }
 
@@ -229,7 +230,7 @@ export class LogServer {
 
     if (!isMember) {
       this.#live.endPresence(client)
-    } else if (page.isLast && !record.isPresent) {
+    } else if (isFirstCatchUp) {
       this.#live.beginPresence(client)
       this.#logAppender.requestCheckpointIfDue(client)
     }
@@ -241,14 +242,18 @@ export class LogServer {
     }
 
     if (this.#access.isAdmin(client)) {
-      // The oldest backup is kept until an admin has had time to notice any damage.
-      this.log.recordAdminVisit(this.#options.nowMs())
+      this.#recordAdminRead(page)
+    }
+  }
 
-      // While an admin is still reading, only admins may replace the checkpoint.
-      const hasMoreToRead = page.checkpoint.length > 0 || !page.isLast
-      if (hasMoreToRead) {
-        this.#pauses.recordAdminRead(this.#options.nowMs())
-      }
+  #recordAdminRead(page: LogPage): void {
+    // The oldest backup is kept until an admin has had time to notice any damage.
+    this.log.recordAdminVisit(this.#options.nowMs())
+
+    // While an admin is still reading, only admins may replace the checkpoint.
+    const hasMoreToRead = page.checkpoint.length > 0 || !page.isLast
+    if (hasMoreToRead) {
+      this.#pauses.recordAdminRead(this.#options.nowMs())
     }
   }
 
@@ -269,7 +274,7 @@ export class LogServer {
 
   /**
    * Checks and stores one entry of any kind. With a roster entry, `unreadSeq` is the number of the
-   * first log entry that its author has not read, or `NO_READ_CHECK`.
+   * first log entry that its author has not read. It is 0 if the entry was made earlier.
    */
   async #append(client: LogClient, bytes: Uint8Array, unreadSeq: number): Promise<RequestResult> {
     const signatures = new EntrySignatures(this.#options.suite, client.record.id, this.log.roster)
@@ -283,7 +288,8 @@ export class LogServer {
     }
 
     if (!isEdit(entry) && entry.kind !== 'checkpoint') {
-      return this.#rosterAppender.append(client, [entry], signatures, unreadSeq)
+      const author = unreadSeq === 0 ? undefined : { unreadSeq }
+      return this.#rosterAppender.append(client, [entry], signatures, author)
     }
 
     return this.#logAppender.append(client, { entry, bytes, parts }, signatures)
@@ -295,7 +301,7 @@ export class LogServer {
     const encoded = decode(ENTRY_LIST, payload)
     const run = await Promise.all(encoded.map((bytes) => signatures.parse(bytes)))
 
-    return this.#rosterAppender.append(client, run, signatures, NO_READ_CHECK)
+    return this.#rosterAppender.append(client, run, signatures)
   }
 }
 

@@ -97,23 +97,21 @@ export function storedBytes(entries: readonly LogEntry[]): number {
 
 export class LogStore {
   readonly roster = new DocumentRoster()
-  // Only this class changes the next three fields.
-  /** The position of the last entry, or that of the checkpoint if none follows it. */
-  head: CountedPosition
-  checkpoint: Checkpoint
-  rosterBytes: number
   readonly #rows: Rows
+  #head: CountedPosition
+  #checkpoint: Checkpoint
   #backups: Backups<LogSpan>
+  #rosterBytes: number
 
   constructor(rows: Rows) {
     this.#rows = rows
-    this.checkpoint = rows.get('checkpoint') ?? NO_CHECKPOINT
+    this.#checkpoint = rows.get('checkpoint') ?? NO_CHECKPOINT
     this.#backups = rows.get('backups') ?? { logs: [] }
 
     // If no entry follows the checkpoint, the newest row may be an older one that a backup needs.
     const [newest] = [...rows.list<CountedPosition>({ prefix: 'entry/', reverse: true, limit: 1 })]
     const lastEntry = newest?.[1]
-    this.head = lastEntry && lastEntry.seq > this.checkpoint.seq ? lastEntry : this.checkpoint
+    this.#head = lastEntry && lastEntry.seq > this.#checkpoint.seq ? lastEntry : this.#checkpoint
 
     // Replay the roster. Its version is its number of entries, and so the index of the next row.
     // The signatures were verified when the entries were stored.
@@ -122,7 +120,20 @@ export class LogStore {
       this.roster.apply(entry, this.roster.check(entry) ?? {})
     }
 
-    this.rosterBytes = storedBytes(this.roster.entries)
+    this.#rosterBytes = storedBytes(this.roster.entries)
+  }
+
+  /** The position of the last entry, or that of the checkpoint if none follows it. */
+  get head(): CountedPosition {
+    return this.#head
+  }
+
+  get checkpoint(): Checkpoint {
+    return this.#checkpoint
+  }
+
+  get rosterBytes(): number {
+    return this.#rosterBytes
   }
 
   get size(): LogSize {
@@ -137,7 +148,7 @@ export class LogStore {
   /** The size that DOCUMENT_BYTES_MAX limits. Backups do not count, since nobody can free them. */
   get bytes(): number {
     const { checkpointBytes, tailBytes } = this.size
-    return this.rosterBytes + checkpointBytes + tailBytes
+    return this.#rosterBytes + checkpointBytes + tailBytes
   }
 
   // ---- the roster -------------------------------------------------------------------------------
@@ -158,9 +169,9 @@ export class LogStore {
    * the document's keys encrypted for one member. Returns the bytes freed by dropping those.
    */
   changeRoster(entry: LogEntry, change: RosterChange, nowMs: number): number {
-    const bytesWithEntry = this.rosterBytes + storedBytes([entry])
+    const bytesWithEntry = this.#rosterBytes + storedBytes([entry])
     this.#saveRoster(this.roster.apply(entry, change), nowMs)
-    return bytesWithEntry - this.rosterBytes
+    return bytesWithEntry - this.#rosterBytes
   }
 
   addEnvelopes({ version, envelopes }: LogEntry, nowMs: number): void {
@@ -199,11 +210,11 @@ export class LogStore {
     parts: readonly Uint8Array[],
     nowMs: number,
   ): void {
-    const total = this.head.total + storedBytes([entry])
+    const total = this.#head.total + storedBytes([entry])
     const row = { ...position, total, ...toRow(entry, nowMs) }
     this.#putBlob('largeEdit', position.seq, parts)
     this.#rows.put(entryKey(position.seq), row)
-    this.head = row
+    this.#head = row
   }
 
   /**
@@ -211,11 +222,11 @@ export class LogStore {
    * there.
    */
   has({ seq, digest }: LogPosition): boolean {
-    if (seq < this.checkpoint.seq || seq > this.head.seq) {
+    if (seq < this.#checkpoint.seq || seq > this.#head.seq) {
       return false
     }
 
-    const found = seq === this.checkpoint.seq ? this.checkpoint : this.#entryRow(seq)
+    const found = seq === this.#checkpoint.seq ? this.#checkpoint : this.#entryRow(seq)
     return equalBytes(found.digest, digest)
   }
 
@@ -223,7 +234,7 @@ export class LogStore {
    * Returns one page of entries. An entry's signature is omitted if the same signer's signature on
    * a later entry also covers it.
    */
-  entriesAfter(seq: number, lastSeq = this.head.seq): Uint8Array[] {
+  entriesAfter(seq: number, lastSeq = this.#head.seq): Uint8Array[] {
     const entries: LogEntry[] = []
     /** The index of each entry that still has its signature, keyed by its signer and its hash. */
     const signedIndexes = new Map<string, number>()
@@ -306,7 +317,7 @@ export class LogStore {
 
     const { seq, digest, total } = this.#entryRow(readLogPosition(entry).seq)
     const { length } = readBlobName(entry)
-    this.checkpoint = {
+    this.#checkpoint = {
       seq,
       digest,
       total,
@@ -315,7 +326,7 @@ export class LogStore {
       atMs: nowMs,
     }
 
-    this.#rows.put('checkpoint', this.checkpoint)
+    this.#rows.put('checkpoint', this.#checkpoint)
     this.#putBlob('checkpoint', seq, parts)
 
     return this.#deleteUnusedRows(logsBefore)
@@ -325,8 +336,8 @@ export class LogStore {
   deleteContent(): number {
     const logsBefore = this.#logs
 
-    this.head = NO_CHECKPOINT
-    this.checkpoint = NO_CHECKPOINT
+    this.#head = NO_CHECKPOINT
+    this.#checkpoint = NO_CHECKPOINT
     this.#backups = { logs: [] }
     this.#rows.delete('checkpoint')
     this.#rows.delete('backups')
@@ -335,7 +346,7 @@ export class LogStore {
   }
 
   get #currentLog(): LogSpan {
-    return { checkpoint: this.checkpoint, lastSeq: this.head.seq }
+    return { checkpoint: this.#checkpoint, lastSeq: this.#head.seq }
   }
 
   /**
@@ -387,7 +398,7 @@ export class LogStore {
       this.#rows.put(`roster/${entry.version}`, toRow(entry, atMs))
     }
 
-    this.rosterBytes = storedBytes(this.roster.entries)
+    this.#rosterBytes = storedBytes(this.roster.entries)
   }
 
   #saveBackups(backups: Backups<LogSpan>): void {

@@ -44,12 +44,6 @@ import { type LogStore, storedBytes } from './log-store.ts'
  */
 const RESERVE_KINDS: readonly EntryKind[] = ['remove', 'leave', 'replace', 'delete', 'undelete']
 
-/**
- * The value of `unreadSeq` (see `append`) if the client is only uploading an entry that was made
- * earlier. We then do not check how much of the log the client has read.
- */
-export const NO_READ_CHECK = 0
-
 interface Options {
   readonly log: LogStore
   readonly access: LogAccess
@@ -76,14 +70,14 @@ export class RosterAppender {
 
   /**
    * Appends a run of roster entries. Any socket may upload a validly signed run, because an edge
-   * that has lost its data does not know who the members are. `unreadSeq` is the first seq of the
-   * log that the author has not read, or `NO_READ_CHECK`.
+   * that has lost its data does not know who the members are. `author` is set if the client has
+   * just made the entry, and has the first seq of the log that the client has not read.
    */
   async append(
     client: LogClient,
     run: readonly LogEntry[],
     signatures: EntrySignatures,
-    unreadSeq: number,
+    author?: { readonly unreadSeq: number },
   ): Promise<RequestResult> {
     const log = this.#log
     const [entry, ...following] = run
@@ -105,9 +99,9 @@ export class RosterAppender {
 
     // A removal lists which of the removed member's edits stay valid, so its author must have read
     // the whole log. If it has not, we pause other writers so that it can catch up.
-    const hasUnreadChanges = unreadSeq <= log.head.seq || !client.record.isCurrent
-    const isBehind = unreadSeq !== NO_READ_CHECK && hasUnreadChanges
-    if (kind === 'remove' && isBehind) {
+    const isAuthorBehind =
+      author !== undefined && (author.unreadSeq <= log.head.seq || !client.record.isCurrent)
+    if (kind === 'remove' && isAuthorBehind) {
       this.#options.pauses.pauseForRemoval(this.#options.nowMs())
       return 'stale'
     }

@@ -18,7 +18,7 @@
 
 import { DAY_MS, MIB, NEVER } from '../core/base/units.ts'
 import { ADOPT_BATCH_MS, ADOPT_DELAY_MS, ADOPTED_PER_DAY, DOCUMENT_RETRY_MS } from './limits.ts'
-import { IN_NEXT_ENTRY, type WaitingEdit } from './waiting-edit.ts'
+import { isInNextEntry, type WaitingEdit } from './waiting-edit.ts'
 
 /** The delay before the first edit after a pause is appended. */
 const APPEND_DELAY_MS = 300
@@ -41,16 +41,12 @@ const CARRIED_BYTES_PER_DAY = 4 * MIB
  */
 const REPAIRED_BYTES_PER_DAY = 4 * MIB
 
-/** A time by which every edit is due, to pass to `adopt`. */
-const ALL_EDITS = NEVER
-
 export class AppendSchedule {
-  /** The number of other clients that are connected. live-frames.ts keeps it up to date. */
-  otherClientCount = 0
   readonly #edits: ReadonlyMap<string, WaitingEdit>
   readonly #jitter: number
   /** How much of the daily allowances has been used. */
   #today = newDay(0)
+  #isCrowded = false
   #isLeader = false
   /** Until this time, the newest entry counts as a sign that others are writing. */
   #othersWriteUntilMs = 0
@@ -67,6 +63,11 @@ export class AppendSchedule {
     this.#jitter = jitter
   }
 
+  /** Call this whenever the number of other connected clients changes. */
+  setOtherClientCount(count: number): void {
+    this.#isCrowded = count + 1 >= CROWD_CLIENTS_MIN
+  }
+
   /**
    * Returns when the next entry is due, or `NEVER`. With `needsOwnEntry`, our edits do not wait for
    * a leader to carry them.
@@ -75,13 +76,12 @@ export class AppendSchedule {
     let oldestOwnAtMs = NEVER
     let adoptAtMs = NEVER
 
-    for (const { dueAtMs, sharedAtMs } of this.#edits.values()) {
-      // `IN_NEXT_ENTRY` marks our own edits, and those that we have already adopted. Any other edit
-      // belongs to another writer, and `dueAtMs` is when we will adopt it.
-      if (dueAtMs === IN_NEXT_ENTRY) {
-        oldestOwnAtMs = Math.min(oldestOwnAtMs, sharedAtMs)
+    for (const edit of this.#edits.values()) {
+      if (edit.adoptAtMs === undefined) {
+        // No leader can carry an edit that the others have not seen, so it has nothing to wait for.
+        oldestOwnAtMs = Math.min(oldestOwnAtMs, edit.sharedAtMs ?? 0)
       } else {
-        adoptAtMs = Math.min(adoptAtMs, dueAtMs)
+        adoptAtMs = Math.min(adoptAtMs, edit.adoptAtMs)
       }
     }
 
@@ -99,14 +99,14 @@ export class AppendSchedule {
 
   /** Marks the edits of other writers that belong in the entry that is about to be appended. */
   fillEntry(nowMs: number, { isUrgent }: { isUrgent: boolean }): void {
-    const hasOwnEdits = [...this.#edits.values()].some(({ dueAtMs }) => dueAtMs === IN_NEXT_ENTRY)
+    const hasOwnEdits = [...this.#edits.values()].some(isInNextEntry)
     if (this.#isCrowded && this.#mayCarry && hasOwnEdits) {
-      this.#today.carriedBytes += this.adopt(ALL_EDITS)
+      this.#today.carriedBytes += this.#adoptAll()
       return
     }
 
     // Otherwise the entry has only the edits whose authors are overdue, or all if it is urgent.
-    const bytes = this.adopt(isUrgent ? ALL_EDITS : nowMs)
+    const bytes = isUrgent ? this.#adoptAll() : this.adoptOverdue(nowMs)
     if (bytes > 0) {
       this.#today.adoptedBytes += bytes
       this.#today.adoptedEntries += 1
@@ -178,7 +178,7 @@ export class AppendSchedule {
 
     let bytes = this.#today.adoptedBytes + update.length
     for (const edit of this.#edits.values()) {
-      if (edit.dueAtMs !== IN_NEXT_ENTRY) {
+      if (!isInNextEntry(edit)) {
         bytes += edit.update.length
       }
     }
@@ -202,12 +202,12 @@ export class AppendSchedule {
     return waitFromMs + delayMs
   }
 
-  /** Includes the edits that are due by `dueByMs` in the next entry, and returns their size. */
-  adopt(dueByMs: number): number {
+  /** Includes the overdue edits of other writers in the next entry, and returns their size. */
+  adoptOverdue(nowMs: number): number {
     let bytes = 0
     for (const edit of this.#edits.values()) {
-      if (edit.dueAtMs !== IN_NEXT_ENTRY && edit.dueAtMs <= dueByMs) {
-        edit.dueAtMs = IN_NEXT_ENTRY
+      if (edit.adoptAtMs !== undefined && edit.adoptAtMs <= nowMs) {
+        edit.adoptAtMs = undefined
         bytes += edit.update.length
       }
     }
@@ -215,14 +215,14 @@ export class AppendSchedule {
     return bytes
   }
 
+  #adoptAll(): number {
+    return this.adoptOverdue(Number.POSITIVE_INFINITY)
+  }
+
   #startDayIfDue(nowMs: number): void {
     if (nowMs >= this.#today.sinceMs + DAY_MS) {
       this.#today = newDay(nowMs)
     }
-  }
-
-  get #isCrowded(): boolean {
-    return this.otherClientCount + 1 >= CROWD_CLIENTS_MIN
   }
 
   get #mayCarry(): boolean {

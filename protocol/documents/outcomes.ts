@@ -14,21 +14,18 @@ export interface SyncObstacle {
   readonly refusal: Refusal | undefined
 }
 
-/**
- * Judges a background sync that has ended with unsaved edits or an incomplete copy. The result
- * `refused` stands for any lasting problem other than a deletion.
- */
+/** Judges a background sync that has ended with unsaved edits or an incomplete copy. */
 export function judgeFailedSync({
   problem,
   refusal,
-}: SyncObstacle): 'retry' | 'deleted' | 'refused' {
+}: SyncObstacle): 'retry' | 'deleted' | 'give-up' {
   const isCauseUnknown = problem === undefined
   const isTemporary = problem === 'quota' || refusal?.isPermanent === false
   if (isCauseUnknown || isTemporary) {
     return 'retry'
   }
 
-  return problem === 'deleted' ? 'deleted' : 'refused'
+  return problem === 'deleted' ? 'deleted' : 'give-up'
 }
 
 /** If a document's sync ends with one of these, it will not accept the move later either. */

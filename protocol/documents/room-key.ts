@@ -1,5 +1,8 @@
 // What a client and the application's server exchange about the key of a room's document. Both are
 // JSON, so bytes are in base64url.
+//
+// All users with the same role in a room share one key. The server replaces the keys after a user
+// has lost access, which starts a new *generation*.
 
 import type { GroupRole } from './entry.ts'
 
@@ -7,7 +10,7 @@ export const GROUP_ROLES = ['read', 'write'] as const satisfies readonly GroupRo
 
 /** Names one key of a room's document without revealing it. */
 export interface RoomKeyName {
-  /** The hash of the roster entry that began the key's epoch. */
+  /** The hash of the entry in the document's list of members that started the generation. */
   readonly generation: string
   readonly role: GroupRole
 }
@@ -15,7 +18,7 @@ export interface RoomKeyName {
 export interface RoomKey extends RoomKeyName {
   /** The document's id. */
   readonly id: string
-  /** The seed of the group with this role. */
+  /** The secret from which the users with this role derive their keys. */
   readonly seed: string
 }
 

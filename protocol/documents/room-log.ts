@@ -1,4 +1,7 @@
 // What the application's server gets when it reads a room's document.
+//
+// The edge stores a document as a *log* of edits. When that grows long, the edge asks for a
+// *checkpoint*, which is a snapshot that replaces the log's beginning.
 
 import type { LogPosition } from './entry.ts'
 
@@ -11,8 +14,9 @@ export interface DocumentLog {
 
 /** The state of the log when it was read. */
 export interface CheckpointRequest {
-  /** The seq of the checkpoint to replace, or 0. */
+  /** The position in the log of the checkpoint to replace, or 0 if there is none yet. */
   readonly base: number
   readonly position: LogPosition
+  /** The version of the document's list of members. */
   readonly rosterVersion: number
 }

@@ -4,7 +4,16 @@
 // the document's keys, encrypted for one slot. Those keys change with each *epoch*. The roster's
 // *version* is its number of entries.
 
+import { SECOND_MS } from '../core/base/units.ts'
 import type { DocumentRole, MemberRecord } from './entry.ts'
+import { INVITATION_LIFETIME_MS } from './limits.ts'
+
+interface Invitation {
+  /** The slot number of the admin who made it. */
+  readonly by: number
+  /** When it was made, by that admin's clock. */
+  readonly atSeconds: number
+}
 
 export interface RosterSlot extends MemberRecord {
   /** Entries identify their signer by this number, which is never reused. */
@@ -14,8 +23,8 @@ export interface RosterSlot extends MemberRecord {
   readonly since: number
   /** The first roster version that no longer includes this slot. Infinity while it is active. */
   until: number
-  /** Set if the slot is an invitation. `atSeconds` comes from the inviting admin's clock. */
-  readonly invitation?: { readonly by: number; readonly atSeconds: number }
+  /** Set if the slot is an invitation, and not a member. */
+  readonly invitation?: Invitation
   /**
    * True if an admin added this member directly, without an invitation. The admin cannot know the
    * keys that the member derives for this document. Envelopes are therefore encrypted to the public
@@ -73,4 +82,8 @@ export interface RosterChange {
  */
 export function isPasswordSlot({ number, role }: RosterSlot): boolean {
   return number === 0 && role !== 'admin'
+}
+
+export function invitationExpiresAtMs({ atSeconds }: Invitation): number {
+  return atSeconds * SECOND_MS + INVITATION_LIFETIME_MS
 }

@@ -71,7 +71,12 @@ export class DocumentRoster {
 
   /** The slots of the current members and of the unused invitations. */
   get active(): RosterSlot[] {
-    return this.slots.filter(({ until }) => until > this.version)
+    return this.slots.filter(({ number }) => this.isActive(number))
+  }
+
+  isActive(slotNumber: number): boolean {
+    const slot = this.slots[slotNumber]
+    return slot !== undefined && slot.until > this.version
   }
 
   get members(): RosterSlot[] {

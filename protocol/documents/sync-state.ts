@@ -61,6 +61,7 @@ export class SyncState {
   #readProblem: SyncProblem | undefined
   #refusal: Refusal | undefined
   #writeProblem: WriteProblem | undefined
+  #isDeletedForGood = false
 
   /** True once the current connection has read the whole log. */
   get isSynced(): boolean {
@@ -87,12 +88,21 @@ export class SyncState {
     return this.#writeProblem
   }
 
+  /** True if the edge has said that the document's deletion can no longer be undone. */
+  get isDeletedForGood(): boolean {
+    return this.#isDeletedForGood
+  }
+
   // ---- reading ----------------------------------------------------------------------------------
 
   /** Call this once a part of the log has been verified and decrypted, so the connection works. */
   clearReadProblem(): void {
     this.#readProblem = undefined
     this.#refusal = undefined
+  }
+
+  recordDeletion({ isFinal }: { isFinal: boolean }): void {
+    this.#isDeletedForGood = isFinal
   }
 
   markCaughtUp(): void {

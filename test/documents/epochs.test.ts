@@ -9,8 +9,8 @@ import {
   memberKeys,
   memberRecord,
   openEpochs,
-  passwordSeed,
 } from '../../protocol/documents/crypto/keys.ts'
+import { passwordSeed } from '../../protocol/documents/crypto/password.ts'
 import { ZERO_HASH } from '../../protocol/documents/entry.ts'
 import { DocumentRoster } from '../../protocol/documents/roster.ts'
 import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
@@ -18,7 +18,7 @@ import { oneRoundKey, oneRoundPlatform } from '../core/crypto/one-round.ts'
 import { suiteOf } from '../core/crypto/suites.ts'
 
 const suite = await suiteOf('native')
-const newKeys = (isWriter = true) => EpochKeys.from(suite, suite.random(64), isWriter)
+const newKeys = (isWriter = true) => EpochKeys.from(suite, suite.random(64), { isWriter })
 const update = utf8('an update')
 
 async function writerWith(keys: EpochKeys, epoch: number, sealingKey?: Uint8Array) {
@@ -46,7 +46,10 @@ it('a new writer can read earlier epochs, but accepts no live edits in them', as
   expect(epochs.map(({ readKey }) => readKey)).toEqual([old.readKey, current.readKey])
 
   // Anyone who has the old read key can make this frame, because its write key is empty.
-  const forged = await (await EpochKeys.from(suite, old.readKey, true)).sealLive(update, true)
+  const forged = await (await EpochKeys.from(suite, old.readKey, { isWriter: true })).sealLive(
+    update,
+    true,
+  )
   expect(await epochs[0]?.openLive(forged)).toBeUndefined()
 })
 
@@ -62,8 +65,11 @@ it("a member who was added directly needs its identity's published key", async (
 it('a reader refuses a live edit if the platform cannot verify its signature', async () => {
   const failing = { ...suite.ed25519, verify: () => Promise.reject(new Error('invalid key')) }
   const secret = suite.random(64)
-  const reader = await EpochKeys.from({ ...suite, ed25519: failing }, secret, false)
-  const frame = await (await EpochKeys.from(suite, secret, true)).sealLive(update, true)
+  const reader = await EpochKeys.from({ ...suite, ed25519: failing }, secret, { isWriter: false })
+  const frame = await (await EpochKeys.from(suite, secret, { isWriter: true })).sealLive(
+    update,
+    true,
+  )
   expect(await reader.openLive(frame)).toBeUndefined()
 })
 

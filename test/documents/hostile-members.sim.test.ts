@@ -172,7 +172,7 @@ it('a peer cannot join with an expired invitation', async () => {
 
   await document.settle([ada, eve])
   const { membership } = replicaOf(eve)
-  membership.invitation = invitation
+  membership.acceptInvitation(invitation)
   sendByLink(eve, ada, await membership.changes.join())
   await document.pass(5_000)
   expect(replicaOf(ada).membership.roster.find(eve.access.self.id)?.role).toBe('read')
@@ -277,5 +277,5 @@ it('a member cannot fake the success of its removal with a `leave` that the edge
   await document.pass(1_000)
   document.changeRoster(admin, () => admin.membership.changes.remove(eve.access.self.id, 0))
   await document.pass(30_000)
-  expect([admin.log.rosterTasks.size, edge.server.log.roster.members.length]).toEqual([0, 1])
+  expect([admin.log.isChangingRoster, edge.server.log.roster.members.length]).toEqual([false, 1])
 })

@@ -35,7 +35,7 @@ it('refuses a replacement in which another member has exchanged the envelope, or
   const eve = await members.admit(ada, 'read')
   const next = await members.open({ former: [bob.self] })
   const entry = (await next.changes.takeOver()) as LogEntry
-  const falseKeys = await EpochKeys.from(suite, suite.random(64), false)
+  const falseKeys = await EpochKeys.from(suite, suite.random(64), { isWriter: false })
   const envelope = await falseKeys.envelopeFor(
     { ...(await memberRecord(suite, next.self)), role: 'read' },
     entry.previous,

@@ -10,6 +10,7 @@ import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions } from '../../client/node.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { closeDiscarding, newRoom } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -194,4 +195,24 @@ it('a password-protected document syncs between its members, and sends nothing t
   await takeTurns(ada, bob, bob)
   await shows(ada, '12')
   expect(overheard).not.toHaveBeenCalled()
+})
+
+it('an edit that a full link has refused is sent again once the link has room', async () => {
+  const { proxy, name, peers } = await classroom(edges.open, {}, {})
+  const [ada, bob] = peers
+  const adas = await openDocument(ada, name, { password })
+  const bobs = await openDocument(bob, name, { password })
+  await meeting(ada, bob)
+  await loseEdge(proxy, adas, bobs)
+  body(adas).insert(0, 'one')
+  await shows(bobs, 'one')
+
+  const send = vi.spyOn(getFeatureHost(ada, 'documents').peers, 'send')
+  send.mockRejectedValue(new WaypostError('queue-full', 'too many messages are waiting'))
+  body(adas).insert(3, ' two')
+  await vi.waitUntil(() => send.mock.calls.length > 0)
+  send.mockRestore()
+
+  body(adas).insert(7, ' three')
+  await shows(bobs, 'one two three')
 })

@@ -261,7 +261,8 @@ it('closes the copy if connect() fails, and keeps its edits for the next time', 
 })
 
 it('keeps storing edits if another handle opens and closes before the first attaches', async () => {
-  const { visit, page } = await firstVisit({ password: 'slow' })
+  const password = crypto.randomUUID()
+  const { visit, page } = await firstVisit({ password })
   const release = await loadWithoutCore(page, visit)
   await shows(page, { text: 'one' })
 
@@ -270,7 +271,7 @@ it('keeps storing edits if another handle opens and closes before the first atta
     const { digest } = SubtleCrypto.prototype
     globalThis.hashing = Promise.withResolvers()
     SubtleCrypto.prototype.digest = async function (algorithm, bytes) {
-      if (new TextDecoder().decode(bytes).includes('"slow"')) await hashing.promise
+      if (new TextDecoder().decode(bytes).includes('${password}')) await hashing.promise
       return digest.call(this, algorithm, bytes)
     }
   }`)
@@ -286,6 +287,33 @@ it('keeps storing edits if another handle opens and closes before the first atta
   await load(page, visit)
   await shows(page, { text: 'one two' })
 })
+
+it.each([
+  { password: 'correct horse', derivations: 1 },
+  { password: crypto.randomUUID(), derivations: 0 },
+])(
+  'reopens with a password after $derivations slow derivations',
+  async ({ password, derivations }) => {
+    const { visit, page } = await firstVisit({ password })
+    await page.addInitScript(`{
+    const { deriveBits } = SubtleCrypto.prototype
+    globalThis.derivations = 0
+    SubtleCrypto.prototype.deriveBits = function (algorithm, ...rest) {
+      if (algorithm.name === 'PBKDF2') derivations++
+      return deriveBits.call(this, algorithm, ...rest)
+    }
+  }`)
+
+    const release = await loadWithoutCore(page, visit)
+    await shows(page, { text: 'one', state: 'connecting' })
+    release()
+    await shows(page, { state: 'connected' })
+    expect(await page.evaluate('derivations')).toBe(derivations)
+
+    await load(page, { ...visit, options: { password: 'wrong' } })
+    await shows(page, { text: '' })
+  },
+)
 
 it('gives a React component the copy, and keeps the handle when the client starts', async () => {
   const { visit, page } = await firstVisit()

@@ -215,7 +215,7 @@ describe('work on a closed document', () => {
     { problem: undefined, refusal: undefined, verdict: 'retry' },
     { problem: 'quota', refusal, verdict: 'retry' },
     { problem: 'refused', refusal: { ...refusal, isPermanent: false }, verdict: 'retry' },
-    { problem: 'refused', refusal, verdict: 'refused' },
+    { problem: 'refused', refusal, verdict: 'give-up' },
     { problem: 'deleted', refusal, verdict: 'deleted' },
   ] as const)('judges a sync with the problem $problem as $verdict', ({ verdict, ...obstacle }) => {
     expect(judgeFailedSync(obstacle)).toBe(verdict)

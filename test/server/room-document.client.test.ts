@@ -424,7 +424,7 @@ it("rotates the key without applying a writer's content, which can take minutes"
   const checkpoints = vi.spyOn(LogContent.prototype, 'appendCheckpoint').mockResolvedValue('ok')
   onTestFinished(() => checkpoints.mockRestore())
   skipSlowUpdate(replica.doc, count)
-  replica.device.addPending(slowUpdate(count), 0)
+  replica.device.addPending(slowUpdate(count))
   await document.sync()
   await mallory.close()
 

@@ -15,8 +15,6 @@ import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { lazy } from '../../core/base/promises.ts'
 import { NO_BYTES } from '../../core/base/units.ts'
 import * as hpke from '../../core/crypto/hpke.ts'
-import { passphraseKey } from '../../core/crypto/passphrase-key.ts'
-import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
 import {
   type AeadKey,
   type KemKeyPair,
@@ -43,20 +41,6 @@ export function deriveDocumentKey(
   label: string,
 ): Promise<Uint8Array> {
   return hash.hmac(secret, utf8(`waypost/1 document ${label}`))
-}
-
-/** A document's name, or the room whose document it is. */
-export type PasswordScope = string | { readonly room: string }
-
-/** Derives the seed of the keys that all users of a password share. This is slow on purpose. */
-export function passwordSeed(
-  subtle: Subtle,
-  network: string,
-  name: PasswordScope,
-  password: string,
-) {
-  const salt = utf8(`waypost/1 document password${JSON.stringify([network, name])}`)
-  return passphraseKey(subtle, password, salt)
 }
 
 /**
@@ -154,7 +138,11 @@ export class EpochKeys {
    * `secret` is the read key, followed by the write key if `isWriter` is set, and by the public key
    * for live edits if it is not.
    */
-  static async from(suite: Suite, secret: Uint8Array, isWriter: boolean): Promise<EpochKeys> {
+  static async from(
+    suite: Suite,
+    secret: Uint8Array,
+    { isWriter }: { isWriter: boolean },
+  ): Promise<EpochKeys> {
     const readKey = secret.slice(0, KEY_BYTES)
     const contentKey = await deriveDocumentKey(suite, readKey, 'content')
     const cipher = await suite.aead.key(contentKey)
@@ -272,8 +260,8 @@ export async function openEpochs(
 
   for (let epoch = newest; secret !== undefined; epoch--) {
     // Only the newest secret comes from an envelope. The earlier ones are read keys alone.
-    const hasWriteKey = epoch === newest && slot.role !== 'read'
-    const keys = await EpochKeys.from(suite, secret, hasWriteKey)
+    const isWriter = epoch === newest && slot.role !== 'read'
+    const keys = await EpochKeys.from(suite, secret, { isWriter })
     epochs[epoch] = keys
     secret = await keys.open('previous key', roster.epochs[epoch]?.previousKey ?? NO_BYTES)
   }

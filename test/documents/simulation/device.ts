@@ -3,7 +3,7 @@
 import * as Y from 'yjs'
 import type { Storage } from '../../../client/core/identity/storage.ts'
 import type { DocumentAccess } from '../../../client/documents/access-types.ts'
-import type { SyncPeer } from '../../../client/documents/peer-sync.ts'
+import { OTHER_TABS, type SyncPeer } from '../../../client/documents/peer-sync.ts'
 import { Replica } from '../../../client/documents/replica.ts'
 import type { LogSocket, SocketListener } from '../../../client/documents/sync-types.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -85,7 +85,7 @@ export class SimulatedDevice {
     const doc = Object.assign(new Y.Doc({ guid: this.name }), { clientID: random.u32() })
     tab.replica = await Replica.open(ports, this.access, { doc, schema: this.schema })
     tab.replica.presence.identify({ id: this.name, connectionId: String(doc.clientID) })
-    tab.replica.onChange = () => this.#noteSaved(tab)
+    tab.replica.setChangeListener(() => this.#noteSaved(tab))
     tab.replica.log.connect()
 
     for (const other of this.tabs) {
@@ -195,7 +195,7 @@ export function link(
   const peers = tabs.map((tab, side): SyncPeer => {
     const delay = orderedDelay(world, random)
     return {
-      name: isOneDevice ? '' : String(tab.replica.doc.clientID),
+      name: isOneDevice ? OTHER_TABS : String(tab.replica.doc.clientID),
       id: tab.replica.membership.self.id,
       deniedRights: () => 0,
       contact: () => ({ id: tab.replica.doc.guid }),

@@ -31,6 +31,7 @@ export class SimulatedDocument implements Environment {
   readonly suite: Suite
   readonly edge: SimulatedEdge
   readonly owner: SimulatedDevice
+  readonly #rosterChanges: { replica: Replica; cancel(): void }[] = []
 
   static async create(seed: number): Promise<SimulatedDocument> {
     const suite = cheapSuite(new Random(seed).bytes)
@@ -72,21 +73,34 @@ export class SimulatedDocument implements Environment {
     )
   }
 
-  changeRoster({ log }: Replica, build: RosterTask['build']): RosterTask {
-    const task = { build, resolve: () => {}, reject: () => {} }
-    log.rosterTasks.add(task)
-    void log.sendDue()
+  /** Starts a change of the roster. Its outcome is ignored. */
+  changeRoster(replica: Replica, build: RosterTask['build']): { isSettled: boolean } {
+    const change = { isSettled: false }
+    const settle = () => {
+      change.isSettled = true
+    }
 
-    return task
+    const cancel = replica.log.changeRoster({ build, resolve: settle, reject: settle })
+    this.#rosterChanges.push({ replica, cancel })
+
+    return change
+  }
+
+  cancelRosterChanges(of: Replica): void {
+    for (const { replica, cancel } of this.#rosterChanges) {
+      if (replica === of) {
+        cancel()
+      }
+    }
   }
 
   async invite(role: DocumentRole): Promise<MemberKeys> {
     const admin = this.owner.replica as Replica
     const guest = await memberKeys(this.suite, this.random.bytes(32))
-    const task = this.changeRoster(admin, () =>
+    const change = this.changeRoster(admin, () =>
       admin.membership.changes.invite(guest, role, this.world.nowMs),
     )
-    await this.#until(() => (admin.log.rosterTasks.has(task) ? ['the invitation'] : []))
+    await this.#until(() => (change.isSettled ? [] : ['the invitation']))
 
     return guest
   }

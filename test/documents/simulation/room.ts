@@ -67,8 +67,7 @@ export class SimulatedRoom {
 
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     const build = async () => membership.changes.addGroup(await currentKeys(), role)
-    log.rosterTasks.add({ build, resolve, reject })
-    void log.sendDue()
+    log.changeRoster({ build, resolve, reject })
     await promise
 
     return { self: await currentKeys(), group: { role, renew: () => this.#keyFor(user) } }

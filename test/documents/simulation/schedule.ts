@@ -337,7 +337,7 @@ class Schedule {
     this.#version = Math.max(this.#version, edge.server.log.roster.version)
 
     for (const { replica } of this.#owner.tabs) {
-      replica.log.rosterTasks.clear()
+      this.#document.cancelRosterChanges(replica)
     }
 
     edge.restart(this.#backup)

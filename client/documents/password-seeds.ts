@@ -1,0 +1,95 @@
+// Caches the *seeds* of documents' passwords. A seed is the secret from which a document's keys
+// come, and deriving it from the password is slow on purpose.
+//
+// To find a stored seed quickly, we would need a fast hash of its password. Whoever reads the
+// storage could test guesses against that hash, and so avoid the slow derivation. We therefore do
+// this only for a password that cannot be guessed. Any other is derived once by each client.
+//
+// This file is part of a page's first script, so it must not import the core statically.
+
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { type Lazy, lazy } from '../../protocol/core/base/promises.ts'
+import {
+  isUnguessable,
+  type PasswordScope,
+  passwordSeed,
+} from '../../protocol/documents/crypto/password.ts'
+import type { Waypost } from '../core/index.ts'
+import { type EarlyStorage, requireSubtle } from '../core/internals.ts'
+import { FOLDERS } from './storage-keys.ts'
+
+const SEEDS_IN_MEMORY_MAX = 256
+
+type SeedStore = Pick<EarlyStorage, 'storage' | 'suite' | 'network'>
+type Client = Waypost | Promise<Waypost>
+
+export interface DocumentPassword {
+  readonly scope: PasswordScope
+  readonly password: string
+}
+
+const seedsByClient = new WeakMap<Client, Map<string, Lazy<Uint8Array>>>()
+
+/** Resolves to the seed from this device's storage, from memory, or from the slow derivation. */
+export async function findSeed(
+  client: Client,
+  store: SeedStore,
+  { scope, password }: DocumentPassword,
+): Promise<Uint8Array> {
+  const key = await storageKey(store, { scope, password })
+  const stored = key === undefined ? undefined : await store.storage.get(key)
+  if (stored !== undefined) {
+    return stored
+  }
+
+  const seeds = seedsInMemory(client)
+  const name = JSON.stringify([scope, password])
+  const derive = () =>
+    passwordSeed(requireSubtle('document passwords'), store.network, scope, password)
+  const getSeed = seeds.get(name) ?? lazy(derive)
+  seeds.set(name, getSeed)
+
+  return getSeed()
+}
+
+/** Stores the seed for the next page load, unless its password could be guessed. */
+export async function saveSeed(
+  store: SeedStore,
+  password: DocumentPassword,
+  seed: Uint8Array,
+): Promise<void> {
+  const key = await storageKey(store, password)
+  if (key !== undefined && (await store.storage.get(key)) === undefined) {
+    await store.storage.commit(new Map([[key, seed]]))
+  }
+}
+
+/** Resolves to undefined for a password of which we must store no fast hash. */
+async function storageKey({ suite }: SeedStore, { scope, password }: DocumentPassword) {
+  if (!isUnguessable(password)) {
+    return undefined
+  }
+
+  const hash = await suite.hash.sha256(utf8(JSON.stringify([scope, password])))
+  return FOLDERS.password + toBase64url(hash)
+}
+
+function seedsInMemory(client: Client): Map<string, Lazy<Uint8Array>> {
+  const existing = seedsByClient.get(client)
+  if (existing !== undefined) {
+    return existing
+  }
+
+  const seeds = new BoundedMap<string, Lazy<Uint8Array>>(SEEDS_IN_MEMORY_MAX)
+  seedsByClient.set(client, seeds)
+
+  // A client inherits what was derived while it was connecting. If it fails to connect, the callers
+  // of `openDocument()` get that error.
+  if (client instanceof Promise) {
+    client.then((waypost) => seedsByClient.set(waypost, seeds)).catch(() => {})
+  }
+
+  return seeds
+}
