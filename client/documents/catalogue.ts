@@ -189,7 +189,7 @@ export class Catalogue {
 
   /**
    * Another device's report of a deletion is no proof. While this device has a copy, the document
-   * stays listed and keeps syncing, until this device has verified the deletion and erased the copy.
+   * stays listed and keeps syncing, until we have verified the deletion and erased the copy.
    */
   async #findDeleted(items: Iterable<[string, CatalogueItem]>): Promise<Set<string>> {
     const deleted = new Set<string>()

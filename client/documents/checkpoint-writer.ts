@@ -40,18 +40,18 @@ export class CheckpointWriter {
   }
 
   /**
-   * Handles the edge's request. The application's server has an *opaque* log: it stores the edits,
-   * but keeps no merged document to take a snapshot of. There, the request waits for `takeRequest`.
+   * Handles the edge's request. The application's server stores the edits, but keeps no merged
+   * document to take a snapshot of. There, the request waits for `takeRequest`.
    */
   handleRequest(connection: LogConnection, base: number): void {
-    if (this.#options.device.isOpaque) {
+    if (this.#options.device.isServerCopy) {
       this.#schedule.defer(base)
     } else {
       this.start(connection, base)
     }
   }
 
-  /** Returns true, once per request, if the caller should build a checkpoint of an opaque log. */
+  /** Returns true, once per request, if the application's server should build a checkpoint. */
   takeRequest(): boolean {
     const { device, time } = this.#options
     return this.#schedule.takeDeferred(device.base, time.nowMs()) && this.#upload === undefined

@@ -14,12 +14,12 @@ interface ClockRange {
   to: number
 }
 
-/** A client's insertions are stored under its id, and its deletions under a negative key. */
-const deletionsKey = (client: number) => -client - 1
+/** Each client's list is sorted, and its ranges neither overlap nor touch. */
+type RangesByClient = Map<number, ClockRange[]>
 
 export class Coverage {
-  /** Each list is sorted, and its ranges neither overlap nor touch. */
-  readonly #ranges = new Map<number, ClockRange[]>()
+  readonly #insertions: RangesByClient = new Map()
+  readonly #deletions: RangesByClient = new Map()
 
   /** Returns undefined if the update is malformed. */
   static fromUpdate(update: Uint8Array): Coverage | undefined {
@@ -31,13 +31,14 @@ export class Coverage {
     const coverage = new Coverage()
     for (const struct of decoded.structs) {
       if (!(struct instanceof Y.Skip)) {
-        coverage.#add(struct.id.client, struct.id.clock, struct.length)
+        const { client, clock } = struct.id
+        addRange(coverage.#insertions, client, { from: clock, to: clock + struct.length })
       }
     }
 
     for (const [client, deletions] of decoded.ds.clients) {
       for (const { clock, len } of deletions) {
-        coverage.#add(deletionsKey(client), clock, len)
+        addRange(coverage.#deletions, client, { from: clock, to: clock + len })
       }
     }
 
@@ -47,10 +48,9 @@ export class Coverage {
   /** A Yjs state vector that covers each client's insertions up to the first gap. */
   get stateVector(): Uint8Array {
     const clocks = new Map<number, number>()
-    for (const [key, [first]] of this.#ranges) {
-      const isInsertion = key >= 0
-      if (isInsertion && first?.from === 0) {
-        clocks.set(key, first.to)
+    for (const [client, [first]] of this.#insertions) {
+      if (first?.from === 0) {
+        clocks.set(client, first.to)
       }
     }
 
@@ -58,14 +58,9 @@ export class Coverage {
   }
 
   add(other: Coverage | undefined): this {
-    if (other === undefined) {
-      return this
-    }
-
-    for (const [key, ranges] of other.#ranges) {
-      for (const { from, to } of ranges) {
-        this.#add(key, from, to - from)
-      }
+    if (other !== undefined) {
+      addAll(this.#insertions, other.#insertions)
+      addAll(this.#deletions, other.#deletions)
     }
 
     return this
@@ -73,40 +68,52 @@ export class Coverage {
 
   /** Returns true if this has every insertion and deletion that `other` has. */
   contains(other: Coverage): boolean {
-    return [...other.#ranges].every(([key, ranges]) => {
-      const ownRanges = this.#ranges.get(key) ?? []
-      return ranges.every((range) => isCovered(range, ownRanges))
-    })
+    const hasInsertions = containsAll(this.#insertions, other.#insertions)
+    return hasInsertions && containsAll(this.#deletions, other.#deletions)
+  }
+}
+
+function addAll(target: RangesByClient, source: RangesByClient): void {
+  for (const [client, ranges] of source) {
+    for (const range of ranges) {
+      addRange(target, client, range)
+    }
+  }
+}
+
+function addRange(target: RangesByClient, client: number, { from, to }: ClockRange): void {
+  if (to <= from) {
+    return
   }
 
-  #add(key: number, from: number, length: number): void {
-    if (length <= 0) {
-      return
-    }
-
-    // Most clients only ever have one range. We create the array with that range in it, because V8
-    // reserves room for 17 elements when something is pushed onto an empty array.
-    const added = { from, to: from + length }
-    const ranges = this.#ranges.get(key)
-    if (ranges === undefined) {
-      this.#ranges.set(key, [added])
-      return
-    }
-
-    // The new range absorbs all those that it overlaps or touches.
-    const start = findFirstReaching(ranges, from)
-    let end = start
-    let next = ranges[end]
-
-    while (next !== undefined && next.from <= added.to) {
-      added.from = Math.min(added.from, next.from)
-      added.to = Math.max(added.to, next.to)
-      end++
-      next = ranges[end]
-    }
-
-    ranges.splice(start, end - start, added)
+  // Most clients only ever have one range. We create the array with that range in it, because V8
+  // reserves room for 17 elements when something is pushed onto an empty array.
+  const added = { from, to }
+  const ranges = target.get(client)
+  if (ranges === undefined) {
+    target.set(client, [added])
+    return
   }
+
+  // The new range absorbs all those that it overlaps or touches.
+  const start = findFirstReaching(ranges, from)
+  let end = start
+  let next = ranges[end]
+
+  while (next !== undefined && next.from <= added.to) {
+    added.from = Math.min(added.from, next.from)
+    added.to = Math.max(added.to, next.to)
+    end++
+    next = ranges[end]
+  }
+
+  ranges.splice(start, end - start, added)
+}
+
+function containsAll(container: RangesByClient, contained: RangesByClient): boolean {
+  return [...contained].every(([client, ranges]) =>
+    ranges.every((range) => isCovered(range, container.get(client) ?? [])),
+  )
 }
 
 function isCovered({ from, to }: ClockRange, ranges: readonly ClockRange[]): boolean {

@@ -24,7 +24,7 @@ import { LOG_START, type LogEntry, type LogPosition } from '../../protocol/docum
 import { LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import { isInNextEntry, type WaitingEdit } from '../../protocol/documents/waiting-edit.ts'
 import { oncePerMicrotask, type Storage } from '../core/index.ts'
-import type { StorageEntry } from '../core/internals.ts'
+import type { Changes, StorageEntry } from '../core/internals.ts'
 import type { Role } from './api.ts'
 import { Coverage } from './coverage.ts'
 import { mergeBatch, type PendingUpdate } from './pending-updates.ts'
@@ -50,8 +50,8 @@ export interface DeviceLogOptions {
    * True at the application's server, which never applies a document's content. The rows are then
    * kept only in memory, Yjs never parses them, and no update is ever pending.
    */
-  readonly isOpaque: boolean
-  /** If true, the rows have no content at all. Only for an opaque log. */
+  readonly isServerCopy: boolean
+  /** If true, the rows have no content at all. Only for the server's copy. */
   readonly isRosterOnly: boolean
   /**
    * Frees storage by deleting data that can be downloaded again. Resolves to true if it deleted
@@ -73,7 +73,7 @@ export class DeviceLog {
   #rows: LogRow[] = []
   /** Pending updates, by storage key. */
   readonly #pending = new Map<string, PendingUpdate>()
-  #hasFailed = false
+  #failure: Error | undefined
   #onCommit: (() => void) | undefined
   #options: DeviceLogOptions
   #role: Role | undefined
@@ -103,9 +103,13 @@ export class DeviceLog {
     return this.#pending
   }
 
-  /** True if the last commit has failed. */
+  /** Why the last commit has failed, if it has. */
+  get failure(): Error | undefined {
+    return this.#failure
+  }
+
   get hasFailed(): boolean {
-    return this.#hasFailed
+    return this.#failure !== undefined
   }
 
   get position(): LogPosition {
@@ -123,8 +127,8 @@ export class DeviceLog {
     return this.#role
   }
 
-  get isOpaque(): boolean {
-    return this.#options.isOpaque
+  get isServerCopy(): boolean {
+    return this.#options.isServerCopy
   }
 
   get isRosterOnly(): boolean {
@@ -145,7 +149,7 @@ export class DeviceLog {
    * document does not need it.
    */
   get coverage(): Coverage {
-    if (this.isOpaque) {
+    if (this.isServerCopy) {
       return new Coverage()
     }
 
@@ -171,7 +175,7 @@ export class DeviceLog {
     const [roster, stored, role] = await Promise.all([
       list(FOLDERS.roster),
       list(FOLDERS.log),
-      this.isOpaque ? undefined : storage.get(FOLDERS.role + name),
+      this.isServerCopy ? undefined : storage.get(FOLDERS.role + name),
     ])
 
     this.#role = role && (new TextDecoder().decode(role) as Role)
@@ -207,7 +211,7 @@ export class DeviceLog {
   }
 
   saveRole(role: Role | undefined): void {
-    if (role !== this.#role && !this.isOpaque) {
+    if (role !== this.#role && !this.isServerCopy) {
       this.#role = role
       this.#bufferChange(FOLDERS.role + this.#options.name, role && utf8(role))
     }
@@ -238,7 +242,7 @@ export class DeviceLog {
    * client's edit, which we append only if its author has not done so by then.
    */
   addPending(update: Uint8Array, times: Omit<WaitingEdit, 'update'> = {}): void {
-    if (this.isOpaque) {
+    if (this.isServerCopy) {
       return
     }
 
@@ -297,7 +301,7 @@ export class DeviceLog {
    * opened. A harmful entry or checkpoint is emptied, and a harmful pending update is deleted.
    */
   dropHarmful(): void {
-    if (this.isOpaque) {
+    if (this.isServerCopy) {
       return
     }
 
@@ -347,17 +351,9 @@ export class DeviceLog {
       }
 
       const changes = new Map(this.#unstoredChanges)
-      const { storage, freeStorage } = this.#options
 
       try {
-        // If the disk may be full, we free some space and try once more.
-        await storage.commit(changes).catch(async (error) => {
-          if (!mayBeFull(error) || !(await freeStorage())) {
-            throw error
-          }
-
-          await storage.commit(changes)
-        })
+        await this.#write(changes)
 
         // A key that has changed again during the commit stays for the next one.
         for (const [key, value] of changes) {
@@ -366,12 +362,25 @@ export class DeviceLog {
           }
         }
 
-        this.#hasFailed = false
-      } catch {
-        this.#hasFailed = true // The application sees the problem `storage-failed`.
+        this.#failure = undefined
+      } catch (error) {
+        this.#failure = error as Error
       }
 
       this.#onCommit?.()
+    })
+  }
+
+  /** If the disk may be full, this frees some space and tries once more. */
+  async #write(changes: Changes): Promise<void> {
+    const { storage, freeStorage } = this.#options
+
+    await storage.commit(changes).catch(async (error) => {
+      if (!mayBeFull(error) || !(await freeStorage())) {
+        throw error
+      }
+
+      await storage.commit(changes)
     })
   }
 
@@ -380,7 +389,7 @@ export class DeviceLog {
   }
 
   #isMemoryOnly(key: string): boolean {
-    return this.isOpaque && (key.startsWith(FOLDERS.log) || key.startsWith(FOLDERS.pending))
+    return this.isServerCopy && (key.startsWith(FOLDERS.log) || key.startsWith(FOLDERS.pending))
   }
 
   #bufferChange(key: string, value: Uint8Array | undefined): void {

@@ -61,8 +61,8 @@ export class DocBinding {
   apply(updates: readonly Uint8Array[], source: UpdateSource): void {
     const { doc, device, origin, isClosed, onError } = this.#options
 
-    // An opaque copy is the application server's, which never applies a document's content.
-    if (isClosed() || device.isOpaque || updates.length === 0) {
+    // The application's server never applies a document's content.
+    if (isClosed() || device.isServerCopy || updates.length === 0) {
       return
     }
 

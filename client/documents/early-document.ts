@@ -40,7 +40,7 @@ export async function readContent(
     storage,
     name: id,
     tab: toBase64url(suite.random(TAB_ID_BYTES)),
-    isOpaque: false,
+    isServerCopy: false,
     isRosterOnly: false,
     freeStorage: async () => false, // Until the client runs, we delete nothing to make space.
   })
@@ -232,7 +232,7 @@ export class EarlyDocument {
   #updateStatus(): void {
     const problem = this.#problem
     if (this.#state === 'open' && problem !== this.#error?.code) {
-      this.#error = problem && problemError(problem)
+      this.#error = problem && problemError(problem, this.device.failure)
     }
 
     this.events.emit('change')

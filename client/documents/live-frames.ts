@@ -111,8 +111,8 @@ export class LiveFrames {
 
   /** In a `joined` frame, `number` counts the other clients. In the rest, it is an address. */
   async receive({ kind, number, payload }: DocumentFrame): Promise<void> {
-    // Only the application's server has an opaque copy, and it never applies a document's content.
-    if (this.#options.device.isOpaque) {
+    // The application's server never applies a document's content.
+    if (this.#options.device.isServerCopy) {
       return
     }
 

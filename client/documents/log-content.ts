@@ -4,8 +4,8 @@
 //
 // A *checkpoint* is a snapshot that replaces the beginning of the log. An entry is *void* if its
 // author has been removed, and the removal did not list it as still valid. An update is *harmful*
-// if it would damage a Y.Doc. A *schema* is a version of the application's data model. The copy is
-// *opaque* at the application's server, which never lets Yjs parse the content.
+// if it would damage a Y.Doc. A *schema* is a version of the application's data model. The
+// application's server has a copy too, but never lets Yjs parse its content.
 //
 // Throwing a `SyncFailure` ends the connection. If it names no problem, the client just reconnects.
 
@@ -243,7 +243,7 @@ export class LogContent {
     }
 
     return {
-      updates: this.#device.isOpaque ? updates : withoutHarmful(updates),
+      updates: this.#device.isServerCopy ? updates : withoutHarmful(updates),
       savedAtMs: page.savedAtMs,
     }
   }
@@ -253,7 +253,7 @@ export class LogContent {
    * must end at an entry that we have.
    */
   async #readCheckpoint(connection: LogConnection, page: LogPage): Promise<LogRow> {
-    const { rows, pending, isOpaque } = this.#device
+    const { rows, pending, isServerCopy } = this.#device
     const entry = await this.#verifyCheckpoint(page.checkpoint)
     const { seq, digest } = readLogPosition(entry)
     const endsInOurLog = rows.some((row) => row.seq === seq && equalBytes(row.digest, digest))
@@ -272,7 +272,7 @@ export class LogContent {
     const ownUpdate = this.#lastUpload?.update
     const update = await this.#decrypt(connection, seq, entry)
     const hasContentToLose = rows.length + pending.size > 0
-    const mustTestUpdate = !isOpaque && update !== ownUpdate && hasContentToLose
+    const mustTestUpdate = !isServerCopy && update !== ownUpdate && hasContentToLose
     const isHarmful = mustTestUpdate && mergeLog([update]) === undefined
 
     return { ...row, update: isHarmful ? NO_BYTES : update }
@@ -327,7 +327,7 @@ export class LogContent {
       return NO_BYTES
     }
 
-    const isUsable = this.#device.isOpaque || decodeUpdate(update) !== undefined
+    const isUsable = this.#device.isServerCopy || decodeUpdate(update) !== undefined
     return isUsable ? update : NO_BYTES
   }
 

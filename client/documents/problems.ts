@@ -64,9 +64,9 @@ export const ACCESS_PROBLEMS: readonly (DocumentProblem | undefined)[] = [
   'refused',
 ]
 
-export function problemError(problem: keyof typeof PROBLEMS): WaypostError {
+export function problemError(problem: keyof typeof PROBLEMS, cause?: Error): WaypostError {
   const { message, hint }: Description = PROBLEMS[problem]
-  return new WaypostError(problem, message, hint === undefined ? {} : { hint })
+  return new WaypostError(problem, message, { ...(hint && { hint }), ...(cause && { cause }) })
 }
 
 /**

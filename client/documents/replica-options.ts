@@ -50,11 +50,10 @@ export function newDeviceLog(ports: ReplicaPorts, access: DocumentAccess, option
     ...ports,
     name: toBase64url(access.id),
     tab: tabPrefix + toBase64url(ports.suite.random(TAB_ID_BYTES)),
-    // The application's server keeps an *opaque* log, whose content it neither applies nor stores.
-    // A valid update can take minutes to apply, which would block the thread that all rooms share.
-    // The server is also never offline, and a stored copy would not count against any storage
-    // budget.
-    isOpaque: access.isServer ?? false,
+    // The application's server neither applies nor stores the content. A valid update can take
+    // minutes to apply, which would block the thread that all rooms share. The server is also never
+    // offline, and a stored copy would not count against any storage budget.
+    isServerCopy: access.isServer ?? false,
     isRosterOnly: options.isRosterOnly ?? false,
   })
 }

@@ -35,6 +35,15 @@ import { type OutgoingState, PresenceSync } from './presence-sync.ts'
 import { problemError } from './problems.ts'
 import { newDeviceLog, type ReplicaOptions, type ReplicaPorts } from './replica-options.ts'
 
+/** What `Replica.open` has loaded from this device's storage. */
+interface StoredDocument {
+  readonly id: string
+  readonly membership: Membership
+  readonly device: DeviceLog
+  /** The updates that the Y.Doc does not have yet. */
+  readonly updates: Uint8Array[]
+}
+
 /** Yjs keeps one list of operations for each client that has edited the document. */
 function hasContent(doc: Y.Doc): boolean {
   return doc.store.clients.size > 0
@@ -98,16 +107,13 @@ export class Replica {
       Y.applyUpdate(doc, await options.initial())
     }
 
-    return new Replica(toBase64url(access.id), ports, membership, device, options, updates)
+    return new Replica(ports, options, { id: toBase64url(access.id), membership, device, updates })
   }
 
   private constructor(
-    id: string,
     ports: ReplicaPorts,
-    membership: Membership,
-    device: DeviceLog,
     { doc, schema, early }: ReplicaOptions,
-    updates: Uint8Array[],
+    { id, membership, device, updates }: StoredDocument,
   ) {
     this.id = id
     this.doc = doc

@@ -93,8 +93,7 @@ export class RosterChanges {
     this.#checkCapacity()
 
     const record = await memberRecord(this.#suite, guest)
-    const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
-    const envelopeHash = await this.#suite.hash.sha256(envelope)
+    const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, keys)
 
     const atSeconds = Math.floor(nowMs / SECOND_MS)
     const body = beginBody(role, record).u32(atSeconds).bytes(envelopeHash).done()
@@ -142,8 +141,7 @@ export class RosterChanges {
     // know a new member's, so the edge admits it by its peer id. We fill the field with random
     // bytes, because the roster refuses a hash that another member already has.
     const record = slotToChange ?? { ...identity, accessHash: this.#suite.random(SIZES.hash) }
-    const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
-    const envelopeHash = await this.#suite.hash.sha256(envelope)
+    const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, keys)
     const proof = slotToChange ? NO_BYTES : (identity.signature ?? NO_BYTES)
 
     const body = beginBody(role, record).bytes(envelopeHash).bytes(proof).done()
@@ -156,8 +154,8 @@ export class RosterChanges {
     }
 
     const record = await memberRecord(this.#suite, keys)
-    const envelope = await this.#requireAdminKeys().envelopeFor({ ...record, role }, this.#lastHash)
-    const envelopeHash = await this.#suite.hash.sha256(envelope)
+    const adminKeys = this.#requireAdminKeys()
+    const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, adminKeys)
 
     const body = beginBody(role, record).bytes(envelopeHash).done()
     return this.#member.sign('group', body, { envelopes: [envelope] })
@@ -323,6 +321,12 @@ export class RosterChanges {
       .filter(({ source }) => isDeparting(source.signer))
       .slice(0, RETAINED_ENTRIES_MAX)
       .map(({ source }) => source.hash)
+  }
+
+  /** An entry's signed body has only the hash of the envelope, which travels beside it. */
+  async #encryptKeysFor(record: MemberRecord, role: DocumentRole, keys: EpochKeys) {
+    const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
+    return { envelope, envelopeHash: await this.#suite.hash.sha256(envelope) }
   }
 
   get #lastHash(): Uint8Array {

@@ -88,7 +88,7 @@ export class SyncedDocument {
 
   // ---- status and errors ------------------------------------------------------------------------
 
-  /** False if only the background sync uses the document, so that the user cannot have edited it. */
+  /** False if only the background sync uses the document, so the user cannot have edited it. */
   get hasHandles(): boolean {
     return this.#hasHandles
   }
@@ -161,7 +161,8 @@ export class SyncedDocument {
 
     // The error stays the same object for as long as the problem lasts.
     if (this.#error?.code !== problem) {
-      this.#error = problemError(problem)
+      const cause = problem === 'storage-failed' ? this.#replica.device.failure : undefined
+      this.#error = problemError(problem, cause)
     }
 
     return this.#error

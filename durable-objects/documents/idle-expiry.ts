@@ -67,7 +67,7 @@ export class IdleExpiry {
     this.#ctx.waitUntil(postponing)
   }
 
-  /** Moves the expiry to one idle period from now, or removes it if the document must not expire. */
+  /** Moves the expiry to one idle period from now, or removes it if there must be none. */
   postpone(): void {
     const { kv } = this.#ctx.storage
     const idleMs = this.#idleMs

@@ -31,7 +31,7 @@ export class Members {
   async open(access: Partial<DocumentAccess> = {}): Promise<Membership> {
     const self = access.self ?? (await this.#newKeys())
     const device = new DeviceLog({
-      isOpaque: false,
+      isServerCopy: false,
       isRosterOnly: false,
       storage: memoryStorage(),
       name: '',

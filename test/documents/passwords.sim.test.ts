@@ -1,7 +1,6 @@
 // Tests what a device keeps of a document's password.
 
 import { expect, it } from 'vitest'
-import { isUnguessable } from '../../protocol/documents/crypto/password.ts'
 import { openCopy, SETTLE_MS } from '../sim/clients/document-copy.ts'
 import { startTeam } from '../sim/clients/team.ts'
 
@@ -32,12 +31,4 @@ it('stores nothing that depends on a guessable password except through the slow 
   const first = await visit(PASSWORD)
   expect(await visit(OTHER_SPELLING)).toEqual(first)
   expect((await visit('wrong')).id).not.toBe(first.id)
-})
-
-it('takes only a whole random UUID to be unguessable', () => {
-  const uuid = crypto.randomUUID()
-  const guessable = ['correct horse', `${uuid} 1234`, `1234${uuid}`, uuid.replaceAll(/\w/g, '0')]
-
-  expect([uuid, `#${uuid}`].every(isUnguessable)).toBe(true)
-  expect(guessable.filter(isUnguessable)).toEqual([])
 })

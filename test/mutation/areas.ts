@@ -70,6 +70,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'roster-rules.ts',
       'roster-slot.ts',
       'crypto/keys.ts',
+      'crypto/password.ts',
       'crypto/signatures.ts',
     ),
     tests: ['test/documents/{roster,signatures,epochs,keys,golden}.test.ts'],

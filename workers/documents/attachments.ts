@@ -3,8 +3,8 @@
 // of the document's current writers. A download needs only the attachment's id in addition to the
 // token, so that a reference to an attachment also works when it is sent in a message.
 //
-// The document's Durable Object, its *log*, *adopts* a finished upload, which then lives as long as
-// the document. A *detached* attachment is erased after a week, unless it is adopted again.
+// A finished upload is *adopted* by the document's Durable Object (its *log*), and then lives as
+// long as the document. A *detached* attachment is erased after a week, unless it is adopted again.
 
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
 import { ACCESS_KEY_HEADER, getAttachment } from '../../protocol/attachments/service.ts'
