@@ -68,15 +68,15 @@ class Results {
 }
 
 /** Answers the pings of a new link until it stops probing, and returns the route that it chose. */
-function choosePath(routes: Record<PathName, Route>, webrtcCents: number, random: Random): Route {
-  const choice = new PathChoice(() => ({ webrtc: webrtcCents, relay: RELAY_CENTS }))
+function choosePath(routes: Record<PathName, Route>, directCents: number, random: Random): Route {
+  const choice = new PathChoice(() => ({ direct: directCents, relay: RELAY_CENTS }))
   for (let nowMs = 0; Number.isFinite(nowMs); nowMs = Math.max(nowMs, choice.wakeAtMs)) {
-    const token = choice.takePing(routes.webrtc.trueMs, true, nowMs)
+    const token = choice.takePing(routes.direct.trueMs, true, nowMs)
     if (token === undefined) {
       continue
     }
 
-    const pongs = (['webrtc', 'relay'] as const)
+    const pongs = (['direct', 'relay'] as const)
       .map((path) => ({ path, atMs: nowMs + measured(routes[path].trueMs, random) }))
       .sort((one, other) => one.atMs - other.atMs)
     for (const { path, atMs } of pongs) {
@@ -129,7 +129,11 @@ function simulatePaths(internet: Internet, links: number, random: Random): Resul
       results.add(name, choose(needsTurn ? [relay, turn] : [direct, relay, turn]))
     }
 
-    const ours = choosePath({ webrtc, relay }, needsTurn ? CLOUDFLARE_TURN_CENTS : 0, random)
+    const ours = choosePath(
+      { direct: webrtc, relay },
+      needsTurn ? CLOUDFLARE_TURN_CENTS : 0,
+      random,
+    )
     results.add(OURS, ours)
 
     if (!needsTurn && ours.trueMs > 1.02 * direct.trueMs) {

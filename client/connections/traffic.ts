@@ -153,14 +153,14 @@ export class Traffic implements StreamShaper {
     lane: string,
     options: Parameters<FeatureHost['peers']['send']>[2] = {},
   ): ((bytes: number) => boolean) | undefined {
-    // The application's messages use the lane `control`, and its replies and presence `replies`.
+    // The application's messages use the lane `messages`, and its replies and presence `replies`.
     // By default, the other lanes are not limited here.
-    const isApplicationLane = lane === 'control' || lane === 'replies'
+    const isApplicationLane = lane === 'messages' || lane === 'replies'
     const { priority = 'normal', share = isApplicationLane ? 'live' : 'exempt' } = options
     const peer = toEndpointKey(link)
 
     // An application's message also counts towards `sendsPerSecond`, but only once.
-    let isCounted = lane === 'control'
+    let isCounted = lane === 'messages'
     if (share === 'exempt' || !this.#machine.limitsMessage(peer, { isCounted })) {
       return undefined
     }

@@ -80,8 +80,8 @@ export class ClientSender implements ChannelOwner {
     }
 
     // A link has several independent queues, called lanes. The application's messages share the
-    // lane `control`. Replies have their own, so that they never wait behind those.
-    const lane = options.isUnordered ? 'replies' : 'control'
+    // lane `messages`. Replies have their own, so that they never wait behind those.
+    const lane = options.isUnordered ? 'replies' : 'messages'
     const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS
     return link.send(lane, bytes, { ...options, timeoutMs })
   }

@@ -9,7 +9,7 @@ function bothPaths(seed = 1): World {
   const world = new World(seeded(seed))
   world.conditions.relay = { ...GOOD_PATH, delayMs: 25 }
   world.opens('relay')
-  world.opens('webrtc')
+  world.opens('direct')
   world.after(1_000)
 
   return world
@@ -71,9 +71,9 @@ describe('datagrams on a direct path', () => {
     const world = bothPaths()
     world.settings.repeater = createRepeater
     play(world, 0, 300)
-    world.breaks('webrtc')
+    world.breaks('direct')
     world.a.restarts(101)
-    world.opens('webrtc')
+    world.opens('direct')
     world.after(1_000)
     expect(play(world, 0, 300).lost).toBe(0)
   })

@@ -101,7 +101,7 @@ it('counts only the application’s messages as failed once their recipient has 
   const link = [...all.values()][0]!
   await clients[1]!.close()
   await expect.poll(() => rooms[0]!.peers).toEqual([])
-  const failuresOn = async (lane: 'service' | 'control') => {
+  const failuresOn = async (lane: 'service' | 'messages') => {
     const before = counts.failed
     const sending = link.send(lane, new Uint8Array(1))
     link.abandon()
@@ -111,7 +111,7 @@ it('counts only the application’s messages as failed once their recipient has 
   }
 
   expect(await failuresOn('service')).toBe(0)
-  expect(await failuresOn('control')).toBe(1)
+  expect(await failuresOn('messages')).toBe(1)
   link.hasLeft = false // This is the state of a peer that has lost its connection.
   expect(await failuresOn('service')).toBe(1)
 })

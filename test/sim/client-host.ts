@@ -300,7 +300,7 @@ export class Client {
 
   #abandonLink(id: string, link: AnyLink | undefined): void {
     // This host holds every link, so one with a direct connection outlives the room.
-    if (link?.machine.path === 'webrtc') {
+    if (link?.machine.path === 'direct') {
       return this.#scheduleCleanup(id, DEPARTED_GRACE_MS, () => this.#abandonLink(id, link))
     }
 

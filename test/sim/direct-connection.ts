@@ -60,7 +60,7 @@ export class DirectConnection {
     const bytes = frame.slice()
     this.#network.packet(from, to, () => {
       if (this.#isDelivering && !this.#isClosed) {
-        receiver.receive('webrtc', bytes.slice())
+        receiver.receive('direct', bytes.slice())
       }
     })
   }

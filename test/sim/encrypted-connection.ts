@@ -128,7 +128,7 @@ export class EncryptedConnection {
     const end: End = {
       name,
       link,
-      via: 'webrtc',
+      via: 'direct',
       binding: (role) => ({ kind: 'dtls', ...bothEnds(role, ours, theirs) }),
       arrivesAtMs: new Map(),
       send: (channel, bytes) => this.#send(end, channel, bytes.slice()),

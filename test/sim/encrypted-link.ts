@@ -34,7 +34,7 @@ export interface EncryptedLinkOptions {
 }
 
 export interface DirectEnd extends Path {
-  readonly via: 'webrtc'
+  readonly via: 'direct'
 }
 
 export class EncryptedLink {
@@ -197,7 +197,7 @@ export class EncryptedLink {
         return this.#listener.settled(effect.token, effect.outcome)
 
       case 'pathChanged':
-        if (effect.path === 'webrtc') {
+        if (effect.path === 'direct') {
           this.direct++
         }
         return this.#world.trace(this.#name, `path ${effect.path}`)

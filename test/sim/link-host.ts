@@ -61,7 +61,7 @@ export class LinkHost {
 
   directUp(send: (frame: Uint8Array) => void): void {
     this.#sendDirect = send
-    this.dispatch({ kind: 'pathUp', path: 'webrtc', health: new PathHealth() })
+    this.dispatch({ kind: 'pathUp', path: 'direct', health: new PathHealth() })
   }
 
   directDown(): void {
@@ -70,10 +70,10 @@ export class LinkHost {
     }
 
     this.#sendDirect = undefined
-    this.dispatch({ kind: 'pathDown', path: 'webrtc' })
+    this.dispatch({ kind: 'pathDown', path: 'direct' })
   }
 
-  receive(path: 'relay' | 'webrtc', bytes: Uint8Array): void {
+  receive(path: 'relay' | 'direct', bytes: Uint8Array): void {
     this.dispatch({ kind: 'frame', path, bytes })
   }
 
@@ -84,7 +84,7 @@ export class LinkHost {
   #perform(effect: LinkEffect): void {
     switch (effect.kind) {
       case 'transmit':
-        if (effect.path === 'webrtc') {
+        if (effect.path === 'direct') {
           this.#sendDirect?.(concat(effect.frame))
         } else {
           this.#listener.relay(concat(effect.frame))

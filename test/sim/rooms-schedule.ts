@@ -10,7 +10,7 @@ import { World } from './simulator.ts'
 import { toySuite } from './toy-suite.ts'
 
 const BAD_NETWORK: Conditions = { lossShare: 0.25, duplicateShare: 0.1, jitterMs: 600 }
-const LANES: readonly Lane[] = ['control', 'streams', 'service']
+const LANES: readonly Lane[] = ['messages', 'streams', 'service']
 /** After the faults end, all earlier messages must settle within this time. */
 const SETTLED_MS = 90_000
 /** Without faults, new messages are acknowledged within this time. */

@@ -12,7 +12,7 @@ import { RoomSimulation } from './room-simulation.ts'
 import { flushPromises } from './simulator.ts'
 
 const BAD_NETWORK: Conditions = { lossShare: 0.2, duplicateShare: 0.1, jitterMs: 300 }
-const LANES: readonly Lane[] = ['control', 'streams', 'service']
+const LANES: readonly Lane[] = ['messages', 'streams', 'service']
 const ROOM_CONDITIONS: readonly RoomConditions[] = [
   { lossShare: 0, duplicateShare: 0, lateShare: 0 },
   { lossShare: 0.02, duplicateShare: 0.02, lateShare: 0.05 },

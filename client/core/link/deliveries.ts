@@ -2,7 +2,7 @@
 // link machine reports its outcome.
 //
 // A *link* is the connection to one remote client. Each message has a *token*, the number by which
-// the machine refers to it. It travels in a *lane*, and the application's lane is `control`.
+// the machine refers to it. It travels in a *lane*, and the application's lane is `messages`.
 
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
@@ -79,7 +79,7 @@ export class Deliveries {
   settle(token: number, outcome: Delivered | DeliveryFailure, hasLeft = false): void {
     const delivery = this.#pending.get(token)
     const isDelivered = typeof outcome === 'object'
-    const isOfApplication = delivery?.lane === 'control'
+    const isOfApplication = delivery?.lane === 'messages'
     const wasNeeded = !hasLeft || isOfApplication
 
     if (isDelivered) {

@@ -10,14 +10,13 @@
 //   path         one route to the endpoint: through a room or a circuit, or a direct connection
 //   circuit      a route through a third peer, which the link treats like a room
 //   hidden room  a room that only features are in; its name is reserved
-//   lane         an ordered sequence of messages; the application's lane is `control`
+//   lane         an ordered sequence of messages; the application's lane is `messages`
 //   signal       a message that negotiates the direct connection, and travels through a room
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
-import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import { LINK_QUEUE_MESSAGES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import {
@@ -233,7 +232,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   get via(): LinkVia | undefined {
     const { path } = this.#machine
     if (path !== undefined) {
-      return toLinkVia(path)
+      return path
     }
 
     return this.#firstRelayPath === undefined ? undefined : 'relay'
@@ -366,7 +365,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     // The settings may lower the queue limit, but only for the application's messages. Internal
     // ones, such as replies, presence and reports of missed messages, must still get through.
-    const queueMax = lane === 'control' ? this.settings.queueMessagesMax : LINK_QUEUE_MESSAGES_MAX
+    const queueMax = lane === 'messages' ? this.settings.queueMessagesMax : LINK_QUEUE_MESSAGES_MAX
     if (lane !== 'streams' && this.waitingMessages >= queueMax) {
       throw new WaypostError('queue-full', `${queueMax} messages to ${this.id} are waiting`)
     }
@@ -469,7 +468,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       connectionId: this.connectionId,
       via: this.via,
       direct: this.#negotiation?.status ?? beforeNegotiation,
-      roundTripMs: { direct: machine.roundTripMs('webrtc'), relay: machine.roundTripMs('relay') },
+      roundTripMs: { direct: machine.roundTripMs('direct'), relay: machine.roundTripMs('relay') },
       ...this.#negotiation?.health.quality,
       ...this.meter?.read(),
       waitingMessages: machine.waitingMessages,
@@ -497,7 +496,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         return this.#deliver(effect)
 
       case 'deliverDatagram':
-        return this.#listener.receive(this, effect.data, toLinkVia(effect.via), UNACKNOWLEDGED)
+        return this.#listener.receive(this, effect.data, effect.via, UNACKNOWLEDGED)
 
       case 'rejected':
         return this.#deliveries.settle(effect.token, effect.reason)
@@ -506,8 +505,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         return this.#listener.directChanged(this)
 
       case 'settled': {
-        const outcome =
-          effect.outcome === 'acknowledged' ? { via: toLinkVia(effect.via) } : effect.outcome
+        const outcome = effect.outcome === 'acknowledged' ? { via: effect.via } : effect.outcome
         const hasLeftAllRooms = this.hasLeft && !this.isInRoom
         return this.#deliveries.settle(effect.token, outcome, hasLeftAllRooms)
       }
@@ -550,7 +548,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     const onVerdict = (rejection?: Rejection) =>
       this.#runner.dispatch({ kind: 'verdict', ticket, rejection })
-    this.#listener.receive(this, data, toLinkVia(via), createHandling(onVerdict, finish))
+    this.#listener.receive(this, data, via, createHandling(onVerdict, finish))
   }
 
   #createSecureListener(): SecureLinkListener {
@@ -662,8 +660,4 @@ let lastEpoch = 0
  */
 function newEpoch(): number {
   return ++lastEpoch
-}
-
-function toLinkVia(path: PathName): LinkVia {
-  return path === 'webrtc' ? 'direct' : 'relay'
 }

@@ -312,8 +312,7 @@ export class MessageDelivery {
   }
 
   #sendByLink({ member }: LinkMessage, bytes: Uint8Array, options: LinkSendOptions): Promise<Via> {
-    // Despite its name, `control` is the link's lane for the application's ordered messages.
-    return this.#track(sendOverLink(this.#client.links, member, 'control', bytes, options))
+    return this.#track(sendOverLink(this.#client.links, member, 'messages', bytes, options))
   }
 
   /** A message gets the link's usual lifetime, or more if its caller is going to wait longer. */

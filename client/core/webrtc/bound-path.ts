@@ -87,7 +87,7 @@ export class BoundPath {
   /** Offers the connection to the secure link, which then starts to give it keys. */
   #addPath({ ours, theirs }: Ends): void {
     this.#path = {
-      via: 'webrtc',
+      via: 'direct',
       binding: (role) => ({ kind: 'dtls', ...bothEnds(role, ours, theirs) }),
       send: (channel, bytes) => this.#send(channel, bytes),
       giveUp: () => this.dispatch({ kind: 'abandoned' }),

@@ -267,7 +267,7 @@ export class Negotiation {
     const { centsMax, turnCents } = this.#servers.prices
     const mayRelay = this.#link.isVisible && RELAY_CENTS <= centsMax
     return {
-      webrtc: this.#path?.usesTurn ? turnCents : 0,
+      direct: this.#path?.usesTurn ? turnCents : 0,
       relay: mayRelay ? RELAY_CENTS : Number.POSITIVE_INFINITY,
     }
   }

@@ -8,5 +8,5 @@ export const SHARES = ['bulk', 'live', 'consensus', 'telemetry', 'control'] as c
  */
 export type Share = (typeof SHARES)[number]
 
-/** `webrtc` stands for any direct path, including a TCP connection between Node peers. */
-export type PathName = 'webrtc' | 'relay'
+/** A direct path is a WebRTC connection, or a TCP connection between Node peers. */
+export type PathName = 'direct' | 'relay'

@@ -1,7 +1,7 @@
 // The inputs and effects of a link (machine.ts), the reliable connection between two endpoints.
 //
 // The *host* is the code that runs the link's state machine (client/core/link/peer-link.ts). It
-// encrypts frames and carries them over a *path*: a direct connection (`webrtc`) or the `relay`.
+// encrypts frames and carries them over a *path*: a direct connection or the relay.
 // Messages travel on *lanes*, each with its own order and flow-control window. A side that has lost
 // its state starts a new *epoch*, in which it numbers its fragments from 0 again.
 
@@ -46,7 +46,7 @@ export type LinkInput =
    * `health` monitors the direct path. The host creates it and passes it in, so that the monitoring
    * code is downloaded only when a link first gets a direct path.
    */
-  | { readonly kind: 'pathUp'; readonly path: 'webrtc'; readonly health: PathHealth }
+  | { readonly kind: 'pathUp'; readonly path: 'direct'; readonly health: PathHealth }
   | { readonly kind: 'pathDown'; readonly path: PathName }
   /**
    * The host's decision about a received message. The application will get the message unless
@@ -125,7 +125,7 @@ export interface ReadPosition {
 
 export interface LinkOptions {
   /**
-   * If true, messages on the `control` and `replies` lanes are acknowledged only after the host's
+   * If true, messages on the `messages` and `replies` lanes are acknowledged only after the host's
    * `verdict`.
    */
   readonly needsVerdicts?: boolean

@@ -84,7 +84,7 @@ export class IncomingLanes {
 
   /** True if the lane's messages are acknowledged only after their verdicts. */
   hasVerdicts(lane: Lane): boolean {
-    return this.#needsVerdicts && (lane === 'control' || lane === 'replies')
+    return this.#needsVerdicts && (lane === 'messages' || lane === 'replies')
   }
 
   /** Accepts a fragment, and returns the messages that it completes. */

@@ -6,7 +6,7 @@
 // incoming-lanes.ts reassembles and acknowledges them. Because this happens above the paths, the
 // link can switch paths at any time and simply resend what is unacknowledged. path-health.ts
 // decides which path to use. A side that has lost its state starts a new *epoch*, and numbers its
-// fragments from 0 again. The direct path is named `webrtc`. README.md has the details.
+// fragments from 0 again. README.md has the details.
 //
 // The *host* (client/core/link/peer-link.ts) feeds inputs to this state machine and performs its
 // effects. It accepts or rejects each application message that it is given. That decision is its
@@ -48,7 +48,7 @@ export type { LinkEffect, LinkInput, PathChannel, ReadPosition, Ticket } from '.
 
 const CHANNEL_BY_LANE = {
   replies: 'control',
-  control: 'control',
+  messages: 'control',
   streams: 'bulk',
   service: 'control',
 } as const
@@ -107,7 +107,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   roundTripMs(path: PathName): number | undefined {
-    return path === 'webrtc' ? this.#direct?.roundTripMs : this.#relayRoundTripMs
+    return path === 'direct' ? this.#direct?.roundTripMs : this.#relayRoundTripMs
   }
 
   get waitingMessages(): number {
@@ -225,7 +225,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   // ---- paths ------------------------------------------------------------------------------------
 
   #onPathUp(input: Extract<LinkInput, { kind: 'pathUp' }>, nowMs: number): void {
-    if (input.path === 'webrtc') {
+    if (input.path === 'direct') {
       this.#direct = input.health
       this.#direct.onOpen(nowMs)
       return
@@ -333,7 +333,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
    * meantime. Returns false if no path is up.
    */
   #transmitAck(frame: FrameOf<'linkAck'>, dataPath: PathName): boolean {
-    const isPathUp = dataPath === 'webrtc' ? this.#direct?.isUp : this.#isRelayUp
+    const isPathUp = dataPath === 'direct' ? this.#direct?.isUp : this.#isRelayUp
     const path = isPathUp ? dataPath : this.#path
     if (path === undefined) {
       return false
@@ -387,7 +387,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       return
     }
 
-    if (via === 'webrtc') {
+    if (via === 'direct') {
       this.#direct?.addSample(ms)
     } else {
       this.#relayRoundTripMs = smoothed(this.#relayRoundTripMs, ms)
@@ -421,7 +421,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       return
     }
 
-    const direct = path === 'webrtc' ? this.#direct : undefined
+    const direct = path === 'direct' ? this.#direct : undefined
     const datagrams = direct?.datagrams.pack(data, nowMs) ?? [data]
 
     for (const datagram of datagrams) {
@@ -438,7 +438,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     // When the direct path goes silent, the other lanes move to the relay at once. The `streams`
     // lane stays longer, because moving would make it resend a whole window of data.
     const staysDirect = sending.lane === 'streams' && this.#direct?.keepsStreams(nowMs)
-    const path = staysDirect ? 'webrtc' : this.#path
+    const path = staysDirect ? 'direct' : this.#path
 
     const framesForNewPath = sending.moveTo(path, windowBytesMax, nowMs)
     if (path === undefined) {
@@ -478,7 +478,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       return
     }
 
-    const otherPath = usedPath === 'relay' ? 'webrtc' : 'relay'
+    const otherPath = usedPath === 'relay' ? 'direct' : 'relay'
     for (const frame of this.#direct.redundantCopies(sending)) {
       this.#transmit(otherPath, CHANNEL_BY_LANE[frame.lane], frame)
     }

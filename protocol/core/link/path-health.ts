@@ -133,7 +133,7 @@ export class PathHealth {
 
   /** `settings` is read for each decision, so a change applies to the next ping. */
   constructor(
-    prices: PathPrices = () => ({ webrtc: 0, relay: RELAY_CENTS }),
+    prices: PathPrices = () => ({ direct: 0, relay: RELAY_CENTS }),
     settings: Partial<LinkSettings> = {},
     idleOptions: IdleOptions = {},
   ) {
@@ -181,7 +181,7 @@ export class PathHealth {
     }
 
     // A silent or recovering direct path is used only if there is no relay.
-    return relay ?? (this.isUp ? 'webrtc' : undefined)
+    return relay ?? (this.isUp ? 'direct' : undefined)
   }
 
   /**
@@ -191,7 +191,7 @@ export class PathHealth {
   keepsStreams(nowMs: number): boolean {
     const unansweredSinceMs = this.#unansweredSinceMs ?? nowMs
     const isWithinTimeout = nowMs < unansweredSinceMs + STREAMS_SILENCE_MS
-    return this.#hasReceivedFrame && this.#pathChoice.path === 'webrtc' && isWithinTimeout
+    return this.#hasReceivedFrame && this.#pathChoice.path === 'direct' && isWithinTimeout
   }
 
   get roundTripMs(): number | undefined {
@@ -306,8 +306,8 @@ export class PathHealth {
 
   /** Records an acknowledgement that arrived on either path. */
   onAck(path: PathName, nowMs: number, hasMoreInFlight: boolean): void {
-    if (path === 'webrtc') {
-      const expectsMore = hasMoreInFlight && this.#pathChoice.path === 'webrtc'
+    if (path === 'direct') {
+      const expectsMore = hasMoreInFlight && this.#pathChoice.path === 'direct'
       this.#waitingSinceMs = expectsMore ? nowMs : undefined
       return
     }
@@ -336,10 +336,10 @@ export class PathHealth {
   matchPong(path: PathName, token: number, nowMs: number): number | undefined {
     // Two kinds of ping are in use: our own liveness pings, and those with which `PathChoice`
     // compares the two paths. A pong that does not answer our last ping is passed on to it.
-    const answersOwnPing = path === 'webrtc' && token === this.#pingToken
+    const answersOwnPing = path === 'direct' && token === this.#pingToken
     if (!answersOwnPing) {
       const roundTripMs = this.#pathChoice.matchPong(path, token, nowMs)
-      if (path === 'webrtc' && roundTripMs !== undefined) {
+      if (path === 'direct' && roundTripMs !== undefined) {
         this.#waitingSinceMs = undefined
       }
 
@@ -421,7 +421,7 @@ export class PathHealth {
       this.#waitingSinceMs ??= nowMs
     }
 
-    return { path: 'webrtc', token: this.#pingToken }
+    return { path: 'direct', token: this.#pingToken }
   }
 
   /**

@@ -58,7 +58,7 @@ export class DatagramPacker {
  */
 export function isWorthDuplicating({ inFlight, lane, bytesInFlight }: SendingLane): boolean {
   const message = inFlight.at(inFlight.length - 1)?.message
-  const isApplicationLane = lane === 'control'
+  const isApplicationLane = lane === 'messages'
   if (!isApplicationLane || message?.priority !== 'critical') {
     return false
   }

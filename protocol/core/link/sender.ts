@@ -358,7 +358,7 @@ export class SendingLane {
    * lost, and resending it would only make that queue longer.
    */
   get #timeoutMs(): number {
-    return this.lane === 'streams' && this.#path === 'webrtc' ? RESEND_MAX_MS : this.#baseTimeoutMs
+    return this.lane === 'streams' && this.#path === 'direct' ? RESEND_MAX_MS : this.#baseTimeoutMs
   }
 
   /**

@@ -26,7 +26,7 @@ import { frameLike } from '../wire/arbitrary.ts'
 const DATA: LinkDataFrame = {
   kind: 'linkData',
   epoch: 7,
-  lane: 'control',
+  lane: 'messages',
   first: true,
   last: true,
   seq: 0,
@@ -37,7 +37,7 @@ const newLane = () => new ReceivingLane({ next: 0, rejected: [] }, { bytes: 0 })
 const ACK: FrameOf<'linkAck'> = {
   kind: 'linkAck',
   epoch: 1,
-  lane: 'control',
+  lane: 'messages',
   next: 0,
   windowBytes: MIB,
   rejected: [],
@@ -59,7 +59,7 @@ class Victim {
     const data = new Uint8Array(bytes)
     const deadlineMs = this.nowMs + 1_000_000
     return this.machine.receive(
-      { kind: 'send', token: 1, lane: 'control', data, deadlineMs },
+      { kind: 'send', token: 1, lane: 'messages', data, deadlineMs },
       this.nowMs,
     )
   }
@@ -236,7 +236,7 @@ describe('random frames', () => {
       bytes: fc
         .record({
           epoch: fc.integer({ min: 0, max: 3 }),
-          lane: fc.constantFrom('control' as const, 'streams' as const),
+          lane: fc.constantFrom('messages' as const, 'streams' as const),
           first: fc.boolean(),
           last: fc.boolean(),
           seq: fc.oneof(fc.integer({ min: 0, max: 30 }), fc.constant(0xffff_ffff)),
@@ -252,7 +252,7 @@ describe('random frames', () => {
       bytes: fc
         .record({
           epoch: fc.constantFrom(0, 1, 2),
-          lane: fc.constantFrom('control' as const, 'streams' as const),
+          lane: fc.constantFrom('messages' as const, 'streams' as const),
           next: fc.oneof(fc.integer({ min: 0, max: 40 }), fc.constant(0xffff_ffff)),
           windowBytes: fc.constantFrom(0, 1, MIB, 0xffff_ffff),
         })
@@ -266,14 +266,14 @@ describe('random frames', () => {
       fc.property(fc.array(input, { maxLength: 80 }), fc.boolean(), (inputs, direct) => {
         const victim = new Victim()
         victim.machine.receive(
-          { kind: 'pathUp', path: 'webrtc', health: new PathHealth() },
+          { kind: 'pathUp', path: 'direct', health: new PathHealth() },
           victim.nowMs,
         )
         victim.sends(2 * MIB)
 
         for (const { bytes, afterMs } of inputs) {
           victim.nowMs += afterMs
-          const path = direct ? 'webrtc' : 'relay'
+          const path = direct ? 'direct' : 'relay'
           for (const effect of victim.machine.receive(
             { kind: 'frame', path, bytes },
             victim.nowMs,

@@ -78,7 +78,7 @@ function talk(sim: RoomSimulation, { minutes, incidentEveryMs, messageEveryMs }:
     const long = random.chance(0.03) ? random.below(120_000) : random.below(200)
 
     if (from !== to) {
-      sim.sends(from, to, random.pick(['control', 'streams', 'service']), long)
+      sim.sends(from, to, random.pick(['messages', 'streams', 'service']), long)
     }
 
     if (world.nowMs < untilMs) {
@@ -152,7 +152,7 @@ describe('a message to a peer that appears to be gone', () => {
       // Bob’s socket breaks, and he reconnects at once. Alice’s own socket fails before she learns
       // of this.
       bob.connection?.breaks()
-      expect(sim.sends(alice, bob, 'control')).toBe(true)
+      expect(sim.sends(alice, bob, 'messages')).toBe(true)
       sim.world.runsUntil('noticed', () => !alice.present.has(bob.id), 1_000, 10)
       alice.connection?.goesSilent()
       sim.runs(1_000)
@@ -197,7 +197,7 @@ describe('with many clients', () => {
           sim.sends(
             from,
             to,
-            random.pick(['control', 'streams', 'service']),
+            random.pick(['messages', 'streams', 'service']),
             random.below(500),
             60_000,
           )

@@ -20,7 +20,7 @@ describe('a message', () => {
     world.opens('relay')
     const tokens = ['one', 'two', 'three'].map((text) => world.sends(world.a, text))
     world.after(1_000)
-    expect(world.b.texts('control')).toEqual(['one', 'two', 'three'])
+    expect(world.b.texts('messages')).toEqual(['one', 'two', 'three'])
     expect(tokens.map((token) => world.a.outcomes.get(token))).toEqual(
       Array(3).fill('acknowledged'),
     )
@@ -35,7 +35,7 @@ describe('a message', () => {
     expect(world.b.delivered).toEqual([])
     world.opens('relay')
     world.after(100)
-    expect(world.b.texts('control')).toEqual(['early'])
+    expect(world.b.texts('messages')).toEqual(['early'])
   })
 
   it('is fragmented and reassembled, up to the maximum size', () => {
@@ -43,7 +43,7 @@ describe('a message', () => {
     world.opens('relay')
     const token = world.sends(world.a, 'large', { bytes: LINK_MESSAGE_BYTES_MAX })
     world.after(10_000)
-    expect(world.b.texts('control')).toEqual(['large'])
+    expect(world.b.texts('messages')).toEqual(['large'])
     expect(world.a.outcomes.get(token)).toBe('acknowledged')
     expect(world.b.drops).toEqual([])
   })
@@ -62,7 +62,7 @@ describe('a message', () => {
     world.sends(world.a, '')
     world.sends(world.a, 'after')
     world.after(100)
-    expect(world.b.texts('control')).toEqual(['', 'after'])
+    expect(world.b.texts('messages')).toEqual(['', 'after'])
   })
 })
 
@@ -74,7 +74,7 @@ describe('retransmission', () => {
     world.passes = (_, { kind }) => kind !== 'linkData' || ++lost > 2
     world.sends(world.a, 'persistent')
     world.after(3 * RESEND_MIN_MS + 100)
-    expect(world.b.texts('control')).toEqual(['persistent'])
+    expect(world.b.texts('messages')).toEqual(['persistent'])
     world.after(10_000)
     expect(dataFrames(world)).toBe(3)
   })
@@ -137,7 +137,7 @@ describe('timeouts', () => {
     expect(world.a.outcomes.get(brief)).toBe('timeout')
     world.opens('relay')
     world.after(1_000)
-    expect(world.b.texts('control')).toEqual(['lasting'])
+    expect(world.b.texts('messages')).toEqual(['lasting'])
     expect(world.a.outcomes.get(lasting)).toBe('acknowledged')
   })
 
@@ -173,7 +173,7 @@ describe('timeouts', () => {
     world.passes = () => true
     world.after(5_000)
     expect(world.a.outcomes.get(next)).toBe('acknowledged')
-    expect(world.b.texts('control').at(-1)).toBe('next')
+    expect(world.b.texts('messages').at(-1)).toBe('next')
     expect(world.a.machine.idle).toBe(true)
   })
 
@@ -195,7 +195,7 @@ describe('cancellation', () => {
     world.dispatch(world.a, { kind: 'cancel', token })
     world.opens('relay')
     world.after(1_000)
-    expect(world.b.texts('control')).toEqual(['yes'])
+    expect(world.b.texts('messages')).toEqual(['yes'])
     expect(world.a.outcomes.has(token)).toBe(false)
   })
 
@@ -211,7 +211,7 @@ describe('cancellation', () => {
     world.opens('relay')
     const found = world.sends(world.a, 'found')
     world.after(1_000)
-    expect(world.b.texts('control')).toEqual(['known', 'found'])
+    expect(world.b.texts('messages')).toEqual(['known', 'found'])
     expect(world.a.outcomes.get(found)).toBe('acknowledged')
   })
 
@@ -227,7 +227,7 @@ describe('cancellation', () => {
     world.passes = () => true
     const found = world.sends(world.a, 'found')
     world.after(1_000)
-    expect(world.b.texts('control')).toEqual(['known', 'found'])
+    expect(world.b.texts('messages')).toEqual(['known', 'found'])
     expect(world.a.outcomes.get(found)).toBe('acknowledged')
   })
 
@@ -245,7 +245,7 @@ describe('cancellation', () => {
     world.b.restarts(201)
     world.opens('relay')
     world.after(5_000)
-    expect(world.b.texts('control').slice(-2)).toEqual(['unheard', 'waiting'])
+    expect(world.b.texts('messages').slice(-2)).toEqual(['unheard', 'waiting'])
     expect([...world.a.outcomes.values()]).toEqual(Array(3).fill('acknowledged'))
   })
 })
@@ -269,7 +269,7 @@ describe('a slow reader', () => {
       world.after(100)
     }
 
-    expect(world.b.texts('control')).toEqual(Array.from({ length: 100 }, (_, i) => `${i}`))
+    expect(world.b.texts('messages')).toEqual(Array.from({ length: 100 }, (_, i) => `${i}`))
   })
 
   it('is protected from a flood of tiny messages', () => {
@@ -319,7 +319,7 @@ describe('a slow reader', () => {
     world.after(5_000)
     world.sends(world.a, 'urgent')
     world.after(100)
-    expect(world.b.texts('control')).toEqual(['urgent'])
+    expect(world.b.texts('messages')).toEqual(['urgent'])
   })
 })
 
@@ -369,7 +369,7 @@ describe('a relay with little capacity', () => {
     world.opens('relay')
     world.sends(world.a, 'large', { bytes: 10 * MIB })
     world.after(290_000)
-    expect([world.b.texts('control'), world.a.unanswered]).toEqual([['large'], 0])
+    expect([world.b.texts('messages'), world.a.unanswered]).toEqual([['large'], 0])
   })
 
   it('is reported after 7.5 s without progress, and no sooner if round trips were slow', () => {
@@ -407,6 +407,6 @@ describe('a relay with little capacity', () => {
     }
 
     world.after(5_000)
-    expect([world.b.texts('control'), world.b.drops]).toEqual([['large'], []])
+    expect([world.b.texts('messages'), world.b.drops]).toEqual([['large'], []])
   })
 })

@@ -12,7 +12,7 @@ import { GOOD_PATH, World } from './simulation.ts'
 function bothPaths(): World {
   const world = new World()
   world.opens('relay')
-  world.opens('webrtc')
+  world.opens('direct')
   world.after(1_000)
 
   return world
@@ -21,7 +21,7 @@ function bothPaths(): World {
 describe('streams', () => {
   it('send each fragment only once on a congested direct path, while ordinary messages switch to the relay', () => {
     const world = bothPaths()
-    world.conditions.webrtc = { ...GOOD_PATH, delayMs: 2_000 }
+    world.conditions.direct = { ...GOOD_PATH, delayMs: 2_000 }
 
     for (let i = 0; i < 20; i++) {
       world.sends(world.a, `${i}`, { lane: 'streams', bytes: 60_000 })
@@ -33,7 +33,7 @@ describe('streams', () => {
     }
 
     world.after(5_000)
-    expect(world.b.delivered.map(({ via }) => via)).toEqual(Array(20).fill('webrtc'))
+    expect(world.b.delivered.map(({ via }) => via)).toEqual(Array(20).fill('direct'))
     expect(world.a.sent.filter(({ kind }) => kind === 'linkData')).toHaveLength(20)
   })
 
@@ -42,7 +42,7 @@ describe('streams', () => {
     ['one direction', true, 2 * STREAMS_SILENCE_MS],
   ])('switch to the relay after the direct path has failed in %s', (_, isOneWay, withinMs) => {
     const world = bothPaths()
-    world.passes = (from, _frame, path) => path !== 'webrtc' || (isOneWay && from === world.b)
+    world.passes = (from, _frame, path) => path !== 'direct' || (isOneWay && from === world.b)
     world.sends(world.a, 'file', { lane: 'streams' })
 
     for (let ms = 0; ms < withinMs; ms += 100) {
@@ -55,10 +55,10 @@ describe('streams', () => {
 
   it('switch to the relay immediately when the direct path closes', () => {
     const world = bothPaths()
-    world.passes = (_from, _frame, path) => path !== 'webrtc'
+    world.passes = (_from, _frame, path) => path !== 'direct'
     world.sends(world.a, 'file', { lane: 'streams' })
     world.after(1_000)
-    world.breaks('webrtc')
+    world.breaks('direct')
     world.after(GOOD_PATH.delayMs)
     expect(world.b.texts('streams')).toEqual(['file'])
   })
@@ -68,23 +68,23 @@ describe('a direct path', () => {
   it('is used as soon as it opens, and abandoned without loss if it never answers', () => {
     const world = new World()
     world.opens('relay')
-    world.passes = (_from, _frame, path) => path !== 'webrtc'
-    world.opens('webrtc')
-    expect(world.a.machine.path).toBe('webrtc')
+    world.passes = (_from, _frame, path) => path !== 'direct'
+    world.opens('direct')
+    expect(world.a.machine.path).toBe('direct')
 
     world.sends(world.a, 'first')
     world.after(PATH_SILENCE_MAX_MS + 100)
-    expect(world.b.delivered).toEqual([{ lane: 'control', text: 'first', via: 'relay' }])
+    expect(world.b.delivered).toEqual([{ lane: 'messages', text: 'first', via: 'relay' }])
 
     world.passes = () => true
     world.after(PATH_SILENCE_MAX_MS + 100)
-    expect(world.a.machine.path).toBe('webrtc')
+    expect(world.a.machine.path).toBe('direct')
     expect(world.a.direct).toEqual(['directSilent', 'directResponsive'])
   })
 
   it('is abandoned without losing messages when it goes silent, and is used again when it recovers', () => {
     const world = bothPaths()
-    world.passes = (_from, _frame, path) => path !== 'webrtc'
+    world.passes = (_from, _frame, path) => path !== 'direct'
     world.sends(world.a, 'into the void')
     world.after(PATH_PING_MS + PATH_SILENCE_MAX_MS + 200)
     expect(world.b.delivered.map(({ text, via }) => [text, via])).toEqual([
@@ -93,7 +93,7 @@ describe('a direct path', () => {
     expect(world.a.direct).toEqual(['directResponsive', 'directSilent'])
     world.passes = () => true
     world.after(PATH_SILENCE_MIN_MS + PATH_PROBATION_MS + 200)
-    expect(world.a.machine.path).toBe('webrtc')
+    expect(world.a.machine.path).toBe('direct')
     expect(world.a.direct).toEqual(['directResponsive', 'directSilent', 'directResponsive'])
   })
 
@@ -101,7 +101,7 @@ describe('a direct path', () => {
     const world = bothPaths()
     for (let i = 0; i < 40; i++) {
       if (i === 10) {
-        world.passes = (_from, _frame, path) => path !== 'webrtc'
+        world.passes = (_from, _frame, path) => path !== 'direct'
       }
 
       world.sends(world.a, `${i}`)
@@ -115,15 +115,15 @@ describe('a direct path', () => {
     }
 
     world.after(1_000)
-    expect(world.b.texts('control')).toEqual(Array.from({ length: 40 }, (_, i) => `${i}`))
+    expect(world.b.texts('messages')).toEqual(Array.from({ length: 40 }, (_, i) => `${i}`))
   })
 
   it('reports its round-trip time, its jitter and the fraction of pings that were lost', () => {
     const world = new World()
     world.opens('relay')
-    world.opens('webrtc')
+    world.opens('direct')
     world.after(30_000)
-    expect(world.a.machine.roundTripMs('webrtc')).toBeGreaterThan(0)
+    expect(world.a.machine.roundTripMs('direct')).toBeGreaterThan(0)
     expect(world.a.health?.quality).toEqual({ jitterMs: 0, loss: 0 })
     world.passes = (from, frame) => from === world.b || frame.kind !== 'linkPing'
     world.after(10_000)
@@ -135,7 +135,7 @@ describe('a direct path', () => {
 
   it('is also abandoned if it works in only one direction', () => {
     const world = bothPaths()
-    world.passes = (from, _frame, path) => path !== 'webrtc' || from === world.b
+    world.passes = (from, _frame, path) => path !== 'direct' || from === world.b
 
     for (let i = 0; i < 100; i++) {
       world.sends(world.a, `${i}`)
@@ -144,7 +144,7 @@ describe('a direct path', () => {
     }
 
     expect(world.a.machine.path).toBe('relay')
-    expect(world.b.texts('control')).toHaveLength(100)
+    expect(world.b.texts('messages')).toHaveLength(100)
   })
 
   it('must prove stable for longer after each failure before it is used again', () => {
@@ -152,13 +152,13 @@ describe('a direct path', () => {
     const backAfterMs: number[] = []
 
     for (let flap = 0; flap < 4; flap++) {
-      world.passes = (_from, _frame, path) => path !== 'webrtc'
+      world.passes = (_from, _frame, path) => path !== 'direct'
       world.after(PATH_PING_MS + PATH_SILENCE_MAX_MS + 200)
       expect(world.a.machine.path).toBe('relay')
       world.passes = () => true
       const fromMs = world.nowMs
 
-      while (world.a.machine.path !== 'webrtc') {
+      while (world.a.machine.path !== 'direct') {
         world.after(50)
       }
 
@@ -174,11 +174,11 @@ describe('a direct path', () => {
 
   it('is used even while silent if there is no other path', () => {
     const world = new World()
-    world.opens('webrtc')
+    world.opens('direct')
     world.after(1_000)
     world.passes = () => false
     world.after(PATH_PING_MS + PATH_SILENCE_MAX_MS + 200)
-    expect(world.a.machine.path).toBe('webrtc')
+    expect(world.a.machine.path).toBe('direct')
     world.passes = () => true
     world.after(PATH_SILENCE_MAX_MS + 200)
     expect(world.a.direct).toEqual(['directResponsive', 'directSilent', 'directResponsive'])
@@ -213,6 +213,6 @@ describe('a direct path', () => {
     world.sends(world.a, 'two')
     world.dispatch(world.a, { kind: 'pathDown', path: 'relay' })
     world.after(60_000) // the first acknowledgement arrives while no path is up
-    expect(world.b.texts('control')).toEqual(['one', 'two'])
+    expect(world.b.texts('messages')).toEqual(['one', 'two'])
   })
 })

@@ -25,10 +25,10 @@ type Step =
   | { readonly do: 'wait'; readonly ms: number }
   | { readonly do: 'consume' | 'hold' | 'abandon' | 'reload' | 'cancel'; readonly who: Who }
 
-const LANES: readonly Lane[] = ['control', 'streams', 'service']
+const LANES: readonly Lane[] = ['messages', 'streams', 'service']
 
 const who = fc.constantFrom<Who>('a', 'b')
-const path = fc.constantFrom<PathName>('relay', 'webrtc')
+const path = fc.constantFrom<PathName>('relay', 'direct')
 const step: fc.Arbitrary<Step> = fc.oneof(
   {
     weight: 8,
@@ -89,9 +89,9 @@ class Story {
   reloads = 0
   #epochs = 1_000
 
-  constructor(seed: number, relay: typeof GOOD_PATH, webrtc: typeof GOOD_PATH) {
+  constructor(seed: number, relay: typeof GOOD_PATH, direct: typeof GOOD_PATH) {
     this.world = new World(seeded(seed))
-    this.world.conditions = { relay, webrtc }
+    this.world.conditions = { relay, direct }
   }
 
   take(step: Step): void {
@@ -135,7 +135,7 @@ class Story {
   /** Repairs the network and reads everything, so that all messages can be settled. */
   heals(): void {
     const { world } = this
-    world.conditions = { relay: GOOD_PATH, webrtc: GOOD_PATH }
+    world.conditions = { relay: GOOD_PATH, direct: GOOD_PATH }
 
     for (const side of [world.a, world.b]) {
       world.consumesAll(side)
@@ -156,7 +156,7 @@ class Story {
       world.sends(world.b, 'last', { lane })
     }
 
-    world.breaks('webrtc')
+    world.breaks('direct')
     world.after(10_000)
 
     for (const { machine } of [world.a, world.b]) {
@@ -179,7 +179,7 @@ class Story {
     const { world } = this
     this.reloads++
     world.breaks('relay')
-    world.breaks('webrtc')
+    world.breaks('direct')
 
     // A link belongs to one page, so both sides start over, and messages to the previous page need
     // no outcome.
@@ -213,8 +213,8 @@ describe('two links', () => {
         fc.nat(),
         conditions,
         conditions,
-        (steps, seed, relay, webrtc) => {
-          const story = new Story(seed, relay, webrtc)
+        (steps, seed, relay, direct) => {
+          const story = new Story(seed, relay, direct)
           for (const each of steps) {
             story.take(each)
           }

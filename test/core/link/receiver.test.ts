@@ -12,7 +12,7 @@ function frame(seq: number, base: number): LinkDataFrame {
   return {
     kind: 'linkData',
     epoch: 1,
-    lane: 'control',
+    lane: 'messages',
     first: true,
     last: true,
     seq,

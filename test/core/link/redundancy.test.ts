@@ -7,7 +7,7 @@ function bothPaths(seed = 1): World {
   const world = new World(seeded(seed))
   world.conditions.relay = { ...GOOD_PATH, delayMs: 25 }
   world.opens('relay')
-  world.opens('webrtc')
+  world.opens('direct')
   world.after(1_000)
 
   return world
@@ -30,9 +30,9 @@ describe('a critical message', () => {
       world.sends(world.a, 'earlier')
       world.sends(world.a, 'urgent', { priority })
       world.after(ms - 1)
-      expect(world.b.texts('control')).toEqual([])
+      expect(world.b.texts('messages')).toEqual([])
       world.after(1)
-      expect(world.b.texts('control')).toEqual(['earlier', 'urgent'])
+      expect(world.b.texts('messages')).toEqual(['earlier', 'urgent'])
       world.after(1_000)
       expect([...world.a.outcomes.values()]).toEqual(['acknowledged', 'acknowledged'])
       expect(world.a.machine.path).toBe('relay')
@@ -48,7 +48,7 @@ describe('a critical message', () => {
       world.after(1_000)
     }
 
-    expect(world.b.texts('control')).toHaveLength(20)
+    expect(world.b.texts('messages')).toHaveLength(20)
     expect(world.a.direct).toEqual(['directResponsive'])
   })
 
@@ -63,24 +63,24 @@ describe('a critical message', () => {
     for (let seed = 1; seed <= 20; seed++) {
       const world = bothPaths(seed)
       const conditions = { delayMs: 10, jitterMs: 80, loss: 0.1, repeat: 0.1 }
-      world.conditions = { relay: conditions, webrtc: conditions }
+      world.conditions = { relay: conditions, direct: conditions }
       const texts = Array.from({ length: 60 }, (_, i) => `${i}`)
       for (const [i, text] of texts.entries()) {
         world.sends(world.a, text, { priority: i % 3 === 0 ? 'normal' : 'critical' })
 
         if (i === 30) {
-          world.breaks(seed % 2 === 0 ? 'relay' : 'webrtc')
+          world.breaks(seed % 2 === 0 ? 'relay' : 'direct')
         }
 
         if (i === 40) {
-          world.opens(seed % 2 === 0 ? 'relay' : 'webrtc')
+          world.opens(seed % 2 === 0 ? 'relay' : 'direct')
         }
 
         world.after(15)
       }
 
       world.after(120_000)
-      expect(world.b.texts('control')).toEqual(texts)
+      expect(world.b.texts('messages')).toEqual(texts)
       expect([...world.a.outcomes.values()]).toEqual(texts.map(() => 'acknowledged'))
     }
   })

@@ -93,16 +93,16 @@ export class Side {
 export class World {
   readonly a = new Side(100)
   readonly b = new Side(200)
-  readonly up: Record<PathName, boolean> = { relay: false, webrtc: false }
-  conditions: Record<PathName, PathConditions> = { relay: GOOD_PATH, webrtc: GOOD_PATH }
-  cents: Record<PathName, number> = { webrtc: 0, relay: RELAY_CENTS }
+  readonly up: Record<PathName, boolean> = { relay: false, direct: false }
+  conditions: Record<PathName, PathConditions> = { relay: GOOD_PATH, direct: GOOD_PATH }
+  cents: Record<PathName, number> = { direct: 0, relay: RELAY_CENTS }
   readonly settings: { redundancy?: 'auto' | 'off'; repeater?: () => Repeater } = {}
   /** Called for each frame before it is sent. Return false to drop the frame. */
   passes: (from: Side, frame: LinkFrame, path: PathName) => boolean = () => true
   readonly #random: () => number
   readonly #clock = new Clock(0)
   /** How often each path has broken. A frame that was sent before a break is lost. */
-  readonly #breaks: Record<PathName, number> = { relay: 0, webrtc: 0 }
+  readonly #breaks: Record<PathName, number> = { relay: 0, direct: 0 }
   #tokens = 0
 
   constructor(random: () => number = () => 0.5) {
@@ -154,7 +154,7 @@ export class World {
     options: { lane?: Lane; ttlMs?: number; bytes?: number; priority?: Priority } = {},
   ): number {
     const token = ++this.#tokens
-    const { lane = 'control', ttlMs = 300_000, bytes = 0, priority = 'normal' } = options
+    const { lane = 'messages', ttlMs = 300_000, bytes = 0, priority = 'normal' } = options
     const data = new TextEncoder().encode(text.padEnd(bytes, '.'))
     this.dispatch(from, {
       kind: 'send',

@@ -47,7 +47,7 @@ class Pair {
     }
   }
 
-  send(token: number, lane: Lane = 'control', bytes = 1): void {
+  send(token: number, lane: Lane = 'messages', bytes = 1): void {
     this.dispatch(this.sender, {
       kind: 'send',
       token,
@@ -143,7 +143,7 @@ describe('a link that replaces an ended one', () => {
   it('rejects a message whose start was lost with the old link, without calling it invalid', () => {
     const pair = new Pair()
     pair.losesAcknowledgements = true
-    pair.send(1, 'control', 2 * LINK_WINDOW_BYTES)
+    pair.send(1, 'messages', 2 * LINK_WINDOW_BYTES)
 
     pair.replaceReceiver()
     pair.after(10_000)

@@ -182,7 +182,7 @@ export class LinkPair {
     ]
 
     const up = (party: Party, ours: Uint8Array, theirs: Uint8Array) =>
-      this.#up(party, 'webrtc', (role) => ({ kind: 'dtls', ...bothEnds(role, ours, theirs) }))
+      this.#up(party, 'direct', (role) => ({ kind: 'dtls', ...bothEnds(role, ours, theirs) }))
     up(this.a, ofA, swapped ? foreign : ofB)
     up(this.b, ofB, swapped ? foreign : ofA)
   }

@@ -31,7 +31,7 @@ async function connected(): Promise<LinkPair> {
   await met()
   two.connects()
   await two.settles()
-  expect(await two.talk('webrtc')).toBe(true)
+  expect(await two.talk('direct')).toBe(true)
 
   return two
 }
@@ -79,14 +79,14 @@ describe('an attacker on a direct connection', () => {
     await met()
     two.connects(true)
     await two.after(10_000)
-    expect([two.a.up.has('webrtc'), two.b.up.has('webrtc')]).toEqual([false, false])
+    expect([two.a.up.has('direct'), two.b.up.has('direct')]).toEqual([false, false])
     expect(two.a.givenUp + two.b.givenUp).toBe(1)
     expect(two.b.drops).toContain('mac')
-    expect(two.carried.filter(({ path, kind }) => path === 'webrtc' && kind !== 'join')).toEqual([])
+    expect(two.carried.filter(({ path, kind }) => path === 'direct' && kind !== 'join')).toEqual([])
     expect(await two.talk()).toBe(true)
     two.connects()
     await two.settles()
-    expect(await two.talk('webrtc')).toBe(true)
+    expect(await two.talk('direct')).toBe(true)
   })
 
   it('achieves nothing more than closing that connection by swapping two ordered records', async () => {
@@ -96,9 +96,9 @@ describe('an attacker on a direct connection', () => {
       kept.push(carried)
       return []
     }
-    two.a.send('webrtc', 'bulk', '~1')
+    two.a.send('direct', 'bulk', '~1')
     await two.settles()
-    two.a.send('webrtc', 'bulk', '~2')
+    two.a.send('direct', 'bulk', '~2')
     await two.settles()
     two.interceptor = (carried) => [carried]
 
@@ -108,7 +108,7 @@ describe('an attacker on a direct connection', () => {
 
     await two.settles()
     expect([two.a.givenUp, two.b.givenUp]).toEqual([0, 1])
-    expect(two.b.received).not.toContain('webrtc ~2')
+    expect(two.b.received).not.toContain('direct ~2')
     expect(await two.talk()).toBe(true)
   })
 
@@ -125,13 +125,13 @@ describe('an attacker on a direct connection', () => {
     }
 
     for (const party of [two.a, two.b]) {
-      party.send('webrtc', 'bulk', '~left over')
+      party.send('direct', 'bulk', '~left over')
     }
 
     await two.settles()
     two.a.link.unanswered()
     await two.after(2_000)
-    expect(await two.talk('webrtc')).toBe(true)
+    expect(await two.talk('direct')).toBe(true)
     two.interceptor = (carried) => [carried]
 
     for (const carried of kept) {
@@ -140,9 +140,9 @@ describe('an attacker on a direct connection', () => {
 
     await two.settles()
     expect([two.a.givenUp, two.b.givenUp]).toEqual([0, 0])
-    two.a.send('webrtc', 'bulk', '~new')
+    two.a.send('direct', 'bulk', '~new')
     await two.settles()
-    expect(two.b.received.at(-1)).toBe('webrtc ~new')
+    expect(two.b.received.at(-1)).toBe('direct ~new')
 
     // Once a record from the new session has arrived, another old record does end the connection.
     two.arrives(kept[0] as Packet)
@@ -152,10 +152,10 @@ describe('an attacker on a direct connection', () => {
 
   it('does no harm by dropping, swapping and repeating unordered records', async () => {
     await connected()
-    two.interceptor = (carried) => (carried.path === 'webrtc' ? [] : [carried])
+    two.interceptor = (carried) => (carried.path === 'direct' ? [] : [carried])
 
     for (const text of ['~1', '~2', '~3', '~4']) {
-      two.a.send('webrtc', 'gossip', text)
+      two.a.send('direct', 'gossip', text)
       await two.settles()
     }
 
@@ -167,7 +167,7 @@ describe('an attacker on a direct connection', () => {
     }
 
     await two.settles()
-    expect(two.b.received.slice(-3)).toEqual(['webrtc ~4', 'webrtc ~1', 'webrtc ~3'])
+    expect(two.b.received.slice(-3)).toEqual(['direct ~4', 'direct ~1', 'direct ~3'])
     expect(two.b.givenUp).toBe(0)
   })
 })
@@ -208,7 +208,7 @@ describe('a room that replays or reorders messages', () => {
     two.connects()
     two.interceptor = (carried) => (carried.path === 'relay' ? [carried, carried] : [carried])
     await two.settles()
-    expect(await two.talk('webrtc')).toBe(true)
+    expect(await two.talk('direct')).toBe(true)
     two.reloads(two.a)
     const lives = [3, 2] as const
     two.room({ ...HONEST, lives }, { ...HONEST, lives })

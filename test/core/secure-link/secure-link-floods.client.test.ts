@@ -182,7 +182,7 @@ describe('a flipped bit', () => {
       await met()
       two.connects()
       await spoils(kind)
-      expect(await two.talk('webrtc')).toBe(true)
+      expect(await two.talk('direct')).toBe(true)
       expectUndisturbed(two.a, two.b)
     },
   )

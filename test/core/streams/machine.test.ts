@@ -312,15 +312,15 @@ describe('unreliable paths', () => {
     const rough = { delayMs: 30, jitterMs: 80, loss: 0.1, repeat: 0.1 }
     streams = new StreamsWorld(seeded(seed))
     ;({ a, b } = streams)
-    streams.world.conditions = { relay: rough, webrtc: rough }
+    streams.world.conditions = { relay: rough, direct: rough }
     const id = opened(a)
     a.writes(id, 1_000_000)
     a.ends(id)
 
     for (let i = 0; i < 40; i++) {
-      streams.world.opens(i % 2 === 0 ? 'relay' : 'webrtc')
+      streams.world.opens(i % 2 === 0 ? 'relay' : 'direct')
       streams.world.after(400)
-      streams.world.breaks(i % 2 === 0 ? 'webrtc' : 'relay')
+      streams.world.breaks(i % 2 === 0 ? 'direct' : 'relay')
       streams.world.after(200)
     }
 

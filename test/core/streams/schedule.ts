@@ -30,7 +30,7 @@ export function runSchedule(seed: number): void {
     loss,
     repeat: pick([0, 0.2]) ?? 0,
   }
-  world.conditions = { relay: conditions, webrtc: conditions }
+  world.conditions = { relay: conditions, direct: conditions }
   world.opens('relay')
 
   for (let step = 0; step < STEPS; step++) {
@@ -38,11 +38,11 @@ export function runSchedule(seed: number): void {
   }
 
   // End the faults, and let both sides read everything.
-  for (const path of ['relay', 'webrtc'] as const) {
+  for (const path of ['relay', 'direct'] as const) {
     world.breaks(path)
   }
 
-  world.conditions = { relay: { ...conditions, loss: 0 }, webrtc: { ...conditions, loss: 0 } }
+  world.conditions = { relay: { ...conditions, loss: 0 }, direct: { ...conditions, loss: 0 } }
   world.opens('relay')
 
   for (const peer of [a, b]) {
@@ -93,7 +93,7 @@ function performRandomAction(
 ): void {
   const { world } = streams
   const id = pick([...actor.known.keys()]) ?? -1
-  const path = below(2) === 0 ? 'relay' : 'webrtc'
+  const path = below(2) === 0 ? 'relay' : 'direct'
   const percentile = below(100)
   if (percentile < 12) {
     if (actor.machine.openStreams < STREAMS_AT_ONCE) {

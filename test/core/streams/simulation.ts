@@ -357,7 +357,7 @@ export class StreamsWorld {
 
   /** Reloads one page, so both sides get a new link. */
   reloads(): void {
-    const up = (['relay', 'webrtc'] as const).filter((path) => this.world.up[path])
+    const up = (['relay', 'direct'] as const).filter((path) => this.world.up[path])
     for (const path of up) {
       this.world.breaks(path)
     }
@@ -380,7 +380,7 @@ export class StreamsWorld {
     this.abandons(peer)
     this.abandons(this.other(peer))
 
-    const up = (['relay', 'webrtc'] as const).filter((path) => this.world.up[path])
+    const up = (['relay', 'direct'] as const).filter((path) => this.world.up[path])
     for (const path of up) {
       this.world.breaks(path)
     }

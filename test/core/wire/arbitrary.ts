@@ -131,7 +131,7 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
   linkData: frame<'linkData'>({
     kind: kind('linkData'),
     epoch: u32,
-    lane: fc.constantFrom('control', 'streams', 'service', 'replies'),
+    lane: fc.constantFrom('messages', 'streams', 'service', 'replies'),
     first: fc.boolean(),
     last: fc.boolean(),
     seq: u32,
@@ -141,7 +141,7 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
   linkAck: frame<'linkAck'>({
     kind: kind('linkAck'),
     epoch: u32,
-    lane: fc.constantFrom('control', 'streams', 'service', 'replies'),
+    lane: fc.constantFrom('messages', 'streams', 'service', 'replies'),
     next: u32,
     windowBytes: u32,
     rejected: fc.array(

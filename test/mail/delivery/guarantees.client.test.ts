@@ -52,7 +52,7 @@ describe('mail and links', () => {
       lane,
       ...rest
     ) {
-      if (lane === 'control' || lane === 'service') {
+      if (lane === 'messages' || lane === 'service') {
         await promise
       }
 

@@ -74,7 +74,7 @@ interface Comparison {
   readonly roundTripMs: Partial<PerPath>
 }
 
-export const PATHS = ['webrtc', 'relay'] as const
+export const PATHS = ['direct', 'relay'] as const
 /** The price of a relay that may be used only while WebRTC does not work. */
 const UNAFFORDABLE = Number.POSITIVE_INFINITY
 const LONG_AGO = Number.NEGATIVE_INFINITY
@@ -86,10 +86,10 @@ const FIRST_TOKEN = 2 ** 31
 
 export class PathChoice {
   /** The path on which we send. */
-  path: PathName = 'webrtc'
+  path: PathName = 'direct'
   readonly #prices: PathPrices
   /** The estimated round trip of the direct path. It is undefined unless both paths work. */
-  #webrtcMs: number | undefined
+  #directMs: number | undefined
   #comparison: Comparison | undefined
   #lastToken = FIRST_TOKEN
   #comparedAtMs = LONG_AGO
@@ -106,7 +106,7 @@ export class PathChoice {
    * or neither was.
    */
   #latePath: PathName | undefined
-  readonly #lossRate: PerPath = { webrtc: 0, relay: 0 }
+  readonly #lossRate: PerPath = { direct: 0, relay: 0 }
   #messagesSinceComparison = 0
   #lastDataAtMs = LONG_AGO
   /** True if the last two application frames were less than `COMPARE_OFTEN_MS` apart. */
@@ -173,7 +173,7 @@ export class PathChoice {
       this.#relayUnansweredSinceMs = undefined
     }
 
-    if ('relay' in roundTripMs && 'webrtc' in roundTripMs) {
+    if ('relay' in roundTripMs && 'direct' in roundTripMs) {
       this.#finishComparison(comparison)
     }
 
@@ -181,19 +181,19 @@ export class PathChoice {
   }
 
   /**
-   * Returns the token of a ping to send on both paths now, if a comparison is due. `webrtcMs` is a
+   * Returns the token of a ping to send on both paths now, if a comparison is due. `directMs` is a
    * pessimistic estimate of WebRTC's round-trip time, or undefined while that path does not work.
    */
-  takePing(webrtcMs: number | undefined, isRelayUp: boolean, nowMs: number): number | undefined {
+  takePing(directMs: number | undefined, isRelayUp: boolean, nowMs: number): number | undefined {
     const canRelay = isRelayUp && this.#prices().relay !== UNAFFORDABLE
     if (!canRelay) {
-      this.#switchTo('webrtc')
+      this.#switchTo('direct')
     }
 
-    this.#webrtcMs = canRelay ? webrtcMs : undefined
+    this.#directMs = canRelay ? directMs : undefined
 
     // With only one usable path, there is nothing to compare.
-    if (this.#webrtcMs === undefined) {
+    if (this.#directMs === undefined) {
       this.#consecutiveWins = 0
       this.#comparison = undefined
     }
@@ -224,7 +224,7 @@ export class PathChoice {
   #pauseComparisons(untilMs: number): void {
     this.#pausedUntilMs = Math.max(this.#pausedUntilMs, untilMs)
     this.#comparison = undefined
-    this.#switchTo('webrtc')
+    this.#switchTo('direct')
   }
 
   #switchTo(path: PathName): void {
@@ -235,7 +235,7 @@ export class PathChoice {
 
   #finishComparison(comparison: Comparison): void {
     const roundTripMs = {
-      webrtc: comparison.roundTripMs.webrtc ?? COMPARE_TIMEOUT_MS,
+      direct: comparison.roundTripMs.direct ?? COMPARE_TIMEOUT_MS,
       relay: comparison.roundTripMs.relay ?? COMPARE_TIMEOUT_MS,
     }
 
@@ -296,7 +296,7 @@ export class PathChoice {
 
   /** Returns when the current comparison times out, or when the next one begins. */
   #comparisonDueAtMs(): number {
-    if (this.#webrtcMs === undefined) {
+    if (this.#directMs === undefined) {
       return NEVER
     }
 
@@ -304,7 +304,7 @@ export class PathChoice {
       return this.#comparedAtMs + COMPARE_TIMEOUT_MS
     }
 
-    const intervalMs = this.#intervalMs(this.#webrtcMs)
+    const intervalMs = this.#intervalMs(this.#directMs)
     if (intervalMs === NEVER) {
       return NEVER
     }
@@ -313,11 +313,11 @@ export class PathChoice {
   }
 
   /** Returns the time from the last comparison to the next, or NEVER if none is worth its cost. */
-  #intervalMs(webrtcMs: number): number {
+  #intervalMs(directMs: number): number {
     const isOnRelay = this.path === 'relay'
 
     // There is nothing to compare if even a relay without any delay would lose.
-    if (!isOnRelay && !this.#doesOtherPathWin({ webrtc: webrtcMs, relay: 0 })) {
+    if (!isOnRelay && !this.#doesOtherPathWin({ direct: directMs, relay: 0 })) {
       return NEVER
     }
 
@@ -332,7 +332,7 @@ export class PathChoice {
     }
 
     const relayMs = this.#lastRoundTripMs?.relay ?? 0
-    const isSwitchLikely = this.#doesOtherPathWin({ webrtc: webrtcMs, relay: relayMs })
+    const isSwitchLikely = this.#doesOtherPathWin({ direct: directMs, relay: relayMs })
     if (this.#isBusy && (isOnRelay || isSwitchLikely)) {
       return COMPARE_OFTEN_MS
     }
@@ -348,7 +348,7 @@ export class PathChoice {
 }
 
 function otherPath(path: PathName): PathName {
-  return path === 'relay' ? 'webrtc' : 'relay'
+  return path === 'relay' ? 'direct' : 'relay'
 }
 
 /** Returns how long an answer may be outstanding before the path counts as silent. */

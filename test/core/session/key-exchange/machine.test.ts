@@ -8,7 +8,7 @@ describe('dialling', () => {
   it('starts once a session is wanted and a relay path is up, in either order', () => {
     const driver = new MachineDriver()
     expect(driver.requestKeys()).toEqual([])
-    expect(driver.up(5, 'webrtc')).toEqual([])
+    expect(driver.up(5, 'direct')).toEqual([])
     expect(driver.up(1)).toEqual(['dial 1 on 1'])
     expect(driver.up(2)).toEqual([])
     const other = new MachineDriver()
@@ -33,7 +33,7 @@ describe('dialling', () => {
       driver.up(way)
     }
 
-    driver.up(4, 'webrtc')
+    driver.up(4, 'direct')
     expect(driver.requestKeys()).toEqual(['dial 1 on 3'])
 
     for (const [task, way] of [2, 1, 3, 2].entries()) {
@@ -162,7 +162,7 @@ describe('answering', () => {
   it('answers only over a relay, because a direct connection does not identify the room session', () => {
     const driver = new MachineDriver()
     driver.up(1)
-    driver.up(2, 'webrtc')
+    driver.up(2, 'direct')
     expect(driver.onMessage(2, 'm1')).toEqual(['drop unexpected'])
     expect(driver.onMessage(9, 'm1')).toEqual(['drop unexpected'])
   })

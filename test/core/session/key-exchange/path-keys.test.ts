@@ -8,7 +8,7 @@ import { MachineDriver } from './machine-driver.ts'
 describe('additional paths', () => {
   it('the initiator sends a join for a new path, and resends it after 1 and 3 seconds', () => {
     const driver = MachineDriver.with('initiator')
-    expect(driver.up(2, 'webrtc')).toEqual(['join 2 on 2'])
+    expect(driver.up(2, 'direct')).toEqual(['join 2 on 2'])
     expect(driver.taskSends(2, 'join')).toEqual(['say join on 2'])
     expect(driver.after(3_000)).toEqual(['1: say join on 2', '3: say join on 2'])
     expect(driver.onMessage(2, 'accept')).toEqual(['feed 2 accept'])
@@ -27,7 +27,7 @@ describe('additional paths', () => {
 
   it('the responder never starts a join, and sends on a new path only after it has received a record on that path', () => {
     const driver = MachineDriver.with('responder')
-    expect(driver.up(2, 'webrtc')).toEqual([])
+    expect(driver.up(2, 'direct')).toEqual([])
     expect(driver.onMessage(2, 'join')).toEqual(['accept 2 on 2', 'feed 2 join'])
     expect(driver.joined(2, 4, 'accept')).toEqual([
       'end 2',
@@ -41,7 +41,7 @@ describe('additional paths', () => {
 
   it('a direct path is abandoned if its join is not accepted', () => {
     const driver = MachineDriver.with('initiator')
-    driver.up(2, 'webrtc')
+    driver.up(2, 'direct')
     driver.taskSends(2, 'join')
     expect(driver.after(20_000)).toEqual([
       '1: say join on 2',
@@ -70,9 +70,9 @@ describe('additional paths', () => {
 
   it('all paths move to a new session, and pending joins of the old session end', () => {
     const driver = MachineDriver.with('initiator')
-    driver.up(2, 'webrtc')
+    driver.up(2, 'direct')
     driver.joined(2, 2)
-    driver.up(3, 'webrtc')
+    driver.up(3, 'direct')
     driver.taskSends(3, 'join')
     driver.dispatch({ kind: 'unanswered' })
     expect(driver.established(4, 'initiator', 'm3')).toEqual([
@@ -90,7 +90,7 @@ describe('additional paths', () => {
 
   it('a late acceptance does not attach a path to a newer session', () => {
     const driver = MachineDriver.with('responder')
-    driver.up(2, 'webrtc')
+    driver.up(2, 'direct')
     driver.onMessage(2, 'join')
     driver.onMessage(1, 'm1')
     expect(driver.established(3, 'responder')).toContain('end 2')
@@ -101,7 +101,7 @@ describe('additional paths', () => {
 
   it('a path that closes before its acceptance is ready leaves no task behind', () => {
     const driver = MachineDriver.with('responder')
-    driver.up(2, 'webrtc')
+    driver.up(2, 'direct')
     driver.onMessage(2, 'join')
     expect(driver.machine.isBusy).toBe(true)
     expect(driver.down(2)).toEqual(['end 2'])
@@ -111,7 +111,7 @@ describe('additional paths', () => {
 
   it('a direct path is abandoned exactly once when an ordered channel on it breaks', () => {
     const driver = MachineDriver.with('initiator')
-    driver.up(2, 'webrtc')
+    driver.up(2, 'direct')
     driver.joined(2, 2)
     expect(driver.dispatch({ kind: 'broken', path: 2 })).toEqual(['detach 2', 'giveUp 2'])
     expect(driver.dispatch({ kind: 'broken', path: 2 })).toEqual([])

@@ -156,7 +156,7 @@ class Run {
         return this.dispatch({
           kind: 'pathUp',
           path: this.#lastPath,
-          via: a % 3 ? 'relay' : 'webrtc',
+          via: a % 3 ? 'relay' : 'direct',
         })
 
       case 'down':

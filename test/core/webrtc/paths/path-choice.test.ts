@@ -9,23 +9,23 @@ import {
 import { COMPARE_EVERY_MS } from '../../../../protocol/core/webrtc/paths/path-choice.ts'
 import { GOOD_PATH, seeded, World } from '../../link/simulation.ts'
 
-function setRoundTrips(world: World, webrtcMs: number, relayMs: number): void {
+function setRoundTrips(world: World, directMs: number, relayMs: number): void {
   world.conditions = {
-    webrtc: { ...GOOD_PATH, delayMs: webrtcMs / 2 },
+    direct: { ...GOOD_PATH, delayMs: directMs / 2 },
     relay: { ...GOOD_PATH, delayMs: relayMs / 2 },
   }
 }
 
 function linked(
-  webrtcMs: number,
+  directMs: number,
   relayMs: number,
-  cents = { webrtc: 0, relay: RELAY_CENTS },
+  cents = { direct: 0, relay: RELAY_CENTS },
 ): World {
   const world = new World()
   world.cents = cents
-  setRoundTrips(world, webrtcMs, relayMs)
+  setRoundTrips(world, directMs, relayMs)
   world.opens('relay')
-  world.opens('webrtc')
+  world.opens('direct')
   world.after(3_000)
 
   return world
@@ -59,13 +59,13 @@ function countRelayPings(world: World): () => number {
 describe('path choice', () => {
   it.each([
     [300, 100, 'relay'],
-    [100, 300, 'webrtc'],
-    [50, 25, 'webrtc'],
+    [100, 300, 'direct'],
+    [50, 25, 'direct'],
     [400, 350, 'relay'],
   ])(
     'with round trips of %i ms (direct) and %i ms (relayed), a new link chooses %s',
-    (webrtcMs, relayMs, path) => {
-      const { a, b } = linked(webrtcMs, relayMs)
+    (directMs, relayMs, path) => {
+      const { a, b } = linked(directMs, relayMs)
       expect([a.machine.path, b.machine.path]).toEqual([path, path])
       expect(a.machine.roundTripMs('relay') ?? relayMs).toBe(relayMs)
     },
@@ -74,20 +74,20 @@ describe('path choice', () => {
   it('a link that is in use switches paths only if the other path is at least 20 % faster', () => {
     const world = linked(200, 250)
     setRoundTrips(world, 300, 250)
-    expect(chat(world, 35_000)).toEqual(new Set(['webrtc']))
+    expect(chat(world, 35_000)).toEqual(new Set(['direct']))
     setRoundTrips(world, 320, 250)
     expect(chat(world, 10_000)).toContain('relay')
   })
 
   it('a link prefers the relay to a more expensive TURN path that is at most 20 ms faster', () => {
-    const cents = { webrtc: CLOUDFLARE_TURN_CENTS, relay: RELAY_CENTS }
+    const cents = { direct: CLOUDFLARE_TURN_CENTS, relay: RELAY_CENTS }
     expect(linked(60, 78, cents).a.machine.path).toBe('relay')
-    expect(linked(60, 84, cents).a.machine.path).toBe('webrtc')
+    expect(linked(60, 84, cents).a.machine.path).toBe('direct')
   })
 
   it('a relay that is excluded by its cost is used only while the direct path is down', () => {
-    const world = linked(300, 20, { webrtc: 0, relay: Number.POSITIVE_INFINITY })
-    expect(chat(world, 60_000)).toEqual(new Set(['webrtc']))
+    const world = linked(300, 20, { direct: 0, relay: Number.POSITIVE_INFINITY })
+    expect(chat(world, 60_000)).toEqual(new Set(['direct']))
     world.passes = (_from, _frame, path) => path === 'relay'
     expect(chat(world, 2_000)).toContain('relay')
   })
@@ -100,9 +100,9 @@ describe('path choice', () => {
     setRoundTrips(world, 60, 100)
     chat(world, 4_000)
     world.after(1_000)
-    expect(world.a.pathsTaken).toEqual(['relay', 'webrtc', 'relay', 'webrtc'])
+    expect(world.a.pathsTaken).toEqual(['relay', 'direct', 'relay', 'direct'])
     expect(world.a.direct).toEqual(['directResponsive'])
-    expect(world.b.texts('control')).toHaveLength(80)
+    expect(world.b.texts('messages')).toHaveLength(80)
   })
 
   it('a link switches away from a faster path that has to retransmit a fifth of its packets', () => {
@@ -112,7 +112,7 @@ describe('path choice', () => {
       const world = linked(60, 100)
       const random = seeded(seed)
       world.passes = (from, _frame, path) => {
-        if (path === 'webrtc') {
+        if (path === 'direct') {
           setRoundTrips(world, from === world.a && random() < 0.2 ? 660 : 60, 100)
         }
 
@@ -127,25 +127,25 @@ describe('path choice', () => {
       expect(paths).toContain('relay')
     }
 
-    expect(minutes.filter((paths) => !paths.has('webrtc')).length).toBeGreaterThanOrEqual(3)
+    expect(minutes.filter((paths) => !paths.has('direct')).length).toBeGreaterThanOrEqual(3)
   })
 
   it('delays that are caused by a busy peer are not mistaken for packet loss', () => {
     const world = linked(60, 100)
     for (let pause = 0; pause < 30; pause++) {
       setRoundTrips(world, 360, 400)
-      expect(chat(world, 1_100)).toEqual(new Set(['webrtc']))
+      expect(chat(world, 1_100)).toEqual(new Set(['direct']))
       setRoundTrips(world, 60, 100)
-      expect(chat(world, 2_000)).toEqual(new Set(['webrtc']))
+      expect(chat(world, 2_000)).toEqual(new Set(['direct']))
     }
   })
 
   it('a link that uses the relay switches to the direct path within a second if the relay goes silent', () => {
     const world = linked(300, 100)
-    world.passes = (_from, _frame, path) => path === 'webrtc'
+    world.passes = (_from, _frame, path) => path === 'direct'
     chat(world, 700)
-    expect(world.a.machine.path).toBe('webrtc')
-    expect(chat(world, 60_000)).toEqual(new Set(['webrtc']))
+    expect(world.a.machine.path).toBe('direct')
+    expect(chat(world, 60_000)).toEqual(new Set(['direct']))
   })
 
   it.each([20, 200, 450])(
@@ -166,7 +166,7 @@ describe('path choice', () => {
     const world = linked(300, 100)
     world.sends(world.a, 'large', { bytes: 4_000_000 })
     world.after(1_500)
-    expect(world.b.delivered).toEqual([{ lane: 'control', text: 'large', via: 'webrtc' }])
+    expect(world.b.delivered).toEqual([{ lane: 'messages', text: 'large', via: 'direct' }])
   })
 
   it('a link pings the relay every 30 s while in use, and never while idle', () => {
@@ -213,7 +213,7 @@ describe('path choice', () => {
       const pings = countRelayPings(world)
       setRoundTrips(world, ms, 100)
       world.opens('relay')
-      world.opens('webrtc')
+      world.opens('direct')
       world.after(COMPARE_EVERY_MS)
       expect(pings()).toBe(times)
     },
