@@ -71,7 +71,7 @@ export class DocumentRoster {
 
   /** The slots of the current members and of the unused invitations. */
   get active(): RosterSlot[] {
-    return this.slots.filter(({ number }) => this.isActive(number))
+    return this.slots.filter(({ until }) => until > this.version)
   }
 
   isActive(slotNumber: number): boolean {

@@ -114,11 +114,9 @@ it('does not report a demotion as done if the edge refuses the rotation that com
   const { roster } = edge.server.log
   const socket = [...edge.server.clients].find(({ record }) => record.slot === 0) as LogClient
   socket.denied = () => (roster.needsNewKeys ? DENIED.send : 0)
-  const { promise, resolve, reject } = Promise.withResolvers<void>()
-  const outcome = promise.catch(({ code }) => code)
-  Object.assign(changeRole(eve, 'read'), { resolve, reject })
+  const change = changeRole(eve, 'read')
   await document.pass(5_000)
-  expect([await outcome, roster.epoch]).toEqual(['not-allowed', 0])
+  expect([change.outcome, roster.epoch]).toEqual(['not-allowed', 0])
 })
 
 it('exchanges nothing with a linked peer that uses an expired invitation as its identity', async () => {

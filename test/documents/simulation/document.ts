@@ -73,14 +73,18 @@ export class SimulatedDocument implements Environment {
     )
   }
 
-  /** Starts a change of the roster. Its outcome is ignored. */
-  changeRoster(replica: Replica, build: RosterTask['build']): { isSettled: boolean } {
-    const change = { isSettled: false }
-    const settle = () => {
-      change.isSettled = true
+  /** Starts a change of the roster. Its `outcome` becomes `done`, or the code of its error. */
+  changeRoster(replica: Replica, build: RosterTask['build']): { outcome?: string } {
+    const change: { outcome?: string } = {}
+    const settle = (outcome: string) => {
+      change.outcome ??= outcome
     }
 
-    const cancel = replica.log.changeRoster({ build, resolve: settle, reject: settle })
+    const cancel = replica.log.changeRoster({
+      build,
+      resolve: () => settle('done'),
+      reject: (error) => settle(error.code ?? error.name),
+    })
     this.#rosterChanges.push({ replica, cancel })
 
     return change
@@ -100,7 +104,7 @@ export class SimulatedDocument implements Environment {
     const change = this.changeRoster(admin, () =>
       admin.membership.changes.invite(guest, role, this.world.nowMs),
     )
-    await this.#until(() => (change.isSettled ? [] : ['the invitation']))
+    await this.#until(() => (change.outcome ? [] : ['the invitation']))
 
     return guest
   }
