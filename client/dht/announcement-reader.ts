@@ -9,8 +9,9 @@ import { DHT_PROVIDERS_ANSWERED_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import type { Key } from '../../protocol/dht/types.ts'
 import type { KnownPeer, Provider } from './api.ts'
+import { skipMissingOrInvalid } from './errors.ts'
 import type { Names } from './names.ts'
-import type { DhtQueries } from './queries.ts'
+import type { DhtQueries, QueryOptions } from './queries.ts'
 
 interface CapabilitySearch {
   readonly capability: string
@@ -31,12 +32,8 @@ export class AnnouncementReader {
   }
 
   /** Rejects with `not-found` if the peer has no announcement, or `unverified` if it is invalid. */
-  async find(
-    peer: Uint8Array,
-    signal: AbortSignal,
-    isThorough = false,
-  ): Promise<Omit<KnownPeer, 'peer'>> {
-    const found = await this.#names.find('announcement', peer, NO_BYTES, signal, isThorough)
+  async find(peer: Uint8Array, options: QueryOptions): Promise<Omit<KnownPeer, 'peer'>> {
+    const found = await this.#names.find('announcement', peer, NO_BYTES, options)
     const announcement = tryDecodeAnnouncement(found.value)
     if (announcement === undefined) {
       throw new WaypostError('unverified', 'the announcement is malformed')
@@ -55,12 +52,14 @@ export class AnnouncementReader {
     { capability, key, limit }: CapabilitySearch,
     signal: AbortSignal,
   ): Promise<readonly KnownPeer[]> {
-    const providers = await this.#queries.findProviders(key, DHT_PROVIDERS_ANSWERED_MAX, signal)
+    const providers = await this.#queries.findProviders(key, DHT_PROVIDERS_ANSWERED_MAX, { signal })
     const candidates = providers.filter(({ peer }) => peer !== this.#ownId)
 
     const capable: KnownPeer[] = []
     const addIfCapable = async ({ peer }: Provider) => {
-      const announcement = await this.find(parsePeerId(peer), signal).catch(skipMissingOrInvalid)
+      const announcement = await this.find(parsePeerId(peer), { signal }).catch(
+        skipMissingOrInvalid,
+      )
       if (announcement?.capabilities.includes(capability)) {
         capable.push({ peer, ...announcement })
       }
@@ -74,16 +73,4 @@ export class AnnouncementReader {
 
     return capable
   }
-}
-
-/** A candidate whose announcement is missing or invalid must not hide the others. */
-function skipMissingOrInvalid(error: unknown): undefined {
-  if (
-    error instanceof WaypostError &&
-    (error.code === 'not-found' || error.code === 'unverified')
-  ) {
-    return undefined
-  }
-
-  throw error
 }

@@ -7,12 +7,12 @@ import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { NEVER, NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { SignedRecord, Verified } from '../../protocol/dht/types.ts'
 import type { FeatureHost } from '../core/index.ts'
-import type { Published } from './api.ts'
+import type { AboutPeer, Published } from './api.ts'
 import { type ContentAddress, createCid, parseContentAddress, RAW } from './cids.ts'
-import type { Contents } from './content.ts'
+import type { ContentProvider } from './content-provider.ts'
 import type { Mesh } from './mesh/mesh.ts'
 import { type Names, toPublished } from './names.ts'
-import type { ClientFields } from './own-announcement.ts'
+import { completeFields, encodeOwnAnnouncement } from './own-announcement.ts'
 import { ownEdges } from './own-edges.ts'
 import { type Republisher, renewAtMs } from './republisher.ts'
 
@@ -20,14 +20,12 @@ interface AnnouncerParts {
   readonly host: FeatureHost
   readonly mesh: Mesh
   readonly names: Names
-  readonly contents: Contents
+  readonly provider: ContentProvider
   readonly republisher: Republisher
 }
 
 interface NewAnnouncement {
-  /** Encodes the application's fields, and the client's own if they are given. */
-  readonly encode: (detectedRegion: string, clientFields?: ClientFields) => Uint8Array
-  readonly capabilities: readonly string[]
+  readonly about: AboutPeer
   readonly ttlMs: number
 }
 
@@ -56,9 +54,9 @@ export class Announcer {
 
   /** Publishes the announcement, unless it is unchanged and not yet due for renewal. */
   async announce(announcement: NewAnnouncement, signal: AbortSignal): Promise<Published> {
-    const { encode, capabilities, ttlMs } = announcement
+    const { about, ttlMs } = announcement
     const { host } = this.#parts
-    const encodedFields = encode(await this.#detectRegion())
+    const encodedFields = encodeOwnAnnouncement(completeFields(about, await this.#detectRegion()))
 
     const latest = this.#latest
     const isSame =
@@ -69,10 +67,7 @@ export class Announcer {
       return toPublished(latest)
     }
 
-    const capabilityAddresses = await Promise.all(
-      [...new Set(capabilities)].map((name) => capabilityAddress(host, name)),
-    )
-    const published = await this.#publish(encode, capabilityAddresses, ttlMs, signal)
+    const published = await this.#publish(announcement, signal)
     return toPublished(published)
   }
 
@@ -80,23 +75,24 @@ export class Announcer {
    * Publishes the announcement, lists this client under the addresses of its capabilities, and
    * schedules the renewal of both.
    */
-  async #publish(
-    encode: NewAnnouncement['encode'],
-    capabilityAddresses: readonly ContentAddress[],
-    ttlMs: number,
-    signal: AbortSignal,
-  ): Promise<LocalAnnouncement> {
-    const { host, mesh, names, contents, republisher } = this.#parts
+  async #publish(announcement: NewAnnouncement, signal: AbortSignal): Promise<LocalAnnouncement> {
+    const { about, ttlMs } = announcement
+    const { host, mesh, names, provider, republisher } = this.#parts
 
+    const capabilityAddresses = await Promise.all(
+      [...new Set(about.capabilities)].map((name) => capabilityAddress(host, name)),
+    )
+
+    // The region, the edges and the node id may have changed since the last renewal.
     const clientFields = { node: await mesh.waitForNodeClaim(), edges: ownEdges(host) }
-    const detectedRegion = await this.#detectRegion()
-    const encodedFields = encode(detectedRegion)
-    const value = encode(detectedRegion, clientFields)
+    const fields = completeFields(about, await this.#detectRegion())
+    const encodedFields = encodeOwnAnnouncement(fields)
+    const value = encodeOwnAnnouncement(fields, clientFields)
 
     const startMs = host.edge.clock.dateMs()
     const listedUntilMs =
       capabilityAddresses.length > 0
-        ? await contents.provide(capabilityAddresses, ttlMs, signal)
+        ? await provider.provide(capabilityAddresses, ttlMs, signal)
         : NEVER
     const published = await names.publish(
       { kind: 'announcement', salt: NO_BYTES, value, ttlMs },
@@ -110,7 +106,7 @@ export class Announcer {
     // does not extend an entry that is renewed early. We renew in time for whichever expires first.
     const expiresAt = Math.min(published.expiresAt, listedUntilMs)
     republisher.set('announcement', renewAtMs(startMs, expiresAt), async () => {
-      await this.#publish(encode, capabilityAddresses, ttlMs, host.signal)
+      await this.#publish(announcement, host.signal)
       return undefined // The call above has already scheduled the next renewal.
     })
 

@@ -9,7 +9,6 @@ import {
 } from '../../protocol/dht/limits.ts'
 import { checkDuration } from '../core/index.ts'
 import type { ContentProgress, FindOptions } from './api.ts'
-import { toTtlSeconds } from './content.ts'
 
 /** Returns the TTL rounded up to whole seconds. The default is the maximum for this kind. */
 export function parseTtl(
@@ -25,6 +24,14 @@ export function parseTtl(
   }
 
   return toTtlSeconds(kind, ttlMs ?? maxMs) * 1_000
+}
+
+/**
+ * Converts a TTL to whole seconds, rounding up and clamping it to the limits for this kind of
+ * record.
+ */
+export function toTtlSeconds(kind: keyof typeof DHT_TTL_SECONDS_MAX, ms: number): number {
+  return Math.min(DHT_TTL_SECONDS_MAX[kind], Math.max(DHT_TTL_SECONDS_MIN, Math.ceil(ms / 1_000)))
 }
 
 export function parseThorough(method: string, { thorough = false }: FindOptions): boolean {

@@ -27,6 +27,7 @@ import {
 } from '../core/index.ts'
 import { TIMER_MAX_MS } from '../core/internals.ts'
 import type { BalancerRequestOptions, DhtCalls, FoundPeer } from './api.ts'
+import { skipMissingOrInvalid } from './errors.ts'
 
 /** A request renews the list of capable members once it is this old. */
 const REFRESH_MS = 30_000
@@ -201,17 +202,8 @@ export class RoomBalancer {
 
   async #findAnnouncement(peer: PeerId): Promise<(FoundPeer & { peer: PeerId }) | undefined> {
     const { dht, closed } = this.#setup
-    try {
-      const announcement = await dht.findPeer(peer, { signal: closed })
-      return { ...announcement, peer }
-    } catch (error) {
-      const { code } = error as WaypostError
-      if (code === 'not-found' || code === 'unverified') {
-        return undefined
-      }
-
-      throw error
-    }
+    const announcement = await dht.findPeer(peer, { signal: closed }).catch(skipMissingOrInvalid)
+    return announcement && { ...announcement, peer }
   }
 
   /** Returns the capable members. A peer with several tabs in the room counts once. */

@@ -68,8 +68,7 @@ export interface StoredContent {
 type Changes = Map<string, Uint8Array | undefined>
 
 export class BlockStore {
-  /** dht.ts overrides this if another feature has set a different limit. */
-  bytesMax = STORED_BYTES_MAX
+  readonly bytesMax: number
   readonly #storage: Storage
   readonly #nowMs: () => number
   readonly #contents = new Map<string, StoredContent>()
@@ -77,13 +76,18 @@ export class BlockStore {
   readonly #referenceCounts = new Map<string, number>()
   #storedBytes = 0
 
-  private constructor(storage: Storage, nowMs: () => number) {
+  private constructor(storage: Storage, nowMs: () => number, bytesMax: number) {
+    this.bytesMax = bytesMax
     this.#storage = storage
     this.#nowMs = nowMs
   }
 
-  static async open(storage: Storage, nowMs: () => number = Date.now): Promise<BlockStore> {
-    const store = new BlockStore(storage, nowMs)
+  static async open(
+    storage: Storage,
+    nowMs: () => number = Date.now,
+    bytesMax = STORED_BYTES_MAX,
+  ): Promise<BlockStore> {
+    const store = new BlockStore(storage, nowMs, bytesMax)
     await store.#withLock(async () => {}) // Taking the lock loads the index.
     return store
   }
@@ -135,12 +139,12 @@ export class BlockStore {
 
       // The manifest is written first and marked as incomplete, so that the blocks of an
       // interrupted write can be found and deleted.
-      await this.#storage.commit(new Map([this.#manifestEntry(content, { isComplete: false })]))
+      await this.#writeManifest(content, { isComplete: false })
       this.#addToIndex(content)
 
       try {
         await this.#writeBlocks(newBlocks, signal)
-        await this.#storage.commit(new Map([this.#manifestEntry(content, { isComplete: true })]))
+        await this.#writeManifest(content, { isComplete: true })
       } catch (error) {
         // Leftovers are deleted when the store next opens.
         await this.#deleteContent(content).catch(() => {})
@@ -182,7 +186,7 @@ export class BlockStore {
 
   async #extendLifetime(content: StoredContent, untilMs: number): Promise<void> {
     const extended = { ...content, untilMs }
-    await this.#storage.commit(new Map([this.#manifestEntry(extended, { isComplete: true })]))
+    await this.#writeManifest(extended, { isComplete: true })
     this.#contents.set(content.root.cid.toString(), extended)
   }
 
@@ -273,11 +277,9 @@ export class BlockStore {
     }
   }
 
-  #manifestEntry(
-    content: StoredContent,
-    { isComplete }: { isComplete: boolean },
-  ): [string, Uint8Array] {
-    return [contentKey(content.root.cid.toString()), encodeManifest(content, isComplete)]
+  #writeManifest(content: StoredContent, { isComplete }: { isComplete: boolean }): Promise<void> {
+    const key = contentKey(content.root.cid.toString())
+    return this.#storage.commit(new Map([[key, encodeManifest(content, isComplete)]]))
   }
 }
 

@@ -3,7 +3,9 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted } from '../../protocol/core/base/promises.ts'
+import { nowMs } from '../core/index.ts'
 import type { EdgeClock } from '../core/internals.ts'
+import { isCausedBy } from './errors.ts'
 
 const CLOCK_HINT = 'Set the date and time of this device.'
 /** A clock correction smaller than this cannot explain why a record looked expired. */
@@ -18,13 +20,13 @@ export async function withClockCorrection<T>(
   { method, signal }: { readonly method: string; readonly signal: AbortSignal },
   action: () => Promise<T>,
 ): Promise<T> {
-  // Converting a fixed instant before and after shows how far a synchronization moved the clock.
-  const offsetMs = clock.dateMs(0)
+  const startedAtMs = nowMs()
+  const startDateMs = clock.dateMs(startedAtMs)
 
   try {
     return await action()
   } catch (error) {
-    if (!(error instanceof WaypostError) || error.cause !== 'expired') {
+    if (!isCausedBy(error, 'expired')) {
       throw error
     }
 
@@ -37,7 +39,8 @@ export async function withClockCorrection<T>(
       })
     }
 
-    const correctionMs = Math.abs(clock.dateMs(0) - offsetMs)
+    // The corrected clock may assign another date to the moment at which we started.
+    const correctionMs = Math.abs(clock.dateMs(startedAtMs) - startDateMs)
     if (correctionMs < CORRECTION_MIN_MS) {
       throw error
     }

@@ -59,16 +59,12 @@ interface LeafPosition {
   readonly length: number
 }
 
-export async function readDag(
+export function readDag(
   root: ContentAddress,
   source: DagSource,
   signal: AbortSignal,
 ): Promise<Uint8Array<ArrayBuffer>> {
-  const reader = new DagReader(source)
-  await reader.readPart({ address: root, offset: 0, length: undefined, depth: 0 })
-  await reader.readRemaining(signal)
-
-  return reader.content
+  return new DagReader(source).read(root, signal)
 }
 
 class DagReader {
@@ -82,14 +78,21 @@ class DagReader {
   readonly #leaves = new Map<string, LeafPosition>()
   #blockCount = 0
   #bytesRead = 0
-  content = new Uint8Array()
+  #content = new Uint8Array()
 
   constructor(source: DagSource) {
     this.#source = source
   }
 
+  async read(root: ContentAddress, signal: AbortSignal): Promise<Uint8Array<ArrayBuffer>> {
+    await this.#readPart({ address: root, offset: 0, length: undefined, depth: 0 })
+    await this.#readRemaining(signal)
+
+    return this.#content
+  }
+
   /** Reads all remaining parts, several at a time. */
-  readRemaining(signal: AbortSignal): Promise<void> {
+  #readRemaining(signal: AbortSignal): Promise<void> {
     return new Promise((resolve, reject) => {
       let readsInFlight = 0
       let hasFailed = false
@@ -110,7 +113,7 @@ class DagReader {
           }
 
           readsInFlight++
-          this.readPart(part).then(() => {
+          this.#readPart(part).then(() => {
             readsInFlight--
             readMore()
           }, fail)
@@ -126,7 +129,7 @@ class DagReader {
   }
 
   /** Reads one block, copies its data into the content, and queues its children. */
-  async readPart(part: FilePart): Promise<void> {
+  async #readPart(part: FilePart): Promise<void> {
     const { address, offset, length, depth } = part
 
     this.#blockCount++
@@ -142,7 +145,7 @@ class DagReader {
     const isLeaf = address.codec === RAW
     const earlier = this.#leaves.get(blockId(address.block))
     if (isLeaf && earlier !== undefined && earlier.length === length) {
-      this.content.copyWithin(offset, earlier.offset, earlier.offset + earlier.length)
+      this.#content.copyWithin(offset, earlier.offset, earlier.offset + earlier.length)
       return this.#reportProgress(earlier.length)
     }
 
@@ -156,12 +159,12 @@ class DagReader {
       throw unreadableBlockError('not the size that its parent declares')
     }
 
-    this.content.set(node.data, offset)
+    this.#content.set(node.data, offset)
     if (isLeaf) {
       this.#leaves.set(blockId(address.block), { offset, length: node.bytes })
     }
 
-    const blockBytes = isLeaf ? this.content.subarray(offset, offset + node.bytes) : block
+    const blockBytes = isLeaf ? this.#content.subarray(offset, offset + node.bytes) : block
     this.#source.onBlock({ address, bytes: blockBytes })
 
     this.#queueChildren(node, offset + node.data.length, depth + 1)
@@ -173,7 +176,7 @@ class DagReader {
       throw tooLargeError(`of ${bytes} bytes, which exceeds the limit of ${CONTENT_BYTES_MAX}`)
     }
 
-    this.content = new Uint8Array(bytes)
+    this.#content = new Uint8Array(bytes)
   }
 
   #queueChildren({ children }: FileNode, startOffset: number, depth: number): void {
@@ -191,7 +194,7 @@ class DagReader {
   #reportProgress(bytes: number): void {
     this.#bytesRead += bytes
     if (bytes > 0) {
-      this.#source.onProgress(this.#bytesRead, this.content.length)
+      this.#source.onProgress(this.#bytesRead, this.#content.length)
     }
   }
 }

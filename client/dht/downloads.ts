@@ -72,7 +72,7 @@ export class Downloads {
     signal.throwIfAborted()
 
     const { host, queries, findRooms, onProgress } = this.#parts
-    const providers = await queries.findProviders(root.block.digest, EXCHANGE_PEERS_MAX, signal)
+    const providers = await queries.findProviders(root.block.digest, EXCHANGE_PEERS_MAX, { signal })
     const others = providers.map(({ peer }) => peer).filter((peer) => peer !== host.self.id)
     if (others.length === 0) {
       const hint = 'It may not exist yet, or its peers may be offline.'

@@ -17,7 +17,8 @@ import {
   type Verified,
 } from '../../protocol/dht/types.ts'
 import type { Published } from './api.ts'
-import type { DhtHost, DhtQueries, FoundRecord } from './queries.ts'
+import type { DhtHost, DhtQueries, FoundRecord, QueryOptions } from './queries.ts'
+import { RecentRecords } from './recent-records.ts'
 import type { SequenceStore } from './sequence-store.ts'
 
 /**
@@ -49,6 +50,7 @@ export class Names {
   readonly #identity: Identity
   readonly #queries: DhtQueries
   readonly #sequences: SequenceStore
+  readonly #recent = new RecentRecords()
 
   /** Publications of the same key run one at a time. */
   readonly #queues = new Map<string, SerialQueue>()
@@ -61,12 +63,12 @@ export class Names {
   }
 
   /** An announcement is stored under its peer's id, and a name under the hash of id and salt. */
-  deriveKey(kind: SignedKind, peer: Uint8Array, salt: Uint8Array): Promise<Key> {
+  #deriveKey(kind: SignedKind, peer: Uint8Array, salt: Uint8Array): Promise<Key> {
     return kind === 'name' ? nameKey(this.#host.suite.hash, peer, salt) : Promise.resolve(peer)
   }
 
   async publish(name: NewName, signal: AbortSignal): Promise<PublishedRecord> {
-    const key = await this.deriveKey(name.kind, this.#identity.id, name.salt)
+    const key = await this.#deriveKey(name.kind, this.#identity.id, name.salt)
 
     const queueName = toBase64url(key)
     const queue = this.#queues.get(queueName) ?? new SerialQueue()
@@ -88,7 +90,7 @@ export class Names {
     // If this device has never published the name, another device with the same identity may have.
     let lastSequence = await this.#sequences.getSequence('own', key)
     if (lastSequence === undefined) {
-      const existing = await this.#findRecord(key, name.kind, signal)
+      const existing = await this.#findRecord(key, name.kind, { signal })
       lastSequence = existing?.record.sequence ?? 0n
     }
 
@@ -101,12 +103,12 @@ export class Names {
       const record = await this.#sign(name, sequence)
       const storedUntilMs = await this.#queries.put(key, record.bytes, signal)
       if (storedUntilMs !== 'stale') {
-        this.#sequences.cacheIfNewer(record, this.#host.edge.clock.dateMs())
+        this.#recent.keepNewest(record, this.#host.edge.clock.dateMs())
         return { sequence, expiresAt: Math.min(storedUntilMs, recordExpiryMs(record)), record }
       }
 
       // Another device has published a newer version, so we continue from its sequence number.
-      const newer = await this.#findRecord(key, name.kind, signal)
+      const newer = await this.#findRecord(key, name.kind, { signal })
       if (attempt >= PUBLISH_TRIES_MAX) {
         const message = 'another device of this identity keeps publishing this name'
         throw new WaypostError('not-allowed', message, { cause: 'stale' })
@@ -126,23 +128,22 @@ export class Names {
     })
   }
 
-  /** Rejects with `not-found` if there is no such record. `isThorough` asks more peers. */
+  /** Rejects with `not-found` if there is no such record. */
   async find(
     kind: SignedKind,
     peer: Uint8Array,
     salt: Uint8Array,
-    signal: AbortSignal,
-    isThorough = false,
+    options: QueryOptions,
   ): Promise<FoundName> {
-    const key = await this.deriveKey(kind, peer, salt)
-    const found = await this.#findRecord(key, kind, signal, isThorough)
+    const key = await this.#deriveKey(kind, peer, salt)
+    const found = await this.#findRecord(key, kind, options)
     if (found === undefined) {
       const hint = 'It may not have been published yet, or may have expired.'
       throw new WaypostError('not-found', `the peer has no such ${kind} in the DHT`, { hint })
     }
 
     // If we have a newer version in memory than the one that was found, we return that one.
-    const record = this.#sequences.cacheIfNewer(found.record, this.#host.edge.clock.dateMs())
+    const record = this.#recent.keepNewest(found.record, this.#host.edge.clock.dateMs())
     if (record !== found.record && !equalBytes(record.bytes, found.record.bytes)) {
       this.#host.report.dropped('stale')
     }
@@ -172,14 +173,13 @@ export class Names {
   async #findRecord(
     key: Key,
     kind: SignedKind,
-    signal: AbortSignal,
-    isThorough = false,
+    options: QueryOptions,
   ): Promise<(FoundRecord & Pick<PublishedRecord, 'record'>) | undefined> {
     const cached =
-      kind === 'name' ? this.#sequences.getCached(key, this.#host.edge.clock.dateMs()) : undefined
+      kind === 'name' ? this.#recent.get(key, this.#host.edge.clock.dateMs()) : undefined
     const fallback = cached && { record: cached, expiresAtMs: recordExpiryMs(cached) }
 
-    const found = await this.#queries.findRecord(key, 'signed', signal, isThorough, fallback)
+    const found = await this.#queries.findRecord(key, 'signed', { ...options, fallback })
     if (found === undefined) {
       return undefined
     }

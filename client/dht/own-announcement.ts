@@ -5,11 +5,18 @@
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { type Announcement, encodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
+import type { AboutPeer } from './api.ts'
 
 /** Number of bytes to reserve in the announcement's JSON for the proof of this client's node id. */
 const NODE_CLAIM_BYTES = 64
 
-export type ClientFields = Pick<Announcement, 'node' | 'edges'>
+type ClientFields = Pick<Announcement, 'node' | 'edges'>
+
+/** Fills in the fields that the application has omitted. */
+export function completeFields(about: AboutPeer, detectedRegion = ''): Required<AboutPeer> {
+  const { addresses = [], capabilities = [], rooms = [], mailbox = false } = about
+  return { addresses, capabilities, rooms, mailbox, region: about.region ?? detectedRegion }
+}
 
 /**
  * Encodes an announcement. Throws a RangeError if the application's fields are invalid or too long.

@@ -23,14 +23,12 @@ import {
 } from '../../protocol/dht/types.ts'
 import type { EdgeAccess, FeatureHost } from '../core/index.ts'
 import type { Provider } from './api.ts'
+import { invalidAnswerError, isTemporary, refusedError } from './errors.ts'
 import {
   awaitBestVerdict,
   chooseVerdict,
-  EXPIRED_HINT,
   isEmpty,
-  isTemporary,
   NOTHING,
-  toRefusedVerdict,
   UNREACHABLE,
   unwrapVerdict,
   type Verdict,
@@ -50,23 +48,22 @@ const DHT_TRIES_MAX = 3
 const MESH_EAGER_WRITE_BYTES_MAX = 12 * KIB
 
 const ANY_REGION = ''
-const THOROUGH = true
-const NOT_THOROUGH = false
 
 /** The client never sends `closest`, which only the edge's HTTP API offers. */
 export type SourceRequest = Exclude<DhtRequest, { kind: 'closest' }>
 
+export interface QueryOptions {
+  readonly signal: AbortSignal
+  /** A thorough search takes longer, but finds records that malicious nodes are hiding. */
+  readonly isThorough?: boolean
+}
+
 export interface DhtSource {
   /**
-   * Resolves to undefined if the source does not answer. A thorough search takes longer, but finds
-   * records that malicious nodes are hiding. Rejects if the signal is aborted or the request cannot
-   * be sent.
+   * Resolves to undefined if the source does not answer. Rejects if the signal is aborted or the
+   * request cannot be sent.
    */
-  query(
-    request: SourceRequest,
-    signal: AbortSignal,
-    isThorough?: boolean,
-  ): Promise<DhtAnswer | undefined>
+  query(request: SourceRequest, options: QueryOptions): Promise<DhtAnswer | undefined>
 }
 
 export interface FoundRecord {
@@ -104,13 +101,11 @@ export class DhtQueries {
   async findRecord(
     key: Key,
     type: 'signed' | 'value',
-    signal: AbortSignal,
-    isThorough = false,
-    fallback?: FoundRecord,
+    { fallback, ...options }: QueryOptions & { readonly fallback?: FoundRecord | undefined },
   ): Promise<FoundRecord | undefined> {
     const check = (answer: DhtAnswer) => this.#checkRecord(answer, key)
     const request = { kind: 'get', key, of: type } as const
-    const { edge, mesh } = this.#queryBoth(request, check, signal, isThorough)
+    const { edge, mesh } = this.#queryBoth(request, check, options)
     void this.#reportDisagreement(edge, mesh)
 
     const found = unwrapVerdict(await awaitBestVerdict(edge, mesh))
@@ -142,12 +137,11 @@ export class DhtQueries {
   async findProviders(
     key: Key,
     limit: number,
-    signal: AbortSignal,
-    isThorough = false,
+    options: QueryOptions,
   ): Promise<readonly Provider[]> {
     const check = (answer: DhtAnswer) => this.#checkProviders(answer, key, limit)
     const request = { kind: 'providers', key, limit, near: ANY_REGION } as const
-    const { edge, mesh } = this.#queryBoth(request, check, signal, isThorough)
+    const { edge, mesh } = this.#queryBoth(request, check, options)
 
     return unwrapVerdict(await awaitBestVerdict(edge, mesh)) ?? []
   }
@@ -210,14 +204,9 @@ export class DhtQueries {
     return found.size > 0 ? { kind: 'found', value: [...found.values()] } : failure
   }
 
-  #queryBoth<Value>(
-    request: SourceRequest,
-    check: Check<Value>,
-    signal: AbortSignal,
-    isThorough: boolean,
-  ) {
-    const edge = this.#verify(this.#queryEdge(request, signal), check)
-    const mesh = this.#verify(this.#queryMesh(request, signal, edge, isThorough), check)
+  #queryBoth<Value>(request: SourceRequest, check: Check<Value>, options: QueryOptions) {
+    const edge = this.#verify(this.#queryEdge(request, options.signal), check)
+    const mesh = this.#verify(this.#queryMesh(request, edge, options), check)
     return { edge, mesh }
   }
 
@@ -232,8 +221,7 @@ export class DhtQueries {
         : this.#dropUnexpected()
 
     const edge = this.#verify(this.#queryEdge(request, signal), check)
-    const writeToMesh = () =>
-      this.#verify(this.#queryMesh(request, signal, edge, NOT_THOROUGH), check)
+    const writeToMesh = () => this.#verify(this.#queryMesh(request, edge, { signal }), check)
 
     const isSmall = request.kind !== 'put' || request.record.length <= MESH_EAGER_WRITE_BYTES_MAX
     const eagerWrite = isSmall ? writeToMesh() : undefined
@@ -253,7 +241,7 @@ export class DhtQueries {
   /** Queries the edge, retrying if the refusal is temporary and the requested delay is short. */
   async #queryEdge(request: SourceRequest, signal: AbortSignal): Promise<DhtAnswer | undefined> {
     for (let attempt = 1; ; attempt++) {
-      const answer = await this.#edge.query(request, signal)
+      const answer = await this.#edge.query(request, { signal })
       if (answer?.kind !== 'refused' || !isTemporary(answer.reason)) {
         return answer
       }
@@ -272,18 +260,17 @@ export class DhtQueries {
    */
   async #queryMesh(
     request: SourceRequest,
-    signal: AbortSignal,
     edge: Promise<Verdict<unknown>>,
-    isThorough: boolean,
+    options: QueryOptions,
   ): Promise<DhtAnswer | undefined> {
-    const answer = await this.#mesh.query(request, signal, isThorough)
-    if (isThorough || answer === undefined || !isEmpty(answer)) {
+    const answer = await this.#mesh.query(request, options)
+    if (options.isThorough || answer === undefined || !isEmpty(answer)) {
       return answer
     }
 
     const { kind } = await edge
     const hasEdgeFailed = kind === 'unreachable' || kind === 'refused'
-    return hasEdgeFailed ? this.#mesh.query(request, signal, THOROUGH) : answer
+    return hasEdgeFailed ? this.#mesh.query(request, { ...options, isThorough: true }) : answer
   }
 
   /** Turns a source's answer into a verdict. It never rejects. */
@@ -301,7 +288,11 @@ export class DhtQueries {
         return NOTHING
       }
 
-      return answer.kind === 'refused' ? toRefusedVerdict(answer) : await check(answer)
+      if (answer.kind === 'refused') {
+        return { kind: 'refused', reason: answer.reason, error: refusedError(answer) }
+      }
+
+      return await check(answer)
     } catch (error) {
       return { kind: 'unreachable', error }
     }
@@ -336,12 +327,7 @@ export class DhtQueries {
 
   #dropInvalid(reason: DhtRefusal): Verdict<never> {
     this.#host.report.dropped(toDropReason(reason))
-
-    const options = reason === 'expired' ? { cause: reason, hint: EXPIRED_HINT } : { cause: reason }
-    return {
-      kind: 'invalid',
-      error: new WaypostError('unverified', `the answer failed verification: ${reason}`, options),
-    }
+    return { kind: 'invalid', error: invalidAnswerError(reason) }
   }
 }
 

@@ -1,7 +1,7 @@
 // Each version of a signed DHT record has a sequence number. This file stores the highest one that
 // this identity has seen for each key, so that names.ts can reject a rollback to an older version.
-// The most recent records themselves are cached only in memory. The numbers of our own records are
-// stored separately, so that reading many other records cannot evict them.
+// The numbers of our own records are stored separately, so that reading many other records cannot
+// evict them.
 //
 // The numbers are stored in pages with this layout, with sizes in bytes:
 //
@@ -13,8 +13,6 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import { bigU64 } from '../../protocol/dht/records/layout.ts'
-import { compareRecords } from '../../protocol/dht/records/precedence.ts'
-import { recordExpiryMs, type SignedRecord, type Verified } from '../../protocol/dht/types.ts'
 import type { Storage } from '../core/index.ts'
 import { withLock } from '../core/index.ts'
 
@@ -23,12 +21,6 @@ import { withLock } from '../core/index.ts'
  * entry is evicted. The store has sixteen pages for other peers' names, and sixteen for our own.
  */
 export const SEQUENCES_PER_PAGE_MAX = 256
-
-/**
- * Maximum number of recently seen records that are cached in memory (600 KB at most). A cached
- * record is returned if a lookup later finds an older version.
- */
-const SEEN_RECORDS_MAX = 64
 
 const PAGE = t.prefixed(1, t.list(t.record({ key: t.bytes(KEY_BYTES), sequence: bigU64 })))
 
@@ -39,7 +31,6 @@ export type SequenceOrigin = 'own' | 'seen'
 export class SequenceStore {
   readonly #storage: Storage
   readonly #pages = new Map<string, Promise<Page>>()
-  readonly #recentRecords = new BoundedMap<string, Verified<SignedRecord>>(SEEN_RECORDS_MAX)
   readonly #saving = new SerialQueue()
 
   constructor(storage: Storage) {
@@ -68,21 +59,6 @@ export class SequenceStore {
     }
 
     await this.#saving.run(() => this.#save(storageKey(origin, key), page))
-  }
-
-  /** Returns the cached record of this key, unless it has expired. */
-  getCached(key: Uint8Array, nowMs: number): Verified<SignedRecord> | undefined {
-    const known = this.#recentRecords.get(toBase64url(key))
-    return known !== undefined && recordExpiryMs(known) > nowMs ? known : undefined
-  }
-
-  /** Caches the record, unless a newer version is cached. Returns whichever is cached now. */
-  cacheIfNewer(record: Verified<SignedRecord>, nowMs: number): Verified<SignedRecord> {
-    const known = this.getCached(record.key, nowMs)
-    const newest = known !== undefined && compareRecords(known, record) > 0 ? known : record
-    this.#recentRecords.set(toBase64url(record.key), newest)
-
-    return newest
   }
 
   /** Reads a page only once. A failed read is not cached. */

@@ -1,6 +1,6 @@
 // queries.ts sends each DHT query to two sources: the edge, and the *mesh* of peers that store
 // records for each other. A *verdict* is the verified outcome of asking one of them. This file
-// chooses between the two verdicts of a query, and turns failures into errors.
+// chooses between the two verdicts of a query.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
@@ -24,12 +24,6 @@ export type Verdict<Value> =
  * version.
  */
 const EDGE_GRACE_MS = 1_000
-
-/** Refusals that are worth retrying. */
-const TEMPORARY_REFUSALS: readonly DhtRefusal[] = ['busy', 'internal', 'rate-limited']
-
-export const EXPIRED_HINT =
-  'Either the record has expired or is dated in the future, or the clock of this device is wrong.'
 
 export const NOTHING = { kind: 'nothing' } as const
 
@@ -87,33 +81,4 @@ export function unwrapVerdict<Value>(verdict: Verdict<Value>): Value | undefined
 
 export function isEmpty(answer: DhtAnswer): boolean {
   return answer.kind === 'nothing' || (answer.kind === 'providers' && answer.providers.length === 0)
-}
-
-export function isTemporary(reason: DhtRefusal): boolean {
-  return TEMPORARY_REFUSALS.includes(reason)
-}
-
-export function toRefusedVerdict({
-  reason,
-  retryAfterMs,
-}: Extract<DhtAnswer, { kind: 'refused' }>): Verdict<never> {
-  const options: { cause: DhtRefusal; retryAfterMs?: number; hint?: string } = { cause: reason }
-  if (retryAfterMs > 0) {
-    options.retryAfterMs = retryAfterMs
-  }
-
-  if (reason === 'expired') {
-    options.hint = EXPIRED_HINT
-  }
-
-  const message = `the DHT refused the request: ${reason}`
-  return { kind: 'refused', reason, error: new WaypostError(toErrorCode(reason), message, options) }
-}
-
-function toErrorCode(reason: DhtRefusal): WaypostError['code'] {
-  if (reason === 'quota' || reason === 'rate-limited') {
-    return reason
-  }
-
-  return isTemporary(reason) ? 'edge-unreachable' : 'not-allowed'
 }

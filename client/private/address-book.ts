@@ -58,21 +58,18 @@ const PREKEY_RETENTION_MS = MAIL_PREKEY_ROTATION_MS + ADDRESS_DAYS * DAY_MS + MA
 const CONTACTS_MAX = 1_000
 
 export class AddressBook {
-  /** Our own address. It is undefined until this user has a delivery hop. */
-  address: PrivateAddress | undefined
-  /** The key pairs of `state.prekeys`, with which we open messages. */
-  prekeys: readonly KemKeyPair[] = []
-  /** What we have stored. Like the fields above, it changes only through `update`. */
-  state: LocalState
-  readonly contacts = new BoundedMap<PeerId, PrivateAddress>(CONTACTS_MAX, (_, id) =>
-    this.forget(id),
-  )
   readonly #host: FeatureHost
   readonly #updating = new SerialQueue()
+  readonly #contacts = new BoundedMap<PeerId, PrivateAddress>(CONTACTS_MAX, (_, id) =>
+    this.forget(id),
+  )
+  #state: LocalState
+  #prekeys: readonly KemKeyPair[] = []
+  #address: PrivateAddress | undefined
 
   private constructor(host: FeatureHost, state: LocalState) {
     this.#host = host
-    this.state = state
+    this.#state = state
   }
 
   static async open(host: FeatureHost): Promise<AddressBook> {
@@ -92,12 +89,31 @@ export class AddressBook {
     for (const [, bytes] of await storage.list(CONTACT_PREFIX)) {
       const contact = tryDecodeAddress(bytes)
       if (contact !== undefined) {
-        book.contacts.set(contact.id, contact)
+        book.#contacts.set(contact.id, contact)
       }
     }
 
     await book.update(Date.now())
     return book
+  }
+
+  /** Our own address. It is undefined until this user has a delivery hop. */
+  get address(): PrivateAddress | undefined {
+    return this.#address
+  }
+
+  /** The key pairs with which we open messages, newest first. */
+  get prekeys(): readonly KemKeyPair[] {
+    return this.#prekeys
+  }
+
+  /** What we have stored about ourselves. */
+  get state(): LocalState {
+    return this.#state
+  }
+
+  get contacts(): ReadonlyMap<PeerId, PrivateAddress> {
+    return this.#contacts
   }
 
   /**
@@ -110,18 +126,18 @@ export class AddressBook {
 
   async #update(nowMs: number, changes: AddressChanges): Promise<void> {
     const { suite } = this.#host
-    const { delivery = this.address?.delivery, ranking = this.state.ranking, renew } = changes
+    const { delivery = this.#address?.delivery, ranking = this.#state.ranking, renew } = changes
 
     // All addresses have the same lifetime, so comparing their expiries compares their ages.
     const endSeconds = Math.floor((nowMs + ADDRESS_DAYS * DAY_MS) / 1_000)
-    const isFirstUpdate = this.prekeys.length === 0
-    const isADayOld = endSeconds - this.state.endSeconds > DAY_MS / 1_000
+    const isFirstUpdate = this.#prekeys.length === 0
+    const isADayOld = endSeconds - this.#state.endSeconds > DAY_MS / 1_000
     const shouldRefreshPrekeys = isFirstUpdate || isADayOld
 
-    const needsAddress = shouldRefreshPrekeys || renew || delivery !== this.address?.delivery
+    const needsAddress = shouldRefreshPrekeys || renew || delivery !== this.#address?.delivery
     if (!needsAddress) {
-      if (ranking !== this.state.ranking) {
-        await this.#saveState({ ...this.state, prekeys: this.#retainedPrekeys(nowMs), ranking })
+      if (ranking !== this.#state.ranking) {
+        await this.#saveState({ ...this.#state, prekeys: this.#retainedPrekeys(nowMs), ranking })
       }
       return
     }
@@ -133,39 +149,39 @@ export class AddressBook {
     }
 
     await this.#saveState({
-      salt: this.state.salt,
-      accessKey: renew ? suite.random(SIZES.hash) : this.state.accessKey,
+      salt: this.#state.salt,
+      accessKey: renew ? suite.random(SIZES.hash) : this.#state.accessKey,
       prekeys,
       ranking,
       // Contacts recognize the newer of two addresses by its later expiry, so the expiry must
       // increase even if we issue two addresses within a second.
-      endSeconds: Math.max(endSeconds, this.state.endSeconds + 1),
+      endSeconds: Math.max(endSeconds, this.#state.endSeconds + 1),
     })
 
     if (shouldRefreshPrekeys) {
-      this.prekeys = await Promise.all(prekeys.map(({ seed }) => suite.kem.keyPair(seed)))
+      this.#prekeys = await Promise.all(prekeys.map(({ seed }) => suite.kem.keyPair(seed)))
     }
 
     if (delivery !== undefined) {
-      this.address = await this.#createAddress(delivery)
+      this.#address = await this.#createAddress(delivery)
     }
   }
 
   /** Leaves out the prekeys that nobody can use any more. */
   #retainedPrekeys(nowMs: number): StoredPrekey[] {
-    return this.state.prekeys.filter(({ madeAtMs }) => nowMs - madeAtMs < PREKEY_RETENTION_MS)
+    return this.#state.prekeys.filter(({ madeAtMs }) => nowMs - madeAtMs < PREKEY_RETENTION_MS)
   }
 
   async #saveState(state: LocalState): Promise<void> {
     await this.#host.storage.commit(new Map([[STATE_KEY, encodeCbor([state], 'state')]]))
-    this.state = state
+    this.#state = state
   }
 
   async #createAddress(delivery: PeerId): Promise<PrivateAddress> {
     const { suite, self } = this.#host
-    const { salt, accessKey, endSeconds } = this.state
+    const { salt, accessKey, endSeconds } = this.#state
     const mailbox = await privateMailboxId(suite.hash, self.bytes, salt)
-    const prekey = (this.prekeys[0] as KemKeyPair).publicKey
+    const prekey = (this.#prekeys[0] as KemKeyPair).publicKey
 
     return { id: self.id, mailbox, accessKey, delivery, prekey, endSeconds }
   }
@@ -175,13 +191,13 @@ export class AddressBook {
    * over an authenticated link.
    */
   remember(address: PrivateAddress): void {
-    const known = this.contacts.get(address.id)
+    const known = this.#contacts.get(address.id)
     const newest = this.newest(address)
 
     // Store a copy, because the address refers to the bytes of the whole envelope in which it
     // arrived.
     const bytes = encodeAddress(newest)
-    this.contacts.set(address.id, tryDecodeAddress(bytes) as PrivateAddress)
+    this.#contacts.set(address.id, tryDecodeAddress(bytes) as PrivateAddress)
 
     if (newest !== known) {
       this.#storeContact(address.id, bytes)
@@ -189,13 +205,13 @@ export class AddressBook {
   }
 
   forget(id: PeerId): void {
-    this.contacts.delete(id)
+    this.#contacts.delete(id)
     this.#storeContact(id, undefined)
   }
 
   /** Returns the newest known address of the same mailbox, which may be the given one. */
   newest(address: PrivateAddress): PrivateAddress {
-    const known = address.id === this.address?.id ? this.address : this.contacts.get(address.id)
+    const known = address.id === this.#address?.id ? this.#address : this.#contacts.get(address.id)
     const isKnownNewer =
       known?.mailbox === address.mailbox && known.endSeconds >= address.endSeconds
 

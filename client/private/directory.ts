@@ -12,15 +12,24 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type HopKey, readHopRecord } from '../../protocol/private/crypto/hop-record.ts'
-import { type HopList, hopsIn, LAYERS, type ListedHop } from '../../protocol/private/directory.ts'
+import {
+  type Hop,
+  type HopList,
+  hopsIn,
+  LAYERS,
+  type ListedHop,
+} from '../../protocol/private/directory.ts'
 import { LAYER_HOPS_MAX, POLL_TICKS, WARM_UP_TICKS } from '../../protocol/private/limits.ts'
 import { type FeatureHost, nowMs } from '../core/index.ts'
 import { watchClock } from '../core/internals.ts'
 import { EdgeClock } from './edge-clock.ts'
 import { requestEdge } from './requests.ts'
 
-export interface KeyedHop extends ListedHop {
+interface KeyedHop extends Hop {
+  /** The verified keys from the hop's records. */
   readonly keys: readonly HopKey[]
+  /** When the hop published those records, or undefined if we lack them. */
+  readonly recordsAtMs: number | undefined
 }
 
 /** One version of the hop list, with the tick at which all users switch to it. */
@@ -30,11 +39,16 @@ interface ListVersion {
   readonly digest: Uint8Array
 }
 
+interface ListResponse {
+  readonly list: HopList
+  readonly requestedAtMs: number
+}
+
 const OPEN_RETRY_MS = 1_000
 /** A hop has one key for the current period, and possibly another for the next. */
 const RECORDS_MAX = 2
-/** The `recordsAtMs` of a hop whose records we lack. It matches no time that the edge reports. */
-const RECORDS_MISSING = -1
+/** Asking for the records since this time returns all of them. */
+const BEGINNING_MS = 0
 /** The shortest tick that an edge may be configured with. */
 const TICK_MS_MIN = 100
 /** How many versions of the list we remember besides the newest. */
@@ -42,67 +56,58 @@ const OLD_VERSIONS_MAX = 3
 
 export class Directory {
   readonly clock: EdgeClock
-  /** How many ticks a hop's key is valid. Set by the first response. */
-  keyTicks = 0
-  /** The newest list. Hops use it to set up their links before users start routing by it. */
-  hops: readonly KeyedHop[] = []
-  /**
-   * Senders are anonymous, so the list also tells them which messages have reached a mailbox. Each
-   * response calls this with their ids. user.ts sets it.
-   */
-  onStored: (ids: readonly string[]) => void = () => {}
+  /** How many ticks a hop's key is valid. */
+  readonly keyTicks: number
   readonly #host: FeatureHost
   readonly #closed: AbortSignal
+  #hops: readonly KeyedHop[] = []
   #versions: readonly ListVersion[] = []
-  /**
-   * The time of the last snapshot that we read, which lets the edge omit the records that we
-   * already have. 0 requests all records.
-   */
-  #sinceMs = 0
+  /** The time of the last snapshot that we read. The edge omits the records from before it. */
+  #sinceMs = BEGINNING_MS
   #answeredAtMs = 0
+  readonly #storedHandlers: ((ids: readonly string[]) => void)[] = []
 
-  private constructor(host: FeatureHost, closed: AbortSignal) {
+  /** The edge's first response fixes the length of a tick and the lifetime of keys. */
+  private constructor(host: FeatureHost, closed: AbortSignal, { tickMs, keyTicks }: HopList) {
     this.#host = host
     this.#closed = closed
-    this.clock = new EdgeClock(host, closed)
+    this.clock = new EdgeClock(host, closed, tickMs)
+    this.keyTicks = keyTicks
   }
 
   /**
    * Loads the directory, retrying until the edge either returns the list or refuses the request.
    */
   static async open(host: FeatureHost, closed: AbortSignal): Promise<Directory> {
-    const directory = new Directory(host, closed)
-    while (!directory.#isLoaded) {
-      await directory.#poll().catch((error: unknown) => {
-        const isRefusal =
-          error instanceof WaypostError && !['edge-unreachable', 'quota'].includes(error.code)
-        if (closed.aborted || isRefusal) {
+    while (true) {
+      try {
+        const response = await fetchList(host, BEGINNING_MS, closed)
+        const directory = new Directory(host, closed, response.list)
+        await directory.#applyList(response)
+        directory.#startPolling()
+
+        return directory
+      } catch (error) {
+        if (closed.aborted || isRefusal(error)) {
           throw error
         }
 
-        return sleep(OPEN_RETRY_MS)
-      })
+        await sleep(OPEN_RETRY_MS)
+      }
     }
-
-    directory.clock.every(POLL_TICKS, () => directory.#poll(), { afterTicks: POLL_TICKS })
-
-    // Read the edge's time again, because the monotonic clock may have stopped while the device
-    // slept. If this read fails, the next poll corrects the clock.
-    const stopWatching = watchClock(
-      () => void directory.#poll().catch(host.report.failure('reading the directory')),
-    )
-
-    if (closed.aborted) {
-      stopWatching()
-    } else {
-      closed.addEventListener('abort', stopWatching)
-    }
-
-    return directory
   }
 
-  get #isLoaded(): boolean {
-    return this.clock.tickMs !== 0
+  /** The newest list. Hops use it to set up their links before users start routing by it. */
+  get hops(): readonly Hop[] {
+    return this.#hops
+  }
+
+  /**
+   * Senders are anonymous, so the list also tells them which messages have reached a mailbox. Calls
+   * the handler with the ids of those messages after each poll.
+   */
+  onStored(handler: (ids: readonly string[]) => void): void {
+    this.#storedHandlers.push(handler)
   }
 
   /** False if the edge has not answered for more than one polling interval. */
@@ -117,7 +122,7 @@ export class Directory {
   }
 
   /** Returns the hops that every user's copy of the directory lists in this tick. */
-  usableHops(tick = this.clock.tick): readonly KeyedHop[] {
+  usableHops(tick = this.clock.tick): readonly Hop[] {
     return this.#versionAt(tick).hops.filter(({ id }) => this.findKey(id, tick) !== undefined)
   }
 
@@ -133,10 +138,28 @@ export class Directory {
     )
   }
 
-  async #poll(): Promise<void> {
-    const requestedAtMs = nowMs()
-    const list = await requestEdge<HopList>(this.#host, `hops?since=${this.#sinceMs}`, this.#closed)
+  #startPolling(): void {
+    this.clock.every(POLL_TICKS, () => this.#poll(), { afterTicks: POLL_TICKS })
 
+    // Read the edge's time again, because the monotonic clock may have stopped while the device
+    // slept. If this read fails, the next poll corrects the clock.
+    const stopWatching = watchClock(
+      () => void this.#poll().catch(this.#host.report.failure('reading the directory')),
+    )
+
+    if (this.#closed.aborted) {
+      stopWatching()
+    } else {
+      this.#closed.addEventListener('abort', stopWatching)
+    }
+  }
+
+  async #poll(): Promise<void> {
+    const response = await fetchList(this.#host, this.#sinceMs, this.#closed)
+    await this.#applyList(response)
+  }
+
+  async #applyList({ list, requestedAtMs }: ListResponse): Promise<void> {
     if (!this.#hasValidTimes(list)) {
       throw new RangeError('the edge returned an invalid list of hops')
     }
@@ -148,12 +171,13 @@ export class Directory {
     // we request all records next time.
     const listed = validHops(list)
     const lacksRecords = listed.some((hop) => hop.records.length === 0 && !this.#findKnown(hop))
-    this.#sinceMs = lacksRecords ? 0 : list.frozenAtMs
+    this.#sinceMs = lacksRecords ? BEGINNING_MS : list.frozenAtMs
 
-    this.hops = await Promise.all(listed.map((hop) => this.#resolveKeys(hop)))
+    const hops = await Promise.all(listed.map((hop) => this.#resolveKeys(hop)))
+    this.#hops = hops
 
-    const { hops } = this
     const digest = await this.#host.suite.hash.sha256(...digestInput(hops, list.keyTicks))
+
     // Everyone derives the same tick from the list, so all users switch to it at the same moment.
     // That is a little after the start of the polling interval in which the snapshot was taken.
     const pollNumber = Math.floor(list.frozenAtMs / list.tickMs / POLL_TICKS)
@@ -161,40 +185,50 @@ export class Directory {
     const version = { fromTick: snapshotTick + WARM_UP_TICKS, hops, digest }
     this.#versions = [...this.#versions.slice(-OLD_VERSIONS_MAX), version]
 
-    this.clock.tickMs = list.tickMs
-    this.keyTicks = list.keyTicks
-    this.onStored(list.stored)
+    for (const handler of this.#storedHandlers) {
+      handler(list.stored)
+    }
   }
 
   #hasValidTimes({ tickMs, keyTicks, atMs }: HopList): boolean {
-    // Neither the tick length nor the key lifetime may change after the first response.
-    const isUnchanged =
-      !this.#isLoaded || (tickMs === this.clock.tickMs && keyTicks === this.keyTicks)
+    const isUnchanged = tickMs === this.clock.tickMs && keyTicks === this.keyTicks
     return isUnchanged && tickMs >= TICK_MS_MIN && keyTicks >= 1 && Number.isSafeInteger(atMs)
   }
 
   /** Returns our copy of a hop, unless its records have changed since. */
   #findKnown(hop: Pick<ListedHop, 'id' | 'recordsAtMs'>): KeyedHop | undefined {
-    return this.hops.find(({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs)
+    return this.#hops.find(
+      ({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs,
+    )
   }
 
   /** Verifies a hop's records, or reuses the keys that we have if the edge has omitted them. */
   async #resolveKeys({ records, ...hop }: ListedHop): Promise<KeyedHop> {
     if (records.length === 0) {
       const known = this.#findKnown(hop)
-      return {
-        ...hop,
-        records,
-        recordsAtMs: known?.recordsAtMs ?? RECORDS_MISSING,
-        keys: known?.keys ?? [],
-      }
+      return { ...hop, recordsAtMs: known?.recordsAtMs, keys: known?.keys ?? [] }
     }
 
     const readKey = (record: string) =>
       readHopRecord(this.#host.suite, hop.id, fromBase64url(record) ?? new Uint8Array())
     const keys = await Promise.all(records.slice(0, RECORDS_MAX).map(readKey))
-    return { ...hop, records: [], keys: keys.filter((key) => key !== undefined) }
+    return { ...hop, keys: keys.filter((key) => key !== undefined) }
   }
+}
+
+async function fetchList(
+  host: FeatureHost,
+  sinceMs: number,
+  signal: AbortSignal,
+): Promise<ListResponse> {
+  const requestedAtMs = nowMs()
+  const list = await requestEdge<HopList>(host, `hops?since=${sinceMs}`, signal)
+  return { list, requestedAtMs }
+}
+
+/** Returns true if the edge has refused us, so that asking again would not help. */
+function isRefusal(error: unknown): boolean {
+  return error instanceof WaypostError && !['edge-unreachable', 'quota'].includes(error.code)
 }
 
 /** Leaves out invalid ids, repeated hops, and the hops beyond the size limit of their layer. */

@@ -6,8 +6,7 @@ import { type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
 import type { Time } from '../core/internals.ts'
 
 export class EdgeClock {
-  /** The length of a tick. It is 0 until directory.ts sets it from the edge's response. */
-  tickMs = 0
+  readonly tickMs: number
   readonly #host: FeatureHost
   readonly #closed: AbortSignal
   /** How far the edge's clock is ahead of ours. */
@@ -19,7 +18,8 @@ export class EdgeClock {
     setAlarm: (atMs, ring) => ({ atMs, cancel: setAlarm(atMs - this.#aheadMs, ring).cancel }),
   }
 
-  constructor(host: FeatureHost, closed: AbortSignal) {
+  constructor(host: FeatureHost, closed: AbortSignal, tickMs: number) {
+    this.tickMs = tickMs
     this.#host = host
     this.#closed = closed
   }

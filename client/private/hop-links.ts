@@ -6,6 +6,7 @@
 // receive them. A route has one hop from each of three layers: entry, middle and delivery. A client
 // can have both roles, so user.ts and hop.ts each call `setWantedHops`.
 
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeRouteFrame, type RouteFrame } from '../../protocol/private/frames.ts'
 import { type Endpoint, type FeatureHost, type Meeting, meet } from '../core/index.ts'
@@ -23,12 +24,11 @@ interface HopRoom {
 }
 
 export class HopLinks {
-  /** Set by user.ts, and called when a hop has left its room. */
-  onHopLeft: (hop: PeerId) => void = () => {}
   readonly #host: FeatureHost
   readonly #closed: AbortSignal
   readonly #rooms = new Map<PeerId, HopRoom>()
   readonly #hopsByRole = { user: [] as readonly PeerId[], hop: [] as readonly PeerId[] }
+  readonly #hopLeftHandlers: ((hop: PeerId) => void)[] = []
 
   constructor(host: FeatureHost, closed: AbortSignal) {
     this.#host = host
@@ -60,6 +60,11 @@ export class HopLinks {
     }
   }
 
+  /** Calls the handler when a hop has left its room. */
+  onHopLeft(handler: (hop: PeerId) => void): void {
+    this.#hopLeftHandlers.push(handler)
+  }
+
   canReach(hop: PeerId): boolean {
     const endpoint = this.#rooms.get(hop)?.endpoint
     return endpoint !== undefined && getLinks(this.#host).find(endpoint)?.isReachable === true
@@ -70,8 +75,8 @@ export class HopLinks {
   }
 
   /**
-   * Sends a frame, and ignores a failure. Hops forward on a fixed schedule of *ticks*, so a frame
-   * that we sent again would arrive too late.
+   * Sends a frame without retrying. Hops forward on a fixed schedule of *ticks*, so a frame that we
+   * sent again would arrive too late.
    */
   send(to: PeerId, frame: RouteFrame): void {
     if (this.#closed.aborted) {
@@ -84,7 +89,15 @@ export class HopLinks {
 
     this.#host.peers
       .send(endpoint ?? to, encodeRouteFrame(frame), { priority: 'high' })
-      .catch(() => {})
+      .catch((error: unknown) => this.#onSendFailed(error))
+  }
+
+  #onSendFailed(error: unknown): void {
+    // It is normal to send to a hop before its link is up, or to a user that has just left.
+    const isUnreachable = error instanceof WaypostError && error.code === 'peer-unreachable'
+    if (!isUnreachable) {
+      this.#host.report.failure('sending a frame')(error)
+    }
   }
 
   #connect({ room, endpoint }: HopRoom): void {
@@ -127,7 +140,9 @@ export class HopLinks {
       },
       memberLeft: ({ connectionId }) => {
         if (connectionId === hopRoom.endpoint?.connectionId && !hopRoom.isInterrupted) {
-          this.onHopLeft(hop)
+          for (const handler of this.#hopLeftHandlers) {
+            handler(hop)
+          }
         }
       },
       closed: () => void this.#rooms.delete(hop),

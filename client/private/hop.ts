@@ -14,7 +14,7 @@ import { openBox } from '../../protocol/private/crypto/boxes.ts'
 import { signHopRecord } from '../../protocol/private/crypto/hop-record.ts'
 import { privateMailboxId } from '../../protocol/private/crypto/mailbox-id.ts'
 import { hopsIn, LAYERS, type Layer } from '../../protocol/private/directory.ts'
-import type { RouteFrame } from '../../protocol/private/frames.ts'
+import type { Cell, RouteFrame } from '../../protocol/private/frames.ts'
 import { type HopEffect, type HopInput, HopMachine } from '../../protocol/private/hop/machine.ts'
 import { HOP_USERS_MAX, OLD_KEY_TICKS, POLL_TICKS } from '../../protocol/private/limits.ts'
 import { MachineRunner } from '../core/index.ts'
@@ -22,15 +22,20 @@ import { isServer } from '../core/internals.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
 import { requestEdge } from './requests.ts'
 
+/** The layer that the directory has assigned to this hop, and the machine that serves it. */
+interface Assignment {
+  readonly layer: Layer
+  readonly machine: HopMachine
+  readonly runner: MachineRunner<HopInput, HopEffect>
+}
+
 export class RunningHop {
-  /** Undefined while the directory has no free slot for this hop. */
-  layer: Layer | undefined
   readonly #context: RoutesContext
   readonly #wantedLayer: Layer | undefined
   /** The hop's keys by period. They are never written to storage. */
   readonly #keys = new Map<number, { readonly pair: KemKeyPair; readonly record: string }>()
-  #machine: HopMachine | undefined
-  #runner: MachineRunner<HopInput, HopEffect> | undefined
+  /** Undefined while the directory has no free slot for this hop. */
+  #assignment: Assignment | undefined
 
   constructor(context: RoutesContext, wantedLayer: Layer | undefined) {
     this.#context = context
@@ -52,15 +57,19 @@ export class RunningHop {
     })
   }
 
+  get layer(): Layer | undefined {
+    return this.#assignment?.layer
+  }
+
   async receive(from: PeerId, frame: RouteFrame): Promise<void> {
     if (frame.kind === 'cell') {
-      this.#runner?.dispatch({ kind: 'cell', from, cell: frame })
+      this.#assignment?.runner.dispatch({ kind: 'cell', from, cell: frame })
     } else if (frame.kind === 'end') {
-      this.#runner?.dispatch({ ...frame, from })
+      this.#assignment?.runner.dispatch({ ...frame, from })
     } else if (frame.kind === 'hello') {
       const { hash } = this.#context.host.suite
       const mailbox = await privateMailboxId(hash, parsePeerId(from), frame.salt)
-      this.#runner?.dispatch({ kind: 'hello', from, mailbox })
+      this.#assignment?.runner.dispatch({ kind: 'hello', from, mailbox })
     }
   }
 
@@ -70,7 +79,7 @@ export class RunningHop {
     const records = await this.#rotateKeys()
     const registration = {
       layer: this.#wantedLayer ?? this.layer,
-      users: this.#machine?.users ?? 0,
+      users: this.#assignment?.machine.users ?? 0,
       records,
     }
 
@@ -130,16 +139,14 @@ export class RunningHop {
   /** Replaces the machine with one for this layer. Without a layer, the hop stops. */
   #switchLayer(layer: Layer | undefined): void {
     const { clock, directory, links } = this.#context
-    this.#runner?.stop()
-    this.layer = layer
+    this.#assignment?.runner.stop()
+    this.#assignment = undefined
 
     if (layer === undefined) {
-      this.#machine = undefined
-      this.#runner = undefined
       return
     }
 
-    this.#machine = new HopMachine({
+    const machine = new HopMachine({
       layer,
       tickMs: clock.tickMs,
       usersMax: isServer() ? HOP_USERS_MAX.server : HOP_USERS_MAX.browser,
@@ -149,29 +156,21 @@ export class RunningHop {
       nextHops: () => this.#nextHops().filter((hop) => links.canReach(hop)),
     })
 
-    const perform = (effect: HopEffect) => void this.#perform(effect)
-    this.#runner = new MachineRunner(this.#machine, perform, clock.time)
-    this.#runner.dispatch({ kind: 'wake' })
+    const perform = (effect: HopEffect) => this.#perform(effect)
+    const runner = new MachineRunner<HopInput, HopEffect>(machine, perform, clock.time)
+    this.#assignment = { layer, machine, runner }
+    runner.dispatch({ kind: 'wake' })
   }
 
-  async #perform(effect: HopEffect): Promise<void> {
-    const { host, directory, links, closed } = this.#context
+  #perform(effect: HopEffect): void {
+    const { host, links, closed } = this.#context
     switch (effect.kind) {
       case 'send':
         return links.send(effect.to, effect.frame)
 
-      case 'open': {
-        // Removes our layer of the cell's encryption.
-        const { tick } = effect.cell
-        const key = this.#keys.get(Math.floor(tick / directory.keyTicks))
-        const { layer } = this
-        const canOpen = key !== undefined && layer !== undefined
-        const content = canOpen
-          ? await openBox(host.suite, key.pair, layer, effect.cell)
-          : undefined
-
-        return this.#runner?.dispatch({ kind: 'opened', tick, content })
-      }
+      case 'open':
+        this.#openCell(effect.cell).catch(host.report.failure('opening a cell'))
+        return
 
       case 'put':
         // A delivery hop stores a message in its recipient's mailbox. We do not retry, because the
@@ -184,5 +183,16 @@ export class RunningHop {
       case 'drop':
         return host.report.dropped(effect.reason)
     }
+  }
+
+  /** Removes our layer of the cell's encryption, and passes the result to the machine. */
+  async #openCell(cell: Cell): Promise<void> {
+    const { host, directory } = this.#context
+    const { layer } = this
+    const key = this.#keys.get(Math.floor(cell.tick / directory.keyTicks))
+
+    const canOpen = key !== undefined && layer !== undefined
+    const content = canOpen ? await openBox(host.suite, key.pair, layer, cell) : undefined
+    this.#assignment?.runner.dispatch({ kind: 'opened', tick: cell.tick, content })
   }
 }

@@ -41,8 +41,6 @@ const RECEIVED_MAX = 4_096
 const AGE_MAX_MS = MAIL_TTL_MS + DAY_MS
 
 export class Inbox {
-  /** The key that senders need to write to our mailbox, as we last set it at the edge. */
-  accessKey: Uint8Array | undefined
   readonly #context: RoutesContext
   readonly #received: ReceivedMessages
   readonly #listener: InboxListener
@@ -51,6 +49,8 @@ export class Inbox {
   /** The envelopes that we are done with, and that the next request deletes from the mailbox. */
   readonly #deletableIds: string[] = []
   #cursor: string | undefined
+  /** The key that senders need to write to our mailbox, as we last set it at the edge. */
+  #accessKey: Uint8Array | undefined
 
   constructor(context: RoutesContext, received: ReceivedMessages, listener: InboxListener) {
     this.#context = context
@@ -65,6 +65,11 @@ export class Inbox {
     // The oldest ids come first, because they are evicted first.
     entries.sort((a, b) => a.sentAtMs - b.sentAtMs)
     return new Map(entries.map(({ key, sentAtMs }) => [key, sentAtMs]))
+  }
+
+  /** Returns true once our mailbox at the edge accepts this access key. */
+  isAccessKeySet(accessKey: Uint8Array): boolean {
+    return accessKey === this.#accessKey
   }
 
   /** Decrypts and verifies an envelope. If that fails, it counts a drop and returns undefined. */
@@ -154,11 +159,11 @@ export class Inbox {
     const { host, closed } = this.#context
     const { salt, accessKey } = this.#context.book.state
     const handled = this.#deletableIds.slice(0, MAILBOX_DELETES_MAX)
-    const newKey = accessKey === this.accessKey ? undefined : toBase64url(accessKey)
+    const newKey = this.isAccessKeySet(accessKey) ? undefined : toBase64url(accessKey)
     const request = { salt: toBase64url(salt), accessKey: newKey, cursor: this.#cursor, handled }
 
     const page = await requestEdge<MailboxPage>(host, 'mailbox', closed, request)
-    this.accessKey = accessKey
+    this.#accessKey = accessKey
     this.#cursor = page.cursor
     this.#deletableIds.splice(0, handled.length)
 
@@ -177,7 +182,7 @@ export class Inbox {
 
   /** Called when the client switches to another edge, which has a separate mailbox. */
   onEdgeMoved(): void {
-    this.accessKey = undefined
+    this.#accessKey = undefined
     this.#cursor = undefined
   }
 }

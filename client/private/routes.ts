@@ -6,7 +6,6 @@
 // route leads from the sender through its *entry hop*, a middle hop, and the recipient's *delivery
 // hop*. Our *address* tells senders which delivery hop and mailbox to use.
 
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../protocol/core/base/names.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -92,7 +91,7 @@ export class Routes {
   status: PrivateRoutes['status'] = () => {
     const { directory, closed } = this.#context
     const hops = directory.usableHops()
-    const isReady = this.#user.machine.isReady && !closed.aborted
+    const isReady = this.#user.isReady && !closed.aborted
 
     return { isReady, hops: hops.length, users: takeCensus(hops).users, layer: this.#hop?.layer }
   }
@@ -108,7 +107,7 @@ export class Routes {
       }
 
       // An address is usable once we have a delivery hop, and our mailbox accepts its access key.
-      while (book.address === undefined || book.address.accessKey !== this.#inbox.accessKey) {
+      while (book.address === undefined || !this.#inbox.isAccessKeySet(book.address.accessKey)) {
         await this.#nextAddressUpdate.promise
       }
 
@@ -130,13 +129,13 @@ export class Routes {
     }
 
     if (frame.kind === 'status') {
-      return this.#user.runner.dispatch({ ...frame, from })
+      return this.#user.onEntryStatus(from, frame)
     }
 
     // Our delivery hop may itself be a user that has chosen us as its entry hop. We can tell its
     // two kinds of cell apart, because a cell that it sends as a user has a `next` hop, and a cell
     // that it delivers to us has none.
-    const isFromDeliveryHop = from === this.#user.machine.hopAt('delivery')
+    const isFromDeliveryHop = from === this.#user.deliveryHop
     if (frame.kind === 'cell' && frame.next === undefined && isFromDeliveryHop) {
       this.#receiveDeliveredCell(from, frame).catch(
         this.#context.host.report.failure('receiving a cell'),
@@ -144,25 +143,23 @@ export class Routes {
       return
     }
 
-    void this.#hop?.receive(from, frame)
+    this.#hop?.receive(from, frame).catch(this.#context.host.report.failure('acting as a hop'))
   }
 
   async #receiveDeliveredCell(from: PeerId, { box }: Cell): Promise<void> {
     const envelope = box.subarray(0, PRIVATE_ENVELOPE_BYTES)
-    const { runner, loopId } = this.#user
-
     if (isCover(envelope)) {
-      return runner.dispatch({ kind: 'cell', from, content: 'cover' })
+      return this.#user.onCellDelivered(from, 'cover')
     }
 
     const body = await this.#inbox.open(envelope)
+
     // A loop is a cell that we sent to ourselves to test the route.
-    if (body?.kind === 'loop' && equalBytes(body.id, loopId)) {
-      const sentTick = body.sentAtMs / this.#context.clock.tickMs
-      return runner.dispatch({ kind: 'loop', from, sentTick })
+    if (body !== undefined && this.#user.isOwnLoop(body)) {
+      return this.#user.onLoopReturned(from, body)
     }
 
-    runner.dispatch({ kind: 'cell', from, content: 'envelope' })
+    this.#user.onCellDelivered(from, 'envelope')
 
     if (body !== undefined) {
       await this.#inbox.receive(body, 'relay')
@@ -212,14 +209,13 @@ export class Routes {
 
   async #updateAddress(): Promise<void> {
     const { host, clock, book } = this.#context
-    const { machine } = this.#user
 
     // Our address includes the access key to our mailbox. If a contact has been blocked, we replace
     // that key, so that the contact can no longer leave messages there.
     const blocked = [...book.contacts.keys()].filter(host.peers.isBlocked)
     const changes = {
-      delivery: machine.hopAt('delivery'),
-      ranking: machine.choice.ranking,
+      delivery: this.#user.deliveryHop,
+      ranking: this.#user.ranking,
       renew: blocked.length > 0,
     }
 

@@ -30,7 +30,7 @@ import {
 } from '../../protocol/private/crypto/envelope.ts'
 import { storedId } from '../../protocol/private/crypto/mailbox-id.ts'
 import { HOPS_MIN, takeCensus } from '../../protocol/private/directory.ts'
-import { MAILBOX_SALT_BYTES } from '../../protocol/private/frames.ts'
+import { type EntryStatus, MAILBOX_SALT_BYTES } from '../../protocol/private/frames.ts'
 import {
   PRIVATE_OUTBOX_MAX,
   RETRY_TICKS,
@@ -62,13 +62,13 @@ interface OutboxItem extends Outgoing {
 }
 
 export class RunningUser {
-  readonly machine: SenderMachine<OutboxItem>
-  readonly runner: MachineRunner<SenderInput<OutboxItem>, SenderEffect<OutboxItem>>
+  readonly #machine: SenderMachine<OutboxItem>
+  readonly #runner: MachineRunner<SenderInput<OutboxItem>, SenderEffect<OutboxItem>>
   /**
    * A secret that marks the loop cells that we send to ourselves, so that nobody else can forge
    * one.
    */
-  readonly loopId: Uint8Array
+  readonly #loopId: Uint8Array
   readonly #context: RoutesContext
   readonly #trustedHops: readonly PeerId[]
   readonly #messages = new Set<OutboxItem>()
@@ -78,8 +78,8 @@ export class RunningUser {
     const { host, clock, directory, links, closed, book } = context
     this.#context = context
     this.#trustedHops = trusted
-    this.loopId = host.suite.random(BODY_ID_BYTES)
-    this.machine = new SenderMachine({
+    this.#loopId = host.suite.random(BODY_ID_BYTES)
+    this.#machine = new SenderMachine({
       self: host.self.id,
       tickMs: clock.tickMs,
       random: secureRandom,
@@ -90,20 +90,25 @@ export class RunningUser {
       isOnline: (hop) => directory.isFresh && !links.isInterrupted(hop),
     })
 
-    this.runner = new MachineRunner(this.machine, (effect) => this.#perform(effect), clock.time)
-    links.onHopLeft = (hop) => this.runner.dispatch({ kind: 'hopLeft', hop })
-    // A mailbox cannot send us a receipt, because it does not know who we are. Instead, the list of
-    // hops that every client polls includes the ids of the envelopes that have been stored.
-    directory.onStored = (ids) => {
-      for (const { storedIds, resolve } of this.#messages) {
-        if (storedIds.some((id) => ids.includes(id))) {
-          resolve?.('mailbox')
-        }
-      }
-    }
+    this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect), clock.time)
+    links.onHopLeft((hop) => this.#runner.dispatch({ kind: 'hopLeft', hop }))
+    directory.onStored((ids) => this.#onStored(ids))
+    closed.addEventListener('abort', () => this.#runner.stop())
+    this.#runner.dispatch({ kind: 'wake' })
+  }
 
-    closed.addEventListener('abort', () => this.runner.stop())
-    this.runner.dispatch({ kind: 'wake' })
+  /** True if our route can carry messages. */
+  get isReady(): boolean {
+    return this.#machine.isReady
+  }
+
+  get deliveryHop(): PeerId | undefined {
+    return this.#machine.hopAt('delivery')
+  }
+
+  /** Our order of preference among hops. */
+  get ranking(): readonly PeerId[] {
+    return this.#machine.ranking
   }
 
   async send(
@@ -128,7 +133,7 @@ export class RunningUser {
       return await within('send', { timeoutMs, signal, closed, timeoutError }, () => promise)
     } finally {
       this.#messages.delete(item)
-      this.runner.dispatch({ kind: 'remove', item })
+      this.#runner.dispatch({ kind: 'remove', item })
     }
   }
 
@@ -154,6 +159,35 @@ export class RunningUser {
     }
   }
 
+  onEntryStatus(from: PeerId, status: EntryStatus): void {
+    this.#runner.dispatch({ ...status, from })
+  }
+
+  isOwnLoop({ kind, id }: EnvelopeBody): boolean {
+    return kind === 'loop' && equalBytes(id, this.#loopId)
+  }
+
+  onLoopReturned(from: PeerId, { sentAtMs }: EnvelopeBody): void {
+    this.#runner.dispatch({ kind: 'loop', from, sentTick: sentAtMs / this.#context.clock.tickMs })
+  }
+
+  /** Called for each cell from our delivery hop, other than our own loops. */
+  onCellDelivered(from: PeerId, content: 'cover' | 'envelope'): void {
+    this.#runner.dispatch({ kind: 'cell', from, content })
+  }
+
+  /**
+   * A mailbox cannot send us a receipt, because it does not know who we are. Instead, the list of
+   * hops that every client polls includes the ids of the envelopes that have been stored.
+   */
+  #onStored(ids: readonly string[]): void {
+    for (const { storedIds, resolve } of this.#messages) {
+      if (storedIds.some((id) => ids.includes(id))) {
+        resolve?.('mailbox')
+      }
+    }
+  }
+
   /** Returns an error that explains why a call timed out. */
   timeoutError(method: string): WaypostError {
     const { directory } = this.#context
@@ -170,7 +204,7 @@ export class RunningUser {
       return new WaypostError('too-few-peers', problem, { hint })
     }
 
-    if (this.#trustedHops.length > 0 && this.machine.hopAt('entry') === undefined) {
+    if (this.#trustedHops.length > 0 && this.#machine.hopAt('entry') === undefined) {
       const problem = `${method}: none of \`trustedHops\` is currently an entry hop`
       const hint = "Start one of them with `hop: 'entry'`."
       return new WaypostError('too-few-peers', problem, { hint })
@@ -192,7 +226,7 @@ export class RunningUser {
     }
 
     pendingItems.add(item)
-    this.runner.dispatch({ kind: 'add', item })
+    this.#runner.dispatch({ kind: 'add', item })
     return item
   }
 
@@ -204,14 +238,14 @@ export class RunningUser {
         // from the salt, and only the delivery hop may learn it, so the entry hop gets zeros.
         const salt =
           effect.end === 'delivery' ? book.state.salt : new Uint8Array(MAILBOX_SALT_BYTES)
-        const hops = ENDS.flatMap((end) => this.machine.hopAt(end) ?? [])
+        const hops = ENDS.flatMap((end) => this.#machine.hopAt(end) ?? [])
         links.setWantedHops('user', hops)
 
         return links.send(effect.to, { kind: 'hello', salt })
       }
 
       case 'cell':
-        this.#sendCell(effect)
+        this.#sendCell(effect).catch(this.#context.host.report.failure('sending a cell'))
         return
 
       case 'expired':
@@ -260,7 +294,7 @@ export class RunningUser {
 
     const body = {
       kind: 'loop',
-      id: this.loopId,
+      id: this.#loopId,
       sentAtMs,
       from: ownAddress,
       data: NO_BYTES,

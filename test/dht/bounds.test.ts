@@ -73,8 +73,8 @@ describe('record limits', () => {
     expect(ipns.length).toBe(IPNS_RECORD_BYTES_MAX)
     expect(recordBytesMax(ipns)).toBe(ipns.length)
     expect(recordBytesMax(Uint8Array.of(1))).toBe(VALUE_RECORD_BYTES_MAX)
-    expect(recordBytesMax(Uint8Array.of(9))).toBe(0)
-    expect(recordBytesMax(new Uint8Array())).toBe(0)
+    expect(recordBytesMax(Uint8Array.of(9))).toBeUndefined()
+    expect(recordBytesMax(new Uint8Array())).toBeUndefined()
   })
 
   it.each<readonly [string, Partial<SignedFields>]>([

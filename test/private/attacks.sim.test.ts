@@ -30,7 +30,7 @@ const DEFENCES: Record<keyof typeof ATTACKS, Removal> = {
   crowd: [HOP, 'this.#users.size >= this.#ports.usersMax', 'false'],
   blockedUsers: [HOP, 'contents.length < TICK_USERS_MIN', 'false'],
   blockedEntries: [HOP, '>= TICK_ENTRIES_MIN', '>= 0'],
-  droppingMiddle: [SENDER, '!this.choice.isAvoided(id)', 'true'],
+  droppingMiddle: [SENDER, '!this.#choice.isAvoided(id)', 'true'],
   droppingEntry: [SENDER, "this.#abandonHop('entry', 'lossy')", ''],
   droppingDelivery: [SENDER, "this.#abandonHop('delivery', 'lossy')", '{}'],
   drivingAway: [LOOPS, 'lost.length - lostViaWorst', 'lost.length'],

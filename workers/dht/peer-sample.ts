@@ -9,18 +9,19 @@ import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { shuffled } from '../../protocol/core/base/random.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { KEY_BYTES } from '../../protocol/dht/key-space.ts'
 import {
   BOOTSTRAP_PEERS_CACHE_MS,
   BOOTSTRAP_PEERS_MAX,
   DHT_CLOSEST_MAX,
 } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
-import { readRecord } from '../../protocol/dht/records/record.ts'
-import type { ShardAnswer } from '../../protocol/dht/types.ts'
+import { readSigned } from '../../protocol/dht/records/signed-record.ts'
+import type { ClosestEntry } from '../../protocol/dht/types.ts'
 import { accessMode } from '../core/access/authorization.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
-import { queryShards } from './shard-client.ts'
+import { queryShard } from './verified-requests.ts'
 
 /**
  * Maximum number of networks whose peer samples are cached. A sample holds up to twenty
@@ -53,55 +54,59 @@ export const peerSample: NonNullable<EdgeFeature['bootstrap']> = {
     ),
   },
   async answer(c) {
-    const includesPeers = c.req.query('peers') === '1' && accessMode(c) === 'open'
-    return includesPeers ? { peers: await samplePeers(c) } : {}
+    if (c.req.query('peers') !== '1' || accessMode(c) !== 'open') {
+      return {}
+    }
+
+    const sample = await getSample(c)
+    return { peers: pickAcrossRegions(sample, BOOTSTRAP_PEERS_MAX) }
   },
 }
 
-async function samplePeers(c: EdgeContext): Promise<SampledPeer[]> {
+/** Returns the network's cached sample, after renewing it if it is too old. */
+async function getSample(c: EdgeContext): Promise<readonly SampledPeer[]> {
   const network = c.get('network')
   const nowMs = Date.now()
 
-  let sample = samples.get(network)
-  if (sample === undefined || nowMs - sample.atMs > BOOTSTRAP_PEERS_CACHE_MS) {
-    // Let concurrent requests use the old sample while this one refreshes it.
-    if (sample !== undefined) {
-      samples.set(network, { ...sample, atMs: nowMs })
-    }
-
-    // Peer ids are hashes, so the peers closest to a random key are a random sample.
-    const target = crypto.getRandomValues(new Uint8Array(32))
-    const [answer] = await queryShards(c, [{ kind: 'closest', target, limit: DHT_CLOSEST_MAX }])
-    sample = { atMs: nowMs, peers: toSampledPeers(answer) }
-    samples.set(network, sample)
+  const cached = samples.get(network)
+  if (cached !== undefined && nowMs - cached.atMs <= BOOTSTRAP_PEERS_CACHE_MS) {
+    return cached.peers
   }
 
-  return pickAcrossRegions(sample.peers, BOOTSTRAP_PEERS_MAX)
+  // Let concurrent requests use the old sample while this one renews it.
+  if (cached !== undefined) {
+    samples.set(network, { ...cached, atMs: nowMs })
+  }
+
+  const peers = await drawSample(c)
+  samples.set(network, { atMs: nowMs, peers })
+  return peers
 }
 
-function toSampledPeers(answer: ShardAnswer | undefined): readonly SampledPeer[] {
-  if (answer?.kind !== 'closest') {
+/** Peer ids are hashes, so the peers closest to a random key are a random sample. */
+async function drawSample(c: EdgeContext): Promise<readonly SampledPeer[]> {
+  const target = crypto.getRandomValues(new Uint8Array(KEY_BYTES))
+  const answer = await queryShard(c, { kind: 'closest', target, limit: DHT_CLOSEST_MAX })
+  if (answer.kind !== 'closest') {
     return []
   }
 
-  return answer.records.flatMap(({ key, bytes, region }) => {
-    const record = readRecord(bytes)
-    if (record === undefined || !('value' in record)) {
-      return []
-    }
+  return answer.records.map(toSampledPeer).filter((peer) => peer !== undefined)
+}
 
-    const announcement = tryDecodeAnnouncement(record.value)
-    if (announcement === undefined) {
-      return []
-    }
+function toSampledPeer({ key, bytes, region }: ClosestEntry): SampledPeer | undefined {
+  const record = readSigned(bytes)
+  const announcement = record && tryDecodeAnnouncement(record.value)
+  if (announcement === undefined) {
+    return undefined
+  }
 
-    return {
-      id: peerIdText(key),
-      // The region that the edge observed is preferred to the one that the peer claims.
-      region: region ?? announcement.region,
-      record: toBase64url(bytes),
-    }
-  })
+  return {
+    id: peerIdText(key),
+    // The region that the edge observed is preferred to the one that the peer claims.
+    region: region ?? announcement.region,
+    record: toBase64url(bytes),
+  }
 }
 
 /** Picks up to `max` peers round-robin across regions, choosing at random within each region. */

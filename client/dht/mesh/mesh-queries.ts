@@ -16,7 +16,7 @@ import type {
 } from '../../../protocol/dht/mesh/types.ts'
 import { type DhtAnswer, recordExpiryMs, refusal } from '../../../protocol/dht/types.ts'
 import type { FeatureHost } from '../../core/index.ts'
-import type { SourceRequest } from '../queries.ts'
+import type { QueryOptions, SourceRequest } from '../queries.ts'
 import { providedKeyToItem, recordToItem, toProvidersAnswer, toRecordAnswer } from './items.ts'
 
 /**
@@ -44,23 +44,23 @@ export class MeshQueries {
     return this.#lookupResolvers.size >= MESH_LOOKUPS_MAX
   }
 
-  async run(request: SourceRequest, signal: AbortSignal, isThorough: boolean): Promise<DhtAnswer> {
+  async run(request: SourceRequest, options: QueryOptions): Promise<DhtAnswer> {
     switch (request.kind) {
       case 'get': {
-        const result = await this.#find('value', request.key, signal, isThorough)
+        const result = await this.#find('value', request.key, options)
         return toRecordAnswer(result)
       }
 
       case 'providers': {
-        const result = await this.#find('providers', request.key, signal, isThorough)
+        const result = await this.#find('providers', request.key, options)
         return toProvidersAnswer(result, request.limit)
       }
 
       case 'put':
-        return this.#put(request.key, request.record, signal)
+        return this.#put(request.key, request.record, options.signal)
 
       case 'provide':
-        return this.#provide(request.list, signal)
+        return this.#provide(request.list, options.signal)
     }
   }
 
@@ -82,10 +82,12 @@ export class MeshQueries {
   #find(
     wanted: LookupTarget,
     key: Uint8Array,
-    signal: AbortSignal,
-    thorough: boolean,
+    { signal, isThorough = false }: QueryOptions,
   ): Promise<LookupResult> {
-    return this.#lookUp((lookup) => ({ kind: 'find', lookup, wanted, key, thorough }), signal)
+    return this.#lookUp(
+      (lookup) => ({ kind: 'find', lookup, wanted, key, thorough: isThorough }),
+      signal,
+    )
   }
 
   /** Starts a lookup in the machine and awaits its result. Cancels it if the signal is aborted. */
@@ -185,10 +187,8 @@ export class MeshQueries {
     try {
       this.#dispatch({ kind: 'publish', itemKind, key, item })
     } catch (error) {
-      // A RangeError means that the node already republishes as many items as it can.
-      if (!(error instanceof RangeError)) {
-        throw error
-      }
+      // The machine throws if it already republishes as many items as it can.
+      this.#host.report.failure('republishing in the mesh')(error)
     }
 
     return true

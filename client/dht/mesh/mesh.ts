@@ -8,6 +8,7 @@
 // peer-discovery.ts finds the peers to connect to, and mesh-queries.ts runs the DHT's requests.
 
 import * as t from '../../../protocol/core/base/codec.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
@@ -26,10 +27,10 @@ import {
   type Waypost,
 } from '../../core/index.ts'
 import { getConnectivity } from '../../core/internals.ts'
-import type { DhtSource, SourceRequest } from '../queries.ts'
+import type { DhtSource, QueryOptions, SourceRequest } from '../queries.ts'
 import { verifyItem } from './items.ts'
 import { MeshQueries } from './mesh-queries.ts'
-import { HELLO, type LocalNode, loadLocalNode } from './node-id.ts'
+import { HELLO, loadLocalNode } from './node-id.ts'
 import { PeerDiscovery } from './peer-discovery.ts'
 
 /**
@@ -45,6 +46,15 @@ export interface MeshStatus {
   readonly held: number
   /** The node id prefix of this client's neighbourhood, or undefined if it has not joined one. */
   readonly neighbourhood: string | undefined
+}
+
+/** The parts of the mesh that need our node id. */
+interface RunningNode {
+  readonly claim: NodeClaim
+  readonly machine: MeshNode
+  readonly runner: MachineRunner<MeshInput, MeshEffect>
+  /** Undefined on a platform that cannot make direct connections. */
+  readonly discovery: PeerDiscovery | undefined
 }
 
 /**
@@ -64,7 +74,7 @@ export function openMesh(waypost: Waypost): Mesh {
   const host = getFeatureHost(waypost, 'mesh')
   host.peers.requireRight('dht')
   const mesh = new Mesh(host, (listener) => openHolder(waypost, listener))
-  mesh.begin().catch(host.report.failure('joining the mesh'))
+  void mesh.begin()
 
   return mesh
 }
@@ -79,18 +89,14 @@ export class Mesh implements DhtSource {
   readonly #peerByNeighbour = new Map<number, PeerId>()
   #lastNeighbour = 0
   readonly #queries: MeshQueries
-  /** Our node id and its proof. This, `#machine` and `#runner` are undefined until `begin` ends. */
-  #node: LocalNode | undefined
   #starting = Promise.resolve()
-  #machine: MeshNode | undefined
-  #runner: MachineRunner<MeshInput, MeshEffect> | undefined
-  /** Stays undefined on a platform that cannot make direct connections. */
-  #discovery: PeerDiscovery | undefined
+  /** Undefined until `begin` has our node id. */
+  #node: RunningNode | undefined
 
   constructor(host: FeatureHost, openHolder: (listener: HolderListener) => Promise<Holder>) {
     this.#host = host
     this.#openHolder = openHolder
-    this.#queries = new MeshQueries(host, (input) => this.#runner?.dispatch(input))
+    this.#queries = new MeshQueries(host, (input) => this.#node?.runner.dispatch(input))
 
     host.peers.onChange(perPeer((peer, isConnected) => this.onPeerChange(peer, isConnected)))
     host.peers.onMessage((from, bytes) => this.onMessage(from.id, bytes))
@@ -98,16 +104,20 @@ export class Mesh implements DhtSource {
     host.signal.addEventListener('abort', () => this.#close(), { once: true })
   }
 
-  /** Loads or generates this client's node id, and then sends a hello to every connected peer. */
+  /**
+   * Loads or generates this client's node id, and then sends a hello to every connected peer. A
+   * failure is reported, and leaves the DHT with the edge alone.
+   */
   begin(): Promise<void> {
-    this.#starting = this.#begin()
+    this.#starting = this.#begin().catch(this.#host.report.failure('joining the mesh'))
     return this.#starting
   }
 
   async #begin(): Promise<void> {
-    const { suite, self, storage, signal } = this.#host
+    const { suite, self, storage, signal, report } = this.#host
     const { clock } = this.#host.edge
-    const owner = { hash: suite.hash, peer: self.bytes, storage }
+    const onStorageError = report.failure('caching our node id')
+    const owner = { hash: suite.hash, peer: self.bytes, storage, onStorageError }
     const node = await loadLocalNode(owner, clock.dateMs(), signal)
 
     const { canConnect } = getConnectivity(this.#host)
@@ -117,10 +127,11 @@ export class Mesh implements DhtSource {
       return
     }
 
-    this.#node = node
-    this.#machine = new MeshNode({ self: node.id, random: secureRandom, dateOf: clock.dateMs })
-    this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    this.#discovery = discovery
+    const machine = new MeshNode({ self: node.id, random: secureRandom, dateOf: clock.dateMs })
+    const runner = new MachineRunner<MeshInput, MeshEffect>(machine, (effect) =>
+      this.#perform(effect),
+    )
+    this.#node = { claim: node.claim, machine, runner, discovery }
 
     if (holder !== undefined) {
       discovery?.begin(holder)
@@ -137,19 +148,18 @@ export class Mesh implements DhtSource {
    * long.
    */
   async waitForNodeClaim(): Promise<NodeClaim | undefined> {
-    // After a timeout we go on without the proof. Any other failure is reported by `openMesh`.
-    await withDeadline(this.#starting, MESH_NODE_ID_WAIT_MS).catch(() => {})
+    await withDeadline(this.#starting, MESH_NODE_ID_WAIT_MS, () => undefined)
     return this.#node?.claim
   }
 
   get status(): MeshStatus {
-    const { neighbours = 0, held = 0 } = this.#machine ?? {}
-    return { neighbours, held, neighbourhood: this.#discovery?.neighbourhood }
+    const { neighbours = 0, held = 0 } = this.#node?.machine ?? {}
+    return { neighbours, held, neighbourhood: this.#node?.discovery?.neighbourhood }
   }
 
   #close(): void {
-    this.#runner?.stop()
-    this.#discovery?.close()
+    this.#node?.runner.stop()
+    this.#node?.discovery?.close()
     this.#queries.close()
   }
 
@@ -178,7 +188,7 @@ export class Mesh implements DhtSource {
       return this.#host.report.dropped('unknown-peer')
     }
 
-    this.#runner?.dispatch({ kind: 'message', neighbour, bytes })
+    this.#node?.runner.dispatch({ kind: 'message', neighbour, bytes })
   }
 
   #removeNeighbour(peer: PeerId): void {
@@ -189,8 +199,8 @@ export class Mesh implements DhtSource {
 
     this.#neighbourByPeer.delete(peer)
     this.#peerByNeighbour.delete(neighbour)
-    this.#runner?.dispatch({ kind: 'unlinked', neighbour })
-    this.#discovery?.onUnlinked(peer)
+    this.#node?.runner.dispatch({ kind: 'unlinked', neighbour })
+    this.#node?.discovery?.onUnlinked(peer)
   }
 
   #sendHello(peer: PeerId, { wantsAnswer }: { readonly wantsAnswer: boolean }): void {
@@ -203,7 +213,13 @@ export class Mesh implements DhtSource {
    * Sends a message without retrying. If the message is lost, the machine tries another neighbour.
    */
   #send(peer: PeerId, bytes: Uint8Array): void {
-    this.#host.peers.send(peer, bytes).catch(() => {}) // The link has ended.
+    this.#host.peers.send(peer, bytes).catch((error: unknown) => {
+      // Neighbours come and go all the time, so that is no failure of ours.
+      const hasPeerLeft = error instanceof WaypostError && error.code === 'peer-unreachable'
+      if (!hasPeerLeft) {
+        this.#host.report.failure('sending to a neighbour')(error)
+      }
+    })
   }
 
   /** Makes the peer a neighbour if the proof of work for its node id is valid. */
@@ -220,7 +236,7 @@ export class Mesh implements DhtSource {
       return this.#host.report.dropped('unverified')
     }
 
-    if (this.#runner === undefined || signal.aborted) {
+    if (this.#node === undefined || signal.aborted) {
       return
     }
 
@@ -241,23 +257,19 @@ export class Mesh implements DhtSource {
     this.#neighbourByPeer.set(peer, neighbour)
     this.#peerByNeighbour.set(neighbour, peer)
 
-    this.#runner.dispatch({ kind: 'linked', neighbour, node, roundTripMs: undefined })
-    this.#discovery?.onLinked(peer, node)
+    this.#node.runner.dispatch({ kind: 'linked', neighbour, node, roundTripMs: undefined })
+    this.#node.discovery?.onLinked(peer, node)
   }
 
   // ---- queries ----------------------------------------------------------------------------------
 
   /** Resolves to undefined, meaning no answer, if the node has no neighbours or is too busy. */
-  async query(
-    request: SourceRequest,
-    signal: AbortSignal,
-    isThorough = false,
-  ): Promise<DhtAnswer | undefined> {
+  async query(request: SourceRequest, options: QueryOptions): Promise<DhtAnswer | undefined> {
     if (this.status.neighbours === 0 || this.#queries.isAtLimit) {
       return undefined
     }
 
-    return this.#queries.run(request, signal, isThorough)
+    return this.#queries.run(request, options)
   }
 
   // ---- effects of the machine -------------------------------------------------------------------
@@ -283,12 +295,12 @@ export class Mesh implements DhtSource {
         return this.#host.report.dropped(effect.reason)
 
       case 'wanted':
-        return this.#discovery?.fillBuckets(effect.buckets)
+        return this.#node?.discovery?.fillBuckets(effect.buckets)
 
       case 'spare': {
         const peer = this.#peerByNeighbour.get(effect.neighbour)
         if (peer !== undefined) {
-          this.#discovery?.release(peer)
+          this.#node?.discovery?.release(peer)
         }
         return
       }
@@ -303,6 +315,6 @@ export class Mesh implements DhtSource {
     const dateMs = this.#host.edge.clock.dateMs()
     const item = await verifyItem(this.#host.suite, itemKind, key, bytes, dateMs)
 
-    this.#runner?.dispatch({ kind: 'verified', task, item })
+    this.#node?.runner.dispatch({ kind: 'verified', task, item })
   }
 }

@@ -37,6 +37,8 @@ export interface NodeOwner {
   /** The PeerId. */
   readonly peer: Uint8Array
   readonly storage: Pick<Storage, 'get' | 'commit'>
+  /** Storage is only a cache here, so a failure just means repeating the proof of work. */
+  readonly onStorageError: (error: unknown) => undefined
 }
 
 /**
@@ -44,12 +46,11 @@ export interface NodeOwner {
  * for the current week.
  */
 export async function loadLocalNode(
-  { hash, peer, storage }: NodeOwner,
+  { hash, peer, storage, onStorageError }: NodeOwner,
   dateMs: number,
   signal: AbortSignal,
 ): Promise<LocalNode> {
-  // Storage is only a cache here, so a failure just means repeating the proof of work.
-  const stored = await storage.get(STORAGE_KEY).catch(() => undefined)
+  const stored = await storage.get(STORAGE_KEY).catch(onStorageError)
   const cached = stored && t.tryDecode(CLAIM, stored)
   if (cached?.era === eraAt(dateMs)) {
     const id = await verifyNodeClaim(hash, peer, cached, dateMs)
@@ -63,8 +64,7 @@ export async function loadLocalNode(
   const proofOfWork = await solve(puzzle, { signal })
   const claim = { era, proofOfWork }
 
-  // If the claim cannot be stored, the next page load computes it again.
-  await storage.commit(new Map([[STORAGE_KEY, t.encode(CLAIM, claim)]])).catch(() => {})
+  await storage.commit(new Map([[STORAGE_KEY, t.encode(CLAIM, claim)]])).catch(onStorageError)
 
   return { id: await nodeId(hash, peer, claim), claim }
 }

@@ -210,7 +210,7 @@ export class PeerDiscovery implements HolderListener {
     }
 
     const checking = verifyNodeClaim(suite.hash, member.peer, presence.claim, edge.clock.dateMs())
-    const node = await checking.catch(() => undefined)
+    const node = await checking.catch(report.failure('checking a node id'))
     if (node === undefined) {
       report.dropped('unverified')
       return false

@@ -44,7 +44,7 @@ export type ExchangeEffect =
   | { readonly kind: 'request'; readonly peer: string; readonly block: string }
   /** The host should reset the stream, because the peer has stalled or sent invalid data. */
   | { readonly kind: 'close'; readonly peer: string }
-  /** The block has arrived, so the host can pass its bytes to the caller. */
+  /** The first valid copy of a wanted block has arrived. */
   | { readonly kind: 'completed'; readonly block: string; readonly peer: string }
   /**
    * `missing`: the reachable peers do not have the block. `unreachable`: no peer can be reached.

@@ -155,20 +155,13 @@ export async function verifyProvidedKey(
 /** Checks the head's lifetime and signature, and derives its signer's PeerId. */
 async function verifyParsedHead(
   { hash, signatures }: VerifyingSuite,
-  {
-    publicKey,
-    signedBytes,
-    signature,
-    createdMs,
-    ttlSeconds,
-    region,
-    count,
-    root,
-    bytes,
-  }: ParsedHead,
+  parsed: ParsedHead,
   nowMs: number,
 ): Promise<Verified<ProvidedTree> | DhtRefusal> {
-  if (!isCurrent('provided', { createdMs, ttlSeconds }, nowMs)) {
+  const { publicKey, signedBytes, signature, bytes } = parsed
+  const { createdMs, ttlSeconds, region, count, root } = parsed
+
+  if (!isCurrent('provided', parsed, nowMs)) {
     return 'expired'
   }
 

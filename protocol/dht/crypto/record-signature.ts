@@ -102,8 +102,7 @@ export async function verifyRecord(
   nowMs: number,
 ): Promise<Verified<StoredRecord> | DhtRefusal> {
   const bytesMax = recordBytesMax(bytes)
-  const isKnownKind = bytesMax > 0
-  if (isKnownKind && bytes.length > bytesMax) {
+  if (bytesMax !== undefined && bytes.length > bytesMax) {
     return 'too-large'
   }
 

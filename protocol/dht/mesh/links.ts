@@ -7,7 +7,8 @@ import { type Random, randomU32 } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { MESH_NEAREST_WANTED } from './limits.ts'
 import { encodeMesh } from './messages.ts'
-import { type RoutingEntry, RoutingTable } from './routing-table.ts'
+import type { RoutingEntry } from './routing-entry.ts'
+import { RoutingTable } from './routing-table.ts'
 import type { MeshEffect, Neighbour, NodeId } from './types.ts'
 
 /**
@@ -107,11 +108,7 @@ export class MeshLinks {
     }
 
     this.#pings.delete(token)
-
-    const roundTripMs = nowMs - ping.sentAtMs
-    // Average the new measurement with the previous estimate.
-    entry.roundTripMs =
-      entry.roundTripMs === undefined ? roundTripMs : (entry.roundTripMs + roundTripMs) / 2
+    entry.onPingAnswered(nowMs - ping.sentAtMs)
 
     // The neighbour is alive and keeps its place, so the peer that was waiting is not needed.
     if (ping.candidate !== undefined) {
@@ -126,7 +123,7 @@ export class MeshLinks {
    * itself is offline or the failure lies further along the path.
    */
   onRequestTimeout(entry: RoutingEntry, nowMs: number): void {
-    this.neighbours.addFault(entry)
+    entry.addFault()
     if (!this.#isPinged(entry)) {
       this.#ping(entry, undefined, nowMs)
     }
@@ -138,7 +135,7 @@ export class MeshLinks {
   }
 
   /**
-   * Marks neighbours that did not answer as silent, and replaces those for which a peer is waiting.
+   * Notes which neighbours did not answer, and replaces those for which a peer is waiting.
    */
   #expirePings(nowMs: number): void {
     const overdue = [...this.#pings].filter(
@@ -154,7 +151,7 @@ export class MeshLinks {
         continue
       }
 
-      entry.isSilent = true
+      entry.onPingMissed()
 
       if (candidate === undefined) {
         continue

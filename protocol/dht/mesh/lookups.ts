@@ -32,9 +32,9 @@ import type { NodeState } from './node-state.ts'
 import { PathTimeout } from './path-timeout.ts'
 import { MeshRepublisher } from './republisher.ts'
 import { incrementHops, toItemKind } from './request-kinds.ts'
-import type { OwnPath, PathAnswer } from './request-table.ts'
+import type { OwnPath, PathAnswer } from './routed-request.ts'
 import type { RequestRouter } from './router.ts'
-import type { RoutingEntry } from './routing-table.ts'
+import type { RoutingEntry } from './routing-entry.ts'
 import { type ItemKind, type MeshConfig, NODE_BYTES, type VerifiedItem } from './types.ts'
 
 /**
@@ -47,14 +47,7 @@ interface PathResult {
 }
 
 type PathRequest = Pick<LookupPlan, 'kind' | 'wireId' | 'bytes' | 'detours'>
-
-/** Exactly one of the methods is called, unless the lookup ends first. */
-interface PathListener extends Pick<OwnPath, 'onAnswer'> {
-  /** The request was sent, but no answer came back. */
-  onUnanswered(): void
-  /** The request was never sent, for example because no unused neighbour was left. */
-  onUnsent(): void
-}
+type PathListener = Pick<OwnPath, 'onAnswer' | 'onUnanswered'>
 
 /** Returns the records or provider entries in an answer. */
 function itemsIn(answer: PathAnswer): readonly Uint8Array[] {
@@ -111,7 +104,7 @@ export class Lookups {
     const { links, nowMs } = this.#state
 
     if (kind === 'findNode') {
-      return lookup.addNodes(links.neighbours.nodesNear(key, MESH_NODES_MAX))
+      return lookup.findings.addNodes(links.neighbours.nodesNear(key, MESH_NODES_MAX))
     }
 
     // What this node stores itself counts as the result of one path.
@@ -121,7 +114,7 @@ export class Lookups {
     }
 
     if (localItems.length > 0) {
-      lookup.countResult(0, nowMs, this.#hedgeAfterMs)
+      lookup.countResult(0, nowMs)
     }
   }
 
@@ -189,7 +182,7 @@ export class Lookups {
   settle(): void {
     const { nowMs } = this.#state
     for (const lookup of this.#lookups) {
-      lookup.hedgeIfDue(nowMs, this.#hedgeAfterMs)
+      lookup.widenIfSlow(nowMs)
 
       while (!lookup.isOver(nowMs) && lookup.wantsPath) {
         this.#startPath(lookup)
@@ -235,7 +228,7 @@ export class Lookups {
     }
 
     const plan = { ...request, wireId: this.#newLookupId(), key: key.slice() }
-    const lookup = new Lookup(plan, this.#state.nowMs, this.#hedgeAfterMs)
+    const lookup = new Lookup(plan, this.#state.nowMs, () => this.#expectedPathMs)
     this.#lookups.add(lookup)
     return lookup
   }
@@ -244,15 +237,19 @@ export class Lookups {
 
   #startPath(lookup: Lookup): void {
     const beganAtMs = this.#state.nowMs
-    lookup.onPathStarted()
-    this.#sendRequest(lookup, lookup.plan, {
+    const wasSent = this.#sendRequest(lookup, lookup.plan, {
       onAnswer: (answer, from) => {
         this.#pathTimeout.recordDuration(this.#state.nowMs - beganAtMs)
         this.#onPathAnswer(lookup, from, answer)
       },
       onUnanswered: () => lookup.onPathEnded(0),
-      onUnsent: () => lookup.onPathUnavailable(),
     })
+
+    if (wasSent) {
+      lookup.onPathStarted()
+    } else {
+      lookup.onOutOfNeighbours()
+    }
   }
 
   /**
@@ -268,66 +265,43 @@ export class Lookups {
       detours: MESH_DETOURS,
     } as const
 
-    lookup.startReadBack()
-    this.#sendRequest(lookup, search, {
+    const wasSent = this.#sendRequest(lookup, search, {
       onAnswer: (answer) => {
         const wasFound = itemsIn(answer).some((item) => equalBytes(item, lookup.plan.bytes))
         if (wasFound) {
-          lookup.finishReadBack()
+          lookup.onReadBackDone()
         } else {
-          lookup.failReadBack()
+          lookup.onReadBackFailed()
         }
       },
-      onUnanswered: () => lookup.failReadBack(),
-      onUnsent: () => lookup.finishReadBack(),
+      onUnanswered: () => lookup.onReadBackFailed(),
     })
+
+    if (wasSent) {
+      lookup.onReadBackStarted()
+    } else {
+      lookup.onReadBackDone()
+    }
   }
 
-  /**
-   * Starts one path. The router handles it like a neighbour's request with a full budget of hops.
-   */
+  /** Starts one path with a full budget of hops. Returns false if it cannot be sent. */
   #sendRequest(
     lookup: Lookup,
     { kind, wireId, bytes, detours }: PathRequest,
     listener: PathListener,
-  ): void {
-    const { firstHops, openPaths, plan } = lookup
-    const firstHopsBefore = firstHops.size
-    const path: OwnPath = {
-      firstHops,
-      onAnswer: (answer, from) => {
-        openPaths.delete(path)
-        listener.onAnswer(answer, from)
-      },
-      onUnanswered: () => {
-        openPaths.delete(path)
-
-        // The router adds a neighbour to `firstHops` when it sends the request there.
-        const wasSent = firstHops.size > firstHopsBefore
-        if (wasSent) {
-          listener.onUnanswered()
-        } else {
-          listener.onUnsent()
-        }
-      },
+  ): boolean {
+    const message = {
+      kind,
+      token: 0, // The router assigns the real token when it sends the request.
+      lookup: wireId,
+      hops: MESH_HOPS_MAX,
+      detours,
+      withinMs: Math.min(MESH_PATH_TIMEOUT_MS, lookup.deadlineMs - this.#state.nowMs),
+      key: lookup.plan.key,
+      bytes,
     }
 
-    openPaths.add(path)
-
-    const withinMs = Math.min(MESH_PATH_TIMEOUT_MS, lookup.deadlineMs - this.#state.nowMs)
-    this.#router.begin(
-      {
-        kind,
-        token: 0, // The router assigns the real token when it sends the request.
-        lookup: wireId,
-        hops: MESH_HOPS_MAX,
-        detours,
-        withinMs,
-        key: plan.key,
-        bytes,
-      },
-      path,
-    )
+    return this.#router.startPath(message, { kind: 'own', lookup, ...listener })
   }
 
   /**
@@ -355,18 +329,18 @@ export class Lookups {
 
     // A search for nodes wants this answer. For any other search, it means that nothing was found.
     if (answer.kind === 'nodes') {
-      lookup.addNodes(answer.nodes)
+      lookup.findings.addNodes(answer.nodes)
       if (kind === 'findNode') {
-        lookup.countResult(hops, this.#state.nowMs, this.#hedgeAfterMs)
+        lookup.countResult(hops, this.#state.nowMs)
       } else {
-        lookup.onPathEmpty()
+        lookup.onNothingFound()
       }
     }
 
     // An item that another path has already delivered counts at once. A new one is verified first.
     const result: PathResult = { hops, isCounted: false }
     for (const bytes of itemsIn(answer)) {
-      if (lookup.hasItem(bytes)) {
+      if (lookup.findings.hasItem(bytes)) {
         this.#countResult(lookup, result)
       } else {
         lookup.onVerificationStarted()
@@ -399,15 +373,16 @@ export class Lookups {
   }
 
   #addItem(lookup: Lookup, item: VerifiedItem): void {
-    const { hostId } = lookup.plan
-    if (lookup.addItem(item) && hostId !== undefined) {
+    const { hostId, kind } = lookup.plan
+    const isNew = lookup.findings.addItem(toItemKind(kind), item)
+    if (isNew && hostId !== undefined) {
       this.#state.emit({ kind: 'found', lookup: hostId, item })
     }
   }
 
   #countResult(lookup: Lookup, result: PathResult): void {
     if (!result.isCounted) {
-      lookup.countResult(result.hops, this.#state.nowMs, this.#hedgeAfterMs)
+      lookup.countResult(result.hops, this.#state.nowMs)
     }
 
     result.isCounted = true
@@ -420,13 +395,11 @@ export class Lookups {
       this.#republishingCount--
     }
 
-    if (lookup.openPaths.size > 0) {
-      this.#router.forget(lookup.openPaths)
-    }
+    this.#router.abandonPaths(lookup)
   }
 
-  /** How long a path may take before another is started beside it. */
-  get #hedgeAfterMs(): number {
+  /** The time within which a path normally answers. */
+  get #expectedPathMs(): number {
     return this.#pathTimeout.estimateMs(this.#state.links.neighbours.medianRoundTripMs)
   }
 }

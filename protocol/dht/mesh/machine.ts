@@ -121,7 +121,7 @@ export class MeshNode implements MeshMachine {
     }
 
     // The rate limit comes before parsing, so that a flood costs little.
-    if (!links.neighbours.admitMessage(entry, bytes.length, nowMs)) {
+    if (!entry.admitMessage(bytes.length, nowMs)) {
       return this.#state.drop('rate-limited', neighbour)
     }
 

@@ -8,7 +8,7 @@ import type { Key } from '../types.ts'
 import { MeshLinks } from './links.ts'
 import { encodeMesh, type MeshMessage } from './messages.ts'
 import { RecordStore } from './record-store.ts'
-import type { RoutingEntry } from './routing-table.ts'
+import type { RoutingEntry } from './routing-entry.ts'
 import type { ItemKind, MeshDrop, MeshEffect, Neighbour, NodeId, VerifiedItem } from './types.ts'
 
 type OnVerified = (item: VerifiedItem | undefined) => void
@@ -19,10 +19,8 @@ export class NodeState {
   readonly links: MeshLinks
   /** The records that this node stores. */
   readonly store: RecordStore
-  /** The time of the current input on the machine's clock, which is used for timeouts. */
-  nowMs = 0
-  /** The current time in milliseconds since 1970, which is used to expire records. */
-  dateMs = 0
+  #nowMs = 0
+  #dateMs = 0
   #effects: MeshEffect[] = []
   /** The callbacks of the verifications that the host is running, by task number. */
   readonly #tasks = new Map<number, OnVerified>()
@@ -35,6 +33,16 @@ export class NodeState {
     this.store = new RecordStore(self, random)
   }
 
+  /** The time of the current input on the machine's clock, which is used for timeouts. */
+  get nowMs(): number {
+    return this.#nowMs
+  }
+
+  /** The same moment in milliseconds since 1970, which is used to expire records. */
+  get dateMs(): number {
+    return this.#dateMs
+  }
+
   /** The effects of the current input. */
   get effects(): readonly MeshEffect[] {
     return this.#effects
@@ -42,8 +50,8 @@ export class NodeState {
 
   /** Sets the clocks for a new input, and starts a new list of effects. */
   beginInput(nowMs: number, dateMs: number): void {
-    this.nowMs = nowMs
-    this.dateMs = dateMs
+    this.#nowMs = nowMs
+    this.#dateMs = dateMs
     this.#effects = []
   }
 
@@ -68,7 +76,7 @@ export class NodeState {
    * Drops a message that no honest node would send, and counts it as a fault against the neighbour.
    */
   reject(entry: RoutingEntry, reason: MeshDrop): void {
-    this.links.neighbours.addFault(entry)
+    entry.addFault()
     this.drop(reason, entry.neighbour)
   }
 

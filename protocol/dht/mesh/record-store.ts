@@ -29,20 +29,29 @@ interface KeySlot {
   readonly items: Map<string, VerifiedItem>
 }
 
-/** No provider has an empty id, so the record cannot collide with one. */
-const RECORD_ID = ''
+/** A provider's id is much longer, so the record cannot collide with one. */
+const RECORD_ID = 'record'
 
 export class RecordStore {
   readonly #self: NodeId
   readonly #selection: ProviderSelection
   readonly #slots = new Map<string, KeySlot>()
-  /** The number and the total size of the stored records and provider entries. */
-  records = 0
-  bytes = 0
+  #records = 0
+  #bytes = 0
 
   constructor(self: NodeId, random: Random) {
     this.#selection = new ProviderSelection(random)
     this.#self = self
+  }
+
+  /** Number of stored records and provider entries. */
+  get records(): number {
+    return this.#records
+  }
+
+  /** Their total size. */
+  get bytes(): number {
+    return this.#bytes
   }
 
   /**
@@ -69,10 +78,10 @@ export class RecordStore {
     }
 
     if (known === undefined) {
-      this.records++
+      this.#records++
     }
 
-    this.bytes += item.bytes.length - (known?.bytes.length ?? 0)
+    this.#bytes += item.bytes.length - (known?.bytes.length ?? 0)
     slot.items.set(itemId, { ...item, bytes: item.bytes.slice() })
     this.#slots.set(slotId, slot)
 
@@ -104,7 +113,7 @@ export class RecordStore {
   }
 
   get #isFull(): boolean {
-    return this.records > MESH_HELD_RECORDS_MAX || this.bytes > MESH_HELD_BYTES_MAX
+    return this.#records > MESH_HELD_RECORDS_MAX || this.#bytes > MESH_HELD_BYTES_MAX
   }
 
   /** Deletes all expired items, and then the farthest keys until the store is within its limits. */
@@ -128,8 +137,8 @@ export class RecordStore {
   }
 
   #remove({ key, items }: KeySlot, itemId: string): void {
-    this.records--
-    this.bytes -= items.get(itemId)?.bytes.length ?? 0
+    this.#records--
+    this.#bytes -= items.get(itemId)?.bytes.length ?? 0
     items.delete(itemId)
 
     if (items.size === 0) {

@@ -7,8 +7,7 @@
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import { NEVER } from '../../core/base/units.ts'
-import type { MeshAnswer, MeshRequest } from './messages.ts'
-import type { RoutingEntry } from './routing-table.ts'
+import type { RoutingEntry } from './routing-entry.ts'
 import type { Neighbour } from './types.ts'
 
 /**
@@ -19,61 +18,15 @@ const MESH_FORWARDED_MAX = 512
 /** Maximum number of forwarded requests from a single neighbour that may await an answer. */
 const MESH_FORWARDED_PER_NEIGHBOUR_MAX = 64
 
-export type PathAnswer = Exclude<MeshAnswer, { kind: 'refused' }>
-
-/**
- * A lookup that this node starts follows several *paths* through the mesh, each beginning at a
- * different neighbour. Exactly one of a path's two methods is called, unless the lookup ends first.
- */
-export interface OwnPath {
-  /** Neighbours that have already been the first hop of a path in this lookup. */
-  readonly firstHops: Set<Neighbour>
-  onAnswer(answer: PathAnswer, from: RoutingEntry): void
-  /**
-   * The path ended without an answer. This is called synchronously if no unused neighbour was left.
-   */
-  onUnanswered(): void
-}
-
-/** The neighbour for which we forward a request, and the token that its answer must carry. */
-export interface Requester {
-  readonly entry: RoutingEntry
-  readonly token: number
-}
-
-/** Returns true if a request belongs to one of our own lookups, rather than to a neighbour's. */
-export function isOwnPath(origin: Requester | OwnPath): origin is OwnPath {
-  return !('entry' in origin)
-}
-
-/** A request that we send on, whether it comes from a neighbour or from a lookup of our own. */
-export interface ForwardedRequest {
-  /** The request as it was received, or as it was built for one of our own paths. */
-  readonly message: MeshRequest
-  readonly origin: Requester | OwnPath
+interface TrackedRequest {
+  /** The neighbour for which we forward the request, or undefined if the request is our own. */
+  readonly from: RoutingEntry | undefined
   readonly deadlineMs: number
-
-  // The router updates the next four fields as it works on the request.
-  /** The neighbours that the request has been sent to. */
-  readonly tried: Neighbour[]
-  /**
-   * How often the request was rerouted because a neighbour did not answer, sent a forged record, or
-   * found nothing.
-   */
-  reroutes: number
-  /** For a write, the number of copies of the record that this node has stored itself. */
-  copies: 0 | 1
-  /** Number of answers whose signatures are being verified. */
-  verifyingCount: number
-
-  /** Number of neighbours that may still answer. Only this table changes it. */
-  inFlightCount: number
-  /** Set by the router when it has answered or given up, and by `forget`. */
-  isOver: boolean
 }
 
-interface SentRequest {
-  readonly request: ForwardedRequest
+/** One transmission of a request. A request can be sent to several neighbours. */
+interface SentRequest<Request> {
+  readonly request: Request
   readonly to: RoutingEntry
   /**
    * When to send the request to a second neighbour too. Undefined if that has already happened, or
@@ -86,9 +39,9 @@ interface SentRequest {
  * `hedge` means that the neighbour is slow and another should be tried too. `expired` means that
  * the deadline has passed.
  */
-export interface RequestTimer {
+export interface RequestTimer<Request> {
   readonly kind: 'hedge' | 'expired'
-  readonly request: ForwardedRequest
+  readonly request: Request
   readonly to: RoutingEntry
 }
 
@@ -98,19 +51,29 @@ export interface RequestTimer {
  */
 const FINISHED_MAX = 256
 
-export class RequestTable {
+export class RequestTable<Request extends TrackedRequest> {
   /** Requests that await an answer, by *token*: the number that the answer must repeat. */
-  readonly #sent = new Map<number, SentRequest>()
+  readonly #sent = new Map<number, SentRequest<Request>>()
   /** The neighbours that may still send a late answer, by token. */
   readonly #finished = new BoundedMap<number, Neighbour>(FINISHED_MAX)
-  /** A lower bound on the time at which the next timer is due. */
-  wakeAtMs = NEVER
+  /** For each request, the number of neighbours that may still answer it. */
+  readonly #awaitedAnswers = new Map<Request, number>()
+  /** For each neighbour, the number of its requests that we are forwarding. */
+  readonly #forwardedCounts = new Map<RoutingEntry, number>()
+  #wakeAtMs = NEVER
 
-  canForward(entry: RoutingEntry): boolean {
-    return (
-      this.#sent.size < MESH_FORWARDED_MAX &&
-      entry.forwardedCount < MESH_FORWARDED_PER_NEIGHBOUR_MAX
-    )
+  /** A lower bound on the time at which the next timer is due. */
+  get wakeAtMs(): number {
+    return this.#wakeAtMs
+  }
+
+  canForward(from: RoutingEntry): boolean {
+    const forwardedCount = this.#forwardedCounts.get(from) ?? 0
+    return this.#sent.size < MESH_FORWARDED_MAX && forwardedCount < MESH_FORWARDED_PER_NEIGHBOUR_MAX
+  }
+
+  isAwaitingAnswer(request: Request): boolean {
+    return this.#awaitedAnswers.has(request)
   }
 
   isTokenFree(token: number): boolean {
@@ -118,21 +81,16 @@ export class RequestTable {
   }
 
   /** Registers a request that is being sent to a neighbour under this token. */
-  add(
-    token: number,
-    request: ForwardedRequest,
-    to: RoutingEntry,
-    hedgeAtMs: number | undefined,
-  ): void {
+  add(token: number, request: Request, to: RoutingEntry, hedgeAtMs: number | undefined): void {
     const sent = { request, to, hedgeAtMs }
     this.#sent.set(token, sent)
 
     // A request counts once against its sender's limit, even if it goes to several neighbours.
-    if (!isOwnPath(request.origin) && request.inFlightCount === 0) {
-      request.origin.entry.forwardedCount++
+    if (request.from !== undefined && !this.isAwaitingAnswer(request)) {
+      addToCount(this.#forwardedCounts, request.from, 1)
     }
 
-    request.inFlightCount++
+    addToCount(this.#awaitedAnswers, request, 1)
     this.#schedule(sent)
   }
 
@@ -140,7 +98,7 @@ export class RequestTable {
    * Removes and returns the request that a neighbour is answering. Returns `late` if the request
    * has already finished, and `unexpected` if it was never sent to that neighbour.
    */
-  take(token: number, neighbour: Neighbour): ForwardedRequest | 'late' | 'unexpected' {
+  take(token: number, neighbour: Neighbour): Request | 'late' | 'unexpected' {
     const sent = this.#sent.get(token)
     if (sent?.to.neighbour === neighbour) {
       this.#remove(token, sent)
@@ -155,22 +113,25 @@ export class RequestTable {
     return 'late'
   }
 
-  /** Ends requests whose answers are no longer needed. */
-  forget(matches: (request: ForwardedRequest) => boolean): void {
+  /** Removes and returns the requests whose answers are no longer needed. */
+  takeMatching(matches: (request: Request) => boolean): Request[] {
+    const requests: Request[] = []
     for (const [token, sent] of this.#sent) {
       if (!matches(sent.request)) {
         continue
       }
 
-      sent.request.isOver = true
       this.#remove(token, sent)
       this.#finished.set(token, sent.to.neighbour)
+      requests.push(sent.request)
     }
+
+    return requests
   }
 
   /** Removes and returns the requests that were sent to a disconnected neighbour. */
-  takeSentTo(neighbour: Neighbour): ForwardedRequest[] {
-    const requests: ForwardedRequest[] = []
+  takeSentTo(neighbour: Neighbour): Request[] {
+    const requests: Request[] = []
     for (const [token, sent] of this.#sent) {
       if (sent.to.neighbour !== neighbour) {
         continue
@@ -184,13 +145,13 @@ export class RequestTable {
   }
 
   /** Returns the timers that are due, and removes the requests that have expired. */
-  takeDue(nowMs: number): RequestTimer[] {
-    const due: RequestTimer[] = []
-    if (this.wakeAtMs > nowMs) {
+  takeDue(nowMs: number): RequestTimer<Request>[] {
+    const due: RequestTimer<Request>[] = []
+    if (this.#wakeAtMs > nowMs) {
       return due
     }
 
-    this.wakeAtMs = NEVER
+    this.#wakeAtMs = NEVER
 
     for (const [token, sent] of this.#sent) {
       const { request, to } = sent
@@ -212,20 +173,30 @@ export class RequestTable {
     return due
   }
 
-  #schedule({ request, hedgeAtMs }: SentRequest): void {
-    this.wakeAtMs = Math.min(this.wakeAtMs, request.deadlineMs, hedgeAtMs ?? NEVER)
+  #schedule({ request, hedgeAtMs }: SentRequest<Request>): void {
+    this.#wakeAtMs = Math.min(this.#wakeAtMs, request.deadlineMs, hedgeAtMs ?? NEVER)
   }
 
-  #remove(token: number, { request }: SentRequest): void {
+  #remove(token: number, { request }: SentRequest<Request>): void {
     this.#sent.delete(token)
-    request.inFlightCount--
+    addToCount(this.#awaitedAnswers, request, -1)
 
-    if (!isOwnPath(request.origin) && request.inFlightCount === 0) {
-      request.origin.entry.forwardedCount--
+    if (request.from !== undefined && !this.isAwaitingAnswer(request)) {
+      addToCount(this.#forwardedCounts, request.from, -1)
     }
 
     if (this.#sent.size === 0) {
-      this.wakeAtMs = NEVER
+      this.#wakeAtMs = NEVER
     }
+  }
+}
+
+/** Changes a count, and removes it from the map when it reaches zero. */
+function addToCount<Key>(counts: Map<Key, number>, key: Key, change: number): void {
+  const count = (counts.get(key) ?? 0) + change
+  if (count === 0) {
+    counts.delete(key)
+  } else {
+    counts.set(key, count)
   }
 }

@@ -24,15 +24,20 @@ import {
 import type { MeshAnswer, MeshRefusal, MeshRequest } from './messages.ts'
 import type { NodeState } from './node-state.ts'
 import { EXPECTED_ANSWERS, incrementHops, isPut, toItemKind } from './request-kinds.ts'
+import { RequestTable } from './request-table.ts'
 import {
-  type ForwardedRequest,
-  isOwnPath,
+  createRequest,
+  isExcludedHop,
+  type OwnLookup,
   type OwnPath,
   type PathAnswer,
-  RequestTable,
-} from './request-table.ts'
-import type { RoutingEntry } from './routing-table.ts'
+  type RoutedRequest,
+} from './routed-request.ts'
+import type { RoutingEntry } from './routing-entry.ts'
 import type { Neighbour, VerifiedItem } from './types.ts'
+
+/** Why a request can go no further. */
+type PathEnd = 'dead-end' | 'out-of-time'
 
 export class RequestRouter {
   readonly #state: NodeState
@@ -41,7 +46,7 @@ export class RequestRouter {
    * routing loops.
    */
   readonly #forwardedLookups = new BoundedMap<bigint, true>(MESH_LOOKUP_IDS_MAX)
-  readonly #pending = new RequestTable()
+  readonly #pending = new RequestTable<RoutedRequest>()
   /** Number of verifications in progress, for records to store and for records in answers. */
   #verifyingCount = 0
   #nextToken: number
@@ -62,13 +67,15 @@ export class RequestRouter {
     this.#forwardedLookups.set(lookup, true)
   }
 
-  begin(message: MeshRequest, path: OwnPath): void {
-    this.#forward(this.#newRequest(message, path))
+  /** Returns false if the path cannot be sent, because no unused neighbour or no time is left. */
+  startPath(message: MeshRequest, path: OwnPath): boolean {
+    const request = createRequest(message, path, this.#state.nowMs)
+    return this.#sendToNextHop(request) === 'sent'
   }
 
-  /** Stops waiting for the answers to these paths, because their lookup has ended. */
-  forget(paths: ReadonlySet<OwnPath>): void {
-    this.#pending.forget(({ origin }) => isOwnPath(origin) && paths.has(origin))
+  /** Stops waiting for the answers to a lookup that has ended. */
+  abandonPaths(lookup: OwnLookup): void {
+    this.#abandon(({ origin }) => origin.kind === 'own' && origin.lookup === lookup)
   }
 
   // ---- requests from neighbours -----------------------------------------------------------------
@@ -78,7 +85,7 @@ export class RequestRouter {
     const refuse = (reason: MeshRefusal) =>
       this.#state.send(entry, { kind: 'refused', token: message.token, reason })
 
-    if (!links.neighbours.admitRequest(entry, nowMs)) {
+    if (!entry.admitRequest(nowMs)) {
       this.#state.drop('rate-limited', entry.neighbour)
       return refuse('busy')
     }
@@ -101,7 +108,12 @@ export class RequestRouter {
 
     this.#forwardedLookups.set(message.lookup, true)
 
-    const request = this.#newRequest(message, { entry, token: message.token })
+    const request = createRequest(
+      message,
+      { kind: 'neighbour', entry, token: message.token },
+      nowMs,
+    )
+
     // A node that is near the key keeps a copy of a write. Any other just passes it on.
     const shouldStore =
       isPut(message.kind) && links.neighbours.countNearerThanUs(message.key) < MESH_STORING_NODES
@@ -141,7 +153,7 @@ export class RequestRouter {
    * further.
    */
   #storeAndForward(
-    request: ForwardedRequest,
+    request: RoutedRequest,
     entry: RoutingEntry,
     item: VerifiedItem | undefined,
   ): void {
@@ -164,46 +176,55 @@ export class RequestRouter {
   // ---- forwarding -------------------------------------------------------------------------------
 
   /** Sends the request to the next neighbour, or ends the path if there is no suitable one. */
-  #forward(request: ForwardedRequest): void {
+  #forward(request: RoutedRequest): void {
+    const outcome = this.#sendToNextHop(request)
+    if (outcome !== 'sent') {
+      this.#endPath(request, outcome)
+    }
+  }
+
+  #sendToNextHop(request: RoutedRequest): 'sent' | PathEnd {
     const { message, origin, tried } = request
     const { links, nowMs } = this.#state
 
     const withinMs = Math.floor(request.deadlineMs - nowMs - MESH_HOP_MARGIN_MS)
     if (withinMs < MESH_TIME_LEFT_MIN_MS) {
-      return this.#endPath(request, 'out-of-time')
+      return 'out-of-time'
     }
 
     if (message.hops === 0 || tried.length >= MESH_TRIES_MAX) {
-      return this.#endPath(request, 'dead-end')
+      return 'dead-end'
     }
 
-    const next = links.neighbours.next(message.key, createExclusionFilter(request))
+    const next = links.neighbours.next(message.key, ({ neighbour }) =>
+      isExcludedHop(request, neighbour),
+    )
     if (next === undefined) {
-      return this.#endPath(request, 'dead-end')
+      return 'dead-end'
     }
 
     // Each reroute has used up a detour. A hop away from the key needs one too, unless it is such a
     // reroute. Our own paths may begin farther away, because each needs a different first hop.
-    const isOwn = isOwnPath(origin)
+    const isOwn = origin.kind === 'own'
     const isFarther = !isOwn && compareDistance(next.node, this.#state.self, message.key) >= 0
     const detoursUsed = Math.max(request.reroutes, isFarther ? 1 : 0)
     const detours = message.detours - detoursUsed
     if (detours < 0) {
-      return this.#endPath(request, 'dead-end')
+      return 'dead-end'
     }
 
     // We have tried a neighbour already, and the next one leads away from the key, so we are near
     // the key. A neighbour there usually refuses because another path of this lookup has reached
     // it, and a search would find nothing new farther away.
     if (isFarther && tried.length > 0 && !isPut(message.kind)) {
-      return this.#endPath(request, 'dead-end')
+      return 'dead-end'
     }
 
     const token = this.#newToken()
     tried.push(next.neighbour)
 
     if (isOwn) {
-      origin.firstHops.add(next.neighbour)
+      origin.lookup.addFirstHop(next.neighbour)
     }
 
     // If this neighbour stays silent, a search with a detour to spare *hedges*: it asks a second
@@ -212,13 +233,15 @@ export class RequestRouter {
     const hedgeAtMs = mayHedge ? nowMs + message.hops * MESH_SILENCE_MS : undefined
     this.#pending.add(token, request, next, hedgeAtMs)
     this.#state.send(next, { ...message, token, hops: message.hops - 1, detours, withinMs })
+
+    return 'sent'
   }
 
   /**
    * Tries another neighbour after one stayed silent, sent a forged record, or found nothing in a
    * thorough lookup. Each attempt uses up a detour.
    */
-  #reroute(request: ForwardedRequest): void {
+  #reroute(request: RoutedRequest): void {
     if (request.isOver) {
       return
     }
@@ -239,7 +262,7 @@ export class RequestRouter {
 
     // The answer is of no use any more, but it shows that the neighbour works.
     if (request === 'late') {
-      this.#state.links.neighbours.forgiveFault(entry)
+      entry.forgiveFault()
       return this.#state.drop('stale', entry.neighbour)
     }
 
@@ -253,9 +276,9 @@ export class RequestRouter {
       return this.#forward(request)
     }
 
-    this.#state.links.neighbours.forgiveFault(entry)
+    entry.forgiveFault()
 
-    if (isOwnPath(request.origin)) {
+    if (request.origin.kind === 'own') {
       this.#markAnswered(request)
       return request.origin.onAnswer(answer, entry)
     }
@@ -280,7 +303,7 @@ export class RequestRouter {
    * records, because the publisher would not update the cached copies.
    */
   #verifyAnswer(
-    request: ForwardedRequest,
+    request: RoutedRequest,
     entry: RoutingEntry,
     answer: MeshAnswer & { readonly kind: 'record' },
   ): void {
@@ -312,8 +335,8 @@ export class RequestRouter {
     })
   }
 
-  #relayAnswer(request: ForwardedRequest, answer: PathAnswer): void {
-    if (request.isOver || isOwnPath(request.origin)) {
+  #relayAnswer(request: RoutedRequest, answer: PathAnswer): void {
+    if (request.isOver || request.origin.kind === 'own') {
       return
     }
 
@@ -334,16 +357,22 @@ export class RequestRouter {
   /**
    * Marks a request as answered, and stops waiting for any other neighbours that it was sent to.
    */
-  #markAnswered(request: ForwardedRequest): void {
+  #markAnswered(request: RoutedRequest): void {
     request.isOver = true
-    if (request.inFlightCount > 0) {
-      this.#pending.forget((other) => other === request)
+    if (this.#pending.isAwaitingAnswer(request)) {
+      this.#abandon((other) => other === request)
+    }
+  }
+
+  #abandon(matches: (request: RoutedRequest) => boolean): void {
+    for (const request of this.#pending.takeMatching(matches)) {
+      request.isOver = true
     }
   }
 
   /** Ends the path here and answers the request, unless another neighbour may still answer. */
-  #endPath(request: ForwardedRequest, cause: 'dead-end' | 'out-of-time'): void {
-    const mayStillBeAnswered = request.inFlightCount > 0 || request.verifyingCount > 0
+  #endPath(request: RoutedRequest, cause: PathEnd): void {
+    const mayStillBeAnswered = this.#pending.isAwaitingAnswer(request) || request.verifyingCount > 0
     if (request.isOver || mayStillBeAnswered) {
       return
     }
@@ -351,7 +380,7 @@ export class RequestRouter {
     request.isOver = true
 
     const { message, origin } = request
-    if (isOwnPath(origin)) {
+    if (origin.kind === 'own') {
       return origin.onUnanswered()
     }
 
@@ -388,24 +417,10 @@ export class RequestRouter {
 
   /** Abandons the requests that came from this neighbour, and resends those that went to it. */
   onUnlinked(neighbour: Neighbour): void {
-    this.#pending.forget(({ origin }) => !isOwnPath(origin) && origin.entry.neighbour === neighbour)
+    this.#abandon(({ from }) => from?.neighbour === neighbour)
 
     for (const request of this.#pending.takeSentTo(neighbour)) {
       this.#forward(request)
-    }
-  }
-
-  #newRequest(message: MeshRequest, origin: ForwardedRequest['origin']): ForwardedRequest {
-    return {
-      message,
-      origin,
-      deadlineMs: this.#state.nowMs + message.withinMs,
-      tried: [],
-      reroutes: 0,
-      copies: 0,
-      inFlightCount: 0,
-      verifyingCount: 0,
-      isOver: false,
     }
   }
 
@@ -417,15 +432,4 @@ export class RequestRouter {
 
     return this.#nextToken
   }
-}
-
-/** Returns a filter that excludes the neighbour that sent the request and those already tried. */
-function createExclusionFilter(request: ForwardedRequest): (entry: RoutingEntry) => boolean {
-  const { origin, tried } = request
-  if (isOwnPath(origin)) {
-    return ({ neighbour }) => origin.firstHops.has(neighbour)
-  }
-
-  const from = origin.entry.neighbour
-  return ({ neighbour }) => neighbour === from || tried.includes(neighbour)
 }

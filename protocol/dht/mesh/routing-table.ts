@@ -3,10 +3,9 @@
 // Kademlia, a full bucket prefers its existing members, since nodes that have been online for a
 // long time tend to stay online.
 
-import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
-import { KIB, MIB } from '../../core/base/units.ts'
 import { compareDistance, sharedBits } from '../key-space.ts'
 import { MESH_NEAREST_WANTED } from './limits.ts'
+import { RoutingEntry } from './routing-entry.ts'
 import { byDistance, type Neighbour, type NodeId } from './types.ts'
 
 /**
@@ -19,45 +18,6 @@ export const MESH_BUCKET_MAX = 20
  * links than this, so only servers reach the limit.
  */
 export const MESH_NEIGHBOURS_MAX = 64
-/**
- * Rate limit for requests from one neighbour; excess requests are refused as `busy`. A lookup sends
- * one or two requests to each node on its path.
- */
-export const MESH_REQUEST_RATE: Rate = { perSecond: 20, burst: 200 }
-/**
- * Rate limit for all messages from one neighbour, including answers and pings. Excess messages are
- * dropped without being parsed.
- */
-const MESSAGE_RATE: Rate = { perSecond: 100, burst: 1_000 }
-/** Bandwidth limit for one neighbour, with a burst large enough for many 64 KiB records. */
-const BYTE_RATE: Rate = { perSecond: 128 * KIB, burst: 2 * MIB }
-
-/**
- * A neighbour that has accumulated this many faults (see `RoutingEntry.faults`) is used only if no
- * other neighbour is available.
- */
-const FAULTS_SUSPECT = 3
-/** Faults are capped, so that a few valid answers can restore a neighbour. */
-const FAULTS_MAX = 6
-
-export interface RoutingEntry {
-  readonly neighbour: Neighbour
-  readonly node: NodeId
-  /** Number of leading bits that the neighbour's node id shares with ours. */
-  readonly bucket: number
-  lastSeenAtMs: number
-  roundTripMs: number | undefined
-  /** Set by links.ts if the neighbour did not answer a ping. Its next message clears it. */
-  isSilent: boolean
-  /** Counts unanswered requests and invalid messages. Each valid answer cancels one fault. */
-  faults: number
-  /** This neighbour's forwarded requests that await an answer, as counted by request-table.ts. */
-  forwardedCount: number
-  /** The states of the three rate limits (see token-bucket.ts). */
-  requestsPaidUntilMs: number
-  messagesPaidUntilMs: number
-  bytesPaidUntilMs: number
-}
 
 export type AddResult =
   | { readonly kind: 'added' }
@@ -89,80 +49,26 @@ export class RoutingTable {
     roundTripMs: number | undefined,
     nowMs: number,
   ): AddResult {
-    const bucket = sharedBits(this.#self, node)
     if (this.#entries.size >= MESH_NEIGHBOURS_MAX) {
       return { kind: 'full', oldest: undefined }
     }
 
-    const bucketMembers = [...this.#entries.values()].filter((entry) => entry.bucket === bucket)
+    const bucket = this.#bucketOf(node)
+    const bucketMembers = [...this.#entries.values()].filter(
+      (entry) => this.#bucketOf(entry.node) === bucket,
+    )
     if (bucketMembers.length >= MESH_BUCKET_MAX) {
       const oldest = bucketMembers.reduce((a, b) => (b.lastSeenAtMs < a.lastSeenAtMs ? b : a))
       return { kind: 'full', oldest }
     }
 
-    this.#entries.set(neighbour, {
-      neighbour,
-      node,
-      bucket,
-      lastSeenAtMs: nowMs,
-      roundTripMs,
-      isSilent: false,
-      faults: 0,
-      forwardedCount: 0,
-      requestsPaidUntilMs: FULL,
-      messagesPaidUntilMs: FULL,
-      bytesPaidUntilMs: FULL,
-    })
-
+    this.#entries.set(neighbour, new RoutingEntry(neighbour, node, roundTripMs, nowMs))
     return { kind: 'added' }
   }
 
   /** Returns false if the neighbour was not in the table. */
   remove(neighbour: Neighbour): boolean {
     return this.#entries.delete(neighbour)
-  }
-
-  /**
-   * Charges a message to the neighbour's rate limits. Returns false if the message exceeds a limit.
-   */
-  admitMessage(entry: RoutingEntry, bytes: number, nowMs: number): boolean {
-    const messageCharge = take(entry.messagesPaidUntilMs, MESSAGE_RATE, 1, nowMs)
-    if (!messageCharge.ok) {
-      return false
-    }
-
-    const byteCharge = take(entry.bytesPaidUntilMs, BYTE_RATE, bytes, nowMs)
-    if (!byteCharge.ok) {
-      return false
-    }
-
-    entry.messagesPaidUntilMs = messageCharge.paidUntilMs
-    entry.bytesPaidUntilMs = byteCharge.paidUntilMs
-    entry.lastSeenAtMs = nowMs
-    entry.isSilent = false
-
-    return true
-  }
-
-  /**
-   * Charges a request to the neighbour's rate limit. Returns false if the request exceeds the
-   * limit.
-   */
-  admitRequest(entry: RoutingEntry, nowMs: number): boolean {
-    const requestCharge = take(entry.requestsPaidUntilMs, MESH_REQUEST_RATE, 1, nowMs)
-    if (requestCharge.ok) {
-      entry.requestsPaidUntilMs = requestCharge.paidUntilMs
-    }
-
-    return requestCharge.ok
-  }
-
-  addFault(entry: RoutingEntry): void {
-    entry.faults = Math.min(FAULTS_MAX, entry.faults + 1)
-  }
-
-  forgiveFault(entry: RoutingEntry): void {
-    entry.faults = Math.max(0, entry.faults - 1)
   }
 
   /**
@@ -213,22 +119,24 @@ export class RoutingTable {
    */
   get emptyBuckets(): number[] {
     // A higher index means a longer shared prefix, so this sorts the nearest neighbours first.
-    const buckets = [...this.#entries.values()].map(({ bucket }) => bucket).sort((a, b) => b - a)
+    const buckets = [...this.#entries.values()].map(({ node }) => this.#bucketOf(node))
+    buckets.sort((a, b) => b - a)
+
     const depth = buckets[MESH_NEAREST_WANTED - 1] ?? 0
 
     const distantBuckets = Array.from({ length: depth }, (_, bucket) => bucket)
     return distantBuckets.filter((bucket) => !buckets.includes(bucket))
   }
+
+  #bucketOf(node: NodeId): number {
+    return sharedBits(this.#self, node)
+  }
 }
 
 function isBetterHop(entry: RoutingEntry, other: RoutingEntry, key: Uint8Array): boolean {
-  if (isSuspect(entry) !== isSuspect(other)) {
-    return !isSuspect(entry)
+  if (entry.isSuspect !== other.isSuspect) {
+    return !entry.isSuspect
   }
 
   return compareDistance(entry.node, other.node, key) < 0
-}
-
-function isSuspect(entry: RoutingEntry): boolean {
-  return entry.isSilent || entry.faults >= FAULTS_SUSPECT
 }

@@ -116,10 +116,10 @@ export type ParsedRecord = ParsedValue | ParsedSignedRecord | ParsedIpns
 export const RECORD_BYTES_MAX = VALUE_RECORD_BYTES_MAX
 
 /**
- * Returns the maximum size of a record that begins with these bytes, or 0 if no record begins with
- * them.
+ * Returns the maximum size of a record that begins with these bytes, or undefined if no record
+ * begins with them.
  */
-export function recordBytesMax(bytes: Uint8Array): number {
+export function recordBytesMax(bytes: Uint8Array): number | undefined {
   switch (bytes[0]) {
     case VALUE_TAG:
       return VALUE_RECORD_BYTES_MAX
@@ -130,7 +130,7 @@ export function recordBytesMax(bytes: Uint8Array): number {
     case IPNS_TAG:
       return IPNS_RECORD_BYTES_MAX
     default:
-      return 0
+      return undefined
   }
 }
 

@@ -23,11 +23,10 @@ const FIRST_PAGE: SweepCursor = { table: 'records', after: undefined }
 export interface SweepResult {
   /** Number of rows that this page deleted. */
   readonly deleted: number
-  /**
-   * The number of rows that remain once the sweep is complete. It is undefined until the sweep has
-   * reached its last page.
-   */
-  readonly remaining: number | undefined
+  /** Number of rows that this page and the earlier ones of its sweep have left in place. */
+  readonly kept: number
+  /** True if this was the last page. */
+  readonly isComplete: boolean
 }
 
 export class ExpirySweeper {
@@ -36,7 +35,7 @@ export class ExpirySweeper {
   /** The position of the next page, or undefined if no sweep is in progress. */
   #cursor: SweepCursor | undefined
   /** Number of rows that the current sweep has left in place so far. */
-  #remainingRows = 0
+  #keptRows = 0
   /** The earliest time at which a known row may be deleted. */
   #earliestEndMs = NEVER
   /** No page is swept before this time. It is undefined until a row is added or a sweep runs. */
@@ -73,7 +72,7 @@ export class ExpirySweeper {
   sweepPage(nowMs: number): SweepResult {
     const cursor = this.#cursor ?? FIRST_PAGE
     if (cursor === FIRST_PAGE) {
-      this.#remainingRows = 0
+      this.#keptRows = 0
       this.#earliestEndMs = NEVER
     }
 
@@ -96,16 +95,13 @@ export class ExpirySweeper {
     })
 
     this.#hasNeverSwept = false
-    this.#remainingRows += swept.keptCount
+    this.#keptRows += swept.keptCount
     this.#earliestEndMs = Math.min(this.#earliestEndMs, swept.earliestEndMs)
     this.#cursor = swept.next
 
     const isComplete = swept.next === undefined
     this.#notBeforeMs = isComplete ? nowMs + SHARD_SWEEP_PAUSE_MS : nowMs
-    return {
-      deleted: swept.deleted.length,
-      remaining: isComplete ? this.#remainingRows : undefined,
-    }
+    return { deleted: swept.deleted.length, kept: this.#keptRows, isComplete }
   }
 
   /**

@@ -33,8 +33,8 @@ import type { ShardGauges } from './monitor.ts'
 import {
   type Call,
   type ChildCall,
-  countRequests,
   createPendingCall,
+  HeldCalls,
   type PendingCall,
   type WorkerCall,
 } from './pending-call.ts'
@@ -56,16 +56,6 @@ import type {
  * limit. Only our own code calls shards, so exceeding this throws a RangeError.
  */
 export const SHARD_CALL_REQUESTS_MAX = 256
-/**
- * Maximum number of requests that may wait for an answer from the parent shard. Each takes a few
- * KiB of memory. Further requests get `busy`.
- */
-export const SHARD_HELD_REQUESTS_MAX = 1_024
-/**
- * Maximum number of round trips to the parent for one call. A second round trip is needed only if a
- * record expired during the first.
- */
-const SHARD_ROUNDS_MAX = 3
 /** The `retryAfterMs` of requests that fail because of the parent or the store. */
 export const SHARD_RETRY_MS = 250
 
@@ -81,11 +71,7 @@ export class ShardMachine<Origin, Child>
   readonly #sweeper: ExpirySweeper
   readonly #state: TrackedState
   readonly #splits: KnownSplits
-  /** Calls that wait for the parent, by the token of the query. */
-  readonly #pendingCalls = new Map<number, PendingCall<Origin, Child>>()
-  /** Total number of requests in those calls. */
-  #heldRequests = 0
-  #nextToken = 0
+  readonly #heldCalls = new HeldCalls<Origin, Child>()
   /** Set by every write, and cleared once the shard is found to be within its size limits. */
   #needsSizeCheck = true
   #effects: ShardEffect<Origin, Child>[] = []
@@ -132,7 +118,7 @@ export class ShardMachine<Origin, Child>
       version,
       records: this.#state.rowCount,
       bytes: this.#store.bytes,
-      held: this.#heldRequests,
+      held: this.#heldCalls.requestCount,
       perSecond: this.#load.perSecond(nowMs),
     }
   }
@@ -282,7 +268,7 @@ export class ShardMachine<Origin, Child>
 
     try {
       const answers = hasWrites ? store.atomically(executeAll) : executeAll()
-      this.#state.rowCount += quota.addedRows
+      this.#state.onRowsAdded(quota.addedRows)
       this.#needsSizeCheck ||= hasWrites
 
       for (const answer of answers) {
@@ -322,32 +308,20 @@ export class ShardMachine<Origin, Child>
 
   /** Holds the call until the parent has answered these lookups. */
   #queryParent(pending: PendingCall<Origin, Child>, lookups: readonly ShardLookup[]): void {
-    const requestCount = countRequests(pending.call)
-    if (
-      pending.rounds >= SHARD_ROUNDS_MAX ||
-      this.#heldRequests + requestCount > SHARD_HELD_REQUESTS_MAX
-    ) {
+    const token = this.#heldCalls.hold(pending, lookups)
+    if (token === undefined) {
       return this.#refuseAsBusy(pending.call)
     }
 
-    pending.rounds++
-    pending.lookups = lookups
-
-    const token = this.#nextToken++
-    this.#pendingCalls.set(token, pending)
-    this.#heldRequests += requestCount
     this.#effects.push({ kind: 'queryParent', token, parent: this.#parentPrefix, lookups })
   }
 
   /** `answer` is undefined if the parent is busy or cannot be reached. */
   #onParentAnswer(token: number, answer: ParentAnswer | undefined, nowMs: number): void {
-    const pending = this.#pendingCalls.get(token)
+    const pending = this.#heldCalls.release(token)
     if (pending === undefined) {
       return
     }
-
-    this.#pendingCalls.delete(token)
-    this.#heldRequests -= countRequests(pending.call)
 
     if (answer === undefined) {
       return this.#refuseAsBusy(pending.call)
@@ -358,10 +332,7 @@ export class ShardMachine<Origin, Child>
       return this.#redirect(pending.call, answer)
     }
 
-    if (this.#state.parent === 'unknown') {
-      this.#state.parent = 'split'
-    }
-
+    this.#state.onParentSplit()
     pending.findings.add(pending.lookups, answer.findings)
 
     // Marking the parent as drained is safe even while other requests are waiting for it, because
@@ -375,7 +346,7 @@ export class ShardMachine<Origin, Child>
   }
 
   #markParentDrained(): void {
-    this.#state.parent = 'drained'
+    this.#state.onParentDrained()
     if (this.#store.exists) {
       this.#tryWrite(() => this.#state.save())
     }
@@ -451,21 +422,12 @@ export class ShardMachine<Origin, Child>
 
     try {
       const swept = this.#sweeper.sweepPage(nowMs)
-      this.#state.rowCount = Math.max(0, this.#state.rowCount - swept.deleted)
+      this.#state.onRowsDeleted(swept.deleted)
 
-      const hasMorePages = swept.remaining === undefined
-      if (hasMorePages) {
-        return
+      if (swept.isComplete) {
+        this.#state.onRowsCounted(swept.kept, { hasSplit: this.isSplit })
+        this.#tryWrite(() => this.#state.save())
       }
-
-      // A complete sweep has counted every row, which corrects our estimate.
-      this.#state.rowCount = swept.remaining
-
-      if (this.isSplit && swept.remaining === 0) {
-        this.#state.isDrained = true
-      }
-
-      this.#tryWrite(() => this.#state.save())
     } catch (error) {
       this.#sweeper.restart(nowMs)
       this.#effects.push({ kind: 'storeFailed', error })

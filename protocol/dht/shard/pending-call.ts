@@ -1,10 +1,21 @@
-// A call that a DHT *shard*, the object that stores one range of keys, has received but not yet
+// The calls that a DHT *shard*, the object that stores one range of keys, has received but not yet
 // answered. A shard that grows too large splits into two children, and keeps its old records. A
-// child may therefore have to ask its parent for those records before it can answer a call.
+// child may therefore have to *hold* a call while it asks its parent for those records.
 
 import type { ShardRequest } from '../types.ts'
 import { Findings } from './record-view.ts'
 import type { ShardLookup } from './types.ts'
+
+/**
+ * Maximum number of requests that may wait for an answer from the parent shard. Each takes a few
+ * KiB of memory. Further requests get `busy`.
+ */
+export const SHARD_HELD_REQUESTS_MAX = 1_024
+/**
+ * Maximum number of round trips to the parent for one call. A second round trip is needed only if a
+ * record expired during the first.
+ */
+const SHARD_ROUNDS_MAX = 3
 
 /** A call from the Worker, with clients' requests. `origin` identifies the caller. */
 export interface WorkerCall<Origin> {
@@ -28,18 +39,57 @@ export interface PendingCall<Origin, Child> {
   /** The parent's answers. */
   readonly findings: Findings
   /** What the latest query asked the parent for. */
-  lookups: readonly ShardLookup[]
+  readonly lookups: readonly ShardLookup[]
   /** Number of queries that have been sent to the parent. */
-  rounds: number
-}
-
-/** Returns how much a call counts towards the limit on requests that wait for the parent. */
-export function countRequests(call: Call<unknown, unknown>): number {
-  return call.kind === 'worker' ? call.requests.length : 1
+  readonly rounds: number
 }
 
 export function createPendingCall<Origin, Child>(
   call: Call<Origin, Child>,
 ): PendingCall<Origin, Child> {
   return { call, findings: new Findings(), lookups: [], rounds: 0 }
+}
+
+export class HeldCalls<Origin, Child> {
+  readonly #callByToken = new Map<number, PendingCall<Origin, Child>>()
+  #requestCount = 0
+  #nextToken = 0
+
+  /** Total number of requests in the held calls. */
+  get requestCount(): number {
+    return this.#requestCount
+  }
+
+  /**
+   * Holds a call while the parent is asked for these lookups. Returns the token that identifies the
+   * query, or undefined if holding the call would exceed a limit.
+   */
+  hold(pending: PendingCall<Origin, Child>, lookups: readonly ShardLookup[]): number | undefined {
+    const requestCount = this.#requestCount + countRequests(pending.call)
+    if (pending.rounds >= SHARD_ROUNDS_MAX || requestCount > SHARD_HELD_REQUESTS_MAX) {
+      return undefined
+    }
+
+    const token = this.#nextToken++
+    this.#callByToken.set(token, { ...pending, lookups, rounds: pending.rounds + 1 })
+    this.#requestCount = requestCount
+
+    return token
+  }
+
+  /** Removes and returns the call that was waiting for this query. */
+  release(token: number): PendingCall<Origin, Child> | undefined {
+    const pending = this.#callByToken.get(token)
+    if (pending !== undefined) {
+      this.#callByToken.delete(token)
+      this.#requestCount -= countRequests(pending.call)
+    }
+
+    return pending
+  }
+}
+
+/** Returns how much a call counts towards the limit on requests that wait for the parent. */
+function countRequests(call: Call<unknown, unknown>): number {
+  return call.kind === 'worker' ? call.requests.length : 1
 }

@@ -42,12 +42,16 @@ export class Quota {
   readonly #config: ShardConfig
   readonly #accounts = new Map<string, Account>()
   readonly #heads = new Map<string, HeadReferences>()
-  /** The change in the shard's number of rows, which is negative if rows were deleted. */
-  addedRows = 0
+  #addedRows = 0
 
   constructor(store: ShardStore, config: ShardConfig) {
     this.#store = store
     this.#config = config
+  }
+
+  /** The change in the shard's number of rows, which is negative if rows were deleted. */
+  get addedRows(): number {
+    return this.#addedRows
   }
 
   canStore(owner: Uint8Array, records: number, bytes: number): boolean {
@@ -74,7 +78,7 @@ export class Quota {
 
   /** Adds to an owner's usage. The numbers are negative when rows are deleted. */
   addUsage(owner: Uint8Array, records: number, bytes: number): void {
-    this.addedRows += records
+    this.#addedRows += records
     this.#addToAccount(owner, records, bytes)
   }
 

@@ -344,7 +344,7 @@ export class RecordView {
   }
 }
 
-export const NOTHING: Finding = { records: [], providers: [], heads: [] }
+const NOTHING: Finding = { records: [], providers: [], heads: [] }
 
 /**
  * Builds the lookup for the record that a `put` would replace. A value's bytes are determined by

@@ -12,17 +12,12 @@ import type { ShardStore } from './types.ts'
  */
 type ParentState = 'unknown' | 'split' | 'drained'
 
-/** Every method propagates the store's errors. */
+/** Changes are kept in memory until `save`. Every method propagates the store's errors. */
 export class TrackedState {
-  // The machine updates these three fields, and decides when to save them.
-
-  /** Approximate number of records and providers. */
-  rowCount: number
-  parent: ParentState
-  /** True once a sweep has found this shard empty after its split. */
-  isDrained: boolean
-
   readonly #store: ShardStore
+  #rowCount: number
+  #parent: ParentState
+  #isDrained: boolean
   /** How far `rowCount` may drift from the saved count before it is saved again. */
   readonly #driftMax: number
   #savedRowCount: number
@@ -30,21 +25,62 @@ export class TrackedState {
 
   constructor(prefix: string, store: ShardStore, config: ShardConfig) {
     const saved = store.state()
-    this.rowCount = saved.records
-    this.parent = isRoot(prefix) || saved.isParentDrained ? 'drained' : 'unknown'
-    this.isDrained = saved.isDrained
+    this.#rowCount = saved.records
+    this.#parent = isRoot(prefix) || saved.isParentDrained ? 'drained' : 'unknown'
+    this.#isDrained = saved.isDrained
 
     this.#store = store
     this.#driftMax = Math.max(1, Math.floor(config.DHT_SPLIT_RECORDS / 64))
     this.#savedRowCount = saved.records
   }
 
+  /** Approximate number of records and providers. */
+  get rowCount(): number {
+    return this.#rowCount
+  }
+
+  get parent(): ParentState {
+    return this.#parent
+  }
+
+  /** True once a sweep has found this shard empty after its split. */
+  get isDrained(): boolean {
+    return this.#isDrained
+  }
+
+  onRowsAdded(count: number): void {
+    this.#rowCount += count
+  }
+
+  onRowsDeleted(count: number): void {
+    this.#rowCount = Math.max(0, this.#rowCount - count)
+  }
+
+  /** A complete sweep has counted every row, which corrects our estimate. */
+  onRowsCounted(count: number, { hasSplit }: { readonly hasSplit: boolean }): void {
+    this.#rowCount = count
+
+    if (hasSplit && count === 0) {
+      this.#isDrained = true
+    }
+  }
+
+  onParentSplit(): void {
+    if (this.#parent === 'unknown') {
+      this.#parent = 'split'
+    }
+  }
+
+  onParentDrained(): void {
+    this.#parent = 'drained'
+  }
+
   /** Inside a transaction, pass the row count that will apply once it has committed. */
-  save(rowCount = this.rowCount): void {
+  save(rowCount = this.#rowCount): void {
     this.#store.setState({
       records: rowCount,
-      isParentDrained: this.parent === 'drained',
-      isDrained: this.isDrained,
+      isParentDrained: this.#parent === 'drained',
+      isDrained: this.#isDrained,
     })
 
     this.#savedRowCount = rowCount
@@ -62,9 +98,9 @@ export class TrackedState {
    * small shard, which therefore counts its rows exactly on the first call.
    */
   recountOnceIfSmall(): void {
-    const isSmall = this.rowCount < 8 * this.#driftMax
+    const isSmall = this.#rowCount < 8 * this.#driftMax
     if (this.#mayRecount && isSmall) {
-      this.rowCount = this.#store.countRows()
+      this.#rowCount = this.#store.countRows()
     }
 
     this.#mayRecount = false

@@ -29,17 +29,19 @@ export interface ChoicePorts {
 const RANKING_MAX = 64
 
 export class HopChoice {
-  /**
-   * The hops in use, followed by the other hops in the order in which this user discovered them.
-   */
-  ranking: readonly PeerId[]
   readonly #ports: ChoicePorts
+  #ranking: readonly PeerId[]
   /** Avoided hops, each with the tick at which it may be used again. */
   readonly #avoidedUntilTick = new Map<PeerId, number>()
 
   constructor(ports: ChoicePorts) {
     this.#ports = ports
-    this.ranking = ports.ranking
+    this.#ranking = ports.ranking
+  }
+
+  /** The hops in use, followed by the others in the order in which this user discovered them. */
+  get ranking(): readonly PeerId[] {
+    return this.#ranking
   }
 
   /** Adds newly listed hops to the ranking, and stops avoiding those whose time is up. */
@@ -55,13 +57,13 @@ export class HopChoice {
     // Rank only the hops of layers that have reached their minimum size. Without this rule, the
     // first hop of a new network would top everyone's ranking and attract all users.
     const rankable = hops.filter(({ layer }) => hopsIn(hops, layer).length >= LAYER_HOPS_MIN)
-    const unranked = rankable.map(({ id }) => id).filter((id) => !this.ranking.includes(id))
+    const unranked = rankable.map(({ id }) => id).filter((id) => !this.#ranking.includes(id))
     if (unranked.length === 0) {
       return
     }
 
-    const retained = this.ranking.filter((id, rank) => rank < RANKING_MAX || ids.includes(id))
-    this.ranking = [...retained, ...shuffled(unranked, this.#ports.random)]
+    const retained = this.#ranking.filter((id, rank) => rank < RANKING_MAX || ids.includes(id))
+    this.#ranking = [...retained, ...shuffled(unranked, this.#ports.random)]
   }
 
   avoid(hop: PeerId, untilTick: number): void {
@@ -91,8 +93,8 @@ export class HopChoice {
       ({ id }) => (trusted.includes(id) ? 0 : 1),
       ({ country }) => (country !== '' && country === other?.country ? 1 : 0),
       // Prefer a hop that is in the ranking, and then the one that is highest in it.
-      ({ id }) => (this.ranking.includes(id) ? 0 : 1),
-      ({ id }) => this.ranking.indexOf(id),
+      ({ id }) => (this.#ranking.includes(id) ? 0 : 1),
+      ({ id }) => this.#ranking.indexOf(id),
     ]
     const cheapestFirst = (a: Hop, b: Hop) => {
       const decidingCost = criteria.find((cost) => cost(a) !== cost(b))
@@ -101,8 +103,8 @@ export class HopChoice {
 
     const [best] = allowed.sort(cheapestFirst)
     // Moving the hop to the top makes us choose it again, also after a reload.
-    if (best !== undefined && this.ranking.includes(best.id)) {
-      this.ranking = [best.id, ...this.ranking.filter((id) => id !== best.id)]
+    if (best !== undefined && this.#ranking.includes(best.id)) {
+      this.#ranking = [best.id, ...this.#ranking.filter((id) => id !== best.id)]
     }
 
     return best

@@ -54,10 +54,8 @@ const MIDDLES_MIN = 2
 export class SenderMachine<Item extends Outgoing>
   implements Machine<SenderInput<Item>, SenderEffect<Item>>
 {
-  /** True if the route was ready to carry a message in the most recent tick. */
-  isReady = false
-  readonly choice: HopChoice
   readonly #ports: SenderPorts
+  readonly #choice: HopChoice
   readonly #schedule: DeliverySchedule
   readonly #loops = new Loops()
   readonly #outbox = new PrivateOutbox<Item>()
@@ -70,15 +68,26 @@ export class SenderMachine<Item extends Outgoing>
    */
   #entryReplacedTick: number | undefined
   #tick = 0
+  #isReady = false
 
   constructor(ports: SenderPorts) {
     this.#ports = ports
     this.#schedule = new DeliverySchedule(ports.random)
-    this.choice = new HopChoice(ports)
+    this.#choice = new HopChoice(ports)
   }
 
   get wakeAtMs(): number {
     return Math.min((this.#tick + 1) * this.#ports.tickMs, this.#outbox.deadlineMs)
+  }
+
+  /** True if the route was ready to carry a message in the most recent tick. */
+  get isReady(): boolean {
+    return this.#isReady
+  }
+
+  /** Our order of preference among hops, which the host saves for the next session. */
+  get ranking(): readonly PeerId[] {
+    return this.#choice.ranking
   }
 
   hopAt(end: End): PeerId | undefined {
@@ -96,21 +105,9 @@ export class SenderMachine<Item extends Outgoing>
         return []
 
       case 'status':
-        if (this.#noteActivity('entry', input.from)) {
-          this.#status = input
-        }
-        return []
-
       case 'cell':
-        if (this.#noteActivity('delivery', input.from) && input.content === 'envelope') {
-          this.#loops.recordOtherEnvelope()
-        }
-        return []
-
       case 'loop':
-        if (this.#noteActivity('delivery', input.from)) {
-          this.#loops.recordReturn(input.sentTick)
-        }
+        this.#onFrame(input)
         return []
 
       case 'hopLeft':
@@ -133,22 +130,29 @@ export class SenderMachine<Item extends Outgoing>
     }
   }
 
-  /** Notes a frame from a hop. Returns false unless that hop is the one we use at this end. */
-  #noteActivity(end: End, from: PeerId): boolean {
-    const chosen = this.#chosen[end]
-    if (chosen?.hop.id !== from) {
-      return false
+  /** Status frames count only if they come from our entry hop, and cells from our delivery hop. */
+  #onFrame(frame: Extract<SenderInput<Item>, { from: PeerId }>): void {
+    const chosen = this.#chosen[frame.kind === 'status' ? 'entry' : 'delivery']
+    if (chosen?.hop.id !== frame.from) {
+      return
     }
 
     chosen.silentTicks = 0
-    return true
+
+    if (frame.kind === 'status') {
+      this.#status = frame
+    } else if (frame.kind === 'loop') {
+      this.#loops.recordReturn(frame.sentTick)
+    } else if (frame.content === 'envelope') {
+      this.#loops.recordOtherEnvelope()
+    }
   }
 
   /** Starts a tick: reviews the route, greets both of its ends, and sends one cell. */
   #beginTick(tick: number, nowMs: number): SenderEffect<Item>[] {
     this.#tick = tick
     const hops = this.#ports.hops(tick)
-    this.choice.update(hops, tick)
+    this.#choice.update(hops, tick)
     this.#evaluateLoops()
 
     // We abandon a useless entry hop at a random moment, so that its users do not all move at once.
@@ -164,7 +168,7 @@ export class SenderMachine<Item extends Outgoing>
       }
     }
 
-    this.isReady = this.#hasWorkingRoute(hops)
+    this.#isReady = this.#hasWorkingRoute(hops)
 
     const cell = this.#planCell(tick, hops, nowMs)
     return cell === undefined ? effects : [...effects, cell]
@@ -197,7 +201,7 @@ export class SenderMachine<Item extends Outgoing>
     }
 
     if (suspect.kind === 'middle') {
-      return this.choice.avoid(suspect.hop, this.#tick + AVOID_TICKS.lossy)
+      return this.#choice.avoid(suspect.hop, this.#tick + AVOID_TICKS.lossy)
     }
 
     // Loops do not reveal which end drops cells. We replace the entry hop first and both hops the
@@ -234,15 +238,15 @@ export class SenderMachine<Item extends Outgoing>
 
     // The *ranking* is our order of preference, which omits the hops of a layer that is too small.
     // If a provisional hop appears in it, its layer has grown, so we choose again among all hops.
-    if (chosen?.isProvisional && this.choice.ranking.includes(chosen.hop.id)) {
+    if (chosen?.isProvisional && this.#choice.ranking.includes(chosen.hop.id)) {
       this.#abandonHop(end, 'provisional')
     }
 
     if (this.#chosen[end] === undefined) {
-      const hop = this.choice.choose(end, hops, other?.hop)
+      const hop = this.#choice.choose(end, hops, other?.hop)
       this.#chosen[end] = hop && {
         hop,
-        isProvisional: !this.choice.ranking.includes(hop.id),
+        isProvisional: !this.#choice.ranking.includes(hop.id),
         ageTicks: 0,
       }
     }
@@ -258,7 +262,7 @@ export class SenderMachine<Item extends Outgoing>
     }
 
     if (reason !== 'provisional') {
-      this.choice.avoid(chosen.hop.id, this.#tick + AVOID_TICKS[reason])
+      this.#choice.avoid(chosen.hop.id, this.#tick + AVOID_TICKS[reason])
     }
 
     this.#chosen[end] = undefined
@@ -312,12 +316,12 @@ export class SenderMachine<Item extends Outgoing>
    * two others remain, so that an entry hop cannot dictate the route by dropping cells.
    */
   #usableMiddles(hops: readonly Hop[]): PeerId[] {
-    if (!this.isReady) {
+    if (!this.#isReady) {
       return idsIn(hops, 'middle')
     }
 
     const reachable = this.#reachableMiddles(hops)
-    const preferred = reachable.filter((id) => !this.choice.isAvoided(id))
+    const preferred = reachable.filter((id) => !this.#choice.isAvoided(id))
     return preferred.length >= MIDDLES_MIN ? preferred : reachable
   }
 
@@ -340,14 +344,14 @@ export class SenderMachine<Item extends Outgoing>
       return pickOne(choices, random) as PeerId
     }
 
-    const attempt = this.isReady
+    const attempt = this.#isReady
       ? this.#outbox.beginAttempt(tick, slots, deliveries, pickMiddle)
       : undefined
     const { delivery, middle } = attempt ?? { delivery: slots[0] as PeerId, middle: pickMiddle() }
     this.#schedule.consumeSlot(delivery)
 
     // A cell without a message becomes a loop if it happens to go to our own delivery hop.
-    const isLoop = attempt === undefined && this.isReady && delivery === this.hopAt('delivery')
+    const isLoop = attempt === undefined && this.#isReady && delivery === this.hopAt('delivery')
     if (isLoop) {
       this.#loops.recordSent(tick, middle)
     }

@@ -137,7 +137,7 @@ describe('DHT search without a result', () => {
     const sources = {
       edge: { query: async () => edge } satisfies DhtSource,
       mesh: {
-        query: async (_, __, isThorough = false) => {
+        query: async (_, { isThorough = false }) => {
           asked.push(isThorough)
           return mesh
         },
@@ -151,7 +151,10 @@ describe('DHT search without a result', () => {
     }
     const queries = new DhtQueries(host, sources.edge, sources.mesh)
     await queries
-      .findRecord(new Uint8Array(32), 'signed', new AbortController().signal, isThorough)
+      .findRecord(new Uint8Array(32), 'signed', {
+        signal: new AbortController().signal,
+        isThorough,
+      })
       .catch(() => {})
 
     return asked

@@ -8,12 +8,13 @@ import { getConnectivity } from '../../../client/core/internals.ts'
 import { Mesh } from '../../../client/dht/mesh/mesh.ts'
 import { HELLO, loadLocalNode } from '../../../client/dht/mesh/node-id.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { signProviderList } from '../../../protocol/dht/crypto/provider-list.ts'
 import { deviceClock } from '../../support/device-clock.ts'
 import { stubHost } from '../../support/stub-host.ts'
 
 /** Returns a client's mesh, along with functions that act as another peer. */
-async function neighbour() {
+async function neighbour(sendError?: WaypostError) {
   const suite = await openSuite()
   const [{ identity }, { identity: peer }] = [await newIdentity(suite), await newIdentity(suite)]
   const said: string[] = []
@@ -22,21 +23,38 @@ async function neighbour() {
     said.push(word)
     heard()
   }
+  const failures: unknown[] = []
+  const send = async () => {
+    note('greeted')
+
+    if (sendError !== undefined) {
+      throw sendError
+    }
+  }
   const host = await stubHost({
     self: identity,
     suite,
     edge: { clock: deviceClock() },
     storage: memoryStorage(),
     signal: noEnd(),
-    peers: { onChange: () => {}, onMessage: () => {}, send: async () => note('greeted') },
-    report: { dropped: note, status: () => {} },
+    peers: { onChange: () => {}, onMessage: () => {}, send },
+    report: {
+      dropped: note,
+      status: () => {},
+      failure: () => (error: unknown) => void failures.push(error),
+    },
   })
   vi.spyOn(getConnectivity(host), 'canConnect', 'get').mockReturnValue(false)
 
   const mesh = new Mesh(host, () => Promise.reject(new Error('this host makes no links')))
   await mesh.begin()
   const { claim } = await loadLocalNode(
-    { hash: suite.hash, peer: peer.bytes, storage: memoryStorage() },
+    {
+      hash: suite.hash,
+      peer: peer.bytes,
+      storage: memoryStorage(),
+      onStorageError: () => undefined,
+    },
     Date.now(),
     noEnd(),
   )
@@ -45,6 +63,7 @@ async function neighbour() {
     mesh,
     identity,
     said,
+    failures,
     linked(isReached: boolean) {
       mesh.onPeerChange(peer.id, isReached)
       said.length = 0 // Discards the mesh's own hello, since only replies matter here.
@@ -86,6 +105,16 @@ describe('a peer that sends a mesh hello', () => {
   })
 })
 
+it.each([
+  ['queue-full', 1],
+  ['peer-unreachable', 0],
+] as const)('a message that fails with %s counts as %i failures', async (code, count) => {
+  const { linked, failures } = await neighbour(new WaypostError(code, 'the hello was not sent'))
+  linked(true)
+  await Promise.resolve()
+  expect(failures).toHaveLength(count)
+})
+
 it('the mesh still answers queries after a burst of writes has exceeded its limit on concurrent lookups', async () => {
   const { mesh, identity, linked, greets } = await neighbour()
   linked(true)
@@ -102,7 +131,7 @@ it('the mesh still answers queries after a burst of writes has exceeded its limi
   // allows.
   const burst = new AbortController()
   const writes = Array.from({ length: 8 }, () =>
-    mesh.query({ kind: 'provide', list: announcement }, burst.signal),
+    mesh.query({ kind: 'provide', list: announcement }, { signal: burst.signal }),
   )
   const failed = writes.map((write) => write.catch(() => {}))
 
@@ -117,6 +146,9 @@ it('the mesh still answers queries after a burst of writes has exceeded its limi
   await Promise.all(failed)
 
   // An overloaded mesh would resolve to undefined without looking at the request.
-  const answer = await mesh.query({ kind: 'put', key: keys[0]!, record: announcement }, noEnd())
+  const answer = await mesh.query(
+    { kind: 'put', key: keys[0]!, record: announcement },
+    { signal: noEnd() },
+  )
   expect(answer).toMatchObject({ kind: 'refused', reason: 'malformed' })
 })

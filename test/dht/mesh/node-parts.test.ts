@@ -126,12 +126,12 @@ describe('routing table', () => {
     expect(table.next(key, (entry) => entry === first)).toBe(second)
 
     for (let i = 0; i < 3; i++) {
-      table.addFault(first!)
+      first!.addFault()
     }
 
     expect(table.next(key, () => false)).toBe(second)
     expect(table.next(key, (entry) => entry !== first)).toBe(first)
-    table.forgiveFault(first!)
+    first!.forgiveFault()
     expect(table.next(key, () => false)).toBe(first)
   })
 
@@ -157,17 +157,17 @@ describe('routing table', () => {
     const entry = table.get(1)!
     let read = 0
 
-    while (table.admitMessage(entry, 100, 1_000)) {
+    while (entry.admitMessage(100, 1_000)) {
       read++
     }
 
     expect(read).toBe(1_000)
-    expect(table.admitMessage(entry, 100, 1_009)).toBe(false)
-    expect(table.admitMessage(entry, 100, 1_011)).toBe(true)
+    expect(entry.admitMessage(100, 1_009)).toBe(false)
+    expect(entry.admitMessage(100, 1_011)).toBe(true)
 
     // A message larger than the burst size is accepted, but overdraws the budget.
-    expect(table.admitMessage(entry, 3 << 20, 600_000)).toBe(true)
-    expect(table.admitMessage(entry, 1, 600_010)).toBe(false)
+    expect(entry.admitMessage(3 << 20, 600_000)).toBe(true)
+    expect(entry.admitMessage(1, 600_010)).toBe(false)
   })
 })
 

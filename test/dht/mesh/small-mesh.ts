@@ -49,8 +49,13 @@ export interface MeshMember {
 }
 
 const PENDING_WORK: Resources = [
-  { '#state': ['#tasks', { 'links.neighbours.#entries.*': ['forwardedCount'] }] },
-  { '#router': ['#verifyingCount', { '#pending': ['#sent'] }] },
+  { '#state': ['#tasks'] },
+  {
+    '#router': [
+      '#verifyingCount',
+      { '#pending': ['#sent', '#awaitedAnswers', '#forwardedCounts'] },
+    ],
+  },
   { '#lookups': ['#lookups', '#republishingCount'] },
 ]
 

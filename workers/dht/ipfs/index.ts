@@ -24,7 +24,7 @@ import { getRequestRegion } from '../../core/region.ts'
 import * as s from '../../core/schema.ts'
 import { parseCid, parseKey } from '../record-keys.ts'
 import { queryShards } from '../shard-client.ts'
-import { withSource } from '../verified-requests.ts'
+import { queryShard, withSource } from '../verified-requests.ts'
 import type { PeerEntry } from './peer-lists.ts'
 import { answerPeers, NDJSON, RoutedPeer, toPeerEntry } from './peer-lists.ts'
 
@@ -129,16 +129,19 @@ const refuseUnanswered = (c: EdgeContext) =>
 // ---- providers and peers
 
 async function findProviders(c: EdgeContext): Promise<Response> {
-  const parsed = parseKey(c.req.param('cid') ?? '')
-  if (parsed === undefined) {
+  const key = parseKey(c.req.param('cid') ?? '')?.key
+  if (key === undefined) {
     return refuseBadKey(c)
   }
 
   const near = getRequestRegion(c.req.raw)
-  const [answer] = await queryShards(c, [
-    { kind: 'providers', limit: DHT_PROVIDERS_ANSWERED_MAX, near, ...parsed },
-  ])
-  if (answer?.kind !== 'providers') {
+  const answer = await queryShard(c, {
+    kind: 'providers',
+    key,
+    limit: DHT_PROVIDERS_ANSWERED_MAX,
+    near,
+  })
+  if (answer.kind !== 'providers') {
     return refuseUnanswered(c)
   }
 
@@ -169,12 +172,12 @@ async function findPeer(c: EdgeContext): Promise<Response> {
     return isIpfsPeerId(text) ? answerPeers(c, 'Peers', []) : refuseBadKey(c)
   }
 
-  const [answer] = await queryShards(c, [{ kind: 'get', key, of: 'signed' }])
-  if (answer?.kind === 'nothing') {
+  const answer = await queryShard(c, { kind: 'get', key, of: 'signed' })
+  if (answer.kind === 'nothing') {
     return answerPeers(c, 'Peers', [])
   }
 
-  return answer?.kind === 'record'
+  return answer.kind === 'record'
     ? answerPeers(c, 'Peers', [toPeerEntry(key, answer.bytes)])
     : refuseUnanswered(c)
 }
@@ -205,8 +208,8 @@ async function findClosestPeers(c: EdgeContext): Promise<Response> {
     return refuseBadKey(c)
   }
 
-  const [answer] = await queryShards(c, [{ kind: 'closest', target, limit: DHT_CLOSEST_MAX }])
-  if (answer?.kind !== 'closest') {
+  const answer = await queryShard(c, { kind: 'closest', target, limit: DHT_CLOSEST_MAX })
+  if (answer.kind !== 'closest') {
     return refuseUnanswered(c)
   }
 
@@ -223,13 +226,13 @@ async function getIpns(c: EdgeContext): Promise<Response> {
   }
 
   const key = await ipnsKey(hash, name)
-  const [answer] = await queryShards(c, [{ kind: 'get', key, of: 'signed' }])
-  if (answer?.kind === 'nothing') {
+  const answer = await queryShard(c, { kind: 'get', key, of: 'signed' })
+  if (answer.kind === 'nothing') {
     return refuse(c, 404, 'no-such-record', 'nothing is published under this name')
   }
 
-  const found = answer?.kind === 'record' ? readIpns(answer.bytes) : undefined
-  if (answer?.kind !== 'record' || found === undefined) {
+  const found = answer.kind === 'record' ? readIpns(answer.bytes) : undefined
+  if (answer.kind !== 'record' || found === undefined) {
     return refuseUnanswered(c)
   }
 
@@ -262,12 +265,12 @@ async function putIpns(c: EdgeContext): Promise<Response> {
   }
 
   const request = await withSource(c, { kind: 'put', record, owner: undefined })
-  const [answer] = await queryShards(c, [request])
-  if (answer?.kind === 'stored') {
+  const answer = await queryShard(c, request)
+  if (answer.kind === 'stored') {
     return c.body(null, 200)
   }
 
-  if (answer?.kind !== 'refused') {
+  if (answer.kind !== 'refused') {
     return refuseUnanswered(c)
   }
 

@@ -35,6 +35,7 @@ import type { DiscoveryConfig, DiscoveryEffect, DiscoveryInput } from './types.t
 interface BucketSearch {
   readonly bucket: number
   readonly room: RoomView
+  hasTriedMember: boolean
 }
 
 export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect> {
@@ -206,7 +207,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       } else if (this.#search === undefined && this.#config.hasCapacity()) {
         const { self, random } = this.#config
         const bits = bucketRoom(self, bucket, neighbourhood.bits.length, random)
-        this.#search = { bucket, room: this.#join(bits) }
+        this.#beginSearch(bucket, bits)
       }
     }
 
@@ -239,7 +240,9 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       return
     }
 
-    if (this.#connectToBucket(room, bucket)) {
+    const hasBegunConnecting = this.#connectToBucket(room, bucket)
+    if (hasBegunConnecting) {
+      search.hasTriedMember = true
       return
     }
 
@@ -251,11 +254,11 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     const extraBits = room.bits.length - bucketBits
     const shorterLength = bucketBits + (extraBits >>> 1)
     const isLargestRoom = shorterLength === room.bits.length
-    if (isLargestRoom || room.hasTriedMember || !this.#config.hasCapacity()) {
+    if (isLargestRoom || search.hasTriedMember || !this.#config.hasCapacity()) {
       return
     }
 
-    this.#search = { bucket, room: this.#join(room.bits.slice(0, shorterLength)) }
+    this.#beginSearch(bucket, room.bits.slice(0, shorterLength))
   }
 
   /** Connects to a random member that belongs in the bucket. Returns true if an attempt began. */
@@ -278,7 +281,6 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       return false
     }
 
-    room.hasTriedMember = true
     this.#roomByConnectingPeer.set(peer, room.bits)
     this.#emit({ kind: 'connect', room: room.bits, peer })
 
@@ -302,9 +304,9 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     return [neighbourhood, markedRoom, this.#search?.room].find((room) => room?.bits === bits)
   }
 
-  #join(bits: Bits): RoomView {
+  #beginSearch(bucket: number, bits: Bits): void {
+    this.#search = { bucket, room: new RoomView(bits, this.#config.self), hasTriedMember: false }
     this.#emit({ kind: 'enter', room: bits })
-    return new RoomView(bits, this.#config.self)
   }
 
   #endSearch({ room }: BucketSearch): void {

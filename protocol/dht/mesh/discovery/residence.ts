@@ -5,7 +5,6 @@
 // two. A few nodes stay behind as "markers", so that nodes that join later can see that the room
 // has split. A node that finds itself nearly alone moves back to the parent room.
 
-import { NEVER } from '../../../core/base/units.ts'
 import { compareBytes } from '../../key-space.ts'
 import {
   DISCOVERY_BITS_MAX,
@@ -22,15 +21,12 @@ import { type Bits, RoomView } from './room-view.ts'
 import type { DiscoveryConfig, DiscoveryEffect } from './types.ts'
 
 export class Residence {
-  /** The room that the node lives in or is joining. Undefined while it waits to join one. */
-  neighbourhood: RoomView | undefined
-  /** The split room in which this node has stayed behind as a marker. */
-  markedRoom: RoomView | undefined
-
   readonly #config: DiscoveryConfig
   readonly #emit: (effect: DiscoveryEffect) => void
-  /** When to join a neighbourhood, if the node is in none. */
-  #joinAtMs = NEVER
+  #neighbourhood: RoomView | undefined
+  #markedRoom: RoomView | undefined
+  /** When to join a neighbourhood, if the node is in none. Undefined until `begin`. */
+  #joinAtMs: number | undefined
   /** When to move to the child neighbourhood after a split. */
   #moveToChildAtMs: number | undefined
   /** Since when the neighbourhood has had too few residents. */
@@ -43,8 +39,18 @@ export class Residence {
     this.#emit = emit
   }
 
+  /** The room that the node lives in or is joining. Undefined while it waits to join one. */
+  get neighbourhood(): RoomView | undefined {
+    return this.#neighbourhood
+  }
+
+  /** The split room in which this node has stayed behind as a marker. */
+  get markedRoom(): RoomView | undefined {
+    return this.#markedRoom
+  }
+
   get hasBegun(): boolean {
-    return this.#joinAtMs !== NEVER
+    return this.#joinAtMs !== undefined
   }
 
   /** True if the neighbourhood has split, and the node is waiting for its time to move. */
@@ -57,32 +63,32 @@ export class Residence {
   }
 
   moveIfDue(nowMs: number): void {
-    if (this.neighbourhood === undefined) {
-      if (nowMs >= this.#joinAtMs) {
+    if (this.#neighbourhood === undefined) {
+      if (this.#joinAtMs !== undefined && nowMs >= this.#joinAtMs) {
         this.#moveTo(ROOT_ROOM)
       }
 
       return
     }
 
-    if (this.neighbourhood.hasJoined) {
-      this.#splitIfCrowded(this.neighbourhood, nowMs)
+    if (this.#neighbourhood.hasJoined) {
+      this.#splitIfCrowded(this.#neighbourhood, nowMs)
     }
 
     // The split may have moved the node to a room that it has yet to join.
-    if (this.neighbourhood.hasJoined) {
-      this.#mergeIfLonely(this.neighbourhood, nowMs)
+    if (this.#neighbourhood.hasJoined) {
+      this.#mergeIfLonely(this.#neighbourhood, nowMs)
     }
   }
 
   /** Called when the node was removed from a room, or could not join it. */
   onRoomEnded(bits: Bits, isFull: boolean, nowMs: number): void {
-    if (this.markedRoom?.bits === bits) {
-      this.markedRoom = undefined
+    if (this.#markedRoom?.bits === bits) {
+      this.#markedRoom = undefined
       return
     }
 
-    if (this.neighbourhood?.bits !== bits) {
+    if (this.#neighbourhood?.bits !== bits) {
       return
     }
 
@@ -91,7 +97,7 @@ export class Residence {
       return this.#moveTo(childRoom(bits, this.#config.self))
     }
 
-    this.neighbourhood = undefined
+    this.#neighbourhood = undefined
     this.#joinAtMs = nowMs + DISCOVERY_RETRY_MS
   }
 
@@ -100,13 +106,13 @@ export class Residence {
    * an ordinary resident.
    */
   #moveTo(bits: Bits): void {
-    const markedRoom = this.markedRoom
+    const markedRoom = this.#markedRoom
     if (markedRoom?.bits === bits) {
-      this.neighbourhood = markedRoom
-      this.markedRoom = undefined
+      this.#neighbourhood = markedRoom
+      this.#markedRoom = undefined
       this.#emit({ kind: 'setMarker', room: bits, isMarker: false })
     } else {
-      this.neighbourhood = new RoomView(bits, this.#config.self)
+      this.#neighbourhood = new RoomView(bits, this.#config.self)
       this.#emit({ kind: 'enter', room: bits })
     }
 
@@ -153,8 +159,8 @@ export class Residence {
 
   /** A node can be a marker in only one room. If it already is one, it leaves regardless. */
   #moveToChild(neighbourhood: RoomView, { staysBehind }: { readonly staysBehind: boolean }): void {
-    if (staysBehind && this.markedRoom === undefined) {
-      this.markedRoom = neighbourhood
+    if (staysBehind && this.#markedRoom === undefined) {
+      this.#markedRoom = neighbourhood
       this.#emit({ kind: 'setMarker', room: neighbourhood.bits, isMarker: true })
     } else {
       this.#emit({ kind: 'leave', room: neighbourhood.bits })

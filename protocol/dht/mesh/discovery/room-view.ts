@@ -40,10 +40,7 @@ interface TrackedMember {
 export class RoomView {
   readonly bits: Bits
   readonly #self: Uint8Array
-  /** Set by the machine once it has tried to connect to a member. */
-  hasTriedMember = false
-  /** When this node joined the room, or undefined while the join is still in progress. */
-  joinedAtMs: number | undefined
+  #joinedAtMs: number | undefined
   readonly #members = new Map<string, TrackedMember>()
   /**
    * These two lists are cached until the membership changes, because the machine reads them for
@@ -59,8 +56,13 @@ export class RoomView {
     this.#self = self
   }
 
+  /** When this node joined the room, or undefined while the join is still in progress. */
+  get joinedAtMs(): number | undefined {
+    return this.#joinedAtMs
+  }
+
   get hasJoined(): boolean {
-    return this.joinedAtMs !== undefined
+    return this.#joinedAtMs !== undefined
   }
 
   get members(): readonly DiscoveryMember[] {
@@ -85,7 +87,7 @@ export class RoomView {
   }
 
   markJoined(nowMs: number): void {
-    this.joinedAtMs = nowMs
+    this.#joinedAtMs = nowMs
   }
 
   setMember(member: DiscoveryMember, nowMs: number): void {
@@ -111,11 +113,11 @@ export class RoomView {
    */
   shouldConnect(peer: string, nowMs: number): boolean {
     const knownSinceMs = this.#members.get(peer)?.knownSinceMs
-    if (knownSinceMs === undefined || this.joinedAtMs === undefined) {
+    if (knownSinceMs === undefined || this.#joinedAtMs === undefined) {
       return false
     }
 
-    const wasHereBeforeUs = knownSinceMs <= this.joinedAtMs
+    const wasHereBeforeUs = knownSinceMs <= this.#joinedAtMs
     return wasHereBeforeUs || nowMs >= knownSinceMs + DISCOVERY_CONNECT_DELAY_MS
   }
 

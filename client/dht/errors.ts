@@ -1,0 +1,66 @@
+// Creates and recognizes the errors of failed DHT queries. A *refusal* is the reason why a record
+// was not accepted, such as `expired`. It comes either from the DHT, or from our own check of the
+// DHT's answer, and becomes the `cause` of the error.
+
+import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
+import type { DhtAnswer, DhtRefusal } from '../../protocol/dht/types.ts'
+
+const TEMPORARY_REFUSALS: readonly DhtRefusal[] = ['busy', 'internal', 'rate-limited']
+
+const EXPIRED_HINT =
+  'Either the record has expired or is dated in the future, or the clock of this device is wrong.'
+
+interface RefusalDetails {
+  cause: DhtRefusal
+  hint?: string
+  retryAfterMs?: number
+}
+
+/** Returns true if a request that was refused for this reason is worth retrying. */
+export function isTemporary(reason: DhtRefusal): boolean {
+  return TEMPORARY_REFUSALS.includes(reason)
+}
+
+export function refusedError(answer: Extract<DhtAnswer, { kind: 'refused' }>): WaypostError {
+  const { reason, retryAfterMs } = answer
+  const details = describeRefusal(reason)
+  if (retryAfterMs > 0) {
+    details.retryAfterMs = retryAfterMs
+  }
+
+  return new WaypostError(toErrorCode(reason), `the DHT refused the request: ${reason}`, details)
+}
+
+export function invalidAnswerError(reason: DhtRefusal): WaypostError {
+  const problem = `the answer failed verification: ${reason}`
+  return new WaypostError('unverified', problem, describeRefusal(reason))
+}
+
+export function isCausedBy(error: unknown, reason: DhtRefusal): error is WaypostError {
+  return error instanceof WaypostError && error.cause === reason
+}
+
+/**
+ * An error handler for looking up the records of several peers, where one that is missing or
+ * invalid must not hide the others. It rethrows any other error.
+ */
+export function skipMissingOrInvalid(error: unknown): undefined {
+  const code = error instanceof WaypostError ? error.code : undefined
+  if (code !== 'not-found' && code !== 'unverified') {
+    throw error
+  }
+
+  return undefined
+}
+
+function describeRefusal(reason: DhtRefusal): RefusalDetails {
+  return reason === 'expired' ? { cause: reason, hint: EXPIRED_HINT } : { cause: reason }
+}
+
+function toErrorCode(reason: DhtRefusal): ErrorCode {
+  if (reason === 'quota' || reason === 'rate-limited') {
+    return reason
+  }
+
+  return isTemporary(reason) ? 'edge-unreachable' : 'not-allowed'
+}
