@@ -240,7 +240,7 @@ export class DhtShard extends EdgeObject<Settings> {
   ): Promise<void> {
     // If the parent fails twice, the machine gets no answer and tells its callers to retry.
     const lookUp = async () => await this.#getShard(parent).lookUp(lookups)
-    const answer = await retryOnce(lookUp).catch(() => undefined)
+    const answer = await retryOnce(lookUp).catch(logParentFailure)
 
     this.#dispatch({ kind: 'parentAnswered', token, answer })
   }
@@ -249,7 +249,8 @@ export class DhtShard extends EdgeObject<Settings> {
     let ok = true
     try {
       await this.#getShard(parent).childSplit(prefixes)
-    } catch {
+    } catch (error) {
+      logParentFailure(error)
       ok = false // The machine repeats the report after a backoff.
     }
 
@@ -272,4 +273,10 @@ function findWriter(request: ShardRequest | undefined): Uint8Array | undefined {
   }
 
   return request?.kind === 'provide' ? request.head.peer : undefined
+}
+
+function logParentFailure(error: unknown): undefined {
+  // biome-ignore lint/suspicious/noConsole: callers only learn that they should retry, so only the platform's log can show the cause
+  console.warn(`a shard of the DHT could not reach its parent: ${error}`)
+  return undefined
 }

@@ -130,7 +130,7 @@ export class HopDirectory implements HopDirectoryService {
    * message's id is published with the hop list, so that the sender learns of the delivery by
    * polling the same list as everyone else, without revealing which message is theirs.
    */
-  stored(hop: PeerId, id: string): void {
+  reportStored(hop: PeerId, id: string): void {
     const row = this.#rows.get(hop)
     if (row?.hop.layer !== 'delivery') {
       return

@@ -121,14 +121,14 @@ export type ShardRequest =
   | { readonly kind: 'get'; readonly key: Key; readonly of?: 'signed' | 'value' }
   /**
    * `owner` is the authenticated peer that sent the record, or undefined for IPNS. The record
-   * counts against the quota of `source`, which stands for the client's address (see
-   * client-source.ts), or against the owner's quota if `source` is undefined.
+   * counts against the quota of `addressTag`, which stands for the client's IP address. Without a
+   * tag, it counts against the owner's quota.
    */
   | {
       readonly kind: 'put'
       readonly record: Verified<StoredRecord>
       readonly owner: Uint8Array | undefined
-      readonly source?: Uint8Array | undefined
+      readonly addressTag?: Uint8Array | undefined
     }
   | {
       readonly kind: 'provide'

@@ -112,5 +112,5 @@ export interface HopDirectoryService {
   /** Lists a hop or renews its entry. Returns its layer, or undefined if it is not admitted. */
   renew(peer: Pick<Hop, 'id' | 'asn' | 'country'>, application: HopApplication): Layer | undefined
   /** A delivery hop reports that it has put the message with this id into a mailbox. */
-  stored(hop: PeerId, id: string): void
+  reportStored(hop: PeerId, id: string): void
 }

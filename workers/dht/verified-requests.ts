@@ -6,7 +6,7 @@
 // records* that their owners can replace, such as names and the announcements of peers' addresses.
 
 import { MIB } from '../../protocol/core/base/units.ts'
-import { encodeSource } from '../../protocol/dht/client-source.ts'
+import { createAddressTag } from '../../protocol/dht/address-tag.ts'
 import { verifyWrite } from '../../protocol/dht/crypto/request-verification.ts'
 import { RecordCache, toCacheKey } from '../../protocol/dht/record-cache.ts'
 import type { DhtAnswer, DhtRequest, ShardRequest } from '../../protocol/dht/types.ts'
@@ -81,7 +81,7 @@ export async function handleWrite(
     return refusal(shardRequest)
   }
 
-  const answer = await queryShard(c, await withSource(c, shardRequest))
+  const answer = await queryShard(c, await withClientAddress(c, shardRequest))
   if (request.kind === 'put') {
     recentRecords.forget(c.get('network'), request.key)
   }
@@ -93,7 +93,7 @@ export async function handleWrite(
  * Attaches the writer's hashed address and region, as observed by the edge. The address is used for
  * the quota, and the region overrides the region that the writer claims.
  */
-export async function withSource(
+export async function withClientAddress(
   c: EdgeContext,
   shardRequest: ShardRequest,
 ): Promise<ShardRequest> {
@@ -113,7 +113,7 @@ export async function withSource(
   }
 
   const addressHash = await hashAddress(c.req.raw, c.env, `${kind} in ${c.get('network')}`)
-  return { ...shardRequest, source: addressHash && encodeSource(addressHash, region) }
+  return { ...shardRequest, addressTag: addressHash && createAddressTag(addressHash, region) }
 }
 
 /** Sends one request to the shards, past all caches. */

@@ -125,7 +125,7 @@ async function storeForwardedEnvelope(c: EdgeContext): Promise<Response> {
 
     const hop = peerIdText(c.get('pass').subject)
     const id = await storedId(hash, mailbox, stored.id)
-    await getDirectory(c).stored(hop, id)
+    await getDirectory(c).reportStored(hop, id)
   }
 
   return c.json({ isStored })

@@ -294,10 +294,10 @@ export class Mesh implements DhtSource {
       case 'drop':
         return this.#host.report.dropped(effect.reason)
 
-      case 'wanted':
+      case 'needsNeighbours':
         return this.#node?.discovery?.fillBuckets(effect.buckets)
 
-      case 'spare': {
+      case 'releaseLink': {
         const peer = this.#peerByNeighbour.get(effect.neighbour)
         if (peer !== undefined) {
           this.#node?.discovery?.release(peer)

@@ -73,7 +73,7 @@ export class PeerDiscovery implements HolderListener {
 
   /** Looks for neighbours that belong in these empty buckets of the mesh's routing table. */
   fillBuckets(buckets: readonly number[]): void {
-    this.#runner.dispatch({ kind: 'wanted', buckets })
+    this.#runner.dispatch({ kind: 'needsNeighbours', buckets })
   }
 
   /**
@@ -141,7 +141,7 @@ export class PeerDiscovery implements HolderListener {
 
   #perform(effect: DiscoveryEffect): void {
     switch (effect.kind) {
-      case 'enter':
+      case 'join':
         return this.#join(effect.room)
       case 'leave':
         return this.#leave(effect.room)
@@ -175,7 +175,7 @@ export class PeerDiscovery implements HolderListener {
       metadata: this.#encodePresence(false),
       joinTimeoutMs: JOIN_TIMEOUT_MS,
       accept: (member) => this.#accept(bits, room, member),
-      joined: () => this.#runner.dispatch({ kind: 'entered', room: bits }),
+      joined: () => this.#runner.dispatch({ kind: 'joined', room: bits }),
       memberLeft: ({ id }) => {
         // A peer with several tabs is gone only when its last tab has left.
         if (room.findEndpoint(id) === undefined) {
@@ -184,7 +184,7 @@ export class PeerDiscovery implements HolderListener {
       },
       closed: (reason) => {
         this.#rooms.delete(bits)
-        this.#runner.dispatch({ kind: 'ended', room: bits, isFull: reason === 'room-full' })
+        this.#runner.dispatch({ kind: 'roomLost', room: bits, isFull: reason === 'room-full' })
       },
     })
 

@@ -1,7 +1,7 @@
 // Keeps a mesh node's Kademlia routing table up to date as links open, close or stop responding. It
 // also tells the host, which opens and closes the links, which additional ones the mesh needs.
 //
-// A link that the routing table has no room for is reported as `spare`, and the host may close it.
+// The host may close a link that the routing table has no room for.
 
 import { type Random, randomU32 } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
@@ -47,7 +47,7 @@ export class MeshLinks {
   readonly #emit: (effect: MeshEffect) => void
   /** Outstanding pings by token, oldest first. */
   readonly #pings = new Map<number, Ping>()
-  /** When to emit the next `wanted` effect, or NEVER while the mesh needs no more links. */
+  /** When to ask the host for more links, or NEVER while the mesh needs none. */
   #refreshAtMs = NEVER
   #refreshedAtMs = 0
 
@@ -112,7 +112,7 @@ export class MeshLinks {
 
     // The neighbour is alive and keeps its place, so the peer that was waiting is not needed.
     if (ping.candidate !== undefined) {
-      this.#emit({ kind: 'spare', neighbour: ping.candidate.neighbour })
+      this.#emit({ kind: 'releaseLink', neighbour: ping.candidate.neighbour })
     }
 
     return true
@@ -157,7 +157,7 @@ export class MeshLinks {
         continue
       }
 
-      this.#emit({ kind: 'spare', neighbour: entry.neighbour })
+      this.#emit({ kind: 'releaseLink', neighbour: entry.neighbour })
       this.neighbours.remove(entry.neighbour)
       this.#addOrWait(candidate, nowMs)
     }
@@ -169,7 +169,7 @@ export class MeshLinks {
     }
 
     this.#refreshedAtMs = nowMs
-    this.#emit({ kind: 'wanted', buckets: this.neighbours.emptyBuckets })
+    this.#emit({ kind: 'needsNeighbours', buckets: this.neighbours.emptyBuckets })
     this.#refreshAtMs = nowMs + MESH_REFRESH_MS
     this.#scheduleRefresh(nowMs)
   }
@@ -185,7 +185,7 @@ export class MeshLinks {
     // Only one new peer at a time can wait to replace a given neighbour.
     const cannotReplace = outcome.oldest === undefined || this.#isPinged(outcome.oldest)
     if (cannotReplace) {
-      this.#emit({ kind: 'spare', neighbour })
+      this.#emit({ kind: 'releaseLink', neighbour })
     } else {
       this.#ping(outcome.oldest, candidate, nowMs)
     }
@@ -209,7 +209,7 @@ export class MeshLinks {
     })
   }
 
-  /** Schedules the next `wanted` effect, no sooner than MESH_REFRESH_MS after the previous one. */
+  /** Schedules the next request for links, no sooner than MESH_REFRESH_MS after the last one. */
   #scheduleRefresh(nowMs: number): void {
     const needsMoreLinks =
       this.neighbours.size < MESH_NEAREST_WANTED || this.neighbours.emptyBuckets.length > 0

@@ -5,6 +5,7 @@
 // with several faults, or one that did not answer a ping, is *suspect*. Requests go to it only if
 // no other neighbour is available.
 
+import { RateLimiter } from '../../core/base/rate-limiter.ts'
 import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
 import { KIB, MIB } from '../../core/base/units.ts'
 import type { Neighbour, NodeId } from './types.ts'
@@ -34,9 +35,9 @@ export class RoutingEntry {
   #roundTripMs: number | undefined
   #hasMissedPing = false
   #faults = 0
+  readonly #requestLimiter = new RateLimiter()
 
-  // The states of the three rate limits, which are token buckets.
-  #requestsPaidUntilMs = FULL
+  // Two token buckets. A message is charged either to both or to neither.
   #messagesPaidUntilMs = FULL
   #bytesPaidUntilMs = FULL
 
@@ -80,12 +81,7 @@ export class RoutingEntry {
 
   /** Charges a request to its rate limit. Returns false if it exceeds the limit. */
   admitRequest(nowMs: number): boolean {
-    const charge = take(this.#requestsPaidUntilMs, MESH_REQUEST_RATE, 1, nowMs)
-    if (charge.ok) {
-      this.#requestsPaidUntilMs = charge.paidUntilMs
-    }
-
-    return charge.ok
+    return this.#requestLimiter.take(MESH_REQUEST_RATE, 1, nowMs).ok
   }
 
   /** Averages the new measurement with the previous estimate. */

@@ -14,8 +14,8 @@ import { byDistance, type Neighbour, type NodeId } from './types.ts'
  */
 export const MESH_BUCKET_MAX = 20
 /**
- * Maximum number of neighbours in total; further links are reported as `spare`. Browsers have fewer
- * links than this, so only servers reach the limit.
+ * Maximum number of neighbours in total; further links are released. Browsers have fewer links
+ * than this, so only servers reach the limit.
  */
 export const MESH_NEIGHBOURS_MAX = 64
 

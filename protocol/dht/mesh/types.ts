@@ -134,11 +134,11 @@ export type MeshEffect =
   /** A lookup that the host started has ended. */
   | { readonly kind: 'done'; readonly lookup: number; readonly result: LookupResult }
   /** The mesh needs links to nodes in these Kademlia buckets (ranges of distance from us). */
-  | { readonly kind: 'wanted'; readonly buckets: readonly number[] }
+  | { readonly kind: 'needsNeighbours'; readonly buckets: readonly number[] }
   /**
    * The mesh does not need this link, because the bucket is full or the neighbour does not answer.
    */
-  | { readonly kind: 'spare'; readonly neighbour: Neighbour }
+  | { readonly kind: 'releaseLink'; readonly neighbour: Neighbour }
   | { readonly kind: 'drop'; readonly reason: MeshDrop; readonly neighbour: Neighbour }
 
 export interface LookupResult {

@@ -1,7 +1,8 @@
 // Limits the request rate of a DHT shard, the Durable Object that stores one range of keys. It also
 // measures the load, because a shard that is too busy splits in two.
 
-import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
+import { RateLimiter } from '../../core/base/rate-limiter.ts'
+import type { Rate, TakeResult } from '../../core/base/token-bucket.ts'
 import type { ShardRequest } from '../types.ts'
 
 /**
@@ -16,16 +17,9 @@ const AVERAGING_WINDOW_MS = 60_000
  */
 const KEYS_PER_REQUEST = 32
 
-type Admission =
-  | { readonly kind: 'admitted' }
-  | { readonly kind: 'refused'; readonly retryAfterMs: number }
-
-const ADMITTED: Admission = { kind: 'admitted' }
-
 export class ShardLoad {
   readonly #rate: Rate
-  /** The state of the token bucket. */
-  #paidUntilMs = FULL
+  readonly #limiter = new RateLimiter()
   /** The average request rate as it was at `#averagedAtMs`. It decays from then on. */
   #averagePerSecond = 0
   #averagedAtMs = Number.NEGATIVE_INFINITY
@@ -37,13 +31,11 @@ export class ShardLoad {
   /**
    * Charges the requests to the rate limit. A refusal says how long to wait before retrying.
    */
-  admit(requests: readonly ShardRequest[], nowMs: number): Admission {
+  admit(requests: readonly ShardRequest[], nowMs: number): TakeResult {
     let cost = 0
     for (const request of requests) {
       cost += request.kind === 'provide' ? 1 + request.keys.length / KEYS_PER_REQUEST : 1
     }
-
-    const charge = take(this.#paidUntilMs, this.#rate, cost, nowMs)
 
     // Refused requests also count towards the measured load, because they are a sign that the shard
     // should split.
@@ -51,12 +43,7 @@ export class ShardLoad {
     this.#averagePerSecond = this.perSecond(nowMs) + cost / windowSeconds
     this.#averagedAtMs = nowMs
 
-    if (!charge.ok) {
-      return { kind: 'refused', retryAfterMs: charge.retryAfterMs }
-    }
-
-    this.#paidUntilMs = charge.paidUntilMs
-    return ADMITTED
+    return this.#limiter.take(this.#rate, cost, nowMs)
   }
 
   /**

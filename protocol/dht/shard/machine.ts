@@ -171,7 +171,7 @@ export class ShardMachine<Origin, Child>
     }
 
     const admission = this.#load.admit(requests, nowMs)
-    if (admission.kind === 'admitted') {
+    if (admission.ok) {
       const call = { kind: 'worker', origin, requests } as const
       this.#answerOrHold(createPendingCall(call), nowMs)
     } else {

@@ -8,7 +8,7 @@
 // row, and all of them refer to the list's signed header, its *head*. A head is stored and charged
 // once, so this class also counts the rows that refer to it.
 
-import { isSource } from '../client-source.ts'
+import { isAddressTag } from '../address-tag.ts'
 import { keyText } from '../key-space.ts'
 import type { ShardConfig } from './config.ts'
 import type { HeadRow, ShardStore, ShardUsage } from './types.ts'
@@ -63,7 +63,7 @@ export class Quota {
     const { usage } = this.#getAccount(owner)
 
     // This owner is a client address rather than a peer, and only its number of records is limited.
-    if (isSource(owner)) {
+    if (isAddressTag(owner)) {
       return usage.records + records <= this.#config.DHT_ADDRESS_RECORDS
     }
 

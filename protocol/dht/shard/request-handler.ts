@@ -8,7 +8,7 @@
 // part of that list.
 
 import { equalBytes } from '../../core/base/bytes.ts'
-import { isSource, regionOfSource } from '../client-source.ts'
+import { isAddressTag, regionOfAddressTag } from '../address-tag.ts'
 import { hasPrefix, keyText, rootPrefix } from '../key-space.ts'
 import { DHT_CLOSEST_MAX, DHT_TTL_MS_MAX } from '../limits.ts'
 import type { ProviderSelection } from '../provider-selection.ts'
@@ -79,9 +79,9 @@ function findClosest(
   return { kind: 'closest', records: records.slice(0, limit).map(toClosestEntry) }
 }
 
-/** If the row is charged to a client's address (a *source*), that also tells us its region. */
+/** If the row is charged to a client's address, that also tells us its region. */
 function toClosestEntry({ key, bytes, owner }: RecordRow): ClosestEntry {
-  return isSource(owner) ? { key, bytes, region: regionOfSource(owner) } : { key, bytes }
+  return isAddressTag(owner) ? { key, bytes, region: regionOfAddressTag(owner) } : { key, bytes }
 }
 
 /**
@@ -125,10 +125,10 @@ function get(
 
 function put(
   context: ShardContext,
-  { record, owner, source }: ShardRequest & { readonly kind: 'put' },
+  { record, owner, addressTag }: ShardRequest & { readonly kind: 'put' },
 ): ShardAnswer {
   const { quota, view, nowMs } = context
-  const newRow = toRecordRow(record, source ?? owner, nowMs)
+  const newRow = toRecordRow(record, addressTag ?? owner, nowMs)
   if (newRow.expiresAtMs <= nowMs) {
     return refusal('expired')
   }

@@ -26,7 +26,7 @@ export interface RecordRow {
   readonly slot: Slot
   readonly key: Key
   /**
-   * The peer or client address (see client-source.ts) whose quota this row counts against. It is
+   * The peer or client address (see address-tag.ts) whose quota this row counts against. It is
    * empty for an IPNS record from an unknown address.
    */
   readonly owner: Uint8Array

@@ -51,7 +51,7 @@ it('does not keep connecting to a neighbour that has closed', async () => {
 
   // Bob joins later, so he connects to Ada without any delay.
   const ada = await openNode()
-  await expect.poll(() => count('entered'), PATIENCE).toBe(1)
+  await expect.poll(() => count('joined'), PATIENCE).toBe(1)
   const bob = await openNode()
   await expect.poll(() => bob.status().links[0]?.via, PATIENCE).toBe('direct')
   await expect.poll(() => reportOf(bob).mesh?.neighbours, PATIENCE).toBe(1)

@@ -54,7 +54,7 @@ describe('a full bucket', () => {
       { kind: 'drop', reason: 'stale', neighbour: 5 },
     ])
     expect(dispatch({ kind: 'message', neighbour, bytes }, 1_020)).toEqual([
-      { kind: 'spare', neighbour: NEWCOMER },
+      { kind: 'releaseLink', neighbour: NEWCOMER },
     ])
     expect(node.neighbours).toBe(MESH_BUCKET_MAX)
   })
@@ -63,7 +63,7 @@ describe('a full bucket', () => {
     pingIn(links(NEWCOMER, 0, 1_000))
     expect(dispatch({ kind: 'wake' }, 999 + MESH_PING_TIMEOUT_MS)).toEqual([])
     expect(dispatch({ kind: 'wake' }, 1_000 + MESH_PING_TIMEOUT_MS)).toEqual([
-      { kind: 'spare', neighbour: 4 },
+      { kind: 'releaseLink', neighbour: 4 },
     ])
     expect(node.neighbours).toBe(MESH_BUCKET_MAX)
     const ping = encodeMesh({ kind: 'ping', token: 1 })
@@ -78,12 +78,16 @@ describe('a full bucket', () => {
     links(NEWCOMER, 0, 1_000)
     dispatch({ kind: 'unlinked', neighbour: 4 }, 1_500)
     expect(node.neighbours).toBe(MESH_BUCKET_MAX)
-    expect(dispatch({ kind: 'wake' }, 10_000).filter(({ kind }) => kind === 'spare')).toEqual([])
+    expect(dispatch({ kind: 'wake' }, 10_000).filter(({ kind }) => kind === 'releaseLink')).toEqual(
+      [],
+    )
   })
 
   it('refuses a second new node while a ping is pending, and evicts no neighbour if the first new node leaves', () => {
     links(NEWCOMER, 0, 1_000)
-    expect(links(NEWCOMER + 1, 0, 1_001)).toEqual([{ kind: 'spare', neighbour: NEWCOMER + 1 }])
+    expect(links(NEWCOMER + 1, 0, 1_001)).toEqual([
+      { kind: 'releaseLink', neighbour: NEWCOMER + 1 },
+    ])
     dispatch({ kind: 'unlinked', neighbour: NEWCOMER }, 1_500)
     expect(dispatch({ kind: 'wake' }, 1_000 + MESH_PING_TIMEOUT_MS)).toEqual([])
     expect(node.neighbours).toBe(MESH_BUCKET_MAX)
@@ -91,12 +95,15 @@ describe('a full bucket', () => {
 })
 
 describe('missing links', () => {
-  const wanted = (effects: readonly MeshEffect[]) => effects.filter(({ kind }) => kind === 'wanted')
+  const wanted = (effects: readonly MeshEffect[]) =>
+    effects.filter(({ kind }) => kind === 'needsNeighbours')
 
   it('are reported to the host immediately, and then at most every 30 seconds', () => {
     links(1, 6, 1_000_000)
     expect(node.wakeAtMs).toBe(1_000_000)
-    expect(wanted(dispatch({ kind: 'wake' }, 1_000_000))).toEqual([{ kind: 'wanted', buckets: [] }])
+    expect(wanted(dispatch({ kind: 'wake' }, 1_000_000))).toEqual([
+      { kind: 'needsNeighbours', buckets: [] },
+    ])
 
     for (const [i, bucket] of [7, 7, 8, 0, 2].entries()) {
       links(10 + i, bucket, 1_000_500)
@@ -104,7 +111,7 @@ describe('missing links', () => {
 
     expect(node.wakeAtMs).toBe(1_000_000 + MESH_REFRESH_MS)
     expect(wanted(dispatch({ kind: 'wake' }, 1_000_000 + MESH_REFRESH_MS))).toEqual([
-      { kind: 'wanted', buckets: [1, 3, 4, 5] },
+      { kind: 'needsNeighbours', buckets: [1, 3, 4, 5] },
     ])
   })
 

@@ -2,7 +2,7 @@
 // properties.test.ts tests them together in random order.
 
 import { describe, expect, it } from 'vitest'
-import { encodeSource } from '../../../protocol/dht/client-source.ts'
+import { createAddressTag } from '../../../protocol/dht/address-tag.ts'
 import { SHARD_SWEEP_PAUSE_MS } from '../../../protocol/dht/shard/expiry.ts'
 import { SHARD_RETRY_MS } from '../../../protocol/dht/shard/machine.ts'
 import { SHARD_HELD_REQUESTS_MAX } from '../../../protocol/dht/shard/pending-call.ts'
@@ -141,10 +141,10 @@ describe("a shard's quota", () => {
 
   it('for an IP address is released when its announcement expires', () => {
     const { world, one } = shard({ DHT_ADDRESS_RECORDS: 1 })
-    const source = encodeSource(peerOf('address'), 'weur')
+    const addressTag = createAddressTag(peerOf('address'), 'weur')
     const announce = (seed: number) => {
       const terms = { kind: 'announcement', createdMs: world.nowMs, ttlSeconds: 60 } as const
-      return one({ ...put(signedOf(keyOf(seed, ROOT), terms), peerOf(seed)), source })
+      return one({ ...put(signedOf(keyOf(seed, ROOT), terms), peerOf(seed)), addressTag })
     }
     expect([announce(1), announce(2)]).toEqual(['stored', 'over-quota'])
     world.nowMs += 61_000 + SHARD_SWEEP_PAUSE_MS

@@ -24,7 +24,7 @@ import { getRequestRegion } from '../../core/region.ts'
 import * as s from '../../core/schema.ts'
 import { parseCid, parseKey } from '../record-keys.ts'
 import { queryShards } from '../shard-client.ts'
-import { queryShard, withSource } from '../verified-requests.ts'
+import { queryShard, withClientAddress } from '../verified-requests.ts'
 import type { PeerEntry } from './peer-lists.ts'
 import { answerPeers, NDJSON, RoutedPeer, toPeerEntry } from './peer-lists.ts'
 
@@ -264,7 +264,7 @@ async function putIpns(c: EdgeContext): Promise<Response> {
     return refuse(c, 422, 'unprocessable', message)
   }
 
-  const request = await withSource(c, { kind: 'put', record, owner: undefined })
+  const request = await withClientAddress(c, { kind: 'put', record, owner: undefined })
   const answer = await queryShard(c, request)
   if (answer.kind === 'stored') {
     return c.body(null, 200)

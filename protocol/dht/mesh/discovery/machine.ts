@@ -106,11 +106,11 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       case 'begin':
         return this.#residence.begin(this.#nowMs)
 
-      case 'entered':
+      case 'joined':
         return this.#findRoom(input.room)?.markJoined(this.#nowMs)
 
-      case 'ended':
-        return this.#onRoomEnded(input.room, input.isFull)
+      case 'roomLost':
+        return this.#onRoomLost(input.room, input.isFull)
 
       case 'memberUpdated':
         return this.#findRoom(input.room)?.setMember(input.member, this.#nowMs)
@@ -141,7 +141,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
         this.#pausedUntilMs.set(input.peer, this.#nowMs + FAILURE_PAUSE_MS)
         return
 
-      case 'wanted':
+      case 'needsNeighbours':
         this.#wantedBuckets = input.buckets
         return
     }
@@ -158,11 +158,11 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     }
   }
 
-  #onRoomEnded(bits: Bits, isFull: boolean): void {
+  #onRoomLost(bits: Bits, isFull: boolean): void {
     if (this.#search?.room.bits === bits) {
       this.#search = undefined
     } else {
-      this.#residence.onRoomEnded(bits, isFull, this.#nowMs)
+      this.#residence.onRoomLost(bits, isFull, this.#nowMs)
     }
   }
 
@@ -306,7 +306,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
   #beginSearch(bucket: number, bits: Bits): void {
     this.#search = { bucket, room: new RoomView(bits, this.#config.self), hasTriedMember: false }
-    this.#emit({ kind: 'enter', room: bits })
+    this.#emit({ kind: 'join', room: bits })
   }
 
   #endSearch({ room }: BucketSearch): void {

@@ -82,7 +82,7 @@ export class Residence {
   }
 
   /** Called when the node was removed from a room, or could not join it. */
-  onRoomEnded(bits: Bits, isFull: boolean, nowMs: number): void {
+  onRoomLost(bits: Bits, isFull: boolean, nowMs: number): void {
     if (this.#markedRoom?.bits === bits) {
       this.#markedRoom = undefined
       return
@@ -113,7 +113,7 @@ export class Residence {
       this.#emit({ kind: 'setMarker', room: bits, isMarker: false })
     } else {
       this.#neighbourhood = new RoomView(bits, this.#config.self)
-      this.#emit({ kind: 'enter', room: bits })
+      this.#emit({ kind: 'join', room: bits })
     }
 
     this.#moveToChildAtMs = undefined

@@ -24,12 +24,12 @@ export type DiscoveryInput =
    * The node has joined the room. All members that were already there have been reported with
    * `memberUpdated`.
    */
-  | { readonly kind: 'entered'; readonly room: Bits }
+  | { readonly kind: 'joined'; readonly room: Bits }
   /**
    * The node is no longer in the room, or could not join it: the room is full, the edge refused the
    * join, or the edge is unreachable.
    */
-  | { readonly kind: 'ended'; readonly room: Bits; readonly isFull: boolean }
+  | { readonly kind: 'roomLost'; readonly room: Bits; readonly isFull: boolean }
   /** A member joined, or changed its metadata. */
   | { readonly kind: 'memberUpdated'; readonly room: Bits; readonly member: DiscoveryMember }
   /** A member left the room. */
@@ -38,14 +38,14 @@ export type DiscoveryInput =
   | { readonly kind: 'linked'; readonly peer: string; readonly node: Uint8Array }
   | { readonly kind: 'unlinked'; readonly peer: string }
   /** The mesh needs neighbours in these empty buckets of its routing table. */
-  | { readonly kind: 'wanted'; readonly buckets: readonly number[] }
+  | { readonly kind: 'needsNeighbours'; readonly buckets: readonly number[] }
   /** A `connect` failed, or the peer never sent its hello. */
   | { readonly kind: 'failed'; readonly peer: string }
   | { readonly kind: 'wake' }
 
 export type DiscoveryEffect =
-  /** The host should join the room, and report `entered` or `ended`. */
-  | { readonly kind: 'enter'; readonly room: Bits }
+  /** The host should join the room, and report `joined` or `roomLost`. */
+  | { readonly kind: 'join'; readonly room: Bits }
   | { readonly kind: 'leave'; readonly room: Bits }
   /**
    * The host should update this node's metadata in the room to say whether the node is a marker.

@@ -224,11 +224,11 @@ describe('mesh rooms that refuse a node', () => {
   it('are retried after a delay, unless the room is full, in which case the node immediately joins a child room', () => {
     const world = new DiscoveryWorld(7)
     const one = world.addNode(placed(0))
-    world.dispatch(one, { kind: 'ended', room: '', isFull: true })
+    world.dispatch(one, { kind: 'roomLost', room: '', isFull: true })
     expect([...one.rooms.keys()]).toContain('0')
     world.runs(1_000)
     expect(one.discovery.neighbourhood).toBe('0')
-    world.dispatch(one, { kind: 'ended', room: '0', isFull: false })
+    world.dispatch(one, { kind: 'roomLost', room: '0', isFull: false })
     expect(one.discovery.neighbourhood).toBeUndefined()
     world.runs(60_000)
     expect(one.discovery.neighbourhood).toBe('')

@@ -10,7 +10,7 @@ it('waits before it connects again to a peer that has failed', () => {
   expect(connectedPeers(joinEffects)).toEqual(['peer 0'])
 
   expect(connectedPeers(one.dispatch({ kind: 'failed', peer: 'peer 0' }))).toEqual([])
-  expect(connectedPeers(one.dispatch({ kind: 'wanted', buckets: [0] }))).toEqual([])
+  expect(connectedPeers(one.dispatch({ kind: 'needsNeighbours', buckets: [0] }))).toEqual([])
 
   expect(connectedPeers(one.onWake(DISCOVERY_IDLE_WAKE_MS))).toEqual(['peer 0'])
 })

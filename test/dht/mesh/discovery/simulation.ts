@@ -112,7 +112,7 @@ export class DiscoveryWorld {
     for (const endMs = this.nowMs + ms; this.nowMs < endMs; this.#world.runs(TICK_MS)) {
       for (const node of [...this.nodes.values()]) {
         if (this.nowMs % REFRESH_MS < TICK_MS) {
-          this.dispatch(node, { kind: 'wanted', buckets: emptyBuckets(node) })
+          this.dispatch(node, { kind: 'needsNeighbours', buckets: emptyBuckets(node) })
         }
 
         if ((node.discovery.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) {
@@ -187,7 +187,7 @@ export class DiscoveryWorld {
 
   #perform(node: Node, effect: DiscoveryEffect): void {
     switch (effect.kind) {
-      case 'enter':
+      case 'join':
         node.rooms.set(effect.room, { isMarker: false })
         node.peakRooms = Math.max(node.peakRooms, node.rooms.size)
         node.entries++
@@ -252,7 +252,7 @@ export class DiscoveryWorld {
       this.#reportMember(node, bits, other)
     }
 
-    this.dispatch(node, { kind: 'entered', room: bits })
+    this.dispatch(node, { kind: 'joined', room: bits })
 
     if (!node.rooms.has(bits)) {
       return

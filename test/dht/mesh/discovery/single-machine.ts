@@ -66,7 +66,7 @@ export class SingleMachine {
     })
     this.nowMs++
 
-    return [...before.flat(), ...this.dispatch({ kind: 'entered', room })]
+    return [...before.flat(), ...this.dispatch({ kind: 'joined', room })]
   }
 
   /** Descends through split rooms to the room `home`, which has `others` other members. */
@@ -101,6 +101,6 @@ export const connectedPeers = (effects: readonly DiscoveryEffect[]) =>
   effects.flatMap((effect) => (effect.kind === 'connect' ? [effect.peer] : []))
 export const roomEffects = (effects: readonly DiscoveryEffect[]) =>
   effects.filter(({ kind }) => kind !== 'connect')
-export const enter = (room: Bits) => ({ kind: 'enter', room })
+export const enter = (room: Bits) => ({ kind: 'join', room })
 export const leave = (room: Bits) => ({ kind: 'leave', room })
 export const setMarker = (room: Bits, isMarker: boolean) => ({ kind: 'setMarker', room, isMarker })

@@ -82,7 +82,7 @@ describe('a node choosing its neighbourhood', () => {
   it('is a marker in only one room at a time', () => {
     const { one } = joinRootRoom(0, 1, 1)
     expect(roomEffects(one.joinRoom('0', 1, 1))).toEqual([leave('0'), enter('00')])
-    one.dispatch({ kind: 'ended', room: '', isFull: false })
+    one.dispatch({ kind: 'roomLost', room: '', isFull: false })
     expect(roomEffects(one.joinRoom('00', 1, 1))).toEqual([setMarker('00', true), enter('000')])
   })
 
@@ -92,7 +92,7 @@ describe('a node choosing its neighbourhood', () => {
     const marker = { peer: 'marker', node: nodeIdStartingWith(0, 0, 99), isMarker: true }
     const room = one.discovery.neighbourhood as Bits
     expect(roomEffects(one.dispatch({ kind: 'memberUpdated', room, member: marker }))).toEqual([])
-    expect(roomEffects(one.dispatch({ kind: 'ended', room, isFull: true }))).toEqual([])
+    expect(roomEffects(one.dispatch({ kind: 'roomLost', room, isFull: true }))).toEqual([])
     expect(roomEffects(one.onWake(DISCOVERY_RETRY_MS - 1))).toEqual([])
     expect(roomEffects(one.onWake(1))).toEqual([enter('')])
   })
@@ -104,7 +104,7 @@ describe('a node choosing its neighbourhood', () => {
     for (const home of ['00', '0']) {
       expect(roomEffects(one.onWake(DISCOVERY_LONELY_MS - 1))).toEqual([])
       expect(roomEffects(one.onWake(1))).toEqual([leave(home), enter(home.slice(1))])
-      one.dispatch({ kind: 'entered', room: home.slice(1) })
+      one.dispatch({ kind: 'joined', room: home.slice(1) })
     }
 
     one.joinRoom('', DISCOVERY_MARKERS, DISCOVERY_MARKERS)
@@ -134,10 +134,10 @@ describe('a node choosing its neighbourhood', () => {
     ])
     const { one: thrown } = joinRootRoom(0, 1, 1)
     thrown.joinRoom('0', DISCOVERY_OTHERS_MIN)
-    thrown.dispatch({ kind: 'ended', room: '0', isFull: false })
+    thrown.dispatch({ kind: 'roomLost', room: '0', isFull: false })
     expect(roomEffects(thrown.onWake(DISCOVERY_RETRY_MS))).toEqual([setMarker('', false)])
     expect(thrown.discovery.neighbourhood).toBe('')
-    expect(roomEffects(thrown.dispatch({ kind: 'ended', room: '', isFull: false }))).toEqual([])
+    expect(roomEffects(thrown.dispatch({ kind: 'roomLost', room: '', isFull: false }))).toEqual([])
     expect(thrown.discovery.neighbourhood).toBe(undefined)
   })
 
@@ -146,7 +146,7 @@ describe('a node choosing its neighbourhood', () => {
     one.descendTo('0', DISCOVERY_OTHERS_MIN)
 
     for (const isFull of [true, false]) {
-      one.dispatch({ kind: 'ended', room: '', isFull })
+      one.dispatch({ kind: 'roomLost', room: '', isFull })
     }
 
     expect(one.discovery.neighbourhood).toBe('0')
@@ -189,9 +189,9 @@ describe('the discovery timer', () => {
     one.dispatch({ kind: 'memberLeft', room: '000', peer: 'late' })
     one.onWake(DISCOVERY_CONNECT_DELAY_MS)
     isBusy(false)
-    one.dispatch({ kind: 'wanted', buckets: [0] })
+    one.dispatch({ kind: 'needsNeighbours', buckets: [0] })
     isBusy(true)
-    one.dispatch({ kind: 'ended', room: '100', isFull: false })
+    one.dispatch({ kind: 'roomLost', room: '100', isFull: false })
     isBusy(false)
     one.random = 0.9
     one.dispatch({
@@ -208,7 +208,7 @@ describe('the discovery timer', () => {
 })
 
 describe('an empty bucket', () => {
-  const WANTED = { kind: 'wanted', buckets: [0] } as const
+  const WANTED = { kind: 'needsNeighbours', buckets: [0] } as const
   const OTHER = (peer: string) => ({ peer, node: nodeIdStartingWith(0x80), isMarker: false })
 
   /** Returns a machine that has joined a neighbourhood and has links to its members. */
@@ -225,7 +225,7 @@ describe('an empty bucket', () => {
 
   it("is filled by searching one room at a time, starting at the node's own depth and moving to shorter prefixes", () => {
     const one = settled('00000')
-    expect(one.dispatch({ kind: 'wanted', buckets: [1] })).toEqual([enter('01000')])
+    expect(one.dispatch({ kind: 'needsNeighbours', buckets: [1] })).toEqual([enter('01000')])
     expect(one.dispatch(WANTED)).toEqual([])
     expect(one.joinRoom('01000')).toEqual([leave('01000'), enter('010')])
     expect(one.joinRoom('010')).toEqual([leave('010'), enter('01')])
@@ -236,15 +236,15 @@ describe('an empty bucket', () => {
     const one = new SingleMachine(nodeIdStartingWith(0))
     one.dispatch({ kind: 'memberUpdated', room: '', member: OTHER('far') })
     expect(one.dispatch(WANTED)).toEqual([])
-    expect(connectedPeers(one.dispatch({ kind: 'entered', room: '' }))).toEqual(['far'])
+    expect(connectedPeers(one.dispatch({ kind: 'joined', room: '' }))).toEqual(['far'])
   })
 
   it("is filled from the node's own room if the bucket lies within the node's neighbourhood", () => {
     const one = settled()
-    expect(one.dispatch({ kind: 'wanted', buckets: [3] })).toEqual([])
+    expect(one.dispatch({ kind: 'needsNeighbours', buckets: [3] })).toEqual([])
     const late = { peer: 'late', node: nodeIdStartingWith(0x10), isMarker: false }
     expect(one.dispatch({ kind: 'memberUpdated', room: '000', member: late })).toEqual([])
-    expect(one.dispatch({ kind: 'wanted', buckets: [3] })).toEqual([
+    expect(one.dispatch({ kind: 'needsNeighbours', buckets: [3] })).toEqual([
       { kind: 'connect', room: '000', peer: 'late' },
     ])
   })
@@ -252,7 +252,7 @@ describe('an empty bucket', () => {
   it('triggers another search on request, even if the last search was interrupted', () => {
     const one = settled()
     one.dispatch(WANTED)
-    expect(one.dispatch({ kind: 'ended', room: '100', isFull: true })).toEqual([])
+    expect(one.dispatch({ kind: 'roomLost', room: '100', isFull: true })).toEqual([])
     expect(one.dispatch(WANTED)).toEqual([enter('100')])
   })
 

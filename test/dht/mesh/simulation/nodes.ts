@@ -315,7 +315,7 @@ export class SimulatedMesh {
           this.#listeners.delete(effect.lookup)
           break
 
-        case 'wanted':
+        case 'needsNeighbours':
           if (this.#hasEdge) {
             this.#linkLater(number, this.#places.inBuckets(number, effect.buckets))
           }
@@ -325,7 +325,7 @@ export class SimulatedMesh {
           this.drops.count(effect.reason)
           break
 
-        case 'spare':
+        case 'releaseLink':
           break
       }
     }
