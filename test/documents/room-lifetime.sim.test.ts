@@ -51,3 +51,21 @@ it('does not open if the room closes meanwhile', async () => {
 
   expect(code).toBe('closed')
 })
+
+it('has stored its last edit at the edge when `room.close()` resolves', async () => {
+  const { team, ada, room } = await joinGame()
+  const game = await ada.run(() => team.sdk.openDocument(room))
+
+  await ada.run(() => {
+    game.doc.getMap('scores').set('ada', 1)
+    return room.close()
+  })
+  ada.crash()
+
+  const bob = await team.device('bob').open()
+  const bobs = await bob.run((waypost) =>
+    team.sdk.openDocument(waypost, { room: 'game' }, PASSWORD),
+  )
+  await bob.run(() => bobs.sync())
+  expect(bobs.doc.getMap('scores').get('ada')).toBe(1)
+})

@@ -44,3 +44,15 @@ it('starts a new term for the same host after a restart', () => {
 
   expect(election.receive({ kind: 'entered' })).toMatchObject([{ member: 'ada', term: 50 }])
 })
+
+it('skips a member that has resigned its current term, even if the edge still lists it', () => {
+  const { election, report } = electionAmong({ ada: 10, bob: 20 })
+  const resign = (term: number) => election.receive({ kind: 'resignation', member: 'ada', term })
+
+  expect(resign(5)).toEqual([])
+  expect(resign(10)).toMatchObject([{ member: 'bob', term: 20 }])
+  expect([...report('ada', 10), ...election.receive({ kind: 'entered' })]).toEqual([])
+
+  report('ada', 30)
+  expect(report('bob', 0)).toMatchObject([{ member: 'ada', term: 30 }])
+})

@@ -1,7 +1,7 @@
 // Tests what a room's host needs: sending to itself, and stepping down while it is disconnected.
 
 import { expect, it } from 'vitest'
-import { errorCode, SECOND, startTeam } from '../../sim/clients/team.ts'
+import { errorCode, SECOND, startTeam, type Tab } from '../../sim/clients/team.ts'
 
 /** Ada joins first, so she is the host. */
 async function startGame() {
@@ -139,4 +139,99 @@ it('emits `change` for peers, presence, the host and the state', async () => {
 
   await bob.run(() => bobs.close())
   await shows('Bob', false, 'closed')
+})
+
+/** Four players with direct links, in the order in which they would become the host. */
+async function startDirectGame() {
+  const team = await startTeam()
+  const seat = async (userId: string) => {
+    const tab = await team.device(userId).open({ relayOnly: false })
+    return { tab, room: await tab.run((waypost) => waypost.join('game')) }
+  }
+
+  const players = [await seat('ada'), await seat('bob'), await seat('cy'), await seat('di')] as const
+  const rooms = players.map(({ room }) => room)
+  await team.until(() => rooms.every(({ peers }) => peers.every(({ via }) => via === 'direct')))
+
+  /** Waits for the condition, and checks at each step that there are never two hosts. */
+  const until = (condition: () => boolean, withinMs?: number) =>
+    team.until(() => {
+      expect(rooms.filter(({ host }) => host.isSelf).length).toBeLessThanOrEqual(1)
+      return condition()
+    }, withinMs)
+
+  return { players, rooms, until }
+}
+
+/** Neither the tab nor the edge is told that their connections no longer work. */
+function stall({ page }: Tab): void {
+  page.refusedUntilMs = Number.POSITIVE_INFINITY
+  page.breakConnections({ page: false, edge: false })
+}
+
+it('replaces a host within a second of its noticing a stall, and for good', async () => {
+  const { players, rooms, until } = await startDirectGame()
+  const [ada, bob, cy] = players
+
+  stall(ada.tab)
+  await until(() => !ada.room.host.isSelf)
+  await until(() => bob.room.host.isSelf && cy.room.host.userId === 'bob', SECOND)
+
+  // Ada is back before the edge has missed her.
+  ada.tab.device.goOnline()
+  await until(() => ada.room.state === 'connected')
+  expect(rooms.map(({ host }) => host.userId)).toEqual(['bob', 'bob', 'bob', 'bob'])
+})
+
+it('skips a successor whose connection has stalled too', async () => {
+  const { players, until } = await startDirectGame()
+  const [ada, bob, cy, di] = players
+
+  stall(bob.tab)
+  await until(() => bob.room.state === 'reconnecting')
+  stall(ada.tab)
+  await until(() => !ada.room.host.isSelf)
+
+  await until(() => cy.room.host.isSelf && di.room.host.userId === 'cy', SECOND)
+})
+
+it('shows the current presence of the host, and lists everyone', async () => {
+  const { team, ada, adas, bobs } = await startGame()
+  const { host } = bobs
+
+  await ada.run(() => adas.updatePresence({ name: 'Countess' }))
+  await team.until(() => bobs.peers[0]?.presence.name === 'Countess')
+
+  expect(bobs.host).toBe(host)
+  expect([host.presence, adas.host.presence]).toEqual([adas.presence, adas.presence])
+  expect(bobs.everyone.map(({ userId }) => userId)).toEqual(['bob', 'ada'])
+})
+
+it.each([0, 5 * SECOND])('leaves if the signal of `join` aborts after %i ms', async (delayMs) => {
+  const { team, adas } = await startGame()
+  const cy = await team.device('cy').open()
+
+  const code = await cy.run((waypost) => {
+    const leaving = new AbortController()
+    cy.start(() => leaving.abort(), delayMs)
+    return errorCode(waypost.join('game', { signal: leaving.signal }))
+  })
+  await team.advance(10 * SECOND)
+
+  expect(code === 'aborted').toBe(delayMs === 0)
+  expect(adas.peers.map(({ userId }) => userId)).toEqual(['bob'])
+})
+
+it('says what to do about a room that is not allowed, and about a failed schema', async () => {
+  const { team, ada, adas } = await startGame()
+  const cy = await team.device('cy').open({ access: { rooms: ['lobby'] } })
+  const schema = { '~standard': { validate: () => ({ issues: ['never valid'] }) } }
+
+  await expect(cy.run((waypost) => waypost.join('table/'.repeat(10)))).rejects.toMatchObject({
+    message: expect.stringContaining("may not join 'table/table/"),
+    hint: 'Add it to `rooms` in your login handler or token',
+  })
+
+  const sending = ada.run(() => adas.channel('strict', { schema }).send(1, { to: adas.self }))
+  await expect(sending).rejects.toMatchObject({ hint: expect.stringContaining('version') })
 })

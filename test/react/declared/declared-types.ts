@@ -26,6 +26,10 @@ declare module 'waypost' {
     cursor?: { x: number; y: number }
   }
 
+  interface Logins {
+    required: true
+  }
+
   interface Channels {
     chat: string
     round: () => number
@@ -40,7 +44,7 @@ export async function presence(waypost: Waypost, connecting: Connecting): Promis
   const room = await connecting.join('lobby', { presence: { name: 'Ada' } })
   expectTypeOf(room).toEqualTypeOf<Room<Presence>>()
   expectTypeOf(room.self.presence.name).toBeString()
-  room.on('join', (peer) => expectTypeOf(peer.presence).toEqualTypeOf<Partial<Presence>>())
+  room.on('join', (peer) => expectTypeOf(peer.presence).toEqualTypeOf<Partial<Presence> & object>())
   room.updatePresence({ cursor: { x: 1, y: 2 } })
 
   type Arguments = Parameters<typeof waypost.join<Presence>>
@@ -57,7 +61,7 @@ export async function requestWithoutMessage(room: Room): Promise<void> {
 export async function anotherKindOfRoom(waypost: Waypost): Promise<void> {
   const game = await waypost.join<{ score: number }>('game', { presence: { score: 0 } })
   game.channel('chat').on('message', (_, { from }) => {
-    expectTypeOf(from.presence).toEqualTypeOf<{ score?: number }>()
+    expectTypeOf(from.presence).toEqualTypeOf<Partial<{ score: number }> & object>()
   })
 
   await waypost.join<object>('without presence')
@@ -66,12 +70,38 @@ export async function anotherKindOfRoom(waypost: Waypost): Promise<void> {
 type Caret = { selection: string }
 type Player = { score: number }
 
+export function roomOfAnyKind(game: Room<Player>, nameOf: (peer: Peer) => string): Room {
+  game.peers.map(nameOf)
+  expectTypeOf(game.host.presence.score).toEqualTypeOf<number | undefined>()
+
+  return game
+}
+
+export function plainErrors(waypost: Waypost, room: Room): void {
+  // The compiler prints this type if a field of the initial presence is wrong.
+  type Options = Parameters<typeof waypost.join<Presence>>[1]
+  expectTypeOf<Options['presence']>().toEqualTypeOf<Presence>()
+
+  const sum = room.channel('sum')
+  expectTypeOf<() => void>().not.toExtend<Parameters<typeof sum.on<'message'>>[1]>()
+}
+
+export function users(room: Room, notes: SharedDocument): void {
+  expectTypeOf(room.self.userId).toBeString()
+  expectTypeOf(room.host.userId).toBeString()
+  expectTypeOf(room.everyone.map(({ userId }) => userId)).toEqualTypeOf<string[]>()
+  room.on('update', (peer) => expectTypeOf(peer.userId).toBeString())
+  room.channel('chat').on('message', (_, { from }) => expectTypeOf(from.userId).toBeString())
+
+  expectTypeOf(notes.peers.map(({ userId }) => userId)).toEqualTypeOf<(string | undefined)[]>()
+}
+
 export async function documents(waypost: Waypost, game: Room<Player>): Promise<void> {
   const notes = await openDocument(waypost, 'notes', { presence: { name: 'Ada' } })
   expectTypeOf(notes).toEqualTypeOf<SharedDocument<Presence>>()
 
   const draft = await openDocument<Caret>(waypost, 'draft', { presence: { selection: '' } })
-  draft.on('join', (peer) => expectTypeOf(peer.presence).toEqualTypeOf<Partial<Caret>>())
+  draft.on('join', (peer) => expectTypeOf(peer.presence.selection).toEqualTypeOf<string | undefined>())
   getAwareness(draft)
 
   const board = await openDocument(game, { presence: { score: 0 } })
@@ -84,7 +114,7 @@ export function useDocumentHooks(waypost: Waypost, game: Room<Player> | undefine
   expectTypeOf(notes?.presence).toEqualTypeOf<Partial<Presence> | undefined>()
 
   const [draft] = useDocument<Caret>(waypost, { room: 'team' })
-  expectTypeOf(usePeers(draft, (peer) => peer.presence)).toEqualTypeOf<Partial<Caret>[]>()
+  expectTypeOf(usePeers(draft, (peer) => peer.presence)).toEqualTypeOf<(Partial<Caret> & object)[]>()
   useContent(draft, (doc) => doc.guid)
 
   const [board] = useDocument(game)

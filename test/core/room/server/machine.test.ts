@@ -267,16 +267,16 @@ describe('a reconnect', () => {
     expectAgreement(room)
   })
 
-  it('makes the member the newest one, but only if the room has noticed the loss', () => {
+  it('makes the member the newest one, whether or not the room has noticed the loss', () => {
     const { room, alice, carol } = meeting()
     const connectedAtMs = (person: Person) => room.memberOf(person)?.connectedAtMs ?? 0
     alice.resumes(room)
-    expect(connectedAtMs(alice)).toBeLessThan(connectedAtMs(carol))
-
-    alice.breaks()
-    room.host.evict()
-    alice.resumes(room)
     expect(connectedAtMs(alice)).toBeGreaterThan(connectedAtMs(carol))
+
+    carol.breaks()
+    room.host.evict()
+    carol.resumes(room)
+    expect(connectedAtMs(carol)).toBeGreaterThan(connectedAtMs(alice))
   })
 
   it('after a restart gets a higher term even if the clock is behind, within a bound', () => {
