@@ -4,7 +4,13 @@ import type { Identities } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 
 export { SERVER_USER_ID } from '../protocol/core/access/server-user.ts'
-export type { Channels, Claims, Fields, Presence } from '../protocol/core/base/declarations.ts'
+export type {
+  Channels,
+  Claims,
+  Fields,
+  Logins,
+  Presence,
+} from '../protocol/core/base/declarations.ts'
 export { type ErrorCode, type ErrorReason, WaypostError } from '../protocol/core/base/errors.ts'
 export { VERSION as version } from '../protocol/core/base/version.ts'
 export { connect } from './connect.ts'
@@ -43,6 +49,7 @@ export type {
   RoomChannel,
   RoomFileOptions,
   RoomHost,
+  RoomPeer,
   RoomSelf,
   SendOptions,
   SignOutOptions,

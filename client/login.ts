@@ -33,11 +33,38 @@ const URI_COMPONENT = /^(?:[\w.!~*'()-]|%[0-9A-F]{2})+$/
 /** `waypost/node` adds the folder in which identities are stored. */
 type LoginOptions = ConnectOptions & { readonly directory?: string }
 
+type OpenClient = (options: ConnectOptions, login: LoginSession) => Promise<WaypostClient>
+
 /** `sentRequest` is the first request to the handler, if the caller has already sent it. */
 export async function connectWithLogin(
+  { onSignedOut = () => {}, ...options }: LoginOptions,
+  sentRequest: FirstRequest | undefined,
+  open: OpenClient,
+): Promise<WaypostClient> {
+  if (typeof onSignedOut !== 'function') {
+    throw new TypeError('connect: onSignedOut must be a function')
+  }
+
+  const notifyIfSignedOut = (error: unknown) => {
+    if (error instanceof WaypostError && error.code === 'signed-out') {
+      onSignedOut(error)
+    }
+  }
+
+  try {
+    const client = await openAsUser(options, sentRequest, open)
+    client.api.on('close', notifyIfSignedOut)
+    return client
+  } catch (error) {
+    notifyIfSignedOut(error)
+    throw error
+  }
+}
+
+async function openAsUser(
   loginOptions: LoginOptions,
   sentRequest: FirstRequest | undefined,
-  open: (options: ConnectOptions, login: LoginSession) => Promise<WaypostClient>,
+  open: OpenClient,
 ): Promise<WaypostClient> {
   const { auth, secret, directory, ...options } = loginOptions as LoginOptions & { auth: Auth }
   const givenOptions = { auth, secret, ...options } as ConnectOptions

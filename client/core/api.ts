@@ -33,6 +33,7 @@ export type {
   Room,
   RoomEvents,
   RoomHost,
+  RoomPeer,
 } from './api/rooms.ts'
 export type {
   ByteStream,

@@ -21,7 +21,7 @@ export const CONNECT_OPTIONS = [
 ] as const
 
 /** `waypost/node` adds `directory`. */
-const LOGIN_OPTIONS = ['secret', 'directory']
+const LOGIN_OPTIONS = ['secret', 'onSignedOut', 'directory']
 
 /**
  * Checks the newest APIs that the client uses, and the one that React Native lacks.

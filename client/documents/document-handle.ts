@@ -8,7 +8,7 @@
 // after that call is lost, and is reported as an uncaught error.
 
 import type { Transaction } from 'yjs'
-import type { OpenHandle, Resource, Room } from '../core/index.ts'
+import { type OpenHandle, oncePer, type Resource, type Room } from '../core/index.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
 import {
   type ClientDocument,
@@ -94,6 +94,20 @@ export function connectHandles(
   }
 }
 
+/** Makes the room's `close()` wait for the promises in the returned list. */
+const getClosingDocuments = /* @__PURE__ */ oncePer((room: Room) => {
+  const closingDocuments: Promise<void>[] = []
+
+  const leave = room.close
+  const close = async () => {
+    await leave()
+    await Promise.all(closingDocuments)
+  }
+  Object.assign(room, { close, [Symbol.asyncDispose]: close })
+
+  return closingDocuments
+})
+
 /**
  * Closes the handle when the application closes the room, and throws if the room is closed already.
  * If the room fails instead, an editor may still be attached, so the document keeps saving.
@@ -105,9 +119,10 @@ export function closeWithRoom(handle: SharedDocument, room: Room): void {
     throw room.signal.reason
   }
 
+  const closingDocuments = getClosingDocuments(room)
   const onRoomClosed = () => {
     if (room.error === undefined) {
-      void release()
+      closingDocuments.push(release())
     }
   }
   room.signal.addEventListener('abort', onRoomClosed)

@@ -150,6 +150,7 @@ export function usePresence<Presence extends object>(
 
 /**
  * Returns the room's host, and re-renders when it changes. It is undefined until the room is open.
+ * To follow the host's presence, use `usePeers`.
  *
  * @example
  * const host = useHost(room)
@@ -157,7 +158,7 @@ export function usePresence<Presence extends object>(
  */
 export function useHost<Presence extends object>(
   room: Room<Presence> | undefined,
-): RoomHost | undefined {
+): Omit<RoomHost, 'presence'> | undefined {
   return useValue(room, 'host', ({ host }) => host)
 }
 

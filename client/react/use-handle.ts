@@ -66,7 +66,7 @@ const IDENTIFYING_OPTIONS = [
  * The options whose functions are called long after opening. They are wrapped, so that each call
  * goes to the function from the latest render.
  */
-const CALLBACK_OPTIONS = ['auth', 'secret', 'token', 'traceparent', 'approve']
+const CALLBACK_OPTIONS = ['auth', 'onSignedOut', 'secret', 'token', 'traceparent', 'approve']
 
 /** The codes of the errors with which a client closes its handles. */
 const CLIENT_END_CODES: WaypostError['code'][] = ['closed', 'signed-out', 'identity-conflict']
@@ -102,7 +102,8 @@ export function useHandle<
     }
 
     const unmounted = new AbortController()
-    const signal = AbortSignal.any([unmounted.signal, request.options?.signal ?? unmounted.signal])
+    const cancelled = new AbortController()
+    const signal = AbortSignal.any([cancelled.signal, request.options?.signal ?? cancelled.signal])
     const updateResult = (fields: Partial<OpenResult<Opened>>) => {
       if (!unmounted.signal.aborted) {
         setResult((last) => {
@@ -114,13 +115,23 @@ export function useHandle<
 
     const latestOptions = () => ({ ...withLatestCallbacks(request), signal }) as Options
     const opening = openWithRetries(kind, { parent, name, latestOptions, signal }, updateResult)
+    let hasOpened = false
     opening.then(
-      (opened) => updateResult({ opened, error: undefined }),
+      (opened) => {
+        hasOpened = true
+        updateResult({ opened, error: undefined })
+      },
       (error) => updateResult({ error, hasFailedPermanently: true }),
     )
 
     return () => {
       unmounted.abort()
+
+      // The signal would close a room at once, whereas `closeSoon` lets a successor take it over.
+      if (!hasOpened) {
+        cancelled.abort()
+      }
+
       // React can run this effect again for the same request, which must not show the closed
       // handle.
       setResult(undefined)

@@ -30,13 +30,11 @@ $<HTMLFieldSetElement>('fieldset').disabled = false
 // Presence is the state that each peer shows to the others.
 nameInput.oninput = () => room.updatePresence({ name: nameInput.value })
 textInput.oninput = () => room.updatePresence({ isTyping: textInput.value !== '' })
-for (const event of ['join', 'leave', 'update', 'presence'] as const) {
-  room.on(event, showPresence)
-}
+room.on('change', showPresence)
 showPresence()
 
 function showPresence() {
-  showPeople([room, ...room.peers].map(({ presence }) => presence.name))
+  showPeople(room.everyone.map(({ presence }) => presence.name))
   const typist = room.peers.find(({ presence }) => presence.isTyping)
   $('#typing').textContent = typist ? `${lookOf(typist.presence.name).name} is typing…` : ''
 }

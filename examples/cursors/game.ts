@@ -39,7 +39,7 @@ export function dishAt({ cursor }: Partial<Presence>): number {
 
 function nextRound(room: Room<Presence>, game: Game | undefined): Game {
   const scores: Game['scores'] = {}
-  for (const { connectionId, presence } of [room.self, ...room.peers]) {
+  for (const { connectionId, presence } of room.everyone) {
     const before = game?.scores[connectionId] ?? 0
     scores[connectionId] = dishAt(presence) === game?.order ? before + 1 : before
   }

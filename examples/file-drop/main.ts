@@ -29,10 +29,8 @@ const room = await connect('/edge')
   .join(roomName, { password, presence: { name: guestName() } })
   .catch(fail)
 const files = room.channel('files')
-const showRoom = () => showPeople([room, ...room.peers].map(({ presence }) => presence.name))
-for (const event of ['join', 'leave', 'update'] as const) {
-  room.on(event, showRoom)
-}
+const showRoom = () => showPeople(room.everyone.map(({ presence }) => presence.name))
+room.on('change', showRoom)
 room.on('state', showStatus)
 showStatus(room.state)
 showRoom()

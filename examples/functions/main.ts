@@ -43,10 +43,8 @@ showPeople([guestName()])
 const room = await connect('/edge')
   .join('visitors', { presence: { name: guestName() } })
   .catch(fail)
-const showRoom = () => showPeople([room, ...room.peers].map(({ presence }) => presence.name))
-for (const event of ['join', 'leave', 'update'] as const) {
-  room.on(event, showRoom)
-}
+const showRoom = () => showPeople(room.everyone.map(({ presence }) => presence.name))
+room.on('change', showRoom)
 room.on('state', showStatus)
 showStatus(room.state)
 showRoom()

@@ -14,13 +14,11 @@ const room = await connect('/edge')
   .catch(fail)
 
 function render() {
-  const everyone = [room, ...room.peers]
+  const { everyone } = room
   showStatus(room.state, room.error)
   $('#faces').replaceChildren(...everyone.slice(0, 20).map(({ presence }) => avatar(presence.name)))
   $('#count').textContent =
     everyone.length === 1 ? 'Only you are here' : `${everyone.length} people are here`
 }
-for (const event of ['join', 'leave', 'update', 'state'] as const) {
-  room.on(event, render)
-}
+room.on('change', render)
 render()

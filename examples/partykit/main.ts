@@ -56,10 +56,8 @@ function showMessage(from: string, text: string, className = 'message') {
   $('#messages').append(el('li', className, avatar(from), el('small', '', from), el('p', '', text)))
 }
 
-const showRoom = () => showPeople([room, ...room.peers].map(({ presence }) => presence.name))
-for (const event of ['join', 'leave', 'update'] as const) {
-  room.on(event, showRoom)
-}
+const showRoom = () => showPeople(room.everyone.map(({ presence }) => presence.name))
+room.on('change', showRoom)
 room.on('state', showStatus)
 showStatus(room.state)
 showRoom()

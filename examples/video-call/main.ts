@@ -62,15 +62,16 @@ async function join() {
 
   room.addMedia(camera) // Peers who join later get the stream too.
 
-  Object.assign($<HTMLVideoElement>('video', tileOf('me')), { srcObject: camera, muted: true })
+  Object.assign($<HTMLVideoElement>('video', tileOf(room.self.connectionId)), {
+    srcObject: camera,
+    muted: true,
+  })
   room.on('media', (stream, { from }) => {
     $<HTMLVideoElement>('video', tileOf(from.connectionId)).srcObject = stream
   })
   room.on('leave', ({ connectionId }) => tileOf(connectionId).remove())
 
-  for (const event of ['join', 'leave', 'update', 'presence'] as const) {
-    room.on(event, () => render(room))
-  }
+  room.on('change', () => render(room))
 
   room.on('state', showStatus)
 
@@ -101,10 +102,9 @@ async function join() {
 }
 
 function render(room: Room<Presence>) {
-  const everyone = [{ connectionId: 'me', presence: room.presence }, ...room.peers]
-  showPeople(everyone.map(({ presence }) => presence.name))
+  showPeople(room.everyone.map(({ presence }) => presence.name))
 
-  for (const { connectionId, presence } of everyone) {
+  for (const { connectionId, presence } of room.everyone) {
     const tile = tileOf(connectionId)
     $('.avatar', tile).replaceWith(avatar(presence.name))
     $('video', tile).style.opacity = presence.isHidden ? '0' : '1'

@@ -99,6 +99,22 @@ describe('a page load', () => {
     expect(await codeOf(new Browser(edge.url).connect())).toBe('signed-out')
   })
 
+  it('calls onSignedOut if nobody is logged in and when the login ends, but not on close()', async () => {
+    const onSignedOut = vi.fn()
+    await codeOf(new Browser(edge.url).connect({ onSignedOut }))
+    expect(onSignedOut).toHaveBeenCalledTimes(1)
+
+    const browser = await loggedIn(newUser())
+    await (await browser.connect({ onSignedOut })).close()
+    expect(onSignedOut).toHaveBeenCalledTimes(1)
+
+    await (await browser.connect({ onSignedOut })).signOut()
+    expect(onSignedOut.mock.calls).toMatchObject([
+      [{ code: 'signed-out' }],
+      [{ code: 'signed-out' }],
+    ])
+  })
+
   it('gives the next user of a browser another identity, and closes the page of the first', async () => {
     const [adaId, bobId] = [newUser('ada'), newUser('b'.repeat(100))]
     const browser = await loggedIn(adaId)

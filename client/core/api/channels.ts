@@ -175,11 +175,11 @@ export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
 /** The events of `channel.on()`. */
 export interface ChannelEvents<Message, Reply, From> {
   /**
-   * A message or request arrived. The listener's result is the reply to a request. While a promise
-   * that the listener returned is pending, backpressure slows the sender down.
+   * A message or request arrived. The listener's result is the reply to a request, so it must
+   * return one if the channel's type has a reply. While a promise that the listener returned is
+   * pending, backpressure slows the sender down.
    */
-  // biome-ignore lint/suspicious/noConfusingVoidType: a listener may return nothing
-  message(message: Message, info: MessageInfo<From>): Reply | void | Promise<Reply | void>
+  message(message: Message, info: MessageInfo<From>): Reply | Promise<Reply>
   /** A peer opened a stream. */
   stream(stream: ByteStream, info: { readonly from: From }): void
   /** A peer offers a file. */

@@ -1,6 +1,7 @@
 // The options and the result of `connect()`.
 
 import type { DeclaredPresence } from '../../../protocol/core/base/declarations.ts'
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Waypost } from './client.ts'
 import type { CallOptions } from './handles.ts'
 import type { IdentitySecret } from './identities.ts'
@@ -49,6 +50,14 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
         readonly body: string
         readonly signal: AbortSignal
       }) => Response | Promise<Response>)
+  /**
+   * With `auth`, is called when the user has to log in: if nobody is logged in at the start, or
+   * when the login ends, here or in another tab. Show your login form, and connect again after it.
+   *
+   * @example
+   * connect('/edge', { auth: '/api/waypost', onSignedOut: () => location.assign('/login') })
+   */
+  onSignedOut?(error: WaypostError): void
   /**
    * With `auth`, returns the user's identity secret, so that your server never knows it. It is
    * called once per device. `isNew` is true if the user has no identity yet.

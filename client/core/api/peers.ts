@@ -1,6 +1,10 @@
 // Peers and their presence, as rooms and shared documents show them to an application.
 
-import type { Claims, DeclaredPresence } from '../../../protocol/core/base/declarations.ts'
+import type {
+  Claims,
+  DeclaredPresence,
+  PartialPresence,
+} from '../../../protocol/core/base/declarations.ts'
 import type { Handle, HandleEvents } from './handles.ts'
 
 /**
@@ -55,7 +59,7 @@ export interface Peer<Presence extends object = DeclaredPresence> extends Contac
    * a peer without the right `presence`, a program that has set none, or a peer whose presence has
    * not arrived within ten seconds. Your server has none either.
    */
-  readonly presence: Partial<Presence>
+  readonly presence: PartialPresence<Presence>
   /**
    * Undefined while the peer cannot be reached. `waypost.status().links` has the current round-trip
    * time.

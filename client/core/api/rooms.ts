@@ -1,12 +1,15 @@
 // A room as an application sees it, with its options and its events.
 
 import type {
+  AnyPresence,
   ChannelName,
   DeclaredMessage,
   DeclaredPresence,
   DeclaredReply,
+  DeclaredUser,
   InitialPresence,
   NameArgument,
+  PartialPresence,
 } from '../../../protocol/core/base/declarations.ts'
 import type { ChannelOptions, RoomChannel } from './channels.ts'
 import type { CallOptions, Handle, On } from './handles.ts'
@@ -14,17 +17,21 @@ import type { Peer, PeerId, PresenceEvents, PresenceScope, RoomSelf, To } from '
 
 /**
  * A room that you have joined with `waypost.join()`. It lists the other peers with their presence,
- * and has channels for talking to them.
+ * and has channels for talking to them. Without a type argument, this accepts any kind of room.
  */
-export interface Room<Presence extends object = DeclaredPresence>
+export interface Room<Presence extends object = AnyPresence>
   extends Handle,
     Omit<PresenceScope<Presence>, 'on'> {
   readonly name: string
+  /** Everyone else who is here, with their presence. Each change produces a new array. */
+  readonly peers: readonly RoomPeer<Presence>[]
+  /** `self`, followed by `peers`. Each read returns a new array. */
+  readonly everyone: readonly ((RoomSelf<Presence> & DeclaredUser) | RoomPeer<Presence>)[]
   /**
    * Lists your server while it briefly joins the room for `backend.send()`. It can then read the
    * room's messages like any member, but it is not in `peers` and never becomes the host.
    */
-  readonly servers: readonly Peer<Presence>[]
+  readonly servers: readonly RoomPeer<Presence>[]
   /**
    * The members that are kept out of `peers`, because their key is not the one that this device has
    * approved for their user. They get none of your messages, but can use the room's document.
@@ -32,7 +39,7 @@ export interface Room<Presence extends object = DeclaredPresence>
    */
   readonly unapproved: readonly Pick<Peer, 'id' | 'connectionId' | 'userId'>[]
   /** You, as the other peers see you. Each change produces a new object. */
-  readonly self: RoomSelf<Presence>
+  readonly self: RoomSelf<Presence> & DeclaredUser
   /**
    * The peer that has been connected to the room for the longest time, which may be you. Let it do
    * whatever only one peer should do, such as running a game. The `host` event reports changes.
@@ -40,7 +47,7 @@ export interface Room<Presence extends object = DeclaredPresence>
    * @example
    * if (room.host.isSelf) await room.channel('game').send('start')
    */
-  readonly host: RoomHost
+  readonly host: RoomHost<Presence> & DeclaredUser
   /**
    * Returns the edge's time in milliseconds since 1970, which is the same for all peers whatever
    * their devices' clocks say. It is accurate to about the network's latency, and never goes back.
@@ -60,7 +67,7 @@ export interface Room<Presence extends object = DeclaredPresence>
   channel<Message = unknown, Reply = unknown, Name extends ChannelName = never>(
     name: NameArgument<Name>,
     options?: ChannelOptions<DeclaredMessage<Name, Message>>,
-  ): RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, Peer<Presence>>
+  ): RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, RoomPeer<Presence>>
   /**
    * Shares a media stream with the peers in `to`, or with the whole room, including peers who join
    * later. Returns a function that stops sharing. The stream's tracks keep running after that.
@@ -89,8 +96,16 @@ export interface Room<Presence extends object = DeclaredPresence>
   readonly on: On<RoomEvents<Presence>>
 }
 
+/** A `Peer` in a room. Its `userId` is a `string` if you have declared `Logins` as required. */
+export type RoomPeer<Presence extends object = DeclaredPresence> = Peer<Presence> & DeclaredUser
+
 /** The options of `waypost.join()`. */
 export interface JoinOptions<Presence> extends CallOptions {
+  /**
+   * Leaves the room whenever it is aborted. A join in progress rejects with `aborted`, and a handle
+   * that it has returned closes. To limit only the wait, use `timeoutMs`.
+   */
+  readonly signal?: AbortSignal
   /** Your initial presence, which the other peers see as `peer.presence`. */
   readonly presence?: InitialPresence<Presence>
   /**
@@ -107,14 +122,16 @@ export type JoinArguments<Presence> =
     ? [options?: JoinOptions<Presence>]
     : Partial<Presence> extends Presence
       ? [options?: JoinOptions<Presence>]
-      : [options: JoinOptions<Presence> & { readonly presence: object }]
+      : [options: JoinOptions<Presence> & { readonly presence: InitialPresence<Presence> }]
 
 /** The host of a room. Pass it as `to` of a message or a request, even if you are the host. */
-export interface RoomHost {
+export interface RoomHost<Presence extends object = DeclaredPresence> {
   readonly id: PeerId
   /** Undefined for a guest, and on an open edge. */
   readonly userId?: string | undefined
   readonly connectionId: string
+  /** The host's current presence. Its changes cause no `host` event. */
+  readonly presence: PartialPresence<Presence>
   /**
    * Higher than the term of any earlier host of the room, even after the edge has restarted. Terms
    * are not consecutive. A database can compare them, to ignore a host that has been replaced and
@@ -134,12 +151,14 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
    * A peer joined after you. Peers that were there before are in `room.peers`. The event does not
    * fire again when a peer merely reconnects.
    */
-  join(peer: Peer<Presence>): void
+  join(peer: RoomPeer<Presence>): void
   /**
    * A peer left the room, lost its access, or did not come back within the grace period of 30
    * seconds.
    */
-  leave(peer: Peer<Presence>): void
+  leave(peer: RoomPeer<Presence>): void
+  /** A peer's `presence`, `state`, `via` or user changed. */
+  update(peer: RoomPeer<Presence>): void
   /**
    * `peers`, `self`, `presence`, `host` or `state` has changed. Use it to draw the room again.
    *
@@ -148,14 +167,14 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
    */
   change(): void
   /** Your server arrived or left, so `room.servers` has changed. */
-  server(server: Peer<Presence>): void
+  server(server: RoomPeer<Presence>): void
   /** `room.unapproved` has changed. */
   unapproved(): void
   /**
    * The room has another host or a new term, because the host left or lost its connection, or the
    * edge restarted. A host also gets this event when it loses its connection, and when it is back.
    */
-  host(host: RoomHost): void
+  host(host: RoomHost<Presence> & DeclaredUser): void
   /**
    * Some of the peer's room-wide messages may have been lost, because this client was disconnected
    * for too long or fell too far behind. `peer` is undefined if we cannot tell whose
@@ -166,7 +185,7 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
    *   if (peer) show(await room.channel('history').request('all', { to: peer }))
    * })
    */
-  missed(peer: Peer<Presence> | undefined): void
+  missed(peer: RoomPeer<Presence> | undefined): void
   /**
    * A peer shares a media stream. `ended` resolves when the peer stops sharing it, removes its last
    * track or leaves. `metadata` is what the peer passed to `addMedia`, and has not been validated.
@@ -185,7 +204,7 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
   media(
     stream: MediaStream,
     info: {
-      readonly from: Peer<Presence>
+      readonly from: RoomPeer<Presence>
       readonly ended: Promise<void>
       readonly metadata: unknown
     },
@@ -201,7 +220,7 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
    * })
    */
   mediaBlocked(
-    peer: Peer<Presence>,
+    peer: RoomPeer<Presence>,
     info: {
       readonly reason: MediaBlockedReason
       readonly hint: string

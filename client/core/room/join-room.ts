@@ -72,7 +72,11 @@ export async function joinRoom(
   room.view = view
   room.start(ongoingJoin?.hello)
 
-  await room.wait(signal, timeoutMs ?? JOIN_WITHIN_MS).catch((error) => {
+  // The signal ends the handle too, so the caller need not know whether the join has finished.
+  const entering = room.wait(signal, timeoutMs ?? JOIN_WITHIN_MS)
+  signal?.addEventListener('abort', handle.close, { signal: handle.signal })
+
+  await entering.catch((error) => {
     void handle.close()
     throw error
   })

@@ -5,14 +5,14 @@
 
 import { type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Fields, Peer, PeerState, Via } from '../api.ts'
+import type { Fields, PeerState, RoomPeer, Via } from '../api.ts'
 import { type Endpoint, isServerUser, toContact } from '../base/types.ts'
 import type { Links } from '../link/links.ts'
 
 export interface TrackedMember {
   readonly endpoint: KnownMember
   /** Each change creates a new snapshot, so that React detects it. */
-  peer: Peer<Fields>
+  peer: RoomPeer<Fields>
   /** The member's user and rights when the snapshot was made. */
   access?: Endpoint['access']
   isListed?: boolean
@@ -31,7 +31,7 @@ export class MemberList {
   /** By connection id. The listed ones are in the order of their `join` events. */
   readonly #entries = new Map<string, TrackedMember>()
   /** The cached value of `peers`. */
-  #peers: readonly Peer<Fields>[] | undefined
+  #peers: readonly RoomPeer<Fields>[] | undefined
 
   constructor(links: Links, membership: Membership) {
     this.#links = links
@@ -39,12 +39,12 @@ export class MemberList {
   }
 
   /** The listed people. The array stays the same until one of them changes. */
-  get peers(): readonly Peer<Fields>[] {
+  get peers(): readonly RoomPeer<Fields>[] {
     this.#peers ??= this.#listed.filter((peer) => !isServerUser(peer))
     return this.#peers
   }
 
-  get servers(): readonly Peer<Fields>[] {
+  get servers(): readonly RoomPeer<Fields>[] {
     return this.#listed.filter(isServerUser)
   }
 
@@ -129,14 +129,14 @@ export class MemberList {
 
   // ---- snapshots --------------------------------------------------------------------------------
 
-  get #listed(): Peer<Fields>[] {
+  get #listed(): RoomPeer<Fields>[] {
     return [...this.#entries.values()].filter(({ isListed }) => isListed).map(({ peer }) => peer)
   }
 
-  #createSnapshot(endpoint: Endpoint, state: PeerState, presence: Fields): Peer<Fields> {
+  #createSnapshot(endpoint: Endpoint, state: PeerState, presence: Fields): RoomPeer<Fields> {
     const { connectionId } = endpoint
     const via = this.#findVia(connectionId)
-    return { ...toContact(endpoint), connectionId, state, presence, via }
+    return { ...toContact(endpoint), connectionId, state, presence, via } as RoomPeer<Fields>
   }
 
   #findVia(connectionId: string): Via | undefined {

@@ -1,7 +1,7 @@
 // Builds the public `Room` that `join()` returns. Each call of `join()` gets a handle of its own,
 // and all handles of a room read the same state, which room-view.ts keeps.
 
-import type { Fields, Handle, Peer, Room, RoomEvents } from '../api.ts'
+import type { Fields, Handle, Room, RoomEvents, RoomPeer } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { OpenHandle, type Shared } from '../base/handles.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
@@ -38,7 +38,7 @@ export interface HandleSource {
   readonly members: MemberList
   readonly unapproved: Room['unapproved']
   readonly selfAndHost: SelfAndHost
-  readonly channels: Channels<Peer<Fields>>
+  readonly channels: Channels<RoomPeer<Fields>>
   readonly presence: Fields
   updatePresence(changes: Fields): void
   /** Called when the application adds a listener for any event of the room. */
@@ -58,6 +58,9 @@ export function createRoomHandle(view: HandleSource, client: HandleServices): Ro
     name: view.name,
     get peers() {
       return handle.signal.aborted ? emptyList : view.members.peers
+    },
+    get everyone() {
+      return [room.self, ...room.peers]
     },
     get servers() {
       return view.members.servers

@@ -27,7 +27,7 @@ import {
   MembershipMachine,
 } from '../../../protocol/core/room/membership/machine.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Fields, HandleState, Peer, Room, RoomEvents, RoomHost } from '../api.ts'
+import type { Fields, HandleState, Room, RoomEvents, RoomPeer } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { Shared } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
@@ -58,7 +58,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   readonly members: MemberList
   /** The state and the events that all `Room` objects (*handles*) of this room share. */
   readonly shared: Shared<RoomEvents<Fields>>
-  readonly channels: Channels<Peer<Fields>>
+  readonly channels: Channels<RoomPeer<Fields>>
   readonly sender: RoomSender
 
   /**
@@ -98,8 +98,11 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     this.sender = new RoomSender(this, client)
     this.channels = new Channels(this.sender)
 
-    this.selfAndHost = new SelfAndHost(active.connection, client.parts.identity, (host) =>
-      this.#announceHost(host),
+    this.selfAndHost = new SelfAndHost(
+      active.connection,
+      client.parts.identity,
+      (host) => this.#announceHost(host),
+      (member) => this.#presenceOf(member),
     )
 
     const traffic = openTraffic(active, client, {
@@ -290,6 +293,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
       this.delivery.setOnline(true)
     } else {
       this.selfAndHost.interrupted()
+      this.#resign()
       this.frames.keys.interrupted()
       this.dispatch({ kind: 'interrupted' })
       this.delivery.setOnline(false)
@@ -302,6 +306,21 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     // A listener of the events above may have closed the room in the meantime.
     if (state === this.state) {
       this.shared.setState(state, error)
+    }
+  }
+
+  /**
+   * Tells the members that we can still reach not to count on us as the host. Every member does so,
+   * because it may be next in line. If this fails, they learn it from the edge, only later.
+   */
+  #resign(): void {
+    const bytes = encodeMessage(this.name, { kind: 'resignation', term: this.selfAndHost.term })
+    for (const member of this.members.everyone) {
+      if (this.members.isReachable(member)) {
+        this.delivery
+          .sendUnordered(bytes, { priority: 'critical' }, member.connectionId)
+          .catch(() => {})
+      }
     }
   }
 
@@ -374,7 +393,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
    * Emits `host` in a microtask. A new host is often caused by a join or a leave, and listeners
    * should find `room.peers` already updated. A host that has been replaced by then is skipped.
    */
-  #announceHost(host: RoomHost): void {
+  #announceHost(host: Room<Fields>['host']): void {
     queueMicrotask(() => {
       if (this.selfAndHost.host === host && this.state !== 'closed') {
         this.shared.emit('host', host)
@@ -383,7 +402,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   }
 
   /** The application's server can be a member too, but has an event of its own. */
-  #announce(change: 'join' | 'update' | 'leave', peer: Peer<Fields>): void {
+  #announce(change: 'join' | 'update' | 'leave', peer: RoomPeer<Fields>): void {
     this.shared.emit(isServerUser(peer) ? 'server' : change, peer)
   }
 
@@ -461,6 +480,11 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     const otherSenders = this.active.connection.machine.activeSenders(nowMs())
     this.dispatch({ kind: 'ownPresenceChanged', otherSenders })
     this.shared.emit('presence', this.presence)
+  }
+
+  #presenceOf(member: string): Fields {
+    const isSelf = member === this.#client.parts.identity.connectionId
+    return isSelf ? this.presence : (this.members.get(member)?.peer.presence ?? {})
   }
 
   #setPresence(changes: Fields): void {
@@ -585,6 +609,11 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     // A member without the right to send may still answer requests.
     if (lacks(tracked.endpoint, DENIED.send) && hasContent(message)) {
       return reject(this.#client, message, 'not-allowed')
+    }
+
+    if (message.kind === 'resignation') {
+      this.selfAndHost.resigned(tracked.endpoint.connectionId, message.term)
+      return message.handling.finish()
     }
 
     tracked.receivedAtMs = nowMs()

@@ -7,7 +7,7 @@
 
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
-import type { Fields, RoomHost, RoomSelf } from '../api.ts'
+import type { Fields, Room, RoomHost } from '../api.ts'
 import { type Endpoint, isServerUser } from '../base/types.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { RoomConnection } from './room-connection.ts'
@@ -15,20 +15,31 @@ import type { RoomConnection } from './room-connection.ts'
 /** The `connectedAtMs` with which the election is told that a member has no socket. */
 const NOT_CONNECTED = 0
 
+type Host = Room<Fields>['host']
+type Self = Room<Fields>['self']
+
 export class SelfAndHost {
   /** Until we have entered the room, which is before `join()` resolves, this is a placeholder. */
-  host: RoomHost
+  host = {} as Host
+  /** Our own term, from the last time that we entered the room. */
+  term = NOT_CONNECTED
   readonly #connection: RoomConnection
   readonly #identity: Identity
-  readonly #onHost: (host: RoomHost) => void
+  readonly #onHost: (host: Host) => void
+  readonly #presenceOf: (member: string) => Fields
   readonly #election = new HostElection()
-  #self: RoomSelf<Fields> | undefined
+  #self: Self | undefined
 
-  constructor(connection: RoomConnection, identity: Identity, onHost: (host: RoomHost) => void) {
+  constructor(
+    connection: RoomConnection,
+    identity: Identity,
+    onHost: (host: Host) => void,
+    presenceOf: (member: string) => Fields,
+  ) {
     this.#connection = connection
     this.#identity = identity
     this.#onHost = onHost
-    this.host = { id: identity.id, connectionId: identity.connectionId, term: 0, isSelf: true }
+    this.#presenceOf = presenceOf
   }
 
   get endpoint(): Endpoint {
@@ -36,7 +47,7 @@ export class SelfAndHost {
     return { id, connectionId, access: this.#connection.machine.roster.access.get(connectionId) }
   }
 
-  self(presence: Fields): RoomSelf<Fields> {
+  self(presence: Fields): Self {
     const { id, connectionId, access } = this.endpoint
     const { userId, claims } = access ?? {}
 
@@ -47,7 +58,7 @@ export class SelfAndHost {
       return last
     }
 
-    this.#self = { id, connectionId, userId, claims: claims as RoomSelf['claims'], presence }
+    this.#self = { id, connectionId, userId, claims, presence } as Self
     return this.#self
   }
 
@@ -67,15 +78,18 @@ export class SelfAndHost {
 
   /** Called when we have entered the room, also after a reconnect. We are a candidate too. */
   entered(): void {
-    const connectedAtMs = this.#connection.machine.self?.connectedAtMs ?? NOT_CONNECTED
-    this.#dispatch({ kind: 'member', member: this.#identity.connectionId, connectedAtMs })
+    this.term = this.#connection.machine.self?.connectedAtMs ?? NOT_CONNECTED
+    this.#dispatch({
+      kind: 'member',
+      member: this.#identity.connectionId,
+      connectedAtMs: this.term,
+    })
     this.#dispatch({ kind: 'entered' })
+  }
 
-    // `interrupted` cleared `isSelf` when we lost our socket. If we are still the host with the
-    // same term, the election reports no change, so we have to set it again ourselves.
-    if (this.host.connectionId === this.#identity.connectionId && !this.host.isSelf) {
-      this.#publish({ ...this.host, isSelf: true })
-    }
+  /** Called when a member tells us that it has lost its socket. */
+  resigned(member: string, term: number): void {
+    this.#dispatch({ kind: 'resignation', member, term })
   }
 
   /**
@@ -90,9 +104,17 @@ export class SelfAndHost {
     }
   }
 
-  #publish(host: RoomHost): void {
-    this.host = host
-    this.#onHost(host)
+  /** The presence is read on demand, because a host that moves is not a new host. */
+  #publish(fields: Omit<RoomHost, 'presence'>): void {
+    const presenceOf = this.#presenceOf
+    this.host = {
+      ...fields,
+      get presence() {
+        return presenceOf(fields.connectionId)
+      },
+    } as Host
+
+    this.#onHost(this.host)
   }
 
   /** Feeds the election, and publishes the new host if it has chosen one. */

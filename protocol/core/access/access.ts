@@ -177,6 +177,16 @@ export interface AccessNeed {
  */
 export const EXPIRED = { token: 'the token has expired', access: 'the access has expired' }
 
+/** A socket's close reason has 123 bytes, so a longer name would cut off the advice. */
+const SHOWN_ROOM_LENGTH_MAX = 28
+
+function roomDenial(room: string): string {
+  const isTooLong = room.length > SHOWN_ROOM_LENGTH_MAX
+  const shown = isTooLong ? `${room.slice(0, SHOWN_ROOM_LENGTH_MAX - 3)}...` : room
+
+  return `the user may not join '${shown}'; add it to \`rooms\` in your login handler or token`
+}
+
 /** Returns the reason why the access does not allow the request, or undefined if it does. */
 export function findDenial(
   access: Access,
@@ -192,7 +202,7 @@ export function findDenial(
   }
 
   if (room !== undefined && !matches(access.rooms, room)) {
-    return 'the user may not join this room'
+    return roomDenial(room)
   }
 
   if (document !== undefined && !matches(access.documents, document)) {

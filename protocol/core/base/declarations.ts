@@ -49,6 +49,19 @@ export interface Presence {}
 // biome-ignore lint/suspicious/noEmptyInterface: applications add the fields
 export interface Channels {}
 
+/**
+ * Declare `required: true` if every token of your app names a user, as those from a login handler
+ * do. `userId` is then a `string` for everyone in a room. Elsewhere it stays optional, because a
+ * peer can reach you there before the edge has named its user.
+ *
+ * @example
+ * declare module 'waypost' {
+ *   interface Logins { required: true }
+ * }
+ */
+// biome-ignore lint/suspicious/noEmptyInterface: applications add the fields
+export interface Logins {}
+
 // The types below test for two special cases. `keyof X extends never` is true if the application
 // has declared nothing in `X`. `[Name] extends [never]` is true if the caller has given the
 // message's type itself. The brackets keep TypeScript from distributing over `never`.
@@ -60,7 +73,22 @@ export type Fields = Record<string, unknown>
 export type DeclaredPresence = keyof Presence extends never ? Fields : Presence
 
 /** The presence that you join with. It decides the room's type only if you have declared none. */
-export type InitialPresence<Value> = keyof Presence extends never ? Value : NoInfer<Value>
+export type InitialPresence<Value> = keyof Presence extends never ? Value : NotInferred<Value>
+
+/** Works like `NoInfer`, but does not appear in the compiler's errors. */
+type NotInferred<Value> = [Value] extends [infer Same] ? Same : never
+
+/**
+ * Any part of a presence, or none of it. Without `object`, TypeScript would reject a presence of
+ * another kind for having no field in common with this one.
+ */
+export type PartialPresence<Value> = Partial<Value> & object
+
+/** What is known about the presence in a room of any kind. */
+export type AnyPresence = keyof Presence extends never ? Fields : PartialPresence<Presence>
+
+/** Makes `userId` a `string` if you have declared that `Logins` are required. */
+export type DeclaredUser = Logins extends { required: true } ? { readonly userId: string } : unknown
 
 /** A name in your `Channels`, or any string if you have declared none. */
 export type ChannelName = keyof Channels extends never ? string : keyof Channels & string

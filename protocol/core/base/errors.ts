@@ -27,7 +27,7 @@ export const HINTS = {
   'queue-full': 'Await each `send` before the next.',
   'peer-unreachable':
     'Try again when the peer is back. Only `waypost.channel()` waits, with `features: [mail]` and `auth` or an `identity`.',
-  declined: 'The peer rejected the request, or could not answer it.',
+  declined: "Check the peer's listener for this channel.",
   'storage-failed':
     'Check that the disk has space and that storage is permitted. `cause` has the details.',
   unverified: 'A peer sent data that failed verification. Ask another peer.',

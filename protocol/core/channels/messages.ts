@@ -58,7 +58,13 @@ export interface PresenceUpdate {
   readonly presence: object
 }
 
-export type MessageBody = ContentMessage | Reply | Cancel | PresenceUpdate
+/** The sender has lost its socket, and gives up its claim to be the room's host. */
+export interface Resignation {
+  readonly kind: 'resignation'
+  readonly term: number
+}
+
+export type MessageBody = ContentMessage | Reply | Cancel | PresenceUpdate | Resignation
 
 export interface MessageHeader {
   /** The room's name, or '' for the client's own channels. */
@@ -101,6 +107,8 @@ function toWireValues(body: MessageBody): readonly unknown[] {
       return body.hasFailed ? [body.requestNumber] : [body.requestNumber, body.value]
     case 'cancel':
       return [null, body.requestNumber]
+    case 'resignation':
+      return [false, body.term]
     case 'presence':
       return [PRESENCE_CHANNEL, body.version, body.presence]
   }
@@ -135,6 +143,10 @@ function readBody(values: readonly unknown[]): MessageBody | undefined {
 
   if (first === null && typeof second === 'number') {
     return { kind: 'cancel', requestNumber: second }
+  }
+
+  if (first === false && typeof second === 'number') {
+    return { kind: 'resignation', term: second }
   }
 
   return first === PRESENCE_CHANNEL ? readPresence(values.slice(1)) : readContent(values)

@@ -3,12 +3,15 @@
 // The *host* here is the member that the application sees as the room's leader. The edge gives each
 // connected member a unique `connectedAtMs`, which is later than any before it, also across
 // restarts. The host's value is its *term*. Members therefore agree on the host without exchanging
-// a message, and a member that the edge has lost returns as the newest one. The choice is made in
-// each client (client/core/room/self-and-host.ts), because the edge cannot tell who knows a room's
+// a message, and a member that reconnects returns as the newest one. The choice is made in each
+// client (client/core/room/self-and-host.ts), because the edge cannot tell who knows a room's
 // password.
 //
+// The edge takes 30 seconds to notice a stalled socket, whereas its member notices within a few. So
+// that member *resigns* its term over its direct links, and need not be waited for.
+//
 // Invariants
-// 1. The host changes only when the edge has lost its socket, when it leaves, or after a restart.
+// 1. The host changes only when it has lost its socket, when it leaves, or after a restart.
 // 2. Each host has a higher term than the one before.
 // 3. The host does not change while we are disconnected, because we cannot know its successor.
 
@@ -18,6 +21,8 @@ import type { Machine } from '../base/machine-interface.ts'
 export type ElectionInput =
   /** `connectedAtMs` is 0 if the member is reconnecting or has left. */
   | { readonly kind: 'member'; readonly member: string; readonly connectedAtMs: number }
+  /** The member has lost the socket of this term, which the edge may not know yet. */
+  | { readonly kind: 'resignation'; readonly member: string; readonly term: number }
   /** We have entered or re-entered the room, and have reported all of its members. */
   | { readonly kind: 'entered' }
   /** Our socket is lost. */
@@ -29,25 +34,36 @@ export interface ElectedHost {
   readonly term: number
 }
 
+interface Candidate {
+  readonly term: number
+  hasResigned?: boolean
+}
+
 export class HostElection implements Machine<ElectionInput, ElectedHost> {
   readonly wakeAtMs = undefined
-  /** The members that are connected, and since when. */
-  readonly #connectedAtMs = new Map<string, number>()
+  /** The members that the edge lists as connected. */
+  readonly #candidates = new Map<string, Candidate>()
   #host: ElectedHost | undefined
   #isInRoom = false
 
   receive(input: ElectionInput): readonly ElectedHost[] {
-    if (input.kind !== 'member') {
+    if (input.kind === 'entered' || input.kind === 'interrupted') {
       this.#isInRoom = input.kind === 'entered'
       return this.#elect()
     }
 
-    const { member, connectedAtMs } = input
-    const isDisconnected = connectedAtMs === 0
-    if (isDisconnected) {
-      this.#connectedAtMs.delete(member)
-    } else {
-      this.#connectedAtMs.set(member, connectedAtMs)
+    const { member } = input
+    const candidate = this.#candidates.get(member)
+
+    if (input.kind === 'resignation') {
+      // A resignation that arrives after the member has reconnected names an earlier term.
+      if (candidate?.term === input.term) {
+        candidate.hasResigned = true
+      }
+    } else if (input.connectedAtMs === 0) {
+      this.#candidates.delete(member)
+    } else if (input.connectedAtMs !== candidate?.term) {
+      this.#candidates.set(member, { term: input.connectedAtMs })
     }
 
     // Anyone else who connects is newer than the host, so only a change of the host matters.
@@ -61,14 +77,14 @@ export class HostElection implements Machine<ElectionInput, ElectedHost> {
     }
 
     let oldest: ElectedHost | undefined
-    for (const [member, term] of this.#connectedAtMs) {
-      if (oldest === undefined || term < oldest.term) {
+    for (const [member, { term, hasResigned }] of this.#candidates) {
+      const isOlder = oldest === undefined || term < oldest.term
+      if (isOlder && !hasResigned) {
         oldest = { kind: 'elected', member, term }
       }
     }
 
-    const isSame = oldest?.member === this.#host?.member && oldest?.term === this.#host?.term
-    if (oldest === undefined || isSame) {
+    if (oldest === undefined || oldest.term === this.#host?.term) {
       return []
     }
 

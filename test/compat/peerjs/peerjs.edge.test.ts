@@ -154,7 +154,9 @@ it('on a closed edge, a token allows only the ids that it lists, and a user can 
     expect(await first.closeReason).toBe('superseded')
     expect(await (await open('bea', await token())).next()).toEqual({
       type: 'ERROR',
-      payload: { msg: 'not-allowed: the user may not join this room (room compat/peerjs/bea)' },
+      payload: {
+        msg: expect.stringContaining("not-allowed: the user may not join 'compat/peerjs/bea'"),
+      },
     })
   }))
 

@@ -82,7 +82,11 @@ describe('an access', () => {
     [{ networks: ['demo'] }, {}, undefined],
     [{ networks: ['other'] }, {}, 'the user may not use this network'],
     [{ rooms: ['a'], documents: [] }, { room: 'a' }, undefined],
-    [{ rooms: ['a'] }, { room: 'b' }, 'the user may not join this room'],
+    [
+      { rooms: ['a'] },
+      { room: 'b' },
+      "the user may not join 'b'; add it to `rooms` in your login handler or token",
+    ],
     [{ rooms: [], documents: ['d'] }, { document: 'd' }, undefined],
     [{ documents: ['d'] }, { document: 'e' }, 'the user may not open this document'],
     [{ rights: ['join'] }, {}, undefined],

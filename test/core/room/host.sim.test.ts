@@ -149,7 +149,12 @@ async function startDirectGame() {
     return { tab, room: await tab.run((waypost) => waypost.join('game')) }
   }
 
-  const players = [await seat('ada'), await seat('bob'), await seat('cy'), await seat('di')] as const
+  const players = [
+    await seat('ada'),
+    await seat('bob'),
+    await seat('cy'),
+    await seat('di'),
+  ] as const
   const rooms = players.map(({ room }) => room)
   await team.until(() => rooms.every(({ peers }) => peers.every(({ via }) => via === 'direct')))
 

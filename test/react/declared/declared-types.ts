@@ -101,7 +101,9 @@ export async function documents(waypost: Waypost, game: Room<Player>): Promise<v
   expectTypeOf(notes).toEqualTypeOf<SharedDocument<Presence>>()
 
   const draft = await openDocument<Caret>(waypost, 'draft', { presence: { selection: '' } })
-  draft.on('join', (peer) => expectTypeOf(peer.presence.selection).toEqualTypeOf<string | undefined>())
+  draft.on('join', (peer) =>
+    expectTypeOf(peer.presence.selection).toEqualTypeOf<string | undefined>(),
+  )
   getAwareness(draft)
 
   const board = await openDocument(game, { presence: { score: 0 } })
@@ -114,7 +116,9 @@ export function useDocumentHooks(waypost: Waypost, game: Room<Player> | undefine
   expectTypeOf(notes?.presence).toEqualTypeOf<Partial<Presence> | undefined>()
 
   const [draft] = useDocument<Caret>(waypost, { room: 'team' })
-  expectTypeOf(usePeers(draft, (peer) => peer.presence)).toEqualTypeOf<(Partial<Caret> & object)[]>()
+  expectTypeOf(usePeers(draft, (peer) => peer.presence)).toEqualTypeOf<
+    (Partial<Caret> & object)[]
+  >()
   useContent(draft, (doc) => doc.guid)
 
   const [board] = useDocument(game)

@@ -185,7 +185,11 @@ export class Membership {
   #replaceSocket(member: ConnectedMember, join: JoinFrame): void {
     // Joining counts as a ping. The new socket has not pinged yet, so with the old join time the
     // next sweep would treat the member as silent.
-    member.joinedAtMs = this.#context.nowMs
+    const { nowMs } = this.#context
+    member.joinedAtMs = nowMs
+
+    // The member may have resigned its old term to some of the others (../host-election.ts).
+    member.connectedAtMs = this.#state.nextConnectedAtMs(join.stay?.term ?? 0, nowMs)
     this.#resume(member, join)
   }
 

@@ -134,6 +134,8 @@ export class RoomState {
       this.#lastConnectedAtMs + 1,
       trustedTerm + 1,
     )
+    this.#hasChanged = true
+
     return this.#lastConnectedAtMs
   }
 
