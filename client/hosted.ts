@@ -11,8 +11,9 @@ import { Tokens } from './core/edge/tokens.ts'
 import type { Device } from './core/identity/database.ts'
 import { openSuite } from './core/identity/identity.ts'
 import { openPersistentIdentity } from './core/identity/identity-manager.ts'
+import { finishStartup } from './finish-startup.ts'
 import { loadFeatures } from './load-features.ts'
-import { createClient, finishStartup } from './start-client.ts'
+import { createClient } from './start-client.ts'
 
 export {
   attempt,

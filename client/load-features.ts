@@ -3,10 +3,13 @@
 
 import type { Feature, Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
+import type { WaypostClient } from './core/client.ts'
 
 /** `open` is missing if the feature has been deleted from the repository. */
 export interface FeatureCode {
   open?(waypost: Waypost): unknown
+  /** With a persistent identity, `connect()` waits for this after all features have opened. */
+  finishStartup?(client: WaypostClient, signal?: AbortSignal): Promise<void>
 }
 
 export interface LoadedFeatures {

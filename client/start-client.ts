@@ -1,8 +1,6 @@
 // Creates a client from its parts and its features. A page's first script (connect.ts) downloads
 // this module, and with it the whole core.
 
-import { WaypostError } from '../protocol/core/base/errors.ts'
-import { orAborted } from '../protocol/core/base/promises.ts'
 import type { ConnectOptions } from './core/api.ts'
 import { type LoadOptions, loadCode } from './core/base/lazy-code.ts'
 import { missingFeatureError } from './core/base/missing-feature.ts'
@@ -10,7 +8,6 @@ import { WaypostClient } from './core/client.ts'
 import type { ClientParts, FirstParts } from './core/client-parts.ts'
 import { type Edge, loadRequests } from './core/edge/edge.ts'
 import { Edges } from './core/edge/edges.ts'
-import { BLOCKED_PREFIX, setBlocked } from './core/room/blocked-peers.ts'
 import { loadWebRtc } from './core/webrtc/load.ts'
 import { type FeatureCode, type LoadedFeatures, loadUserChecks } from './load-features.ts'
 
@@ -50,7 +47,9 @@ export async function startClient(
   }
 
   if (parts.isPersistent) {
-    await finishStartup(client, signal)
+    for (const code of features.code) {
+      await code.finishStartup?.(client, signal)
+    }
   }
 
   return client
@@ -90,32 +89,4 @@ function startBackgroundWork(client: WaypostClient): void {
       .then((code) => (client.isClosed ? undefined : code.open?.(client.api)))
       .catch(failures.reporter('starting the reports'))
   })
-}
-
-/** Blocks the peers that this identity has blocked in earlier sessions. */
-async function restoreBlocked(client: WaypostClient): Promise<void> {
-  const entries = await client.parts.storage?.list(BLOCKED_PREFIX)
-  for (const [key] of entries ?? []) {
-    setBlocked(client, key.slice(BLOCKED_PREFIX.length), true)
-  }
-}
-
-/**
- * Resolves when a client with a persistent identity may be handed to the application. Closes the
- * client if that fails.
- */
-export async function finishStartup(
-  client: WaypostClient,
-  signal = new AbortController().signal,
-): Promise<void> {
-  // The identity can end at any time, for example when another tab signs out.
-  void client.parts.lifecycle?.ended.then((reason) => client.close(reason))
-
-  try {
-    const ready = Promise.all([restoreBlocked(client), client.features?.extensions.ready])
-    await orAborted(ready, signal)
-  } catch (problem) {
-    await client.close(problem instanceof WaypostError ? problem : undefined)
-    throw problem
-  }
 }

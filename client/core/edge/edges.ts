@@ -34,7 +34,18 @@ export interface EdgeEvents {
   accessInDoubt(): void
 }
 
-type OpenFailover = (edges: Edges) => Promise<Failover | undefined>
+export interface FailoverStarter {
+  /**
+   * Resolves to undefined if there is no edge to fail over to. In that case, we look for one again
+   * after the next failure or recommendation.
+   */
+  start(): Promise<Failover | undefined>
+  /**
+   * Starts failover during an outage in which no other edge was known so far. Call this after
+   * setting `recommended`.
+   */
+  retry(): Promise<void>
+}
 
 export class Edges {
   readonly client: EdgeClient
@@ -44,6 +55,8 @@ export class Edges {
   current: Edge
   /** Undefined until failover has started. */
   failover: Failover | undefined
+  /** Set by the feature `failover`. Without it, there is nothing to fail over to. */
+  starter: FailoverStarter | undefined
 
   // host/edge-directory.ts sets these two when peers recommend other edges.
   /** The recommended URLs, in order of preference. They are used when no other edge responds. */
@@ -63,9 +76,6 @@ export class Edges {
   #openSockets = 0
   /** True if the latest change was that a socket closed. */
   #awaitsReconnection = false
-  /** Replaced by `enableFailover`. By default, there is nothing to fail over to. */
-  #openFailover: OpenFailover = async () => undefined
-  #startingFailover: Promise<Failover | undefined> | undefined
   readonly #closing = new AbortController()
 
   /**
@@ -85,14 +95,6 @@ export class Edges {
     // If `first` was given, it was created before our `closed` signal existed, so we update its
     // `client`.
     this.current.client = this.client
-  }
-
-  /** Failover starts at once if there are several edges, and otherwise when a socket fails. */
-  enableFailover(open: OpenFailover): void {
-    this.#openFailover = open
-    if (this.configured.length > 1) {
-      void this.#startFailover()
-    }
   }
 
   /** Undefined while the client knows only one edge. */
@@ -165,25 +167,13 @@ export class Edges {
     }
 
     // A socket has failed before failover has started. Without another edge, this is an outage.
-    void this.#startFailover().then((failover) => {
+    void Promise.resolve(this.starter?.start()).then((failover) => {
       if (failover === undefined) {
         this.reportOutage()
       } else {
         failover.recordOutcome(edge, outcome, isSilent)
       }
     })
-  }
-
-  /**
-   * Starts failover during an outage in which no other edge was known so far. Call this after
-   * setting `recommended`.
-   */
-  async retryFailover(): Promise<void> {
-    // An attempt that is under way may have read `recommended` already.
-    await this.#startingFailover
-    if (this.hasOutage && this.failover === undefined) {
-      await this.#startFailover()
-    }
   }
 
   close(): void {
@@ -205,28 +195,5 @@ export class Edges {
       .then(() => {
         edge.diagnosis = undefined
       })
-  }
-
-  /**
-   * Resolves to undefined if there is no edge to fail over to. In that case, we look for one again
-   * after the next failure or recommendation.
-   */
-  #startFailover(): Promise<Failover | undefined> {
-    this.#startingFailover ??= this.#openFailover(this)
-      // We try again the next time a socket fails.
-      .catch(this.client.failures.reporter('starting failover'))
-      .then((failover) => {
-        this.#startingFailover = undefined
-
-        if (this.#closing.signal.aborted) {
-          failover?.close()
-        } else {
-          this.failover = failover
-        }
-
-        return failover
-      })
-
-    return this.#startingFailover
   }
 }

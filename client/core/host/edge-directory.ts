@@ -84,7 +84,7 @@ export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
   // If the page has started during an outage, its first socket may have failed before the feature
   // had read its stored recommendations. Failover then found no other edge, so we start it again.
   if (others.length > 0) {
-    void edges.retryFailover()
+    void edges.starter?.retry()
   }
 
   return true
