@@ -3,8 +3,8 @@
 import type { Random } from '../../protocol/core/base/machine-interface.ts'
 import {
   type Caller,
-  draw,
   STRATEGIES as PRODUCT_STRATEGIES,
+  pickWeighted,
   type Strategy,
   type Target,
 } from '../../protocol/core/edge/balancing-strategies.ts'
@@ -14,8 +14,8 @@ export const STRATEGIES = { ...PRODUCT_STRATEGIES, 'power-of-two': powerOfTwo }
 
 function powerOfTwo(random: Random): Strategy {
   return (targets, caller) => {
-    const first = draw(targets, random, ({ weight }) => weight)
-    const second = draw(targets, random, (target) =>
+    const first = pickWeighted(targets, random, ({ weight }) => weight)
+    const second = pickWeighted(targets, random, (target) =>
       target === targets[first] ? 0 : target.weight,
     )
     if (second < 0) {

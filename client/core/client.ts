@@ -379,7 +379,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
     const error = this.parts.login?.explain(reason) ?? reason
     this.#isClosed = true
-    this.parts.failures.isClosed = true
+    this.parts.failures.close()
 
     for (const stop of this.#stopWatching) {
       stop()

@@ -41,7 +41,12 @@ export { awaitCode } from './base/lazy-code.ts'
 
 // Identities, and what the tabs of one identity share.
 export { type Identity, type OpenIdentity, openSuite } from './identity/identity.ts'
-export type { Changes, StorageEntry, Processes } from './identity/storage.ts'
+export {
+  type Changes,
+  DEVICE_REMOVED_KEY,
+  type Processes,
+  type StorageEntry,
+} from './identity/storage.ts'
 export { isServer, lockLostError, openTabChannel, requireSubtle } from './base/platform.ts'
 
 // Clocks that keep running while the device sleeps, and changes of the network.

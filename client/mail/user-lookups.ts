@@ -4,7 +4,7 @@
 
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { sharePending, withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import type { FeatureHost } from '../core/index.ts'
@@ -69,15 +69,4 @@ export class UserLookups {
 export function isTemporary(error: unknown): boolean {
   const codes = ['edge-unreachable', 'timeout', 'quota', 'rate-limited']
   return error instanceof WaypostError && codes.includes(error.code)
-}
-
-/** Returns the pending promise for this key, and calls `load` only if there is none. */
-function sharePending<Key, Value>(
-  pending: Map<Key, Promise<Value>>,
-  key: Key,
-  load: () => Promise<Value>,
-) {
-  const promise = pending.get(key) ?? load().finally(() => pending.delete(key))
-  pending.set(key, promise)
-  return promise
 }

@@ -21,7 +21,7 @@ import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { EnrolRequest, UserEntry } from '../../protocol/users/directory.ts'
 import { checkOptions, type EdgeAccess, type FeatureHost } from '../core/index.ts'
-import { getAccount, getEdges, hasFeature } from '../core/internals.ts'
+import { DEVICE_REMOVED_KEY, getAccount, getEdges, hasFeature } from '../core/internals.ts'
 import type { Pins } from './pins.ts'
 import { request } from './requests.ts'
 import { publishedKeys } from './sealing-key.ts'
@@ -88,7 +88,7 @@ export class Enroller {
     checkOptions('connect: replace', account.replace, ['identity', 'note'])
 
     const [isRemoved, stored] = await Promise.all([
-      this.#read('removed'),
+      this.#read(DEVICE_REMOVED_KEY),
       this.#read<Enrolment>('enrolment'),
       this.#users.pins.open(),
     ])
@@ -291,9 +291,9 @@ export class Enroller {
     }
   }
 
-  /** Stores that this device has been removed. `start` and early-storage.ts read this key. */
+  /** Stores that this device has been removed, so that it does not start again. */
   storeRemoval(): Promise<void> {
-    return this.#write({ removed: true })
+    return this.#write({ [DEVICE_REMOVED_KEY]: true })
   }
 
   async #read<Value>(key: string): Promise<Value | undefined> {

@@ -40,8 +40,6 @@ export const COMPAT_VERSION = 3
  * slow to write. We update it only when it is older than this fraction of the idle timeout.
  */
 const ACTIVITY_PRECISION = 0.2
-/** Tells `BucketTable.take` that a frame may use all of a bucket's tokens. */
-const WHOLE_BURST = 1
 
 const decoder = new TextDecoder()
 
@@ -184,7 +182,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
 
     const bucket = this.#bucketName(socket)
     const cost = 1 + length / KIB
-    const { ok } = this.#floodBuckets.take(bucket, FLOOD.rate, nowMs, WHOLE_BURST, cost)
+    const { ok } = this.#floodBuckets.take(bucket, FLOOD.rate, nowMs, { cost })
     return ok ? undefined : 'flooding'
   }
 
@@ -223,7 +221,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     // Each copy costs one token per 4 KiB.
     const cost = copies * Math.ceil(length / (4 * KIB))
     const bucket = this.#bucketName(from)
-    return this.#fanOutBuckets.take(bucket, COPIES_RATE, Date.now(), WHOLE_BURST, cost).ok
+    return this.#fanOutBuckets.take(bucket, COPIES_RATE, Date.now(), { cost }).ok
   }
 
   override maySend(socket: WebSocket, length: number): boolean {

@@ -1,7 +1,7 @@
 // The `pass-secret` service, which generates and stores the secret of an edge without PASS_SECRET.
 // No route returns the secret, and the routes for backups can neither read nor replace it.
 
-import { SECRET_BYTES_MIN } from '../../protocol/core/admission/keys.ts'
+import { SECRET_LENGTH_MIN } from '../../protocol/core/admission/keys.ts'
 import type { PassSecretService } from '../../protocol/core/admission/pass-secret.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 
@@ -24,7 +24,7 @@ export class GeneratedSecret implements PassSecretService {
       return stored
     }
 
-    const secret = toBase64url(crypto.getRandomValues(new Uint8Array(SECRET_BYTES_MIN)))
+    const secret = toBase64url(crypto.getRandomValues(new Uint8Array(SECRET_LENGTH_MIN)))
     this.#kv.put(KEY, secret)
     return secret
   }

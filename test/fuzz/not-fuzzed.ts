@@ -68,7 +68,6 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   ],
   "It reads the operator's settings or the application's arguments.": [
     'client/users/recovery-phrase.ts',
-    'protocol/core/admission/keys.ts#parseSecret',
     'protocol/core/edge/settings/address-list.ts',
     'protocol/core/edge/settings/filter-lists.ts#parseFilterList',
     'protocol/core/edge/settings/filter-lists.ts#parseOrigins',

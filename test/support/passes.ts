@@ -2,7 +2,7 @@
 // edges, so they need no proof of work. This module also builds the subprotocols of raw sockets. It
 // runs in Node and in workerd.
 
-import { type EdgeKeys, edgeKeys, parseSecret } from '../../protocol/core/admission/keys.ts'
+import { type EdgeKeys, edgeKeys, secretBytes } from '../../protocol/core/admission/keys.ts'
 import {
   CHALLENGE_BYTES,
   PASS_LIFETIME_MS,
@@ -35,10 +35,7 @@ const keysBySecret = new Map<string, EdgeKeys>()
 export async function passFor(subject: Uint8Array, options: TestPass = {}): Promise<string> {
   const { network = 'default', secret = TEST_SECRET } = options
   const { expiresAtMs = Date.now() + PASS_LIFETIME_MS } = options
-  const bytes = parseSecret(secret)
-  if (bytes === undefined) {
-    throw new Error('the secret for the test pass is invalid')
-  }
+  const bytes = secretBytes('PASS_SECRET', secret)
 
   const keys = keysBySecret.get(secret) ?? (await edgeKeys(hash, bytes))
   keysBySecret.set(secret, keys)

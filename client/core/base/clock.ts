@@ -165,6 +165,7 @@ const SUSPENSION_MIN_MS = 15_000
 
 const clockWatchers = new Set<() => void>()
 let clockCheckTimer: ReturnType<typeof setInterval> | undefined
+let isClockWatchEnabled = true
 let checkedAtMs = 0
 let checkedAtWallMs = 0
 
@@ -174,7 +175,7 @@ let checkedAtWallMs = 0
  * forward, so the two cases are not distinguished. Returns a function that stops watching.
  */
 export function watchClock(onJump: () => void): () => void {
-  if (clockWatchers.size === 0) {
+  if (isClockWatchEnabled && clockWatchers.size === 0) {
     checkedAtMs = nowMs()
     checkedAtWallMs = wallClockMs()
     clockCheckTimer = setInterval(checkClock, CLOCK_CHECK_INTERVAL_MS)
@@ -197,11 +198,8 @@ export function watchClock(onJump: () => void): () => void {
  * clear another's timer or run its callbacks. They have no device that sleeps, so nothing is lost.
  */
 export function disableClockWatch(): void {
-  // The timer starts only when the set is empty, which it now never is.
-  clockWatchers.add(ignoreJump)
+  isClockWatchEnabled = false
 }
-
-function ignoreJump(): void {}
 
 function checkClock(): void {
   const elapsedMs = nowMs() - checkedAtMs

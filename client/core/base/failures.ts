@@ -10,19 +10,20 @@ export class Failures {
    * The number of failures and the latest error for each activity. Undefined if nothing has failed.
    */
   counts: FailureCounts | undefined
-  /**
-   * Set when the client starts closing. Work that is interrupted from then on does not count as
-   * failed.
-   */
-  isClosed = false
+  #isClosed = false
 
   /** Returns an error handler that counts failures under the name of this activity. */
   reporter(activity: string): (error: unknown) => undefined {
     return (error) => {
-      if (!this.isClosed) {
+      if (!this.#isClosed) {
         const count = (this.counts?.[activity]?.count ?? 0) + 1
         this.counts = { ...this.counts, [activity]: { count, last: String(error) } }
       }
     }
+  }
+
+  /** Stops counting, because the work that a closing client interrupts has not failed. */
+  close(): void {
+    this.#isClosed = true
   }
 }

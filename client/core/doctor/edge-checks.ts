@@ -2,10 +2,10 @@
 // is healthy, whether our clocks agree, and whether it lets us in. checks.ts runs them in order,
 // and each stores what it has learned in the shared `Examination` for the later ones.
 
-import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { challengeFromText } from '../../../protocol/core/admission/challenge.ts'
 import { PROOF_OF_WORK_PUZZLES } from '../../../protocol/core/admission/limits.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { count, duration, milliseconds } from '../../../protocol/core/base/format.ts'
 import type { Bootstrap, Examination, Findings, Platform } from './examination.ts'
 import { type Finding, outcomes } from './finding.ts'
@@ -29,10 +29,6 @@ export interface Health {
   readonly warning?: string
 }
 
-function decodeChallenge(challenge: string) {
-  return readChallenge(fromBase64url(challenge) ?? new Uint8Array())
-}
-
 export async function checkEdge(examination: Examination): Promise<Finding> {
   const { ok, bad } = outcomes('edge', 'Edge')
   const { platform } = examination
@@ -53,7 +49,7 @@ export async function checkEdge(examination: Examination): Promise<Finding> {
 
   examination.bootstrap = bootstrap
 
-  const challenge = decodeChallenge(bootstrap.challenge)
+  const challenge = challengeFromText(bootstrap.challenge)
   if (challenge !== undefined) {
     // The challenge contains the edge's time, which we assume was read halfway through the request.
     examination.clockAheadMs = Date.now() - roundTripMs / 2 - challenge.timeMs
@@ -157,7 +153,7 @@ export async function checkPass(examination: Examination): Promise<Finding> {
 }
 
 function describeSpeed(challenge: string, elapsedMs: number): string {
-  const bits = decodeChallenge(challenge)?.bits ?? 0
+  const bits = challengeFromText(challenge)?.bits ?? 0
   if (bits < MEASURABLE_BITS_MIN) {
     return ''
   }

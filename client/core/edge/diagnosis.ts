@@ -32,16 +32,10 @@ const SOCKET_PROBE_COUNT = 2
 const loadTunnel = () => loadCode(() => import('./tunnel-transport.ts'))
 
 /**
- * Probes an edge after a socket has failed. If the edge refuses this client, the refusal is
- * recorded, and if only WebSockets fail, the client switches to HTTP. `wasAccepted` means that the
- * socket had worked before it failed, and `isSilent` that the edge gave no reason for the failure.
+ * Probes an edge that has not accepted a socket. If the edge refuses this client, the refusal is
+ * recorded, and if only WebSockets fail, the client switches to HTTP.
  */
-export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boolean): Promise<void> {
-  // A socket that has worked proves that this is an edge, and that sockets get through.
-  if (wasAccepted) {
-    return
-  }
-
+export async function diagnose(edge: Edge, outcome: 'refused' | 'unanswered'): Promise<void> {
   // This server has never answered like an edge, so we request its description (GET /v1/bootstrap)
   // to find out whether it is one.
   if (!edge.isKnown) {
@@ -51,7 +45,7 @@ export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boole
   // If WebSockets are blocked, they fail without a reason while HTTP keeps working. We test HTTP
   // even if we have already switched to it. If that request fails too, `edge` records its error,
   // which tells the application more than the socket's failure does.
-  const hasOnlySocketFailed = isSilent && (await answersHttp(edge))
+  const hasOnlySocketFailed = outcome === 'unanswered' && (await answersHttp(edge))
   if (!hasOnlySocketFailed) {
     return
   }

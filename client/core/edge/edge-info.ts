@@ -1,9 +1,8 @@
 // Reads what an edge says about itself: its description from GET /v1/bootstrap, and the other
 // edges that it lists.
 
-import { readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { challengeFromText } from '../../../protocol/core/admission/challenge.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   type AttemptInfo,
@@ -170,8 +169,7 @@ function parseInfo(body: unknown, url: URL): EdgeInfo {
  * to be admitted, and the edge timestamps a new one for every response.
  */
 function parseEdgeTime({ challenge }: { challenge?: unknown }): number | undefined {
-  const bytes = typeof challenge === 'string' ? fromBase64url(challenge) : undefined
-  return bytes && readChallenge(bytes)?.timeMs
+  return typeof challenge === 'string' ? challengeFromText(challenge)?.timeMs : undefined
 }
 
 function isRegion(region: unknown): region is string {

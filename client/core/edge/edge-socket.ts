@@ -1,14 +1,15 @@
-// Performs the effects of a reconnecting socket (protocol/core/reconnecting-socket/): obtains a
-// pass and a token, opens a WebSocket or an HTTP tunnel, renews its lease, and reports its events
-// back to the machine. It also remembers why the last attempt failed, for error messages.
+// Makes the connection attempts of a socket to the edge. A state machine decides when to connect,
+// retry and give up (protocol/core/reconnecting-socket/). This class carries that out, reports the
+// socket's events back, and remembers why the last attempt failed, for error messages.
 //
-// The machine decides when to connect, retry and give up. Each attempt passes through this class in
-// the same order: `obtainPass`, then `open`, then `onAccepted` once the edge has welcomed the
-// socket. `onLost` ends an attempt at any of these steps, and `stop` ends the final attempt.
+// An attempt has three steps, and `onLost` or `stop` can end it at any of them:
 //
-// The *pass* is the edge's credential for this client, and the *token* is the application's
-// credential for the user. A *lease* is the time for which the edge keeps a socket open
-// without checking the user again. An *early socket* was opened before the core had loaded.
+// 1. `#obtainPass` gets the edge's credential for this client (the *pass*), and the application's
+//    credential for the user (the *token*).
+// 2. `open` opens a WebSocket, or an HTTP tunnel if the network blocks WebSockets. The first
+//    attempt may take over a socket that the page opened while it was loading (early-join.ts).
+// 3. `onAccepted` records that the edge has welcomed the socket. An edge that checks users keeps
+//    it open for a limited time (a *lease*), which we renew when the edge asks us to.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
@@ -21,10 +22,10 @@ import {
   REFUSAL,
   RENEW_LEASE,
 } from '../../../protocol/core/wire/frame-registry.ts'
-import type { EarlyJoin } from './early-join.ts'
+import type { EarlyJoin, EarlySocket } from './early-join.ts'
 import { type Edge, loadRequests } from './edge.ts'
 import type { Edges } from './edges.ts'
-import { closeError } from './socket-error.ts'
+import { closeError, type SocketOutcome } from './socket-error.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
 
 export type EdgeSocketInput =
@@ -57,6 +58,12 @@ export interface EdgeSocketOptions {
   readonly dispatch: (input: EdgeSocketInput) => void
 }
 
+interface SocketMessage {
+  readonly data: string | ArrayBuffer
+  /** Set if the message was buffered. */
+  readonly receivedAtMs?: number
+}
+
 /** The WebSocket close code for a connection that broke or could not be opened. */
 const CLOSE_ABNORMAL = 1006
 
@@ -73,32 +80,18 @@ export class EdgeSocket {
   /** Cancels the pending renewal of the lease. */
   #leaseRenewal = new AbortController()
   #socket: WebSocket | TunnelSocket | undefined
-  /** Whether the edge has accepted the current socket, only an earlier one, or none so far. */
-  #acceptedSocket: 'current' | 'earlier' | 'none' = 'none'
-  /**
-   * True if the newest socket has received neither a message nor a close code from the edge, or if
-   * the machine has abandoned it. Diagnosis and failover use this to tell silence from a refusal.
-   */
+  /** `new` until the edge first accepts a socket. */
+  #state: 'new' | 'connected' | 'disconnected' = 'new'
+  /** True until the edge responds to the newest socket, and again if we give up on that socket. */
   #isSilent = false
   #isFirstSocket = true
-  /**
-   * Features open sockets in the background. If the edge denies access to one, we record that under
-   * this key, so that others of its kind fail without trying. Undefined for a room or topic that
-   * the application opened itself, which always gets to try.
-   */
+  /** This socket's key in `edge.denials`. Undefined if it is the application's own. */
   readonly #denialKey: string | undefined
 
   constructor(options: EdgeSocketOptions) {
     this.#options = options
     this.edge = options.edge ?? options.edges.current
-
-    // The rooms of one feature, whose names begin with `waypost/FEATURE`, share a key.
-    const { path, room } = options
-    if (room === undefined) {
-      this.#denialKey = path
-    } else if (isReservedName(room)) {
-      this.#denialKey = room.split('/', 2).join('/')
-    }
+    this.#denialKey = toDenialKey(options)
   }
 
   /** The most likely reason why the socket is not connected. */
@@ -109,11 +102,8 @@ export class EdgeSocket {
     return this.#admissionError ?? tokenProblem ?? this.#closeError ?? edge.problem
   }
 
-  /**
-   * Lets the socket's owner record why the socket is closing, if the edge sent the reason in a
-   * frame.
-   */
-  set cause(error: unknown) {
+  /** The edge explains a ban in a frame, which the socket's owner reads and passes on to us. */
+  setBan(error: WaypostError): void {
     this.#closeError = error
   }
 
@@ -122,9 +112,8 @@ export class EdgeSocket {
     const { path, earlyJoin, dispatch } = this.#options
     const url = this.edge.socketAddress(path)
 
-    // Take over the early socket if it has made the same request. If we cannot, its request may
-    // still reach the room, and the edge would then close our new socket as superseded. `preceded`
-    // tells the machine to expect that.
+    // If we cannot take over the early socket, its request may still reach the room and displace
+    // our new socket. We tell the machine to expect that.
     const early = earlyJoin?.adopt(this.edge, subprotocols)
     if (earlyJoin !== undefined && early === undefined && this.#isFirstSocket) {
       dispatch({ kind: 'preceded' })
@@ -134,7 +123,6 @@ export class EdgeSocket {
     this.#isSilent = true
 
     try {
-      // Prefer the early socket. Otherwise, use the tunnel if the network blocks WebSockets.
       this.#socket =
         early?.socket ??
         this.edge.tunnel?.open(url, subprotocols) ??
@@ -148,10 +136,14 @@ export class EdgeSocket {
       return
     }
 
-    const opened = this.#socket
-    this.#socket.binaryType = 'arraybuffer'
+    this.#listen(this.#socket, socketId, early)
+  }
 
-    const onMessage = (data: string | ArrayBuffer, receivedAtMs?: number) => {
+  /** Reports the socket's events to the machine, starting with those that `early` has buffered. */
+  #listen(socket: WebSocket | TunnelSocket, socketId: number, early?: EarlySocket): void {
+    const { dispatch } = this.#options
+
+    const onMessage = ({ data, receivedAtMs }: SocketMessage) => {
       this.#isSilent = false
 
       if (typeof data !== 'string') {
@@ -161,27 +153,23 @@ export class EdgeSocket {
 
       dispatch({ kind: 'socketText', socket: socketId, text: data })
 
-      if (data.startsWith(RENEW_LEASE) && this.#socket === opened) {
+      if (data.startsWith(RENEW_LEASE) && this.#socket === socket) {
         void this.#renewLease(socketId, data)
       }
     }
 
-    this.#socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => onMessage(data)
-    this.#socket.onclose = (event: CloseEvent) => this.#onClosed(socketId, event)
+    socket.binaryType = 'arraybuffer'
+    socket.onmessage = onMessage
+    socket.onclose = (event: CloseEvent) => this.#onClosed(socketId, event)
 
-    // Replay what the early socket has received so far.
-    for (const { data, receivedAtMs } of early?.messages ?? []) {
-      onMessage(data, receivedAtMs)
-    }
-
+    early?.messages.forEach(onMessage)
     if (early?.closeEvent !== undefined) {
       this.#onClosed(socketId, early.closeEvent)
     }
   }
 
   #onClosed(socketId: number, { code, reason }: { code: number; reason: string }): void {
-    // Before the edge closes a banned client's socket, it sends the details in a frame. The
-    // socket's owner has stored those as our `cause`, so we must not overwrite it.
+    // For a ban, `setBan` has already stored a more detailed error.
     if (code !== CLOSE_CODE_BASE + REFUSAL.blacklisted) {
       this.#closeError = closeError(this.edge.url, code, reason)
     }
@@ -196,10 +184,8 @@ export class EdgeSocket {
 
   /** Handles the edge's message `renew ID DELAY_MS`, which replaces any earlier one. */
   async #renewLease(socketId: number, message: string): Promise<void> {
-    const [, , delayMs] = message.split(' ')
-
     // If the edge wants a renewal at once, the user's rights may have changed.
-    const isImmediate = Number(delayMs) === 0
+    const isImmediate = message.endsWith(' 0')
     if (isImmediate) {
       this.#options.edges.events.emit('accessInDoubt')
     }
@@ -245,11 +231,11 @@ export class EdgeSocket {
   /** Called when the edge has accepted the socket. */
   onAccepted(): void {
     const { edges } = this.#options
-    const previously = this.#acceptedSocket
-    this.#acceptedSocket = 'current'
+    const previously = this.#state
+    this.#state = 'connected'
 
-    if (previously !== 'current') {
-      edges.countSocket(true)
+    if (previously !== 'connected') {
+      edges.addSocket()
     }
 
     this.#closeError = undefined
@@ -258,7 +244,7 @@ export class EdgeSocket {
     // The edge has just admitted the user to one of the application's rooms or topics, so the user
     // may have signed in. Background work that was refused earlier may therefore try again.
     const isOfApplication = this.#denialKey === undefined
-    if (previously === 'none' && isOfApplication) {
+    if (previously === 'new' && isOfApplication) {
       edges.forgetRefusal()
     }
 
@@ -267,9 +253,17 @@ export class EdgeSocket {
 
   /** Called when an attempt has failed, or an accepted socket has broken. */
   onLost(): void {
-    const outcome = this.#acceptedSocket === 'current' ? 'lost' : 'refused'
+    const outcome = this.#describeFailure()
     this.#markDisconnected()
-    this.#options.edges.recordOutcome(this.edge, outcome, this.#isSilent)
+    this.#options.edges.recordOutcome(this.edge, outcome)
+  }
+
+  #describeFailure(): SocketOutcome {
+    if (this.#state === 'connected') {
+      return this.#isSilent ? 'silent' : 'lost'
+    }
+
+    return this.#isSilent ? 'unanswered' : 'refused'
   }
 
   /** Stores a new pass that the edge sent on this socket. */
@@ -306,12 +300,10 @@ export class EdgeSocket {
   #markDisconnected(): void {
     this.#leaseRenewal.abort()
 
-    if (this.#acceptedSocket !== 'current') {
-      return
+    if (this.#state === 'connected') {
+      this.#state = 'disconnected'
+      this.#options.edges.removeSocket()
     }
-
-    this.#acceptedSocket = 'earlier'
-    this.#options.edges.countSocket(false)
   }
 
   /** Begins an attempt: gets a pass and a token, and reports `pass` or `noPass` to the machine. */
@@ -324,11 +316,11 @@ export class EdgeSocket {
     this.edge = edge
     this.#isSilent = false
 
-    const denial = edge.denials.get(this.#denialKey ?? '') // No entry has an empty key.
+    const denial = this.#denialKey === undefined ? undefined : edge.denials.get(this.#denialKey)
     try {
       // We may still be investigating why the last socket failed. Wait for the result, which may be
       // that we need a tunnel, or that the edge refuses us.
-      await edge.diagnosis
+      await edges.getDiagnosis(edge)
 
       if (denial !== undefined) {
         throw denial
@@ -397,4 +389,17 @@ export class EdgeSocket {
     this.#socket = undefined
     this.#isSilent = true
   }
+}
+
+/**
+ * Features open sockets in the background. If the edge denies access to one, the others with the
+ * same key fail without trying. The application's own rooms and topics always get to try.
+ */
+function toDenialKey({ path, room }: EdgeSocketOptions): string | undefined {
+  if (room === undefined) {
+    return path
+  }
+
+  // The names of one feature's rooms all begin with `waypost/FEATURE`.
+  return isReservedName(room) ? room.split('/', 2).join('/') : undefined
 }

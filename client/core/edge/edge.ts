@@ -110,17 +110,12 @@ export class Edge {
    */
   problem: WaypostError | undefined
 
-  // The code that makes requests and opens sockets keeps its findings in the next four fields.
+  // The code that makes requests and opens sockets keeps its findings in the next three fields.
 
   /** Why the last HTTP request, other than for `info`, failed. edge-fetch.ts sets and clears it. */
-  declare lastFailure: WaypostError | undefined
+  lastFailure: WaypostError | undefined
   /** Opens sockets over HTTP. diagnosis.ts sets this while the network blocks WebSockets. */
   tunnel: TunnelTransport | undefined
-  /**
-   * `Edges` sets this while it investigates why the last socket failed. The next connection attempt
-   * waits for the result.
-   */
-  diagnosis: Promise<unknown> | undefined
   /**
    * The kinds of background work for which this edge has denied access despite a fresh token, with
    * its reason. Further attempts fail at once, without sending a request or calling `token()`. Each

@@ -1,16 +1,17 @@
 // Manages a client's edges, one of which is in use at a time. Without the feature `failover`, there
 // is only one.
 //
-// Every socket reports its outcome to `recordOutcome`. After a failure, this class starts a
-// diagnosis (diagnosis.ts) and informs failover (failover.ts), which may switch to another edge
-// with `moveTo`. The rest of the client follows these changes through `events`.
+// Every socket reports its outcome to `recordOutcome`. After a failure, this class finds out the
+// cause (diagnosis.ts) and informs failover, which may switch to another edge with `moveTo`. The
+// rest of the client follows these changes through `events`.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { sharePending } from '../../../protocol/core/base/promises.ts'
 import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import { Listeners } from '../base/listeners.ts'
 import type { EdgeStatus } from '../base/types.ts'
 import { Edge, type EdgeClient, loadRequests } from './edge.ts'
-import type { Failover, SocketOutcome } from './failover.ts'
+import type { SocketOutcome } from './socket-error.ts'
 
 export interface EdgeEvents {
   /** The client has switched to another edge. */
@@ -34,17 +35,18 @@ export interface EdgeEvents {
   accessInDoubt(): void
 }
 
-export interface FailoverStarter {
-  /**
-   * Resolves to undefined if there is no edge to fail over to. In that case, we look for one again
-   * after the next failure or recommendation.
-   */
-  start(): Promise<Failover | undefined>
-  /**
-   * Starts failover during an outage in which no other edge was known so far. Call this after
-   * setting `recommended`.
-   */
-  retry(): Promise<void>
+/** What the feature `failover` adds to a client's edges. host/open-failover.ts implements it. */
+export interface EdgeChooser {
+  /** True once it checks the edges' health, for which it fetches their descriptions itself. */
+  readonly isRunning: boolean
+  /** Undefined while the client knows only one edge. */
+  readonly status: readonly EdgeStatus[] | undefined
+  /** The edges that are working, starting with the one in use. */
+  readonly working: readonly Edge[]
+  recordOutcome(edge: Edge, outcome: SocketOutcome): void
+  /** Sets the edges to try when no other one responds, in order of preference. */
+  setRecommended(urls: readonly string[]): void
+  close(): void
 }
 
 export class Edges {
@@ -53,17 +55,8 @@ export class Edges {
   readonly configured: readonly Edge[]
   /** The edge in use, at which rooms are joined. */
   current: Edge
-  /** Undefined until failover has started. */
-  failover: Failover | undefined
-  /** Set by the feature `failover`. Without it, there is nothing to fail over to. */
-  starter: FailoverStarter | undefined
-
-  // host/edge-directory.ts sets these two when peers recommend other edges.
-  /** The recommended URLs, in order of preference. They are used when no other edge responds. */
-  recommended: readonly string[] = []
-  /** What `status` returns until failover has started. */
-  initialStatus: readonly EdgeStatus[] | undefined
-
+  /** Undefined without the feature `failover`. */
+  failover: EdgeChooser | undefined
   readonly events = new Listeners<EdgeEvents>('edges', [
     'moved',
     'outage',
@@ -73,6 +66,7 @@ export class Edges {
   ])
   /** True from an `outage` event until an edge accepts a socket. */
   hasOutage = false
+  readonly #diagnoses = new Map<Edge, Promise<void>>()
   #openSockets = 0
   /** True if the latest change was that a socket closed. */
   #awaitsReconnection = false
@@ -99,7 +93,7 @@ export class Edges {
 
   /** Undefined while the client knows only one edge. */
   get status(): readonly EdgeStatus[] | undefined {
-    return this.failover?.status ?? this.initialStatus
+    return this.failover?.status
   }
 
   /**
@@ -118,17 +112,22 @@ export class Edges {
     return this.#openSockets > 0
   }
 
-  /** Counts a socket that an edge has accepted, or an accepted socket that has closed. */
-  countSocket(isOpen: boolean): void {
-    this.#openSockets += isOpen ? 1 : -1
-    this.events.emit('online', this.isOnline, this.hasOutage)
+  /** Call this when an edge has accepted a socket. */
+  addSocket(): void {
+    this.#openSockets++
+    this.events.emit('online', true, this.hasOutage)
 
-    const hasReconnected = isOpen && this.#awaitsReconnection
-    this.#awaitsReconnection = !isOpen
-
-    if (hasReconnected) {
+    if (this.#awaitsReconnection) {
+      this.#awaitsReconnection = false
       this.events.emit('accessInDoubt')
     }
+  }
+
+  /** Call this when an accepted socket has closed. */
+  removeSocket(): void {
+    this.#openSockets--
+    this.events.emit('online', this.isOnline, this.hasOutage)
+    this.#awaitsReconnection = true
   }
 
   moveTo(edge: Edge): void {
@@ -141,39 +140,34 @@ export class Edges {
     this.events.emit('outage')
   }
 
-  /**
-   * Records the outcome of a socket, and starts diagnosis and failover if it failed. `isSilent`
-   * means that the edge sent nothing, or stopped answering pings.
-   */
-  recordOutcome(edge: Edge, outcome: SocketOutcome, isSilent = false): void {
+  recordOutcome(edge: Edge, outcome: SocketOutcome): void {
     if (outcome === 'accepted') {
       this.hasOutage = false
-    } else {
-      this.#diagnose(edge, outcome, isSilent)
+
+      // The edge's description lists fallback edges. Fetching it stores that list on this device,
+      // for a later outage. If the request fails, `edge.problem` records the error.
+      if (this.client.isPersistent && !this.failover?.isRunning) {
+        edge.fetchInfo().catch(() => {})
+      }
+    }
+
+    // A socket that had been accepted needs no diagnosis, because it has shown that this is an
+    // edge, and that sockets get through.
+    if (outcome === 'refused' || outcome === 'unanswered') {
+      void sharePending(this.#diagnoses, edge, () => this.#diagnose(edge, outcome))
     }
 
     if (this.failover !== undefined) {
-      return this.failover.recordOutcome(edge, outcome, isSilent)
+      this.failover.recordOutcome(edge, outcome)
+    } else if (outcome !== 'accepted') {
+      // The socket's owner gets to handle the failure first.
+      queueMicrotask(() => this.reportOutage())
     }
+  }
 
-    if (outcome === 'accepted') {
-      // The edge's description lists fallback edges. Fetching it stores that list on this device,
-      // for a later outage. If the request fails, `edge.problem` records the error.
-      if (this.client.isPersistent) {
-        edge.fetchInfo().catch(() => {})
-      }
-
-      return
-    }
-
-    // A socket has failed before failover has started. Without another edge, this is an outage.
-    void Promise.resolve(this.starter?.start()).then((failover) => {
-      if (failover === undefined) {
-        this.reportOutage()
-      } else {
-        failover.recordOutcome(edge, outcome, isSilent)
-      }
-    })
+  /** Returns a promise while we are finding out why a socket to this edge has failed. */
+  getDiagnosis(edge: Edge): Promise<void> | undefined {
+    return this.#diagnoses.get(edge)
   }
 
   close(): void {
@@ -184,16 +178,10 @@ export class Edges {
     this.failover?.close()
   }
 
-  /** Finds out why a socket has failed, unless that is already under way for this edge. */
-  #diagnose(edge: Edge, outcome: SocketOutcome, isSilent: boolean): void {
-    const wasAccepted = outcome === 'lost'
-
-    edge.diagnosis ??= loadRequests()
-      .then(({ diagnose }) => diagnose(edge, wasAccepted, isSilent))
-      // We diagnose again the next time a socket fails.
+  /** If this fails, we try again the next time a socket does. */
+  #diagnose(edge: Edge, outcome: 'refused' | 'unanswered'): Promise<void> {
+    return loadRequests()
+      .then(({ diagnose }) => diagnose(edge, outcome))
       .catch(this.client.failures.reporter('diagnosing a socket'))
-      .then(() => {
-        edge.diagnosis = undefined
-      })
   }
 }

@@ -90,52 +90,26 @@ export class FeatureSocket {
 
   /** Without `edge`, the socket connects to whichever of `edges` the client currently uses. */
   constructor(edges: Edges, edge: Edge | undefined, options: FeatureSocketOptions) {
-    const { path, room, scope, subprotocols = (_pass, defaults) => defaults } = options
+    const { path, room, scope, leaseHeaders } = options
     const dispatch = (input: Input) => this.#runner.dispatch(input)
-    const socket = new EdgeSocket({
+
+    // The route of a room or topic can issue a first pass while the socket connects. For any other
+    // route, we must have a pass beforehand.
+    const needsPass = !room
+
+    this.#options = options
+    this.#socket = new EdgeSocket({
       edges,
       edge,
       path,
       room: room ?? scope,
-      leaseHeaders: options.leaseHeaders,
-      // The route of a room or topic can issue a first pass while the socket connects. For any
-      // other route, we must have a pass beforehand.
-      needsPass: !room,
+      leaseHeaders,
+      needsPass,
       dispatch,
     })
-
-    const machine = new ReconnectingSocket(Math.random, NEVER, {
-      emit: (effect) => this.#perform(effect),
-      connect: (socketId, pass) => {
-        this.#pingsAtMs = []
-        socket.open(socketId, subprotocols(pass, defaultSubprotocols(edges, pass)))
-      },
-      requestPass: () => options.requestPass?.(),
-      onLost: () => {
-        socket.onLost()
-        options.onLost()
-      },
-      onEnded: (reason) => this.#onEnded(reason),
-    })
-
-    // `MachineRunner` provides the timer and keeps inputs in order, but it expects a machine that
-    // returns its effects. `machine` uses the callbacks above instead, so this adapter returns
-    // none.
-    const adapter = {
-      receive: (input: Input, atMs: number) => {
-        this.#receive(input, atMs)
-        return []
-      },
-      get wakeAtMs() {
-        return machine.wakeAtMs === NEVER ? undefined : machine.wakeAtMs
-      },
-    }
-
-    this.#options = options
-    this.#socket = socket
-    this.#machine = machine
-    this.#runner = new MachineRunner<Input, never>(adapter, () => {})
-    this.#stopWatching = [watchNetwork(() => dispatch({ kind: 'networkChanged' }))]
+    this.#machine = this.#createMachine(edges)
+    this.#runner = this.#createRunner()
+    this.#stopWatching = [watchNetwork(() => this.networkChanged())]
 
     // A socket that is not pinned to an edge moves when the client fails over.
     if (edge === undefined) {
@@ -236,6 +210,44 @@ export class FeatureSocket {
     this.#runner.stop()
     this.#machine.close()
     this.#socket.stop()
+  }
+
+  #createMachine(edges: Edges): ReconnectingSocket {
+    const options = this.#options
+
+    return new ReconnectingSocket(Math.random, NEVER, {
+      emit: (effect) => this.#perform(effect),
+      connect: (socketId, pass) => {
+        const defaults = defaultSubprotocols(edges, pass)
+        this.#pingsAtMs = []
+        this.#socket.open(socketId, options.subprotocols?.(pass, defaults) ?? defaults)
+      },
+      requestPass: () => options.requestPass?.(),
+      onLost: () => {
+        this.#socket.onLost()
+        options.onLost()
+      },
+      onEnded: (reason) => this.#onEnded(reason),
+    })
+  }
+
+  /**
+   * The runner provides the machine's timer, and keeps its inputs in order. It has no effects to
+   * perform, because this machine calls us instead.
+   */
+  #createRunner(): MachineRunner<Input, never> {
+    const machine = this.#machine
+    const adapter = {
+      receive: (input: Input, atMs: number) => {
+        this.#receive(input, atMs)
+        return []
+      },
+      get wakeAtMs() {
+        return machine.wakeAtMs === NEVER ? undefined : machine.wakeAtMs
+      },
+    }
+
+    return new MachineRunner<Input, never>(adapter, () => {})
   }
 
   #receive(input: Input, atMs: number): void {

@@ -5,7 +5,7 @@
 // available, as in Node or under a strict content security policy, it runs on this thread in slices
 // of a few milliseconds.
 
-import { type Challenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
+import { type Challenge, challengeFromText } from '../../../protocol/core/admission/challenge.ts'
 import {
   PROOF_OF_WORK_BYTES,
   PROOF_OF_WORK_PUZZLES,
@@ -15,7 +15,6 @@ import {
   nonceSearcher,
   sha256Block,
 } from '../../../protocol/core/admission/proof-of-work-solver.ts'
-import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import type { Hash } from '../../../protocol/core/crypto/suite.ts'
@@ -60,7 +59,7 @@ export async function answerChallenge(
   peer: Uint8Array,
   options: ProofOfWorkOptions,
 ): Promise<ChallengeAnswer | undefined> {
-  const challenge = readChallenge(fromBase64url(text) ?? new Uint8Array())
+  const challenge = challengeFromText(text)
   if (challenge === undefined) {
     return undefined
   }

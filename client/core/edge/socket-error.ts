@@ -1,10 +1,21 @@
-// Converts the reason why a room's or a feature's socket ended into an error for the application.
+// What can happen to a socket to the edge, and the errors that the application sees for that.
 
 import { lookUpName } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { refusalError } from '../../../protocol/core/edge/refusal-error.ts'
 import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
 import { CLOSE_CODE_BASE, isDenial, REFUSAL } from '../../../protocol/core/wire/frame-registry.ts'
+
+export type SocketOutcome =
+  | 'accepted'
+  /** It was accepted, and has been closed since. */
+  | 'lost'
+  /** It was accepted, and the edge has stopped answering pings. */
+  | 'silent'
+  /** It was not accepted, although the edge has responded, or we could not get a pass for it. */
+  | 'refused'
+  /** It was not accepted, and nothing has come from the edge. */
+  | 'unanswered'
 
 /** Reports an exception that did not come from the edge, such as one from WebCrypto. */
 export function deviceError(cause: unknown): WaypostError {

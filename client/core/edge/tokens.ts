@@ -20,7 +20,7 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
-import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
+import { orAborted, sharePending, withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { ConnectOptions } from '../api.ts'
 
 type TokenSource = NonNullable<ConnectOptions['token']>
@@ -93,11 +93,7 @@ export class Tokens implements TokenProvider {
       throw failure
     }
 
-    const call =
-      this.#pendingCalls.get(scope) ??
-      this.#requestToken(scope).finally(() => this.#pendingCalls.delete(scope))
-    this.#pendingCalls.set(scope, call)
-    return call
+    return sharePending(this.#pendingCalls, scope, () => this.#requestToken(scope))
   }
 
   /**

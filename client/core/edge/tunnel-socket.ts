@@ -17,26 +17,31 @@ export class TunnelSocket {
   binaryType: BinaryType = 'arraybuffer'
   onmessage: ((event: MessageEvent) => void) | null = null
   onclose: ((event: CloseEvent) => void) | null = null
-  /** Undefined until a tunnel takes this socket on, and sets it. */
-  port: TunnelPort | undefined
+  /** Undefined while the socket waits for a tunnel. */
+  #port: TunnelPort | undefined
 
   /** True until the socket starts to close. */
   get isWanted(): boolean {
     return this.readyState < WebSocket.CLOSING
   }
 
+  /** Called by the tunnel that takes this socket on. */
+  attach(port: TunnelPort): void {
+    this.#port = port
+  }
+
   send(message: string | Uint8Array): void {
-    this.port?.send(encodeEvent({ message }))
+    this.#port?.send(encodeEvent({ message }))
   }
 
   /** Sends what is queued, and emits `close` when the edge has closed its end. */
   close(code = CLOSE_NORMAL): void {
-    if (this.port === undefined) {
+    if (this.#port === undefined) {
       // The socket has no tunnel yet, so there is nobody to tell. It closes at once, as if broken.
       this.receive(BROKEN)
     } else if (this.isWanted) {
       this.readyState = WebSocket.CLOSING
-      this.port.close(code)
+      this.#port.close(code)
     }
   }
 

@@ -55,10 +55,10 @@ export class Tunnel {
   /** Opens a socket. Wait for `started` before adding a second one. */
   add(socket: TunnelSocket, url: URL, subprotocols: readonly string[]): void {
     const socketId = this.#sockets.push(socket) - 1
-    socket.port = {
+    socket.attach({
       send: (line) => this.#runner.dispatch({ kind: 'send', socket: socketId, line }),
       close: (code) => this.#runner.dispatch({ kind: 'close', socket: socketId, code }),
-    }
+    })
 
     const path = url.pathname.slice(this.#edge.url.pathname.length) + url.search
     this.#runner.dispatch({ kind: 'add', body: JSON.stringify({ path, subprotocols }) })

@@ -28,9 +28,7 @@ export const getRooms = /* @__PURE__ */ oncePer((host: FeatureHost): Application
     get all() {
       return [...client.views.keys()].map((name) => createRoomAccess(client, name))
     },
-    onMembersChange: (handler) => {
-      getRegistry(client).memberHandlers.push(handler)
-    },
+    onMembersChange: (handler) => getRegistry(client).onMembersChange(handler),
   }
 })
 

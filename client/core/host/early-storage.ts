@@ -12,7 +12,10 @@ import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { openSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
+import {
+  openSecrets,
+  wipeSecrets,
+} from '../../../protocol/core/identity/storage/identity-record.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Waypost } from '../api.ts'
 import { requireSubtle } from '../base/platform.ts'
@@ -23,10 +26,10 @@ import { watchEnd } from '../identity/announcements.ts'
 import type { Database } from '../identity/database.ts'
 import { encryptedStorage } from '../identity/encrypted-storage.ts'
 import { openSuite } from '../identity/identity.ts'
-import { FORMER_PREFIX, OUTDATED_PREFIX, storageOfKey } from '../identity/identity-lifecycle.ts'
 import { toIdentityName } from '../identity/identity-name.ts'
 import { browserDevice, openExistingDatabase } from '../identity/indexeddb.ts'
-import { type Storage, storageBelow } from '../identity/storage.ts'
+import { isOutdated, storageOfKey } from '../identity/key-storage.ts'
+import { DEVICE_REMOVED_KEY, type Storage, storageOfFeature } from '../identity/storage.ts'
 
 /** The codes with which storage fails, is missing from the browser, or has been closed. */
 const STORAGE_FAILURE_CODES: readonly ErrorCode[] = ['storage-failed', 'unsupported', 'closed']
@@ -142,7 +145,7 @@ async function predictIdentityName({
 
 /** Resolves to undefined if the identity is missing or damaged, or needs a passphrase. */
 async function unlock(
-  { options, loginRequest }: PendingClient,
+  pending: PendingClient,
   name: string,
   database: Database,
   feature: string,
@@ -159,40 +162,19 @@ async function unlock(
     return undefined // The string names the problem, which `connect()` will report.
   }
 
-  // `root` is the seed of the identity's signing keys. We need only `store`, the storage's key.
-  secrets.root.fill(0)
-  const identityStorage = await encryptedStorage(cryptography, secrets.store, database)
-  secrets.store.fill(0)
+  const opening = encryptedStorage(cryptography, secrets.storageKey, database)
+  const identityStorage = await opening.finally(() => wipeSecrets(secrets))
 
   const identityId = peerIdText(id)
-  const { network = DEFAULT_NETWORK } = options
-
-  // These checks run while the feature reads. The edge must not have refused the identity's key.
-  // With `auth`, the same user must still be logged in. Without it, this device must not have been
-  // removed from the user's account.
-  const isCurrentKey = identityStorage
-    .get(OUTDATED_PREFIX + identityId)
-    .then((mark) => mark === undefined)
-  const hasAccess =
-    loginRequest === undefined
-      ? isRemoved(identityStorage, identityId, network).then((removed) => !removed)
-      : isLoggedIn(loginRequest, identityId)
-  const checks = Promise.all([isCurrentKey, hasAccess])
-
+  const { network = DEFAULT_NETWORK } = pending.options
   const { ended, stop } = watchEnd(browserDevice, database, name, identityId)
 
   return {
     identityId,
     network,
     suite: cryptography.suite,
-    storage: storageBelow(identityStorage, `${feature}/${network}/`),
-    isAllowed: checks.then(
-      (results) => results.every(Boolean) && !options.signal?.aborted,
-      (error) => {
-        ignoreStorageFailure(error) // Rethrows any other error.
-        return false
-      },
-    ),
+    storage: storageOfFeature(identityStorage, feature, network),
+    isAllowed: willStartAs(pending, identityId, identityStorage),
     ended,
     close() {
       stop()
@@ -216,11 +198,34 @@ function storageCryptography(): StorageCrypto {
   return { subtle, suite }
 }
 
-/** True if the feature `users` has marked this device as removed from its user's account. */
-async function isRemoved(identityStorage: Storage, id: PeerId, network: string): Promise<boolean> {
-  const hasFormer = (await identityStorage.list(FORMER_PREFIX)).length > 0
-  const storage = await storageOfKey(identityStorage, id, hasFormer)
-  return (await storage.get(`users/${network}/removed`)) !== undefined
+/**
+ * Predicts whether `connect()` will start with this identity. The edge must not have refused its
+ * key. With `auth`, the same user must still be logged in. Without it, this device must not have
+ * been removed from the user's account.
+ */
+async function willStartAs(
+  { options, loginRequest }: PendingClient,
+  id: PeerId,
+  identityStorage: Storage,
+): Promise<boolean> {
+  const { network = DEFAULT_NETWORK, signal } = options
+
+  try {
+    const [isKeyOutdated, hasAccess] = await Promise.all([
+      isOutdated(identityStorage, id),
+      loginRequest ? isLoggedIn(loginRequest, id) : isStillEnrolled(identityStorage, id, network),
+    ])
+
+    return hasAccess && !isKeyOutdated && !signal?.aborted
+  } catch (error) {
+    ignoreStorageFailure(error) // Rethrows any other error.
+    return false
+  }
+}
+
+async function isStillEnrolled(storage: Storage, id: PeerId, network: string): Promise<boolean> {
+  const usersStorage = storageOfFeature(await storageOfKey(storage, id), 'users', network)
+  return (await usersStorage.get(DEVICE_REMOVED_KEY)) === undefined
 }
 
 /** True if `connect()` is going to start as this identity, whether online or offline. */

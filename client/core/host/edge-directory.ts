@@ -64,28 +64,6 @@ export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
     return false
   }
 
-  edges.recommended = urls.filter((url) => edges.configured.every((edge) => edge.url.href !== url))
-
-  // *Failover*, which switches between edges, may not start until a socket fails. `status()` should
-  // list the recommended edges before that, so we build the list here.
-  const current = {
-    url: edges.current.url.href,
-    state: 'healthy',
-    inUse: true,
-    discovered: false,
-  } as const
-
-  const others = edges.recommended.map(
-    (url) => ({ url, state: 'untried', inUse: false, discovered: true }) as const,
-  )
-  edges.initialStatus = others.length === 0 ? undefined : [current, ...others]
   edges.failover?.setRecommended(urls)
-
-  // If the page has started during an outage, its first socket may have failed before the feature
-  // had read its stored recommendations. Failover then found no other edge, so we start it again.
-  if (others.length > 0) {
-    void edges.starter?.retry()
-  }
-
   return true
 }

@@ -21,7 +21,7 @@ import { getClient, type WaypostClient } from '../client.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
 import type { ClientFeatures, Extensions } from '../extensions.ts'
 import { memoryStorage } from '../identity/memory-storage.ts'
-import { storageBelow } from '../identity/storage.ts'
+import { storageOfFeature } from '../identity/storage.ts'
 import type { Handling } from '../link/handling.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { Relay } from '../link/relay-path.ts'
@@ -78,17 +78,7 @@ export function getExtensions(host: FeatureHost): Readonly<Extensions> {
  * function that removes it.
  */
 export function watchSends(host: FeatureHost, listener: SendListener): () => void {
-  const client = getClient(host.waypost)
-  const { sendListeners } = getRegistry(client)
-
-  sendListeners.add(listener)
-  client.channels.onSend = (...call) => {
-    for (const sendListener of sendListeners) {
-      sendListener(...call)
-    }
-  }
-
-  return () => sendListeners.delete(listener)
+  return getRegistry(getClient(host.waypost)).watchSends(listener)
 }
 
 /** Returns true if the application has passed the feature to `connect()`. */
@@ -110,12 +100,9 @@ export function getRegistry(client: WaypostClient): FeatureRegistry {
 
 class FeatureRegistry implements ClientFeatures {
   readonly extensions: Extensions = {}
-  /** Called on every change of a link. link-control.ts adds to this list. */
-  readonly linkHandlers: ((endpoint: Endpoint) => void)[] = []
-  /** Called when a room's members have changed. application-rooms.ts adds to this list. */
-  readonly memberHandlers: (() => void)[] = []
-  /** The listeners that were passed to `watchSends`. */
-  readonly sendListeners = new Set<SendListener>()
+  readonly #linkHandlers: ((endpoint: Endpoint) => void)[] = []
+  readonly #memberHandlers: (() => void)[] = []
+  readonly #sendListeners = new Set<SendListener>()
   /** For each extension, the name of the feature that supplies it. */
   readonly #suppliers = new Map<string, string>()
   readonly #client: WaypostClient
@@ -173,7 +160,7 @@ class FeatureRegistry implements ClientFeatures {
       self: toOwnIdentity(parts, parts.identity, name),
       suite: parts.suite,
       peers: this.#createPeers(name, feature),
-      storage: storageBelow(parts.storage, `${name}/${parts.network}/`),
+      storage: storageOfFeature(parts.storage, name, parts.network),
       edge: createEdgeAccess({ edges: parts.edges, links, clock: this.#clock }),
       report: {
         dropped: client.dropped,
@@ -278,6 +265,29 @@ class FeatureRegistry implements ClientFeatures {
     }
   }
 
+  // ---- watching the client ----------------------------------------------------------------------
+
+  /** Calls the handler on every change of a link. */
+  onLinkChange(handler: (endpoint: Endpoint) => void): void {
+    this.#linkHandlers.push(handler)
+  }
+
+  /** Calls the handler when the members of one of the application's rooms have changed. */
+  onMembersChange(handler: () => void): void {
+    this.#memberHandlers.push(handler)
+  }
+
+  watchSends(listener: SendListener): () => void {
+    this.#sendListeners.add(listener)
+    this.#client.channels.onSend = (...call) => {
+      for (const sendListener of this.#sendListeners) {
+        sendListener(...call)
+      }
+    }
+
+    return () => this.#sendListeners.delete(listener)
+  }
+
   // ---- calls from the client --------------------------------------------------------------------
 
   /** Holds a message from an endpoint that the application cannot see yet. */
@@ -297,7 +307,7 @@ class FeatureRegistry implements ClientFeatures {
       this.#earlyMessages.release(link)
     }
 
-    for (const handler of this.linkHandlers) {
+    for (const handler of this.#linkHandlers) {
       handler(link)
     }
 
@@ -367,7 +377,7 @@ class FeatureRegistry implements ClientFeatures {
   }
 
   membersChanged(): void {
-    for (const handler of this.memberHandlers) {
+    for (const handler of this.#memberHandlers) {
       handler()
     }
   }

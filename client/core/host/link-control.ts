@@ -90,9 +90,7 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
       const link = typeof endpoint === 'string' ? links.of(endpoint) : links.to(endpoint)
       return link && toLinkView(link, client)
     },
-    onChange: (handler) => {
-      getRegistry(client).linkHandlers.push(handler)
-    },
+    onChange: (handler) => getRegistry(client).onLinkChange(handler),
     connect: (endpoint) => links.to(endpoint)?.connect(),
     reveal: (endpoint) => {
       // `to` also checks the peer id, whereas `reveal` goes by the connection id alone.

@@ -1,47 +1,123 @@
-// The chunk of the feature `failover`. Failover starts at once if there are several edges, and
-// otherwise when a socket fails.
+// Sets up the feature `failover`, with which a client switches to another edge when its own fails.
+//
+// Failover runs health checks, which are pointless while there is only one edge. So it starts at
+// once only if the application has configured several. Otherwise, we look for other edges whenever
+// a socket fails, and when peers recommend some during an outage.
 
 import type { Waypost } from '../api.ts'
+import type { EdgeStatus } from '../base/types.ts'
 import { getClient } from '../client.ts'
-import type { Edges } from '../edge/edges.ts'
+import type { Edge } from '../edge/edge.ts'
+import type { EdgeChooser, Edges } from '../edge/edges.ts'
 import { type Failover, openFailover } from '../edge/failover.ts'
+import type { SocketOutcome } from '../edge/socket-error.ts'
 
 export function open(waypost: Waypost): void {
   enableFailover(getClient(waypost).parts.edges)
 }
 
 export function enableFailover(edges: Edges): void {
-  const { failures, closed } = edges.client
-  let starting: Promise<Failover | undefined> | undefined
+  edges.failover = new LazyFailover(edges)
+}
 
-  const adopt = (failover: Failover | undefined) => {
-    starting = undefined
+class LazyFailover implements EdgeChooser {
+  readonly #edges: Edges
+  /** The URLs that peers recommend, without those of the configured edges. */
+  #recommended: readonly string[] = []
+  #starting: Promise<Failover | undefined> | undefined
+  #running: Failover | undefined
 
-    if (closed?.aborted) {
-      failover?.close()
+  constructor(edges: Edges) {
+    this.#edges = edges
+
+    if (edges.configured.length > 1) {
+      void this.#start()
+    }
+  }
+
+  get isRunning(): boolean {
+    return this.#running !== undefined
+  }
+
+  get status(): readonly EdgeStatus[] | undefined {
+    if (this.#running !== undefined) {
+      return this.#running.status
+    }
+
+    if (this.#recommended.length === 0) {
+      return undefined
+    }
+
+    const others = this.#recommended.map(
+      (url): EdgeStatus => ({ url, state: 'untried', inUse: false, discovered: true }),
+    )
+    const url = this.#edges.current.url.href
+    return [{ url, state: 'healthy', inUse: true, discovered: false }, ...others]
+  }
+
+  get working(): readonly Edge[] {
+    return this.#running?.working ?? [this.#edges.current]
+  }
+
+  recordOutcome(edge: Edge, outcome: SocketOutcome): void {
+    if (this.#running !== undefined) {
+      this.#running.recordOutcome(edge, outcome)
+    } else if (outcome !== 'accepted') {
+      void this.#startAfterFailure(edge, outcome)
+    }
+  }
+
+  setRecommended(urls: readonly string[]): void {
+    const configuredUrls = this.#edges.configured.map(({ url }) => url.href)
+    this.#recommended = urls.filter((url) => !configuredUrls.includes(url))
+    this.#running?.setRecommended(urls)
+
+    if (this.#recommended.length > 0) {
+      void this.#startIfOutage()
+    }
+  }
+
+  close(): void {
+    this.#running?.close()
+  }
+
+  async #startAfterFailure(edge: Edge, outcome: SocketOutcome): Promise<void> {
+    const failover = await this.#start()
+    if (failover === undefined) {
+      this.#edges.reportOutage()
     } else {
-      edges.failover = failover
-    }
-
-    return failover
-  }
-
-  const start = () => {
-    // If this fails, we try again the next time a socket fails.
-    starting ??= openFailover(edges).catch(failures.reporter('starting failover')).then(adopt)
-    return starting
-  }
-
-  const retry = async () => {
-    // An attempt that is under way may have read `recommended` already.
-    await starting
-    if (edges.hasOutage && edges.failover === undefined) {
-      await start()
+      failover.recordOutcome(edge, outcome)
     }
   }
 
-  edges.starter = { start, retry }
-  if (edges.configured.length > 1) {
-    void start()
+  /** A socket may have failed before the recommendations came, when there was no other edge. */
+  async #startIfOutage(): Promise<void> {
+    // An attempt that is under way may have read the recommendations already.
+    await this.#starting
+
+    if (this.#edges.hasOutage && this.#running === undefined) {
+      await this.#start()
+    }
+  }
+
+  /** Resolves to undefined if no other edge is known, or on an error. A later call tries again. */
+  #start(): Promise<Failover | undefined> {
+    const { failures, closed } = this.#edges.client
+
+    this.#starting ??= openFailover(this.#edges, () => this.#recommended)
+      .catch(failures.reporter('starting failover'))
+      .then((failover) => {
+        this.#starting = undefined
+
+        if (closed?.aborted) {
+          failover?.close()
+        } else {
+          this.#running = failover
+        }
+
+        return failover
+      })
+
+    return this.#starting
   }
 }

@@ -1,9 +1,9 @@
 // Implements the `open…` functions of features, so that they all share, wait, fail and close in the
 // same way (see base/handles.ts).
 //
-// The *thing* is what a feature opens, such as a topic or a document. All calls with the same key
-// share it, and each gets its own *handle* on it. The thing's *resource* tracks its state and its
-// handles, and ends when the last handle has closed.
+// All calls with the same key share one *instance* of what the feature opens, such as a topic or a
+// document, and each call gets its own *handle* on it. A `Resource` tracks the instance's state and
+// its handles, and ends when the last handle has closed.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { CallOptions, Handle, HandleEvents } from '../api.ts'
@@ -27,42 +27,42 @@ export interface Resource<Events extends HandleEvents> extends Shared<Events> {
 
 type Settings = Readonly<Record<string, unknown>>
 
-export interface Opening<Events extends HandleEvents, Thing, Api> {
-  /** Names the thing in error messages, as in "the topic 'news'". */
+export interface Opening<Events extends HandleEvents, Instance, Api> {
+  /** Names the instance in error messages, as in "the topic 'news'". */
   readonly title: string
-  /** Calls with the same key share one thing. */
+  /** Calls with the same key share one instance. */
   readonly key: string | Promise<string>
   readonly events: readonly (keyof Events & string)[]
   readonly limits: CallOptions
   /**
-   * Options that belong to the thing rather than to a handle. Those that are not undefined must
-   * equal the ones it was created with.
+   * Options that belong to the instance rather than to a handle. Those that are not undefined
+   * must equal the ones it was created with.
    */
   readonly settings?: Settings
   /** A handle whose closing also closes the new one, such as the room of an agreement. */
   readonly parent?: Pick<Handle, 'signal' | 'error'> | undefined
   /**
-   * Creates the thing, and resolves once it is usable. It needs no timeout, because the resource
-   * ends when all callers have given up.
+   * Creates the instance, and resolves once it is usable. It needs no timeout, because the
+   * resource ends when all callers have given up.
    */
-  create(resource: Resource<Events>): Promise<Thing>
+  create(resource: Resource<Events>): Promise<Instance>
   /** Builds the feature's part of one handle. */
-  api(thing: Thing, handle: OpenHandle<Events>): Api | Promise<Api>
+  api(instance: Instance, handle: OpenHandle<Events>): Api | Promise<Api>
 }
 
-/** A thing that is open or being opened, and that later calls with the same key share. */
-interface OpenThing {
+/** An instance that is open or being opened, and that later calls with the same key share. */
+interface Entry {
   readonly resource: Pick<
     Resource<HandleEvents>,
     'state' | 'released' | 'closed' | 'end' | 'timeoutError'
   >
   readonly settings: Settings
   /** The result of `create`. */
-  thing?: Promise<unknown>
+  instance?: Promise<unknown>
 }
 
 /**
- * Opens a handle on the thing that `key` names, and creates the thing unless it is already open.
+ * Opens a handle on the instance that `key` names, and creates that unless it is already open.
  *
  * @example
  * return openHandle(host, {
@@ -72,67 +72,52 @@ interface OpenThing {
  *     handle.guard({ vote: (choice, options) => poll.vote(choice, options) }, { vote: 1 }),
  * })
  */
-export function openHandle<Events extends HandleEvents, Thing, Api extends object>(
+export function openHandle<Events extends HandleEvents, Instance, Api extends object>(
   host: FeatureHost,
-  opening: Opening<Events, Thing, Api>,
+  opening: Opening<Events, Instance, Api>,
 ): Promise<Api & HandleWithEvents<Events>> {
-  const { title, limits, parent, settings = {} } = opening
-  const openThings = getOpenThings(host)
+  const { title, limits, parent } = opening
+  const entries = getEntries(host)
   const pendingKey = Promise.resolve(opening.key)
   pendingKey.catch(() => {}) // It is awaited below, unless the call has already failed.
 
-  let entry: OpenThing | undefined
+  let entry: Entry | undefined
 
   // `callSignal` aborts if this call times out or is cancelled, or the client or parent closes.
   const open = async (callSignal: AbortSignal): Promise<Api & HandleWithEvents<Events>> => {
     const key = await pendingKey
 
-    // `released` is a promise that exists once a thing has begun to close. It must have finished
-    // closing before it is opened again.
-    while (openThings.get(key)?.resource.released) {
-      await openThings.get(key)?.resource.released
+    // An instance that has begun to close must have finished before it is opened again.
+    while (entries.get(key)?.resource.released) {
+      await entries.get(key)?.resource.released
     }
 
     callSignal.throwIfAborted()
+    entry = getOrAddEntry(entries, key, opening)
 
-    const previous = openThings.get(key)
-    const existing = previous?.resource.state === 'closed' ? undefined : previous
-    if (existing !== undefined) {
-      checkSameSettings(title, settings, existing.settings)
-    }
-
-    entry = existing ?? { resource: createResource(opening, openThings, key), settings }
-    openThings.set(key, entry)
-
-    // The handle closes if the caller gives up, or if its parent closes.
     const resource = entry.resource as Resource<Events>
-    const handle = new OpenHandle(resource)
-    callSignal.addEventListener('abort', () => void handle.close())
-    parent?.signal.addEventListener('abort', () => void handle.close(parent.error), {
-      signal: handle.signal,
-    })
+    const handle = createHandle(resource, callSignal, parent)
 
-    // Only the first caller creates the thing.
-    entry.thing ??= within(title, { timeoutMs: Infinity, closed: resource.closed }, () =>
+    const isFirstCaller = entry.instance === undefined
+    entry.instance ??= within(title, { timeoutMs: Infinity, closed: resource.closed }, () =>
       opening.create(resource),
     )
 
     try {
-      const thing = (await entry.thing) as Thing
-      const api = await opening.api(thing, handle)
-      return handle.expose(api)
+      const instance = (await entry.instance) as Instance
+      return handle.expose(await opening.api(instance, handle))
     } catch (error) {
       // If `create` has failed, the resource ends. If only `api` has, other handles stay open.
-      await entry.thing.catch((failure) => {
+      await entry.instance.catch((failure) => {
         void resource.end(failure)
       })
 
       const hasResourceEnded = resource.released !== undefined
       await handle.close()
 
-      // We have shared an earlier caller's `create`, and it has failed. The reason may be specific
-      // to that caller, such as a used invitation, so we try again with our own arguments.
-      if (existing !== undefined && hasResourceEnded) {
+      // An earlier caller's `create` may have failed for a reason that is specific to that caller,
+      // such as a used invitation. So we try again with our own arguments.
+      if (hasResourceEnded && !isFirstCaller) {
         return open(callSignal)
       }
 
@@ -150,6 +135,40 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
   )
 }
 
+function getOrAddEntry<Events extends HandleEvents>(
+  entries: Map<string, Entry>,
+  key: string,
+  opening: Opening<Events, unknown, unknown>,
+): Entry {
+  const { title, settings = {} } = opening
+
+  const existing = entries.get(key)
+  if (existing !== undefined && existing.resource.state !== 'closed') {
+    checkSameSettings(title, settings, existing.settings)
+    return existing
+  }
+
+  const entry = { resource: createResource(opening, entries, key), settings }
+  entries.set(key, entry)
+  return entry
+}
+
+/** The handle closes if the caller gives up on opening it, or if its parent closes. */
+function createHandle<Events extends HandleEvents>(
+  resource: Resource<Events>,
+  callSignal: AbortSignal,
+  parent: Opening<Events, unknown, unknown>['parent'],
+): OpenHandle<Events> {
+  const handle = new OpenHandle(resource)
+
+  callSignal.addEventListener('abort', () => void handle.close())
+  parent?.signal.addEventListener('abort', () => void handle.close(parent.error), {
+    signal: handle.signal,
+  })
+
+  return handle
+}
+
 function checkSameSettings(title: string, requested: Settings, existing: Settings): void {
   for (const [name, value] of Object.entries(requested)) {
     if (value !== undefined && value !== existing[name]) {
@@ -162,7 +181,7 @@ function checkSameSettings(title: string, requested: Settings, existing: Setting
 
 function createResource<Events extends HandleEvents>(
   { title, events }: Pick<Opening<Events, unknown, unknown>, 'title' | 'events'>,
-  openThings: Map<string, OpenThing>,
+  entries: Map<string, Entry>,
   key: string,
 ): Resource<Events> {
   const closing = new AbortController()
@@ -171,8 +190,8 @@ function createResource<Events extends HandleEvents>(
     try {
       await resource.onEnd?.(error)
     } finally {
-      if (openThings.get(key)?.resource === resource) {
-        openThings.delete(key)
+      if (entries.get(key)?.resource === resource) {
+        entries.delete(key)
       }
     }
   }
@@ -183,18 +202,18 @@ function createResource<Events extends HandleEvents>(
   return resource
 }
 
-/** Returns the open things of a feature, by key. */
-const getOpenThings = oncePer((host: FeatureHost) => {
-  const openThings = new Map<string, OpenThing>()
+/** Returns the open instances of a feature, by key. */
+const getEntries = oncePer((host: FeatureHost) => {
+  const entries = new Map<string, Entry>()
   const endAll = () => {
     // `cause` is the error that has closed the client. It is undefined if the application did.
-    const resources = [...openThings.values()].map(({ resource }) => resource)
+    const resources = [...entries.values()].map(({ resource }) => resource)
     return Promise.all(resources.map((resource) => resource.end(host.signal.reason.cause)))
   }
 
-  // The things end as soon as the client starts closing, and the client waits until they have.
+  // The instances end as soon as the client starts closing, and the client waits until they have.
   host.signal.addEventListener('abort', endAll)
   host.onClose(endAll)
 
-  return openThings
+  return entries
 })

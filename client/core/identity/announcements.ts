@@ -6,20 +6,21 @@ import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { openTabChannel } from '../base/platform.ts'
 import type { Database, Device } from './database.ts'
 
-/** The message that `announce` sends in place of an id if the identity has been deleted. */
+/** A message is the identity's new id, or this if it has been deleted. */
 const DELETED = ''
 
 const openIdentityChannel = (device: Device, name: string) =>
   openTabChannel(`waypost identity ${name} ${device.where}`)
 
-/**
- * Tells the identity's clients in all tabs (in Node: in this process) that it now has this id, or
- * that it has been deleted.
- */
-export function announce(device: Device, name: string, id?: string): void {
+/** Tells the identity's clients in all tabs (in Node: in this process) that it now has this id. */
+export function announceNewId(device: Device, name: string, id: string): void {
   const channel = openIdentityChannel(device, name)
-  channel?.postMessage(id ?? DELETED)
+  channel?.postMessage(id)
   channel?.close()
+}
+
+export function announceDeletion(device: Device, name: string): void {
+  announceNewId(device, name, DELETED)
 }
 
 /**

@@ -12,7 +12,7 @@ import * as t from '../../../protocol/core/base/basic-codecs.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { Identity as Peer } from '../../../protocol/core/identity/keys.ts'
+import type { Identity as Signer } from '../../../protocol/core/identity/keys.ts'
 import { type Identity, withSession } from './identity.ts'
 import type { Storage } from './storage.ts'
 
@@ -36,14 +36,14 @@ function belongsToOriginalDevice(connectionId: string): boolean {
 /** `isOriginal` is true on the device that generated the identity. */
 export async function withDeviceSession(
   suite: Suite,
-  peer: Peer,
+  signer: Signer,
   isOriginal: boolean,
   storage: Storage,
 ): Promise<Identity> {
   // Draw sessions until the first bit of the connection id is right.
-  let identity = await withSession(suite, peer)
+  let identity = await withSession(suite, signer)
   while (belongsToOriginalDevice(identity.connectionId) !== isOriginal) {
-    identity = await withSession(suite, peer)
+    identity = await withSession(suite, signer)
   }
 
   if (isOriginal) {

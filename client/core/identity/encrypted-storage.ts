@@ -38,28 +38,18 @@ export async function encryptedStorage(
     })
   }
 
-  // A write has two steps. `prepare` encrypts, and `work` then waits for its turn in the queue.
-  const write = async <Input, Result>(
-    prepare: () => Promise<Input>,
-    work: (input: Input) => Promise<Result>,
-  ) => {
+  /** Resolves to false if the database has refused the changes, because the fence is outdated. */
+  const commit = async (changes: Changes, fence?: Fence): Promise<boolean> => {
     closing.signal.throwIfAborted()
 
-    // Encryption starts at once, and overlaps with the earlier commits.
-    const preparing = prepare()
-    const writing = commits.run(async () => work(await preparing))
-    // The encryption may fail while `writing` is still queued and nothing awaits it. Awaiting both
-    // promises keeps that from being an unhandled rejection.
-    await Promise.all([preparing, writing])
+    // Encryption starts at once, and overlaps with the earlier commits. It may fail before its turn
+    // has come, so we await it here too.
+    const encrypting = encryptChanges(encryption, changes)
+    const writing = commits.run(async () => database.write(await encrypting, fence))
+    await Promise.all([encrypting, writing])
 
     return writing
   }
-
-  const commit = (changes: Changes, fence?: Fence) =>
-    write(
-      () => encryptChanges(encryption, changes),
-      (rows) => database.write(rows, fence),
-    )
 
   return {
     processes: database.processes,
@@ -74,7 +64,9 @@ export async function encryptedStorage(
         name: await encryption.encryptKey(name),
         token: toBase64url(cryptography.suite.random(16)),
       }
-      await write(async () => fence, database.setFence.bind(database))
+
+      closing.signal.throwIfAborted()
+      await commits.run(() => database.setFence(fence))
 
       return async (changes) => {
         const isAccepted = await commit(changes, fence)

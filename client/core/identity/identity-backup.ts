@@ -8,7 +8,7 @@ import {
   makeBackup,
   openBackup,
 } from '../../../protocol/core/identity/storage/backup.ts'
-import { newSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
+import { newSecrets, wipeSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
 import { checkName, checkPassphrase, readPassphraseOption } from './argument-checks.ts'
 import {
   decryptSecrets,
@@ -16,7 +16,6 @@ import {
   type ProblemDescription,
   readIdentity,
   storeIdentity,
-  wipe,
 } from './stored-identity.ts'
 
 /** `passphrase` encrypts the backup. `options.unlock` is the passphrase of the stored identity. */
@@ -38,7 +37,7 @@ export async function exportBackup(
   )
 
   const text = await makeBackup(cryptography, secrets.root, passphrase)
-  wipe(secrets)
+  wipeSecrets(secrets)
 
   return text
 }
@@ -98,7 +97,7 @@ export async function importBackup(
 
     return peerIdText(id)
   } finally {
-    wipe(secrets)
+    wipeSecrets(secrets)
     database.close()
   }
 }

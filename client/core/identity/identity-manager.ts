@@ -1,4 +1,4 @@
-// Opens persistent identities for `connect()`, signs them out, and manages those on a device.
+// Opens persistent identities for `connect()`, and lists, exports and deletes those on a device.
 //
 // The *root* is the secret seed from which an identity's keys are derived. It is random, or comes
 // from the application's `secret()`. A key that the edge has refused is marked as *outdated*, and
@@ -7,20 +7,19 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
-import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { newSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
-import type { Identities, IdentitySecret, PersistentIdentity, SignOutOptions } from '../api.ts'
-import { checkOptions } from '../base/options.ts'
+import { newSecrets, wipeSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
+import type { Identities, IdentitySecret, PersistentIdentity } from '../api.ts'
 import type { IdentityChoice } from '../base/types.ts'
-import { announce, signedOutError, watchEnd } from './announcements.ts'
+import { announceDeletion, watchEnd } from './announcements.ts'
 import { checkIdentityChoice, checkName } from './argument-checks.ts'
 import type { Database, Device, StoredIdentity } from './database.ts'
-import type { IdentityLifecycle, ManagedClient, OpenIdentity } from './identity.ts'
+import type { IdentityLifecycle, OpenIdentity } from './identity.ts'
 import { exportBackup, importBackup } from './identity-backup.ts'
-import { FORMER_PREFIX, OUTDATED_PREFIX, storageOfKey } from './identity-lifecycle.ts'
-import { exchangeRoot, replace, SECRET_LOCK, successors } from './identity-replacement.ts'
+import { exchangeRoot, isSuccessor, replace, SECRET_LOCK } from './identity-replacement.ts'
 import { rootFromSecret } from './identity-secret.ts'
+import { FORMER_PREFIX, isOutdated, storeOutdatedMark } from './key-storage.ts'
+import { signOut } from './sign-out.ts'
 import {
   deriveKeys,
   type IdentityLocation,
@@ -31,24 +30,20 @@ import {
   storeIdentity,
   type UnlockedIdentity,
   unlock,
-  wipe,
   withUnlocked,
 } from './stored-identity.ts'
-import { attemptAtEdge, waitUntilSent } from './unsent-work.ts'
 
 /**
  * Opens an identity for connect(). Creates it if this name is new, and derives it again if the edge
  * has refused its key.
  */
 export async function openPersistentIdentity(
-  choice: IdentityChoice,
+  choice: IdentityChoice | OpenIdentity,
   signal = new AbortController().signal,
   device?: Device,
 ): Promise<OpenIdentity> {
-  // While an identity is being replaced (identity-replacement.ts), a second client connects with
-  // the new one before it is stored. `choice` is then that open identity rather than a name.
-  if (successors.has(choice as object)) {
-    return choice as unknown as OpenIdentity
+  if (isSuccessor(choice)) {
+    return choice
   }
 
   const { name, passphrase, secret, directory } = checkIdentityChoice('connect: identity', choice)
@@ -56,11 +51,13 @@ export async function openPersistentIdentity(
   const database = await location.device.open(name)
 
   try {
-    const unlocked = await unlockOrCreate(location, database, secret, signal)
+    const unlocked = secret
+      ? await unlockOrDerive(location, database, secret, signal)
+      : await unlockOrGenerate(location, database)
     const { id, secrets, storage } = unlocked
     const formerRoots = await readRoots(storage, FORMER_PREFIX)
     const opened = await deriveKeys(location, unlocked, formerRoots)
-    wipe(secrets)
+    wipeSecrets(secrets)
 
     // `ended` resolves if the identity is replaced or deleted, for example by another tab.
     const { ended, stop } = watchEnd(location.device, database, name, id)
@@ -73,7 +70,7 @@ export async function openPersistentIdentity(
       const isKeyRefused =
         error?.reason === 'identity-replaced' || error?.code === 'identity-conflict'
       if (isKeyRefused) {
-        await storage.commit(new Map([[OUTDATED_PREFIX + id, NO_BYTES]])).catch(() => {})
+        await storeOutdatedMark(storage, id).catch(() => {})
       }
 
       await storage.close()
@@ -81,7 +78,8 @@ export async function openPersistentIdentity(
 
     const lifecycle: IdentityLifecycle = {
       ended,
-      signOut: (client, options) => signOut(location, client, { stop, release }, options),
+      signOut: (client, options) =>
+        signOut(location, client, { stopWatching: stop, release }, options),
       replace: (...args) => replace(location, id, ...args),
     }
 
@@ -94,11 +92,27 @@ export async function openPersistentIdentity(
   }
 }
 
-/** Unlocks the stored identity. First creates it if it is missing, or renews an outdated key. */
-async function unlockOrCreate(
+/** Unlocks the stored identity, or creates one with a random root. */
+async function unlockOrGenerate(
   location: IdentityLocation,
   database: Database,
-  secret: IdentitySecret | undefined,
+): Promise<UnlockedIdentity> {
+  const stored = await database.identity()
+  if (stored !== undefined) {
+    return unlock(location, database, stored)
+  }
+
+  await storeIdentity(location, database, newSecrets(location.cryptography.suite.random))
+
+  // Read the identity back, because another tab may have stored its own first.
+  return unlock(location, database, await database.identity())
+}
+
+/** Unlocks the stored identity. If it is missing or outdated, first derives it from `secret`. */
+async function unlockOrDerive(
+  location: IdentityLocation,
+  database: Database,
+  secret: IdentitySecret,
   signal: AbortSignal,
 ): Promise<UnlockedIdentity> {
   const { suite } = location.cryptography
@@ -107,38 +121,30 @@ async function unlockOrCreate(
     return stored && unlock(location, database, stored)
   }
 
-  // Without `secret`, an outdated key cannot be derived again, so it is used as it is.
-  const needsRenewal = async ({ id, storage }: UnlockedIdentity) =>
-    secret && (await storage.get(OUTDATED_PREFIX + id))
-
-  let unlocked = await unlockStored()
-  if (unlocked && !(await needsRenewal(unlocked))) {
-    return unlocked
+  const beforeLock = await unlockStored()
+  if (beforeLock && !(await isOutdated(beforeLock.storage, beforeLock.id))) {
+    return beforeLock
   }
 
   // Tabs that start at the same time take turns, so that only the first one calls `secret()`, which
-  // may prompt the user.
-  const releaseLock = secret && (await database.lock(SECRET_LOCK, { signal }))
+  // may prompt the user. The others then find its result.
+  const releaseLock = await database.lock(SECRET_LOCK, { signal })
   try {
-    // Another tab may have done the work while we waited for the lock.
-    unlocked = await unlockStored()
-    if (unlocked && !(await needsRenewal(unlocked))) {
-      return unlocked
+    const existing = await unlockStored()
+    if (existing && !(await isOutdated(existing.storage, existing.id))) {
+      return existing
     }
 
-    const root = secret ? await orAborted(rootFromSecret(suite.hash, secret), signal) : undefined
-    // If `unlocked` is set here, the stored identity has an outdated key, which we replace.
-    // Otherwise this is a new identity.
-    if (unlocked && root) {
-      await exchangeRoot(location, database, unlocked, root)
+    const root = await orAborted(rootFromSecret(suite.hash, secret), signal)
+    if (existing) {
+      await exchangeRoot(location, database, existing, root)
     } else {
       await storeIdentity(location, database, newSecrets(suite.random, root))
     }
 
-    // Read the identity back, because another tab may have stored its own first.
     return await unlock(location, database, await database.identity())
   } finally {
-    releaseLock?.()
+    releaseLock()
   }
 }
 
@@ -160,53 +166,7 @@ export async function markOutdated(options: {
     return
   }
 
-  await withUnlocked(location, ({ storage }) =>
-    storage.commit(new Map([[OUTDATED_PREFIX + storedId, NO_BYTES]])),
-  )
-}
-
-/**
- * Signs out: waits for unsent work, removes this device at the edge, deletes the identity, and
- * closes the client. Closing comes last, because an application may leave the page as soon as the
- * client has closed.
- */
-async function signOut(
-  location: IdentityLocation,
-  client: ManagedClient,
-  opened: { stop(): void; release(): Promise<void> },
-  options: SignOutOptions = {},
-): Promise<void> {
-  checkOptions('signOut', options, ['discardUnsent', 'timeoutMs'])
-
-  const { device, name } = location
-  const keepsUnsent = options.discardUnsent !== true
-  if (keepsUnsent && (await readIdentity(device, name)) !== undefined) {
-    await withUnlocked(location, async ({ id, storage }) => {
-      const hasFormer = (await storage.list(FORMER_PREFIX)).length > 0
-      const keyStorage = await storageOfKey(storage, id, hasFormer)
-      await waitUntilSent(client, keyStorage, options.timeoutMs)
-    })
-  }
-
-  const leave = async () => {
-    // `announce` closes the clients in other tabs, and `stop` keeps it from closing ours. This must
-    // precede the removal at the edge, which would close them with `device-removed` instead.
-    opened.stop()
-    announce(device, name)
-    await attemptAtEdge(client.features?.extensions.leave?.())
-  }
-
-  // If the client has a login (the option `auth`), the login runs `leave` just before it ends,
-  // because the request to the edge still needs a token.
-  await (client.parts.login?.signOut(leave) ?? leave())
-
-  try {
-    await opened.release()
-    await device.erase(name)
-    announce(device, name)
-  } finally {
-    await client.close(signedOutError())
-  }
+  await withUnlocked(location, ({ storage }) => storeOutdatedMark(storage, storedId))
 }
 
 // ---- the API `identities` -----------------------------------------------------------------------
@@ -248,9 +208,9 @@ async function forget(directory: string | undefined, name: string): Promise<void
 
   // We tell the identity's open clients first, or they would think that the browser had evicted
   // their storage. The second announcement reaches any that have opened in between.
-  announce(device, name)
+  announceDeletion(device, name)
   await device.erase(name)
-  announce(device, name)
+  announceDeletion(device, name)
 }
 
 function describeIdentity(

@@ -8,17 +8,17 @@ import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import type { IdentitySecret } from '../api.ts'
-import { announce, replacedError } from './announcements.ts'
+import { announceNewId, replacedError } from './announcements.ts'
 import type { Database, StoredIdentity } from './database.ts'
 import type { OpenIdentity } from './identity.ts'
+import { rootFromSecret } from './identity-secret.ts'
 import {
   ATTEMPTED_PREFIX,
   FIRST_PREFIX,
   FORMER_PREFIX,
   leftoverDeletions,
   OUTDATED_PREFIX,
-} from './identity-lifecycle.ts'
-import { rootFromSecret } from './identity-secret.ts'
+} from './key-storage.ts'
 import type { Storage } from './storage.ts'
 import {
   deriveKeys,
@@ -32,11 +32,16 @@ import {
 /** The tab that holds this lock may call `secret()`, and change the identity's root. */
 export const SECRET_LOCK = 'secret'
 
+/** The new identities that `replace` has opened, but not stored yet. */
+const successors = new WeakSet<object>()
+
 /**
- * The new identities that `replace` has opened, but not stored yet. `connect()` accepts these
- * objects as its `identity`, and uses them as they are.
+ * During a replacement, a second client connects with the new identity before that is stored. This
+ * recognizes such an identity, which `connect()` receives in place of a name.
  */
-export const successors = new WeakSet<object>()
+export function isSuccessor(choice: unknown): choice is OpenIdentity {
+  return successors.has(choice as object)
+}
 
 /**
  * Makes `root` the identity's root seed, and keeps the old one as a former root.
@@ -55,8 +60,8 @@ export async function exchangeRoot(
   root: Uint8Array,
   { isAccepted = false } = {},
 ): Promise<void> {
-  const peer = await identityFromRoot(location.cryptography.suite, root)
-  const id = peerIdText(peer.id)
+  const signer = await identityFromRoot(location.cryptography.suite, root)
+  const id = peerIdText(signer.id)
   if (id === old.id) {
     // The key is the same as before. We only delete the *outdated* mark, which was stored when an
     // edge refused the key, and which makes `connect()` call `secret()` again.
@@ -89,7 +94,7 @@ export async function exchangeRoot(
   await storeIdentity(location, database, secrets, { overwrites: true })
 
   // Clients that still use the old key, in any tab, close when they hear this.
-  announce(location.device, location.name, id)
+  announceNewId(location.device, location.name, id)
 }
 
 /**
@@ -124,7 +129,7 @@ export function replace<Result>(
     }
 
     const secrets = { ...old.secrets, root, isOriginal: false }
-    const peer = await identityFromRoot(location.cryptography.suite, root)
+    const signer = await identityFromRoot(location.cryptography.suite, root)
 
     // Documents may have moved to an abandoned identity. We store its root too, so that the new
     // identity can reach them.
@@ -134,7 +139,7 @@ export function replace<Result>(
 
     const attemptedRoots = await readRoots(storage, ATTEMPTED_PREFIX)
     const earlierRoots = [...usedRoots, ...attemptedRoots]
-    const keys = await deriveKeys(location, { storage, secrets, peer }, earlierRoots)
+    const keys = await deriveKeys(location, { storage, secrets, signer }, earlierRoots)
 
     // Store the new root before any document moves to it, in case we are interrupted.
     await storage.commit(new Map([[ATTEMPTED_PREFIX + keys.identity.id, root]]))

@@ -13,7 +13,7 @@ import { mayBeNative, nativeSuite, type Supports } from '../../../protocol/core/
 import {
   deriveSessionId,
   identityFromSeed,
-  type Identity as Peer,
+  type Identity as Signer,
 } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/join-request.ts'
@@ -146,14 +146,14 @@ export interface ManagedClient {
 /** Returns an ephemeral identity, which lasts as long as the client. */
 export async function newIdentity(suite: Suite): Promise<Omit<OpenIdentity, 'storage'>> {
   const seed = suite.random(SIZES.signatureSeed)
-  const peer = await identityFromSeed(suite, seed, 'ephemeral')
+  const signer = await identityFromSeed(suite, seed, 'ephemeral')
   seed.fill(0)
 
-  return { identity: await withSession(suite, peer), release: async () => {} }
+  return { identity: await withSession(suite, signer), release: async () => {} }
 }
 
 /** Gives a key a new random session, which makes it the identity of one endpoint. */
-export async function withSession(suite: Suite, { key, id }: Peer): Promise<Identity> {
+export async function withSession(suite: Suite, { key, id }: Signer): Promise<Identity> {
   const sessionSecret = suite.random(SESSION_BYTES)
   const session = await deriveSessionId(suite.hash, id, sessionSecret)
   return {

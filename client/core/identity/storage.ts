@@ -102,6 +102,17 @@ export function storageBelow(storage: Storage, folder: string, unscopedKeys?: Re
   }
 }
 
+/** Returns the folder in which a feature stores its data for one network. */
+export function storageOfFeature(storage: Storage, feature: string, network: string): Storage {
+  return storageBelow(storage, `${feature}/${network}/`)
+}
+
+/**
+ * The feature `users` stores this key when the device has been removed from its user's account. The
+ * core reads it too, so that it shows no stored data on such a device.
+ */
+export const DEVICE_REMOVED_KEY = 'removed'
+
 /**
  * Runs `work` while holding the lock `name`, which excludes the other tabs and processes of this
  * identity.

@@ -10,7 +10,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type IdentityReason, identityError } from '../../../protocol/core/base/identity-errors.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { Identity as Peer } from '../../../protocol/core/identity/keys.ts'
+import type { Identity as Signer } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { FEATURE_KEY_LABEL, identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import {
@@ -18,6 +18,7 @@ import {
   openSecrets,
   type Secrets,
   sealSecrets,
+  wipeSecrets,
 } from '../../../protocol/core/identity/storage/identity-record.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import { requireSubtle } from '../base/platform.ts'
@@ -26,8 +27,8 @@ import type { Database, Device, StoredIdentity } from './database.ts'
 import { withDeviceSession } from './device-session.ts'
 import { encryptedStorage } from './encrypted-storage.ts'
 import { type Identity, openSuite, withSession } from './identity.ts'
-import { storageOfKey } from './identity-lifecycle.ts'
 import { browserDevice } from './indexeddb.ts'
+import { storageAfterReplacement } from './key-storage.ts'
 import { PassStore } from './pass-store.ts'
 import { nodeDevice } from './sqlite.ts'
 import type { Storage } from './storage.ts'
@@ -45,7 +46,7 @@ export interface UnlockedIdentity {
   readonly id: PeerId
   readonly secrets: Secrets
   /** The signing key, which is slow to derive where WebCrypto lacks ML-DSA. */
-  readonly peer: Peer
+  readonly signer: Signer
   /** The identity's whole storage. Each root that has replaced the first has a folder in it. */
   readonly storage: Storage & { close(): Promise<void> }
 }
@@ -60,9 +61,9 @@ export async function unlock(
   database: Database,
   stored: StoredIdentity | 'damaged' | undefined,
 ): Promise<UnlockedIdentity> {
-  const { secrets, peer } = await decryptSecrets(location, stored)
-  const storage = await encryptedStorage(location.cryptography, secrets.store, database)
-  return { id: peerIdText(peer.id), secrets, peer, storage }
+  const { secrets, signer } = await decryptSecrets(location, stored)
+  const storage = await encryptedStorage(location.cryptography, secrets.storageKey, database)
+  return { id: peerIdText(signer.id), secrets, signer, storage }
 }
 
 /**
@@ -81,7 +82,7 @@ export async function withUnlocked<Result>(
     return await work(unlocked, database)
   } finally {
     if (unlocked) {
-      wipe(unlocked.secrets)
+      wipeSecrets(unlocked.secrets)
     }
 
     // Closing the storage also closes the database below it.
@@ -100,7 +101,7 @@ export async function readRoots(storage: Storage, folder: string): Promise<Uint8
  */
 export async function deriveKeys(
   { cryptography: { suite } }: IdentityLocation,
-  { storage, secrets, peer }: Omit<UnlockedIdentity, 'id'>,
+  { storage, secrets, signer }: Omit<UnlockedIdentity, 'id'>,
   formerRoots: Uint8Array[],
 ) {
   // Features derive their own keys from the feature key, so that they never see the root.
@@ -109,18 +110,19 @@ export async function deriveKeys(
     featureKey: await suite.hash.hmac(root, FEATURE_KEY_LABEL),
   })
 
-  const current = await withDeviceSession(suite, peer, secrets.isOriginal, storage)
+  const current = await withDeviceSession(suite, signer, secrets.isOriginal, storage)
   const identity = await withFeatureKey(current, secrets.root)
 
   const former = await Promise.all(
     formerRoots.map(async (root) => {
-      const formerPeer = await identityFromRoot(suite, root)
-      return withFeatureKey(await withSession(suite, formerPeer), root)
+      const formerSigner = await identityFromRoot(suite, root)
+      return withFeatureKey(await withSession(suite, formerSigner), root)
     }),
   )
 
-  const hasFormer = formerRoots.length > 0
-  const keyStorage = await storageOfKey(storage, identity.id, hasFormer)
+  const keyStorage =
+    formerRoots.length === 0 ? storage : await storageAfterReplacement(storage, identity.id)
+
   return {
     identity,
     former: former.filter(({ id }) => id !== identity.id),
@@ -208,7 +210,7 @@ const OPEN_PROBLEMS: Readonly<Record<OpenProblem, ProblemDescription>> = {
 export async function decryptSecrets(
   { device, cryptography, name, passphrase }: IdentityLocation,
   stored: StoredIdentity | 'damaged' | undefined,
-): Promise<Pick<UnlockedIdentity, 'secrets' | 'peer'>> {
+): Promise<Pick<UnlockedIdentity, 'secrets' | 'signer'>> {
   const openError = (problem: OpenProblem, detail = '') => {
     const { reason, text } = OPEN_PROBLEMS[problem]
     return identityError(reason, `the identity '${name}' ${device.where} ${text}${detail}`)
@@ -231,19 +233,14 @@ export async function decryptSecrets(
     throw openError(secrets, isPassphraseNeedless ? '; it has none' : '')
   }
 
-  const peer = await identityFromRoot(cryptography.suite, secrets.root)
-  if (!equalBytes(peer.id, id)) {
+  const signer = await identityFromRoot(cryptography.suite, secrets.root)
+  if (!equalBytes(signer.id, id)) {
     throw openError('damaged')
   }
 
-  return { secrets, peer }
+  return { secrets, signer }
 }
 
 export function notFoundError(device: Device, name: string): WaypostError {
   return identityError('identity-unknown', `there is no identity '${name}' ${device.where}`)
-}
-
-export function wipe(secrets: Secrets): void {
-  secrets.root.fill(0)
-  secrets.store.fill(0)
 }

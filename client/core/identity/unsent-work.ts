@@ -5,7 +5,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { nowMs } from '../base/clock.ts'
 import type { ManagedClient } from './identity.ts'
-import { type Storage, storageBelow } from './storage.ts'
+import { type Storage, storageOfFeature } from './storage.ts'
 
 /**
  * The default for how long `signOut()` waits for unsent work. An open document sends its edits
@@ -33,8 +33,7 @@ export async function waitUntilSent(
   timeoutMs = SIGN_OUT_TIMEOUT_MS,
 ): Promise<void> {
   const hooks = client.features?.extensions
-  const getStorage = (feature: string) =>
-    storageBelow(storage, `${feature}/${client.parts.network}/`)
+  const getStorage = (feature: string) => storageOfFeature(storage, feature, client.parts.network)
 
   // If this page has the mail feature, it describes the unsent mail. Otherwise, another page of the
   // site may have left some. We cannot tell which of those messages were sent, so we count every

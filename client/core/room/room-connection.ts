@@ -260,7 +260,7 @@ export class RoomConnection implements Relay {
       case 'drop':
         return this.listener.dropped(effect.reason)
       case 'blocked':
-        this.#socket.cause = banError(effect.retryAfterMs)
+        this.#socket.setBan(banError(effect.retryAfterMs))
         return
       case 'ended':
         this.#runner.stop()

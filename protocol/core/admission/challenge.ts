@@ -14,6 +14,7 @@
 // the difficulty and the number of the puzzles in its proof of work.
 
 import { equalBytes, Reader, Writer } from '../base/bytes.ts'
+import { fromBase64url } from '../base/encoding.ts'
 import { equalMacs } from '../crypto/equal-macs.ts'
 import type { Hash } from '../crypto/suite.ts'
 import { acceptedKeys, type EdgeKeys, type KeyRing, mac } from './keys.ts'
@@ -127,6 +128,12 @@ export function readChallenge(bytes: Uint8Array): Challenge | undefined {
   }
 
   return { bytes, timeMs: timeS * 1_000, scope, bits }
+}
+
+/** Like `readChallenge`, for the base64url in which the edge sends a challenge. */
+export function challengeFromText(text: string): Challenge | undefined {
+  const bytes = fromBase64url(text)
+  return bytes && readChallenge(bytes)
 }
 
 /**

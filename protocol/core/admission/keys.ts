@@ -9,15 +9,12 @@ import { DAY_MS } from '../base/units.ts'
 import { CHALLENGE_KEY_LABEL, EDGE_SECRET_LABEL, PASS_KEY_LABEL } from '../crypto/contexts.ts'
 import { type Hash, SIZES } from '../crypto/suite.ts'
 
-/** Minimum length of a secret, so that it cannot be guessed. Each character is at least a byte. */
-export const SECRET_BYTES_MIN = 32
+/** Minimum length of a secret in characters, so that it cannot be guessed. */
+export const SECRET_LENGTH_MIN = 32
 export const MAC_BYTES = 16
 
-/**
- * A challenge is valid for ten minutes, so at most two daily keys are in use. The extra entries are
- * for tests that change the clock.
- */
-const DAILY_KEYS_MAX = 4
+/** A challenge is valid for ten minutes, so only today's and yesterday's keys are in use. */
+const DAILY_KEYS_MAX = 2
 
 export interface EdgeKeys {
   readonly pass: Uint8Array
@@ -34,18 +31,24 @@ export interface KeyRing {
 }
 
 /**
- * Returns the secret's bytes, or undefined if it is too short. Any text will do, because the secret
- * is only hashed.
+ * Converts the value of the setting `name` to a secret. Any text will do if it is long enough,
+ * because it is only hashed. The error omits the value, which may be a part of a real secret.
  */
-export function parseSecret(text: string): Uint8Array | undefined {
-  return text.length < SECRET_BYTES_MIN ? undefined : utf8(text)
-}
-
-export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys> {
-  if (secret.length < SECRET_BYTES_MIN) {
-    throw new RangeError(`the edge's secret must have at least ${SECRET_BYTES_MIN} bytes`)
+export function secretBytes(name: string, text: string): Uint8Array {
+  if (text.length < SECRET_LENGTH_MIN) {
+    throw new RangeError(`${name} must have at least ${SECRET_LENGTH_MIN} characters`)
   }
 
+  return utf8(text)
+}
+
+/** Like `secretBytes`, for a setting that may be missing or empty. */
+export function optionalSecret(name: string, text: string | undefined): Uint8Array | undefined {
+  return text ? secretBytes(name, text) : undefined
+}
+
+/** `secret` comes from `secretBytes`. */
+export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys> {
   const root = await hash.extract(EDGE_SECRET_LABEL, secret)
 
   // Cache values rather than promises. In a Worker, a promise created by one request may never
@@ -67,23 +70,6 @@ export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys
       return key
     },
   }
-}
-
-/**
- * Throws a RangeError if the secret is too short. The error names the setting but omits its value,
- * which may be a part of a real secret.
- */
-export function secretBytes(name: string, text: string): Uint8Array {
-  const bytes = parseSecret(text)
-  if (bytes === undefined) {
-    throw new RangeError(`${name} must have at least ${SECRET_BYTES_MIN} characters`)
-  }
-
-  return bytes
-}
-
-export function optionalSecret(name: string, text: string | undefined): Uint8Array | undefined {
-  return text ? secretBytes(name, text) : undefined
 }
 
 /** Returns the keys with which a MAC may have been made, newest first. */

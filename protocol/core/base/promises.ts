@@ -96,6 +96,20 @@ export interface Lazy<Value> {
 }
 
 /**
+ * Lets concurrent callers share one call of `load` for each key. Its promise is in `pending` until
+ * it settles, so a later caller starts afresh.
+ */
+export function sharePending<Key, Value>(
+  pending: Map<Key, Promise<Value>>,
+  key: Key,
+  load: () => Promise<Value>,
+): Promise<Value> {
+  const promise = pending.get(key) ?? load().finally(() => pending.delete(key))
+  pending.set(key, promise)
+  return promise
+}
+
+/**
  * Runs asynchronous tasks one at a time, in the order in which they were added.
  *
  * A task's failure belongs to its caller: it rejects the promise that `run()` returned, and the

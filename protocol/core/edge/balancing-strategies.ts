@@ -98,7 +98,7 @@ function roundRobin(): Strategy {
 /** A target that has not been measured counts as fast, so that it is tried soon. */
 function weightedResponseTime(random: Random): Strategy {
   return (targets) =>
-    draw(targets, random, ({ latencyMs = 1, weight }) => weight / Math.max(1, latencyMs))
+    pickWeighted(targets, random, ({ latencyMs = 1, weight }) => weight / Math.max(1, latencyMs))
 }
 
 function geographic(targets: readonly Target[], caller: Caller): number {
@@ -140,7 +140,7 @@ export function cheapestHealthy(
 }
 
 /** Returns a random index. A target with twice the share is twice as likely. */
-export function draw(
+export function pickWeighted(
   targets: readonly Target[],
   random: Random,
   getShare: (target: Target) => number,

@@ -5,6 +5,12 @@
 // A *pass* is the short-lived ticket that the edge requires for a socket. A *refusal* is the edge's
 // reason for closing a socket, which it sends as the close code.
 //
+//   idle → admitting → connecting → joined     `admitting` waits for a pass
+//              ↑            ↓          ↓
+//              └──────── waiting ←─────┘        `waiting` is the backoff after any failure
+//
+// A permanent refusal, or `close`, leads from any of these states to `ended`.
+//
 // Only the newest socket counts, and events from older ones are ignored. Whatever the edge has
 // sent, calling `wake` at `wakeAtMs` always changes the state, so the machine cannot enter a busy
 // loop.
@@ -55,10 +61,8 @@ export const PASS_RENEWAL_RETRY_MS = 60_000
  */
 export const PASS_REFUSALS_MAX = 2
 
-/** Refusals that are permanent, so the machine does not retry. */
+/** Refusals that are always permanent, so the machine does not retry. */
 const PERMANENT_REFUSALS: readonly (RefusalCode | undefined)[] = [
-  'superseded',
-  'room-full',
   'version-mismatch',
   'blacklisted',
   'forbidden',
@@ -162,7 +166,7 @@ export class ReconnectingSocket {
         }
         return input.isPermanent ? this.#end('no-pass') : this.#scheduleRetry(nowMs)
 
-      // The client has just abandoned another socket to the same object, which may yet connect.
+      // The client has just abandoned another socket to the same room, which may yet connect.
       case 'preceded':
         this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
         return
@@ -330,13 +334,7 @@ export class ReconnectingSocket {
       this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
     }
 
-    // `superseded` usually means that this session has connected elsewhere. But it may have been
-    // our own abandoned attempt that arrived late, and then we should reconnect.
-    const isLateAttempt = refusal === 'superseded' && nowMs < this.#lateAttemptUntilMs
-
-    // Others may have taken our place while we were disconnected, so we wait for a free one.
-    const isWaitingForPlace = refusal === 'room-full' && this.#hasEverJoined
-    if (PERMANENT_REFUSALS.includes(refusal) && !isLateAttempt && !isWaitingForPlace) {
+    if (this.#isPermanent(refusal, nowMs)) {
       return this.#end(refusal as SocketEnd)
     }
 
@@ -361,6 +359,21 @@ export class ReconnectingSocket {
     // browser did, probably because the page is navigating away. We give it time to do so.
     const mayBeNavigating = code === CLOSE_NORMAL
     this.#scheduleRetry(nowMs, mayBeNavigating ? NAVIGATION_WAIT_MS : 0)
+  }
+
+  #isPermanent(refusal: RefusalCode | undefined, nowMs: number): boolean {
+    // This usually means that the session has connected elsewhere. But it may have been our own
+    // abandoned attempt that arrived late, and then we should reconnect.
+    if (refusal === 'superseded') {
+      return nowMs >= this.#lateAttemptUntilMs
+    }
+
+    // Others may have taken our place while we were disconnected, so we wait for a free one.
+    if (refusal === 'room-full') {
+      return !this.#hasEverJoined
+    }
+
+    return PERMANENT_REFUSALS.includes(refusal)
   }
 
   #onPassRefused(challenge: string | undefined, nowMs: number): void {

@@ -84,14 +84,14 @@ describe('a table of rate limit buckets', () => {
     const buckets = new BucketTable(10)
     let low = 0
 
-    while (buckets.take('a', rate, NOW, 0.5).ok) {
+    while (buckets.take('a', rate, NOW, { share: 0.5 }).ok) {
       low++
     }
 
     expect(low).toBe(10)
     let critical = 0
 
-    while (buckets.take('a', rate, NOW, 1).ok) {
+    while (buckets.take('a', rate, NOW, { share: 1 }).ok) {
       critical++
     }
 
@@ -108,7 +108,7 @@ describe('a table of rate limit buckets', () => {
     }
 
     expect([used(NOW), used(NOW + 100), used(NOW + 9_999)]).toEqual([0.25, 0.2, 0])
-    buckets.take('b', rate, NOW, 1, 40)
+    buckets.take('b', rate, NOW, { cost: 40 })
     expect(buckets.usedFraction('b', rate, NOW)).toBe(1)
   })
 

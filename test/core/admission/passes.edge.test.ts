@@ -4,7 +4,7 @@
 import { env } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import { makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
-import { edgeKeys, parseSecret } from '../../../protocol/core/admission/keys.ts'
+import { edgeKeys, secretBytes } from '../../../protocol/core/admission/keys.ts'
 import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
 import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
@@ -147,7 +147,7 @@ describe('POST /v1/passes', () => {
       freezeClock()
       const keys = await edgeKeys(
         hash,
-        parseSecret((env as { PASS_SECRET?: string }).PASS_SECRET ?? '') as Uint8Array,
+        secretBytes('PASS_SECRET', (env as { PASS_SECRET?: string }).PASS_SECRET ?? ''),
       )
       const terms = { scope: SCOPE.pass, resource: await hashAudience(hash, ORIGIN, 'demo') }
       const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
@@ -218,8 +218,8 @@ describe('PASS_SECRET', () => {
 
   it('can be rotated while clients stay connected and requests are in progress', async () => {
     const ringOf = async (current: string, previous: string) => ({
-      current: await edgeKeys(hash, parseSecret(current) as Uint8Array),
-      previous: await edgeKeys(hash, parseSecret(previous) as Uint8Array),
+      current: await edgeKeys(hash, secretBytes('PASS_SECRET', current)),
+      previous: await edgeKeys(hash, secretBytes('PASS_SECRET', previous)),
     })
     const before = { PASS_SECRET: first }
     const after = { PASS_SECRET: second, PASS_SECRET_PREVIOUS: first }

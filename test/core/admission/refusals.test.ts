@@ -7,7 +7,7 @@ import {
   makeChallenge,
   readChallenge,
 } from '../../../protocol/core/admission/challenge.ts'
-import { edgeKeys, parseSecret } from '../../../protocol/core/admission/keys.ts'
+import { secretBytes } from '../../../protocol/core/admission/keys.ts'
 import { SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { checkPass, mintPass } from '../../../protocol/core/admission/pass.ts'
 import { hashAudience } from '../../../protocol/core/admission/pass-request.ts'
@@ -314,16 +314,15 @@ describe('a public key', () => {
 })
 
 describe('a secret', () => {
-  it('is any text of at least 32 characters', async () => {
+  it('is any text of at least 32 characters', () => {
     for (const valid of [
       'A'.repeat(32),
       `${'A+/'.repeat(14)}A=`,
       'a long phrase with spaces and an é',
     ]) {
-      expect(parseSecret(valid)).toEqual(new TextEncoder().encode(valid))
+      expect(secretBytes('PASS_SECRET', valid)).toEqual(new TextEncoder().encode(valid))
     }
 
-    expect(parseSecret('A'.repeat(31))).toBeUndefined()
-    await expect(edgeKeys(hash, new Uint8Array(31))).rejects.toThrow(RangeError)
+    expect(() => secretBytes('PASS_SECRET', 'A'.repeat(31))).toThrow(RangeError)
   })
 })

@@ -52,7 +52,7 @@ it.each([
     return socket as unknown as WebSocket
   })
 
-  await Promise.all([diagnose(edge, false, true), pass(10_000)])
+  await Promise.all([diagnose(edge, 'unanswered'), pass(10_000)])
   expect(edge.tunnel ? 'http' : 'websocket').toBe(transport)
 })
 
@@ -67,7 +67,7 @@ it.each([
 ])('keeps trying if another server answers with %i %s', async (status, body) => {
   vi.stubGlobal('fetch', async () => new Response(body, { status }))
   const edge = newEdge()
-  await diagnose(edge, false, true)
+  await diagnose(edge, 'unanswered')
 
   expect(edge.problem?.message).toContain('is not a Waypost edge')
   await expect(edge.pass({ room: 'lobby' })).resolves.toBeTypeOf('string')

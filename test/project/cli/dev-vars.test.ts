@@ -15,7 +15,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { CommandError } from '../../../cli/command-error.ts'
 import { DEV_VARS, ensureDevVars, refuseAccidentalOpening } from '../../../cli/dev-vars.ts'
-import { parseSecret } from '../../../protocol/core/admission/keys.ts'
+import { secretBytes } from '../../../protocol/core/admission/keys.ts'
 import { findSettingProblems } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { SETTINGS } from '../../../scripts/wrangler-vars.ts'
 import { read } from '../repository/repository-files.ts'
@@ -23,7 +23,8 @@ import { read } from '../repository/repository-files.ts'
 let folder = ''
 const path = () => join(folder, DEV_VARS)
 const text = () => readFileSync(path(), 'utf8')
-const secretIn = (lines: string) => parseSecret(/^PASS_SECRET=(.*)$/m.exec(lines)?.[1] ?? '')
+const secretIn = (lines: string) =>
+  secretBytes('PASS_SECRET', /^PASS_SECRET=(.*)$/m.exec(lines)?.[1] ?? '')
 const expectPrivate = () => {
   if (process.platform !== 'win32') {
     expect(statSync(path()).mode & 0o777).toBe(0o600)

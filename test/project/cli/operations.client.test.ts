@@ -6,7 +6,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { parseSecret } from '../../../protocol/core/admission/keys.ts'
+import { secretBytes } from '../../../protocol/core/admission/keys.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { root } from '../../../scripts/paths.ts'
 import { ADMIN_TOKEN, CLI } from '../../support/cli.ts'
@@ -103,7 +103,9 @@ it('generates valid secrets with the documented commands, and reports that a loc
   expect(makers).toHaveLength(2)
 
   for (const command of makers) {
-    expect(parseSecret((await run(command.replace(/\| npx .*/, ''))).trim())).toBeDefined()
+    expect(
+      secretBytes('PASS_SECRET', (await run(command.replace(/\| npx .*/, ''))).trim()),
+    ).toBeDefined()
   }
 
   // Only objects with data can be restored. The first documented command stores a blacklist entry.

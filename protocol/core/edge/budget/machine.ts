@@ -25,7 +25,6 @@ import {
   DEPLOYMENT_BUDGET,
   PAYER_BUDGET,
   PAYER_SHARE_MIN,
-  PAYERS,
   RETENTION_DAYS_MAX,
   SHRINK_THRESHOLD,
   STORED_BYTES_MAX,
@@ -40,6 +39,7 @@ import {
   type ReserveState,
   resetReserve,
   unusedReserves,
+  withoutReserve,
 } from './reserves.ts'
 
 export { type Amount, type Cost, covers, NOTHING, plus } from './amount.ts'
@@ -92,34 +92,39 @@ export class Ledger {
   /**
    * Grants the cost if the budgets can cover it, and adds the requested advance if they can cover
    * both. An advance lets the caller pay for later writes without another draw. The host must store
-   * the state before it reports a grant.
+   * the state before it reports a grant. The payer may be marked with `withReserve`.
    */
   draw(markedPayer: number, cost: Cost, wantedAdvance: Amount, nowMs: number): Draw {
     this.#advanceDay(nowMs)
 
-    // Payers are numbered below `PAYERS`. If a write may use the reserve, the caller has added
-    // `PAYERS` to the number as a mark.
-    const payer = markedPayer % PAYERS
+    const payer = withoutReserve(markedPayer)
     const needed = plus(cost, LEDGER_ROW)
 
     const exhausted = this.#findExhaustedBudget(payer, needed)
-    if (exhausted !== undefined) {
-      if (!hasReserve(markedPayer)) {
-        return { exhausted }
-      }
-
-      // Try the payer's reserve, and then the extra one that the application's server can grant.
-      // Neither gives an advance.
-      const isGranted =
-        drawReserve(this.state, payer, needed, this.#scale) || drawCredit(this.state, payer, needed)
-      if (!isGranted) {
-        return { exhausted: `${exhausted}, and so is the reserve for recovering from a theft` }
-      }
-
-      this.#recordStored(needed.bytes, cost.retentionDays)
-      return { advance: NOTHING }
+    if (exhausted === undefined) {
+      const advance = this.#grant(payer, needed, wantedAdvance)
+      this.#recordStored(needed.bytes + advance.bytes, cost.retentionDays)
+      return { advance }
     }
 
+    if (!hasReserve(markedPayer)) {
+      return { exhausted }
+    }
+
+    // Try the payer's reserve, and then the extra one that the application's server can grant.
+    // Neither gives an advance.
+    const isGranted =
+      drawReserve(this.state, payer, needed, this.#scale) || drawCredit(this.state, payer, needed)
+    if (!isGranted) {
+      return { exhausted: `${exhausted}, and so is the reserve for recovering from a theft` }
+    }
+
+    this.#recordStored(needed.bytes, cost.retentionDays)
+    return { advance: NOTHING }
+  }
+
+  /** Charges the budgets, and returns the advance that they could afford on top of `needed`. */
+  #grant(payer: number, needed: Amount, wantedAdvance: Amount): Amount {
     const canAffordAdvance =
       this.#findExhaustedBudget(payer, plus(needed, wantedAdvance)) === undefined
     const advance = canAffordAdvance ? wantedAdvance : NOTHING
@@ -128,9 +133,8 @@ export class Ledger {
     const { state } = this
     state.total = plus(state.total, granted)
     state.payers.set(payer, plus(state.payers.get(payer) ?? NOTHING, granted))
-    this.#recordStored(granted.bytes, cost.retentionDays)
 
-    return { advance }
+    return advance
   }
 
   /** Resets a payer's reserve, or grants a credit. Returns true if the state has changed. */

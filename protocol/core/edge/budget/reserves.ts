@@ -45,7 +45,11 @@ const UNUSED_RESERVE: Reserve = { used: { rows: 0, bytes: 0 }, refills: [] }
  * the payer is passed to, without another parameter.
  */
 export function withReserve(payer: number | undefined): number | undefined {
-  return payer === undefined ? undefined : (payer % PAYERS) + PAYERS
+  return payer === undefined ? undefined : withoutReserve(payer) + PAYERS
+}
+
+export function withoutReserve(payer: number): number {
+  return payer % PAYERS
 }
 
 export function hasReserve(payer: number): boolean {

@@ -3,6 +3,13 @@
 
 import { FULL, type Rate, type TakeResult, take } from '../../base/token-bucket.ts'
 
+interface TakeOptions {
+  /** The number of tokens. Default: 1. */
+  readonly cost?: number
+  /** Limits the caller to this fraction of the burst, and leaves the rest for urgent requests. */
+  readonly share?: number
+}
+
 export class BucketTable {
   readonly #sizeMax: number
   /**
@@ -19,11 +26,13 @@ export class BucketTable {
     return this.#fullAtMs.size
   }
 
-  /**
-   * Takes `cost` tokens. `share` limits the caller to a fraction of the burst, which leaves the
-   * rest for more urgent requests.
-   */
-  take(name: string, { perSecond, burst }: Rate, nowMs: number, share = 1, cost = 1): TakeResult {
+  /** Takes tokens from the named bucket. If it has too few, says how long to wait for them. */
+  take(
+    name: string,
+    { perSecond, burst }: Rate,
+    nowMs: number,
+    { cost = 1, share = 1 }: TakeOptions = {},
+  ): TakeResult {
     const fullAtMs = this.#fullAtMs.get(name) ?? FULL
     const result = take(fullAtMs, { perSecond, burst: burst * share }, cost, nowMs)
     if (!result.ok) {
@@ -35,7 +44,7 @@ export class BucketTable {
     this.#fullAtMs.set(name, result.paidUntilMs)
 
     if (this.#fullAtMs.size > this.#sizeMax) {
-      this.#makeRoom(nowMs)
+      this.#evict(nowMs)
     }
 
     return result
@@ -46,7 +55,7 @@ export class BucketTable {
    * available.
    */
   takeOrWaitMs(name: string, rate: Rate, nowMs: number, share = 1): number {
-    const result = this.take(name, rate, nowMs, share)
+    const result = this.take(name, rate, nowMs, { share })
     return result.ok ? 0 : result.retryAfterMs
   }
 
@@ -67,7 +76,7 @@ export class BucketTable {
    * Evicts full buckets, which are indistinguishable from new ones. If that is not enough, evicts
    * the least recently used bucket.
    */
-  #makeRoom(nowMs: number): void {
+  #evict(nowMs: number): void {
     for (const [name, fullAtMs] of this.#fullAtMs) {
       if (fullAtMs <= nowMs) {
         this.#fullAtMs.delete(name)

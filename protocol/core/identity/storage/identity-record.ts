@@ -26,7 +26,7 @@ export interface Secrets {
   /** The seed from which the identity's signing keys are derived. */
   readonly root: Uint8Array
   /** The key that encrypts the identity's entries on this device. */
-  readonly store: Uint8Array
+  readonly storageKey: Uint8Array
   /**
    * True if the root was generated on this device. At most one device of an identity is the
    * original, and a derived identity has none.
@@ -43,8 +43,8 @@ export interface IdentityMetadata {
   readonly locked: boolean
 }
 
-const STORE_KEY_BYTES = 32
-const SECRETS_BYTES = ROOT_SEED_BYTES + STORE_KEY_BYTES + 1
+const STORAGE_KEY_BYTES = 32
+const SECRETS_BYTES = ROOT_SEED_BYTES + STORAGE_KEY_BYTES + 1
 
 /**
  * Creates the secrets of an identity on this device. Pass `root` if the identity already exists.
@@ -52,9 +52,15 @@ const SECRETS_BYTES = ROOT_SEED_BYTES + STORE_KEY_BYTES + 1
 export function newSecrets(random: (length: number) => Uint8Array, root?: Uint8Array): Secrets {
   return {
     root: root ?? random(ROOT_SEED_BYTES),
-    store: random(STORE_KEY_BYTES),
+    storageKey: random(STORAGE_KEY_BYTES),
     isOriginal: root === undefined,
   }
+}
+
+/** Overwrites the secrets, so that they do not stay in memory. */
+export function wipeSecrets({ root, storageKey }: Secrets): void {
+  root.fill(0)
+  storageKey.fill(0)
 }
 
 /** Returns the length of an identity's encrypted secrets. */
@@ -72,7 +78,7 @@ export async function sealSecrets(
 ): Promise<Uint8Array> {
   const associatedData = encodeMetadata(metadata)
   const originalFlag = Uint8Array.of(secrets.isOriginal ? 1 : 0)
-  const plain = concat([secrets.root, secrets.store, originalFlag])
+  const plain = concat([secrets.root, secrets.storageKey, originalFlag])
 
   // The passphrase, if any, is the inner layer of encryption, and the device key the outer one.
   let inner: Uint8Array = plain
@@ -135,7 +141,7 @@ export async function openSecrets(
 
   const secrets = {
     root: plain.slice(0, ROOT_SEED_BYTES),
-    store: plain.slice(ROOT_SEED_BYTES, -1),
+    storageKey: plain.slice(ROOT_SEED_BYTES, -1),
     isOriginal: plain.at(-1) === 1,
   }
   inner.fill(0)

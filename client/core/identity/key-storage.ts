@@ -9,6 +9,7 @@
 // the top level, and each later key in a folder of its own. A tab that is still closing with the
 // old key therefore cannot overwrite the data of the new one.
 
+import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { type Changes, type Storage, storageBelow } from './storage.ts'
 
 // The next four constants are prefixes of paths in the storage, each followed by a peer id.
@@ -34,10 +35,24 @@ export const FIRST_PREFIX = 'identity/first/'
 const USER_DATA = /^(identity|connections|blocked|documents|users\/[^/]+\/pins)\//
 const keyFolder = (id: string) => `key ${id}/`
 
-/** Returns the storage of the key with this peer id. `hasFormer` is true after a replacement. */
-export async function storageOfKey(storage: Storage, id: string, hasFormer: boolean) {
-  const isFirstKey = !hasFormer || (await storage.get(FIRST_PREFIX + id)) !== undefined
+/** Resolves to the storage of the identity's key with this peer id. */
+export async function storageOfKey(storage: Storage, id: string): Promise<Storage> {
+  const formerRoots = await storage.list(FORMER_PREFIX)
+  return formerRoots.length === 0 ? storage : storageAfterReplacement(storage, id)
+}
+
+/** Like `storageOfKey`, for an identity that is known to have more than one key. */
+export async function storageAfterReplacement(storage: Storage, id: string): Promise<Storage> {
+  const isFirstKey = (await storage.get(FIRST_PREFIX + id)) !== undefined
   return isFirstKey ? storage : storageBelow(storage, keyFolder(id), USER_DATA)
+}
+
+export async function isOutdated(storage: Storage, id: string): Promise<boolean> {
+  return (await storage.get(OUTDATED_PREFIX + id)) !== undefined
+}
+
+export function storeOutdatedMark(storage: Storage, id: string): Promise<void> {
+  return storage.commit(new Map([[OUTDATED_PREFIX + id, NO_BYTES]]))
 }
 
 /** Returns the changes that delete all data that the key with this id cannot use. */
