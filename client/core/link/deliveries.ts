@@ -144,7 +144,7 @@ const REJECTIONS: Record<Rejection, { code: ErrorCode; message: string; hint?: s
   invalid: {
     code: 'declined',
     message: "the peer rejected the message, because it does not match the channel's schema",
-    hint: 'Check the message, and the version of your app at the peer.',
+    hint: 'The peer may use a different version of your app.',
   },
   overloaded: {
     code: 'declined',

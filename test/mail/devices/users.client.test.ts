@@ -25,7 +25,7 @@ afterEach(() => void vi.restoreAllMocks())
 /** Opens a tab on one of the user's devices, and records the events of its channel 'dm'. */
 async function openTab(userId: string, device = 1, url = edge.url) {
   const waypost = await openUser(url, userId, device, { access: { claims: { role: 'editor' } } })
-  const dm = waypost.channel<string, string>('dm')
+  const dm = waypost.channel<string, string | undefined>('dm')
   const received: ({ text: string } & MessageInfo<Contact>)[] = []
   const receipts: MailReceipt[] = []
   dm.on('message', (text, info) => void received.push({ text, ...info }))

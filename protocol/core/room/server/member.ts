@@ -32,6 +32,8 @@ export interface RoomHeader {
 export interface ConnectedMember extends RosterMember {
   /** Equal for members with the same password. The room never reveals it. */
   readonly audience: number
+  /** The member's term, which begins anew with each socket. */
+  connectedAtMs: number
   /** When the member's current socket joined. */
   joinedAtMs: number
   /**
