@@ -37,6 +37,7 @@ import { signRequest, verifyRequest } from './circuit-requests.ts'
 import { Forwarder } from './forwarder.ts'
 import { describeRoomMembers } from './room-members.ts'
 import type { Traffic } from './traffic.ts'
+import { trySend } from './try-send.ts'
 
 /** Maximum number of circuits that one neighbour can introduce to us at a time. */
 const CIRCUITS_PER_NEIGHBOUR_MAX = 4
@@ -148,17 +149,9 @@ export class Circuits {
     void this.#traffic.sendNow(parseEndpointKey(forwarder), { kind: 'forward', as, peer, bytes })
   }
 
-  /**
-   * Sends a frame encrypted end to end. Resolves to true if the peer has acknowledged it. A failure
-   * is not an error here, because circuits exist only while the usual paths are failing.
-   */
+  /** Sends a frame encrypted end to end. Resolves to true if the peer has acknowledged it. */
   #sendOverLink(peer: string, frame: Frame): Promise<boolean> {
-    return this.#host.peers
-      .send(parseEndpointKey(peer), encodeFrame(frame), { mayHandshake: true })
-      .then(
-        () => true,
-        () => false,
-      )
+    return trySend(this.#host, parseEndpointKey(peer), encodeFrame(frame), { mayHandshake: true })
   }
 
   // ---- receiving --------------------------------------------------------------------------------
@@ -329,7 +322,7 @@ export class Circuits {
 
   get roomRelays() {
     return [...this.#table.circuits].map(([peer, { forwarder }]) => {
-      const { reputation } = this.#table.getForwarderRecord(forwarder)
+      const reputation = this.#table.getReputation(forwarder)
       return { peer: parseEndpointKey(peer).id, relay: parseEndpointKey(forwarder).id, reputation }
     })
   }
@@ -342,7 +335,7 @@ export class Circuits {
 
     this.#timer ??= setInterval(() => this.#tick(), CIRCUIT_TICK_MS)
     const info = await this.#host.edge.info()
-    this.#table.region = REGIONS.find((region) => region === info?.region)
+    this.#table.setRegion(REGIONS.find((region) => region === info?.region))
   }
 
   /** Lets the relay table choose the circuits, and then closes and opens ours to match. */
@@ -397,7 +390,7 @@ export class Circuits {
    */
   async #probe(peer: string, circuit: OpenCircuit): Promise<void> {
     const { route, end } = circuit
-    route.probedAtMs = nowMs()
+    this.#table.recordProbeSent(route, nowMs())
 
     const isAnswered = await this.#sendOverLink(peer, { kind: 'probe' })
 
@@ -405,12 +398,7 @@ export class Circuits {
     // replacement, and says nothing about this one.
     if (isAnswered && this.#circuits.get(peer) === circuit) {
       this.#table.recordProbeAnswer(route)
-
-      // If the link's resends later fail to get through, the table's next tick sees this flag.
-      const onStall = () => {
-        route.isStalled = true
-      }
-      end.confirm(onStall)
+      end.confirm(() => this.#table.recordStall(route))
     }
   }
 }

@@ -44,7 +44,7 @@ export class Connections {
    * The overlays that this client has joined, keyed by the number that identifies each overlay in
    * frames.
    */
-  readonly overlays = new Map<number, JoinedOverlay>()
+  readonly #overlays = new Map<number, JoinedOverlay>()
   #areLinksConfigured = false
 
   constructor(host: FeatureHost, isLive: () => boolean) {
@@ -61,7 +61,7 @@ export class Connections {
       relays: this.circuits.roomRelays,
       isLive: this.traffic.isLive,
       supernodes: this.settings.supernodes,
-      overlays: [...this.overlays.values()].map(({ status }) => status),
+      overlays: [...this.#overlays.values()].map(({ status }) => status),
     }))
   }
 
@@ -81,7 +81,7 @@ export class Connections {
     this.pool.onSettingsChanged()
     void this.circuits.onSettingsChanged()
 
-    for (const overlay of this.overlays.values()) {
+    for (const overlay of this.#overlays.values()) {
       overlay.onSettingsChanged()
     }
   }
@@ -123,6 +123,16 @@ export class Connections {
     return holdLink(link.endpoint, this.host, this.pool, this.traffic)
   }
 
+  hasOverlay(id: number): boolean {
+    return this.#overlays.has(id)
+  }
+
+  /** Routes the frames with this id to the overlay, until the signal is aborted. */
+  addOverlay(id: number, overlay: JoinedOverlay, signal: AbortSignal): void {
+    this.#overlays.set(id, overlay)
+    signal.addEventListener('abort', () => this.#overlays.delete(id), { once: true })
+  }
+
   /** Handles a frame from another peer's connections feature. */
   receive(from: Endpoint, bytes: Uint8Array): void {
     if (this.host.signal.aborted) {
@@ -161,7 +171,7 @@ export class Connections {
   }
 
   #routeToOverlay(from: Endpoint, frame: OverlayFrame): void {
-    const overlay = this.overlays.get(frame.overlay)
+    const overlay = this.#overlays.get(frame.overlay)
     if (overlay !== undefined) {
       return overlay.receive(from, frame)
     }

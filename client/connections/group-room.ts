@@ -24,6 +24,8 @@ import {
 /** What a peer says about itself in the roster. */
 export type Traits = Pick<OverlayMember, 'isForwarder' | 'isReachable' | 'isServer' | 'placement'>
 
+type GroupState = 'joining' | 'joined' | 'interrupted' | 'closed'
+
 interface GroupOptions {
   readonly name: string
   /**
@@ -45,13 +47,13 @@ const JOIN_TIMEOUT_MS = 15_000
  */
 export class GroupRoom {
   readonly name: string
-  state: 'joining' | 'joined' | 'interrupted' | 'closed' = 'joining'
   readonly #host: FeatureHost
   readonly #isTemporary: boolean
   readonly #room: Meeting
   /** All members, including this client, keyed by peer. Join times use the edge's clock. */
   readonly #members = new Map<string, OverlayMember & { readonly isTemporary: boolean }>()
   readonly #notifyChange: () => void
+  #state: GroupState = 'joining'
   #traits: Traits
   /** How far this client's clock is ahead of the edge's. */
   #clockOffsetMs: number | undefined
@@ -75,6 +77,10 @@ export class GroupRoom {
       },
       closed: () => this.#setState('closed'),
     })
+  }
+
+  get state(): GroupState {
+    return this.#state
   }
 
   /** The members that have not joined only temporarily, which may include this client. */
@@ -119,8 +125,8 @@ export class GroupRoom {
     this.#room.leave()
   }
 
-  #setState(state: GroupRoom['state']): void {
-    this.state = state
+  #setState(state: GroupState): void {
+    this.#state = state
     this.#notifyChange()
   }
 

@@ -103,9 +103,7 @@ export async function openHolder(waypost: Waypost, listener: HolderListener): Pr
  * aborted. Features that stream continuously call this.
  */
 export function yieldToChat(waypost: Waypost, signal: AbortSignal): void {
-  const loader = getLoader(waypost)
-  loader.chatRequests++
-  signal.addEventListener('abort', () => loader.chatRequests--, { once: true })
+  getLoader(waypost).yieldToChat(signal)
 }
 
 /** Makes the client listen for this feature's frames, and shape its streams when necessary. */

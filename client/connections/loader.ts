@@ -26,9 +26,9 @@ export const getLoader = oncePer(
 )
 
 export class Loader {
-  /** The number of active `yieldToChat` requests, which that function (index.ts) counts. */
-  chatRequests = 0
   readonly #host: FeatureHost
+  /** The number of `yieldToChat` requests that have not been aborted. */
+  #chatRequests = 0
   readonly load = lazy(() =>
     loadCode(() => import('./connections.ts')).then(
       ({ Connections }) => new Connections(this.#host, () => this.#isLive()),
@@ -45,6 +45,11 @@ export class Loader {
       this.load().then((connections) => connections.receive(from, bytes), ignoreLoadFailure)
     })
     extendCore(host, { streamShaper: this.#createStandInShaper() })
+  }
+
+  yieldToChat(signal: AbortSignal): void {
+    this.#chatRequests++
+    signal.addEventListener('abort', () => this.#chatRequests--, { once: true })
   }
 
   /**
@@ -83,7 +88,7 @@ export class Loader {
   /** Returns true during a call, a game or a chat, which bulk streams must not delay. */
   #isLive(): boolean {
     const { messageAtMs, datagramAtMs, isRealtime } = getLinkTuning(this.#host).activity
-    const isChatting = this.chatRequests > 0 && nowMs() < messageAtMs + CHAT_MS
+    const isChatting = this.#chatRequests > 0 && nowMs() < messageAtMs + CHAT_MS
     const hasRecentDatagrams = nowMs() < datagramAtMs + LIVE_MS
 
     return isChatting || isRealtime || hasRecentDatagrams

@@ -10,6 +10,7 @@
 import {
   type OverlayFrame,
   parseEndpointKey,
+  type TopologyMessage,
   toEndpointKey,
 } from '../../protocol/connections/frames.ts'
 import { SLOW_KBPS } from '../../protocol/connections/limits.ts'
@@ -21,8 +22,8 @@ import type {
   TopologyEffect,
   TopologyInput,
 } from '../../protocol/connections/topology/types.ts'
+import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
 import { hash } from '../../protocol/core/base/rendezvous-hash.ts'
-import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import { DATAGRAM_BYTES_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
 import { type Endpoint, MachineRunner, nowMs } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
@@ -45,11 +46,8 @@ const SLOW_COMPRESS_MIN_BYTES = 128
 
 interface Neighbour {
   readonly endpoint: Endpoint
-  /**
-   * The state of the token bucket that limits this neighbour's incoming messages. It is stored as
-   * the time at which the bucket will be full again.
-   */
-  paidUntilMs: number
+  /** Limits the neighbour's incoming messages. */
+  readonly limiter: RateLimiter
   /** True while the link is silent, but has not yet failed. */
   isSuspected: boolean
 }
@@ -73,16 +71,16 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   readonly #leaving = new AbortController()
 
   constructor(name: string, listener: OverlayListener, connections: Connections) {
-    const { host, settings, pool, circuits, overlays } = connections
+    const { host, settings, pool, circuits } = connections
     host.signal.throwIfAborted()
     this.#name = name
     this.#id = hash(name)
 
-    if (overlays.has(this.#id)) {
+    if (connections.hasOverlay(this.#id)) {
       throw new RangeError(`joinOverlay: '${name}' has already been joined`)
     }
 
-    overlays.set(this.#id, this)
+    connections.addOverlay(this.#id, this, this.#leaving.signal)
     this.#listener = listener
     this.#connections = connections
     this.#groups = new Groups(host, settings, (input) => {
@@ -125,10 +123,6 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     globalThis.document?.addEventListener('visibilitychange', () => this.#groups.publishTraits(), {
       signal,
     })
-
-    if (host.signal.aborted) {
-      this.leave() // The client closed while this code was loading.
-    }
   }
 
   // ---- the public API ---------------------------------------------------------------------------
@@ -206,10 +200,9 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
 
     this.#leaving.abort()
     this.#runner.stop()
-    this.#connections.overlays.delete(this.#id)
 
     for (const peer of this.#neighbours.keys()) {
-      this.#perform({ kind: 'send', peer, message: { kind: 'prune' } })
+      this.#sendTopologyMessage(peer, { kind: 'prune' })
     }
 
     this.#neighbours.clear()
@@ -250,12 +243,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   /** Counts one message against the neighbour's rate limit. Returns false if it is exceeded. */
   #takeToken(neighbour: Neighbour): boolean {
     const { messagesPerSecond: perSecond, messagesBurst: burst } = this.#connections.settings
-    const charge = take(neighbour.paidUntilMs, { perSecond, burst }, 1, nowMs())
-    if (charge.ok) {
-      neighbour.paidUntilMs = charge.paidUntilMs
-    }
-
-    return charge.ok
+    return neighbour.limiter.take({ perSecond, burst }, 1, nowMs()).ok
   }
 
   #setSuspected(neighbour: Neighbour, { isSuspected }: { isSuspected: boolean }): void {
@@ -297,57 +285,58 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   // ---- the machine's effects --------------------------------------------------------------------
 
   #perform(effect: TopologyEffect): void {
-    if (effect.kind === 'temporaryJoin') {
-      return effect.isWanted ? this.#groups.joinTemporary() : this.#groups.leaveTemporary()
-    }
-
-    // From our placement, the other members estimate our load and their latency to us.
-    if (effect.kind === 'place') {
-      return this.#groups.publishPlacement(effect.placement)
-    }
-
-    const { traffic, circuits } = this.#connections
-    const { peer } = effect
-    const endpoint = parseEndpointKey(peer)
-
     switch (effect.kind) {
-      case 'hold': {
-        // A peer that a neighbour has introduced is reached through that neighbour, and any other
-        // through the group that we share.
-        const { through } = effect
-        return this.#holder.hold(endpoint, () =>
-          through === undefined
-            ? this.#groups.connect(endpoint)
-            : circuits.openIntroduced(peer, through),
-        )
-      }
+      case 'joinTemporaryGroup':
+        return this.#groups.joinTemporary()
+
+      case 'leaveTemporaryGroup':
+        return this.#groups.leaveTemporary()
+
+      case 'publishPlacement':
+        return this.#groups.publishPlacement(effect.placement)
+
+      case 'hold':
+        return this.#hold(effect.peer, effect.through)
 
       case 'release':
-        return this.#holder.release(endpoint)
+        return this.#holder.release(parseEndpointKey(effect.peer))
 
       case 'send':
-        traffic.sendNow(endpoint, {
-          kind: 'topology',
-          overlay: this.#id,
-          message: effect.message,
-        })
-        return
+        return this.#sendTopologyMessage(effect.peer, effect.message)
 
       case 'neighbour':
-        return this.#onNeighbourChanged(endpoint, effect)
+        return this.#onNeighbourChanged(effect)
     }
   }
 
+  /** A peer is reached through the neighbour that introduced it, or else through our group. */
+  #hold(peer: string, introducer: string | undefined): void {
+    const endpoint = parseEndpointKey(peer)
+
+    this.#holder.hold(endpoint, () => {
+      if (introducer === undefined) {
+        this.#groups.connect(endpoint)
+      } else {
+        this.#connections.circuits.openIntroduced(peer, introducer)
+      }
+    })
+  }
+
+  #sendTopologyMessage(peer: string, message: TopologyMessage): void {
+    const frame = { kind: 'topology', overlay: this.#id, message } as const
+    void this.#connections.traffic.sendNow(parseEndpointKey(peer), frame)
+  }
+
   #onNeighbourChanged(
-    endpoint: Endpoint,
     { peer, isNeighbour }: Extract<TopologyEffect, { kind: 'neighbour' }>,
   ): void {
     if (this.#leaving.signal.aborted) {
       return
     }
 
+    const endpoint = parseEndpointKey(peer)
     if (isNeighbour) {
-      this.#neighbours.set(peer, { endpoint, paidUntilMs: FULL, isSuspected: false })
+      this.#neighbours.set(peer, { endpoint, limiter: new RateLimiter(), isSuspected: false })
     } else {
       this.#neighbours.delete(peer)
     }

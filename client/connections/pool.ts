@@ -57,9 +57,8 @@ export class Pool {
       isServer: isServer(),
       links: () => this.#reportLinks(),
       leastUseful: (holder, peers) => {
-        const endpoint = this.#holders
-          .get(holder)
-          ?.listener.leastUseful(peers.map(parseEndpointKey))
+        const listener = this.#holders.get(holder)?.listener
+        const endpoint = listener?.leastUseful(peers.map(parseEndpointKey))
         return endpoint && toEndpointKey(endpoint)
       },
     })
@@ -162,7 +161,8 @@ export class Pool {
         // In some rooms, members are connected only on request. A holder of such a peer has passed
         // a function that makes the request.
         for (const { peers } of this.#holders.values()) {
-          peers.get(peer)?.()
+          const requestConnection = peers.get(peer)
+          requestConnection?.()
         }
         return getLinks(this.#host).connect(endpoint)
 

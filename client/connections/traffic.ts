@@ -26,6 +26,7 @@ import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
 import { type Endpoint, type FeatureHost, MachineRunner, nowMs } from '../core/index.ts'
 import { getLinks, type StreamShaper } from '../core/internals.ts'
+import { trySend } from './try-send.ts'
 import type { OverlaySendOptions } from './types.ts'
 
 /**
@@ -72,7 +73,8 @@ export class Traffic implements StreamShaper {
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     getLinks(host).onChange((endpoint) => {
       const hasEnded = getLinks(host).find(endpoint) === undefined
-      this.#runner.dispatch({ kind: 'linkChanged', peer: toEndpointKey(endpoint), hasEnded })
+      const kind = hasEnded ? 'linkEnded' : 'pathChanged'
+      this.#runner.dispatch({ kind, peer: toEndpointKey(endpoint) })
       this.announceLimit(endpoint)
     })
 
@@ -252,15 +254,20 @@ export class Traffic implements StreamShaper {
     })
   }
 
-  /** Counts stream data that the peer has acknowledged (`isOurs`) or sent to us. */
-  moved(endpoint: Endpoint, isOurs: boolean, bytes: number): void {
-    this.#runner.dispatch({ kind: 'moved', peer: toEndpointKey(endpoint), isOurs, bytes })
+  /** Counts stream data of ours that the peer has acknowledged, or data that it has sent us. */
+  moved(endpoint: Endpoint, isOutgoing: boolean, bytes: number): void {
+    const peer = toEndpointKey(endpoint)
+    if (isOutgoing) {
+      this.#runner.dispatch({ kind: 'streamDataAcknowledged', peer, bytes })
+    } else {
+      this.#runner.dispatch({ kind: 'streamDataReceived', peer })
+    }
   }
 
   /** Counts a message from the peer towards our download limit. */
   received(from: Endpoint, bytes: number): void {
-    if (this.#machine.limitsDownload) {
-      this.#runner.dispatch({ kind: 'received', peer: toEndpointKey(from), bytes })
+    if (this.#machine.limitsDownload()) {
+      this.#runner.dispatch({ kind: 'messageReceived', peer: toEndpointKey(from), bytes })
     }
   }
 
@@ -271,7 +278,7 @@ export class Traffic implements StreamShaper {
    * so that the announcement does not start a handshake.
    */
   announceLimit(to: Endpoint): void {
-    if (this.#machine.limitsDownload && getLinks(this.#host).find(to)?.isReachable) {
+    if (this.#machine.limitsDownload() && getLinks(this.#host).find(to)?.isReachable) {
       this.#runner.dispatch({ kind: 'reachable', peer: toEndpointKey(to) })
     }
   }
@@ -299,13 +306,10 @@ export class Traffic implements StreamShaper {
 
   /**
    * Hands a frame to the link. The share `exempt` keeps the link from applying the bandwidth limits
-   * to it a second time. A peer can leave at any time, so a failed send only resolves to false.
+   * to it a second time.
    */
   #transmit(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions): Promise<boolean> {
-    return this.#host.peers.send(to, bytes, { ...options, share: 'exempt' }).then(
-      () => true,
-      () => false,
-    )
+    return trySend(this.#host, to, bytes, { ...options, share: 'exempt' })
   }
 
   #perform(effect: BandwidthEffect): void {
@@ -320,7 +324,7 @@ export class Traffic implements StreamShaper {
       case 'probe': {
         const { peer } = effect
         this.sendNow(parseEndpointKey(peer), effect).then(() =>
-          this.#runner.dispatch({ kind: 'probed', peer }),
+          this.#runner.dispatch({ kind: 'probeSettled', peer }),
         )
         return
       }

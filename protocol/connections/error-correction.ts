@@ -62,7 +62,7 @@ export function createRepeater(): Repeater {
         return receiver.receive(datagram)
       }
 
-      sender.copies = datagram.copies
+      sender.setWantedCopies(datagram.copies)
       return {}
     },
   }
@@ -79,13 +79,17 @@ interface RecentDatagram {
 }
 
 class DatagramSender {
-  /** The number of copies that the receiver has asked for. */
-  copies = 0
+  #wantedCopies = 0
   #recent: RecentDatagram[] = []
+
+  /** Sets how many copies of each later datagram are sent. */
+  setWantedCopies(copies: number): void {
+    this.#wantedCopies = copies
+  }
 
   /** Returns the copies that are due, and remembers the new datagram for later ones. */
   copiesWith(sequence: number, data: Uint8Array, nowMs: number): Uint8Array[] {
-    const { copies } = this
+    const copies = this.#wantedCopies
     this.#recent = this.#recent
       .filter(({ copiesLeft, untilMs }) => copiesLeft > 0 && nowMs < untilMs)
       .slice(-DUPLICATE_WINDOW / 2)

@@ -24,10 +24,5 @@ export const RETRY_MS = 15_000
 export const DEGREE_MAX = 12
 /** A neighbour with this round-trip time or more gets a latency score of zero. */
 export const SCORE_ROUND_TRIP_MS = 400
-/**
- * A neighbour is failing while it delivers less than this fraction of the messages that it
- * advertises.
- */
-export const DELIVERY_RATIO_MIN = 0.5
 /** A link counts as slow below this rate. */
 export const SLOW_KBPS = 1_000

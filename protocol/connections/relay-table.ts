@@ -27,7 +27,7 @@
 //    failed.
 
 import { BoundedMap } from '../core/base/bounded-map.ts'
-import { FULL, take } from '../core/base/token-bucket.ts'
+import { KeyedRateLimiter } from '../core/base/rate-limiter.ts'
 import type { Region } from '../core/edge/regions.ts'
 import { relayScore } from '../core/edge/relay-score.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
@@ -55,6 +55,7 @@ const AVOID_MS = 60_000
  * to 1.
  */
 const REPUTATION_GAIN = 0.02
+const INITIAL_REPUTATION = 0.5
 /** Maximum number of peers whose reputation, failures or request numbers are remembered. */
 const PEERS_MAX = 1_000
 /**
@@ -74,7 +75,7 @@ export interface RoomMember extends LinkQuality {
   readonly directMs: number | undefined
 }
 
-/** One circuit. The host sets `isStalled` and `probedAtMs`, from which `tick` detects a failure. */
+/** One circuit, and the signs from which `tick` detects its failure. Only the table changes it. */
 export interface CircuitRoute {
   readonly forwarder: string
   /**
@@ -96,22 +97,20 @@ type OfferedRoute = RelayOffer['routes'][number]
 export class RelayTable {
   /** The circuits that should be open, keyed by the peer at the other end. */
   readonly circuits = new Map<string, CircuitRoute>()
-  /** Our own region, for scoring forwarders. The host sets it once the edge has reported it. */
-  region: Region | undefined
   readonly #self: string
   readonly #settings: ConnectionSettings
   /** The latest offer of each forwarder. */
   readonly #offers = new Map<string, RelayOffer & { readonly atMs: number }>()
   /** Keyed by peer id, so that a forwarder cannot clear its record by reloading. */
-  readonly #forwarderRecords = new BoundedMap<string, { reputation: number }>(PEERS_MAX)
+  readonly #reputations = new BoundedMap<string, number>(PEERS_MAX)
   /** For each peer, the recent failures of forwarders to reach it, oldest first. */
   readonly #failures = new BoundedMap<string, { id: string; atMs: number }[]>(PEERS_MAX)
   /** For each peer, the lowest request number that we still accept. */
   readonly #sequenceMin = new BoundedMap<string, number>(PEERS_MAX)
   /** The same for introduced peers. It is separate, so that strangers cannot displace members. */
   readonly #introducedSequenceMin = new BoundedMap<string, number>(PEERS_MAX)
-  /** The token buckets behind `chargeRequest`. */
-  readonly #requestsPaidUntilMs = new BoundedMap<string, number>(PEERS_MAX)
+  readonly #requestLimiter = new KeyedRateLimiter(PEERS_MAX)
+  #region: Region | undefined
   #lastSequence = 0
   #members: ReadonlyMap<string, RoomMember> = new Map()
 
@@ -120,16 +119,22 @@ export class RelayTable {
     this.#settings = settings
   }
 
-  /**
-   * Returns the record of a forwarder's reputation. A new one is created in the middle of the
-   * range.
-   */
-  getForwarderRecord(forwarder: string): { reputation: number } {
-    const { id } = parseEndpointKey(forwarder)
-    const record = this.#forwarderRecords.get(id) ?? { reputation: 0.5 }
-    this.#forwarderRecords.set(id, record)
+  /** Our own region, once the edge has reported it. Nearby forwarders get a better score. */
+  get region(): Region | undefined {
+    return this.#region
+  }
 
-    return record
+  setRegion(region: Region | undefined): void {
+    this.#region = region
+  }
+
+  /** Returns how reliable the forwarder has been, from 0 to 1. */
+  getReputation(forwarder: string): number {
+    return this.#reputations.get(parseEndpointKey(forwarder).id) ?? INITIAL_REPUTATION
+  }
+
+  #setReputation(forwarder: string, reputation: number): void {
+    this.#reputations.set(parseEndpointKey(forwarder).id, reputation)
   }
 
   // ---- offers -----------------------------------------------------------------------------------
@@ -214,12 +219,7 @@ export class RelayTable {
     const payer = isFromMember ? forwarder + peer : forwarder
     const rate = isFromMember ? MEMBER_REQUEST_RATE : INTRODUCED_REQUEST_RATE
 
-    const charge = take(this.#requestsPaidUntilMs.get(payer) ?? FULL, rate, 1, nowMs)
-    if (charge.ok) {
-      this.#requestsPaidUntilMs.set(payer, charge.paidUntilMs)
-    }
-
-    return charge.ok
+    return this.#requestLimiter.take(payer, rate, 1, nowMs).ok
   }
 
   /** Numbers a circuit that we are about to request. */
@@ -229,11 +229,19 @@ export class RelayTable {
 
   // ---- choosing and monitoring circuits ---------------------------------------------------------
 
-  /** Records that the peer has acknowledged the circuit's probe. */
+  recordProbeSent(circuit: CircuitRoute, nowMs: number): void {
+    circuit.probedAtMs = nowMs
+  }
+
   recordProbeAnswer(circuit: CircuitRoute): void {
-    const record = this.getForwarderRecord(circuit.forwarder)
-    record.reputation += REPUTATION_GAIN * (1 - record.reputation)
+    const reputation = this.getReputation(circuit.forwarder)
+    this.#setReputation(circuit.forwarder, reputation + REPUTATION_GAIN * (1 - reputation))
     circuit.probedAtMs = undefined
+  }
+
+  /** Records that a message did not get through. The next tick replaces the circuit. */
+  recordStall(circuit: CircuitRoute): void {
+    circuit.isStalled = true
   }
 
   /**
@@ -277,7 +285,7 @@ export class RelayTable {
   }
 
   #recordFailure(peer: string, { forwarder, sequence }: CircuitRoute, nowMs: number): void {
-    this.getForwarderRecord(forwarder).reputation /= 2
+    this.#setReputation(forwarder, this.getReputation(forwarder) / 2)
 
     const failure = { id: parseEndpointKey(forwarder).id, atMs: nowMs }
     this.#failures.set(peer, [...this.#recentFailures(peer, nowMs), failure])
@@ -348,7 +356,7 @@ export class RelayTable {
     const latencyMs = directMs + secondHop.directMs
     // An unmeasured and unlimited link has an infinite bandwidth, which we cap to a finite number.
     const bandwidthMbps = Math.min(bandwidthKbps, secondHop.kbps, Number.MAX_SAFE_INTEGER) / 1_000
-    const reliability = this.getForwarderRecord(forwarder).reputation
+    const reliability = this.getReputation(forwarder)
 
     return relayScore({ latencyMs, bandwidthMbps, region, load, reliability }, this.region)
   }

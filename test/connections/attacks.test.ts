@@ -4,7 +4,7 @@
 import { describe, expect, it } from 'vitest'
 import { AVOID_MS } from '../../protocol/connections/backoff.ts'
 import { DEGREE_MAX } from '../../protocol/connections/limits.ts'
-import { FAILING_MS_MAX } from '../../protocol/connections/topology/machine.ts'
+import { FAILING_MS_MAX } from '../../protocol/connections/topology/neighbour.ts'
 import { CHOSEN_LINKS, PER_NETWORK_MAX } from '../../protocol/connections/topology/slots.ts'
 import { OverlayWorld } from './overlay-world.ts'
 

@@ -247,7 +247,7 @@ describe('bandwidth control for streams', () => {
       )
     expect(limits()).toEqual([false, false])
     sender.dispatch({ kind: 'limit', peer: 'a', isLive: true, kbps: Number.POSITIVE_INFINITY })
-    sender.dispatch({ kind: 'linkChanged', peer: 'a', hasEnded: false })
+    sender.dispatch({ kind: 'pathChanged', peer: 'a' })
     expect(limits()).toEqual([true, false])
     sender.run(5_000)
     expect(limits()).toEqual([false, false])
@@ -258,7 +258,7 @@ describe('bandwidth control for streams', () => {
   it('divides a receiver’s download limit among its senders', () => {
     const receiver = new Sender({ downloadKbps: 1_000 })
     const moved = (peer: string) =>
-      receiver.dispatch({ kind: 'moved', peer, isOurs: false, bytes: 1 })
+      receiver.dispatch({ kind: 'streamDataReceived', peer })
     expect([...moved('a'), ...moved('a'), ...moved('b')]).toMatchObject([
       { peer: 'a', kbps: 1_000 },
       { peer: 'b', kbps: 500 },
@@ -268,7 +268,7 @@ describe('bandwidth control for streams', () => {
   it('counts a sender of messages only if it uses a noticeable part of the download limit', () => {
     const receiver = new Sender({ downloadKbps: 1_000 })
     const received = (peer: string, bytes: number) =>
-      receiver.dispatch({ kind: 'received', peer, bytes })
+      receiver.dispatch({ kind: 'messageReceived', peer, bytes })
 
     expect([...received('a', 100), ...received('b', 50_000), ...received('c', 100)]).toMatchObject([
       { peer: 'a', kbps: 1_000 },

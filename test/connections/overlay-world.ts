@@ -206,7 +206,7 @@ export class OverlayWorld {
       this.send(from, effect.peer, effect.message)
     }
 
-    if (effect.kind === 'place') {
+    if (effect.kind === 'publishPlacement') {
       this.#place(from, effect.placement)
     }
 
@@ -214,7 +214,7 @@ export class OverlayWorld {
       throw new Error('released a link that was not held')
     }
 
-    if (effect.kind === 'temporaryJoin' && effect.isWanted) {
+    if (effect.kind === 'joinTemporaryGroup') {
       this.dispatch(from, {
         kind: 'group',
         group: 'temporary',

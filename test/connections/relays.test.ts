@@ -28,7 +28,7 @@ function scene(changes: Partial<ConnectionSettings> = {}, random = seeded(1)) {
   const members = new Map(Object.entries({ a: CUT_OFF, z: CUT_OFF, one: DIRECT, two: DIRECT }))
   const claims: Record<string, Claims> = { one: {}, two: {} }
   const table = new RelayTable('m', settings)
-  table.region = 'weur'
+  table.setRegion('weur')
   let nowMs = 0
 
   /** Lets time pass. Relays repeat their offers, and only the `working` ones deliver probes. */
@@ -93,8 +93,8 @@ it('replaces a relay that makes the best offer and delivers nothing, and halves 
   pass(2_000, ['two'])
   expect(table.circuits.get('z')).toMatchObject({ forwarder: 'one' })
   pass(PROBE_TIMEOUT_MS + 120_000, ['two'])
-  expect([relayTo('z'), table.getForwarderRecord('one').reputation]).toEqual(['two', 0.25])
-  expect(table.getForwarderRecord('two').reputation).toBeGreaterThan(0.9)
+  expect([relayTo('z'), table.getReputation('one')]).toEqual(['two', 0.25])
+  expect(table.getReputation('two')).toBeGreaterThan(0.9)
 })
 
 it('still prefers the better reputation after a failure has stopped excluding a relay', () => {
@@ -274,7 +274,7 @@ it('closes a circuit without blame when the edge is back, or when the peer has l
   members.delete('y')
   pass(1_000)
   expect(table.circuits.size).toBe(0)
-  expect(table.getForwarderRecord('one').reputation).toBeGreaterThan(0.5)
+  expect(table.getReputation('one')).toBeGreaterThan(0.5)
 })
 
 it('offers only direct neighbours in a common room, and only during an outage', () => {

@@ -5,11 +5,12 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Endpoint } from '../../client/core/index.ts'
 import { Call } from '../../client/media/call.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { stubCalls } from './stub-calls.ts'
 
 async function callWithBob() {
   const bob = { id: 'bob', connectionId: 'bob' } as Endpoint
-  const { calls, sent } = await stubCalls([bob])
+  const { calls, send, sent, failed } = await stubCalls([bob])
 
   const close = vi.spyOn(Call.prototype, 'close')
   onTestFinished(() => {
@@ -18,7 +19,7 @@ async function callWithBob() {
   })
 
   const receive = (signal: object) => calls.receive(bob, utf8(JSON.stringify(signal)))
-  return { sent, close, receive }
+  return { calls, send, sent, failed, close, receive }
 }
 
 it('begins a new call when the peer has begun one', async () => {
@@ -44,4 +45,34 @@ it('limits how often a peer can begin again', async () => {
   }
 
   expect(close.mock.calls.length).toBeLessThan(20)
+})
+
+it("sends a signal again if the link's queue was full, unless the call has ended", async () => {
+  const { calls, send, sent, failed, receive } = await callWithBob()
+  vi.useFakeTimers()
+  onTestFinished(() => void vi.useRealTimers())
+
+  send.mockRejectedValueOnce(new WaypostError('queue-full', 'too many messages are waiting'))
+  receive({ from: 1, to: 0 })
+  await vi.advanceTimersByTimeAsync(5_000)
+  expect(sent).toHaveLength(1)
+
+  send.mockRejectedValueOnce(new WaypostError('queue-full', 'too many messages are waiting'))
+  receive({ from: 1, to: 0 })
+  calls.close()
+  await vi.advanceTimersByTimeAsync(5_000)
+  expect(sent).toHaveLength(1)
+  expect(failed).not.toHaveBeenCalled()
+})
+
+it('reports a signal that is lost for another reason than an interrupted link', async () => {
+  const { send, failed, receive } = await callWithBob()
+  const timeout = new WaypostError('timeout', 'the peer did not acknowledge the message')
+
+  for (const error of [new WaypostError('peer-unreachable', 'the peer has left'), timeout]) {
+    send.mockRejectedValueOnce(error)
+    receive({ from: 1, to: 0 })
+  }
+
+  await expect.poll(() => failed.mock.calls).toEqual([[timeout]])
 })

@@ -1,5 +1,5 @@
-// A token bucket that counts bytes. Its rate may change at any time, and a sender can reserve
-// tokens for data that it will send later.
+// A token bucket that delays data instead of refusing it: a sender reserves tokens for its bytes,
+// and is told when it may send them. The rate may change from one call to the next.
 
 /** Allows for rounding errors, which could otherwise delay a send that is exactly on time. */
 const ROUNDING_MS = 0.001

@@ -18,15 +18,12 @@ import type { Share } from '../../core/base/traffic.ts'
 import { SLOW_KBPS } from '../limits.ts'
 import { DownloadLimits } from './download-limits.ts'
 import { ForwardingLimits } from './forwarding-limits.ts'
-import { Pacer } from './pacer.ts'
 import { PeerState, UNLIMITED } from './peer-state.ts'
 import { type SendRequest, Shares } from './shares.ts'
 import type { BandwidthConfig, BandwidthEffect, BandwidthInput, SendPolicy } from './types.ts'
 
 /** Maximum number of messages that may wait for bandwidth. Further messages are refused. */
 export const WAITING_MESSAGES_MAX = 10_000
-/** The queueing delay that bulk streams may add while they yield to live traffic. */
-const QUEUE_DELAY_MS = 25
 /** A link counts as high-latency above this round-trip time. */
 const FAR_ROUND_TRIP_MS = 200
 /**
@@ -75,7 +72,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   }
 
   /** Returns false if the host need not report incoming messages, because they have no limit. */
-  get limitsDownload(): boolean {
+  limitsDownload(): boolean {
     return this.#download.hasEverBeenLimited()
   }
 
@@ -155,35 +152,30 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       case 'stream':
         return this.#requestStream(input)
 
-      case 'moved':
-        // Stream data has moved. Data of ours updates the measured throughput, and data of the
-        // peer's makes it one of the senders that share our download limit.
-        if (input.isOurs) {
-          return this.#getPeerState(input.peer).recordAcknowledged(input.bytes, this.#nowMs)
-        }
+      case 'streamDataAcknowledged':
+        return this.#getPeerState(input.peer).recordAcknowledged(input.bytes, this.#nowMs)
 
+      case 'streamDataReceived':
         return this.#download.recordStreamData(input.peer, this.#nowMs)
 
-      case 'received':
+      case 'messageReceived':
         return this.#download.recordMessage(input.peer, input.bytes, this.#nowMs)
 
       case 'reachable':
         return this.#download.announce(input.peer, this.#nowMs)
 
-      case 'probed':
-        return this.#peers.get(input.peer)?.pacer?.recordProbeAnswer(QUEUE_DELAY_MS, this.#nowMs)
+      case 'probeSettled':
+        return this.#peers.get(input.peer)?.pacer?.recordProbeAnswer(this.#nowMs)
 
       case 'limit':
         return this.#getPeerState(input.peer).setLimit(input, this.#nowMs)
 
-      case 'linkChanged':
-        if (input.hasEnded) {
-          this.#peers.delete(input.peer)
-          this.#download.forget(input.peer)
-        } else if (this.#peers.has(input.peer)) {
-          // The pacer's measurements date from before the change, so we start afresh.
-          this.#getPeerState(input.peer).pacer = undefined
-        }
+      case 'pathChanged':
+        return this.#peers.get(input.peer)?.onPathChanged()
+
+      case 'linkEnded':
+        this.#peers.delete(input.peer)
+        return this.#download.forget(input.peer)
     }
   }
 
@@ -252,7 +244,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const { peer, share } = request
     const nowMs = this.#nowMs
     const state = this.#getPeerState(peer)
-    const pacer = this.#yields(peer, share, nowMs) ? this.#getPacer(peer) : undefined
+    const pacer = this.#yields(peer, share, nowMs) ? state.getOrCreatePacer(this.#config.getRoundTripMs(peer)) : undefined
     pacer?.checkOverdueProbe(nowMs)
 
     if (pacer?.tryStartProbe(nowMs)) {
@@ -270,12 +262,6 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     )
 
     this.#delay({ ...request, bytes }, atMs)
-  }
-
-  #getPacer(peer: string): Pacer {
-    const state = this.#getPeerState(peer)
-    state.pacer ??= new Pacer(this.#config.getRoundTripMs(peer))
-    return state.pacer
   }
 
   /**

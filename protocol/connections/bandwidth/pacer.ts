@@ -10,6 +10,8 @@
 
 import { Bucket } from './bucket.ts'
 
+/** The queueing delay that bulk streams may add. */
+const ALLOWED_DELAY_MS = 25
 const PROBE_INTERVAL_MS = 50
 /**
  * A busy page or a wireless link delays only some probes, whereas congestion delays all of them. We
@@ -68,11 +70,15 @@ interface Probe {
   readonly roundTripMs: number
 }
 
+interface Congestion {
+  /** The rate at which the link was congested. */
+  readonly kbps: number
+  readonly atMs: number
+}
+
 export class Pacer {
-  /** The rate at which bulk streams may send now. */
-  kbps = START_KBPS
-  /** The rate at which the link was last congested. */
-  lastCongestion: { readonly kbps: number; readonly atMs: number } | undefined
+  #kbps = START_KBPS
+  #lastCongestion: Congestion | undefined
   readonly #bucket = new Bucket()
   #probeSentAtMs = Number.NEGATIVE_INFINITY
   #isProbeInFlight = false
@@ -96,9 +102,18 @@ export class Pacer {
     this.#shortestMs = roundTripMs
   }
 
+  /** The rate at which bulk streams may send now. */
+  get kbps(): number {
+    return this.#kbps
+  }
+
+  get lastCongestion(): Congestion | undefined {
+    return this.#lastCongestion
+  }
+
   /** Returns when the bytes may be sent. */
   reserve(bytes: number, nowMs: number): number {
-    const atMs = this.#bucket.reserve(bytes, this.kbps, BURST_MS, nowMs)
+    const atMs = this.#bucket.reserve(bytes, this.#kbps, BURST_MS, nowMs)
     this.#wasLimiting ||= atMs > nowMs
     return atMs
   }
@@ -106,7 +121,7 @@ export class Pacer {
   /** Slows down if the last probe is overdue, which is an early sign of congestion. */
   checkOverdueProbe(nowMs: number): void {
     if (this.#isProbeInFlight && nowMs >= this.#overdueAtMs) {
-      this.kbps = Math.max(FLOOR_KBPS, this.kbps / 2)
+      this.#kbps = Math.max(FLOOR_KBPS, this.#kbps / 2)
       this.#overdueAtMs = nowMs + OVERDUE_MS
     }
   }
@@ -129,7 +144,7 @@ export class Pacer {
    * Handles an answered probe. Only delay beyond the link's jitter counts as congestion, so that
    * streams do not starve on a noisy link.
    */
-  recordProbeAnswer(allowedDelayMs: number, nowMs: number): void {
+  recordProbeAnswer(nowMs: number): void {
     if (!this.#isProbeInFlight) {
       return
     }
@@ -137,7 +152,7 @@ export class Pacer {
     this.#isProbeInFlight = false
     this.#recordRoundTrip(nowMs - this.#probeSentAtMs, nowMs)
 
-    const targetMs = allowedDelayMs + CONGESTED_JITTERS * this.#jitterMs
+    const targetMs = ALLOWED_DELAY_MS + CONGESTED_JITTERS * this.#jitterMs
     const queueDelaysMs = this.#recentProbes.map(
       ({ roundTripMs }) => roundTripMs - this.#baseRoundTripMs,
     )
@@ -147,7 +162,7 @@ export class Pacer {
     // not.
     const isCongested = queueDelaysMs.length === FILTER_PROBES && queueMs > targetMs
     const lastDelayMs = queueDelaysMs.at(-1) as number
-    const isQueueShort = lastDelayMs < Math.max(allowedDelayMs, this.#jitterMs)
+    const isQueueShort = lastDelayMs < Math.max(ALLOWED_DELAY_MS, this.#jitterMs)
 
     if (isCongested) {
       this.#slowDown(this.#bottleneckKbps(), queueMs, nowMs)
@@ -189,25 +204,25 @@ export class Pacer {
     // The lower bound caps the estimate at twice our rate when the queue is shrinking.
     const addedDelayMs = Math.max(-sentOverMs / 2, last.roundTripMs - first.roundTripMs)
 
-    return (this.kbps * sentOverMs) / (sentOverMs + addedDelayMs)
+    return (this.#kbps * sentOverMs) / (sentOverMs + addedDelayMs)
   }
 
   #speedUp(): void {
-    const ratio = this.kbps / (this.lastCongestion?.kbps ?? Number.POSITIVE_INFINITY)
+    const ratio = this.#kbps / (this.#lastCongestion?.kbps ?? Number.POSITIVE_INFINITY)
     const isNearCongestion = ratio > NEAR.from && ratio < NEAR.to
 
-    const fastStepKbps = this.kbps * GROWTH.far
-    const slowStepKbps = Math.max(STEP_KBPS_MIN, this.kbps * GROWTH.near)
-    this.kbps += isNearCongestion ? Math.min(fastStepKbps, slowStepKbps) : fastStepKbps
+    const fastStepKbps = this.#kbps * GROWTH.far
+    const slowStepKbps = Math.max(STEP_KBPS_MIN, this.#kbps * GROWTH.near)
+    this.#kbps += isNearCongestion ? Math.min(fastStepKbps, slowStepKbps) : fastStepKbps
   }
 
   /** Drops below the link's rate, by up to half, so that the queue can drain. */
   #slowDown(bottleneckKbps: number, queueMs: number, nowMs: number): void {
     this.#recentProbes = []
-    this.lastCongestion = { kbps: bottleneckKbps, atMs: nowMs }
+    this.#lastCongestion = { kbps: bottleneckKbps, atMs: nowMs }
 
     const drainingKbps = bottleneckKbps * (1 - Math.min(0.5, queueMs / DRAIN_MS))
-    this.kbps = Math.max(FLOOR_KBPS, Math.min(this.kbps, drainingKbps))
+    this.#kbps = Math.max(FLOOR_KBPS, Math.min(this.#kbps, drainingKbps))
   }
 
   get #baseRoundTripMs(): number {

@@ -5,7 +5,7 @@ import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 import { LIVE_MS } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import { Bucket } from './bucket.ts'
-import type { Pacer } from './pacer.ts'
+import { Pacer } from './pacer.ts'
 import type { Limit } from './types.ts'
 
 export const UNLIMITED = Number.POSITIVE_INFINITY
@@ -15,15 +15,14 @@ const SAMPLE_MS = 1_000
 const KILOBIT_BYTES = 125
 
 export class PeerState {
-  /** What we forward to this peer for others is charged here, by forwarding-limits.ts. */
+  /** Limits what we forward to this peer on behalf of others. */
   readonly forwardingBucket = new Bucket()
-  /** The machine creates this when a bulk stream first has to slow down for a call or a game. */
-  pacer: Pacer | undefined
   readonly #settings: ConnectionSettings
   readonly #uploadBucket = new Bucket()
   readonly #downloadBucket = new Bucket()
   /** Each priority has its own bucket for `sendsPerSecond`. */
   readonly #sendBuckets = PRIORITIES.map(() => new Bucket())
+  #pacer: Pacer | undefined
   #limitKbps = UNLIMITED
   #liveUntilMs = Number.NEGATIVE_INFINITY
   #batchEndsAtMs = 0
@@ -42,6 +41,21 @@ export class PeerState {
   /** The throughput of our streams in the last complete sample, if there has been one. */
   get measuredKbps(): number | undefined {
     return this.#measuredKbps
+  }
+
+  /** Undefined until a bulk stream has had to slow down for a call or a game. */
+  get pacer(): Pacer | undefined {
+    return this.#pacer
+  }
+
+  getOrCreatePacer(roundTripMs: number | undefined): Pacer {
+    this.#pacer ??= new Pacer(roundTripMs)
+    return this.#pacer
+  }
+
+  /** The pacer's measurements do not apply to the new path, so it starts afresh. */
+  onPathChanged(): void {
+    this.#pacer = undefined
   }
 
   setLimit({ kbps, isLive }: Limit, nowMs: number): void {

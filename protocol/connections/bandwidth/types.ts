@@ -33,29 +33,25 @@ export type BandwidthInput =
   | ({ readonly kind: 'fragment'; readonly isCounted: boolean } & SendRequest)
   /** A stream may be granted fewer bytes than it requested. */
   | ({ readonly kind: 'stream' } & SendRequest)
-  /** The peer acknowledged data from our streams (`isOurs`), or sent us data on its streams. */
-  | {
-      readonly kind: 'moved'
-      readonly peer: string
-      readonly isOurs: boolean
-      readonly bytes: number
-    }
+  | { readonly kind: 'streamDataAcknowledged'; readonly peer: string; readonly bytes: number }
+  | { readonly kind: 'streamDataReceived'; readonly peer: string }
   /** The peer sent us a reliable channel message. */
-  | { readonly kind: 'received'; readonly peer: string; readonly bytes: number }
+  | { readonly kind: 'messageReceived'; readonly peer: string; readonly bytes: number }
   /** The peer can reach us, and should know our download limit before it sends anything. */
   | { readonly kind: 'reachable'; readonly peer: string }
   /** The peer acknowledged the probe, or the probe was lost. */
-  | { readonly kind: 'probed'; readonly peer: string }
+  | { readonly kind: 'probeSettled'; readonly peer: string }
   /** The peer has asked us to observe this limit. */
   | ({ readonly kind: 'limit'; readonly peer: string } & Limit)
-  /** The link has ended or switched to another path, so earlier measurements no longer apply. */
-  | { readonly kind: 'linkChanged'; readonly peer: string; readonly hasEnded: boolean }
+  /** The link has switched to another path, so earlier measurements no longer apply. */
+  | { readonly kind: 'pathChanged'; readonly peer: string }
+  | { readonly kind: 'linkEnded'; readonly peer: string }
   | { readonly kind: 'wake' }
 
 export type BandwidthEffect =
   /** A grant of zero bytes means that the message is refused. */
   | { readonly kind: 'grant'; readonly ticket: number; readonly bytes: number }
-  /** Send a tiny message to the peer, and dispatch `probed` when it is acknowledged or lost. */
+  /** Send a tiny message to the peer, and dispatch `probeSettled` afterwards. */
   | { readonly kind: 'probe'; readonly peer: string }
   /** Ask the peer to observe this limit. */
   | ({ readonly kind: 'limit'; readonly peer: string } & Limit)

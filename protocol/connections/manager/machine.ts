@@ -17,21 +17,15 @@
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { Backoff } from '../backoff.ts'
-import { ANSWER_WAIT_MS, CONNECTING_MAX } from '../limits.ts'
+import { CONNECTING_MAX } from '../limits.ts'
 import { PooledLink } from './pooled-link.ts'
 import type { LinkReport, LinkState, ManagerConfig, ManagerEffect, ManagerInput } from './types.ts'
-
-/**
- * How often to poll links that are connecting or suspected, because they can open or recover
- * without an event.
- */
-const POLL_INTERVAL_MS = 1_000
 
 export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   readonly #config: ManagerConfig
   readonly #backoff = new Backoff()
   /** The links in the pool, oldest first. */
-  readonly #entries = new Map<string, PooledLink>()
+  readonly #links = new Map<string, PooledLink>()
   #nowMs = 0
   #effects: ManagerEffect[] = []
 
@@ -45,13 +39,13 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = Math.min(...this.#allEntries.map((entry) => this.#dueAtMs(entry)))
+    const atMs = Math.min(...this.#allLinks.map((link) => this.#dueAtMs(link)))
     return atMs === NEVER ? undefined : atMs
   }
 
   /** Returns true if this holder can open another link without waiting for room in the pool. */
   hasCapacity(holder: string): boolean {
-    const needed = this.#allEntries.filter(({ isNeeded }) => isNeeded)
+    const needed = this.#allLinks.filter(({ isNeeded }) => isNeeded)
     return needed.length < this.linksMax || this.#heldBy(holder).length < this.#linksMin
   }
 
@@ -61,7 +55,7 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   }
 
   isHeld(peer: string): boolean {
-    return this.#entries.get(peer)?.isHeld ?? false
+    return this.#links.get(peer)?.isHeld ?? false
   }
 
   /**
@@ -70,13 +64,13 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
    * as it is used.
    */
   isRetained(peer: string): boolean {
-    const entry = this.#entries.get(peer)
-    if (entry === undefined) {
+    const link = this.#links.get(peer)
+    if (link === undefined) {
       return false
     }
 
     // An unused link is retained too, because the pool itself closes it once `idleMs` has passed.
-    return entry.isHeld || entry.isHeldByPeer || !entry.isUsed
+    return link.isHeld || link.isHeldByPeer || !link.isUsed
   }
 
   receive(input: ManagerInput, nowMs: number): readonly ManagerEffect[] {
@@ -90,8 +84,8 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     this.#evictSurplus()
     this.#connectWaitingLinks()
 
-    for (const entry of this.#allEntries) {
-      this.#keepOrClose(entry)
+    for (const link of this.#allLinks) {
+      this.#keepOrClose(link)
     }
 
     return this.#effects
@@ -105,27 +99,23 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
       case 'release':
         return this.#release(input)
 
-      case 'heldByPeer': {
-        const entry = this.#entries.get(input.peer)
-        if (entry !== undefined) {
-          entry.isHeldByPeer = input.isHeld
-        }
-      }
+      case 'heldByPeer':
+        return this.#links.get(input.peer)?.setHeldByPeer(input.isHeld)
     }
   }
 
   #hold(holder: string, peer: string): void {
-    const entry = this.#entries.get(peer) ?? this.#add(peer, 'waiting')
-    entry.holders.add(holder)
+    const link = this.#links.get(peer) ?? this.#add(peer)
+    link.hold(holder)
 
-    if (entry.isOpen) {
+    if (link.isOpen) {
       this.#effects.push({ kind: 'state', holder, peer, state: 'up' })
     }
   }
 
   #release({ holder, peer, avoid }: Extract<ManagerInput, { kind: 'release' }>): void {
-    const entry = this.#entries.get(peer)
-    entry?.holders.delete(holder)
+    const link = this.#links.get(peer)
+    link?.release(holder)
 
     if (avoid !== true) {
       return
@@ -133,8 +123,8 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
 
     this.#backoff.avoid(peer, this.#nowMs)
 
-    if (entry !== undefined && !entry.isNeeded) {
-      this.#close(entry)
+    if (link !== undefined && !link.isNeeded) {
+      this.#close(link)
     }
   }
 
@@ -145,49 +135,27 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     const reports = new Map<string, LinkReport>()
     for (const report of this.#config.links()) {
       reports.set(report.peer, report)
-      if (!this.#entries.has(report.peer)) {
-        this.#add(report.peer, 'connecting')
+      if (!this.#links.has(report.peer)) {
+        this.#add(report.peer).startConnecting(this.#nowMs)
       }
     }
 
-    for (const entry of this.#allEntries) {
-      this.#checkLink(entry, reports.get(entry.peer))
-    }
-  }
-
-  #checkLink(entry: PooledLink, report: LinkReport | undefined): void {
-    const { connectTimeoutMs, suspectMs, failMs } = this.#config.settings
-    entry.isUsed = report?.isUsed ?? entry.isUsed
-
-    // An open link survives `failMs` of silence. Any other link counts as open only after recent
-    // traffic: a failed link that the application still uses stays in the host's list, and must not
-    // be reported as open and then fail again (invariant 4).
-    const silenceMaxMs = entry.isOpen ? failMs : Math.min(failMs, suspectMs)
-    const isAlive = report?.isUp === true && this.#nowMs - report.receivedAtMs < silenceMaxMs
-    const hasTimedOut =
-      entry.state === 'connecting' && this.#nowMs >= entry.connectingSinceMs + connectTimeoutMs
-
-    if (isAlive) {
-      const state = this.#nowMs - report.receivedAtMs >= suspectMs ? 'suspected' : 'up'
-      entry.receivedAtMs = report.receivedAtMs
-      entry.openedAtMs = Math.min(entry.openedAtMs, this.#nowMs)
-
-      if (state !== entry.state) {
-        this.#notify(entry, state)
+    for (const link of this.#allLinks) {
+      const newState = link.update(reports.get(link.peer), this.#nowMs)
+      if (newState === 'failed') {
+        this.#fail(link)
+      } else if (newState !== undefined) {
+        this.#notify(link, newState)
       }
-
-      entry.state = state
-    } else if (entry.isOpen || hasTimedOut) {
-      this.#fail(entry)
     }
   }
 
-  #fail(entry: PooledLink): void {
-    if (entry.isHeld) {
-      this.#backoff.recordFailure(entry.peer, this.#nowMs)
+  #fail(link: PooledLink): void {
+    if (link.isHeld) {
+      this.#backoff.recordFailure(link.peer, this.#nowMs)
     }
 
-    this.#close(entry)
+    this.#close(link)
   }
 
   // ---- the pool ---------------------------------------------------------------------------------
@@ -201,12 +169,12 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   #evictSurplus(): void {
     while (this.#countedLinks.length > this.linksMax) {
       const unused = this.#countedLinks.filter(({ isUsed }) => !isUsed)
-      const entry = this.#leastUseful(unused)
-      if (entry === undefined) {
+      const link = this.#leastUseful(unused)
+      if (link === undefined) {
         return
       }
 
-      this.#fail(entry)
+      this.#fail(link)
     }
   }
 
@@ -214,13 +182,13 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
    * Links that nobody holds are evicted first. If all links are held, the feature that holds the
    * most links has to release one.
    */
-  #leastUseful(entries: readonly PooledLink[]): PooledLink | undefined {
-    const unheld = entries.filter(({ isHeld }) => !isHeld)
+  #leastUseful(links: readonly PooledLink[]): PooledLink | undefined {
+    const unheld = links.filter(({ isHeld }) => !isHeld)
     if (unheld.length > 0) {
       return unheld.find(({ isHeldByPeer }) => !isHeldByPeer) ?? unheld[0]
     }
 
-    const allHolders = new Set(entries.flatMap(({ holders }) => [...holders]))
+    const allHolders = new Set(links.flatMap(({ holders }) => [...holders]))
     const largestFirst = [...allHolders]
       .map((holder) => ({ holder, count: this.#heldBy(holder).length }))
       .sort((a, b) => b.count - a.count)
@@ -231,12 +199,12 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
       }
 
       // A link that another feature also holds would not be freed, so it is not offered.
-      const exclusivePeers = entries
+      const exclusivePeers = links
         .filter(({ holders }) => holders.size === 1 && holders.has(holder))
-        .map((entry) => entry.peer)
+        .map((link) => link.peer)
       const peer = this.#config.leastUseful(holder, exclusivePeers)
       if (peer !== undefined) {
-        return this.#entries.get(peer)
+        return this.#links.get(peer)
       }
     }
 
@@ -245,12 +213,12 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
 
   /** Starts connection attempts, oldest request first, as far as the limits allow. */
   #connectWaitingLinks(): void {
-    for (const entry of this.#allEntries) {
-      if (entry.state !== 'waiting' || this.isBackingOff(entry.peer, this.#nowMs)) {
+    for (const link of this.#allLinks) {
+      if (link.state !== 'waiting' || this.isBackingOff(link.peer, this.#nowMs)) {
         continue
       }
 
-      const started = this.#allEntries.filter(
+      const started = this.#allLinks.filter(
         ({ state, isNeeded }) => state !== 'waiting' && isNeeded,
       )
       const connecting = started.filter(({ state, isHeld }) => state === 'connecting' && isHeld)
@@ -261,14 +229,13 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
       // Even in a full pool, each holder is guaranteed a minimum number of links.
       const isBelowMinimum = (holder: string) =>
         started.filter(({ holders }) => holders.has(holder)).length < this.#linksMin
-      const mayConnect = started.length < this.linksMax || [...entry.holders].some(isBelowMinimum)
-      if (!entry.isHeld || !mayConnect) {
+      const mayConnect = started.length < this.linksMax || [...link.holders].some(isBelowMinimum)
+      if (!link.isHeld || !mayConnect) {
         continue
       }
 
-      entry.state = 'connecting'
-      entry.connectingSinceMs = this.#nowMs
-      this.#effects.push({ kind: 'connect', peer: entry.peer })
+      link.startConnecting(this.#nowMs)
+      this.#effects.push({ kind: 'connect', peer: link.peer })
     }
   }
 
@@ -276,67 +243,54 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
    * Tells the peer whether we hold the link, and closes it if neither side has needed it for
    * `idleMs`.
    */
-  #keepOrClose(entry: PooledLink): void {
-    const { peer, state, isHeld, isUsed, isHeldByPeer } = entry
+  #keepOrClose(link: PooledLink): void {
+    const { peer, state, isHeld } = link
     if (state === 'waiting' && !isHeld) {
-      this.#entries.delete(peer)
+      this.#links.delete(peer)
     }
 
-    if (!entry.isOpen) {
+    if (!link.isOpen) {
       return
     }
 
-    if (isHeld !== entry.isAnnouncedAsHeld) {
+    if (link.needsAnnouncement) {
+      link.markAnnounced()
       this.#effects.push({ kind: 'announce', peer, isHeld })
     }
 
-    entry.isAnnouncedAsHeld = isHeld
+    link.updateIdleTimeout(this.#nowMs)
 
-    if (isHeld || isUsed || isHeldByPeer) {
-      entry.idleSinceMs = undefined
-      return
-    }
-
-    entry.idleSinceMs ??= this.#nowMs
-
-    if (this.#nowMs >= entry.idleSinceMs + this.#config.settings.idleMs) {
-      this.#close(entry)
+    if (this.#nowMs >= link.idleDeadlineMs) {
+      this.#close(link)
     }
   }
 
   /** Removes a link from the pool. If it is still used, the connection itself stays open. */
-  #close(entry: PooledLink): void {
-    this.#entries.delete(entry.peer)
+  #close(link: PooledLink): void {
+    this.#links.delete(link.peer)
 
-    if (!entry.isUsed) {
-      this.#effects.push({ kind: 'close', peer: entry.peer })
+    if (!link.isUsed) {
+      this.#effects.push({ kind: 'close', peer: link.peer })
     }
 
-    this.#notify(entry, 'failed')
+    this.#notify(link, 'failed')
   }
 
   /** Returns when the link must next be checked. */
-  #dueAtMs(entry: PooledLink): number {
-    const { peer, state, connectingSinceMs, receivedAtMs, idleSinceMs = NEVER } = entry
-    const { connectTimeoutMs, suspectMs, failMs, idleMs } = this.#config.settings
-    switch (state) {
-      case 'waiting':
-        return this.isBackingOff(peer, this.#nowMs) ? this.#backoff.retryAtMs(peer) : NEVER
-      case 'connecting':
-        return Math.min(connectingSinceMs + connectTimeoutMs, this.#nowMs + POLL_INTERVAL_MS)
-      case 'up':
-        return Math.min(receivedAtMs + suspectMs, idleSinceMs + idleMs)
-      case 'suspected':
-        return Math.min(receivedAtMs + failMs, this.#nowMs + POLL_INTERVAL_MS)
+  #dueAtMs(link: PooledLink): number {
+    if (link.state === 'waiting' && this.isBackingOff(link.peer, this.#nowMs)) {
+      return this.#backoff.retryAtMs(link.peer)
     }
+
+    return link.nextUpdateAtMs(this.#nowMs)
   }
 
   // ---- helpers ----------------------------------------------------------------------------------
 
-  #add(peer: string, state: PooledLink['state']): PooledLink {
-    const entry = new PooledLink(peer, state, this.#nowMs)
-    this.#entries.set(peer, entry)
-    return entry
+  #add(peer: string): PooledLink {
+    const link = new PooledLink(peer, this.#config.settings)
+    this.#links.set(peer, link)
+    return link
   }
 
   #notify({ peer, holders }: PooledLink, state: LinkState): void {
@@ -346,22 +300,15 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   }
 
   #heldBy(holder: string): readonly PooledLink[] {
-    return this.#allEntries.filter(({ holders }) => holders.has(holder))
+    return this.#allLinks.filter(({ holders }) => holders.has(holder))
   }
 
-  get #allEntries(): readonly PooledLink[] {
-    return [...this.#entries.values()]
+  get #allLinks(): readonly PooledLink[] {
+    return [...this.#links.values()]
   }
 
-  /**
-   * The open links that count towards the limit. An incoming link counts only once it is held or
-   * used, or once features have had `ANSWER_WAIT_MS` to claim it.
-   */
   get #countedLinks(): readonly PooledLink[] {
-    return this.#allEntries.filter(({ isOpen, isNeeded, openedAtMs }) => {
-      const hadTimeToBeClaimed = this.#nowMs >= openedAtMs + ANSWER_WAIT_MS
-      return isOpen && (isNeeded || hadTimeToBeClaimed)
-    })
+    return this.#allLinks.filter((link) => link.countsTowardsLimit(this.#nowMs))
   }
 
   get #linksMin(): number {

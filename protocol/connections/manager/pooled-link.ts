@@ -1,48 +1,166 @@
-// One link in the connection pool: its state, and who needs it. A link is *held* if a feature has
-// asked for it to stay open, and *used* while the application or a stream depends on it. Only the
-// connection manager (machine.ts) changes these fields.
+// One link in the connection pool: its state, and who needs it. A link is *held* if a feature (a
+// *holder*) has asked for it to stay open, and *used* while the application or a stream depends on
+// it.
+//
+// States
+//   waiting     it is held, but the pool is full or the peer has failed recently
+//   connecting  it is being opened
+//   up          it is open
+//   suspected   it is open, but the peer has been silent for a while
 
 import { NEVER } from '../../core/base/units.ts'
+import { ANSWER_WAIT_MS } from '../limits.ts'
+import type { ConnectionSettings } from '../settings.ts'
+import type { LinkReport, LinkState } from './types.ts'
+
+/** A link can open or recover without an event, so we poll those that are expected to. */
+const POLL_INTERVAL_MS = 1_000
+
+interface OpenState {
+  readonly kind: 'up' | 'suspected'
+  readonly openedAtMs: number
+  /** When we last received something from the peer. */
+  readonly receivedAtMs: number
+}
+
+type State =
+  | { readonly kind: 'waiting' }
+  | { readonly kind: 'connecting'; readonly sinceMs: number }
+  | OpenState
 
 export class PooledLink {
   readonly peer: string
-  /** The ids of the features that hold the link. */
-  readonly holders = new Set<string>()
-  /**
-   * A link is `waiting` while the pool is full or its peer is in backoff, and `suspected` while it
-   * is open but silent.
-   */
-  state: 'waiting' | 'connecting' | 'up' | 'suspected'
-  /** When the connection attempt began. */
-  connectingSinceMs: number
-  /** When we last received something from the peer. It counts only while the link is open. */
-  receivedAtMs: number
-  /** When we first saw the link open, or `NEVER` until then. */
-  openedAtMs = NEVER
-  /** Set while the link is open, but neither held by either side nor used. */
-  idleSinceMs: number | undefined
-  isUsed = false
-  isHeldByPeer = false
+  readonly #settings: ConnectionSettings
+  readonly #holders = new Set<string>()
+  #state: State = { kind: 'waiting' }
+  #isUsed = false
+  #isHeldByPeer = false
   /** Whether we last told the peer that we hold the link. */
-  isAnnouncedAsHeld = false
+  #isAnnouncedAsHeld = false
+  /** Set while the link is open, but neither held by either side nor used. */
+  #idleSinceMs: number | undefined
 
-  constructor(peer: string, state: PooledLink['state'], nowMs: number) {
+  constructor(peer: string, settings: ConnectionSettings) {
     this.peer = peer
-    this.state = state
-    this.connectingSinceMs = nowMs
-    this.receivedAtMs = nowMs
+    this.#settings = settings
   }
 
-  get isOpen(): boolean {
-    return this.state === 'up' || this.state === 'suspected'
+  // ---- who needs the link -----------------------------------------------------------------------
+
+  get holders(): ReadonlySet<string> {
+    return this.#holders
   }
 
   get isHeld(): boolean {
-    return this.holders.size > 0
+    return this.#holders.size > 0
+  }
+
+  get isHeldByPeer(): boolean {
+    return this.#isHeldByPeer
+  }
+
+  get isUsed(): boolean {
+    return this.#isUsed
   }
 
   /** True if this client holds or uses the link. */
   get isNeeded(): boolean {
-    return this.isHeld || this.isUsed
+    return this.isHeld || this.#isUsed
+  }
+
+  hold(holder: string): void {
+    this.#holders.add(holder)
+  }
+
+  release(holder: string): void {
+    this.#holders.delete(holder)
+  }
+
+  setHeldByPeer(isHeld: boolean): void {
+    this.#isHeldByPeer = isHeld
+  }
+
+  /** True if `isHeld` has changed since we last told the peer. */
+  get needsAnnouncement(): boolean {
+    return this.isHeld !== this.#isAnnouncedAsHeld
+  }
+
+  markAnnounced(): void {
+    this.#isAnnouncedAsHeld = this.isHeld
+  }
+
+  /** Starts the idle timeout if neither side needs the link, and otherwise clears it. */
+  updateIdleTimeout(nowMs: number): void {
+    const isIdle = !this.isNeeded && !this.#isHeldByPeer
+    this.#idleSinceMs = isIdle ? (this.#idleSinceMs ?? nowMs) : undefined
+  }
+
+  get idleDeadlineMs(): number {
+    return this.#idleSinceMs === undefined ? NEVER : this.#idleSinceMs + this.#settings.idleMs
+  }
+
+  /** An open link that nobody needs counts only once features have had time to claim it. */
+  countsTowardsLimit(nowMs: number): boolean {
+    const open = this.#openState
+    return open !== undefined && (this.isNeeded || nowMs >= open.openedAtMs + ANSWER_WAIT_MS)
+  }
+
+  // ---- the state of the link --------------------------------------------------------------------
+
+  get state(): State['kind'] {
+    return this.#state.kind
+  }
+
+  get isOpen(): boolean {
+    return this.#openState !== undefined
+  }
+
+  get #openState(): OpenState | undefined {
+    const state = this.#state
+    return state.kind === 'up' || state.kind === 'suspected' ? state : undefined
+  }
+
+  startConnecting(nowMs: number): void {
+    this.#state = { kind: 'connecting', sinceMs: nowMs }
+  }
+
+  /** Applies what the client reports about the link. Returns the new state if it has changed. */
+  update(report: LinkReport | undefined, nowMs: number): LinkState | undefined {
+    const { connectTimeoutMs, suspectMs, failMs } = this.#settings
+    const previous = this.#state
+    this.#isUsed = report?.isUsed ?? this.#isUsed
+
+    // An open link survives `failMs` of silence. Any other opens only after recent traffic, because
+    // a failed link is still reported while it is used, and must not open and fail over and over.
+    const silenceMaxMs = this.isOpen ? failMs : Math.min(failMs, suspectMs)
+    const isAlive = report?.isUp === true && nowMs - report.receivedAtMs < silenceMaxMs
+    if (!isAlive) {
+      const hasTimedOut =
+        previous.kind === 'connecting' && nowMs >= previous.sinceMs + connectTimeoutMs
+      return this.isOpen || hasTimedOut ? 'failed' : undefined
+    }
+
+    const { receivedAtMs } = report
+    const kind = nowMs - receivedAtMs >= suspectMs ? 'suspected' : 'up'
+    this.#state = { kind, receivedAtMs, openedAtMs: this.#openState?.openedAtMs ?? nowMs }
+
+    return kind === previous.kind ? undefined : kind
+  }
+
+  /** Returns when the link must next be updated. */
+  nextUpdateAtMs(nowMs: number): number {
+    const { connectTimeoutMs, suspectMs, failMs } = this.#settings
+    const state = this.#state
+
+    switch (state.kind) {
+      case 'waiting':
+        return NEVER
+      case 'connecting':
+        return Math.min(state.sinceMs + connectTimeoutMs, nowMs + POLL_INTERVAL_MS)
+      case 'up':
+        return Math.min(state.receivedAtMs + suspectMs, this.idleDeadlineMs)
+      case 'suspected':
+        return Math.min(state.receivedAtMs + failMs, nowMs + POLL_INTERVAL_MS)
+    }
   }
 }

@@ -13,13 +13,13 @@
 
 import { pickOne } from '../../core/base/random.ts'
 import { distanceKm } from '../../core/room/origin.ts'
-import { Backoff } from '../backoff.ts'
+import type { Backoff } from '../backoff.ts'
 import { SCORE_ROUND_TRIP_MS } from '../limits.ts'
 import { estimateMs, KM_PER_MS } from './coordinates.ts'
 import type { Group } from './group.ts'
 import { type Candidate, computeScore, minBy, type Neighbour } from './neighbour.ts'
 import type { Slots } from './slots.ts'
-import { TemporaryGroup } from './temporary-group.ts'
+import type { TemporaryGroup } from './temporary-group.ts'
 import type { OverlayMember, Slot, TopologyConfig } from './types.ts'
 
 /**
@@ -28,33 +28,39 @@ import type { OverlayMember, Slot, TopologyConfig } from './types.ts'
  */
 const REPLACEMENT_MARGIN = 0.2
 
-export class Candidates {
-  // The machine updates these four fields as it receives inputs. This class only reads them.
+/** What the candidates are chosen from. This class only reads it. */
+interface Sources {
+  readonly slots: Slots
+  readonly temporary: TemporaryGroup
   /** When we may try each peer again after a failure. */
-  readonly backoff = new Backoff()
-  readonly temporary = new TemporaryGroup()
-  /** For each neighbour, the peers that it has introduced to us. */
-  readonly introductions = new Map<string, readonly string[]>()
-  isEdgeOffline = false
+  readonly backoff: Backoff
+}
 
+export class Candidates {
   readonly #config: TopologyConfig
   readonly #slots: Slots
+  readonly #temporary: TemporaryGroup
+  readonly #backoff: Backoff
+  /** For each neighbour, the peers that it has introduced to us. */
+  readonly #introductions = new WeakMap<Neighbour, readonly string[]>()
 
-  constructor(config: TopologyConfig, slots: Slots) {
+  constructor(config: TopologyConfig, { slots, temporary, backoff }: Sources) {
     this.#config = config
     this.#slots = slots
+    this.#temporary = temporary
+    this.#backoff = backoff
+  }
+
+  recordIntroductions(introducer: Neighbour, peers: readonly string[]): void {
+    this.#introductions.set(introducer, peers)
   }
 
   /**
-   * Picks a candidate for a slot. A `near` slot gets the closest member of the home group, and a
+   * Picks a member of a group. A `near` slot gets the closest member of the home group, and a
    * `random` slot preferably gets a member of the temporary group. The first supernode is picked
    * like a `near` neighbour, and further supernodes like `random` ones.
    */
-  pick(slot: Slot, nowMs: number, replaced?: Neighbour): Candidate | undefined {
-    if (this.isEdgeOffline) {
-      return slot === 'super' ? undefined : this.#pickIntroduced(nowMs)
-    }
-
+  pickMember(slot: Slot, nowMs: number, replaced?: Neighbour): Candidate | undefined {
     const { random } = this.#config
     const availableIn = (group: Group | undefined) =>
       this.#availableCandidates(group, slot, nowMs, replaced)
@@ -64,7 +70,7 @@ export class Candidates {
       return this.#nearest(this.#neededHubs(available)) ?? this.#nearest(available)
     }
 
-    const fromSecondGroup = pickOne(availableIn(this.temporary.group), random)
+    const fromSecondGroup = pickOne(availableIn(this.#temporary.group), random)
     return fromSecondGroup ?? pickOne(availableIn(this.#slots.home), random)
   }
 
@@ -182,12 +188,12 @@ export class Candidates {
   /**
    * Picks an introduced peer, preferring those introduced by the neighbour with the highest score.
    */
-  #pickIntroduced(nowMs: number): Candidate | undefined {
+  pickIntroduced(nowMs: number): Candidate | undefined {
     const bestFirst = this.#slots.joined.sort((a, b) => b.score(nowMs) - a.score(nowMs))
 
-    for (const { member: introducer } of bestFirst) {
-      const through = introducer.peer
-      const available = (this.introductions.get(through) ?? [])
+    for (const introducer of bestFirst) {
+      const through = introducer.member.peer
+      const available = (this.#introductions.get(introducer) ?? [])
         .flatMap((peer) => this.describeIntroduced(through, peer, nowMs) ?? [])
         .filter((member) => this.#isAvailable(member, nowMs))
       const member = pickOne(available, this.#config.random)
@@ -233,7 +239,7 @@ export class Candidates {
       return false
     }
 
-    return nowMs >= this.backoff.retryAtMs(member.peer) && slots.fits(member, replaced)
+    return nowMs >= this.#backoff.retryAtMs(member.peer) && slots.fits(member, replaced)
   }
 
   /**

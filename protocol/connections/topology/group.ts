@@ -9,7 +9,7 @@ import { MINUTE_MS } from '../../core/base/units.ts'
 import { parseEndpointKey } from '../frames.ts'
 import type { ConnectionSettings } from '../settings.ts'
 import { byJoinTime, type Cluster, findClusters } from './clusters.ts'
-import type { OverlayMember, Role } from './types.ts'
+import type { OverlayMember, Role, Shape } from './types.ts'
 
 /**
  * The fractions of a group that become supernodes and hubs. Reachable forwarders are ranked by join
@@ -72,7 +72,8 @@ export class Group {
    * Returns the latency cluster of each member. In a star, supernodes serve the whole overlay, so
    * they are not eligible as hubs.
    */
-  clusters(settings: ConnectionSettings, isStar: boolean): ReadonlyMap<string, Cluster> {
+  clusters(settings: ConnectionSettings, shape: Shape): ReadonlyMap<string, Cluster> {
+    const isStar = shape === 'star'
     const { clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes } = settings
     const key = [isStar, clusterDiameterMs, clusterSizeMin, hubsMin, hubsMax, supernodes].join()
     if (this.#clustering?.key !== key) {

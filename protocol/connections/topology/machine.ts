@@ -19,18 +19,18 @@
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
+import { Backoff } from '../backoff.ts'
 import type { TopologyMessage } from '../frames.ts'
-import { ANSWER_WAIT_MS, DELIVERY_RATIO_MIN, INTRODUCTIONS_MAX, RETRY_MS } from '../limits.ts'
+import { ANSWER_WAIT_MS, INTRODUCTIONS_MAX, RETRY_MS } from '../limits.ts'
 import { Candidates } from './candidates.ts'
 import type { Cluster } from './clusters.ts'
-import { Group } from './group.ts'
-import { type Candidate, Neighbour } from './neighbour.ts'
-import { ROUND_MS, Rounds } from './rounds.ts'
+import { type Candidate, type LinkPurpose, Neighbour } from './neighbour.ts'
+import { Rounds } from './rounds.ts'
 import { ShapeChoice } from './shape-choice.ts'
 import { Slots } from './slots.ts'
+import { TemporaryGroup } from './temporary-group.ts'
 import type {
   Conduct,
-  OverlayMember,
   Role,
   Shape,
   Slot,
@@ -44,13 +44,11 @@ import type {
  * messages until its next round.
  */
 const REFUSALS_MAX = 3
-/** A neighbour is replaced after it has failed to deliver messages for this long. */
-export const FAILING_MS_MAX = 30_000
-/** Number of forged messages after which a neighbour is dropped. */
-const FORGED_MAX = 3
 
 type MessageInput = Extract<TopologyInput, { kind: 'message' }>
 type Graft = Extract<TopologyMessage, { kind: 'graft' }>
+/** How long a dropped peer is left alone: for the usual backoff, or for much longer. */
+type Penalty = 'retry' | 'avoid'
 
 const SLOTS: readonly Slot[] = ['random', 'near', 'super']
 
@@ -60,6 +58,9 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   readonly #candidates: Candidates
   readonly #rounds: Rounds
   readonly #shapeChoice = new ShapeChoice()
+  readonly #temporary = new TemporaryGroup()
+  readonly #backoff = new Backoff()
+  #isEdgeOffline = false
   /** The number of peers in the overlay. No link is opened until it is known. */
   #overlaySize: number | undefined
   /** The number of candidates that have refused us or failed to connect since the last round. */
@@ -71,14 +72,16 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   constructor(config: TopologyConfig) {
     this.#config = config
     this.#slots = new Slots(config.self, config.settings)
-    this.#candidates = new Candidates(config, this.#slots)
+    this.#candidates = new Candidates(config, {
+      slots: this.#slots,
+      temporary: this.#temporary,
+      backoff: this.#backoff,
+    })
     this.#rounds = new Rounds(config, this.#slots, this.#candidates, {
       emit: (effect) => this.#effects.push(effect),
-      prune: (neighbour) => this.#drop(neighbour, 'retry'),
-      replace: (neighbour, candidate) => {
-        const replacement = this.#hold(candidate, neighbour.slot, { isChosen: true })
-        replacement.replaces = neighbour.member.peer
-      },
+      prune: (neighbour) => this.#prune(neighbour, 'retry'),
+      replace: ({ slot, member }, candidate) =>
+        this.#hold(candidate, { slot, isChosen: true, replaces: member.peer }),
     })
   }
 
@@ -101,11 +104,11 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   get wakeAtMs(): number | undefined {
     let atMs = Math.min(this.#rounds.wakeAtMs, this.#shapeChoice.wakeAtMs ?? NEVER)
     if (this.#awaitsRoster) {
-      atMs = Math.min(atMs, this.#candidates.temporary.rosterDeadlineMs)
+      atMs = Math.min(atMs, this.#temporary.rosterDeadlineMs)
     }
 
     for (const neighbour of this.#slots.occupants.values()) {
-      atMs = Math.min(atMs, this.#deadlineMs(neighbour))
+      atMs = Math.min(atMs, neighbour.deadlineMs)
     }
 
     return atMs === NEVER ? undefined : atMs
@@ -143,11 +146,12 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         return
 
       case 'self':
-        this.#slots.self = input.member
-        return
+        return this.#slots.setSelf(input.member)
 
       case 'group':
-        return this.#onGroupChanged(input.group, input.members)
+        return input.group === 'home'
+          ? this.#slots.setHomeRoster(input.members)
+          : this.#temporary.setRoster(input.members)
 
       case 'link':
         return this.#onLinkChanged(input.peer, input.state, input.roundTripMs)
@@ -159,7 +163,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         return this.#recordConduct(input.peer, input.conduct)
 
       case 'edge':
-        this.#candidates.isEdgeOffline = input.isOffline
+        this.#isEdgeOffline = input.isOffline
         this.#refusals = 0
         return
 
@@ -172,23 +176,15 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     // A joined neighbour is overdue because it has stopped delivering messages. Any other has
     // merely failed to connect or answer, and may be tried again soon.
     for (const neighbour of [...this.#slots.occupants.values()]) {
-      if (this.#nowMs >= this.#deadlineMs(neighbour)) {
-        this.#drop(neighbour, neighbour.state === 'joined' ? 'avoid' : 'retry')
+      if (this.#nowMs >= neighbour.deadlineMs) {
+        this.#prune(neighbour, neighbour.state === 'joined' ? 'avoid' : 'retry')
       }
     }
 
     if (this.#nowMs >= this.#rounds.wakeAtMs) {
       this.#refusals = 0
-      this.#candidates.temporary.allowJoin()
-      this.#rounds.run(this.#nowMs)
-    }
-  }
-
-  #onGroupChanged(group: 'home' | 'temporary', members: readonly OverlayMember[]): void {
-    if (group === 'home') {
-      this.#slots.home = Group.fromRoster(members)
-    } else {
-      this.#candidates.temporary.group = Group.fromRoster(members)
+      this.#temporary.onRoundStarted()
+      this.#rounds.run({ isEdgeOffline: this.#isEdgeOffline }, this.#nowMs)
     }
   }
 
@@ -200,10 +196,10 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
 
     if (state === 'failed') {
-      return this.#drop(neighbour, 'retry', { sendsPrune: false })
+      return this.#freeSlot(neighbour, 'retry')
     }
 
-    neighbour.roundTripMs = roundTripMs ?? neighbour.roundTripMs
+    neighbour.recordRoundTrip(roundTripMs)
 
     if (neighbour.state !== 'connecting') {
       return
@@ -223,26 +219,12 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       return
     }
 
-    if (conduct !== 'forged') {
-      return neighbour.recordDelivery(conduct === 'delivered', this.#nowMs)
+    neighbour.recordConduct(conduct, this.#nowMs)
+
+    if (neighbour.hasForgedTooOften) {
+      this.#prune(neighbour, 'avoid')
+      this.#fillSlots()
     }
-
-    neighbour.forgedMessages++
-    if (neighbour.forgedMessages < FORGED_MAX) {
-      return
-    }
-
-    this.#drop(neighbour, 'avoid')
-    this.#fillSlots()
-  }
-
-  /** Returns when we give up on a neighbour, unless it connects, answers or resumes delivering. */
-  #deadlineMs({ state, sinceMs, failingSinceMs }: Neighbour): number {
-    if (state === 'joined') {
-      return failingSinceMs === undefined ? NEVER : failingSinceMs + FAILING_MS_MAX
-    }
-
-    return sinceMs + (state === 'grafting' ? ANSWER_WAIT_MS : ROUND_MS)
   }
 
   // ---- messages ---------------------------------------------------------------------------------
@@ -275,14 +257,11 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         return
 
       case 'coordinate':
-        if (neighbour !== undefined) {
-          neighbour.coordinate = message.coordinate
-        }
-        return
+        return neighbour?.recordCoordinate(message.coordinate)
 
       case 'introduce':
         if (neighbour?.state === 'joined') {
-          this.#candidates.introductions.set(peer, message.peers)
+          this.#candidates.recordIntroductions(neighbour, message.peers)
         }
     }
   }
@@ -292,14 +271,16 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
    * so that it cannot reset its score or rate limit by rejoining.
    */
   #onPrune(neighbour: Neighbour): void {
-    const hasMisbehaved =
-      neighbour.forgedMessages > 0 || neighbour.deliveryRatio < DELIVERY_RATIO_MIN
-    const hasLeftQuickly =
-      neighbour.state === 'joined' && this.#nowMs - neighbour.sinceMs < RETRY_MS
-    this.#drop(neighbour, hasMisbehaved ? 'avoid' : 'retry', { sendsPrune: false })
+    if (neighbour.hasMisbehaved) {
+      return this.#freeSlot(neighbour, 'avoid')
+    }
 
-    if (hasLeftQuickly && !hasMisbehaved) {
-      this.#candidates.backoff.avoid(neighbour.member.peer, this.#nowMs, RETRY_MS)
+    this.#freeSlot(neighbour, 'retry')
+
+    const hasLeftQuickly =
+      neighbour.state === 'joined' && neighbour.timeInStateMs(this.#nowMs) < RETRY_MS
+    if (hasLeftQuickly) {
+      this.#backoff.avoid(neighbour.member.peer, this.#nowMs, RETRY_MS)
     }
   }
 
@@ -307,7 +288,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #admit(sender: MessageInput, { slot, isUnderconnected }: Graft): Neighbour | undefined {
     const member =
       sender.member ?? this.#candidates.describeIntroduced(sender.through, sender.peer, this.#nowMs)
-    if (member === undefined || this.#candidates.backoff.isAvoided(member.peer, this.#nowMs)) {
+    if (member === undefined || this.#backoff.isAvoided(member.peer, this.#nowMs)) {
       return undefined
     }
 
@@ -316,7 +297,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
 
     const role = this.#slots.roleIn(this.#slots.home, member.peer)
-    return this.#hold({ member, role }, slot, { isChosen: false })
+    return this.#hold({ member, role }, { slot, isChosen: false })
   }
 
   #answerGraft(peer: string, admitted: Neighbour | undefined): void {
@@ -346,7 +327,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const replaced =
       neighbour.replaces === undefined ? undefined : this.#slots.occupants.get(neighbour.replaces)
     if (replaced !== undefined) {
-      this.#drop(replaced, 'retry')
+      this.#prune(replaced, 'retry')
     }
   }
 
@@ -366,11 +347,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     }
 
     const isStable = slots.home.isStable(this.#nowMs)
-    slots.shape = this.#shapeChoice.update(this.#overlaySize, isStable, this.#nowMs)
-
-    const { settings } = this.#config
-    slots.clusters =
-      settings.clusters === 'on' ? slots.home.clusters(settings, slots.shape === 'star') : undefined
+    slots.reshape(this.#shapeChoice.update(this.#overlaySize, isStable, this.#nowMs))
 
     for (const slot of SLOTS) {
       while (this.#mayGraft && slots.lacks(slot)) {
@@ -391,7 +368,7 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       return
     }
 
-    this.#rounds.rotating = undefined
+    this.#rounds.endRotation()
 
     // New links connect through the second group, so we stay in it until all have been answered.
     const pendingLinks = slots.count(({ state }) => state !== 'joined')
@@ -414,28 +391,46 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
    * is none yet.
    */
   #tryFill(slot: Slot, replaced?: Neighbour): boolean {
-    if (!this.#candidates.isFilledByProximity(slot)) {
-      this.#joinTemporary()
-      if (this.#awaitsRoster) {
-        return false
-      }
-    }
-
-    const candidate = this.#candidates.pick(slot, this.#nowMs, replaced)
+    const candidate = this.#isEdgeOffline
+      ? this.#findIntroduced(slot)
+      : this.#findInGroups(slot, replaced)
     if (candidate === undefined) {
-      this.#requestPeers(slot)
       return false
     }
 
-    const neighbour = this.#hold(candidate, slot, { isChosen: true })
-    neighbour.replaces = replaced?.member.peer
+    this.#hold(candidate, { slot, isChosen: true, replaces: replaced?.member.peer })
     return true
   }
 
-  /** While the edge is unreachable, asks our neighbours to introduce us to theirs. */
-  #requestPeers(slot: Slot): void {
-    const isTooSoon = this.#nowMs < this.#nextPeerRequestAtMs
-    if (!this.#candidates.isEdgeOffline || slot === 'super' || isTooSoon) {
+  /** A slot that is filled at random first waits for the roster of the second group. */
+  #findInGroups(slot: Slot, replaced?: Neighbour): Candidate | undefined {
+    if (!this.#candidates.isFilledByProximity(slot)) {
+      this.#joinTemporary()
+      if (this.#awaitsRoster) {
+        return undefined
+      }
+    }
+
+    return this.#candidates.pickMember(slot, this.#nowMs, replaced)
+  }
+
+  /** Introductions do not say who is a supernode, so they fill only the other slots. */
+  #findIntroduced(slot: Slot): Candidate | undefined {
+    if (slot === 'super') {
+      return undefined
+    }
+
+    const candidate = this.#candidates.pickIntroduced(this.#nowMs)
+    if (candidate === undefined) {
+      this.#requestPeers()
+    }
+
+    return candidate
+  }
+
+  /** Asks our neighbours to introduce us to theirs. */
+  #requestPeers(): void {
+    if (this.#nowMs < this.#nextPeerRequestAtMs) {
       return
     }
 
@@ -453,59 +448,57 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   /** True if we have asked to join the second group, and its roster may still arrive. */
   get #awaitsRoster(): boolean {
-    const { temporary, isEdgeOffline } = this.#candidates
-    return !isEdgeOffline && temporary.awaitsRoster(this.#nowMs)
+    return !this.#isEdgeOffline && this.#temporary.awaitsRoster(this.#nowMs)
   }
 
   /** Joins the second group, if it may have candidates that the home group lacks. */
   #joinTemporary(): void {
-    const { temporary, isEdgeOffline } = this.#candidates
     const isOnlyGroup =
       this.#slots.shape === 'complete' ||
       this.#slots.home.members.length >= (this.#overlaySize ?? 0)
-    if (isOnlyGroup || isEdgeOffline || !temporary.mayJoin) {
+    if (isOnlyGroup || !this.#temporary.mayJoin) {
       return
     }
 
-    temporary.join(this.#nowMs)
-    this.#effects.push({ kind: 'temporaryJoin', isWanted: true })
+    this.#temporary.join(this.#nowMs)
+    this.#effects.push({ kind: 'joinTemporaryGroup' })
   }
 
   #leaveTemporary(): void {
-    const { temporary } = this.#candidates
-    if (temporary.isJoined) {
-      temporary.leave()
-      this.#effects.push({ kind: 'temporaryJoin', isWanted: false })
+    if (this.#temporary.isJoined) {
+      this.#temporary.leave()
+      this.#effects.push({ kind: 'leaveTemporaryGroup' })
     }
   }
 
   // ---- effects ----------------------------------------------------------------------------------
 
-  #hold(candidate: Candidate, slot: Slot, { isChosen }: { isChosen: boolean }): Neighbour {
-    const neighbour = new Neighbour(candidate, slot, { isChosen }, this.#nowMs)
-    const { peer } = candidate.member
-    this.#slots.occupants.set(peer, neighbour)
-    this.#effects.push({ kind: 'hold', peer, through: candidate.through })
+  #hold(candidate: Candidate, purpose: LinkPurpose): Neighbour {
+    const neighbour = new Neighbour(candidate, purpose, this.#nowMs)
+    this.#slots.fill(neighbour)
+    this.#effects.push({ kind: 'hold', peer: candidate.member.peer, through: candidate.through })
 
     return neighbour
   }
 
-  /** Frees a slot. With `retry` the peer gets the usual backoff, and with `avoid` a long one. */
-  #drop(neighbour: Neighbour, penalty: 'retry' | 'avoid', { sendsPrune = true } = {}): void {
-    const { peer } = neighbour.member
-    const { state } = neighbour
-    this.#slots.occupants.delete(peer)
-    this.#candidates.introductions.delete(peer)
-
-    if (penalty === 'avoid') {
-      this.#candidates.backoff.avoid(peer, this.#nowMs)
-    } else {
-      this.#candidates.backoff.recordFailure(peer, this.#nowMs)
+  /** Drops a peer, and tells it so. */
+  #prune(neighbour: Neighbour, penalty: Penalty): void {
+    // A peer that is still connecting has not been sent `graft`, so there is nothing to withdraw.
+    if (neighbour.state !== 'connecting') {
+      this.#send(neighbour.member.peer, { kind: 'prune' })
     }
 
-    // A peer that is still connecting has not been sent `graft`, so there is nothing to withdraw.
-    if (sendsPrune && state !== 'connecting') {
-      this.#send(peer, { kind: 'prune' })
+    this.#freeSlot(neighbour, penalty)
+  }
+
+  #freeSlot({ member, state }: Neighbour, penalty: Penalty): void {
+    const { peer } = member
+    this.#slots.free(peer)
+
+    if (penalty === 'avoid') {
+      this.#backoff.avoid(peer, this.#nowMs)
+    } else {
+      this.#backoff.recordFailure(peer, this.#nowMs)
     }
 
     if (state === 'joined') {

@@ -1,12 +1,15 @@
 // What we know about one neighbour in an *overlay*, a mesh where each peer links to a few others.
 // The topology machine (machine.ts) uses the score to decide which neighbour to drop first.
 //
-// A peer becomes our neighbour in two steps: we connect to it, and it accepts our `graft` request.
+// States
+//   connecting  the link to the peer is being opened
+//   grafting    we have sent `graft` ("be my neighbour"), and wait for the answer
+//   joined      both sides have accepted
 
-import { HOUR_MS } from '../../core/base/units.ts'
+import { HOUR_MS, NEVER } from '../../core/base/units.ts'
 import type { Coordinate } from '../frames.ts'
-import { DELIVERY_RATIO_MIN, SCORE_ROUND_TRIP_MS } from '../limits.ts'
-import type { OverlayMember, Role, Slot } from './types.ts'
+import { ANSWER_WAIT_MS, SCORE_ROUND_TRIP_MS } from '../limits.ts'
+import type { Conduct, OverlayMember, Role, Slot } from './types.ts'
 
 /** The weights of latency, age and delivery ratio in a neighbour's score. */
 const ROUND_TRIP_POINTS = 50
@@ -14,6 +17,14 @@ const AGE_POINTS = 30
 const DELIVERY_POINTS = 20
 /** A peer of this age or older gets the maximum age score. */
 const SCORE_AGE_MS = HOUR_MS
+/** How long a candidate's link may take to open, including its wait for room in the pool. */
+const CONNECTING_MS_MAX = 30_000
+/** A neighbour is failing while it delivers less than this fraction of what it advertises. */
+const DELIVERY_RATIO_MIN = 0.5
+/** A neighbour is replaced after it has been failing for this long. */
+export const FAILING_MS_MAX = 30_000
+/** Number of forged messages after which a neighbour is dropped. */
+const FORGED_MAX = 3
 
 export interface Candidate {
   readonly member: OverlayMember
@@ -22,84 +33,130 @@ export interface Candidate {
   readonly through?: string | undefined
 }
 
+/** Why there is a link to a neighbour. */
+export interface LinkPurpose {
+  /** Low latency, random connectivity, or reaching a supernode. */
+  readonly slot: Slot
+  /** True if we asked for the link, and false if the peer did. */
+  readonly isChosen: boolean
+  /** The peer to prune once this one has joined. */
+  readonly replaces?: string | undefined
+}
+
+type State = 'connecting' | 'grafting' | 'joined'
+
 export class Neighbour {
   readonly role: Role
-  /** The purpose of the link: low latency, random connectivity, or reaching a supernode. */
   readonly slot: Slot
-  /** True if we initiated the link, and false if the peer did. */
   readonly isChosen: boolean
-  /** The state is `grafting` while we wait for the answer to our `graft`. See `enterState`. */
-  state: 'connecting' | 'grafting' | 'joined' = 'connecting'
-  /** When the current state began. */
-  sinceMs: number
-  /** Set by `recordDelivery` while the neighbour delivers too few of the messages it advertises. */
-  failingSinceMs: number | undefined
-
-  // machine.ts updates the next fields as messages arrive. rounds.ts, which does the periodic
-  // upkeep, refreshes the first two.
-  member: OverlayMember
-  roundTripMs: number | undefined
-  /** The neighbour's position in a space in which distances predict round-trip times. */
-  coordinate: Coordinate | undefined
-  /**
-   * The neighbour that this peer replaces. The old neighbour is pruned once this peer has accepted
-   * our `graft`.
-   */
-  replaces: string | undefined
-  /** The number of messages with a wrong signature that the neighbour has forwarded. */
-  forgedMessages = 0
-
+  readonly replaces: string | undefined
+  #member: OverlayMember
+  #state: State = 'connecting'
+  #stateSinceMs: number
+  #roundTripMs: number | undefined
+  #coordinate: Coordinate | undefined
   #advertised = 0
   #delivered = 0
+  #forged = 0
+  #failingSinceMs: number | undefined
 
-  constructor(
-    { member, role }: Candidate,
-    slot: Slot,
-    { isChosen }: { isChosen: boolean },
-    nowMs: number,
-  ) {
-    this.member = member
+  constructor({ member, role }: Candidate, purpose: LinkPurpose, nowMs: number) {
+    this.#member = member
     this.role = role
-    this.slot = slot
-    this.isChosen = isChosen
-    this.sinceMs = nowMs
+    this.slot = purpose.slot
+    this.isChosen = purpose.isChosen
+    this.replaces = purpose.replaces
+    this.#stateSinceMs = nowMs
   }
 
-  enterState(state: 'grafting' | 'joined', nowMs: number): void {
-    this.state = state
-    this.sinceMs = nowMs
+  get member(): OverlayMember {
+    return this.#member
   }
 
-  get deliveryRatio(): number {
+  get state(): State {
+    return this.#state
+  }
+
+  get roundTripMs(): number | undefined {
+    return this.#roundTripMs
+  }
+
+  /** The neighbour's position in a space in which distances predict round-trip times. */
+  get coordinate(): Coordinate | undefined {
+    return this.#coordinate
+  }
+
+  /** When we give up on the peer, unless it connects, answers or resumes delivering. */
+  get deadlineMs(): number {
+    switch (this.#state) {
+      case 'connecting':
+        return this.#stateSinceMs + CONNECTING_MS_MAX
+      case 'grafting':
+        return this.#stateSinceMs + ANSWER_WAIT_MS
+      case 'joined':
+        return this.#failingSinceMs === undefined ? NEVER : this.#failingSinceMs + FAILING_MS_MAX
+    }
+  }
+
+  get hasMisbehaved(): boolean {
+    return this.#forged > 0 || this.#deliveryRatio < DELIVERY_RATIO_MIN
+  }
+
+  get hasForgedTooOften(): boolean {
+    return this.#forged >= FORGED_MAX
+  }
+
+  get #deliveryRatio(): number {
     return this.#advertised === 0 ? 1 : this.#delivered / this.#advertised
   }
 
-  /**
-   * Records whether an advertised message was delivered. A single miss proves nothing, because
-   * honest peers lose messages too.
-   */
-  recordDelivery(wasDelivered: boolean, nowMs: number): void {
-    this.#advertised++
+  timeInStateMs(nowMs: number): number {
+    return nowMs - this.#stateSinceMs
+  }
 
-    if (wasDelivered) {
+  enterState(state: 'grafting' | 'joined', nowMs: number): void {
+    this.#state = state
+    this.#stateSinceMs = nowMs
+  }
+
+  updateMember(member: OverlayMember): void {
+    this.#member = member
+  }
+
+  /** Without a new measurement, the previous one stays. */
+  recordRoundTrip(roundTripMs: number | undefined): void {
+    this.#roundTripMs = roundTripMs ?? this.#roundTripMs
+  }
+
+  recordCoordinate(coordinate: Coordinate): void {
+    this.#coordinate = coordinate
+  }
+
+  recordConduct(conduct: Conduct, nowMs: number): void {
+    if (conduct === 'forged') {
+      this.#forged++
+      return
+    }
+
+    this.#advertised++
+    if (conduct === 'delivered') {
       this.#delivered++
     }
 
-    const isFailing = this.#advertised > 1 && this.deliveryRatio < DELIVERY_RATIO_MIN
-    this.failingSinceMs = isFailing ? (this.failingSinceMs ?? nowMs) : undefined
+    // A single miss proves nothing, because honest peers lose messages too.
+    const isFailing = this.#advertised > 1 && this.#deliveryRatio < DELIVERY_RATIO_MIN
+    this.#failingSinceMs = isFailing ? (this.#failingSinceMs ?? nowMs) : undefined
   }
 
-  /**
-   * Halves the weight of past deliveries, so that a long good record cannot hide recent failures.
-   */
-  decay(): void {
+  /** Halves the weight of past deliveries, so that a good record cannot hide recent failures. */
+  decayDeliveries(): void {
     this.#advertised /= 2
     this.#delivered /= 2
   }
 
   score(nowMs: number): number {
-    const roundTripMs = this.roundTripMs ?? SCORE_ROUND_TRIP_MS
-    return computeScore(roundTripMs, nowMs - this.member.joinedAtMs, this.deliveryRatio)
+    const roundTripMs = this.#roundTripMs ?? SCORE_ROUND_TRIP_MS
+    return computeScore(roundTripMs, nowMs - this.#member.joinedAtMs, this.#deliveryRatio)
   }
 }
 

@@ -37,15 +37,13 @@ export class OwnPlacement {
 
     // If clusters have been turned off, we withdraw the placement that we published.
     if (settings.clusters === 'off') {
-      return published === undefined ? [] : [{ kind: 'place', placement: undefined }]
+      return published === undefined ? [] : [{ kind: 'publishPlacement', placement: undefined }]
     }
 
-    const samples = joined.flatMap(({ coordinate, member, roundTripMs }) =>
-      roundTripMs === undefined
-        ? []
-        : { other: coordinate ?? coordinateAt(member.cell), roundTripMs },
-    )
-
+    const samples = joined.flatMap(({ coordinate, member, roundTripMs }) => {
+      const other = coordinate ?? coordinateAt(member.cell)
+      return roundTripMs === undefined ? [] : [{ other, roundTripMs }]
+    })
     if (samples.length === 0) {
       return []
     }
@@ -74,6 +72,6 @@ export class OwnPlacement {
       isHub,
       loadPercent,
     }
-    return [...toNeighbours, { kind: 'place', placement }]
+    return [...toNeighbours, { kind: 'publishPlacement', placement }]
   }
 }

@@ -10,7 +10,7 @@ import { OwnPlacement } from './own-placement.ts'
 import type { Slots } from './slots.ts'
 import type { TopologyConfig, TopologyEffect } from './types.ts'
 
-export const ROUND_MS = 30_000
+const ROUND_MS = 30_000
 /** How often a peer prunes surplus neighbours and looks for a better near neighbour. */
 const OPTIMISE_INTERVAL_MS = MINUTE_MS
 /** How often a peer replaces one random link that is older than `ROTATE_AGE_MS`. */
@@ -25,22 +25,17 @@ interface Actions {
 }
 
 export class Rounds {
-  /** When the next round is due. */
-  wakeAtMs = NEVER
-  /**
-   * The random neighbour that is due for rotation. The machine looks for its replacement, and
-   * clears this field.
-   */
-  rotating: Neighbour | undefined
   readonly #config: TopologyConfig
   readonly #slots: Slots
   readonly #candidates: Candidates
   readonly #actions: Actions
   readonly #placement: OwnPlacement
+  #nextRoundAtMs = NEVER
   #optimiseAtMs = NEVER
   #rotateAtMs = NEVER
   /** The near neighbour for which the last optimisation found a better replacement. */
   #outscored: Neighbour | undefined
+  #rotating: Neighbour | undefined
 
   constructor(config: TopologyConfig, slots: Slots, candidates: Candidates, actions: Actions) {
     this.#config = config
@@ -50,26 +45,39 @@ export class Rounds {
     this.#placement = new OwnPlacement(config, slots)
   }
 
+  get wakeAtMs(): number {
+    return this.#nextRoundAtMs
+  }
+
+  /** The random neighbour that is due to be replaced, until `endRotation` is called. */
+  get rotating(): Neighbour | undefined {
+    return this.#rotating
+  }
+
+  endRotation(): void {
+    this.#rotating = undefined
+  }
+
   /**
    * Schedules the first rounds. They are brought forward by a random time, so that peers that
    * joined together do not all act at the same moment.
    */
   start(nowMs: number): void {
     const startMs = nowMs - (this.#config.random() * ROUND_MS) / 2
-    this.wakeAtMs = startMs + ROUND_MS
+    this.#nextRoundAtMs = startMs + ROUND_MS
     this.#optimiseAtMs = startMs + OPTIMISE_INTERVAL_MS
     this.#rotateAtMs = startMs + ROTATE_INTERVAL_MS
   }
 
-  run(nowMs: number): void {
-    this.wakeAtMs = nowMs + ROUND_MS
+  /** Without the edge, a round skips the steps that need an up-to-date member list. */
+  run({ isEdgeOffline }: { isEdgeOffline: boolean }, nowMs: number): void {
+    this.#nextRoundAtMs = nowMs + ROUND_MS
 
     for (const neighbour of this.#slots.joined) {
-      neighbour.roundTripMs =
-        this.#config.getRoundTripMs?.(neighbour.member.peer) ?? neighbour.roundTripMs
+      neighbour.recordRoundTrip(this.#config.getRoundTripMs?.(neighbour.member.peer))
     }
 
-    if (!this.#candidates.isEdgeOffline) {
+    if (!isEdgeOffline) {
       for (const effect of this.#placement.update()) {
         this.#actions.emit(effect)
       }
@@ -77,45 +85,35 @@ export class Rounds {
 
     if (nowMs >= this.#optimiseAtMs) {
       this.#optimiseAtMs = nowMs + OPTIMISE_INTERVAL_MS
-      this.#optimise(nowMs)
+      this.#refreshNeighbours()
+      this.#pruneSurplus(nowMs)
+
+      if (!isEdgeOffline) {
+        this.#replaceWorstNearLink(nowMs)
+      }
     }
 
     if (nowMs >= this.#rotateAtMs && this.#slots.shape !== 'complete') {
       this.#rotateAtMs = nowMs + ROTATE_INTERVAL_MS
-
-      // We rotate only links that we initiated (`isChosen`).
-      this.rotating = this.#slots.joined.find(
-        ({ slot, isChosen, sinceMs }) =>
-          slot === 'random' && isChosen && nowMs - sinceMs >= ROTATE_AGE_MS,
-      )
+      this.#rotating = this.#slots.joined.find((neighbour) => mayRotate(neighbour, nowMs))
     }
   }
 
-  /** Prunes the neighbours that exceed a limit, and looks for a closer one. */
-  #optimise(nowMs: number): void {
-    const slots = this.#slots
-
-    // Bring each neighbour's roster entry up to date.
-    for (const member of slots.home.members) {
-      const neighbour = slots.occupants.get(member.peer)
-      if (neighbour !== undefined) {
-        neighbour.member = member
-      }
+  #refreshNeighbours(): void {
+    for (const member of this.#slots.home.members) {
+      this.#slots.occupants.get(member.peer)?.updateMember(member)
     }
 
-    // Give past deliveries less weight, so that a long good record cannot hide recent failures.
-    for (const neighbour of slots.joined) {
-      neighbour.decay()
+    for (const neighbour of this.#slots.joined) {
+      neighbour.decayDeliveries()
     }
+  }
 
-    let surplus = slots.findSurplus(nowMs)
+  #pruneSurplus(nowMs: number): void {
+    let surplus = this.#slots.findSurplus(nowMs)
     while (surplus !== undefined) {
       this.#actions.prune(surplus)
-      surplus = slots.findSurplus(nowMs)
-    }
-
-    if (!this.#candidates.isEdgeOffline) {
-      this.#replaceWorstNearLink(nowMs)
+      surplus = this.#slots.findSurplus(nowMs)
     }
   }
 
@@ -151,4 +149,10 @@ export class Rounds {
       this.#outscored = worst
     }
   }
+}
+
+/** We rotate only old random links that we asked for ourselves. */
+function mayRotate(neighbour: Neighbour, nowMs: number): boolean {
+  const isOld = neighbour.timeInStateMs(nowMs) >= ROTATE_AGE_MS
+  return neighbour.slot === 'random' && neighbour.isChosen && isOld
 }

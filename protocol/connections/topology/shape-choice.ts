@@ -20,9 +20,13 @@ const SHAPE_DELAY_MS = MINUTE_MS
  * rebuilt repeatedly while the size hovers around a threshold.
  */
 export class ShapeChoice {
-  /** Undefined until the overlay's size is known. */
-  shape: Shape | undefined
+  #shape: Shape | undefined
   #changeAtMs: number | undefined
+
+  /** Undefined until the first `update`. */
+  get shape(): Shape | undefined {
+    return this.#shape
+  }
 
   get wakeAtMs(): number | undefined {
     return this.#changeAtMs
@@ -33,14 +37,14 @@ export class ShapeChoice {
     const fitting = this.#fittingShape(size, isStable)
 
     // The first shape applies at once. A later change must stay due for `SHAPE_DELAY_MS`.
-    if (this.shape !== undefined && this.shape !== fitting) {
+    if (this.#shape !== undefined && this.#shape !== fitting) {
       this.#changeAtMs ??= nowMs + SHAPE_DELAY_MS
       if (nowMs < this.#changeAtMs) {
-        return this.shape
+        return this.#shape
       }
     }
 
-    this.shape = fitting
+    this.#shape = fitting
     this.#changeAtMs = undefined
     return fitting
   }
@@ -49,12 +53,12 @@ export class ShapeChoice {
     const reaches = (threshold: number, wasAbove: boolean) =>
       wasAbove ? size > threshold * SHRINK_FRACTION : size >= threshold
 
-    const wasLarge = this.shape === 'star' || this.shape === 'random'
+    const wasLarge = this.#shape === 'star' || this.#shape === 'random'
     if (reaches(LARGE_SIZE_MIN, wasLarge)) {
       return isStable ? 'star' : 'random'
     }
 
-    const wasAtLeastRegular = wasLarge || this.shape === 'regular'
+    const wasAtLeastRegular = wasLarge || this.#shape === 'regular'
     return reaches(REGULAR_SIZE_MIN, wasAtLeastRegular) ? 'regular' : 'complete'
   }
 }

@@ -1,6 +1,5 @@
 // Tracks the neighbour slots of one peer in an *overlay*, a mesh of direct links among many peers.
-// It decides which slots are empty, who may fill them, and who is pruned first. Only the topology
-// machine (machine.ts) changes the public fields.
+// It decides which slots are empty, who may fill them, and who is pruned first.
 //
 // A slot is `near` (low latency), `random`, or `super` (a link to a supernode). A *forwarder*
 // passes on the messages of others, and a *light peer* does not. A neighbour is *chosen* if we
@@ -40,41 +39,72 @@ const NO_MEMBERS: readonly OverlayMember[] = []
 
 export class Slots {
   readonly #settings: ConnectionSettings
-  /** The peers in our slots, by key. This includes those that have not accepted yet. */
-  readonly occupants = new Map<string, Neighbour>()
-  /** Our own entry in the list of members. */
-  self: OverlayMember
-  shape: Shape = 'complete'
-  /** The members of our own group. */
-  home = Group.fromRoster(NO_MEMBERS)
-  /**
-   * The cluster of each member of the home group. Undefined while latency clusters are disabled.
-   */
-  clusters: ReadonlyMap<string, Cluster> | undefined
+  readonly #occupants = new Map<string, Neighbour>()
+  #self: OverlayMember
+  #shape: Shape = 'complete'
+  #home = Group.fromRoster(NO_MEMBERS)
+  #clusters: ReadonlyMap<string, Cluster> | undefined
 
   constructor(self: OverlayMember, settings: ConnectionSettings) {
-    this.self = self
+    this.#self = self
     this.#settings = settings
   }
 
+  // ---- our place in the overlay -----------------------------------------------------------------
+
+  /** Our own entry in the list of members. */
+  get self(): OverlayMember {
+    return this.#self
+  }
+
+  get shape(): Shape {
+    return this.#shape
+  }
+
+  /** The members of our own group. */
+  get home(): Group {
+    return this.#home
+  }
+
+  /** The cluster of each member of the home group. Undefined while clusters are turned off. */
+  get clusters(): ReadonlyMap<string, Cluster> | undefined {
+    return this.#clusters
+  }
+
+  setSelf(member: OverlayMember): void {
+    this.#self = member
+  }
+
+  setHomeRoster(members: readonly OverlayMember[]): void {
+    this.#home = Group.fromRoster(members)
+  }
+
+  /** Sets the overlay's shape, and derives the clusters from it and from the current roster. */
+  reshape(shape: Shape): void {
+    const usesClusters = this.#settings.clusters === 'on'
+
+    this.#shape = shape
+    this.#clusters = usesClusters ? this.#home.clusters(this.#settings, shape) : undefined
+  }
+
   get role(): Role {
-    return this.roleIn(this.home, this.self.peer)
+    return this.roleIn(this.#home, this.#self.peer)
   }
 
   /**
    * Returns a peer's role. Only a star has supernodes, and latency clusters choose their own hubs.
    */
   roleIn(group: Group, peer: string): Role {
-    const role = this.shape === 'star' ? group.getRole(peer, this.#settings) : 'leaf'
-    if (this.clusters === undefined || role === 'super') {
+    const role = this.#shape === 'star' ? group.getRole(peer, this.#settings) : 'leaf'
+    if (this.#clusters === undefined || role === 'super') {
       return role
     }
 
-    return this.clusters.get(peer)?.hubs.some((hub) => hub.peer === peer) ? 'hub' : 'leaf'
+    return this.#clusters.get(peer)?.hubs.some((hub) => hub.peer === peer) ? 'hub' : 'leaf'
   }
 
   get cluster(): Cluster | undefined {
-    return this.clusters?.get(this.self.peer)
+    return this.#clusters?.get(this.#self.peer)
   }
 
   /**
@@ -83,21 +113,36 @@ export class Slots {
    */
   get loadPercent(): number {
     const served = this.count(
-      ({ slot, member }) => slot === 'near' && this.roleIn(this.home, member.peer) === 'leaf',
+      ({ slot, member }) => slot === 'near' && this.roleIn(this.#home, member.peer) === 'leaf',
     )
     const free = this.#forwardersMax - this.count(({ member }) => member.isForwarder)
 
     return free > 0 ? Math.round((100 * served) / (served + free)) : 100
   }
 
+  // ---- the peers in our slots -------------------------------------------------------------------
+
+  /** All of them, including those that have not accepted yet. */
+  get occupants(): ReadonlyMap<string, Neighbour> {
+    return this.#occupants
+  }
+
+  fill(neighbour: Neighbour): void {
+    this.#occupants.set(neighbour.member.peer, neighbour)
+  }
+
+  free(peer: string): void {
+    this.#occupants.delete(peer)
+  }
+
   /** The neighbours that have been accepted on both sides. */
   get joined(): Neighbour[] {
-    return [...this.occupants.values()].filter(({ state }) => state === 'joined')
+    return [...this.#occupants.values()].filter(({ state }) => state === 'joined')
   }
 
   count(matches: (neighbour: Neighbour) => boolean): number {
     let count = 0
-    for (const neighbour of this.occupants.values()) {
+    for (const neighbour of this.#occupants.values()) {
       if (matches(neighbour)) {
         count++
       }
@@ -109,19 +154,19 @@ export class Slots {
   /** True if we have fewer forwarding neighbours than our minimum. */
   get isUnderconnected(): boolean {
     const { degreeLow, linksMin, serverLinksMin } = this.#settings
-    const browserMin = this.self.isForwarder ? degreeLow : linksMin
-    const min = this.self.isServer ? serverLinksMin : browserMin
+    const browserMin = this.#self.isForwarder ? degreeLow : linksMin
+    const min = this.#self.isServer ? serverLinksMin : browserMin
 
     return this.count(({ state, member }) => state === 'joined' && member.isForwarder) < min
   }
 
-  // ---- filling and freeing slots ----------------------------------------------------------------
+  // ---- who may fill a slot, and who must leave one ----------------------------------------------
 
   /** Returns true if the peer should make another link of this kind. */
   lacks(slot: Slot): boolean {
     const { superLinks } = this.#settings
-    if (this.shape === 'complete') {
-      return slot === 'random' && this.occupants.size < this.#forwardersMax
+    if (this.#shape === 'complete') {
+      return slot === 'random' && this.#occupants.size < this.#forwardersMax
     }
 
     const chosenCount = this.count((other) => other.slot === slot && other.isChosen)
@@ -137,11 +182,11 @@ export class Slots {
     }
 
     if (slot === 'super') {
-      return this.shape === 'star' && this.self.isForwarder && chosenCount < superLinks
+      return this.#shape === 'star' && this.#self.isForwarder && chosenCount < superLinks
     }
 
     // A supernode keeps its remaining slots free for the ordinary peers that connect to it.
-    if (this.role === 'super' && !this.self.isServer) {
+    if (this.role === 'super' && !this.#self.isServer) {
       return false
     }
 
@@ -156,11 +201,11 @@ export class Slots {
    * per-network limit. `replaced` is a neighbour to leave out of the count.
    */
   fits(member: OverlayMember, replaced?: Neighbour): boolean {
-    if (this.shape === 'complete') {
+    if (this.#shape === 'complete') {
       return true
     }
 
-    if (!member.isForwarder && !this.self.isForwarder) {
+    if (!member.isForwarder && !this.#self.isForwarder) {
       return false
     }
 
@@ -179,7 +224,7 @@ export class Slots {
       return false
     }
 
-    if (this.shape === 'complete' || isUnderconnected) {
+    if (this.#shape === 'complete' || isUnderconnected) {
       return true
     }
 
@@ -191,7 +236,7 @@ export class Slots {
    * or role, or after we have accepted peers that had too few neighbours.
    */
   findSurplus(nowMs: number): Neighbour | undefined {
-    if (this.shape === 'complete') {
+    if (this.#shape === 'complete') {
       return undefined
     }
 
@@ -227,14 +272,14 @@ export class Slots {
 
   /** Light peers and forwarders have separate quotas, so that neither kind crowds out the other. */
   #hasCapacity({ isForwarder }: Pick<OverlayMember, 'isForwarder'>): boolean {
-    if (this.shape === 'complete') {
-      return this.occupants.size < this.#forwardersMax
+    if (this.#shape === 'complete') {
+      return this.#occupants.size < this.#forwardersMax
     }
 
     const lightPeersMax = this.#neighboursMax - DEGREE_MAX
     const quota = isForwarder ? this.#forwardersMax : lightPeersMax
     const used = this.count(({ member }) => member.isForwarder === isForwarder)
-    return used < quota && this.occupants.size < this.#neighboursMax
+    return used < quota && this.#occupants.size < this.#neighboursMax
   }
 
   // ---- limits -----------------------------------------------------------------------------------
@@ -246,17 +291,17 @@ export class Slots {
 
   /** The number of near and random neighbours that this peer aims for. */
   get #targetDegree(): number {
-    if (this.self.isServer) {
+    if (this.#self.isServer) {
       return SERVER_DEGREE
     }
 
-    return this.self.isForwarder ? this.#settings.degree : this.#settings.linksMin
+    return this.#self.isForwarder ? this.#settings.degree : this.#settings.linksMin
   }
 
   /** Maximum number of forwarders in near and random slots. */
   get #meshLinksMax(): number {
     const { degreeHigh } = this.#settings
-    if (this.self.isServer) {
+    if (this.#self.isServer) {
       return this.#forwardersMax
     }
 
@@ -266,7 +311,7 @@ export class Slots {
   /** Maximum number of forwarders, in all slots together. */
   get #forwardersMax(): number {
     const { serverLinksMax } = this.#settings
-    if (this.self.isServer) {
+    if (this.#self.isServer) {
       return serverLinksMax
     }
 
@@ -279,11 +324,11 @@ export class Slots {
    */
   get #perNetworkMax(): number {
     const { degreeHigh } = this.#settings
-    if (this.home.networkCount <= 1) {
+    if (this.#home.networkCount <= 1) {
       return Number.POSITIVE_INFINITY
     }
 
-    return Math.max(PER_NETWORK_MAX, Math.ceil(degreeHigh / this.home.networkCount))
+    return Math.max(PER_NETWORK_MAX, Math.ceil(degreeHigh / this.#home.networkCount))
   }
 }
 

@@ -4,38 +4,52 @@
 
 import { NEVER } from '../../core/base/units.ts'
 import { ANSWER_WAIT_MS } from '../limits.ts'
-import type { Group } from './group.ts'
+import { Group } from './group.ts'
+import type { OverlayMember } from './types.ts'
 
 export class TemporaryGroup {
-  /** The group's members. machine.ts sets this when the roster arrives. */
-  group: Group | undefined
-  /** True from our request to join until we leave. */
-  isJoined = false
-  /** When we stop waiting for the roster. */
-  rosterDeadlineMs = NEVER
+  /** Set from our request to join until we leave. */
+  #visit: { readonly rosterDeadlineMs: number } | undefined
+  #group: Group | undefined
   #hasJoinedThisRound = false
+
+  /** The group's members, once its roster has arrived. */
+  get group(): Group | undefined {
+    return this.#group
+  }
+
+  get isJoined(): boolean {
+    return this.#visit !== undefined
+  }
 
   get mayJoin(): boolean {
     return !this.isJoined && !this.#hasJoinedThisRound
   }
 
+  /** When we stop waiting for the roster. */
+  get rosterDeadlineMs(): number {
+    return this.#visit?.rosterDeadlineMs ?? NEVER
+  }
+
   awaitsRoster(nowMs: number): boolean {
-    return this.isJoined && this.group === undefined && nowMs < this.rosterDeadlineMs
+    return this.isJoined && this.#group === undefined && nowMs < this.rosterDeadlineMs
   }
 
   join(nowMs: number): void {
-    this.isJoined = true
+    this.#visit = { rosterDeadlineMs: nowMs + ANSWER_WAIT_MS }
     this.#hasJoinedThisRound = true
-    this.rosterDeadlineMs = nowMs + ANSWER_WAIT_MS
+  }
+
+  setRoster(members: readonly OverlayMember[]): void {
+    this.#group = Group.fromRoster(members)
   }
 
   leave(): void {
-    this.isJoined = false
-    this.group = undefined
+    this.#visit = undefined
+    this.#group = undefined
   }
 
-  /** Called at the start of each round. */
-  allowJoin(): void {
+  onRoundStarted(): void {
     this.#hasJoinedThisRound = false
   }
 }

@@ -104,9 +104,7 @@ export type TopologyEffect =
   /** The peer has become a neighbour, or has stopped being one. */
   | { readonly kind: 'neighbour'; readonly peer: string; readonly isNeighbour: boolean }
   /** Publish this placement in the home group's roster. */
-  | { readonly kind: 'place'; readonly placement: Placement | undefined }
-  /**
-   * If `isWanted` is true, join a second group and report its roster with a `group` input.
-   * Otherwise, leave that group.
-   */
-  | { readonly kind: 'temporaryJoin'; readonly isWanted: boolean }
+  | { readonly kind: 'publishPlacement'; readonly placement: Placement | undefined }
+  /** Join a second group, and report its roster with a `group` input. */
+  | { readonly kind: 'joinTemporaryGroup' }
+  | { readonly kind: 'leaveTemporaryGroup' }

@@ -293,11 +293,15 @@ export class SimPeer implements RelayClient {
 
   #performTopology(effect: TopologyEffect): void {
     const world = this.#world
-    if (effect.kind === 'temporaryJoin') {
-      return effect.isWanted ? world.visit(this) : undefined
+    if (effect.kind === 'joinTemporaryGroup') {
+      return world.visit(this)
     }
 
-    if (effect.kind === 'place') {
+    if (effect.kind === 'leaveTemporaryGroup') {
+      return
+    }
+
+    if (effect.kind === 'publishPlacement') {
       this.member = { ...this.member, placement: effect.placement }
       world.wheel.after(1, () => this.dispatchTopology({ kind: 'self', member: this.member }))
       return world.described(this)
