@@ -327,9 +327,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     void this.#connections.traffic.sendNow(parseEndpointKey(peer), frame)
   }
 
-  #onNeighbourChanged(
-    { peer, isNeighbour }: Extract<TopologyEffect, { kind: 'neighbour' }>,
-  ): void {
+  #onNeighbourChanged({ peer, isNeighbour }: Extract<TopologyEffect, { kind: 'neighbour' }>): void {
     if (this.#leaving.signal.aborted) {
       return
     }

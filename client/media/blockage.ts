@@ -45,12 +45,12 @@ export function diagnose(connection: Connection, expectsTurn: boolean): MediaBlo
 
 export class BlockageWatch {
   readonly #findReason: () => MediaBlockedReason
-  readonly #onBlocked: () => void
+  readonly #onBlocked: (blockage: Blockage) => void
   #timer: ReturnType<typeof setTimeout> | undefined
   #current: Blockage | undefined
   #resolveCleared: (() => void) | undefined
 
-  constructor(findReason: () => MediaBlockedReason, onBlocked: () => void) {
+  constructor(findReason: () => MediaBlockedReason, onBlocked: (blockage: Blockage) => void) {
     this.#findReason = findReason
     this.#onBlocked = onBlocked
   }
@@ -67,7 +67,7 @@ export class BlockageWatch {
       this.#current = { reason, hint: HINTS[reason], cleared: promise }
       this.#resolveCleared = resolve
 
-      this.#onBlocked()
+      this.#onBlocked(this.#current)
     }, CONNECT_MS_MAX)
   }
 

@@ -17,6 +17,12 @@ interface StreamDetails {
   readonly metadata: unknown
 }
 
+/** Why the call has no path, and the rooms in which the application has been told so. */
+interface CurrentBlockage {
+  readonly blockage: Blockage
+  readonly announcedIn: Set<string>
+}
+
 interface RemoteStream {
   readonly stream: MediaStream
   readonly ended: PromiseWithResolvers<void>
@@ -27,7 +33,6 @@ interface RemoteStream {
 export class CallEvents {
   readonly #endpoint: Endpoint
   readonly #host: FeatureHost
-  readonly #getBlockage: () => Blockage | undefined
   /** The streams whose tracks have arrived, by id. */
   readonly #arrivedStreams = new Map<string, RemoteStream>()
   /** The streams that each side says it is sharing, whether or not they have arrived. */
@@ -35,14 +40,11 @@ export class CallEvents {
   #ourStreams: readonly ListedStream[] = []
   /** The names of all rooms in which either side has ever shared a stream. */
   readonly #roomsEverUsed = new Set<string>()
-  /** The names of the rooms in which each blockage has been reported. */
-  readonly #announcedBlockages = new WeakMap<Blockage, Set<string>>()
+  #currentBlockage: CurrentBlockage | undefined
 
-  /** `getBlockage` says why the call has no path, if that has lasted long enough to be reported. */
-  constructor(endpoint: Endpoint, host: FeatureHost, getBlockage: () => Blockage | undefined) {
+  constructor(endpoint: Endpoint, host: FeatureHost) {
     this.#endpoint = endpoint
     this.#host = host
-    this.#getBlockage = getBlockage
   }
 
   get ourStreams(): readonly ListedStream[] {
@@ -97,31 +99,20 @@ export class CallEvents {
     this.announce()
   }
 
+  /** Called when the call has had no network path for too long. */
+  setBlockage(blockage: Blockage): void {
+    this.#currentBlockage = { blockage, announcedIn: new Set() }
+    this.#announceBlockage()
+  }
+
+  clearBlockage(): void {
+    this.#currentBlockage = undefined
+  }
+
   /** Emits the events that are due. Call it whenever the members of a room have changed. */
   announce(): void {
     this.#announceStreams()
-    this.announceBlockage()
-  }
-
-  /** Emits `mediaBlocked` once in each room in which either side is sharing a stream. */
-  announceBlockage(): void {
-    const blockage = this.#getBlockage()
-    if (blockage === undefined) {
-      return
-    }
-
-    const announcedIn = this.#announcedBlockages.get(blockage) ?? new Set()
-    this.#announcedBlockages.set(blockage, announcedIn)
-
-    for (const { room: name } of [...this.#ourStreams, ...this.#theirStreams]) {
-      const room = this.#findSharedRoom(name)
-      if (room !== undefined && !announcedIn.has(name)) {
-        announcedIn.add(name)
-        room.emitAbout(this.#endpoint, (listeners, peer) =>
-          listeners.emit('mediaBlocked', peer, blockage),
-        )
-      }
-    }
+    this.#announceBlockage()
   }
 
   /** Ends the endpoint's streams for the application. */
@@ -133,19 +124,45 @@ export class CallEvents {
     this.#arrivedStreams.clear()
   }
 
+  /** Emits `media` once for each stream that has arrived and whose room is known. */
   #announceStreams(): void {
     for (const remote of this.#arrivedStreams.values()) {
-      const { stream, ended, isAnnounced } = remote
-      const details = this.#theirStreams.find(({ id }) => id === stream.id)
-      const room = details && this.#findSharedRoom(details.room)
-      if (isAnnounced || room === undefined) {
+      const details = this.#theirStreams.find(({ id }) => id === remote.stream.id)
+      if (remote.isAnnounced || details === undefined) {
+        continue
+      }
+
+      const room = this.#findSharedRoom(details.room)
+      if (room === undefined) {
         continue
       }
 
       remote.isAnnounced = true
-      const info = { ended: ended.promise, metadata: details?.metadata }
+      const info = { ended: remote.ended.promise, metadata: details.metadata }
+
+      // Unlike `emitAbout`, this requires the endpoint to have the right to send.
       room.emitFrom(this.#endpoint, (listeners, from) =>
-        listeners.emit('media', stream, { from, ...info }),
+        listeners.emit('media', remote.stream, { from, ...info }),
+      )
+    }
+  }
+
+  /** Emits `mediaBlocked` once in each room in which either side is sharing a stream. */
+  #announceBlockage(): void {
+    if (this.#currentBlockage === undefined) {
+      return
+    }
+
+    const { blockage, announcedIn } = this.#currentBlockage
+    for (const { room: name } of [...this.#ourStreams, ...this.#theirStreams]) {
+      const room = this.#findSharedRoom(name)
+      if (room === undefined || announcedIn.has(name)) {
+        continue
+      }
+
+      announcedIn.add(name)
+      room.emitAbout(this.#endpoint, (listeners, peer) =>
+        listeners.emit('mediaBlocked', peer, blockage),
       )
     }
   }

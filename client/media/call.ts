@@ -26,6 +26,7 @@ import type {
 import { getConnectivity, withCurrentRole, withLowHostPriority } from '../core/internals.ts'
 import { BlockageWatch, diagnose } from './blockage.ts'
 import { CallEvents } from './call-events.ts'
+import { SignalSender } from './signal-sender.ts'
 import { type Outgoing, OutgoingTracks } from './tracks.ts'
 
 export interface CallStatus {
@@ -49,15 +50,16 @@ export interface SharedStream {
 let lastCallNumber = 0
 
 export class Call {
-  readonly events: CallEvents
   readonly #endpoint: Endpoint
   readonly #host: FeatureHost
   readonly #machine: CallMachine<Outgoing>
+  readonly #events: CallEvents
+  readonly #signals: SignalSender
   readonly #tracks = new OutgoingTracks()
   /** Notices when the call should be connected, but has found no path for too long. */
   readonly #blockageWatch = new BlockageWatch(
     () => this.#findBlockedReason(),
-    () => this.events.announceBlockage(),
+    (blockage) => this.#events.setBlockage(blockage),
   )
   /** Undefined until we have its configuration, and after the call has closed. */
   #connection: RTCPeerConnection | undefined
@@ -66,7 +68,8 @@ export class Call {
   constructor(endpoint: Endpoint, host: FeatureHost) {
     this.#endpoint = endpoint
     this.#host = host
-    this.events = new CallEvents(endpoint, host, () => this.#blockageWatch.current)
+    this.#events = new CallEvents(endpoint, host)
+    this.#signals = new SignalSender(endpoint, host)
     this.#machine = new CallMachine({
       number: ++lastCallNumber,
       // If both sides make an offer at once, the *polite* one gives way.
@@ -91,7 +94,12 @@ export class Call {
   }
 
   get isActive(): boolean {
-    return !this.#tracks.isEmpty || this.events.isReceiving
+    return !this.#tracks.isEmpty || this.#events.isReceiving
+  }
+
+  /** True if the endpoint has left all the rooms for which this call was made. */
+  get hasPeerLeft(): boolean {
+    return this.#events.hasLeft
   }
 
   /**
@@ -99,7 +107,7 @@ export class Call {
    * endpoints that we send to.
    */
   setStreams(shared: ReadonlyMap<MediaStream, SharedStream>, receiverCount: number): void {
-    this.events.setOurStreams([...shared.values()].map(toListedStream))
+    this.#events.setOurStreams([...shared.values()].map(toListedStream))
     this.#watchBlockage()
 
     const streams = { streams: [...shared.keys()], receiverCount }
@@ -122,7 +130,12 @@ export class Call {
     return 'handled'
   }
 
-  networkChanged(): void {
+  /** Emits the events that were waiting for the endpoint to appear in a room. */
+  announce(): void {
+    this.#events.announce()
+  }
+
+  onNetworkChanged(): void {
     this.#dispatch({ kind: 'networkChanged' })
   }
 
@@ -132,10 +145,11 @@ export class Call {
 
   close(): void {
     this.#isClosed = true
-    this.#blockageWatch.clear()
+    this.#signals.close()
+    this.#clearBlockage()
     this.#connection?.close()
     this.#connection = undefined
-    this.events.close()
+    this.#events.close()
   }
 
   // ---- the RTCPeerConnection --------------------------------------------------------------------
@@ -164,7 +178,7 @@ export class Call {
       // after all. Restart the timeout, so that a call that still cannot connect gets a fresh
       // diagnosis.
       if (this.#blockageWatch.current?.reason === 'no-answer') {
-        this.#blockageWatch.clear()
+        this.#clearBlockage()
       }
 
       this.#watchBlockage()
@@ -173,7 +187,7 @@ export class Call {
 
     connection.ontrack = ({ streams }) => {
       for (const stream of streams) {
-        this.events.addRemoteStream(stream)
+        this.#events.addRemoteStream(stream)
       }
     }
 
@@ -233,8 +247,7 @@ export class Call {
         return this.#tracks.update(connection, operation.streams)
 
       case 'addCandidate':
-        // This fails for the candidates of an offer that we have ignored, which we do not need.
-        return connection.addIceCandidate(operation.candidate).catch(() => {})
+        return connection.addIceCandidate(operation.candidate)
 
       case 'acceptAnswer':
         this.#setTheirStreams(operation.streams)
@@ -259,6 +272,10 @@ export class Call {
   }
 
   #reportFailure(operation: Operation<Outgoing>, error: unknown): void {
+    if (operation.kind === 'addCandidate' && operation.mayFail) {
+      return
+    }
+
     const isFromPeer = 'description' in operation || 'candidate' in operation
     if (isFromPeer) {
       this.#host.report.dropped('malformed')
@@ -288,7 +305,7 @@ export class Call {
   }
 
   #setTheirStreams(streams: readonly ListedStream[]): void {
-    this.events.setTheirStreams(streams)
+    this.#events.setTheirStreams(streams)
     this.#watchBlockage()
   }
 
@@ -296,7 +313,7 @@ export class Call {
     this.#watchBlockage()
 
     if (localDescription !== null) {
-      this.#sendSignal({ description: localDescription.toJSON(), streams: this.events.ourStreams })
+      this.#sendSignal({ description: localDescription.toJSON(), streams: this.#events.ourStreams })
     }
   }
 
@@ -305,10 +322,7 @@ export class Call {
     const signal = this.#machine.address(content)
 
     // `withLowHostPriority` works around a problem with ICE restarts between Firefox and Chromium.
-    const bytes = utf8(withLowHostPriority(JSON.stringify(signal)))
-
-    // A lost signal needs no handling here, because `onLinkRestored` repeats what is still needed.
-    this.#host.peers.send(this.#endpoint, bytes).catch(() => {})
+    this.#signals.send(utf8(withLowHostPriority(JSON.stringify(signal))))
   }
 
   // ---- calls without a path ---------------------------------------------------------------------
@@ -318,11 +332,16 @@ export class Call {
    * open after the last stream has been removed, but a call without streams is never reported.
    */
   #watchBlockage(): void {
-    if (!this.events.hasStreams || this.#connection?.connectionState === 'connected') {
-      this.#blockageWatch.clear()
+    if (!this.#events.hasStreams || this.#connection?.connectionState === 'connected') {
+      this.#clearBlockage()
     } else if (this.#connection?.localDescription) {
       this.#blockageWatch.start()
     }
+  }
+
+  #clearBlockage(): void {
+    this.#blockageWatch.clear()
+    this.#events.clearBlockage()
   }
 
   #findBlockedReason(): MediaBlockedReason {

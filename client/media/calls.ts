@@ -38,7 +38,7 @@ export class Calls {
     this.#host = host
     this.#stopWatching = watchNetwork(() => {
       for (const call of this.#calls.values()) {
-        call.networkChanged()
+        call.onNetworkChanged()
       }
     })
 
@@ -146,10 +146,10 @@ export class Calls {
       }
 
       const isInNoRoom = this.#findMemberships(connectionId).length === 0
-      if (call.events.hasLeft || isInNoRoom) {
+      if (call.hasPeerLeft || isInNoRoom) {
         this.#end(connectionId, call)
       } else {
-        call.events.announce()
+        call.announce()
       }
     }
 

@@ -142,7 +142,14 @@ async function scaleVideo(sender: RTCRtpSender, receiverCount: number): Promise<
   // The factor applies to both width and height, so the pixels fall in step with the bitrate.
   encoding.scaleResolutionDownBy = Math.sqrt(Math.max(1, receiverCount))
 
-  // This fails during a negotiation. The parameters are set again when the streams or receivers
-  // next change.
-  await sender.setParameters(parameters).catch(() => {})
+  try {
+    await sender.setParameters(parameters)
+  } catch (error) {
+    // A negotiation can invalidate the parameters that we have read. They are set again when the
+    // streams or receivers next change.
+    const { name } = error as Error
+    if (name !== 'InvalidStateError' && name !== 'InvalidModificationError') {
+      throw error
+    }
+  }
 }

@@ -14,7 +14,7 @@ import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topi
 import type { Conduct, GossipInput } from '../../protocol/topics/gossip/types.ts'
 import { groupCount, needsOtherGroups, REGROUP_MS } from '../../protocol/topics/groups.ts'
 import { joinOverlay, type Overlay } from '../connections/index.ts'
-import type { Endpoint, Waypost } from '../core/index.ts'
+import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
 
 export interface NeighbourPorts {
   readonly waypost: Waypost
@@ -24,11 +24,15 @@ export interface NeighbourPorts {
   dispatch(input: GossipInput): void
   /** Asks the relay to assign us to groups again. It answers with a `groups` frame. */
   requestGroups(): void
-  /** Counts a failure in the client's metrics. */
-  dropped(reason: string): void
+  readonly report: FeatureHost['report']
 }
 
 type Groups = Extract<TopicFrame, { kind: 'groups' }>
+
+/** Our membership in the overlay. The overlay's name includes the edge key that we had then. */
+type Membership =
+  | { readonly state: 'none' | 'joining' }
+  | { readonly state: 'joined'; readonly overlay: Overlay; readonly edgeKey: string }
 
 const COMPRESS_FROM_BYTES = 512
 
@@ -36,15 +40,12 @@ export class Neighbours {
   readonly #ports: NeighbourPorts
   /** The neighbours that are responding, by connection id. */
   readonly #endpoints = new Map<string, Endpoint>()
-  #overlay: Overlay | undefined
+  #membership: Membership = { state: 'none' }
   /**
    * The key from the relay's welcome, which is empty on an open edge. When the edge's secret is
    * rotated, this key changes and we join a new overlay.
    */
   #edgeKey = ''
-  /** The edge key under which we joined the current overlay. */
-  #joinedKey = ''
-  #isJoining = false
   #topicSize = 0
   /** Our assigned groups, and how many groups the topic had at that time. */
   #groups: (Groups & { readonly groupCount: number }) | undefined
@@ -60,6 +61,10 @@ export class Neighbours {
       clearTimeout(this.#regroupTimer)
       this.#overlay?.leave()
     })
+  }
+
+  get #overlay(): Overlay | undefined {
+    return this.#membership.state === 'joined' ? this.#membership.overlay : undefined
   }
 
   get endpoints(): Endpoint[] {
@@ -150,12 +155,13 @@ export class Neighbours {
 
   /** If the edge's key has changed, so has the overlay's name, and we leave the old overlay. */
   #leaveOutdatedOverlay(): void {
-    if (this.#overlay === undefined || this.#joinedKey === this.#edgeKey) {
+    const membership = this.#membership
+    if (membership.state !== 'joined' || membership.edgeKey === this.#edgeKey) {
       return
     }
 
-    this.#overlay.leave()
-    this.#overlay = undefined
+    membership.overlay.leave()
+    this.#membership = { state: 'none' }
 
     for (const endpoint of this.#endpoints.values()) {
       this.#removeNeighbour(endpoint)
@@ -165,19 +171,22 @@ export class Neighbours {
   /** Joins the overlay once we have been assigned to groups, unless we are the only subscriber. */
   async #joinOverlay(): Promise<void> {
     const isAlone = this.#topicSize < 2
-    if (this.#isJoining || this.#groups === undefined || isAlone || this.#ports.closed.aborted) {
+    const isJoining = this.#membership.state === 'joining'
+    if (isJoining || this.#groups === undefined || isAlone || this.#ports.closed.aborted) {
       return
     }
 
-    this.#isJoining = true
-    this.#overlay = await this.#openOverlay().catch(() => {
-      // The overlay's code failed to load. We count that, rely on the relay alone for now, and try
-      // again at its next `size` or `groups` frame.
-      this.#ports.dropped('links-unavailable')
-      this.#regroupLater()
-      return undefined
-    })
-    this.#isJoining = false
+    const edgeKey = this.#edgeKey
+    this.#membership = { state: 'joining' }
+
+    try {
+      this.#membership = { state: 'joined', overlay: await this.#openOverlay(), edgeKey }
+    } catch (error) {
+      // We rely on the relay alone for now, and try again at its next `size` or `groups` frame.
+      this.#membership = { state: 'none' }
+      this.#ports.report.failure('linking to other subscribers')(error)
+      return this.#regroupLater()
+    }
 
     if (this.#ports.closed.aborted) {
       this.#overlay?.leave()
@@ -202,8 +211,7 @@ export class Neighbours {
   }
 
   #openOverlay(): Promise<Overlay> {
-    const { waypost, name, dispatch, dropped } = this.#ports
-    this.#joinedKey = this.#edgeKey
+    const { waypost, name, dispatch, report } = this.#ports
 
     const isOpenEdge = this.#edgeKey === ''
     const overlayName = isOpenEdge ? name : `${name}/${this.#edgeKey}`
@@ -217,7 +225,7 @@ export class Neighbours {
       message: (sender, bytes) => {
         const frames = decodeFrames(bytes)
         if (frames === undefined) {
-          return dropped('malformed')
+          return report.dropped('malformed')
         }
 
         this.#updateForwarding()
@@ -248,7 +256,7 @@ export class Neighbours {
     }
 
     this.#isForwarder = this.#overlay.isRelayPeer
-    this.#ports.dispatch({ kind: 'forwarding', isForwarder: this.#isForwarder })
+    this.#ports.dispatch({ kind: 'forwardingChanged', isForwarder: this.#isForwarder })
   }
 
   /** Asks for new groups after a random delay, so that the subscribers do not all move at once. */

@@ -1,7 +1,7 @@
 // Implements `Topic.send`. It validates the arguments, signs the messages in order, and hands them
 // to the gossip machine, which sends them to the topic's *relay* at the edge and to our
 // *neighbours* (the subscribers that we are linked to). subscription.ts runs that machine, and
-// reports the outcomes back through `onOutcome` and `redate`.
+// reports the outcomes back through `onOutcome` and `signAgain`.
 //
 // A message is *accepted* once the relay has acknowledged it. With the `confirmations` option, it
 // then waits for that many neighbours to say that they have it. Each reliable message names the one
@@ -12,8 +12,8 @@ import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
+import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import type { GossipEffect, GossipInput } from '../../protocol/topics/gossip/types.ts'
 import {
   INFLATED_BYTES_MAX,
@@ -77,8 +77,7 @@ export class Publisher {
    */
   #predecessors: string[] = []
   readonly #signing = new SerialQueue()
-  /** The token bucket that limits our publishing rate, as the time when it will be full again. */
-  #paidUntilMs = FULL
+  readonly #limiter = new RateLimiter()
   #isAnnouncing = false
 
   constructor(ports: PublisherPorts) {
@@ -118,34 +117,37 @@ export class Publisher {
       return
     }
 
-    const { closed, dropped } = this.#ports
     this.#isAnnouncing = true
 
-    while (!closed.aborted) {
-      try {
-        await this.#publish(encodeCbor([], 'message'), {})
-        break
-      } catch (error) {
-        const code = error instanceof WaypostError ? error.code : undefined
-        const isTemporary = code === 'timeout' || code === 'rate-limited'
-        if (!isTemporary) {
-          if (!closed.aborted) {
-            dropped(code ?? 'internal')
-          }
-          break
-        }
-
-        await new Promise((resolve) => setTimeout(resolve, ANNOUNCE_RETRY_MS))
-      }
+    while (!this.#ports.closed.aborted && (await this.#publishEmpty()) === 'try again') {
+      await new Promise((resolve) => setTimeout(resolve, ANNOUNCE_RETRY_MS))
     }
 
     this.#isAnnouncing = false
   }
 
+  async #publishEmpty(): Promise<'sent' | 'failed' | 'try again'> {
+    try {
+      await this.#publish(encodeCbor([], 'message'), {})
+      return 'sent'
+    } catch (error) {
+      const code = error instanceof WaypostError ? error.code : undefined
+      if (code === 'timeout' || code === 'rate-limited') {
+        return 'try again'
+      }
+
+      if (!this.#ports.closed.aborted) {
+        this.#ports.dropped(code ?? 'internal')
+      }
+
+      return 'failed'
+    }
+  }
+
   /** Queues a message for signing, and resolves once it is accepted and has its confirmations. */
   async #publish(plain: Uint8Array, options: TopicSendOptions): Promise<void> {
     const { priority = 'normal', reliable = true, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = options
-    const { closed, dispatch } = this.#ports
+    const { closed } = this.#ports
     const outgoing: OutgoingMessage = {
       ...Promise.withResolvers<void>(),
       plain,
@@ -172,19 +174,23 @@ export class Publisher {
 
     await callResult.finally(() => {
       this.#pending.delete(callResult)
-
-      // A message that still awaits its outcome has timed out or was aborted.
-      const { id } = outgoing
-      if (id === undefined || !this.#awaitingOutcome.delete(id)) {
-        return
-      }
-
-      if (!outgoing.isAcceptedByRelay) {
-        this.#removePredecessor(id)
-      }
-
-      dispatch({ kind: 'cancel', id })
+      this.#cancelIfUnsettled(outgoing)
     })
+  }
+
+  /** A message that still awaits its outcome when its call ends has timed out or was aborted. */
+  #cancelIfUnsettled({ id, isAcceptedByRelay }: OutgoingMessage): void {
+    if (id === undefined || !this.#awaitingOutcome.has(id)) {
+      return
+    }
+
+    this.#awaitingOutcome.delete(id)
+
+    if (!isAcceptedByRelay) {
+      this.#removePredecessor(id)
+    }
+
+    this.#ports.dispatch({ kind: 'cancel', id })
   }
 
   #signInTurn(outgoing: OutgoingMessage): void {
@@ -229,7 +235,7 @@ export class Publisher {
    * Called when the relay has refused a message because of its timestamp, as happens after the
    * device has slept. Signs the message again with the current time, which gives it a new id.
    */
-  redate(id: string): void {
+  signAgain(id: string): void {
     const outgoing = this.#awaitingOutcome.get(id)
     this.#awaitingOutcome.delete(id)
     this.#removePredecessor(id)
@@ -271,7 +277,11 @@ export class Publisher {
       outgoing.resolve()
     } else {
       // The relay has the message, so the machine can start to ask our neighbours.
-      this.#ports.dispatch({ kind: 'collect', id, needed: outgoing.confirmationsNeeded })
+      this.#ports.dispatch({
+        kind: 'collectConfirmations',
+        id,
+        needed: outgoing.confirmationsNeeded,
+      })
     }
   }
 
@@ -310,12 +320,7 @@ export class Publisher {
   }
 
   #chargeRateLimit(message: TopicMessage): void {
-    const paid = take(
-      this.#paidUntilMs,
-      rateFor(PUBLISH_RATE, message),
-      messageCost(message),
-      nowMs(),
-    )
+    const paid = this.#limiter.take(rateFor(PUBLISH_RATE, message), messageCost(message), nowMs())
     if (!paid.ok) {
       throw new WaypostError(
         'rate-limited',
@@ -323,8 +328,6 @@ export class Publisher {
         { retryAfterMs: paid.retryAfterMs },
       )
     }
-
-    this.#paidUntilMs = paid.paidUntilMs
   }
 }
 

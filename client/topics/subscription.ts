@@ -97,7 +97,7 @@ export class Subscription {
       closed: closing.signal,
       dispatch: (input) => this.#runner.dispatch(input),
       requestGroups: () => this.#relay.send([{ kind: 'wantGroups' }]),
-      dropped: host.report.dropped,
+      report: host.report,
     })
 
     reportLinks(host, this.#neighbours, closing.signal)
@@ -119,7 +119,7 @@ export class Subscription {
 
     const stopWatching = getEdges(host).on('moved', () => {
       this.#hasSwitchedEdge = true
-      this.#runner.dispatch({ kind: 'moved' })
+      this.#runner.dispatch({ kind: 'edgeSwitched' })
     })
 
     resource.timeoutError = () => this.#relay.socket.toError('unreachable')
@@ -237,8 +237,8 @@ export class Subscription {
       case 'refused':
         return this.#publisher.onOutcome(effect)
 
-      case 'stale':
-        return this.#publisher.redate(effect.id)
+      case 'signAgain':
+        return this.#publisher.signAgain(effect.id)
 
       case 'drop':
         return this.#host.report.dropped(effect.reason)

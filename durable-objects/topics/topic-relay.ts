@@ -398,9 +398,7 @@ export class TopicRelay extends SocketObject<Settings> {
       }
 
       case 'sendGroups':
-        this.#loadKeysOrClose(effect.socket)
-          .then((keys) => keys.assignGroups(effect.peer, effect.count))
-          .then((groups) => sendTo(effect.socket, encodeFrames([{ kind: 'groups', ...groups }])))
+        void this.#sendGroups(effect.socket, effect.peer, effect.count)
         return
 
       case 'call': {
@@ -427,6 +425,12 @@ export class TopicRelay extends SocketObject<Settings> {
     }
   }
 
+  async #sendGroups(socket: WebSocket, peer: string, groupCount: number): Promise<void> {
+    const keys = await this.#loadKeysOrClose(socket)
+    const groups = await keys.assignGroups(peer, groupCount)
+    sendTo(socket, encodeFrames([{ kind: 'groups', ...groups }]))
+  }
+
   /**
    * Makes the call, and retries it once. If both attempts fail, the machine makes sure that the
    * subscribers served through the called object are notified of the lost messages.
@@ -434,9 +438,13 @@ export class TopicRelay extends SocketObject<Settings> {
   async #call(node: string, call: RelayCall): Promise<void> {
     const attempt = (stub: RelayStub) => withDeadline(stub.relay(call), RELAY_CALL_TIMEOUT_MS)
 
-    // The other object has timed out, restarted or is overloaded. A reply without a tally tells the
-    // machine that the call has failed.
-    const tally = await this.#objectCalls.call(node, attempt).catch(() => undefined)
+    // A reply without a tally tells the machine that the call has failed.
+    const tally = await this.#objectCalls.call(node, attempt).catch((error) => {
+      // biome-ignore lint/suspicious/noConsole: the operator finds the cause in the Worker's logs
+      console.warn(`a topic's relay object '${node}' could not be called: ${error}`)
+      return undefined
+    })
+
     this.#dispatch({ kind: 'reply', from: node, call, tally })
   }
 

@@ -40,7 +40,8 @@ export type CallInput<Streams> =
 /** An asynchronous change to the connection. */
 export type Operation<Streams> =
   | { readonly kind: 'updateTracks'; readonly streams: Streams }
-  | { readonly kind: 'addCandidate'; readonly candidate: object }
+  /** `mayFail` means that the candidate may belong to an offer that we have ignored. */
+  | { readonly kind: 'addCandidate'; readonly candidate: object; readonly mayFail: boolean }
   | ({ readonly kind: 'acceptAnswer' } & RemoteDescription)
   | ({ readonly kind: 'answer'; readonly needsNewConnection: boolean } & RemoteDescription)
   /** Renew the TURN credentials, and then restart ICE. */
@@ -81,6 +82,8 @@ export class CallMachine<Streams> {
   /** True while an operation runs, and at first while the host creates its connection. */
   #isBusy = true
   #isOffering = false
+  /** True if the other side's latest description was an offer that we ignored. */
+  #hasIgnoredOffer = false
 
   constructor({ number, isPolite }: CallOptions) {
     this.#ourCallNumber = number
@@ -222,12 +225,14 @@ export class CallMachine<Streams> {
     }
 
     if (candidate !== undefined) {
-      return { kind: 'addCandidate', candidate }
+      return { kind: 'addCandidate', candidate, mayFail: this.#hasIgnoredOffer }
     }
 
     if (description === undefined) {
       return undefined
     }
+
+    this.#hasIgnoredOffer = false
 
     // A peer can send null here, which the host then reports as malformed.
     if (description?.type !== 'offer') {
@@ -236,7 +241,9 @@ export class CallMachine<Streams> {
 
     const isCollision = this.#isOffering || connection.signalingState !== 'stable'
     if (isCollision && !this.#isPolite) {
-      return undefined // The polite side answers our offer instead.
+      // The polite side answers our offer instead.
+      this.#hasIgnoredOffer = true
+      return undefined
     }
 
     // Answering rolls back our own offer. In Chromium 156, a connection sometimes stays `new`

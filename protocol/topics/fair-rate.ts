@@ -8,10 +8,9 @@
 //
 // Unreliable messages are refused first. They never empty the bucket, and they do not make their
 // sender count as busy.
-//
-// A bucket is stored as one number, `paidUntilMs`: the time at which it will be full again.
 
-import { FULL, type Rate, take } from '../core/base/token-bucket.ts'
+import { RateLimiter } from '../core/base/rate-limiter.ts'
+import type { Rate, TakeResult } from '../core/base/token-bucket.ts'
 import { rateFor } from './limits.ts'
 import type { MessageFlags } from './message.ts'
 
@@ -29,7 +28,7 @@ const QUIET_BURST = 10
 
 interface Sender {
   /** The sender's own token bucket, which only decides whether it counts as quiet. */
-  readonly paidUntilMs: number
+  readonly limiter: RateLimiter
   readonly activeAtMs: number
 }
 
@@ -37,30 +36,20 @@ export class FairRate {
   readonly #rate: Rate
   /** Ordered from least to most recently active. */
   readonly #senders = new Map<string, Sender>()
-  /** The token bucket that all senders share. */
-  #paidUntilMs = FULL
+  readonly #sharedLimiter = new RateLimiter()
 
   constructor(rate: Rate) {
     this.#rate = rate
   }
 
-  /**
-   * Returns 0 if the message is allowed, and otherwise the number of milliseconds that the sender
-   * must wait.
-   */
-  take(sender: string, message: Reliability, cost: number, nowMs: number): number {
+  /** Charges for a message, or says how long its sender must wait. */
+  take(sender: string, message: Reliability, cost: number, nowMs: number): TakeResult {
     // For an unreliable message, `rateFor` halves the burst.
     const { perSecond, burst } = rateFor(this.#rate, message)
     const isQuiet = message.isReliable && this.#chargeQuietShare(sender, cost, nowMs)
     const rate = { perSecond, burst: isQuiet ? 2 * burst : burst }
 
-    const charge = take(this.#paidUntilMs, rate, cost, nowMs)
-    if (!charge.ok) {
-      return charge.retryAfterMs
-    }
-
-    this.#paidUntilMs = charge.paidUntilMs
-    return 0
+    return this.#sharedLimiter.take(rate, cost, nowMs)
   }
 
   /**
@@ -69,35 +58,30 @@ export class FairRate {
    */
   chargeForwarded(message: Reliability, cost: number, nowMs: number): void {
     const { perSecond, burst } = rateFor(this.#rate, message)
-    const charge = take(this.#paidUntilMs, { perSecond, burst: 1.5 * burst }, cost, nowMs)
-    if (charge.ok) {
-      this.#paidUntilMs = charge.paidUntilMs
-    }
+    this.#sharedLimiter.take({ perSecond, burst: 1.5 * burst }, cost, nowMs)
   }
 
   /** Charges the sender's own bucket, and returns true if it is within half of its fair share. */
   #chargeQuietShare(sender: string, cost: number, nowMs: number): boolean {
-    const senders = this.#senders
-    const paidUntilMs = senders.get(sender)?.paidUntilMs ?? FULL
-    senders.delete(sender)
+    const limiter = this.#senders.get(sender)?.limiter ?? new RateLimiter()
 
-    // Forget the senders that are no longer active.
-    for (const [oldest, { activeAtMs }] of senders) {
-      if (nowMs - activeAtMs < ACTIVE_MS && senders.size < SENDERS_MAX) {
+    // Adding the sender again moves it to the end of the map.
+    this.#senders.delete(sender)
+    this.#forgetInactiveSenders(nowMs)
+    this.#senders.set(sender, { limiter, activeAtMs: nowMs })
+
+    const fairShare = this.#rate.perSecond / this.#senders.size
+    return limiter.take({ perSecond: fairShare / 2, burst: QUIET_BURST }, cost, nowMs).ok
+  }
+
+  /** Also makes room for one more sender, if the map is full. */
+  #forgetInactiveSenders(nowMs: number): void {
+    for (const [sender, { activeAtMs }] of this.#senders) {
+      if (nowMs - activeAtMs < ACTIVE_MS && this.#senders.size < SENDERS_MAX) {
         break
       }
 
-      senders.delete(oldest)
+      this.#senders.delete(sender)
     }
-
-    const activeCount = senders.size + 1 // This sender is not in the map at the moment.
-    const share = { perSecond: this.#rate.perSecond / 2 / activeCount, burst: QUIET_BURST }
-    const charge = take(paidUntilMs, share, cost, nowMs)
-    senders.set(sender, {
-      paidUntilMs: charge.ok ? charge.paidUntilMs : paidUntilMs,
-      activeAtMs: nowMs,
-    })
-
-    return charge.ok
   }
 }

@@ -257,8 +257,7 @@ describe('bandwidth control for streams', () => {
 
   it('divides a receiver’s download limit among its senders', () => {
     const receiver = new Sender({ downloadKbps: 1_000 })
-    const moved = (peer: string) =>
-      receiver.dispatch({ kind: 'streamDataReceived', peer })
+    const moved = (peer: string) => receiver.dispatch({ kind: 'streamDataReceived', peer })
     expect([...moved('a'), ...moved('a'), ...moved('b')]).toMatchObject([
       { peer: 'a', kbps: 1_000 },
       { peer: 'b', kbps: 500 },

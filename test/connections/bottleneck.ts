@@ -67,7 +67,10 @@ export function sendThrough({ kbps, roundTripMs, noiseMs, peers = 1 }: Bottlenec
         at(nowMs + 1, write(effect.ticket))
       } else if (effect.kind === 'probe') {
         const noise = -Math.log(1 - random.below(1_000) / 1_000) * noiseMs
-        at(Math.ceil(nowMs + roundTripMs + queueMs + noise), { kind: 'probeSettled', peer: effect.peer })
+        at(Math.ceil(nowMs + roundTripMs + queueMs + noise), {
+          kind: 'probeSettled',
+          peer: effect.peer,
+        })
       }
     }
 

@@ -82,6 +82,18 @@ describe('colliding offers', () => {
     expect(run(signal({ description: OFFER }), CONNECTED)).toMatchObject([{ kind: 'answer' }])
   })
 
+  it('excuse the failure of a candidate only until the next description', () => {
+    const { run } = openCall({ isPolite: false })
+    const candidate = signal({ candidate: {} })
+    run(signal({ description: OFFER }), withOwnOffer(NEW))
+    expect(run(candidate, withOwnOffer(NEW))).toMatchObject([{ mayFail: true }])
+
+    run(FINISHED, withOwnOffer(NEW))
+    run(signal({ description: ANSWER }), withOwnOffer(NEW))
+    run(FINISHED, CONNECTED)
+    expect(run(candidate, CONNECTED)).toMatchObject([{ mayFail: false }])
+  })
+
   it.each([
     { when: 'nothing collides', connection: NEW, needsNewConnection: false },
     { when: 'its first offer collides', connection: withOwnOffer(NEW), needsNewConnection: true },

@@ -13,7 +13,7 @@ const messages = Array.from({ length: 30 }, (_, index) =>
 const ids = messages.map(({ id }) => id)
 
 it("a relay's replay log keeps its full capacity after it has overflowed", () => {
-  const log = new ReplayLog(0)
+  const log = new ReplayLog()
   for (const message of messages) {
     log.add(message, START_TIME_MS)
   }

@@ -173,7 +173,7 @@ it("applies a flooding neighbour's rate limit both to verifying its messages and
 
 it('delivers messages to the application of a light peer, but forwards neither the messages nor their ids', () => {
   const { dispatch, receive, wait, next, of, sent } = subscriber()
-  dispatch({ kind: 'forwarding', isForwarder: false })
+  dispatch({ kind: 'forwardingChanged', isForwarder: false })
   receive('a', { ...next(), kind: 'unrelayed' })
   wait(5_000)
   expect([of('deliver').length, sent()]).toEqual([1, ['bodies a', 'bodies b', 'bodies c']])
@@ -334,7 +334,7 @@ it('neither duplicates nor loses messages when the clock jumps a day ahead', () 
 
 it('emits a missed event after switching to another edge, regardless of what the new relay replays', () => {
   const { clock, dispatch, reconnect, of } = subscriber()
-  dispatch({ kind: 'moved' })
+  dispatch({ kind: 'edgeSwitched' })
   reconnect(clock.nowMs)
   expect(of('missed')).toHaveLength(1)
 })
@@ -346,7 +346,7 @@ it('asks its neighbours for confirmations until enough different peers have answ
   const questions = () => sent().filter((each) => each.startsWith('confirm '))
   dispatch({ kind: 'linked', neighbour: 'second tab of a', peer: toyPeer(1) })
   dispatch({ kind: 'publish', publisherKey, message })
-  dispatch({ kind: 'collect', id: message.id, needed: 2 })
+  dispatch({ kind: 'collectConfirmations', id: message.id, needed: 2 })
 
   for (const from of ['a', 'a', 'second tab of a', 'stranger', RELAY]) {
     receive(from, confirmed)
@@ -400,7 +400,7 @@ it.each([
   reconnect(clock.nowMs + correctionMs)
   receive(RELAY, { kind: 'refused', id: message.id, reason: 'stale', retryAfterMs: 0 })
 
-  expect(of('stale')).toEqual([{ kind: 'stale', id: message.id }])
+  expect(of('signAgain')).toEqual([{ kind: 'signAgain', id: message.id }])
   expect(of('refused')).toEqual([])
   expect(of('reconnect')).toHaveLength(reconnects)
 })

@@ -56,7 +56,7 @@ it('dates a stale message again, and resolves its send when the relay accepts it
   const original = await nextPublished()
 
   clock.edgeMs += 8 * 3_600_000
-  publisher.redate(original.message.id)
+  publisher.signAgain(original.message.id)
   const { publisherKey, message } = await nextPublished()
   publisher.onOutcome({ kind: 'sent', id: message.id })
   await sent

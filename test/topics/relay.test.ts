@@ -158,11 +158,11 @@ it('accepts every message from an occasional sender while fifty other senders fl
   const passed = { flood: 0, quiet: 0 }
 
   for (let ms = 0; ms < 30_000; ms++) {
-    if (rate.take(`${ms % 50}`, { isReliable: true }, 1, ms) === 0) {
+    if (rate.take(`${ms % 50}`, { isReliable: true }, 1, ms).ok) {
       passed.flood++
     }
 
-    if (ms >= 2_000 && ms % 2_000 === 0 && rate.take('quiet', { isReliable: true }, 1, ms) === 0) {
+    if (ms >= 2_000 && ms % 2_000 === 0 && rate.take('quiet', { isReliable: true }, 1, ms).ok) {
       passed.quiet++
     }
   }

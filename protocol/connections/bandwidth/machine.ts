@@ -244,7 +244,9 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const { peer, share } = request
     const nowMs = this.#nowMs
     const state = this.#getPeerState(peer)
-    const pacer = this.#yields(peer, share, nowMs) ? state.getOrCreatePacer(this.#config.getRoundTripMs(peer)) : undefined
+    const pacer = this.#yields(peer, share, nowMs)
+      ? state.getOrCreatePacer(this.#config.getRoundTripMs(peer))
+      : undefined
     pacer?.checkOverdueProbe(nowMs)
 
     if (pacer?.tryStartProbe(nowMs)) {

@@ -53,7 +53,6 @@ type Penalty = 'retry' | 'avoid'
 const SLOTS: readonly Slot[] = ['random', 'near', 'super']
 
 export class Topology implements Machine<TopologyInput, TopologyEffect> {
-  readonly #config: TopologyConfig
   readonly #slots: Slots
   readonly #candidates: Candidates
   readonly #rounds: Rounds
@@ -70,7 +69,6 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #effects: TopologyEffect[] = []
 
   constructor(config: TopologyConfig) {
-    this.#config = config
     this.#slots = new Slots(config.self, config.settings)
     this.#candidates = new Candidates(config, {
       slots: this.#slots,

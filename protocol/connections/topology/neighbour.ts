@@ -88,14 +88,11 @@ export class Neighbour {
 
   /** When we give up on the peer, unless it connects, answers or resumes delivering. */
   get deadlineMs(): number {
-    switch (this.#state) {
-      case 'connecting':
-        return this.#stateSinceMs + CONNECTING_MS_MAX
-      case 'grafting':
-        return this.#stateSinceMs + ANSWER_WAIT_MS
-      case 'joined':
-        return this.#failingSinceMs === undefined ? NEVER : this.#failingSinceMs + FAILING_MS_MAX
+    if (this.#state === 'joined') {
+      return this.#failingSinceMs === undefined ? NEVER : this.#failingSinceMs + FAILING_MS_MAX
     }
+
+    return this.#stateSinceMs + (this.#state === 'grafting' ? ANSWER_WAIT_MS : CONNECTING_MS_MAX)
   }
 
   get hasMisbehaved(): boolean {

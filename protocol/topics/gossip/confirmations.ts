@@ -13,7 +13,7 @@ import type { OutboxPorts } from './outbox.ts'
 type Ports = Pick<OutboxPorts, 'settings' | 'neighbours' | 'emit'>
 
 export class Confirmations {
-  wakeAtMs = NEVER
+  #wakeAtMs = NEVER
   /**
    * For each message id, the number of confirmations that it needs, and the peers that have
    * confirmed it.
@@ -25,10 +25,14 @@ export class Confirmations {
     this.#ports = ports
   }
 
+  get wakeAtMs(): number {
+    return this.#wakeAtMs
+  }
+
   /** Starts to collect confirmations for a message. The neighbours are asked at the next `wake`. */
   collect(id: string, needed: number, nowMs: number): void {
     this.#pending.set(id, { needed, peers: new Set() })
-    this.wakeAtMs = Math.min(this.wakeAtMs, nowMs)
+    this.#wakeAtMs = Math.min(this.#wakeAtMs, nowMs)
   }
 
   cancel(id: string): void {
@@ -54,11 +58,11 @@ export class Confirmations {
 
   /** Asks each neighbour about the messages that it has not confirmed, once per `wantMs`. */
   wake(nowMs: number): void {
-    if (nowMs < this.wakeAtMs) {
+    if (nowMs < this.#wakeAtMs) {
       return
     }
 
-    this.wakeAtMs = this.#pending.size === 0 ? NEVER : nowMs + this.#ports.settings.wantMs
+    this.#wakeAtMs = this.#pending.size === 0 ? NEVER : nowMs + this.#ports.settings.wantMs
 
     for (const [to, { peer }] of this.#ports.neighbours) {
       const ids = [...this.#pending].filter(([, { peers }]) => !peers.has(peer)).map(([id]) => id)

@@ -13,8 +13,9 @@ import { AGE_MAX_MS, AHEAD_MAX_MS, CLOCK_ERROR_MS } from './limits.ts'
 const CLOCK_STEP_MS = 1_000
 
 export class EdgeClock {
-  /** The edge's time at the first welcome and at the latest one, or `NEVER` before the first. */
+  /** The edge's time at the first welcome. */
   #subscribedAtMs = NEVER
+  /** The edge's time at the latest welcome. */
   #connectedAtMs = NEVER
   /** The edge's clock minus ours. */
   #offsetMs = 0

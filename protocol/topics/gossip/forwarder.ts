@@ -9,8 +9,9 @@ import { NEVER } from '../../core/base/units.ts'
 import { idFrames } from '../frames.ts'
 import type { TopicMessage } from '../message.ts'
 import type { GossipSettings } from './limits.ts'
+import type { Neighbour } from './neighbour.ts'
 import type { MessageStore } from './store.ts'
-import type { Emit, Neighbour } from './types.ts'
+import type { Emit } from './types.ts'
 
 interface Ports {
   readonly settings: GossipSettings
@@ -27,14 +28,18 @@ interface ForwardOptions {
 }
 
 export class Forwarder {
-  /** When the next heartbeat is due. */
-  wakeAtMs = NEVER
+  #wakeAtMs = NEVER
   readonly #ports: Ports
   /** The ids for the next heartbeat, each with the neighbours that already have the message. */
   #unannounced: { readonly id: string; readonly holders: readonly string[] }[] = []
 
   constructor(ports: Ports) {
     this.#ports = ports
+  }
+
+  /** When the next heartbeat is due. */
+  get wakeAtMs(): number {
+    return this.#wakeAtMs
   }
 
   /** Pushes or announces a verified message to every neighbour except the one that it came from. */
@@ -68,9 +73,9 @@ export class Forwarder {
     // If our relay missed the message, our neighbours' relays may have too, so we announce the
     // message without waiting for the heartbeat.
     const delayMs = isRepair ? 0 : random() * settings.heartbeatMs
-    const isHeartbeatScheduled = this.wakeAtMs !== NEVER
+    const isHeartbeatScheduled = this.#wakeAtMs !== NEVER
     if (isRepair || !isHeartbeatScheduled) {
-      this.wakeAtMs = nowMs + delayMs
+      this.#wakeAtMs = nowMs + delayMs
     }
   }
 
@@ -106,13 +111,13 @@ export class Forwarder {
 
   /** Sends the heartbeat if it is due. */
   wake(nowMs: number): void {
-    if (nowMs < this.wakeAtMs) {
+    if (nowMs < this.#wakeAtMs) {
       return
     }
 
     const unannounced = this.#unannounced
     this.#unannounced = []
-    this.wakeAtMs = NEVER
+    this.#wakeAtMs = NEVER
 
     for (const to of this.#ports.neighbours.keys()) {
       const ids: string[] = []

@@ -25,7 +25,8 @@
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
-import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
+import { RateLimiter } from '../../core/base/rate-limiter.ts'
+import type { Rate } from '../../core/base/token-bucket.ts'
 import { NEVER, NO_BYTES } from '../../core/base/units.ts'
 import { FairRate } from '../fair-rate.ts'
 import type { TopicFrame } from '../frames.ts'
@@ -37,13 +38,14 @@ import { EdgeClock } from './edge-clock.ts'
 import { Forwarder } from './forwarder.ts'
 import { type GossipSettings, MESH_RATE } from './limits.ts'
 import { Mode } from './mode.ts'
+import { Neighbour } from './neighbour.ts'
 import { NeighbourFrames } from './neighbour-frames.ts'
 import { Outbox } from './outbox.ts'
 import { Prober } from './prober.ts'
 import { PublisherKeys } from './publisher-keys.ts'
 import { References } from './references.ts'
 import { MessageStore } from './store.ts'
-import { type Check, type GossipEffect, type GossipInput, type Neighbour, RELAY } from './types.ts'
+import { type Check, type GossipEffect, type GossipInput, RELAY } from './types.ts'
 import { Wants } from './wants.ts'
 
 /**
@@ -75,8 +77,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   readonly #neighbourFrames: NeighbourFrames
   /** The key with which the edge endorses publishers, as of the latest welcome. */
   #edgeKey: Uint8Array = NO_BYTES
-  /** The token bucket for `SUBMIT_RATE`. */
-  #submitPaidUntilMs = FULL
+  readonly #submitLimiter = new RateLimiter()
   #effects: GossipEffect[] = []
   readonly #emit = (effect: GossipEffect): void => {
     this.#effects.push(effect)
@@ -184,14 +185,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         return this.#onChecked(input, nowMs)
 
       case 'linked':
-        this.#neighbours.set(input.neighbour, {
-          peer: input.peer,
-          linkedAtMs: nowMs,
-          paidUntilMs: FULL,
-          hasSentMode: false,
-          wantsBodies: false,
-          isForwarder: false,
-        })
+        this.#neighbours.set(input.neighbour, new Neighbour(input.peer, nowMs))
         return this.#send(input.neighbour, this.#mode.toFrame('hello'))
 
       case 'unlinked':
@@ -206,11 +200,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'pong':
         return this.#continuity.recordPong(this.edgeTime(input.pingedAtMs))
 
-      case 'moved':
+      case 'edgeSwitched':
         return this.#continuity.onEdgeSwitched()
 
-      case 'forwarding':
-        return this.#mode.change({ isForwarder: input.isForwarder })
+      case 'forwardingChanged':
+        return this.#mode.setForwarding(input)
 
       case 'publish':
         if (this.#publisherKeys.get(input.publisherKey.session) === undefined) {
@@ -220,7 +214,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         this.#store.markSeen(input.message.id, this.edgeTime(nowMs))
         return this.#outbox.publish(input.message, nowMs)
 
-      case 'collect':
+      case 'collectConfirmations':
         return this.#confirmations.collect(input.id, input.needed, nowMs)
 
       case 'cancel':
@@ -248,8 +242,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'wantPublisherKey':
         return this.#outbox.resendPublisherKey(nowMs)
       case 'size':
-        this.#outbox.topicSize = frame.size
-        return
+        return this.#outbox.setTopicSize(frame.size)
       case 'welcome':
         this.#setEdgeKey(frame.edgeKey)
         return this.#onWelcome(frame.nowMs, nowMs)
@@ -364,7 +357,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#wants.markFound(id)
     this.#continuity.markFound(id)
 
-    const isFirstCopy = this.#references.trackOriginal(publisherKey, message, nowMs)
+    const isFirstCopy = this.#references.recordCopy(publisherKey, message, nowMs)
     this.#references.checkPredecessor(publisherKey, message, nowMs)
 
     // An unacceptable message is authentic, but fails another check, such as the application's
@@ -402,8 +395,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       return true
     }
 
-    const waitMs = this.#meshRate.take(publisherKey.peer, message, messageCost(message), nowMs)
-    if (waitMs > 0) {
+    const charge = this.#meshRate.take(publisherKey.peer, message, messageCost(message), nowMs)
+    if (!charge.ok) {
       if (message.isReliable) {
         this.#continuity.expect(id, nowMs)
       }
@@ -444,16 +437,15 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
    * Sends a neighbour's message to our own relay, because the neighbour's relay may not have it.
    */
   #submitForNeighbour(publisherKey: PublisherKey, message: TopicMessage, nowMs: number): void {
-    const cost = messageCost(publisherKey) + messageCost(message)
-    const paid = take(this.#submitPaidUntilMs, rateFor(SUBMIT_RATE, message), cost, nowMs)
-
     // The publisher already sends critical messages through both the relay and the links.
-    if (!paid.ok || !this.#outbox.isRelayConnected || message.priority === 'critical') {
+    if (!this.#outbox.isRelayConnected || message.priority === 'critical') {
       return
     }
 
-    this.#submitPaidUntilMs = paid.paidUntilMs
-    this.#send(RELAY, { kind: 'publisherKey', publisherKey }, { kind: 'message', message })
+    const cost = messageCost(publisherKey) + messageCost(message)
+    if (this.#submitLimiter.take(rateFor(SUBMIT_RATE, message), cost, nowMs).ok) {
+      this.#send(RELAY, { kind: 'publisherKey', publisherKey }, { kind: 'message', message })
+    }
   }
 
   // ---- timers -----------------------------------------------------------------------------------

@@ -6,7 +6,8 @@
 import { NEVER } from '../../core/base/units.ts'
 import type { TopicFrame } from '../frames.ts'
 import type { GossipSettings } from './limits.ts'
-import type { Emit, Neighbour } from './types.ts'
+import type { Neighbour } from './neighbour.ts'
+import type { Emit } from './types.ts'
 
 interface Ports {
   readonly settings: GossipSettings
@@ -56,7 +57,7 @@ export class Mode {
 
   onRelayLost(): void {
     this.#stableAtMs = NEVER
-    this.change({ wantsBodies: true })
+    this.#setWantsBodies({ wantsBodies: true })
   }
 
   onRelayReconnected(nowMs: number): void {
@@ -85,25 +86,30 @@ export class Mode {
         this.#stableAtMs = nowMs + this.#ports.settings.stableMs
       }
 
-      this.change({ wantsBodies: true })
+      this.#setWantsBodies({ wantsBodies: true })
     }
 
     if (nowMs >= this.#stableAtMs) {
       this.#stableAtMs = NEVER
-      this.change({ wantsBodies: false })
+      this.#setWantsBodies({ wantsBodies: false })
     }
   }
 
-  /** Changes the mode, and tells all neighbours if it differs from the current one. */
-  change(mode: { readonly wantsBodies?: boolean; readonly isForwarder?: boolean }): void {
-    const { wantsBodies = this.#wantsBodies, isForwarder = this.#isForwarder } = mode
-    if (wantsBodies === this.#wantsBodies && isForwarder === this.#isForwarder) {
-      return
+  setForwarding({ isForwarder }: { readonly isForwarder: boolean }): void {
+    if (isForwarder !== this.#isForwarder) {
+      this.#isForwarder = isForwarder
+      this.#tellNeighbours()
     }
+  }
 
-    this.#wantsBodies = wantsBodies
-    this.#isForwarder = isForwarder
+  #setWantsBodies({ wantsBodies }: { readonly wantsBodies: boolean }): void {
+    if (wantsBodies !== this.#wantsBodies) {
+      this.#wantsBodies = wantsBodies
+      this.#tellNeighbours()
+    }
+  }
 
+  #tellNeighbours(): void {
     for (const to of this.#ports.neighbours.keys()) {
       this.#ports.emit({ kind: 'send', to, frames: [this.toFrame('bodies')] })
     }

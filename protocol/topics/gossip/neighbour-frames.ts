@@ -10,7 +10,6 @@
 // new message is only passed on for verification. The gossip machine (machine.ts) delivers it.
 
 import { equalBytes } from '../../core/base/bytes.ts'
-import { take } from '../../core/base/token-bucket.ts'
 import { idFrames, type TopicFrame } from '../frames.ts'
 import { messageCost, rateFor } from '../limits.ts'
 import type { PublisherKey } from '../message.ts'
@@ -18,10 +17,11 @@ import type { Confirmations } from './confirmations.ts'
 import type { EdgeClock } from './edge-clock.ts'
 import { type GossipSettings, MESH_RATE } from './limits.ts'
 import type { Mode } from './mode.ts'
+import type { Neighbour } from './neighbour.ts'
 import type { Outbox } from './outbox.ts'
 import type { PublisherKeys } from './publisher-keys.ts'
 import type { MessageStore } from './store.ts'
-import type { Emit, Neighbour } from './types.ts'
+import type { Emit } from './types.ts'
 import type { Wants } from './wants.ts'
 
 /** The cost of one announced id under `MESH_RATE`. */
@@ -146,9 +146,7 @@ export class NeighbourFrames {
   /** Records a neighbour's mode. A new neighbour is also sent the ids of our recent messages. */
   #onMode(from: string, neighbour: Neighbour, frame: ModeFrame, nowMs: number): void {
     const isNew = frame.kind === 'hello' || !neighbour.hasSentMode
-    neighbour.hasSentMode = true
-    neighbour.wantsBodies = frame.wantsBodies
-    neighbour.isForwarder = frame.isRelayPeer
+    neighbour.setMode({ wantsBodies: frame.wantsBodies, isForwarder: frame.isRelayPeer })
 
     if (!isNew || !this.#tryCharge(neighbour, CATCH_UP_COST, nowMs)) {
       return
@@ -161,14 +159,12 @@ export class NeighbourFrames {
 
   /** Charges a neighbour's rate limit. Returns false, and counts a drop, if it is exceeded. */
   #tryCharge(neighbour: Neighbour, cost: number, nowMs: number, rate = MESH_RATE): boolean {
-    const paid = take(neighbour.paidUntilMs, rate, cost, nowMs)
-    if (paid.ok) {
-      neighbour.paidUntilMs = paid.paidUntilMs
-    } else {
+    const { ok } = neighbour.limiter.take(rate, cost, nowMs)
+    if (!ok) {
       this.#ports.emit({ kind: 'drop', reason: 'rate-limited' })
     }
 
-    return paid.ok
+    return ok
   }
 
   /**

@@ -25,7 +25,8 @@ import {
 import { messageTimeMs, type PublisherKey, type TopicMessage } from '../message.ts'
 import type { Forwarder } from './forwarder.ts'
 import type { GossipSettings } from './limits.ts'
-import { type Emit, type Neighbour, RELAY } from './types.ts'
+import type { Neighbour } from './neighbour.ts'
+import { type Emit, RELAY } from './types.ts'
 import { UnreliablePacer } from './unreliable-pacer.ts'
 
 /**
@@ -48,26 +49,23 @@ interface OutboxEntry {
   readonly publishedAtMs: number
   /** True if a neighbour has reported that it has the message. */
   isEchoed: boolean
-  /** True if the relay has accepted the message on the current socket. */
-  isAccepted: boolean
+  /** A relay that has lost our socket may have lost the message too, so we then send it again. */
+  acceptance: 'none' | 'on an earlier socket' | 'on this socket'
   /** When to check again: first for a missing acceptance or echo, and then for expiry. */
   dueAtMs: number
   /** True if all neighbours were sent the message. */
   isFlooded: boolean
-  /** True once we have emitted `sent`. Unlike `isAccepted`, this survives a reconnect. */
-  isReportedSent: boolean
 }
 
 export class Outbox {
-  /** Changed only by `onRelayConnected` and `onRelayLost`. */
-  isRelayConnected = false
-  /** The number of subscribers, as the relay last counted them. The gossip machine sets it. */
-  topicSize = 0
   readonly #ports: OutboxPorts
   readonly #entries = new Map<string, OutboxEntry>()
   /** The earliest `dueAtMs` of any entry. */
   #entriesDueAtMs = NEVER
   readonly #pacer = new UnreliablePacer()
+  #isRelayConnected = false
+  /** The number of subscribers, as the relay last counted them. */
+  #topicSize = 0
   /** The session of the publisher key that we have sent on this socket. */
   #sessionSentToRelay: string | undefined
   /** The session of our last accepted message. */
@@ -81,6 +79,10 @@ export class Outbox {
 
   get wakeAtMs(): number {
     return Math.min(this.#entriesDueAtMs, this.#pacer.wakeAtMs)
+  }
+
+  get isRelayConnected(): boolean {
+    return this.#isRelayConnected
   }
 
   /** The sessions of the messages that we may have to send again. */
@@ -114,9 +116,8 @@ export class Outbox {
       publishedAtMs: nowMs,
       dueAtMs: NEVER,
       isEchoed: false,
-      isAccepted: false,
+      acceptance: 'none',
       isFlooded: false,
-      isReportedSent: false,
     }
     this.#entries.set(message.id, entry)
     this.#sendToRelay([message])
@@ -126,9 +127,9 @@ export class Outbox {
     // because the relay decides whether we may publish.
     const isKeyAccepted = message.session === this.#acceptedSession
 
-    if (!this.isRelayConnected || message.priority === 'critical') {
+    if (!this.#isRelayConnected || message.priority === 'critical') {
       this.#flood(entry)
-    } else if (this.topicSize < SMALL_TOPIC_BELOW && isKeyAccepted) {
+    } else if (this.#topicSize < SMALL_TOPIC_BELOW && isKeyAccepted) {
       // Earlier messages go first, so that this one does not overtake them.
       for (const pending of this.#entries.values()) {
         if (!pending.isEchoed) {
@@ -147,13 +148,17 @@ export class Outbox {
 
   /** Stops resending a message whose sender has given up. An accepted message stays. */
   cancel(id: string): void {
-    if (this.#entries.get(id)?.isReportedSent === false) {
+    if (this.#entries.get(id)?.acceptance === 'none') {
       this.#entries.delete(id)
     }
   }
 
+  setTopicSize(size: number): void {
+    this.#topicSize = size
+  }
+
   onRelayConnected(): void {
-    this.isRelayConnected = true
+    this.#isRelayConnected = true
     this.#sendToRelay(this.#unacceptedMessages())
   }
 
@@ -161,14 +166,17 @@ export class Outbox {
    * Floods the messages that the relay may not have distributed. All are resent after reconnecting.
    */
   onRelayLost(): void {
-    this.isRelayConnected = false
+    this.#isRelayConnected = false
     this.#sessionSentToRelay = undefined
     this.#keyResentAtMs = 0
 
     for (const entry of this.#entries.values()) {
-      entry.isAccepted = false
+      const wasAccepted = entry.acceptance !== 'none'
+      if (wasAccepted) {
+        entry.acceptance = 'on an earlier socket'
+      }
 
-      const wasDistributed = entry.isReportedSent && entry.isEchoed
+      const wasDistributed = wasAccepted && entry.isEchoed
       if (!wasDistributed) {
         this.#flood(entry)
       }
@@ -178,13 +186,16 @@ export class Outbox {
   /** Handles the relay's acceptance, and starts to wait for an echo. */
   onAccepted(id: string, nowMs: number): void {
     const entry = this.#entries.get(id)
-    if (entry === undefined || entry.isAccepted) {
+    if (entry === undefined || entry.acceptance === 'on this socket') {
       return
     }
 
-    entry.isAccepted = true
+    if (entry.acceptance === 'none') {
+      this.#ports.emit({ kind: 'sent', id })
+    }
+
+    entry.acceptance = 'on this socket'
     this.#acceptedSession = entry.message.session
-    this.#reportSent(entry)
     this.#ports.forwarder.shareOwn(entry.message)
     this.#schedule(entry, nowMs + this.#ports.settings.echoTimeoutMs)
   }
@@ -201,7 +212,7 @@ export class Outbox {
     const entry = this.#entries.get(id)
     this.#entries.delete(id)
 
-    if (entry === undefined || entry.isReportedSent) {
+    if (entry?.acceptance !== 'none') {
       return
     }
 
@@ -217,7 +228,7 @@ export class Outbox {
       this.#ports.emit({ kind: 'reconnect' })
     }
 
-    this.#ports.emit({ kind: 'stale', id })
+    this.#ports.emit({ kind: 'signAgain', id })
   }
 
   /**
@@ -260,7 +271,8 @@ export class Outbox {
 
       this.#floodIfUnconfirmed(entry)
 
-      const lifetimeMs = entry.isAccepted ? RESEND_WINDOW_MS : RELAYED_AGE_MAX_MS
+      const lifetimeMs =
+        entry.acceptance === 'on this socket' ? RESEND_WINDOW_MS : RELAYED_AGE_MAX_MS
       const expiresAtMs = entry.publishedAtMs + lifetimeMs
       if (nowMs < expiresAtMs) {
         this.#schedule(entry, expiresAtMs)
@@ -270,8 +282,8 @@ export class Outbox {
       this.#entries.delete(id)
 
       // The relay would no longer accept this timestamp, so the host must sign the message again.
-      if (!entry.isReportedSent) {
-        this.#ports.emit({ kind: 'stale', id })
+      if (entry.acceptance === 'none') {
+        this.#ports.emit({ kind: 'signAgain', id })
       }
     }
   }
@@ -280,14 +292,14 @@ export class Outbox {
   #floodIfUnconfirmed(entry: OutboxEntry): void {
     const neighbours = [...this.#ports.neighbours.values()]
     const isEchoMissing = !entry.isEchoed && neighbours.some(({ isForwarder }) => isForwarder)
-    if (!entry.isAccepted || isEchoMissing) {
+    if (entry.acceptance !== 'on this socket' || isEchoMissing) {
       this.#flood(entry)
     }
   }
 
   /** Sends the messages, each preceded by its publisher key unless this socket already has it. */
   #sendToRelay(messages: readonly TopicMessage[]): void {
-    if (!this.isRelayConnected || messages.length === 0) {
+    if (!this.#isRelayConnected || messages.length === 0) {
       return
     }
 
@@ -311,8 +323,8 @@ export class Outbox {
     const messages: TopicMessage[] = []
     let cost = 0
 
-    for (const { message, isAccepted } of [...this.#entries.values()].reverse()) {
-      if (isAccepted) {
+    for (const { message, acceptance } of [...this.#entries.values()].reverse()) {
+      if (acceptance === 'on this socket') {
         continue
       }
 
@@ -339,14 +351,6 @@ export class Outbox {
 
     entry.isFlooded = true
     this.#ports.forwarder.floodOwn(entry.message, kind)
-  }
-
-  #reportSent(entry: OutboxEntry): void {
-    if (!entry.isReportedSent) {
-      this.#ports.emit({ kind: 'sent', id: entry.message.id })
-    }
-
-    entry.isReportedSent = true
   }
 
   #schedule(entry: OutboxEntry, dueAtMs: number): void {

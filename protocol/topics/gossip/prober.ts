@@ -7,8 +7,8 @@ import type { Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
 import type { TopicMessage } from '../message.ts'
 import type { GossipSettings } from './limits.ts'
+import type { Neighbour } from './neighbour.ts'
 import type { MessageStore } from './store.ts'
-import type { Neighbour } from './types.ts'
 import type { Wants } from './wants.ts'
 
 /** The size of the largest message that a probe requests. */

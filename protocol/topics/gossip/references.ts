@@ -42,7 +42,7 @@ export class References {
   }
 
   /** Returns false if we may already have delivered the message with another timestamp. */
-  trackOriginal({ peer }: PublisherKey, message: TopicMessage, nowMs: number): boolean {
+  recordCopy({ peer }: PublisherKey, message: TopicMessage, nowMs: number): boolean {
     const { store, publisherKeys, continuity } = this.#ports
     const originalId = readOriginalId(message)
 

@@ -39,12 +39,12 @@ export type GossipInput =
   /** The relay answered the ping that we sent at this time. */
   | { readonly kind: 'pong'; readonly pingedAtMs: number }
   /** The client has switched to another edge. */
-  | { readonly kind: 'moved' }
+  | { readonly kind: 'edgeSwitched' }
   /**
    * Reports whether we are a *forwarder*, which passes on the messages of others. Peers with
    * limited resources, such as phones, are not.
    */
-  | { readonly kind: 'forwarding'; readonly isForwarder: boolean }
+  | { readonly kind: 'forwardingChanged'; readonly isForwarder: boolean }
   /** Sends a message that the host has signed. */
   | {
       readonly kind: 'publish'
@@ -52,7 +52,7 @@ export type GossipInput =
       readonly message: TopicMessage
     }
   /** Collects this many confirmations for a message that the relay has accepted. */
-  | { readonly kind: 'collect'; readonly id: string; readonly needed: number }
+  | { readonly kind: 'collectConfirmations'; readonly id: string; readonly needed: number }
   /** The application has stopped waiting for this message to be sent. */
   | { readonly kind: 'cancel'; readonly id: string }
   /**
@@ -98,7 +98,7 @@ export type GossipEffect =
    * The relay does not accept our message's timestamp. The host should sign it with a new one, and
    * publish it again.
    */
-  | { readonly kind: 'stale'; readonly id: string }
+  | { readonly kind: 'signAgain'; readonly id: string }
   /** Report a neighbour's conduct to the overlay, which replaces bad neighbours. */
   | { readonly kind: 'conduct'; readonly neighbour: string; readonly conduct: Conduct }
   /** Count a dropped frame in the metrics. */
@@ -110,16 +110,3 @@ export type GossipEffect =
   | { readonly kind: 'reconnect' }
 
 export type Emit = (effect: GossipEffect) => void
-
-export interface Neighbour {
-  readonly peer: string
-  readonly linkedAtMs: number
-  /** True once the neighbour has told us the next two values, which are its *mode*. */
-  hasSentMode: boolean
-  /** True if the neighbour wants whole messages pushed to it, instead of only their ids. */
-  wantsBodies: boolean
-  /** True if the neighbour forwards messages for others. */
-  isForwarder: boolean
-  /** The token bucket that limits the neighbour's frames. */
-  paidUntilMs: number
-}

@@ -20,21 +20,26 @@ interface WantedItem {
   requestAtMs: number
 }
 
+interface OpenRequest {
+  readonly neighbour: string
+  readonly deadlineMs: number
+}
+
 export class Wants {
-  /** When the owner must next call `wake`. Only this class changes it. */
-  wakeAtMs = NEVER
+  #wakeAtMs = NEVER
   readonly #settings: GossipSettings
   readonly #emit: Emit
   readonly #wanted = new Map<string, WantedItem>()
-  /**
-   * The deadline of each open request, keyed by id and neighbour. The entries are ordered by
-   * deadline.
-   */
-  readonly #deadlines = new Map<string, number>()
+  /** The requests that have not been answered, by `requestKey`, and ordered by deadline. */
+  readonly #openRequests = new Map<string, OpenRequest>()
 
   constructor(settings: GossipSettings, emit: Emit) {
     this.#settings = settings
     this.#emit = emit
+  }
+
+  get wakeAtMs(): number {
+    return this.#wakeAtMs
   }
 
   /**
@@ -49,20 +54,20 @@ export class Wants {
       wanted.sources.push(source)
     }
 
-    this.wakeAtMs = Math.min(this.wakeAtMs, wanted.requestAtMs)
+    this.#wakeAtMs = Math.min(this.#wakeAtMs, wanted.requestAtMs)
   }
 
   /** Asks a neighbour for messages and keys, and gives it `promiseMs` to deliver each. */
   request(neighbour: string, ids: readonly string[], nowMs: number): void {
     const deadlineMs = nowMs + this.#settings.promiseMs
     for (const id of ids) {
-      const key = deadlineKey(id, neighbour)
-      if (!this.#deadlines.has(key)) {
-        this.#deadlines.set(key, deadlineMs)
+      const key = requestKey(id, neighbour)
+      if (!this.#openRequests.has(key)) {
+        this.#openRequests.set(key, { neighbour, deadlineMs })
       }
     }
 
-    this.wakeAtMs = Math.min(this.wakeAtMs, deadlineMs)
+    this.#wakeAtMs = Math.min(this.#wakeAtMs, deadlineMs)
 
     const sessions = ids.filter(isSessionId)
     const messageIds = ids.filter((id) => !isSessionId(id))
@@ -78,7 +83,7 @@ export class Wants {
    * that neighbour.
    */
   recordAnswer(id: string, neighbour: string): boolean {
-    if (this.#deadlines.size === 0 || !this.#deadlines.delete(deadlineKey(id, neighbour))) {
+    if (this.#openRequests.size === 0 || !this.#openRequests.delete(requestKey(id, neighbour))) {
       return false
     }
 
@@ -92,11 +97,11 @@ export class Wants {
   }
 
   wake(nowMs: number): void {
-    if (nowMs < this.wakeAtMs) {
+    if (nowMs < this.#wakeAtMs) {
       return
     }
 
-    this.wakeAtMs = NEVER
+    this.#wakeAtMs = NEVER
     this.#requestDue(nowMs)
     this.#reportOverdue(nowMs)
   }
@@ -118,7 +123,7 @@ export class Wants {
         wanted.requestAtMs = nowMs + this.#settings.wantMs
       }
 
-      this.wakeAtMs = Math.min(this.wakeAtMs, wanted.requestAtMs)
+      this.#wakeAtMs = Math.min(this.#wakeAtMs, wanted.requestAtMs)
     }
 
     for (const [neighbour, ids] of requests) {
@@ -128,21 +133,19 @@ export class Wants {
 
   /** Reports the neighbours that have let a request expire. */
   #reportOverdue(nowMs: number): void {
-    for (const [key, dueAtMs] of this.#deadlines) {
-      if (dueAtMs > nowMs) {
-        this.wakeAtMs = Math.min(this.wakeAtMs, dueAtMs)
+    for (const [key, { neighbour, deadlineMs }] of this.#openRequests) {
+      if (deadlineMs > nowMs) {
+        this.#wakeAtMs = Math.min(this.#wakeAtMs, deadlineMs)
         break
       }
 
-      this.#deadlines.delete(key)
-
-      const neighbour = key.slice(key.indexOf(' ') + 1)
+      this.#openRequests.delete(key)
       this.#emit({ kind: 'conduct', neighbour, conduct: 'undelivered' })
     }
   }
 }
 
-function deadlineKey(id: string, neighbour: string): string {
+function requestKey(id: string, neighbour: string): string {
   return `${id} ${neighbour}`
 }
 

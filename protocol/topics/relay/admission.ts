@@ -96,9 +96,9 @@ export class Admission {
     const isOwn = publisherKey.peer === subscriber.peer
     const sender = isOwn ? subscriber.address : `${subscriber.address} for others`
     const cost = messageCost(message) + (isAnnounced ? 0 : messageCost(publisherKey))
-    const waitMs = this.#topicRate.take(sender, message, cost, nowMs)
-    if (waitMs > 0) {
-      return refuse(id, 'rate-limited', waitMs)
+    const charge = this.#topicRate.take(sender, message, cost, nowMs)
+    if (!charge.ok) {
+      return refuse(id, 'rate-limited', charge.retryAfterMs)
     }
 
     return { kind: 'verify', publisherKey }

@@ -17,10 +17,9 @@ const CALL_PAUSE_MS = 1
 const NEW_PUBLISHER_KEY_MS = 10_000
 
 export class Batcher {
-  /** Until this time, new messages wait, so that they share one write. */
-  pausedUntilMs = 0
   readonly #settings: RelaySettings
   #queue: QueuedMessage[] = []
+  #pausedUntilMs = 0
   /** The size of the topic that our subscribers were last told. */
   #announcedSize: number | undefined
 
@@ -30,6 +29,11 @@ export class Batcher {
 
   get hasMessages(): boolean {
     return this.#queue.length > 0
+  }
+
+  /** Until this time, new messages wait, so that they share one write. */
+  get pausedUntilMs(): number {
+    return this.#pausedUntilMs
   }
 
   add(queued: QueuedMessage): void {
@@ -76,6 +80,6 @@ export class Batcher {
   /** The more sockets and objects a batch had to reach, the longer we collect the next one. */
   pause({ sockets, calls }: { sockets: number; calls: number }, nowMs: number): void {
     const socketsMs = (sockets * this.#settings.TOPIC_PAUSE_MICROSECONDS) / 1_000
-    this.pausedUntilMs = nowMs + socketsMs + calls * CALL_PAUSE_MS
+    this.#pausedUntilMs = nowMs + socketsMs + calls * CALL_PAUSE_MS
   }
 }

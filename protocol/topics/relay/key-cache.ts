@@ -29,6 +29,11 @@ export class KeyCache {
     return cachedKey
   }
 
+  /** Adds a key that was saved before hibernation, and that our subscribers therefore have. */
+  restore(publisherKey: PublisherKey): void {
+    this.getOrAdd(publisherKey).isAnnounced = true
+  }
+
   /** Stores the key in place of any other version of it. */
   replace(publisherKey: PublisherKey): void {
     const isAnnounced = this.#bySession.get(publisherKey.session)?.isAnnounced ?? false

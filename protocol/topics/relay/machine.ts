@@ -24,7 +24,7 @@
 //    call until it has forwarded the messages, so that the caller notices a crash.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
-import { NEVER } from '../../core/base/units.ts'
+import type { Region } from '../../core/edge/regions.ts'
 import { ROOT } from '../address.ts'
 import type { TopicFrame } from '../frames.ts'
 import { groupCount } from '../groups.ts'
@@ -35,7 +35,7 @@ import { Batcher } from './batcher.ts'
 import { KeyCache } from './key-cache.ts'
 import type { RelaySettings } from './limits.ts'
 import { OutgoingCalls } from './outgoing-calls.ts'
-import { ReplayLog } from './replay-log.ts'
+import { type LogSnapshot, ReplayLog } from './replay-log.ts'
 import { SavedLog } from './saved-log.ts'
 import { Subscribers } from './subscribers.ts'
 import { type StoredTree, type Tally, Tree } from './tree.ts'
@@ -51,6 +51,7 @@ import type {
 } from './types.ts'
 
 type FrameInput<Socket> = Extract<RelayInput<Socket>, { kind: 'frame' }>
+type JoinInput<Socket> = Extract<RelayInput<Socket>, { kind: 'join' }>
 
 export interface RelayOptions<Socket> {
   readonly node: string
@@ -65,15 +66,13 @@ export interface RelayOptions<Socket> {
 
 export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<Socket>> {
   readonly tree: Tree
-  /** The number of messages relayed since the object woke. */
-  messageCount = 0
   readonly #settings: RelaySettings
   readonly #subscribers: Subscribers<Socket>
   readonly #admission: Admission
   readonly #batcher: Batcher
   readonly #publisherKeys = new KeyCache()
   /** Recent messages, for subscribers that reconnect. */
-  readonly #log = new ReplayLog(NEVER)
+  readonly #log = new ReplayLog()
   readonly #savedLog: SavedLog<Socket>
   readonly #calls: OutgoingCalls
   /** Stored in the row, so that the object can detect its own crash (rule 6). */
@@ -85,6 +84,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * that point, so that the alarm is stored before the publisher receives its acknowledgement.
    */
   #isVerifying = false
+  #messageCount = 0
   #effects: RelayEffect<Socket>[] = []
 
   constructor(options: RelayOptions<Socket>) {
@@ -92,17 +92,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#settings = settings
     this.#admission = new Admission(settings, this.#publisherKeys, this.#log)
     this.#batcher = new Batcher(settings)
-    this.#subscribers = new Subscribers(
+    this.#subscribers = new Subscribers({
       unreadBytes,
-      (effect) => this.#effects.push(effect),
-      ({ publisherKey }) => {
-        // A subscriber has left, and its socket's attachment is gone. Logged messages may still
-        // need its publisher key, so we save the log again, which stores that key alongside it.
-        if (publisherKey !== undefined) {
-          this.#savedLog.markOutdated()
-        }
-      },
-    )
+      emit: (effect) => this.#effects.push(effect),
+      onRemoved: (subscriber) => this.#savedLog.onAttachmentLost(subscriber),
+    })
 
     this.#savedLog = new SavedLog(this.#log, this.#subscribers.all, this.#publisherKeys)
 
@@ -145,12 +139,17 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     return this.#subscribers.all
   }
 
+  /** The number of messages relayed since the object woke. */
+  get messageCount(): number {
+    return this.#messageCount
+  }
+
   get wakeAtMs(): number | undefined {
     return this.#batcher.hasMessages ? this.#batcher.pausedUntilMs : this.#calls.wakeAtMs
   }
 
   receive(input: RelayInput<Socket>, nowMs: number): readonly RelayEffect<Socket>[] {
-    const wasEmpty = this.tree.isEmpty()
+    const wasEmpty = this.tree.isEmpty
 
     // If the first input is `leave`, the object still had a socket, and was woken by its closing.
     // So it was hibernating, and did not crash.
@@ -167,7 +166,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
     this.#countSockets()
 
-    if (wasEmpty !== this.tree.isEmpty()) {
+    if (wasEmpty !== this.tree.isEmpty) {
       this.#updateCompleteness(input.kind === 'join' ? input.subscriber.joinedAtMs : nowMs)
     }
 
@@ -185,12 +184,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   #handle(input: RelayInput<Socket>, nowMs: number): void {
     switch (input.kind) {
       case 'join':
-        this.#subscribers.add(input.socket, input.subscriber)
-        this.tree.outsideSize = input.outside ?? this.tree.outsideSize
-        this.#countSockets()
-        this.#subscribers.write(input.socket, [{ kind: 'size', size: this.tree.topicSize }])
-
-        return this.#sendGroups(input.socket, input.subscriber)
+        return this.#onJoin(input)
 
       case 'leave':
         return this.#onLeave(input.socket, input.attachment, nowMs)
@@ -227,9 +221,9 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#isActive = this.subscribers.size > 0 || this.#calls.hasLossNotices || isForwarding
 
     // The row comes first among the effects, so that it is stored before anything is sent.
-    const change = this.tree.takeRowChange(this.#isActive)
-    if (change !== undefined) {
-      this.#effects.unshift({ kind: 'store', stored: change.stored })
+    const store = this.tree.updateRow({ isActive: this.#isActive })
+    if (store !== undefined) {
+      this.#effects.unshift(store)
     }
   }
 
@@ -244,47 +238,65 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     nowMs: number,
   ): Redirect | undefined {
     const { tree } = this
-    const { TOPIC_SOCKETS_MAX, TOPIC_REGION_MIN } = this.#settings
-    const isFull = tree.localSize >= TOPIC_SOCKETS_MAX
 
     // The node that the Worker had cached may be full or empty by now. In that case the subscriber
     // starts again from the root, which keeps the tree shallow.
     if (tree.node !== ROOT && redirect === undefined) {
-      return isFull || tree.localSize === 0 ? { node: ROOT } : undefined
+      return this.#isFull || tree.localSize === 0 ? { node: ROOT } : undefined
     }
 
-    // Once a topic is no longer small, the root sends subscribers to an object in their region.
-    let node: string | undefined
-    const hasKnownRegion = region !== ''
-    if (tree.node === ROOT && hasKnownRegion && tree.topicSize + 1 >= SMALL_TOPIC_BELOW) {
-      // The root runs near its first subscriber, so it serves that subscriber's region itself.
-      const [firstSubscriber] = this.subscribers.values()
-      const rootRegion = firstSubscriber?.region || undefined
-      const isCrowded = isFull || this.#subscribers.countInRegion(region) + 1 >= TOPIC_REGION_MIN
-      node = tree.regionFor(region, rootRegion, isCrowded)
-    }
-
-    // If this region is just getting an object of its own, we disconnect our subscribers from that
-    // region, so that they reconnect there.
-    const startsNewRegion = node === region && !tree.regions.includes(region)
-    if (startsNewRegion) {
-      this.#disconnectSubscribers(region)
-    }
-
-    if (isFull) {
-      node ??= tree.childWithCapacity()
-    }
-
+    const regionalNode = region === '' ? undefined : this.#placeInRegion(region)
+    const node = regionalNode ?? (this.#isFull ? tree.childWithCapacity() : undefined)
     if (node === undefined) {
       return undefined
     }
 
-    if (tree.isEmpty(node)) {
+    if (tree.isChildEmpty(node)) {
       this.#calls.addNewChild(node)
     }
 
     tree.expectSubscriber(node, nowMs)
     return { node, outside: tree.reportTally(node, nowMs).size }
+  }
+
+  get #isFull(): boolean {
+    return this.tree.localSize >= this.#settings.TOPIC_SOCKETS_MAX
+  }
+
+  /** Once a topic is no longer small, the root sends subscribers to an object in their region. */
+  #placeInRegion(region: Region): string | undefined {
+    const { tree } = this
+    if (tree.node !== ROOT || tree.topicSize + 1 < SMALL_TOPIC_BELOW) {
+      return undefined
+    }
+
+    // The root runs near its first subscriber, so it serves that subscriber's region itself.
+    const [firstSubscriber] = this.subscribers.values()
+    const regionSize = this.#subscribers.countInRegion(region) + 1
+    const node = tree.regionFor(region, {
+      rootRegion: firstSubscriber?.region || undefined,
+      deservesObject: this.#isFull || regionSize >= this.#settings.TOPIC_REGION_MIN,
+    })
+
+    // If this region is just getting an object of its own, our subscribers from there move to it.
+    const startsNewRegion = node === region && !tree.regions.includes(region)
+    if (startsNewRegion) {
+      this.#disconnectSubscribers(region)
+    }
+
+    return node
+  }
+
+  #onJoin({ socket, subscriber, outside }: JoinInput<Socket>): void {
+    this.#subscribers.add(socket, subscriber)
+    this.#countSockets()
+
+    if (outside !== undefined) {
+      this.tree.setOutsideSize(outside)
+    }
+
+    this.#subscribers.write(socket, [{ kind: 'size', size: this.tree.topicSize }])
+    this.#sendGroups(socket, subscriber)
   }
 
   /**
@@ -309,9 +321,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     this.#restore(attachment)
-    if (attachment.log !== undefined || attachment.publisherKey !== undefined) {
-      this.#savedLog.markOutdated()
-    }
+    this.#savedLog.onAttachmentLost(attachment)
 
     if (attachment.log !== undefined) {
       this.#updateCompleteness(nowMs)
@@ -323,15 +333,19 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * they bypass a child that has no subscribers, so the log of such a child counts as incomplete.
    */
   #updateCompleteness(nowMs: number): void {
-    const isBypassed = this.tree.node !== ROOT && this.tree.isEmpty()
-    this.#log.completeSinceMs = isBypassed ? NEVER : Math.min(this.#log.completeSinceMs, nowMs)
+    const isBypassed = this.tree.node !== ROOT && this.tree.isEmpty
+    if (isBypassed) {
+      this.#log.markIncomplete()
+    } else {
+      this.#log.markCompleteSince(nowMs)
+    }
   }
 
   /** Recovers the publisher keys and the log from a socket's attachment. */
   #restore({ publisherKey, absentPublisherKeys = [], log }: Subscriber): void {
     const keys = publisherKey ? [publisherKey, ...absentPublisherKeys] : absentPublisherKeys
     for (const key of keys) {
-      this.#publisherKeys.getOrAdd(key).isAnnounced = true
+      this.#publisherKeys.restore(key)
     }
 
     if (log !== undefined) {
@@ -340,7 +354,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   #countSockets(): void {
-    this.tree.localSize = this.subscribers.size
+    this.tree.setLocalSize(this.subscribers.size)
   }
 
   // ---- frames from subscribers ------------------------------------------------------------------
@@ -369,17 +383,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       }
 
       case 'publisherKey':
-        // A read-only subscriber may submit a neighbour's key, but not its own.
-        if (!maySend && frame.publisherKey.peer === subscriber.peer) {
-          return
-        }
-
-        if (this.#publisherKeys.isVerified(frame.publisherKey)) {
-          return this.#acceptKey(socket, frame.publisherKey)
-        }
-
-        this.#effects.push({ kind: 'verify', socket, publisherKey: frame.publisherKey })
-        return
+        return this.#onPublisherKey(socket, frame.publisherKey, { maySend })
 
       case 'wantPublisherKey': {
         const publisherKey = this.#publisherKeys.get(frame.session)?.publisherKey
@@ -400,6 +404,24 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
       default:
         return this.#subscribers.remove(socket, 'unexpected')
+    }
+  }
+
+  #onPublisherKey(
+    socket: Socket,
+    publisherKey: PublisherKey,
+    { maySend }: { maySend: boolean },
+  ): void {
+    // A read-only subscriber may submit a neighbour's key, but not its own.
+    const isOwn = publisherKey.peer === this.subscribers.get(socket)?.peer
+    if (isOwn && !maySend) {
+      return
+    }
+
+    if (this.#publisherKeys.isVerified(publisherKey)) {
+      this.#acceptKey(socket, publisherKey)
+    } else {
+      this.#effects.push({ kind: 'verify', socket, publisherKey })
     }
   }
 
@@ -489,17 +511,19 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
     // Restore the log last, because it contains this call's messages, which would otherwise count
     // as duplicates.
-    if (call.log === undefined) {
-      return
+    if (call.log !== undefined) {
+      this.#adoptParentLog(call.log)
     }
+  }
 
+  #adoptParentLog(log: LogSnapshot): void {
     // Messages have been bypassing this empty object, so only the caller's log says how far back
     // ours is complete.
-    if (this.tree.isEmpty()) {
-      this.#log.completeSinceMs = NEVER
+    if (this.tree.isEmpty) {
+      this.#log.markIncomplete()
     }
 
-    this.#log.restore(call.log)
+    this.#log.restore(log)
     this.#savedLog.markOutdated()
   }
 
@@ -508,7 +532,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * object. `call` brought the news of the loss, and is undefined if this object itself crashed.
    */
   #reportLoss(call: RelayCall | undefined, nowMs: number): void {
-    this.#log.completeSinceMs = Math.max(this.#log.completeSinceMs, nowMs)
+    this.#log.markLossBefore(nowMs)
     this.#savedLog.markOutdated()
     this.#subscribers.writeAll([{ kind: 'missed' }])
 
@@ -538,7 +562,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     this.#batcher.add(queued)
-    this.messageCount++
+    this.#messageCount++
   }
 
   #shouldFlush(input: RelayInput<Socket>, nowMs: number): boolean {

@@ -8,6 +8,7 @@
 
 import { BoundedMap } from '../../core/base/bounded-map.ts'
 import * as t from '../../core/base/codec.ts'
+import { NEVER } from '../../core/base/units.ts'
 import { MESSAGE } from '../frames.ts'
 import { REPLAY_MS } from '../limits.ts'
 import type { TopicMessage } from '../message.ts'
@@ -29,20 +30,27 @@ type LogEntry = t.Infer<typeof ENTRY>
 const ENTRY_HEADER_BYTES = 10
 
 export class ReplayLog {
-  /**
-   * The log holds every reliable message of the topic since this time. machine.ts moves it forward
-   * when messages were lost. It also sets it to `NEVER` while this is a child object without
-   * subscribers, because such an object is not sent the topic's messages.
-   */
-  completeSinceMs: number
+  /** The log holds every reliable message of the topic since this time, if there is one. */
+  #completeSinceMs = NEVER
   /** The reliable messages by id, oldest first. */
   readonly #entries = new Map<string, LogEntry>()
   #bytes = 0
   /** Unreliable messages are never replayed. Their ids serve to recognize duplicates. */
   readonly #unreliableIds = new BoundedMap<string, true>(REPLAY_MAX.messages)
 
-  constructor(completeSinceMs: number) {
-    this.completeSinceMs = completeSinceMs
+  /** Records that every message since this time has reached the log. */
+  markCompleteSince(sinceMs: number): void {
+    this.#completeSinceMs = Math.min(this.#completeSinceMs, sinceMs)
+  }
+
+  /** Records that messages from before this time may be missing. */
+  markLossBefore(atMs: number): void {
+    this.#completeSinceMs = Math.max(this.#completeSinceMs, atMs)
+  }
+
+  /** Records that the topic's messages do not reach the log for now. */
+  markIncomplete(): void {
+    this.#completeSinceMs = NEVER
   }
 
   has(id: string): boolean {
@@ -66,7 +74,7 @@ export class ReplayLog {
 
       this.#entries.delete(id)
       this.#bytes -= oldest.message.bytes.length
-      this.completeSinceMs = Math.max(this.completeSinceMs, oldest.atMs + 1)
+      this.markLossBefore(oldest.atMs + 1)
     }
   }
 
@@ -74,7 +82,7 @@ export class ReplayLog {
    * Returns true if the log still holds every reliable message that arrived at or after `sinceMs`.
    */
   covers(sinceMs: number, nowMs: number): boolean {
-    return sinceMs >= Math.max(this.completeSinceMs, nowMs - REPLAY_MS)
+    return sinceMs >= Math.max(this.#completeSinceMs, nowMs - REPLAY_MS)
   }
 
   /** Returns the reliable messages that arrived at or after `sinceMs`, oldest first. */
@@ -88,7 +96,7 @@ export class ReplayLog {
 
   /** Returns the newest reliable messages that fit into `bytesMax`. */
   snapshot(nowMs: number, bytesMax = Number.POSITIVE_INFINITY): LogSnapshot {
-    let { completeSinceMs } = this
+    let completeSinceMs = this.#completeSinceMs
     let bytes = 0
     const included: LogEntry[] = []
 
@@ -116,7 +124,8 @@ export class ReplayLog {
    * snapshot was.
    */
   restore({ completeSinceMs, bytes }: LogSnapshot): void {
-    this.completeSinceMs = Math.min(this.completeSinceMs, completeSinceMs)
+    this.markCompleteSince(completeSinceMs)
+
     for (const { message, atMs } of t.decode(t.list(ENTRY), bytes)) {
       if (!this.has(message.id)) {
         this.add(message, atMs)

@@ -49,6 +49,13 @@ export class SavedLog<Socket> {
     this.#isOutdated = true
   }
 
+  /** Call this when a socket has closed. Whatever its attachment held must be saved elsewhere. */
+  onAttachmentLost({ log, publisherKey }: Subscriber): void {
+    if (log !== undefined || publisherKey !== undefined) {
+      this.markOutdated()
+    }
+  }
+
   /** Returns the effect that saves the log, unless the copy is current or we have no socket. */
   save(nowMs: number): RelayEffect<Socket> | undefined {
     const hasHolder = this.#holder !== undefined && this.#subscribers.has(this.#holder)

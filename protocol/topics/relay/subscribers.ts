@@ -17,27 +17,30 @@ const CHECK_EVERY_BYTES = 2 ** 15
 /** The approximate size of a frame that holds neither a message nor a publisher key. */
 const SMALL_FRAME_BYTES = 16
 
+interface Ports<Socket> {
+  /** Returns the number of bytes in a socket's send buffer. */
+  unreadBytes(socket: Socket): number
+  emit(effect: RelayEffect<Socket>): void
+  onRemoved(subscriber: Subscriber): void
+}
+
 export class Subscribers<Socket> {
-  readonly all = new Map<Socket, Subscriber>()
+  readonly #ports: Ports<Socket>
+  readonly #bySocket = new Map<Socket, Subscriber>()
   readonly #byConnection = new Map<string, Socket>()
   /** The number of subscribers in each region. */
   readonly #byRegion = new Map<string, number>()
   /** The sockets whose send buffer is above `SLOW_UNREAD_BYTES`. */
   readonly #slow = new Set<Socket>()
-  readonly #unreadBytes: (socket: Socket) => number
-  readonly #emit: (effect: RelayEffect<Socket>) => void
-  readonly #onRemove: (subscriber: Subscriber) => void
   /** The bytes broadcast since all send buffers were last checked. The first write checks them. */
   #uncheckedBytes = CHECK_EVERY_BYTES
 
-  constructor(
-    unreadBytes: (socket: Socket) => number,
-    emit: (effect: RelayEffect<Socket>) => void,
-    onRemove: (subscriber: Subscriber) => void,
-  ) {
-    this.#onRemove = onRemove
-    this.#unreadBytes = unreadBytes
-    this.#emit = emit
+  constructor(ports: Ports<Socket>) {
+    this.#ports = ports
+  }
+
+  get all(): ReadonlyMap<Socket, Subscriber> {
+    return this.#bySocket
   }
 
   countInRegion(region: string): number {
@@ -51,33 +54,33 @@ export class Subscribers<Socket> {
       this.remove(older, 'superseded')
     }
 
-    this.all.set(socket, subscriber)
+    this.#bySocket.set(socket, subscriber)
     this.#byConnection.set(subscriber.connectionId, socket)
     this.#byRegion.set(subscriber.region, this.countInRegion(subscriber.region) + 1)
   }
 
   /** Forgets a subscriber. With a `code`, its socket is also closed. */
   remove(socket: Socket, code?: RefusalCode): void {
-    const subscriber = this.all.get(socket)
+    const subscriber = this.#bySocket.get(socket)
     if (subscriber === undefined) {
       return
     }
 
-    this.all.delete(socket)
+    this.#bySocket.delete(socket)
     this.#slow.delete(socket)
     this.#byConnection.delete(subscriber.connectionId)
     this.#byRegion.set(subscriber.region, this.countInRegion(subscriber.region) - 1)
-    this.#onRemove(subscriber)
+    this.#ports.onRemoved(subscriber)
 
     if (code !== undefined) {
-      this.#emit({ kind: 'close', socket, code })
+      this.#ports.emit({ kind: 'close', socket, code })
     }
   }
 
   write(socket: Socket, frames: readonly TopicFrame[]): void {
     this.#checkSendBuffer(socket)
-    if (this.all.has(socket) && frames.length > 0) {
-      this.#emit({ kind: 'write', sockets: [socket], frames })
+    if (this.#bySocket.has(socket) && frames.length > 0) {
+      this.#ports.emit({ kind: 'write', sockets: [socket], frames })
     }
   }
 
@@ -85,19 +88,19 @@ export class Subscribers<Socket> {
   writeAll(frames: readonly TopicFrame[]): void {
     // Slow readers are checked on every write, and all others only from time to time.
     const isFullCheckDue = this.#uncheckedBytes >= CHECK_EVERY_BYTES
-    for (const socket of isFullCheckDue ? this.all.keys() : this.#slow) {
+    for (const socket of isFullCheckDue ? this.#bySocket.keys() : this.#slow) {
       this.#checkSendBuffer(socket)
     }
 
     this.#uncheckedBytes = (isFullCheckDue ? 0 : this.#uncheckedBytes) + estimateBytes(frames)
 
-    const sockets = [...this.all.keys()]
+    const sockets = [...this.#bySocket.keys()]
     if (this.#slow.size === 0) {
-      return this.#emit({ kind: 'write', sockets, frames })
+      return this.#ports.emit({ kind: 'write', sockets, frames })
     }
 
     const fastSockets = sockets.filter((socket) => !this.#slow.has(socket))
-    this.#emit({ kind: 'write', sockets: fastSockets, frames })
+    this.#ports.emit({ kind: 'write', sockets: fastSockets, frames })
 
     this.#writeToSlowReaders(frames)
   }
@@ -117,16 +120,16 @@ export class Subscribers<Socket> {
     }
 
     if (slowFrames.length > 0) {
-      this.#emit({ kind: 'write', sockets: [...this.#slow], frames: slowFrames })
+      this.#ports.emit({ kind: 'write', sockets: [...this.#slow], frames: slowFrames })
     }
   }
 
   /** Closes the socket or marks it as slow, depending on how much its client has left unread. */
   #checkSendBuffer(socket: Socket): void {
-    const bytes = this.#unreadBytes(socket)
+    const bytes = this.#ports.unreadBytes(socket)
     if (bytes > UNREAD_BYTES_MAX) {
       this.remove(socket, 'slow-reader')
-    } else if (bytes > SLOW_UNREAD_BYTES && this.all.has(socket)) {
+    } else if (bytes > SLOW_UNREAD_BYTES && this.#bySocket.has(socket)) {
       this.#slow.add(socket)
     } else {
       this.#slow.delete(socket)

@@ -73,12 +73,18 @@ export interface StoredTree {
   readonly isActive: boolean
 }
 
-interface RowChange {
-  /** The new row, or undefined if the row is to be deleted. */
+/** Writes the object's row to storage, or deletes it if `stored` is undefined. */
+export interface StoreEffect {
+  readonly kind: 'store'
   readonly stored: StoredTree | undefined
 }
 
-const DELETE_ROW: RowChange = { stored: undefined }
+interface RegionDemand {
+  /** The region that the root serves itself, if it is known. */
+  readonly rootRegion: Region | undefined
+  /** True if the new subscriber's region has enough subscribers for an object of its own. */
+  readonly deservesObject: boolean
+}
 
 interface ChildState {
   /** The subscribers and the objects in the subtree of this child. */
@@ -103,16 +109,13 @@ function countObjectsInFullTree(levels: number): number {
 
 export class Tree {
   readonly node: string
-  /** The number of subscribers connected to this object. machine.ts keeps it up to date. */
-  localSize = 0
-  /**
-   * The number of subscribers outside our subtree. It comes from the parent's tally, and machine.ts
-   * also sets it when a subscriber that was redirected to us brings that number along.
-   */
-  outsideSize: number
   readonly #socketsMax: number
   readonly #parent: string | undefined
   readonly #children = new Map<string, ChildState>()
+  /** The number of subscribers connected to this object. */
+  #localSize: number
+  /** The number of subscribers outside our subtree, as the parent last reported it. */
+  #outsideSize: number
   /** For a regional node, the other regions as the root last listed them. */
   #siblings: readonly string[]
   /** For each child, the size that the topic had when we last sent that child a tally. */
@@ -125,11 +128,11 @@ export class Tree {
 
   constructor(node: string, localSize: number, socketsMax: number, stored?: StoredTree) {
     this.node = node
-    this.localSize = localSize
+    this.#localSize = localSize
     this.#socketsMax = socketsMax
     this.#parent = parentNode(node)
     this.#stored = stored
-    this.outsideSize = stored?.outside ?? 0
+    this.#outsideSize = stored?.outside ?? 0
     this.#siblings = stored?.regions ?? []
 
     for (const [child, size, objects] of stored?.children ?? []) {
@@ -142,8 +145,17 @@ export class Tree {
     }
   }
 
+  get localSize(): number {
+    return this.#localSize
+  }
+
+  /** True if our subtree has no subscribers, in which case messages may bypass this object. */
+  get isEmpty(): boolean {
+    return this.#subtreeSize === 0
+  }
+
   get topicSize(): number {
-    return this.#subtreeSize + this.outsideSize
+    return this.#subtreeSize + this.#outsideSize
   }
 
   get subtreeObjects(): number {
@@ -160,7 +172,7 @@ export class Tree {
   }
 
   get #subtreeSize(): number {
-    let size = this.localSize
+    let size = this.#localSize
     for (const child of this.#children.values()) {
       size += child.size
     }
@@ -193,6 +205,15 @@ export class Tree {
     )
 
     return [...above, ...below]
+  }
+
+  setLocalSize(size: number): void {
+    this.#localSize = size
+  }
+
+  /** Records the count that our parent has sent along with a redirected subscriber. */
+  setOutsideSize(size: number): void {
+    this.#outsideSize = size
   }
 
   /** Returns the parent and the children to which we should send a new tally. */
@@ -235,7 +256,7 @@ export class Tree {
   /** Records the counts that the parent or a child has sent. */
   recordTally(node: string, { size, objects, regions }: Tally, nowMs: number): void {
     if (node === this.#parent) {
-      this.outsideSize = size
+      this.#outsideSize = size
       if (isRegion(this.node)) {
         this.#siblings = regions.filter((region) => region !== this.node)
       }
@@ -263,19 +284,14 @@ export class Tree {
 
   /**
    * Only the root calls this. It returns the regional node for a new subscriber, or undefined if
-   * the subscriber stays in the root's own subtree. `isCrowded` means that the subscriber's region
-   * deserves an object.
+   * the subscriber stays in the root's own subtree.
    */
-  regionFor(
-    region: Region,
-    rootRegion: Region | undefined,
-    isCrowded: boolean,
-  ): string | undefined {
+  regionFor(region: Region, { rootRegion, deservesObject }: RegionDemand): string | undefined {
     if (this.#children.has(region)) {
       return region
     }
 
-    if (region === rootRegion || !isCrowded) {
+    if (region === rootRegion || !deservesObject) {
       return undefined
     }
 
@@ -322,7 +338,7 @@ export class Tree {
   childToMerge(nowMs: number): string | undefined {
     for (const [node, { size, objects, retainedUntilMs }] of this.#children) {
       const isLeaf = objects === 1
-      const fits = this.localSize + size <= this.#socketsMax * MERGE_FILL
+      const fits = this.#localSize + size <= this.#socketsMax * MERGE_FILL
       if (isLeaf && fits && !isRegion(node) && nowMs >= retainedUntilMs) {
         return node
       }
@@ -331,13 +347,8 @@ export class Tree {
     return undefined
   }
 
-  /**
-   * Returns true if the given node and its descendants have no subscribers, in which case messages
-   * may bypass that node.
-   */
-  isEmpty(node = this.node): boolean {
-    const size = node === this.node ? this.#subtreeSize : this.#childSize(node)
-    return size === 0
+  isChildEmpty(node: string): boolean {
+    return this.#childSize(node) === 0
   }
 
   /**
@@ -355,17 +366,14 @@ export class Tree {
 
   // ---- storage ----------------------------------------------------------------------------------
 
-  /**
-   * Returns the change that brings the stored row up to date, which the caller must then apply, or
-   * undefined if none is needed.
-   */
-  takeRowChange(isActive: boolean): RowChange | undefined {
+  /** Returns the effect that brings the stored row up to date, unless it is so already. */
+  updateRow({ isActive }: Pick<StoredTree, 'isActive'>): StoreEffect | undefined {
     const oldRow = this.#stored
     const hasRow = oldRow !== undefined
     const needsRow = this.#children.size > 0 || (this.#parent !== undefined && isActive)
     if (!needsRow) {
       this.#stored = undefined
-      return hasRow ? DELETE_ROW : undefined
+      return hasRow ? { kind: 'store', stored: undefined } : undefined
     }
 
     const isCurrent = oldRow?.isActive === isActive && !this.#differsFrom(oldRow)
@@ -376,8 +384,8 @@ export class Tree {
     const children = [...this.#children].map(
       ([node, { size, objects }]) => [node, size, objects] as const,
     )
-    this.#stored = { children, outside: this.outsideSize, regions: this.#siblings, isActive }
-    return { stored: this.#stored }
+    this.#stored = { children, outside: this.#outsideSize, regions: this.#siblings, isActive }
+    return { kind: 'store', stored: this.#stored }
   }
 
   /** True if the children or regions have changed, or a count has drifted from the stored one. */
@@ -390,7 +398,7 @@ export class Tree {
     return (
       children.length !== this.#children.size ||
       children.some(hasChildChanged) ||
-      hasDrifted(this.outsideSize, outside) ||
+      hasDrifted(this.#outsideSize, outside) ||
       regions.join() !== this.#siblings.join()
     )
   }

@@ -10,7 +10,7 @@ import type { RefusalCode } from '../../core/wire/frame-registry.ts'
 import type { TopicFrame } from '../frames.ts'
 import type { PublisherKey, TopicMessage } from '../message.ts'
 import type { LogSnapshot } from './replay-log.ts'
-import type { StoredTree, Tally } from './tree.ts'
+import type { StoreEffect, Tally } from './tree.ts'
 
 /** A subscriber that the Worker has admitted. */
 export interface NewSubscriber {
@@ -166,6 +166,5 @@ export type RelayEffect<Socket> =
   | { readonly kind: 'call'; readonly to: string; readonly call: RelayCall }
   /** Write the subscriber's state to its socket's attachment. */
   | { readonly kind: 'save'; readonly socket: Socket; readonly subscriber: Subscriber }
-  /** Write the object's row to storage, or delete it if `stored` is undefined. */
-  | { readonly kind: 'store'; readonly stored: StoredTree | undefined }
+  | StoreEffect
   | { readonly kind: 'close'; readonly socket: Socket; readonly code: RefusalCode }

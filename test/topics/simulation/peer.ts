@@ -134,7 +134,7 @@ export class SimPeer implements RelayClient {
     })
 
     if (isPhone) {
-      this.dispatch({ kind: 'forwarding', isForwarder: false })
+      this.dispatch({ kind: 'forwardingChanged', isForwarder: false })
     }
   }
 
