@@ -22,7 +22,7 @@ const RECOVERY_MS = 30_000
 const GOSSIP: Resources = [
   { '#mode': ['#relayDeadlines'], '#forwarder': ['#unannounced'] },
   { '#outbox': ['#entries'], '#confirmations': ['#pending'] },
-  { '#wants': ['#wanted', '#deadlines'], '#publisherKeys': ['#waiting', '#waitingCost'] },
+  { '#wants': ['#wanted', '#openRequests'], '#publisherKeys': ['#waiting', '#waitingCost'] },
 ]
 
 /** Returns a topic without links, a publisher whose key is known, and another subscriber. */
