@@ -7,6 +7,8 @@ import type { WaypostClient } from './core/client.ts'
 
 /** `open` is missing if the feature has been deleted from the repository. */
 export interface FeatureCode {
+  /** Called before the client is created. Throws if the edges' addresses are not acceptable. */
+  checkEdges?(urls: readonly URL[]): void
   open?(waypost: Waypost): unknown
   /** With a persistent identity, `connect()` waits for this after all features have opened. */
   finishStartup?(client: WaypostClient, signal?: AbortSignal): Promise<void>

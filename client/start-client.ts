@@ -33,6 +33,10 @@ export async function startClient(
     throw missingFeatureError('connect: a list of edges', 'failover')
   }
 
+  for (const code of features.code) {
+    code.checkEdges?.(urls)
+  }
+
   const iceServers =
     options.iceServers && (await loadWebRtc()).checkedIceServers(options.iceServers)
   signal?.throwIfAborted()

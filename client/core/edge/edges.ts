@@ -6,7 +6,6 @@
 // with `moveTo`. The rest of the client follows these changes through `events`.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import { Listeners } from '../base/listeners.ts'
 import type { EdgeStatus } from '../base/types.ts'
 import { Edge, type EdgeClient, loadRequests } from './edge.ts'
@@ -83,11 +82,6 @@ export class Edges {
    * while the client was loading.
    */
   constructor(urls: readonly URL[], client: EdgeClient, first?: Edge) {
-    const hasDuplicates = new Set(urls.map(({ href }) => href)).size < urls.length
-    if (urls.length > EDGES_MAX || hasDuplicates) {
-      throw new RangeError(`connect: there must be at most ${EDGES_MAX} edges, all different`)
-    }
-
     this.client = { ...client, closed: this.#closing.signal }
     this.configured = urls.map((url) => (url === first?.url ? first : new Edge(url, this.client)))
     this.current = this.configured[0] as Edge

@@ -1,10 +1,18 @@
 // The chunk of the feature `failover`. Failover starts at once if there are several edges, and
 // otherwise when a socket fails.
 
+import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import type { Waypost } from '../api.ts'
 import { getClient } from '../client.ts'
 import type { Edges } from '../edge/edges.ts'
 import { type Failover, openFailover } from '../edge/failover.ts'
+
+export function checkEdges(urls: readonly URL[]): void {
+  const hasDuplicates = new Set(urls.map(({ href }) => href)).size < urls.length
+  if (urls.length > EDGES_MAX || hasDuplicates) {
+    throw new RangeError(`connect: there must be at most ${EDGES_MAX} edges, all different`)
+  }
+}
 
 export function open(waypost: Waypost): void {
   enableFailover(getClient(waypost).parts.edges)
