@@ -7,8 +7,6 @@ export interface DeadlineOptions {
   /** `Infinity` leaves only the signal. */
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
-  /** Returns the `nowMs()` of the latest progress, from which the timeout then counts. */
-  readonly progressAtMs?: (() => number) | undefined
 }
 
 /**
@@ -18,7 +16,7 @@ export interface DeadlineOptions {
  * @returns a function that cancels the deadline, and releases its timer and its listener.
  */
 export function setDeadline(
-  { timeoutMs, signal, progressAtMs }: DeadlineOptions,
+  { timeoutMs, signal }: DeadlineOptions,
   giveUp: (reason: 'timeout' | 'aborted') => void,
 ): () => void {
   const cancel = () => {
@@ -32,19 +30,11 @@ export function setDeadline(
   }
 
   const onAlarm = () => {
-    // If there was progress since the alarm was set, the timeout counts from then. Without
-    // `progressAtMs`, the first alarm is final.
-    const dueAtMs = (progressAtMs?.() ?? -Infinity) + timeoutMs
-    if (nowMs() < dueAtMs) {
-      alarm = setAlarm(dueAtMs, onAlarm)
-      return
-    }
-
     cancel()
     giveUp('timeout')
   }
 
-  let alarm = Number.isFinite(timeoutMs) ? setAlarm(nowMs() + timeoutMs, onAlarm) : undefined
+  const alarm = Number.isFinite(timeoutMs) ? setAlarm(nowMs() + timeoutMs, onAlarm) : undefined
   signal?.addEventListener('abort', onAbort)
 
   if (signal?.aborted) {

@@ -61,11 +61,6 @@ export interface EdgeClient {
   /** Aborts when the client has closed. This cancels all requests to edges. */
   readonly closed?: AbortSignal
   /**
-   * True for a persistent identity. Such a client fetches and stores each edge's list of fallback
-   * edges.
-   */
-  readonly isPersistent?: boolean
-  /**
    * Returns the `traceparent` of the application's own trace (W3C Trace Context). The edge adds its
    * spans to that trace.
    */

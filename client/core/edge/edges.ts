@@ -7,7 +7,6 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sharePending } from '../../../protocol/core/base/promises.ts'
-import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import { Listeners } from '../base/listeners.ts'
 import type { EdgeStatus } from '../base/types.ts'
 import { Edge, type EdgeClient, loadRequests } from './edge.ts'
@@ -77,11 +76,6 @@ export class Edges {
    * while the client was loading.
    */
   constructor(urls: readonly URL[], client: EdgeClient, first?: Edge) {
-    const hasDuplicates = new Set(urls.map(({ href }) => href)).size < urls.length
-    if (urls.length > EDGES_MAX || hasDuplicates) {
-      throw new RangeError(`connect: there must be at most ${EDGES_MAX} edges, all different`)
-    }
-
     this.client = { ...client, closed: this.#closing.signal }
     this.configured = urls.map((url) => (url === first?.url ? first : new Edge(url, this.client)))
     this.current = this.configured[0] as Edge
@@ -143,12 +137,6 @@ export class Edges {
   recordOutcome(edge: Edge, outcome: SocketOutcome): void {
     if (outcome === 'accepted') {
       this.hasOutage = false
-
-      // The edge's description lists fallback edges. Fetching it stores that list on this device,
-      // for a later outage. If the request fails, `edge.problem` records the error.
-      if (this.client.isPersistent && !this.failover?.isRunning) {
-        edge.fetchInfo().catch(() => {})
-      }
     }
 
     // A socket that had been accepted needs no diagnosis, because it has shown that this is an

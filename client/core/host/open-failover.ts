@@ -4,6 +4,7 @@
 // once only if the application has configured several. Otherwise, we look for other edges whenever
 // a socket fails, and when peers recommend some during an outage.
 
+import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import type { Waypost } from '../api.ts'
 import type { EdgeStatus } from '../base/types.ts'
 import { getClient } from '../client.ts'
@@ -11,6 +12,13 @@ import type { Edge } from '../edge/edge.ts'
 import type { EdgeChooser, Edges } from '../edge/edges.ts'
 import { type Failover, openFailover } from '../edge/failover.ts'
 import type { SocketOutcome } from '../edge/socket-error.ts'
+
+export function checkEdges(urls: readonly URL[]): void {
+  const hasDuplicates = new Set(urls.map(({ href }) => href)).size < urls.length
+  if (urls.length > EDGES_MAX || hasDuplicates) {
+    throw new RangeError(`connect: there must be at most ${EDGES_MAX} edges, all different`)
+  }
+}
 
 export function open(waypost: Waypost): void {
   enableFailover(getClient(waypost).parts.edges)
