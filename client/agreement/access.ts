@@ -3,6 +3,7 @@
 //
 // Keys that begin with `waypost/` are reserved for features. The application never sees their
 // proposals or decisions, and a member abstains on such a key unless a feature has claimed it.
+// A *vertex* is a signed proposal, and a *certificate* holds the votes that decided one.
 
 import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
 import type { Decision, Proposal } from './api.ts'
@@ -46,11 +47,44 @@ export interface Claimant {
   onDecision(decision: Decision): void
 }
 
+/** Records which feature has claimed each reserved key. */
+export class Claims {
+  readonly #member: RunningMember
+  readonly #claimants = new Map<string, Claimant>()
+
+  constructor(member: RunningMember) {
+    this.#member = member
+  }
+
+  findClaimant(key: string): Claimant | undefined {
+    return this.#claimants.get(key)
+  }
+
+  /** Registers a claimant until the signal aborts, and tells it what has happened so far. */
+  add(key: string, signal: AbortSignal, claimant: Claimant): void {
+    signal.throwIfAborted()
+    this.#claimants.set(key, claimant)
+    signal.addEventListener('abort', () => this.#claimants.delete(key))
+
+    const { ledger, decisions } = this.#member.machine
+    for (const certificate of decisions) {
+      if (certificate.vertex.key === key) {
+        claimant.onDecision(toDecision(ledger.founding, decisions, certificate))
+      }
+    }
+
+    for (const vertex of ledger.open.values()) {
+      if (vertex.key === key && this.#member.isVoting) {
+        claimant.requestApproval(toProposal(vertex))
+      }
+    }
+  }
+}
+
 interface AgreementParts {
   readonly member: RunningMember
   readonly proposals: Proposals
-  /** The claimant of each key, to which open-agreement.ts passes new proposals and decisions. */
-  readonly claimants: Map<string, Claimant>
+  readonly claims: Claims
 }
 
 /** Maps each handle that `openAgreement` has returned to its interface for features. */
@@ -71,11 +105,10 @@ export function getAgreementAccess(agreement: object, caller: string): Agreement
 export function createAccess(
   { waypost }: FeatureHost,
   scope: Scope,
-  { member, proposals, claimants }: AgreementParts,
+  { member, proposals, claims }: AgreementParts,
 ): AgreementAccess {
-  // The ledger stores each proposal as a `vertex`, and each decision as a `certificate` of its
-  // votes. Its `epoch` is the current list of members.
-  const { ledger, decisions } = member.machine
+  // The ledger's `epoch` is the current list of members.
+  const { ledger } = member.machine
   const isUnbannedMember = (peer: string) => ledger.epoch.isMember(peer) && !ledger.isBanned(peer)
 
   return {
@@ -90,22 +123,6 @@ export function createAccess(
     approve: (id) => member.dispatch({ kind: 'approved', vertex: id }),
     propose: (key, value, signal) =>
       proposals.propose({ key, value }, { signal, timeoutMs: Infinity }),
-    claim: (key, signal, claimant) => {
-      signal.throwIfAborted()
-      claimants.set(key, claimant)
-      signal.addEventListener('abort', () => claimants.delete(key))
-
-      for (const certificate of decisions) {
-        if (certificate.vertex.key === key) {
-          claimant.onDecision(toDecision(ledger.founding, decisions, certificate))
-        }
-      }
-
-      for (const vertex of ledger.open.values()) {
-        if (vertex.key === key && member.isVoting) {
-          claimant.requestApproval(toProposal(vertex))
-        }
-      }
-    },
+    claim: (key, signal, claimant) => claims.add(key, signal, claimant),
   }
 }

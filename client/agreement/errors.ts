@@ -4,7 +4,6 @@ import type { Objection } from '../../protocol/agreement/ledger.ts'
 import type { MemberMachine } from '../../protocol/agreement/member/machine.ts'
 import type { Vertex } from '../../protocol/agreement/types.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { RunningMember } from './member.ts'
 
 /** How many peers an error message lists by their ids. */
 const NAMED_PEERS_MAX = 3
@@ -58,16 +57,28 @@ export function voteTimeoutError(machine: MemberMachine, proposal: Vertex): Wayp
   return Object.assign(new WaypostError('timeout', problem, { hint }), { tally })
 }
 
-export function haltedError({ missing, machine }: RunningMember): WaypostError {
+/** Too few validators are present for a quorum. `self` is our own peer id. */
+export function haltedError(missing: readonly string[], self: string): WaypostError {
   const reason =
     missing.length > 0
       ? `these members are missing: ${formatPeers(missing)}`
       : 'it has no members yet'
-  const hint = missing.includes(machine.self)
+  const hint = missing.includes(self)
     ? "This member's vote is on another device. Open the agreement there, or call `moveVoteHere()` while enough others are online."
     : 'Voting resumes when more than two thirds of the validators are back.'
 
   return new WaypostError('too-few-peers', `the agreement has halted, because ${reason}`, { hint })
+}
+
+/** `cause` is the reason why the socket to the edge is not connected, if it is known. */
+export function openTimeoutError(timeoutMs: number, cause: WaypostError | undefined): WaypostError {
+  const problem = `opening the agreement took more than ${timeoutMs} ms`
+  if (cause) {
+    return new WaypostError('timeout', `${problem} (${cause.message})`, { cause, hint: cause.hint })
+  }
+
+  const hint = 'A long history needs a larger `timeoutMs`.'
+  return new WaypostError('timeout', problem, { hint })
 }
 
 export function fullError(): WaypostError {

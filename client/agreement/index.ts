@@ -7,7 +7,6 @@
 import { checkProof, passwordTag } from '../../protocol/agreement/crypto/signatures.ts'
 import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
 import {
   checkOptions,
@@ -85,8 +84,6 @@ export async function openAgreement<Value = unknown>(
 
       getOpenAgreements(host).add(agreement)
       resource.closed.addEventListener('abort', () => getOpenAgreements(host).delete(agreement))
-      resource.timeoutError = (timeoutMs = DEFAULT_TIMEOUT_MS) =>
-        openTimeoutError(timeoutMs, agreement.socket.cause as WaypostError | undefined)
 
       return agreement.start()
     },
@@ -171,17 +168,6 @@ function checkId(what: string, id: unknown): void {
   if (typeof id !== 'string' || !/^[\w-]{43}$/.test(id)) {
     throw new TypeError(`${what}: id must be the \`id\` of an agreement, which has 43 characters`)
   }
-}
-
-/** `cause` is the reason why the socket to the edge is not connected, if it is known. */
-function openTimeoutError(timeoutMs: number, cause: WaypostError | undefined): WaypostError {
-  const problem = `opening the agreement took more than ${timeoutMs} ms`
-  if (cause) {
-    return new WaypostError('timeout', `${problem} (${cause.message})`, { cause, hint: cause.hint })
-  }
-
-  const hint = 'A long history needs a larger `timeoutMs`.'
-  return new WaypostError('timeout', problem, { hint })
 }
 
 /** Returns a value that is the same for all members who know the room's password. */

@@ -1,7 +1,8 @@
 // Runs the member machine (protocol/agreement/member), which follows an agreement's decisions and
 // votes on proposals. `OpenAgreement` owns this class. It verifies incoming messages for the
-// machine, signs its votes, and stores its state through member-store.ts. Those steps are
-// asynchronous, so they run as tasks in one queue, which keeps them in order.
+// machine, signs its votes, and stores its state through member-store.ts. Each of those steps
+// must finish before the next begins: a vote may be sent only once it is stored. They therefore run
+// as tasks in one queue, and not in a `MachineRunner`, which does not wait for its effects.
 //
 // A *vertex* is a signed proposal, and a *certificate* holds the votes that decided one. The
 // *ledger* tracks the decisions so far, and the *validators*, which are the members who vote.
@@ -40,7 +41,7 @@ const UNVERIFIED_FRAMES_MAX = 64
 export type MemberReport =
   | Extract<
       MemberEffect,
-      { kind: 'requestApproval' | 'withdraw' | 'decided' | 'closed' | 'accuse' }
+      { kind: 'requestApproval' | 'withdraw' | 'decided' | 'proposalLost' | 'conflictingOffers' }
     >
   | Extract<Message, { kind: 'head' }>
 
@@ -57,23 +58,26 @@ export interface MemberOwner {
   onLockLost(): void
 }
 
+/** The device that holds this member's vote. */
+interface VotingDevice {
+  readonly name: string
+  readonly isThisDevice: boolean
+}
+
 export class RunningMember {
   readonly machine: MemberMachine
-  /** True if this device holds the member's vote. Only one of its tabs does the voting. */
-  canVote = false
-  /** The validators who cannot be reached at the moment. `OpenAgreement` keeps this current. */
-  missing: readonly string[] = []
   readonly #host: FeatureHost
   readonly #owner: MemberOwner
   readonly #store: MemberStore
-  /** The name of the device that holds this member's vote on the current decision. */
-  #votingDevice: string | undefined
+  /** Undefined while this peer is not a validator. */
+  #votingDevice: VotingDevice | undefined
   /** The number of the last decision that was loaded from storage. */
   #lastLoadedNumber = 0
-  /** How many frames of each sender are waiting for verification. */
-  readonly #unverifiedCounts = new Map<string, number>()
+  /** How many frames of each peer are waiting for verification. */
+  readonly #unverifiedFrames = new Map<string, { count: number }>()
   readonly #queue = new SerialQueue()
   #alarm: Alarm | undefined
+  /** Set once this tab holds the tab lock. */
   #releaseTabLock: (() => void) | undefined
   #isClosed = false
   /**
@@ -91,10 +95,18 @@ export class RunningMember {
     this.#store = new MemberStore(host, founding.id)
     this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
 
-    this.#enqueue(() => this.#updateVotingDevice().then(() => this.#loadDecisions()))
+    this.#enqueue(async () => {
+      await this.#updateVotingDevice()
+      await this.#loadDecisions()
+    })
     this.#store
       .acquireTabLock(owner.onLockLost)
       .then((unlock) => this.#takeOver(unlock), owner.onFailure)
+  }
+
+  /** True if this device holds the member's vote. */
+  get canVote(): boolean {
+    return this.#votingDevice?.isThisDevice === true
   }
 
   /** True in the one tab that signs this member's votes. */
@@ -102,31 +114,36 @@ export class RunningMember {
     return this.canVote && this.#releaseTabLock !== undefined
   }
 
+  /** Queues an input for the machine. */
   dispatch(input: MemberInput): void {
-    this.#enqueue(() => this.#dispatch(input))
+    this.#enqueue(() => this.#runMachine(input))
   }
 
-  receive(from: string, bytes: Uint8Array): void {
-    // The limits apply only to peers. The edge sends the whole history in a burst.
-    if (from !== EDGE && bytes.length > AGREEMENT_FRAME_BYTES_MAX) {
+  /** The edge's frames are not limited, because it sends the whole history in a burst. */
+  receiveFromEdge(bytes: Uint8Array): void {
+    this.#enqueue(() => this.#verifyAndRun(EDGE, bytes))
+  }
+
+  receiveFromPeer(peer: string, bytes: Uint8Array): void {
+    if (bytes.length > AGREEMENT_FRAME_BYTES_MAX) {
       return this.#host.report.dropped('too-large')
     }
 
-    const waiting = this.#unverifiedCounts.get(from) ?? 0
-    if (from !== EDGE && waiting >= UNVERIFIED_FRAMES_MAX) {
+    const waiting = this.#unverifiedFrames.get(peer) ?? { count: 0 }
+    if (waiting.count >= UNVERIFIED_FRAMES_MAX) {
       return this.#host.report.dropped('rate-limited')
     }
 
-    this.#unverifiedCounts.set(from, waiting + 1)
-    this.#enqueue(async () => {
-      const stillWaiting = (this.#unverifiedCounts.get(from) ?? 1) - 1
-      if (stillWaiting === 0) {
-        this.#unverifiedCounts.delete(from)
-      } else {
-        this.#unverifiedCounts.set(from, stillWaiting)
+    waiting.count++
+    this.#unverifiedFrames.set(peer, waiting)
+
+    this.#enqueue(() => {
+      waiting.count--
+      if (waiting.count === 0) {
+        this.#unverifiedFrames.delete(peer)
       }
 
-      await this.#verifyAndDispatch(from, bytes)
+      return this.#verifyAndRun(peer, bytes)
     })
   }
 
@@ -172,20 +189,19 @@ export class RunningMember {
     })
   }
 
-  /** Starts voting if this device holds the member's vote, and this tab holds the lock. */
+  /** Lets the machine vote, if this is the tab that signs the member's votes. */
   async #startVoting(): Promise<void> {
     const device = this.#votingDevice
-    if (!this.canVote || this.#releaseTabLock === undefined || device === undefined) {
-      return
+    if (this.isVoting && device !== undefined) {
+      const record = await this.#store.loadRecord()
+      await this.#runMachine({ kind: 'startVoting', record, device: device.name })
     }
-
-    await this.#dispatch({ kind: 'restore', record: await this.#store.loadRecord(), device })
   }
 
-  async #verifyAndDispatch(from: string, bytes: Uint8Array): Promise<void> {
+  async #verifyAndRun(from: string, bytes: Uint8Array): Promise<void> {
     const message = await checkMessage(this.#host.suite, this.machine.ledger, bytes)
     // Votes on an earlier or later decision are normal, so they do not count as drops.
-    if (message === 'other-number') {
+    if (message === 'other-decision') {
       return
     }
 
@@ -193,7 +209,7 @@ export class RunningMember {
       return this.#host.report.dropped(message)
     }
 
-    await this.#dispatch({ kind: 'message', from, message })
+    await this.#runMachine({ kind: 'message', from, message })
 
     if (message.kind === 'head' && from === EDGE) {
       // When we ask the edge for the decisions that we lack, its response ends with a `head`
@@ -203,7 +219,8 @@ export class RunningMember {
     }
   }
 
-  async #dispatch(input: MemberInput): Promise<void> {
+  /** Passes an input to the machine, and performs its effects. Only a queued task calls this. */
+  async #runMachine(input: MemberInput): Promise<void> {
     const deviceBefore = this.#votingDevice
     for (const effect of this.machine.receive(input, nowMs())) {
       await this.#perform(effect)
@@ -219,20 +236,17 @@ export class RunningMember {
 
   #scheduleWake(): void {
     const atMs = this.machine.wakeAtMs
-    if (atMs === undefined) {
-      return
-    }
-
-    const wakesInTime = this.#alarm !== undefined && this.#alarm.atMs <= atMs
-    if (wakesInTime) {
+    if (atMs === this.#alarm?.atMs) {
       return
     }
 
     this.#alarm?.cancel()
-    this.#alarm = setAlarm(atMs, () => {
-      this.#alarm = undefined
-      this.dispatch({ kind: 'wake' })
-    })
+    this.#alarm = atMs === undefined ? undefined : setAlarm(atMs, () => this.#wake())
+  }
+
+  #wake(): void {
+    this.#alarm = undefined
+    this.dispatch({ kind: 'wake' })
   }
 
   #perform(effect: MemberEffect): Promise<void> | void {
@@ -244,7 +258,7 @@ export class RunningMember {
         this.#lastVotedNumber = effect.ballot.number
         return this.#vote(effect.to, effect.ballot)
 
-      case 'save':
+      case 'saveRecord':
         return this.#store.saveRecord(effect.record)
 
       case 'saveRefusal':
@@ -301,15 +315,13 @@ export class RunningMember {
     }
   }
 
-  /** Updates `canVote` if the ledger now names a different device for this member's vote. */
   async #updateVotingDevice(): Promise<void> {
-    const { ledger, self } = this.machine
-    const device = ledger.votingDevice(self)
-    if (device !== this.#votingDevice) {
-      this.canVote = device !== undefined && (await this.#owner.isThisDevice(device))
+    const name = this.machine.ledger.votingDevice(this.machine.self)
+    if (name === undefined) {
+      this.#votingDevice = undefined
+    } else if (name !== this.#votingDevice?.name) {
+      this.#votingDevice = { name, isThisDevice: await this.#owner.isThisDevice(name) }
     }
-
-    this.#votingDevice = device
   }
 
   async #vote(to: string, ballot: Ballot): Promise<void> {
@@ -327,16 +339,19 @@ export class RunningMember {
 
   /** Loads stored decisions, including any that another tab has stored in the meantime. */
   async #loadDecisions(): Promise<void> {
-    for await (const message of this.#store.decisionsAfter(this.machine.ledger.number - 1)) {
-      // Another tab may have skipped ahead, and stored certificates from a later list of validators
-      // than the one we know. We stop at a certificate whose number of votes does not match our
-      // quorum.
-      if (message.votes.length !== this.machine.ledger.epoch.quorum) {
+    const { ledger } = this.machine
+
+    for await (const certificate of this.#store.decisionsAfter(ledger.number - 1)) {
+      // A certificate holds exactly one quorum of votes. Another tab may have skipped ahead, and
+      // stored one from a list of validators that we have not reached.
+      const isFromOtherValidators = certificate.votes.length !== ledger.epoch.quorum
+      if (isFromOtherValidators) {
         return
       }
 
-      this.#lastLoadedNumber = message.number
-      await this.#dispatch({ kind: 'message', from: EDGE, message })
+      // We name the edge as the sender, because only its decisions may have gaps in their numbers.
+      this.#lastLoadedNumber = certificate.number
+      await this.#runMachine({ kind: 'message', from: EDGE, message: certificate })
     }
   }
 }

@@ -17,12 +17,13 @@ interface SharedParts {
   readonly member: RunningMember
   readonly proposals: Proposals
   readonly newestDecisions: ReadonlyMap<string, Decision>
+  missingValidators(): readonly string[]
 }
 
 export function createMethods(
   host: FeatureHost,
   scope: Scope,
-  { member, proposals, newestDecisions }: SharedParts,
+  { member, proposals, newestDecisions, missingValidators }: SharedParts,
 ): Omit<Agreement, keyof Handle> {
   const { ledger } = member.machine
 
@@ -46,7 +47,7 @@ export function createMethods(
       return withoutEdge(ledger.epoch.validators)
     },
     get missing() {
-      return member.missing
+      return missingValidators()
     },
     get canVote() {
       return member.canVote

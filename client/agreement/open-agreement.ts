@@ -24,6 +24,7 @@ import { concat } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { FRAME, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
 import type {
@@ -35,11 +36,11 @@ import type {
   Resource,
 } from '../core/index.ts'
 import { getLinks, lockLostError } from '../core/internals.ts'
-import { type AgreementAccess, type Claimant, createAccess } from './access.ts'
+import { type AgreementAccess, Claims, createAccess } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision } from './api.ts'
 import { ApprovalRequests } from './approvals.ts'
 import { toDecision, toProposal } from './decisions.ts'
-import { conflictingOffersError, fullError, haltedError } from './errors.ts'
+import { conflictingOffersError, fullError, haltedError, openTimeoutError } from './errors.ts'
 import {
   hasFirstMembers,
   isFoundedByEdge,
@@ -58,11 +59,13 @@ interface Parts {
   readonly member: RunningMember
   readonly proposals: Proposals
   readonly approvals: ApprovalRequests
+  /** Other features, such as the DAG, take the application's place for the keys they claim. */
+  readonly claims: Claims
 }
 
 export class OpenAgreement {
   /** The socket to the edge. */
-  readonly socket: FeatureSocket
+  readonly #socket: FeatureSocket
   readonly #host: FeatureHost
   readonly #scope: Scope
   readonly #options: AgreementOptions
@@ -70,11 +73,8 @@ export class OpenAgreement {
   readonly #resource: Resource<AgreementEvents>
   /** The newest decision for each key. */
   readonly #newestDecisions = new Map<string, Decision>()
-  /**
-   * Other features, such as the DAG, can claim a reserved key. They then get its proposals and
-   * decisions in place of the application.
-   */
-  readonly #claimants = new Map<string, Claimant>()
+  /** The validators who cannot be reached at the moment. */
+  #missingValidators: readonly string[] = []
   /** Undefined until we have the founding record. */
   #parts: Parts | undefined
   readonly #socketEvents = new SerialQueue()
@@ -89,12 +89,15 @@ export class OpenAgreement {
   ) {
     this.#resource = resource
     resource.onEnd = () => this.#stop()
+    resource.timeoutError = (timeoutMs = DEFAULT_TIMEOUT_MS) =>
+      openTimeoutError(timeoutMs, this.#socket.cause as WaypostError | undefined)
+
     this.#host = host
     this.#scope = scope
     this.#options = options
 
     const query = scope.passwordTag === '' ? '' : `?tag=${scope.passwordTag}`
-    this.socket = host.edge.createSocket({
+    this.#socket = host.edge.createSocket({
       path: `v1/agreements/${encodeURIComponent(scope.name)}${query}`,
       room: scope.name,
       onMessage: (bytes) => this.#receiveFromEdge(bytes),
@@ -107,7 +110,7 @@ export class OpenAgreement {
 
   /** Resolves once all decisions stored at the edge have been verified. */
   start(): Promise<OpenAgreement> {
-    this.socket.start()
+    this.#socket.start()
     return this.#opening.promise
   }
 
@@ -129,10 +132,12 @@ export class OpenAgreement {
     }
 
     // A network's agreement lists the edge as its validator until it has real members.
-    member.missing = epoch.validators.filter((peer) => !present.has(peer) && peer !== edge)
+    const missing = epoch.validators.filter((peer) => !present.has(peer) && peer !== edge)
+    this.#missingValidators = missing
 
     const presentValidators = [...present].filter((peer) => epoch.isValidator(peer))
-    const error = presentValidators.length >= epoch.quorum ? undefined : haltedError(member)
+    const hasQuorum = presentValidators.length >= epoch.quorum
+    const error = hasQuorum ? undefined : haltedError(missing, this.#host.self.id)
 
     // An unchanged error stays the same object, so that it does not look like a new state.
     const isSameError = error?.message === this.#resource.error?.message
@@ -143,7 +148,7 @@ export class OpenAgreement {
   #stop(): Promise<void> | undefined {
     const closing = this.#parts?.member.close()
     this.#scope.release?.()
-    this.socket.close()
+    this.#socket.close()
     this.#parts?.proposals.close(this.#resource.closed.reason)
     this.#parts?.approvals.close()
 
@@ -177,7 +182,7 @@ export class OpenAgreement {
       return this.#enqueue(() => this.#receiveBatch(frame.messages))
     }
 
-    this.socket.markAccepted(AGREEMENT_PING_MS, frame.pass)
+    this.#socket.markAccepted(AGREEMENT_PING_MS, frame.pass)
     this.#enqueue(() => this.#receiveWelcome(frame))
   }
 
@@ -229,7 +234,7 @@ export class OpenAgreement {
     const membership = await resolveMembership(this.#host, { members, validators }, endpoints)
     const vertex = await signFounding(this.#host, { roomHash: hashedRoom, edgeId }, membership)
 
-    this.socket.send(encodeMessage({ kind: 'proposal', vertex }))
+    this.#socket.send(encodeMessage({ kind: 'proposal', vertex }))
   }
 
   async #isValidFounding(founding: Vertex, hashedRoom: string): Promise<boolean> {
@@ -245,14 +250,14 @@ export class OpenAgreement {
   #receiveBatch(messages: readonly Uint8Array[]): void {
     if (this.#isConnected) {
       for (const bytes of messages) {
-        this.#parts?.member.receive(EDGE, bytes)
+        this.#parts?.member.receiveFromEdge(bytes)
       }
     }
   }
 
   #setConnected(isConnected: boolean): void {
     this.#isConnected = isConnected
-    this.#parts?.member.dispatch({ kind: 'edge', isConnected })
+    this.#parts?.member.dispatch({ kind: 'edgeChanged', isConnected })
     this.updateState()
   }
 
@@ -284,15 +289,19 @@ export class OpenAgreement {
     }
 
     if (endpointsWithSendRight(this.#scope).some(({ id }) => id === from.id)) {
-      member.receive(from.id, bytes.subarray(SIZES.hash))
+      member.receiveFromPeer(from.id, bytes.subarray(SIZES.hash))
     }
   }
 
   #sendToPeer(to: Endpoint, bytes: Uint8Array): void {
-    // A failed send is harmless, because the machine resends whatever gets lost.
     this.#host.peers
       .send(to, bytes, { priority: 'high', share: 'consensus', mayHandshake: true })
-      .catch(() => {})
+      .catch((error: WaypostError) => {
+        // Members come and go, and the machine resends whatever they have missed.
+        if (error.code !== 'peer-unreachable') {
+          this.#host.report.failure('sending to a member')(error)
+        }
+      })
   }
 
   // ---- the member machine -----------------------------------------------------------------------
@@ -303,7 +312,7 @@ export class OpenAgreement {
       endpoints: () => this.#scope.endpoints(),
       send: (to, bytes) => {
         if (to === EDGE) {
-          this.socket.send(bytes)
+          this.#socket.send(bytes)
         } else {
           this.#sendToPeer(to, concat([prefix, bytes]))
         }
@@ -321,18 +330,22 @@ export class OpenAgreement {
       },
     })
 
-    const proposals = new Proposals(this.#host, member)
-    return { member, proposals, approvals: new ApprovalRequests(member) }
+    return {
+      member,
+      proposals: new Proposals(this.#host, member),
+      approvals: new ApprovalRequests(member),
+      claims: new Claims(member),
+    }
   }
 
   /** Turns what the member machine reports into events, and into the results of pending calls. */
   #handleReport(report: MemberReport): void {
-    const { member, proposals, approvals } = this.#requireParts()
+    const { member, proposals, approvals, claims } = this.#requireParts()
     const { ledger, decisions } = member.machine
     switch (report.kind) {
       case 'requestApproval':
         if (isFeatureKey(report.vertex.key)) {
-          return this.#claimants.get(report.vertex.key)?.requestApproval(toProposal(report.vertex))
+          return claims.findClaimant(report.vertex.key)?.requestApproval(toProposal(report.vertex))
         }
 
         void approvals.request(report.vertex)
@@ -343,8 +356,7 @@ export class OpenAgreement {
         proposals.withdraw(report.vertex).catch((error) => this.#resource.end(error))
         return
 
-      // A proposal can no longer be decided.
-      case 'closed':
+      case 'proposalLost':
         return proposals.rejectCall(report.vertex, report.objection)
 
       // The edge says which decision is being voted on, and whether its storage is full.
@@ -363,7 +375,7 @@ export class OpenAgreement {
         return
 
       // The edge has put two different proposals to the same vote.
-      case 'accuse': {
+      case 'conflictingOffers': {
         const error = conflictingOffersError(report.offers[0].number)
         this.#resource.emit('problem', error, report.offers.map(encodeMessage))
         return
@@ -375,8 +387,8 @@ export class OpenAgreement {
   }
 
   #applyDecision(decision: Decision): void {
-    const { member, proposals, approvals } = this.#requireParts()
-    this.#claimants.get(decision.key)?.onDecision(decision)
+    const { member, proposals, approvals, claims } = this.#requireParts()
+    claims.findClaimant(decision.key)?.onDecision(decision)
 
     // The application does not see withdrawals, or the decisions of other features.
     if (decision.key.startsWith('withdrawn/') || isFeatureKey(decision.key)) {
@@ -412,14 +424,17 @@ export class OpenAgreement {
 
     approvals.addHandle(handle, options.approve)
 
-    const newestDecisions = this.#newestDecisions
-    return createMethods(this.#host, this.#scope, { member, proposals, newestDecisions })
+    return createMethods(this.#host, this.#scope, {
+      member,
+      proposals,
+      newestDecisions: this.#newestDecisions,
+      missingValidators: () => this.#missingValidators,
+    })
   }
 
   /** Returns what another feature needs in order to make decisions. */
   createFeatureAccess(): AgreementAccess {
-    const { member, proposals } = this.#requireParts()
-    return createAccess(this.#host, this.#scope, { member, proposals, claimants: this.#claimants })
+    return createAccess(this.#host, this.#scope, this.#requireParts())
   }
 
   #requireParts(): Parts {

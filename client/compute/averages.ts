@@ -5,7 +5,7 @@
 // A *tag* is the hash of a vector's name, length and compression. Calls with the same tag, on
 // different peers, are averaged together.
 
-import { encodeValues } from '../../protocol/compute/averaging/compression.ts'
+import { encodeValues, UNCOMPRESSED } from '../../protocol/compute/averaging/compression.ts'
 import { Averaging } from '../../protocol/compute/averaging/machine.ts'
 import type {
   AveragingEffect,
@@ -129,7 +129,7 @@ export class Averages {
         return this.#host.report.dropped(effect.reason)
 
       case 'hash':
-        hashParts(this.#host, encodeValues(effect.vector, false)).then((hash) =>
+        hashParts(this.#host, encodeValues(effect.vector, UNCOMPRESSED)).then((hash) =>
           this.#runner.dispatch({ ...effect, kind: 'hashed', hash }),
         )
         return

@@ -5,7 +5,11 @@
 // checkpoint available after we leave, `save` sends `replicate` frames to other peers in the room.
 // Each of them downloads a *replica*, stores it (checkpoint-store.ts), and answers `replicated`.
 
-import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
+import {
+  decodeValues,
+  encodeValues,
+  UNCOMPRESSED,
+} from '../../protocol/compute/averaging/compression.ts'
 import type { Vector } from '../../protocol/compute/averaging/types.ts'
 import type { Frame } from '../../protocol/compute/frames.ts'
 import { equalBytes, utf8, Writer } from '../../protocol/core/base/bytes.ts'
@@ -42,9 +46,6 @@ const QUEUED_DOWNLOADS_MAX = 8
  * deleting, other DHT content.
  */
 const MAGIC = utf8('waypost/float32\n')
-
-/** A checkpoint holds its values as plain 32-bit floats. */
-const NO_COMPRESSION = false
 
 interface ReplicationRequest {
   readonly peer: string
@@ -90,7 +91,7 @@ export class Checkpoints {
 
   async save(values: unknown, options: CallOptions = {}): Promise<string> {
     checkOptions('save', options, ['timeoutMs', 'signal'])
-    const data = encodeValues(readVector('save', values, CHECKPOINT_BYTES_MAX), NO_COMPRESSION)
+    const data = encodeValues(readVector('save', values, CHECKPOINT_BYTES_MAX), UNCOMPRESSED)
     const bytes = new Writer(MAGIC.length + data.length).bytes(MAGIC).bytes(data).done()
 
     return this.#withLimits('save', options, async (limits) => {
@@ -118,7 +119,7 @@ export class Checkpoints {
       const data = bytes.subarray(MAGIC.length)
       const valueCount = data.length / Float32Array.BYTES_PER_ELEMENT
 
-      return decodeValues(data, valueCount, NO_COMPRESSION) as Vector
+      return decodeValues(data, valueCount, UNCOMPRESSED) as Vector
     })
   }
 

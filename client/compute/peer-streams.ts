@@ -22,15 +22,15 @@ type StreamName = keyof typeof BANDWIDTH_CLASSES
 /** Each side opens at most one stream of each name. */
 const PEER_STREAMS_MAX = 2 * Object.keys(BANDWIDTH_CLASSES).length
 /**
- * The stream that each kind of frame uses. `drop` cancels a job's tasks, and shares their stream so
- * that it cannot overtake them. Kinds that are not listed use the `control` stream.
+ * The stream that each kind of frame uses. `cancelJob` shares the stream of the tasks, so that it
+ * cannot overtake them. Kinds that are not listed use the `control` stream.
  */
 const STREAM_BY_KIND: Partial<Record<Frame['kind'], StreamName>> = {
   values: 'averages',
   base: 'data',
   task: 'data',
   result: 'data',
-  drop: 'data',
+  cancelJob: 'data',
   heartbeat: 'heartbeats',
 }
 /**

@@ -6,7 +6,7 @@
 // received. Peers are identified by their connection ids.
 
 import type { Link } from '../../protocol/compute/averaging/types.ts'
-import { encodeFrame, type Frame, tryDecodeFrame } from '../../protocol/compute/frames.ts'
+import { encodeFrame, type Frame } from '../../protocol/compute/frames.ts'
 import { HEARTBEAT_MS, PEERS_MAX, WORKERS_MAX } from '../../protocol/compute/limits.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
@@ -17,13 +17,12 @@ import {
   type Endpoint,
   type FeatureHost,
   nowMs,
-  oncePer,
   type WaypostStream,
 } from '../core/index.ts'
 import { getLinks, toContact } from '../core/internals.ts'
 import type { ComputePeer } from './api.ts'
 import { PeerStreams } from './peer-streams.ts'
-import { readFrames } from './stream-frames.ts'
+import { getRoomRouter } from './room-router.ts'
 import { TaskTracer } from './task-spans.ts'
 
 /**
@@ -47,10 +46,6 @@ export class Peers {
   readonly room: string
   /** The number of workers that we offer. */
   readonly workers: number
-  /** The current peers. Each change makes a new list. */
-  list: readonly ComputePeer[] = []
-  /** When a chunk of a large frame last arrived. averages.ts reads it to tell slow from stalled. */
-  progressAtMs = 0
   readonly #host: FeatureHost
   readonly #access: ApplicationRoom
   readonly #peers = new Map<string, Peer>()
@@ -60,6 +55,9 @@ export class Peers {
   readonly #changeHandlers: ((peer: string, isPresent: boolean) => void)[] = []
   readonly #tracer: TaskTracer
   readonly #closing = new AbortController()
+  readonly #stopReceiving: () => void
+  #list: readonly ComputePeer[] = []
+  #progressAtMs = 0
 
   constructor(host: FeatureHost, access: ApplicationRoom, workers: number) {
     this.self = host.self.connectionId
@@ -68,7 +66,13 @@ export class Peers {
     this.#host = host
     this.#access = access
     this.#tracer = new TaskTracer(host)
-    Peers.#getRooms(host).set(access.name, this)
+    this.#stopReceiving = getRoomRouter(host).add(access.name, {
+      onHello: (from, hello) => this.#receiveHello(from, hello),
+      onStream: (from, stream, frames) => this.#acceptStream(from, stream, frames),
+      onProgress: () => {
+        this.#progressAtMs = nowMs()
+      },
+    })
 
     const timer = setInterval(() => this.update(), HEARTBEAT_MS)
 
@@ -80,59 +84,14 @@ export class Peers {
     this.closed.addEventListener('abort', () => clearInterval(timer))
   }
 
-  /**
-   * Returns the open rooms of a client, by name. The first call also subscribes to the client's
-   * messages and streams, and passes each to its room.
-   */
-  static readonly #getRooms = oncePer((host: FeatureHost): Map<string, Peers> => {
-    const rooms = new Map<string, Peers>()
-    host.peers.onMessage((from, bytes) => {
-      const frame = tryDecodeFrame(bytes)
-      if (frame?.kind !== 'hello') {
-        return host.report.dropped('malformed')
-      }
+  /** The current peers. Each change makes a new list. */
+  get list(): readonly ComputePeer[] {
+    return this.#list
+  }
 
-      const peers = rooms.get(frame.room)
-      if (peers !== undefined) {
-        peers.#receiveHello(from, frame)
-      }
-    })
-
-    host.peers.onStream((stream, from) => Peers.#acceptStream(rooms, from, stream))
-    return rooms
-  })
-
-  /** Passes a new stream to the room that its first frame, a hello, names. */
-  static async #acceptStream(
-    rooms: ReadonlyMap<string, Peers>,
-    from: Endpoint,
-    stream: WaypostStream,
-  ): Promise<void> {
-    // We learn the room only from the first frame, so progress is recorded from the second one on.
-    let peers: Peers | undefined
-    const frames = readFrames(stream.readable, () => {
-      if (peers !== undefined) {
-        peers.progressAtMs = nowMs()
-      }
-    })
-
-    // A stream that breaks or is malformed this early is reset below, which tells its sender.
-    const first = await frames.next().catch(() => undefined)
-    const hello = first?.value?.kind === 'hello' ? first.value : undefined
-    peers = hello && rooms.get(hello.room)
-
-    if (hello === undefined || peers === undefined) {
-      return stream.reset()
-    }
-
-    peers.#receiveHello(from, hello)
-
-    const peer = peers.#peers.get(from.connectionId)
-    if (peer === undefined) {
-      return stream.reset()
-    }
-
-    await peer.streams.accept(stream, frames)
+  /** When a chunk of a large frame last arrived, which tells a slow peer from a stalled one. */
+  get progressAtMs(): number {
+    return this.#progressAtMs
   }
 
   /** Fires when compute or its room closes. */
@@ -185,11 +144,7 @@ export class Peers {
     await withDeadline(flushed, FLUSH_WAIT_MS, () => {})
 
     this.#sayGoodbye()
-
-    const rooms = Peers.#getRooms(this.#host)
-    if (rooms.get(this.room) === this) {
-      rooms.delete(this.room)
-    }
+    this.#stopReceiving()
   }
 
   // ---- who takes part ---------------------------------------------------------------------------
@@ -242,10 +197,15 @@ export class Peers {
   }
 
   #sendHello(endpoint: Endpoint, type: Frame<'hello'>['type']): void {
-    // After a failure, the next call of `update` greets the member again.
     this.#host.peers
       .send(endpoint, encodeFrame(this.#createHello(type)))
-      .catch(() => this.#greeted.delete(endpoint.connectionId))
+      .catch((error: WaypostError) => {
+        // The next call of `update` greets the member again, unless it has left.
+        this.#greeted.delete(endpoint.connectionId)
+        if (error.code !== 'peer-unreachable') {
+          this.#host.report.failure('greeting a member')(error)
+        }
+      })
   }
 
   #receiveHello({ id, connectionId }: Endpoint, { type, workers }: Frame<'hello'>): void {
@@ -324,7 +284,7 @@ export class Peers {
   }
 
   #notifyChange(connectionId: string, isPresent: boolean): void {
-    this.list = [...this.#peers.values()].map(({ info }) => info)
+    this.#list = [...this.#peers.values()].map(({ info }) => info)
     if (!this.closed.aborted) {
       for (const handler of this.#changeHandlers) {
         handler(connectionId, isPresent)
@@ -346,6 +306,19 @@ export class Peers {
     }
 
     this.#peers.get(to)?.streams.send(frame)
+  }
+
+  async #acceptStream(
+    from: Endpoint,
+    stream: WaypostStream,
+    frames: AsyncIterable<Frame>,
+  ): Promise<void> {
+    const peer = this.#peers.get(from.connectionId)
+    if (peer === undefined) {
+      return stream.reset()
+    }
+
+    await peer.streams.accept(stream, frames)
   }
 
   #deliver(from: string, frame: Frame): void {

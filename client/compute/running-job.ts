@@ -148,7 +148,7 @@ export class RunningJob<Result> {
   }
 
   #cancelTasksAt(peer: string): void {
-    this.#peers.send(peer, { kind: 'drop', job: this.id })
+    this.#peers.send(peer, { kind: 'cancelJob', job: this.id })
   }
 
   #addResult(index: number, data: Uint8Array, from: ComputePeer | undefined): void {

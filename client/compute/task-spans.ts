@@ -1,7 +1,6 @@
 // Records tracing spans for the tasks of `compute.map`, by watching the frames that peers.ts sends
 // and receives. The *owner*, which is the peer that called `map`, has a span from each assignment
-// to its result. The peer that runs the task has one from the task's arrival to its answer. A
-// `drop` frame cancels a job.
+// to its result. The peer that runs the task has one from the task's arrival to its answer.
 
 import type { Frame } from '../../protocol/compute/frames.ts'
 import type { FeatureHost } from '../core/index.ts'
@@ -26,7 +25,7 @@ export class TaskTracer {
   traceSent(to: string, frame: Frame): void {
     if (frame.kind === 'task') {
       this.#asOwner.start(to, frame)
-    } else if (frame.kind === 'drop') {
+    } else if (frame.kind === 'cancelJob') {
       this.#asOwner.abandon(to, frame.job)
     } else if (frame.kind === 'result') {
       this.#asWorker.end(to, frame)
@@ -36,7 +35,7 @@ export class TaskTracer {
   traceReceived(from: string, frame: Frame): void {
     if (frame.kind === 'task') {
       this.#asWorker.start(from, frame)
-    } else if (frame.kind === 'drop') {
+    } else if (frame.kind === 'cancelJob') {
       this.#asWorker.abandon(from, frame.job)
     } else if (frame.kind === 'result') {
       this.#asOwner.end(from, frame)

@@ -50,14 +50,14 @@ export class WorkerPool {
     peers.onFrame((from, frame) => {
       if (frame.kind === 'task') {
         this.#runner.dispatch({ kind: 'task', task: { ...frame, from } })
-      } else if (frame.kind === 'drop') {
-        this.#runner.dispatch({ kind: 'drop', from, job: frame.job })
+      } else if (frame.kind === 'cancelJob') {
+        this.#runner.dispatch({ kind: 'cancel', from, job: frame.job })
       }
     })
 
     peers.onChange((from, isPresent) => {
       if (!isPresent) {
-        this.#runner.dispatch({ kind: 'drop', from })
+        this.#runner.dispatch({ kind: 'cancel', from })
       }
     })
 

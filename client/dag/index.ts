@@ -99,7 +99,7 @@ export async function openDag<Value = unknown, Entry = unknown>(
       const onDecision = ({ key }: { key: string }) => {
         const changesMembers = key === 'members' || key.startsWith('ban/')
         if (changesMembers) {
-          dag.runner.dispatch({ kind: 'membersChanged' })
+          dag.updateMembers()
         }
       }
 
@@ -112,12 +112,12 @@ export async function openDag<Value = unknown, Entry = unknown>(
           return dag.data
         },
         get checkpoint() {
-          return dag.machine.checkpoint.number
+          return dag.checkpointNumber
         },
         get pending() {
-          return dag.machine.pool.ready.size
+          return dag.pendingCount
         },
-        history: () => dag.machine.history.flatMap((batch) => dag.toFinalVertices(batch)),
+        history: () => dag.history(),
         append: async (value, callOptions = {}) => {
           checkOptions('append', callOptions, ['timeoutMs', 'signal'])
           return dag.append(value, callOptions)
@@ -214,13 +214,14 @@ export async function openNetworkState(
 
   const reporter = new TopologyReporter(host, access, dag, announcement)
 
-  const leave = (callOptions?: CallOptions) => {
+  const leave = async (callOptions?: CallOptions) => {
     reporter.stop()
-    const departure = dag.append(
-      { type: 'node-left', peer: self.id, isGraceful: true },
-      callOptions,
-    )
-    return departure.then(() => {}).finally(() => dag.close())
+
+    try {
+      await dag.append({ type: 'node-left', peer: self.id, isGraceful: true }, callOptions)
+    } finally {
+      await dag.close()
+    }
   }
 
   return Object.assign(dag, { leave })
@@ -232,7 +233,7 @@ const getOpenDags = oncePer((host: FeatureHost) => {
 
   host.peers.onMessage((from, bytes) => {
     for (const dag of dags) {
-      dag.messenger.receive(from, bytes)
+      dag.receive(from, bytes)
     }
   })
 

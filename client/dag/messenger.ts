@@ -131,18 +131,26 @@ export class Messenger {
     // A `sync` message is our own request for vertices, and so is never held back.
     const isLargeAnswer = message.kind !== 'sync' && bytes.length > LARGE_ANSWER_BYTES
     if (!isLargeAnswer) {
-      return this.#transmit(to, bytes)
+      void this.#transmit(to, bytes)
+      return
     }
 
     // A further answer is dropped. The member asks again for whatever it still lacks.
     if (!this.#receivingLargeAnswer.has(to.id)) {
       this.#receivingLargeAnswer.add(to.id)
-      this.#transmit(to, bytes, () => this.#receivingLargeAnswer.delete(to.id))
+      void this.#transmit(to, bytes).then(() => this.#receivingLargeAnswer.delete(to.id))
     }
   }
 
-  #transmit(to: Endpoint, bytes: Uint8Array, onEnd = () => {}): void {
-    // A failed send is harmless, because members request whatever they lack.
-    this.#host.peers.send(to, bytes, { share: 'consensus', mayHandshake: true }).then(onEnd, onEnd)
+  /** Resolves once the message has arrived or is lost. */
+  #transmit(to: Endpoint, bytes: Uint8Array): Promise<void> {
+    return this.#host.peers
+      .send(to, bytes, { share: 'consensus', mayHandshake: true })
+      .catch((error: WaypostError) => {
+        // Members come and go, and request whatever they have missed.
+        if (error.code !== 'peer-unreachable') {
+          this.#host.report.failure('sending to a member')(error)
+        }
+      })
   }
 }

@@ -41,11 +41,10 @@ export function toPublicVertex({ id, author, parents, value, timeMs }: wire.Vert
 }
 
 export class OpenDag {
-  readonly machine: DagMachine
-  readonly runner: MachineRunner<Input, Effect>
-  readonly messenger: Messenger
-  /** The data of the newest checkpoint. Each checkpoint replaces the map. */
-  data = new Map<string, unknown>()
+  readonly #machine: DagMachine
+  readonly #runner: MachineRunner<Input, Effect>
+  readonly #messenger: Messenger
+  #data = new Map<string, unknown>()
   readonly #host: FeatureHost
   readonly #agreement: AgreementAccess
   readonly #resource: Resource<DagEvents>
@@ -89,30 +88,30 @@ export class OpenDag {
     }
 
     this.#validate = (vertex) => falseIfThrows(() => validate(toPublicVertex(vertex)) === true)
-    this.machine = new DagMachine({
+    this.#machine = new DagMachine({
       ...agreement, // Supplies the lists of members and voters.
       self: host.self.id,
       batchMs,
       random: Math.random,
       validate: this.#validate,
       apply: (vertex, data) => falseIfThrows(() => apply?.(toPublicVertex(vertex), data) !== false),
-      hasBacklog: () => this.messenger.hasBacklog(),
+      hasBacklog: () => this.#messenger.hasBacklog(),
       isOpening: () => resource.state === 'connecting',
       mayPropose: () => agreement.isVoting() && resource.error?.code !== 'too-few-peers',
     })
 
-    this.runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
-    this.messenger = new Messenger(host, agreement, {
+    this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
+    this.#messenger = new Messenger(host, agreement, {
       scope: this.#scope,
-      verifiedVertices: this.machine.pool.pending,
+      verifiedVertices: this.#machine.pool.pending,
       closed: resource.closed,
-      onMessage: (from, message) => this.runner.dispatch({ ...message, from }),
+      onMessage: (from, message) => this.#runner.dispatch({ ...message, from }),
       onFailure: (error) => resource.end(error),
     })
     this.#store = new DagStore(host.storage, this.#scope, (error) => void resource.end(error))
 
     resource.onEnd = () => {
-      this.runner.stop()
+      this.#runner.stop()
       return this.#store.settled()
     }
   }
@@ -121,29 +120,29 @@ export class OpenDag {
   async start(): Promise<OpenDag> {
     // The state is stored in the form of messages, so it is verified like those from the network.
     for (const bytes of await this.#store.load()) {
-      const stored = await this.messenger.verify(bytes)
+      const stored = await this.#messenger.verify(bytes)
       if (stored !== undefined) {
-        this.runner.dispatch({ kind: 'restore', stored })
+        this.#runner.dispatch({ kind: 'restore', stored })
       }
     }
 
-    this.data = copyData(this.machine.checkpoint)
+    this.#data = copyData(this.#machine.checkpoint)
 
     // Subscribe to our key. The past decisions are reported at once, so afterwards the machine
     // knows whether it is behind.
     this.#agreement.claim(this.#key, this.#resource.closed, {
-      requestApproval: (proposal) => this.runner.dispatch({ kind: 'asked', proposal }),
+      requestApproval: (proposal) => this.#runner.dispatch({ kind: 'proposed', proposal }),
       onDecision: (decision) => {
         const summary = wire.decodeValue(wire.SUMMARY, decision.value)
         if (summary !== undefined) {
           this.#decisions.set(summary.number, decision)
         }
 
-        this.runner.dispatch({ kind: 'decided', proposal: decision })
+        this.#runner.dispatch({ kind: 'decided', proposal: decision })
       },
     })
 
-    return this.machine.isBehind ? this.#caughtUp.promise : this
+    return this.#machine.isBehind ? this.#caughtUp.promise : this
   }
 
   /** A DAG's handles show the connection state and error of its agreement. */
@@ -151,6 +150,35 @@ export class OpenDag {
     if (state !== 'closed') {
       this.#resource.setState(state, error)
     }
+  }
+
+  /** Tells the machine that the agreement has added, removed or banned a member. */
+  updateMembers(): void {
+    this.#runner.dispatch({ kind: 'membersChanged' })
+  }
+
+  /** Handles a message from a peer, unless it is for another DAG. */
+  receive(from: Endpoint, bytes: Uint8Array): void {
+    this.#messenger.receive(from, bytes)
+  }
+
+  // ---- reading ----------------------------------------------------------------------------------
+
+  /** The data of the newest checkpoint. Each checkpoint replaces the map. */
+  get data(): ReadonlyMap<string, unknown> {
+    return this.#data
+  }
+
+  get checkpointNumber(): number {
+    return this.#machine.checkpoint.number
+  }
+
+  get pendingCount(): number {
+    return this.#machine.pool.readyCount
+  }
+
+  history(): FinalVertex[] {
+    return this.#machine.history.flatMap((batch) => this.#toFinalVertices(batch))
   }
 
   // ---- appending --------------------------------------------------------------------------------
@@ -179,7 +207,7 @@ export class OpenDag {
     signal: AbortSignal,
   ): Promise<void> {
     const { self, suite } = this.#host
-    const { pool, checkpoint } = this.machine
+    const { pool, checkpoint } = this.#machine
     const content = t.encode(wire.CONTENT, {
       parents: pool.parentsAfter(this.#lastAppendedId),
       value,
@@ -215,7 +243,7 @@ export class OpenDag {
 
     this.#lastAppendedId = vertex.id
     this.#appends.set(vertex.id, call)
-    this.runner.dispatch({ kind: 'append', vertex })
+    this.#runner.dispatch({ kind: 'append', vertex })
   }
 
   // ---- the machine's effects --------------------------------------------------------------------
@@ -223,7 +251,7 @@ export class OpenDag {
   #perform(effect: Effect): void {
     switch (effect.kind) {
       case 'send':
-        return this.messenger.send(effect.to as Endpoint, effect.message)
+        return this.#messenger.send(effect.to as Endpoint, effect.message)
 
       case 'ready':
         this.#resource.emit('vertex', toPublicVertex(effect.vertex))
@@ -255,7 +283,7 @@ export class OpenDag {
       }
 
       this.#host.report.failure('proposing tips')(error)
-      this.runner.dispatch({ kind: 'proposalFailed' })
+      this.#runner.dispatch({ kind: 'proposalFailed' })
     })
   }
 
@@ -281,9 +309,9 @@ export class OpenDag {
   #applyCheckpoint(checkpoint: wire.Checkpoint, batch: Batch | undefined): void {
     const { number } = checkpoint
     this.#store.saveCheckpoint(checkpoint)
-    this.data = copyData(checkpoint)
+    this.#data = copyData(checkpoint)
 
-    const finalVertices = batch === undefined ? [] : this.toFinalVertices(batch)
+    const finalVertices = batch === undefined ? [] : this.#toFinalVertices(batch)
     for (const vertex of finalVertices) {
       const append = this.#appends.get(vertex.id)
       if (vertex.isAccepted) {
@@ -304,26 +332,26 @@ export class OpenDag {
 
     // The machine may already be several checkpoints further, and the effects for those are still
     // to come. They may settle more calls of `append`, so the steps below wait for the last one.
-    if (checkpoint !== this.machine.checkpoint) {
+    if (checkpoint !== this.#machine.checkpoint) {
       return
     }
 
     // A vertex that is no longer pending, but was in no batch that we saw, has either expired or
     // become final in a batch that we skipped.
     for (const [id, append] of this.#appends) {
-      if (this.machine.pool.isSettled(id)) {
+      if (this.#machine.pool.isSettled(id)) {
         this.#appends.delete(id)
         append.reject(dagError('not-found'))
       }
     }
 
-    if (!this.machine.isBehind) {
+    if (!this.#machine.isBehind) {
       this.#caughtUp.resolve(this)
     }
   }
 
   /** Converts a decided batch into the application's view of its vertices. */
-  toFinalVertices({ number, vertices, order }: Batch): FinalVertex[] {
+  #toFinalVertices({ number, vertices, order }: Batch): FinalVertex[] {
     const decision = this.#decisions.get(number) as Decision
     return t.decode(wire.ORDER, order).map(({ isAccepted }, index) => {
       const vertex = vertices[index] as wire.Vertex

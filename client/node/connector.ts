@@ -5,7 +5,7 @@
 import { type Address, addressText, parseAbilities } from '../../protocol/node/addresses.ts'
 import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
 import { type Abilities, transportsBetween } from '../../protocol/node/transports.ts'
-import type { FeatureHost } from '../core/index.ts'
+import type { Endpoint, FeatureHost } from '../core/index.ts'
 import {
   type Connector,
   type DirectPathListener,
@@ -26,29 +26,39 @@ import { TcpListener } from './tcp-listener.ts'
  */
 const NODE_CONNECTIONS_MAX = 256
 
-export class NodeConnector implements Connector {
+interface Transports {
+  /** Undefined if TCP is off. */
+  readonly tcpListener: TcpListener | undefined
+  /** Undefined if WebRTC is off, or its library is not installed. */
+  readonly rtcLibrary: RtcLibrary | undefined
+}
+
+export class NodeConnector implements Connector, Transports {
   readonly connectionsMax = NODE_CONNECTIONS_MAX
   readonly host: FeatureHost
   readonly options: NodeOptions
   readonly publicHost: PublicHost
-  /**
-   * The addresses at which `findPeers` has already reached peers, by connection id.
-   * introductions.ts maintains them.
-   */
-  readonly dialled = new Map<string, Address>()
-  /** Each path adds itself here, and removes itself when it closes. */
-  readonly paths = new Set<NodePath>()
   readonly natProbe = new NatProbe()
-  /** Undefined if TCP is off. */
-  tcpListener: TcpListener | undefined
-  /** Undefined if WebRTC is off, or its library is not installed. */
-  rtcLibrary: RtcLibrary | undefined
-  #mapping: PortMapping | undefined
+  readonly tcpListener: TcpListener | undefined
+  readonly rtcLibrary: RtcLibrary | undefined
+  readonly #mapping: PortMapping | undefined
+  readonly #paths = new Set<NodePath>()
+  /** The addresses at which `findPeers` has reached peers, by connection id. */
+  readonly #knownAddresses = new Map<string, Address>()
 
-  private constructor(host: FeatureHost, options: NodeOptions) {
+  private constructor(host: FeatureHost, options: NodeOptions, transports: Transports) {
     this.host = host
     this.options = options
     this.publicHost = new PublicHost(host)
+    this.tcpListener = transports.tcpListener
+    this.rtcLibrary = transports.rtcLibrary
+
+    const { portMapping } = options
+    if (portMapping && this.tcpListener !== undefined) {
+      const gateway = portMapping === true ? undefined : portMapping.gateway
+      this.#mapping = new PortMapping(this.tcpListener.port, gateway)
+    }
+
     host.report.status(() => this.status)
     host.onClose(async () => {
       this.tcpListener?.close()
@@ -58,28 +68,13 @@ export class NodeConnector implements Connector {
 
   /** Starts the transports that the options allow, and offers them to the client's links. */
   static async open(host: FeatureHost, options: NodeOptions): Promise<NodeConnector> {
-    const { relayOnly, tcp = true, webrtc = true, port = 0, portMapping } = options
-    const connector = new NodeConnector(host, options)
+    const { relayOnly, tcp = true, webrtc = true, port = 0 } = options
+    const rtcLibrary = webrtc && !relayOnly ? await loadRtcLibrary() : undefined
+    const tcpListener =
+      tcp && !relayOnly ? await TcpListener.open(port, host.report.dropped) : undefined
 
-    if (relayOnly) {
-      return connector
-    }
-
-    if (webrtc) {
-      connector.rtcLibrary = await loadRtcLibrary()
-    }
-
-    if (tcp) {
-      connector.tcpListener = new TcpListener(host.report.dropped)
-      await connector.tcpListener.listen(port)
-
-      const gateway = typeof portMapping === 'object' ? portMapping.gateway : undefined
-      if (portMapping) {
-        connector.#mapping = new PortMapping(connector.tcpListener.port, gateway)
-      }
-    }
-
-    if (tcp || connector.rtcLibrary) {
+    const connector = new NodeConnector(host, options, { tcpListener, rtcLibrary })
+    if (tcpListener !== undefined || rtcLibrary !== undefined) {
       extendCore(host, { connector })
     }
 
@@ -122,8 +117,8 @@ export class NodeConnector implements Connector {
       mapping: this.#mapping?.status,
       portStep: this.natProbe.portStep,
       // A path has a transport only once it is open.
-      connections: [...this.paths].flatMap(({ listener, transport }) =>
-        transport ? [{ peer: listener.endpoint.id, transport }] : [],
+      connections: [...this.#paths].flatMap(({ peer, transport }) =>
+        transport ? [{ peer, transport }] : [],
       ),
     }
   }
@@ -148,6 +143,25 @@ export class NodeConnector implements Connector {
   }
 
   create(id: number, servers: IceServers, listener: DirectPathListener): NodePath {
-    return new NodePath(id, servers, listener, this)
+    const path = new NodePath(id, servers, listener, this)
+    this.#paths.add(path)
+    return path
+  }
+
+  forgetPath(path: NodePath): void {
+    this.#paths.delete(path)
+  }
+
+  /** Records where we have reached an endpoint, so that a path to it dials that address too. */
+  rememberAddress({ connectionId }: Endpoint, address: Address): void {
+    this.#knownAddresses.set(connectionId, address)
+  }
+
+  forgetAddress({ connectionId }: Endpoint): void {
+    this.#knownAddresses.delete(connectionId)
+  }
+
+  findKnownAddress({ connectionId }: Endpoint): Address | undefined {
+    return this.#knownAddresses.get(connectionId)
   }
 }

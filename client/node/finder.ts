@@ -52,7 +52,7 @@ const getOpenGroups = oncePer((host: FeatureHost) => {
   const groups = new Map<string, OpenGroup>()
   host.peers.onMessage((from, bytes) => {
     for (const { members } of groups.values()) {
-      members.onMessage(from, bytes)
+      members.receive(from, bytes)
     }
   })
 
@@ -62,7 +62,7 @@ const getOpenGroups = oncePer((host: FeatureHost) => {
   )
   getLinks(host).onChange((endpoint) => {
     for (const { members } of groups.values()) {
-      queueMicrotask(() => members.onLinkChanged(endpoint))
+      queueMicrotask(() => members.reviewLink(endpoint))
     }
   })
 
@@ -117,7 +117,8 @@ export class Finder {
     this.#introductions = new Introductions(connector, tag, {
       accepts: (id) => members.mayAdd(id),
       isFound: (endpoint) => members.isFound(endpoint),
-      introduced: (endpoint, source) => members.addCandidate(endpoint, source, nowMs() + VERIFY_MS),
+      onIntroduced: (endpoint, source) =>
+        members.addCandidate(endpoint, source, nowMs() + VERIFY_MS),
     })
 
     const isWanted = (endpoint: Endpoint) =>

@@ -38,7 +38,7 @@ export class FrameSocket {
 
   /** Call this once the peer has identified itself. */
   allowFullFrames(): void {
-    this.#reader.bytesMax = TCP_FRAME_BYTES_MAX
+    this.#reader.raiseLimit(TCP_FRAME_BYTES_MAX)
   }
 
   send(kind: TcpFrameKind, payload: Uint8Array): void {
@@ -85,7 +85,7 @@ export class FrameSocket {
 
   #read(chunk: Uint8Array): void {
     try {
-      for (const [kind, payload] of this.#reader.read(chunk)) {
+      for (const { kind, payload } of this.#reader.read(chunk)) {
         // The handler of an earlier frame in this chunk may have closed the socket.
         if (this.socket.destroyed) {
           return

@@ -6,6 +6,7 @@
 // Each proof begins with the group's tag, which identifies the group without revealing its name.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type Endpoint, type FeatureHost, nowMs } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
@@ -95,7 +96,7 @@ export class GroupMembers {
     }
 
     getLinks(this.#host).connect(endpoint)
-    this.onLinkChanged(endpoint)
+    this.reviewLink(endpoint)
   }
 
   removeCandidate({ connectionId }: Endpoint): void {
@@ -124,7 +125,7 @@ export class GroupMembers {
   }
 
   /** Sends our proof when a candidate's link starts to work. Removes a peer whose link broke. */
-  onLinkChanged({ connectionId }: Endpoint): void {
+  reviewLink({ connectionId }: Endpoint): void {
     const candidate = this.#candidates.get(connectionId)
     const found = this.#found.get(connectionId)
     const endpoint = found ?? candidate?.endpoint
@@ -148,18 +149,23 @@ export class GroupMembers {
     }
   }
 
-  #sendProof(to: Endpoint, kind: number): void {
+  #sendProof(to: Endpoint, kind: typeof REQUEST | typeof REPLY): void {
     const message = Buffer.concat([
       this.#key.tag,
       Uint8Array.of(kind),
       this.#key.proof(this.#host.self, to),
     ])
 
-    this.#host.peers.send(to, message).catch(() => {}) // The link has ended.
+    this.#host.peers.send(to, message).catch((error: WaypostError) => {
+      // If the link has ended, we send the proof again when it comes back.
+      if (error.code !== 'peer-unreachable') {
+        this.#host.report.failure('proving our membership')(error)
+      }
+    })
   }
 
   /** Every group sees every message, and ignores those with the tag of another group. */
-  onMessage(from: Endpoint, message: Uint8Array): void {
+  receive(from: Endpoint, message: Uint8Array): void {
     const tag = message.subarray(0, KEY_BYTES)
     const kind = message[KEY_BYTES]
     const proof = message.subarray(KEY_BYTES + 1)

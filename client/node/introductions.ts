@@ -33,10 +33,10 @@ export interface IntroductionsOwner {
   /** True once the endpoint has proved that it belongs to the group. */
   isFound(endpoint: Endpoint): boolean
   /** Called when a link exists to an endpoint that may belong to the group. */
-  introduced(endpoint: Endpoint, source: string): void
+  onIntroduced(endpoint: Endpoint, source: string): void
 }
 
-type Connector = Pick<NodeConnector, 'host' | 'tcpListener' | 'dialled'>
+type Connector = Pick<NodeConnector, 'host' | 'tcpListener' | 'rememberAddress' | 'forgetAddress'>
 
 type SocketOrigin =
   | { readonly kind: 'incoming' }
@@ -105,7 +105,7 @@ export class Introductions {
 
       const host = socket.socket.remoteAddress ?? address.host
       this.#attach(socket, endpoint, { kind: 'outgoing', address: { host, port: address.port } })
-      this.#owner.introduced(endpoint, source)
+      this.#owner.onIntroduced(endpoint, source)
     }
 
     socket.send('introduction', this.#ownIntroduction)
@@ -147,7 +147,7 @@ export class Introductions {
       socket.close()
     } else {
       this.#attach(socket, endpoint, { kind: 'incoming' })
-      this.#owner.introduced(endpoint, 'incoming')
+      this.#owner.onIntroduced(endpoint, 'incoming')
     }
   }
 
@@ -198,7 +198,7 @@ export class Introductions {
 
   /** Connects the socket's frames to the link. When the socket closes, the link ends too. */
   #openCircuit(socket: FrameSocket, endpoint: Endpoint, origin: SocketOrigin): void {
-    const { host, dialled } = this.#connector
+    const { host } = this.#connector
     const { connectionId } = endpoint
 
     // Signaling messages reveal our addresses and can make us dial other hosts, so they are blocked
@@ -223,7 +223,7 @@ export class Introductions {
       }
 
       this.#linkSockets.delete(connectionId)
-      dialled.delete(connectionId)
+      this.#connector.forgetAddress(endpoint)
       socket.close()
       circuit.close()
       getLinks(host).close(endpoint)
@@ -231,7 +231,7 @@ export class Introductions {
 
     this.#linkSockets.set(connectionId, { socket, isOutgoing: origin.kind === 'outgoing', end })
     if (origin.kind === 'outgoing') {
-      dialled.set(connectionId, origin.address)
+      this.#connector.rememberAddress(endpoint, origin.address)
     }
 
     socket.allowFullFrames()

@@ -93,14 +93,18 @@ export function mayDial({ host, port }: Address): boolean {
 
 /** This client's public IP address, as seen by the edge. */
 export class PublicHost {
-  /** The address that the edge last reported. */
-  address: string | undefined
   readonly #featureHost: FeatureHost
   #request: Promise<void> = Promise.resolve()
   #validUntilMs = 0
+  #address: string | undefined
 
   constructor(featureHost: FeatureHost) {
     this.#featureHost = featureHost
+  }
+
+  /** The address that the edge last reported. */
+  get address(): string | undefined {
+    return this.#address
   }
 
   /** Requests our address from the edge, unless the cached one is still fresh. Never rejects. */
@@ -127,7 +131,7 @@ export class PublicHost {
 
     // An address that no peer may dial is not worth advertising. The port is arbitrary.
     if (typeof address === 'string' && mayDial({ host: address, port: 443 })) {
-      this.address = address
+      this.#address = address
     }
   }
 }

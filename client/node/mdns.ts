@@ -173,7 +173,7 @@ export class Mdns implements PeerSource {
     const address = `${host}:${service.data.port}`
     const isNew = !this.#expiries.has(address)
     if (isNew) {
-      this.#makeRoomFor(host)
+      this.#evictFor(host)
       this.#reportSoon()
     }
 
@@ -181,7 +181,7 @@ export class Mdns implements PeerSource {
   }
 
   /** Forgets the host's oldest address if it has too many, or else the oldest of a full table. */
-  #makeRoomFor(host: string): void {
+  #evictFor(host: string): void {
     const all = [...this.#expiries.keys()]
     const hostAddresses = all.filter((address) => address.startsWith(`${host}:`))
 

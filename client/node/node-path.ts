@@ -18,6 +18,7 @@ import {
   type Transport,
   transportsBetween,
 } from '../../protocol/node/transports.ts'
+import type { Endpoint, FeatureHost, PeerId } from '../core/index.ts'
 import type { DirectPath, DirectPathListener, IceServers } from '../core/internals.ts'
 import type { NodeOptions } from './api.ts'
 import type { FrameSocket } from './frame-socket.ts'
@@ -37,6 +38,7 @@ const TCP_ALONE_MS = 8_000
 
 /** What all paths of a client share. connector.ts provides it. */
 export interface PathOwner {
+  readonly host: FeatureHost
   readonly abilities: Abilities
   readonly tcpListener: TcpListener | undefined
   readonly rtcLibrary: RtcLibrary | undefined
@@ -44,28 +46,30 @@ export interface PathOwner {
   readonly natProbe: NatProbe
   readonly options: NodeOptions
   readonly addresses: readonly Address[]
-  /** The addresses at which peers have already been reached, by connection id. */
-  readonly dialled: ReadonlyMap<string, Address>
-  readonly paths: Set<NodePath>
+  /** Returns an address at which we have already reached the endpoint. */
+  findKnownAddress(endpoint: Endpoint): Address | undefined
+  forgetPath(path: NodePath): void
 }
 
 type Role = 'offerer' | 'answerer'
 
+/** The connection that has opened first, and that carries the link from then on. */
+interface Winner {
+  readonly transport: Transport
+  readonly connection: FrameSocket | RtcConnection
+  readonly usesTurn: boolean
+}
+
 export class NodePath implements DirectPath {
-  readonly listener: DirectPathListener
-  /** Undefined until the path is open. */
-  transport: Transport | undefined
-  usesTurn = false
+  readonly #listener: DirectPathListener
   readonly #id: number
   readonly #owner: PathOwner
   readonly #servers: IceServers
   #tcpAttempt: TcpAttempt | undefined
-  /** The socket on which TCP has succeeded. */
-  #socket: FrameSocket | undefined
   #rtc: RtcConnection | undefined
-  #ownSdp = ''
-  /** Empty until the peer's offer or answer has arrived. */
-  #peerSdp = ''
+  #winner: Winner | undefined
+  #ownSdp: string | undefined
+  #peerSdp: string | undefined
   /** Undefined until we make an offer or receive one. */
   #role: Role | undefined
   #hasPredicted = false
@@ -76,9 +80,21 @@ export class NodePath implements DirectPath {
   constructor(id: number, servers: IceServers, listener: DirectPathListener, owner: PathOwner) {
     this.#id = id
     this.#servers = servers
-    this.listener = listener
+    this.#listener = listener
     this.#owner = owner
-    owner.paths.add(this)
+  }
+
+  get peer(): PeerId {
+    return this.#listener.endpoint.id
+  }
+
+  /** Undefined until the path is open. */
+  get transport(): Transport | undefined {
+    return this.#winner?.transport
+  }
+
+  get usesTurn(): boolean {
+    return this.#winner?.usesTurn === true
   }
 
   /**
@@ -105,20 +121,20 @@ export class NodePath implements DirectPath {
     this.#peerSdp = sdp
     this.#start('answerer', parseAbilities(sdp), () => {
       // The core may call off an attempt that is unlikely to get through the two NATs.
-      if (this.listener.skipIfUnlikely()) {
+      if (this.#listener.skipIfUnlikely()) {
         return
       }
 
       this.#rtc?.accept('offer', sdp)
       this.#describe('answer', round)
-      this.#startTcp()
+      this.#startTcp(sdp)
     })
   }
 
   /** Tries TCP if both peers have it. After its head start, we turn to WebRTC or give up. */
   acceptAnswer(sdp: string): void {
     this.#enqueue(() => {
-      const isAlreadyAnswered = this.#peerSdp !== ''
+      const isAlreadyAnswered = this.#peerSdp !== undefined
       if (isAlreadyAnswered) {
         return
       }
@@ -134,7 +150,7 @@ export class NodePath implements DirectPath {
 
       const headStartMs = hasWebRtc ? TCP_BEFORE_WEBRTC_MS : TCP_ALONE_MS
       this.#fallbackTimer = setTimeout(() => this.#enqueue(fallBack), headStartMs)
-      this.#startTcp()
+      this.#startTcp(sdp)
     })
   }
 
@@ -149,15 +165,19 @@ export class NodePath implements DirectPath {
     })
   }
 
-  /** Returns what identifies both ends of the path. That depends on which transport has opened. */
+  /** Returns what identifies both ends: the DTLS fingerprints for WebRTC, or the tokens for TCP. */
   readEnds(): Ends | undefined {
-    const { ours, theirs } = this.#ends()
+    if (this.transport !== 'webrtc') {
+      return this.#tcpAttempt?.ends
+    }
+
+    const ours = parseFingerprint(this.#ownSdp ?? '')
+    const theirs = parseFingerprint(this.#peerSdp ?? '')
     return ours && theirs && { ours, theirs }
   }
 
   send(channel: PathChannel, bytes: Uint8Array): void {
-    const connection = this.#socket ?? this.#rtc
-    connection?.send(channel, bytes)
+    this.#winner?.connection.send(channel, bytes)
   }
 
   giveUp(): void {
@@ -166,10 +186,10 @@ export class NodePath implements DirectPath {
 
   close(): void {
     this.#isClosed = true
-    this.#owner.paths.delete(this)
+    this.#owner.forgetPath(this)
     clearTimeout(this.#fallbackTimer)
 
-    for (const part of [this.#tcpAttempt, this.#socket, this.#rtc]) {
+    for (const part of [this.#tcpAttempt, this.#winner?.connection, this.#rtc]) {
       part?.close()
     }
   }
@@ -184,7 +204,10 @@ export class NodePath implements DirectPath {
 
     // The description needs our public address for TCP, and the ICE servers for WebRTC.
     this.#enqueue(() =>
-      Promise.all([hasTcp && publicHost.refresh(), hasWebRtc && this.#servers.ready('link')]),
+      Promise.all([
+        hasTcp ? publicHost.refresh() : undefined,
+        hasWebRtc ? this.#servers.ready('link') : undefined,
+      ]),
     )
 
     this.#enqueue(() => {
@@ -254,65 +277,52 @@ export class NodePath implements DirectPath {
     }
   }
 
-  #startTcp(): void {
-    const peer = parseTcpDescription(this.#peerSdp)
+  #startTcp(peerSdp: string): void {
+    const peer = parseTcpDescription(peerSdp)
     if (peer && !this.#isClosed) {
-      this.#tcpAttempt?.start(peer, this.#owner.dialled.get(this.listener.endpoint.connectionId))
+      this.#tcpAttempt?.start(peer, this.#owner.findKnownAddress(this.#listener.endpoint))
     }
   }
 
   /** TCP has won, so the link's channels use this socket, and WebRTC is abandoned. */
   #useSocket(socket: FrameSocket, transport: Transport): void {
-    this.#socket = socket
     socket.onClose = () => this.giveUp()
     socket.onFrame = (kind, bytes) => {
       if (kind === 'control' || kind === 'bulk' || kind === 'gossip') {
-        this.listener.received(kind, bytes)
+        this.#listener.received(kind, bytes)
       } else {
         socket.close()
       }
     }
 
     this.#rtc?.close()
-    this.#onOpen(transport)
+    this.#onOpen({ transport, connection: socket, usesTurn: false })
   }
 
   #makeRtc(library: RtcLibrary): RtcConnection {
-    const rtc = new RtcConnection(library, this.#servers.forLinks(this.listener.turnServer()), {
-      candidate: (candidate) =>
-        this.#dispatch({ kind: 'candidate', connection: this.#id, candidate }),
-      opened: () => {
-        this.#tcpAttempt?.close()
-        this.usesTurn = rtc.usesTurn
-        this.#onOpen('webrtc')
+    const rtc: RtcConnection = new RtcConnection(
+      library,
+      this.#servers.forLinks(this.#listener.turnServer()),
+      {
+        onCandidate: (candidate) =>
+          this.#dispatch({ kind: 'candidate', connection: this.#id, candidate }),
+        onOpen: () => {
+          this.#tcpAttempt?.close()
+          this.#onOpen({ transport: 'webrtc', connection: rtc, usesTurn: rtc.usesTurn })
+        },
+        onMessage: (channel, bytes) => this.#listener.received(channel, bytes),
+        onClose: () => this.giveUp(),
+        onError: this.#owner.host.report.failure('sending over WebRTC'),
       },
-      received: (channel, bytes) => this.listener.received(channel, bytes),
-      closed: () => this.giveUp(),
-    })
+    )
 
     return rtc
   }
 
-  #onOpen(transport: Transport): void {
-    this.transport = transport
+  #onOpen(winner: Winner): void {
+    this.#winner = winner
     clearTimeout(this.#fallbackTimer)
     this.#dispatch({ kind: 'channelsOpen', connection: this.#id })
-  }
-
-  /**
-   * Returns the values that identify both ends for channel binding: the DTLS fingerprints for
-   * WebRTC, or the tokens for TCP.
-   */
-  #ends(): Record<keyof Ends, Uint8Array | undefined> {
-    if (this.transport === 'webrtc') {
-      return { ours: parseFingerprint(this.#ownSdp), theirs: parseFingerprint(this.#peerSdp) }
-    }
-
-    const { ownDescription, peerDescription } = this.#tcpAttempt ?? {}
-    return {
-      ours: ownDescription && Buffer.from(ownDescription.token, 'hex'),
-      theirs: peerDescription && Buffer.from(peerDescription.token, 'hex'),
-    }
   }
 
   /** Runs the steps of a negotiation one at a time. If one throws, the path is broken. */
@@ -322,7 +332,8 @@ export class NodePath implements DirectPath {
         if (!this.#isClosed) {
           await step()
         }
-      } catch {
+      } catch (error) {
+        this.#owner.host.report.failure('negotiating a direct path')(error)
         this.#dispatch({ kind: 'broken', connection: this.#id })
       }
     })
@@ -330,7 +341,7 @@ export class NodePath implements DirectPath {
 
   #dispatch(input: NegotiationInput): void {
     if (!this.#isClosed) {
-      this.listener.input(input)
+      this.#listener.input(input)
     }
   }
 }

@@ -23,10 +23,12 @@ const CANDIDATES_PER_HOST_MAX = PREDICTED_PORTS + 4
 export type RtcLibrary = typeof PeerConnection
 
 export interface RtcListener {
-  candidate(candidate: string): void
-  opened(): void
-  received(channel: PathChannel, bytes: Uint8Array): void
-  closed(): void
+  onCandidate(candidate: string): void
+  onOpen(): void
+  onMessage(channel: PathChannel, bytes: Uint8Array): void
+  onClose(): void
+  /** The library has refused a message on an open channel. */
+  onError(error: unknown): void
 }
 
 const CANDIDATE_LINES = /^a=(?:candidate:.*|end-of-candidates)\r?\n?/gm
@@ -149,17 +151,20 @@ export class RtcConnection {
       return
     }
 
+    // A peer that has stopped reading is disconnected. Long before that, we drop the messages of
+    // the gossip channel, which is unreliable anyway.
     try {
-      // A peer that has stopped reading is disconnected. Long before that, we drop the messages of
-      // the gossip channel, which is unreliable anyway.
       const unsentBytes = channel.bufferedAmount()
       if (unsentBytes > UNSENT_BYTES_MAX) {
         this.#fail()
       } else if (name !== 'gossip' || unsentBytes <= DATAGRAM_QUEUE_BYTES_MAX) {
         channel.sendMessageBinary(bytes)
       }
-    } catch {
-      // The channel has closed. The link will retransmit anything that was not acknowledged.
+    } catch (error) {
+      // A channel can close just before we learn of it. The link then sends the message again.
+      if (channel.isOpen()) {
+        this.#listener.onError(error)
+      }
     }
   }
 
@@ -186,7 +191,7 @@ export class RtcConnection {
     channel.onMessage((message) => {
       this.#checkOpen() // A message can arrive before another channel's `open` event.
       if (this.#state === 'open' && Buffer.isBuffer(message)) {
-        this.#listener.received(
+        this.#listener.onMessage(
           name,
           new Uint8Array(message.buffer, message.byteOffset, message.length),
         )
@@ -202,7 +207,7 @@ export class RtcConnection {
     const channels = [...this.#channels.values()]
     if (channels.every((channel) => channel.isOpen())) {
       this.#state = 'open'
-      this.#listener.opened()
+      this.#listener.onOpen()
     }
   }
 
@@ -212,7 +217,7 @@ export class RtcConnection {
     }
 
     this.close()
-    this.#listener.closed()
+    this.#listener.onClose()
   }
 
   /** Does nothing before the remote description is set. `accept` then applies all candidates. */
@@ -232,7 +237,7 @@ export class RtcConnection {
     }
 
     for (const candidate of this.#ownCandidates.splice(0)) {
-      this.#listener.candidate(candidate)
+      this.#listener.onCandidate(candidate)
     }
   }
 }

@@ -9,6 +9,7 @@
 import { createHash, randomBytes, randomInt } from 'node:crypto'
 import { connect, isIP } from 'node:net'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
+import type { Ends } from '../../protocol/core/webrtc/negotiation/binding.ts'
 import type { Address, TcpDescription } from '../../protocol/node/addresses.ts'
 import type { TcpFrameKind } from '../../protocol/node/frames.ts'
 import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
@@ -42,7 +43,7 @@ export class TcpAttempt {
   /** The TCP part of our offer or answer. */
   readonly ownDescription: TcpDescription
   /** The same from the peer, which is undefined until `start`. */
-  peerDescription: TcpDescription | undefined
+  #peerDescription: TcpDescription | undefined
   readonly #options: TcpAttemptOptions
   readonly #sockets = new Map<FrameSocket, Transport>()
   /** The offerer's sockets on which a hello has arrived ahead of the peer's answer. */
@@ -69,15 +70,27 @@ export class TcpAttempt {
       // The answerer returns the hello, and waits to be told.
       if (options.isOfferer) {
         this.#onFrame(socket, 'hello', key)
-      } else if (this.peerDescription !== undefined) {
-        socket.send('hello', helloKey(this.peerDescription))
+      } else if (this.#peerDescription !== undefined) {
+        socket.send('hello', helloKey(this.#peerDescription))
       }
     })
   }
 
+  /** The two tokens, which identify the ends of the connection. Undefined until `start`. */
+  get ends(): Ends | undefined {
+    if (this.#peerDescription === undefined) {
+      return undefined
+    }
+
+    return {
+      ours: Buffer.from(this.ownDescription.token, 'hex'),
+      theirs: Buffer.from(this.#peerDescription.token, 'hex'),
+    }
+  }
+
   /** Starts dialling. `knownAddress` is an address at which we have already reached this peer. */
   start(peer: TcpDescription, knownAddress: Address | undefined): void {
-    this.peerDescription = peer
+    this.#peerDescription = peer
 
     // The answerer's hello may have arrived before its answer did.
     const [greeted] = this.#greeted
@@ -162,10 +175,10 @@ export class TcpAttempt {
 
   /** The offerer chooses once it has both a hello and the answer, which arrive in either order. */
   #onHello(socket: FrameSocket): void {
-    if (this.peerDescription === undefined) {
+    if (this.#peerDescription === undefined) {
       this.#greeted.add(socket)
     } else {
-      this.#choose(socket, this.peerDescription)
+      this.#choose(socket, this.#peerDescription)
     }
   }
 

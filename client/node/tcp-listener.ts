@@ -19,20 +19,32 @@ export const KEY_BYTES = 16
 type Handler = (socket: FrameSocket, payload: Uint8Array) => void
 
 export class TcpListener {
-  port = 0
   readonly #server = createServer((socket) => this.#routeByFirstFrame(socket))
   readonly #reportDrop: (reason: string) => void
   readonly #handlers = new Map<string, Handler>()
   /** Sockets that have not sent a frame yet, oldest first, with their remote addresses. */
   readonly #silent = new Map<FrameSocket, string>()
+  #port = 0
 
-  /** `reportDrop` is told the reason whenever a connection is turned away. */
-  constructor(reportDrop: (reason: string) => void) {
+  private constructor(reportDrop: (reason: string) => void) {
     this.#reportDrop = reportDrop
   }
 
-  /** Starts listening. The open port does not by itself keep the process alive. */
-  async listen(port: number): Promise<void> {
+  /**
+   * Starts listening. The open port does not by itself keep the process alive. `reportDrop` is told
+   * the reason whenever a connection is turned away.
+   */
+  static async open(port: number, reportDrop: (reason: string) => void): Promise<TcpListener> {
+    const listener = new TcpListener(reportDrop)
+    await listener.#listen(port)
+    return listener
+  }
+
+  get port(): number {
+    return this.#port
+  }
+
+  async #listen(port: number): Promise<void> {
     try {
       await once(this.#server.listen(port).unref(), 'listening')
     } catch (cause) {
@@ -45,7 +57,7 @@ export class TcpListener {
     }
 
     this.#server.on('error', () => this.#reportDrop('overloaded')) // No file descriptor is free.
-    this.port = (this.#server.address() as AddressInfo).port
+    this.#port = (this.#server.address() as AddressInfo).port
   }
 
   /**

@@ -46,13 +46,13 @@ export class CheckpointIndex {
     const decisions = [...this.#kv.list<NewestDecision>(range)].map(([, decision]) => decision)
     const messages: Uint8Array[] = []
 
-    for (let { number, signed } of decisions) {
+    for (const { number, signed } of decisions) {
+      const certificate = signed ?? (await certify(number))
       if (signed === undefined) {
-        signed = await certify(number)
-        this.#kv.put(rowKey(number), { number, signed })
+        this.#kv.put(rowKey(number), { number, signed: certificate })
       }
 
-      messages.push(signed)
+      messages.push(certificate)
     }
 
     return { messages, isComplete: decisions.at(-1)?.number === last }

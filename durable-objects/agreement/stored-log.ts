@@ -232,7 +232,7 @@ export class StoredLog {
 
     // The message is about another decision than the current one. That is no fault, because an
     // honest member's vote may arrive late.
-    if (message === 'other-number') {
+    if (message === 'other-decision') {
       return { kind: 'handled' }
     }
 
@@ -346,12 +346,10 @@ export class StoredLog {
 
     // An *epoch* is a member list, together with the vertex that set it.
     const epoch = new Epoch(kv.get<Vertex>('epoch') ?? founding)
-    const ledger = new Ledger(founding, entries, this.#head.number, epoch)
-
-    const open = [...kv.list<Vertex>({ prefix: 'open/' })].map(([, vertex]) => vertex)
-    for (const vertex of open.sort((a, b) => a.timeMs - b.timeMs)) {
-      ledger.open.set(vertex.id, vertex)
-    }
+    const open = [...kv.list<Vertex>({ prefix: 'open/' })]
+      .map(([, vertex]) => vertex)
+      .sort((a, b) => a.timeMs - b.timeMs)
+    const ledger = new Ledger(founding, { entries, number: this.#head.number, epoch, open })
 
     const offerRecord = kv.get<OfferRecord>('offer')
     this.#machine = new LogMachine(ledger, offerRecord)

@@ -101,29 +101,51 @@ export type Objection =
   | 'invalid'
   | 'withdrawn'
 
+/** The state from which a ledger continues. A new ledger needs none of it. */
+export interface StoredLedger {
+  readonly entries?: LedgerEntries
+  readonly number?: number
+  readonly epoch?: Epoch
+  readonly open?: readonly Vertex[]
+}
+
+export interface AddResult {
+  readonly isAdded: boolean
+  /** The proposal that was dropped to keep its proposer within the limit. */
+  readonly evicted?: Vertex
+}
+
 export class Ledger {
   readonly founding: Vertex
   /** The id of the key with which the edge signs in this agreement. */
   readonly edge: string
-  /** The current members. `append` replaces this when a new list is decided. */
-  epoch: Epoch
-  /** The number of the decision in progress. The founding vertex is decision 0. */
-  number: number
-  /** Open proposals, keyed by id in order of arrival. */
-  readonly open = new Map<string, Vertex>()
   readonly #entries: LedgerEntries
+  readonly #open: Map<string, Vertex>
+  #epoch: Epoch
+  #number: number
 
-  constructor(
-    founding: Vertex,
-    entries: LedgerEntries = new Map(),
-    number = 1,
-    epoch = new Epoch(founding),
-  ) {
+  constructor(founding: Vertex, { entries, number, epoch, open = [] }: StoredLedger = {}) {
     this.founding = founding
     this.edge = (founding.value as string[])[0] as string
-    this.epoch = epoch
-    this.number = number
-    this.#entries = entries
+    this.#entries = entries ?? new Map()
+    this.#open = new Map(open.map((vertex) => [vertex.id, vertex]))
+    this.#epoch = epoch ?? new Epoch(founding)
+    this.#number = number ?? 1
+  }
+
+  /** The current members. */
+  get epoch(): Epoch {
+    return this.#epoch
+  }
+
+  /** The number of the decision in progress. The founding vertex is decision 0. */
+  get number(): number {
+    return this.#number
+  }
+
+  /** The proposals that await a decision, keyed by id in order of arrival. */
+  get open(): ReadonlyMap<string, Vertex> {
+    return this.#open
   }
 
   /**
@@ -206,56 +228,62 @@ export class Ledger {
   }
 
   /**
-   * Adds an open proposal, unless the rules forbid it. If the proposer is over its limit, its
-   * oldest proposal is evicted and returned. The proposal with `protectedId` is never evicted.
-   * Housekeeping proposals are counted separately, so that a withdrawal does not evict a live
-   * proposal.
+   * Adds an open proposal, unless we have it already or the rules forbid it. If the proposer is
+   * then over its limit, it loses its oldest proposal, but never the one with `protectedId`.
    */
-  add(vertex: Vertex, protectedId?: string): Vertex | undefined {
-    if (this.open.has(vertex.id) || this.objection(vertex) !== undefined) {
-      return undefined
+  add(vertex: Vertex, protectedId?: string): AddResult {
+    if (this.#open.has(vertex.id) || this.objection(vertex) !== undefined) {
+      return { isAdded: false }
     }
 
-    this.open.set(vertex.id, vertex)
+    this.#open.set(vertex.id, vertex)
 
     // With so few proposals in total, no proposer can be over its limit.
-    if (this.open.size <= OPEN_PROPOSALS_MAX) {
-      return undefined
+    if (this.#open.size <= OPEN_PROPOSALS_MAX) {
+      return { isAdded: true }
     }
 
-    const byProposer = [...this.open.values()].filter(
+    // Housekeeping is counted separately, so that a withdrawal does not evict a live proposal.
+    const byProposer = [...this.#open.values()].filter(
       ({ proposer, key }) =>
         proposer === vertex.proposer && isHousekeepingKey(key) === isHousekeepingKey(vertex.key),
     )
     if (byProposer.length <= OPEN_PROPOSALS_MAX) {
-      return undefined
+      return { isAdded: true }
     }
 
     const [oldest = vertex] = byProposer
       .filter(({ id }) => id !== protectedId)
       .sort((a, b) => a.timeMs - b.timeMs)
-    this.open.delete(oldest.id)
+    this.#open.delete(oldest.id)
 
-    return oldest
+    return { isAdded: oldest !== vertex, evicted: oldest }
+  }
+
+  /** Moves on to a later decision, because a checkpoint has left out those in between. */
+  skipTo(number: number): void {
+    this.#number = number
   }
 
   /**
    * Makes the vertex the next decision. Returns the other open vertices that the rules now forbid.
    */
   append(vertex: Vertex): readonly Vertex[] {
-    const number = this.number++
+    const number = this.#number++
     const value = isRuleKey(vertex.key) ? vertex.value : undefined
     this.#entries.set(vertex.key, { number, value })
 
     if (vertex.key === 'members') {
-      this.epoch = new Epoch(vertex)
+      this.#epoch = new Epoch(vertex)
     }
 
-    this.open.delete(vertex.id)
+    this.#open.delete(vertex.id)
 
-    const forbidden = [...this.open.values()].filter((other) => this.objection(other) !== undefined)
+    const forbidden = [...this.#open.values()].filter(
+      (other) => this.objection(other) !== undefined,
+    )
     for (const { id } of forbidden) {
-      this.open.delete(id)
+      this.#open.delete(id)
     }
 
     return forbidden

@@ -14,11 +14,6 @@ const NETWORK_MEMBERS_MIN = 4
  * Maximum number of network members from one IP address block, unless tokens identify their users.
  */
 const BLOCK_MEMBERS_MAX = 4
-/**
- * Added to the age of existing members, so that they rank above all other applicants and do not
- * lose their membership by reconnecting.
- */
-const MEMBER_SENIORITY_MS = 2 ** 40
 
 /** A connected peer that could become a member. */
 export interface Applicant {
@@ -68,16 +63,17 @@ function chooseApplicants(
   connected: readonly Applicant[],
   ageMinMs: number,
 ): Set<string> {
-  const ageMs = ({ peer, connectedForMs }: Applicant) =>
-    connectedForMs + (members.includes(peer) ? MEMBER_SENIORITY_MS : 0)
-  const oldestFirst = connected
-    .filter((applicant) => ageMs(applicant) >= ageMinMs)
-    .sort((a, b) => ageMs(b) - ageMs(a))
+  // Current members come first, so that they do not lose their membership by reconnecting.
+  const oldestFirst = connected.toSorted((a, b) => b.connectedForMs - a.connectedForMs)
+  const current = oldestFirst.filter(({ peer }) => members.includes(peer))
+  const newcomers = oldestFirst.filter(
+    ({ peer, connectedForMs }) => !members.includes(peer) && connectedForMs >= ageMinMs,
+  )
 
   const chosen = new Set<string>()
   const groupSizes = new Map<string, number>()
 
-  for (const { peer, userId, block } of oldestFirst) {
+  for (const { peer, userId, block } of [...current, ...newcomers]) {
     if (chosen.has(peer) || chosen.size === VALIDATORS_MAX) {
       continue
     }

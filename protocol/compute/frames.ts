@@ -1,7 +1,7 @@
 // The frames of the compute feature, with which the peers of a room average vectors (`ready` to
-// `base`, see averaging/) and run each other's tasks (`task` to `drop`, see tasks/). In averaging,
-// one peer is the *coordinator*, which forms the group for each round. The vector is cut into
-// *segments*, and the member that averages a segment is its *owner*.
+// `base`, see averaging/) and run each other's tasks (`task` to `cancelJob`, see tasks/). In
+// averaging, one peer is the *coordinator*, which forms the group for each round. The vector is cut
+// into *segments*, and the member that averages a segment is its *owner*.
 //
 // Each frame is a type byte followed by the fields listed in `FRAME`. Peers are identified by their
 // connection ids.
@@ -77,7 +77,7 @@ const FRAME = t.union({
   /** Tells a job's owner that the sender is still working on its tasks. */
   heartbeat: {},
   /** Cancels all tasks of the job that the recipient is running or has queued. */
-  drop: { job: t.u32 },
+  cancelJob: { job: t.u32 },
 
   /** Asks the recipient to store a copy of a checkpoint. `replicated` is the answer. */
   replicate: { cid: text },

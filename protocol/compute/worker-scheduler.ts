@@ -33,7 +33,7 @@ export interface TaskOutcome {
 export type SchedulerInput =
   | { readonly kind: 'task'; readonly task: Task }
   /** Cancels the tasks of one job, or without `job` all tasks of the peer. */
-  | { readonly kind: 'drop'; readonly from: string; readonly job?: number }
+  | { readonly kind: 'cancel'; readonly from: string; readonly job?: number }
   /** The worker has loaded its script, which offers the tasks with these names. */
   | { readonly kind: 'serving'; readonly worker: number; readonly names: readonly string[] }
   | { readonly kind: 'finished'; readonly worker: number; readonly outcome: TaskOutcome }
@@ -98,8 +98,8 @@ export class WorkerScheduler implements Machine<SchedulerInput, SchedulerEffect>
       case 'task':
         return this.#enqueue(input.task, nowMs)
 
-      case 'drop':
-        return this.#drop(input.from, input.job)
+      case 'cancel':
+        return this.#cancel(input.from, input.job)
 
       case 'close':
         return this.#close()
@@ -130,10 +130,11 @@ export class WorkerScheduler implements Machine<SchedulerInput, SchedulerEffect>
     this.#heartbeatAtMs ??= nowMs + HEARTBEAT_MS
   }
 
-  #drop(from: string, job: number | undefined): void {
-    const isDropped = (task: Task) => task.from === from && (job === undefined || task.job === job)
+  #cancel(from: string, job: number | undefined): void {
+    const isCancelled = (task: Task) =>
+      task.from === from && (job === undefined || task.job === job)
 
-    const remaining = this.#queues.get(from)?.filter((task) => !isDropped(task)) ?? []
+    const remaining = this.#queues.get(from)?.filter((task) => !isCancelled(task)) ?? []
     if (remaining.length === 0) {
       this.#queues.delete(from)
     } else {
@@ -142,7 +143,7 @@ export class WorkerScheduler implements Machine<SchedulerInput, SchedulerEffect>
 
     // A running task can only be stopped by terminating its worker.
     for (const worker of this.#workers.values()) {
-      if (worker.task !== undefined && isDropped(worker.task)) {
+      if (worker.task !== undefined && isCancelled(worker.task)) {
         this.#terminate(worker)
       }
     }

@@ -52,10 +52,10 @@ type Verdict =
   | { readonly kind: 'discard' }
 
 export class DagMachine implements Machine<Input, Effect> {
-  checkpoint = FIRST_CHECKPOINT
   wakeAtMs: number | undefined
   readonly pool = new Pool()
-  readonly history: Batch[] = []
+  #checkpoint = FIRST_CHECKPOINT
+  #history: Batch[] = []
   readonly #context: Context
   readonly #effects: Effect[] = []
   /** The decisions after our checkpoint, by number. */
@@ -83,41 +83,29 @@ export class DagMachine implements Machine<Input, Effect> {
     this.#syncServer = new SyncServer(context, this.pool, (digest) => this.#findBatch(digest))
   }
 
+  /** Our newest checkpoint. */
+  get checkpoint(): wire.Checkpoint {
+    return this.#checkpoint
+  }
+
+  /** The decided batches that we still keep, oldest first. */
+  get history(): readonly Batch[] {
+    return this.#history
+  }
+
+  /** True if the agreement has decided batches that we have not applied. */
   get isBehind(): boolean {
     return this.#unappliedDecisions.size > 0
   }
 
   receive(input: Input, nowMs: number): readonly Effect[] {
-    const { pool } = this
-    const checkpointBefore = this.checkpoint
+    const checkpointBefore = this.#checkpoint
     this.#handle(input, nowMs)
 
-    // Received vertices can complete a batch even if the pool has no room for them.
-    const vertices = input.kind === 'vertices' ? input.vertices : []
-    const received = new Map(vertices.map((vertex) => [vertex.id, vertex]))
-    const find: FindVertex = (id) => pool.pending.get(id) ?? received.get(id)
+    const find = this.#absorbVertices(input.kind === 'vertices' ? input.vertices : [])
+    this.#forgetLostProposals()
 
-    // We apply the decided batches before we validate the new vertices. Vertices that have been
-    // decided need no validation, because a quorum has done that.
-    this.#replayDecisions(find)
-
-    for (const vertex of received.values()) {
-      if (this.#admit(vertex) !== 'valid') {
-        received.delete(vertex.id)
-      }
-    }
-
-    for (const vertex of pool.markReady()) {
-      this.#effects.push({ kind: 'ready', vertex })
-    }
-
-    for (const id of this.#unapproved.keys()) {
-      if (!this.#context.isOpen(id)) {
-        this.#unapproved.delete(id)
-      }
-    }
-
-    const hasAdvanced = this.checkpoint !== checkpointBefore
+    const hasAdvanced = this.#checkpoint !== checkpointBefore
     if (!this.isBehind) {
       this.#propose(nowMs)
       this.#approveProposals(find, nowMs)
@@ -146,7 +134,7 @@ export class DagMachine implements Machine<Input, Effect> {
         return
 
       case 'append':
-        this.pool.pending.set(input.vertex.id, input.vertex)
+        this.pool.add(input.vertex)
 
         for (const to of this.#validatorPeers()) {
           this.#send(to, { kind: 'vertices', vertices: [input.vertex] })
@@ -160,7 +148,7 @@ export class DagMachine implements Machine<Input, Effect> {
       case 'checkpoint':
         return this.#skipTo(input.checkpoint, input.from, nowMs)
 
-      case 'asked':
+      case 'proposed':
       case 'decided':
         return this.#receiveProposal(input.kind, input.proposal, nowMs)
 
@@ -179,7 +167,7 @@ export class DagMachine implements Machine<Input, Effect> {
     const hasWork = this.#unapproved.size > 0 || pool.pending.size > 0 || this.isBehind
     if (hasWork) {
       requests.scheduleBy(nowMs + requests.waitMs)
-      this.wakeAtMs = pool.ready.size > 0 ? nowMs + TICK_MS : requests.dueAtMs
+      this.wakeAtMs = pool.readyCount > 0 ? nowMs + TICK_MS : requests.dueAtMs
     } else {
       requests.cancel()
       this.wakeAtMs = undefined
@@ -187,6 +175,30 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   // ---- vertices and batches ---------------------------------------------------------------------
+
+  /**
+   * Applies the decisions that we can now complete, and adds the remaining vertices to the pool.
+   * The returned function finds vertices in the pool, and also the valid ones that did not fit.
+   */
+  #absorbVertices(vertices: readonly wire.Vertex[]): FindVertex {
+    const received = new Map(vertices.map((vertex) => [vertex.id, vertex]))
+    const find: FindVertex = (id) => this.pool.pending.get(id) ?? received.get(id)
+
+    // Decided vertices need no validation, because a quorum has done that.
+    this.#replayDecisions(find)
+
+    for (const vertex of received.values()) {
+      if (this.#admit(vertex) !== 'valid') {
+        received.delete(vertex.id)
+      }
+    }
+
+    for (const vertex of this.pool.markReady()) {
+      this.#effects.push({ kind: 'ready', vertex })
+    }
+
+    return find
+  }
 
   /** Adds a new, valid vertex to the pool. It counts as valid even if there is no room for it. */
   #admit(vertex: wire.Vertex): 'valid' | 'invalid' | 'known' {
@@ -200,7 +212,7 @@ export class DagMachine implements Machine<Input, Effect> {
     }
 
     if (this.pool.hasRoomFor(vertex, this.#context)) {
-      this.pool.pending.set(vertex.id, vertex)
+      this.pool.add(vertex)
     } else {
       this.#effects.push({ kind: 'dropped', reason: 'over-window' })
     }
@@ -209,12 +221,12 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   #receiveProposal(
-    kind: 'asked' | 'decided',
+    kind: 'proposed' | 'decided',
     { id, proposer, value }: Proposal,
     nowMs: number,
   ): void {
     const summary = wire.decodeValue(wire.SUMMARY, value)
-    if (summary === undefined || summary.number <= this.checkpoint.number) {
+    if (summary === undefined || summary.number <= this.#checkpoint.number) {
       return
     }
 
@@ -224,7 +236,7 @@ export class DagMachine implements Machine<Input, Effect> {
     this.#requests.scheduleBy(nowMs + waitMs)
 
     const proposed = { ...summary, proposer, digest: wire.computeDigest(value as Uint8Array) }
-    if (kind === 'asked') {
+    if (kind === 'proposed') {
       this.#unapproved.set(id, proposed)
     } else {
       this.#unappliedDecisions.set(proposed.number, proposed)
@@ -250,16 +262,24 @@ export class DagMachine implements Machine<Input, Effect> {
    * decision.
    */
   #addCandidate(vertices: readonly wire.Vertex[]): Outcome {
-    const outcome = computeOutcome(this.checkpoint, vertices, this.#context.apply)
+    const outcome = computeOutcome(this.#checkpoint, vertices, this.#context.apply)
     this.#candidates.set(outcome.batch.digest, outcome)
     return outcome
   }
 
   // ---- proposing and approving ------------------------------------------------------------------
 
+  #forgetLostProposals(): void {
+    for (const id of this.#unapproved.keys()) {
+      if (!this.#context.isOpen(id)) {
+        this.#unapproved.delete(id)
+      }
+    }
+  }
+
   /** Proposes the *ready* vertices, whose ancestors we all have, once it is our turn. */
   #propose(nowMs: number): void {
-    if (this.pool.ready.size === 0 || this.#turns.hasProposed) {
+    if (this.pool.readyCount === 0 || this.#turns.hasProposed) {
       return
     }
 
@@ -267,9 +287,7 @@ export class DagMachine implements Machine<Input, Effect> {
 
     // We wait `batchMs` for more vertices to join the batch, unless the oldest one is overdue.
     if (!this.#turns.isScheduled) {
-      // `ready` maps each vertex to the checkpoint at which it became ready, oldest first.
-      const [readyAtCheckpoint = 0] = this.pool.ready.values()
-      const isOverdue = readyAtCheckpoint + OVERDUE_CHECKPOINTS <= this.checkpoint.number
+      const isOverdue = this.pool.longestWait >= OVERDUE_CHECKPOINTS
       this.#turns.schedule(nowMs + (isOverdue ? 0 : batchMs))
 
       if (isOverdue) {
@@ -308,7 +326,7 @@ export class DagMachine implements Machine<Input, Effect> {
    * computation for each decision (see `#computedProposers`).
    */
   #judgeProposal(proposed: ProposedBatch, find: FindVertex, nowMs: number): Verdict {
-    const isCurrent = proposed.number === this.checkpoint.number + 1
+    const isCurrent = proposed.number === this.#checkpoint.number + 1
     const needsComputing = !this.#candidates.has(proposed.digest)
     const isOverLimit = needsComputing && this.#computedProposers.has(proposed.proposer)
     if (!isCurrent || isOverLimit) {
@@ -336,7 +354,7 @@ export class DagMachine implements Machine<Input, Effect> {
    * vertices of a former one.
    */
   #beginTurns(): void {
-    this.pool.prune(this.checkpoint, this.#context.members())
+    this.pool.prune(this.#checkpoint, this.#context.members())
     this.#computedProposers.clear()
     this.#turns = this.#createTurns()
     this.#requests.reset()
@@ -344,7 +362,7 @@ export class DagMachine implements Machine<Input, Effect> {
 
   #createTurns(): Turns {
     const listOthers = () => this.#validatorPeers().map(({ id }) => id)
-    return new Turns(this.#context.self, this.checkpoint.number, listOthers)
+    return new Turns(this.#context.self, this.#checkpoint.number, listOthers)
   }
 
   // ---- following decisions ----------------------------------------------------------------------
@@ -359,7 +377,7 @@ export class DagMachine implements Machine<Input, Effect> {
 
   /** Applies the next decision, and returns true if that was possible. */
   #replayNext(find: FindVertex): boolean {
-    const proposed = this.#unappliedDecisions.get(this.checkpoint.number + 1)
+    const proposed = this.#unappliedDecisions.get(this.#checkpoint.number + 1)
     if (proposed === undefined) {
       return false
     }
@@ -374,11 +392,11 @@ export class DagMachine implements Machine<Input, Effect> {
       return false
     }
 
-    this.history.push(outcome.batch)
+    this.#history.push(outcome.batch)
 
-    const historyBytes = () => totalBytes(this.history.flatMap(({ vertices }) => vertices))
-    while (this.history.length > LIFETIME_CHECKPOINTS || historyBytes() > HISTORY_BYTES_MAX) {
-      this.history.shift()
+    const historyBytes = () => totalBytes(this.#history.flatMap(({ vertices }) => vertices))
+    while (this.#history.length > LIFETIME_CHECKPOINTS || historyBytes() > HISTORY_BYTES_MAX) {
+      this.#history.shift()
     }
 
     this.#adoptCheckpoint(outcome.checkpoint)
@@ -410,7 +428,7 @@ export class DagMachine implements Machine<Input, Effect> {
       }
     }
 
-    this.history.length = 0
+    this.#history = []
     this.#adoptCheckpoint(checkpoint)
     this.#effects.push({ kind: 'checkpoint', checkpoint })
   }
@@ -430,7 +448,7 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   #adoptCheckpoint(checkpoint: wire.Checkpoint): void {
-    this.checkpoint = checkpoint
+    this.#checkpoint = checkpoint
 
     for (const number of this.#unappliedDecisions.keys()) {
       if (number <= checkpoint.number) {
@@ -464,7 +482,7 @@ export class DagMachine implements Machine<Input, Effect> {
       this.#request(proposer, 'fetch', findProposed(proposer))
     }
 
-    // The wait doubles with each request, and is reset at each checkpoint.
+    // The wait grows until the next checkpoint, so a long one shows that nothing is being decided.
     const isStuck = this.#requests.waitMs > 2 * TURN_MS
     if (isStuck) {
       const others = peers.filter((peer) => peer !== proposer)
@@ -482,12 +500,12 @@ export class DagMachine implements Machine<Input, Effect> {
   #request(
     peer: Peer,
     reason: Sync['reason'],
-    proposed = this.#unappliedDecisions.get(this.checkpoint.number + 1),
+    proposed = this.#unappliedDecisions.get(this.#checkpoint.number + 1),
   ): void {
     this.#send(peer, {
       kind: 'sync',
       reason,
-      number: this.checkpoint.number,
+      number: this.#checkpoint.number,
       digest: proposed?.digest ?? '',
       have: [...this.pool.pending.keys()],
     })
@@ -496,7 +514,7 @@ export class DagMachine implements Machine<Input, Effect> {
   // ---- answering requests -----------------------------------------------------------------------
 
   #answerSync(peer: Peer, request: Sync, nowMs: number): void {
-    const answer = this.#syncServer.answer(peer, request, this.checkpoint, nowMs)
+    const answer = this.#syncServer.answer(peer, request, this.#checkpoint, nowMs)
     if (answer.kind === 'rate-limited') {
       this.#effects.push({ kind: 'dropped', reason: 'rate-limited' })
       return
@@ -516,7 +534,7 @@ export class DagMachine implements Machine<Input, Effect> {
 
   #findBatch(digest: string): Batch | undefined {
     return (
-      this.#candidates.get(digest)?.batch ?? this.history.find((past) => past.digest === digest)
+      this.#candidates.get(digest)?.batch ?? this.#history.find((past) => past.digest === digest)
     )
   }
 

@@ -20,29 +20,47 @@ const SHARE_SHRINK_FACTOR = 0.8
 export type FindVertex = (id: string) => Vertex | undefined
 
 export class Pool {
-  /** All vertices that are waiting for a decision, ready or not. machine.ts adds them. */
-  readonly pending = new Map<string, Vertex>()
+  readonly #pending = new Map<string, Vertex>()
   /**
    * Maps the ids of ready vertices to the checkpoint at which they became ready. Parents come
    * before their children.
    */
-  readonly ready = new Map<string, number>()
+  readonly #ready = new Map<string, number>()
   /** The final vertices that have not expired. */
   #recentFinalIds = new Set<string>()
   /** The number of our newest checkpoint. */
   #checkpointNumber = 0
+
+  /** All vertices that are waiting for a decision, ready or not, by id. */
+  get pending(): ReadonlyMap<string, Vertex> {
+    return this.#pending
+  }
+
+  get readyCount(): number {
+    return this.#ready.size
+  }
+
+  /** For how many checkpoints the oldest ready vertex has been ready. */
+  get longestWait(): number {
+    const [readyAt = this.#checkpointNumber] = this.#ready.values()
+    return this.#checkpointNumber - readyAt
+  }
+
+  add(vertex: Vertex): void {
+    this.#pending.set(vertex.id, vertex)
+  }
 
   isSettled(id: string): boolean {
     return this.#recentFinalIds.has(id) || isExpired(id, this.#checkpointNumber)
   }
 
   isKnown(id: string): boolean {
-    return this.isSettled(id) || this.pending.has(id)
+    return this.isSettled(id) || this.#pending.has(id)
   }
 
   /** Returns false if the vertex would take its author over the limit on pending vertices. */
   hasRoomFor(vertex: Vertex, roles: Roles): boolean {
-    const byAuthor = [...this.pending.values()].filter(({ author }) => author === vertex.author)
+    const byAuthor = [...this.#pending.values()].filter(({ author }) => author === vertex.author)
     return totalBytes([...byAuthor, vertex]) <= pendingBytesMax(vertex.author, roles)
   }
 
@@ -55,9 +73,9 @@ export class Pool {
     do {
       countBefore = newlyReady.length
 
-      for (const [id, vertex] of this.pending) {
-        if (!this.ready.has(id) && this.#mayBeReady(vertex)) {
-          this.ready.set(id, this.#checkpointNumber)
+      for (const [id, vertex] of this.#pending) {
+        if (!this.#ready.has(id) && this.#mayBeReady(vertex)) {
+          this.#ready.set(id, this.#checkpointNumber)
           newlyReady.push(vertex)
         }
       }
@@ -74,17 +92,17 @@ export class Pool {
     this.#checkpointNumber = number
     this.#recentFinalIds = new Set(recent)
 
-    for (const [id, { author }] of this.pending) {
+    for (const [id, { author }] of this.#pending) {
       if (this.isSettled(id) || !members.includes(author)) {
-        this.pending.delete(id)
+        this.#pending.delete(id)
       }
     }
 
-    for (const id of this.ready.keys()) {
-      const vertex = this.pending.get(id)
+    for (const id of this.#ready.keys()) {
+      const vertex = this.#pending.get(id)
       if (vertex === undefined || !this.#mayBeReady(vertex)) {
-        this.ready.delete(id)
-        this.pending.delete(id)
+        this.#ready.delete(id)
+        this.#pending.delete(id)
       }
     }
   }
@@ -95,13 +113,13 @@ export class Pool {
    */
   parentsAfter(previousId?: string): string[] {
     const parents = new Set<string>()
-    if (previousId !== undefined && this.ready.has(previousId)) {
+    if (previousId !== undefined && this.#ready.has(previousId)) {
       parents.add(previousId)
     }
 
     // If no vertex is ready, the newest final one keeps the graph connected.
     const tips =
-      this.ready.size > 0 ? findTips(this.#readyVertices()) : [...this.#recentFinalIds].slice(-1)
+      this.#ready.size > 0 ? findTips(this.#readyVertices()) : [...this.#recentFinalIds].slice(-1)
     for (const tip of tips.toReversed()) {
       parents.add(tip)
     }
@@ -123,9 +141,9 @@ export class Pool {
 
   /** Returns the largest batch we find that takes the same number of vertices from each queue. */
   #fitBatch(queues: readonly Vertex[][]): Vertex[] | undefined {
-    const find = (id: string) => this.pending.get(id)
+    const find = (id: string) => this.#pending.get(id)
 
-    for (let share = this.ready.size; share > 0; share = Math.floor(SHARE_SHRINK_FACTOR * share)) {
+    for (let share = this.#ready.size; share > 0; share = Math.floor(SHARE_SHRINK_FACTOR * share)) {
       const tips = findTips(queues.flatMap((queue) => queue.slice(0, share)))
       const vertices = tips.length <= TIPS_MAX ? this.ancestry(tips, find) : undefined
 
@@ -177,14 +195,14 @@ export class Pool {
   }
 
   #readyVertices(): Vertex[] {
-    return [...this.ready.keys()].map((id) => this.pending.get(id) as Vertex)
+    return [...this.#ready.keys()].map((id) => this.#pending.get(id) as Vertex)
   }
 
   /** `seen` is the author's checkpoint. We must have reached it, and must know every parent. */
   #mayBeReady({ seen, parents }: Vertex): boolean {
     return (
       seen <= this.#checkpointNumber &&
-      parents.every((id) => this.ready.has(id) || this.isSettled(id))
+      parents.every((id) => this.#ready.has(id) || this.isSettled(id))
     )
   }
 }

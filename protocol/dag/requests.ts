@@ -20,40 +20,48 @@ const BACKLOG_WAIT_MAX_MS = 8_000
 export type Peer = { readonly id: string; readonly connectionId: string }
 
 export class RequestSchedule {
-  /** When the next request is due. Only this class changes this field and the next. */
-  dueAtMs = NEVER
-  /** How long to wait before the request after that. */
-  waitMs = VERTEX_WAIT_MS
+  #dueAtMs = NEVER
+  #waitMs = VERTEX_WAIT_MS
   /** Since when a due request has been held back, because messages still await verification. */
   #backlogSinceMs = NEVER
   /** How often we have asked each peer since the last `reset`, by connection id. */
   readonly #timesAsked = new Map<string, number>()
 
+  /** When the next request is due. */
+  get dueAtMs(): number {
+    return this.#dueAtMs
+  }
+
+  /** The current wait between two requests, which doubles with each of them until `reset`. */
+  get waitMs(): number {
+    return this.#waitMs
+  }
+
   /** Makes sure that a request is due no later than `atMs`. */
   scheduleBy(atMs: number): void {
-    this.dueAtMs = Math.min(this.dueAtMs, atMs)
+    this.#dueAtMs = Math.min(this.#dueAtMs, atMs)
   }
 
   cancel(): void {
-    this.dueAtMs = NEVER
+    this.#dueAtMs = NEVER
   }
 
   /** Returns true if it is time for a request, and then lengthens the next wait. */
   tryBeginRequest(nowMs: number, hasBacklog: () => boolean): boolean {
-    if (nowMs < this.dueAtMs) {
+    if (nowMs < this.#dueAtMs) {
       return false
     }
 
     this.#backlogSinceMs = Math.min(this.#backlogSinceMs, nowMs)
 
     if (hasBacklog() && nowMs < this.#backlogSinceMs + BACKLOG_WAIT_MAX_MS) {
-      this.dueAtMs = nowMs + VERTEX_WAIT_MS
+      this.#dueAtMs = nowMs + VERTEX_WAIT_MS
       return false
     }
 
-    this.dueAtMs = NEVER
+    this.#dueAtMs = NEVER
     this.#backlogSinceMs = NEVER
-    this.waitMs = Math.min(Math.max(2 * this.waitMs, ANSWER_WAIT_MIN_MS), ANSWER_WAIT_MAX_MS)
+    this.#waitMs = Math.min(Math.max(2 * this.#waitMs, ANSWER_WAIT_MIN_MS), ANSWER_WAIT_MAX_MS)
     return true
   }
 
@@ -72,9 +80,9 @@ export class RequestSchedule {
   }
 
   reset(): void {
-    this.dueAtMs = NEVER
+    this.#dueAtMs = NEVER
     this.#backlogSinceMs = NEVER
-    this.waitMs = VERTEX_WAIT_MS
+    this.#waitMs = VERTEX_WAIT_MS
     this.#timesAsked.clear()
   }
 }

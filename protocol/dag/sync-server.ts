@@ -3,7 +3,8 @@
 // answers. A *batch* is the set of vertices that one decision makes final, and a *checkpoint* is
 // the state after a batch.
 
-import { FULL, take } from '../core/base/token-bucket.ts'
+import { MEMBERS_MAX } from '../agreement/limits.ts'
+import { KeyedRateLimiter } from '../core/base/rate-limiter.ts'
 import { type Batch, totalBytes } from './batch.ts'
 import type { Checkpoint, Message } from './crypto/wire.ts'
 import { answerBytesPerSecond, LIFETIME_CHECKPOINTS, type Roles } from './limits.ts'
@@ -21,11 +22,7 @@ export class SyncServer {
   readonly #roles: Roles
   readonly #pool: Pool
   readonly #findBatch: (digest: string) => Batch | undefined
-  /**
-   * The token bucket that limits each member's requests. A bucket is stored as the time until which
-   * its past requests have used up the rate, so a later time means fewer tokens.
-   */
-  readonly #buckets = new Map<string, number>()
+  readonly #limiter = new KeyedRateLimiter(MEMBERS_MAX)
 
   constructor(roles: Roles, pool: Pool, findBatch: (digest: string) => Batch | undefined) {
     this.#roles = roles
@@ -40,15 +37,14 @@ export class SyncServer {
     checkpoint: Checkpoint,
     nowMs: number,
   ): Answer | { readonly kind: 'rate-limited' } {
-    const charge = take(this.#buckets.get(peer.id) ?? FULL, SYNC_RATE, 1, nowMs)
-    if (!charge.ok) {
+    if (!this.#limiter.take(peer.id, SYNC_RATE, 1, nowMs).ok) {
       return { kind: 'rate-limited' }
     }
 
     // A tiny request can have a large answer, so we also charge the time that sending it takes.
     const answer = this.#buildAnswer(peer, request, checkpoint)
-    const sendingMs = (1_000 * answerBytes(answer)) / answerBytesPerSecond(peer.id, this.#roles)
-    this.#buckets.set(peer.id, charge.paidUntilMs + sendingMs)
+    const sendingSeconds = answerBytes(answer) / answerBytesPerSecond(peer.id, this.#roles)
+    this.#limiter.charge(peer.id, SYNC_RATE, sendingSeconds * SYNC_RATE.perSecond, nowMs)
 
     return answer
   }

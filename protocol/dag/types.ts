@@ -38,8 +38,8 @@ export type Input =
   | { readonly kind: 'restore'; readonly stored: wire.Message }
   /** Our own new vertex, already signed and validated. */
   | { readonly kind: 'append'; readonly vertex: wire.Vertex }
-  /** The agreement asks whether we approve a proposal, or has decided it. */
-  | { readonly kind: 'asked' | 'decided'; readonly proposal: Proposal }
+  /** A proposal in the agreement awaits our approval, or has been decided. */
+  | { readonly kind: 'proposed' | 'decided'; readonly proposal: Proposal }
   | { readonly kind: 'membersChanged' | 'proposalFailed' | 'wake' }
 
 export type Effect =

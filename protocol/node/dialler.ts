@@ -34,9 +34,6 @@ export interface DiallerOptions<Peer> {
   readonly random: Random
 }
 
-/** The due time of an address that is being dialled, so that no second attempt starts. */
-const WHILE_DIALLING = Number.POSITIVE_INFINITY
-
 interface Target<Peer> {
   readonly address: Address
   /** The sources that report this address, starting with the first to do so. */
@@ -45,7 +42,8 @@ interface Target<Peer> {
   peer?: Peer
   /** The attempts since a peer was last found here. Each one doubles the delay. */
   attemptCount: number
-  /** The earliest time for the next attempt, or WHILE_DIALLING. */
+  isDialling: boolean
+  /** The earliest time for the next attempt. */
   dueAtMs: number
 }
 
@@ -98,6 +96,7 @@ export class Dialler<Peer> implements Machine<DiallerInput<Peer>, DiallerEffect>
         address,
         sources: new Set(),
         attemptCount: 0,
+        isDialling: false,
         dueAtMs: 0,
       }
       target.sources.add(source)
@@ -126,11 +125,11 @@ export class Dialler<Peer> implements Machine<DiallerInput<Peer>, DiallerEffect>
       const isAlreadyFound = target.peer !== undefined && !this.#options.isWanted(target.peer)
       if (isAlreadyFound) {
         target.attemptCount = 0
-      } else if (nowMs >= target.dueAtMs) {
+      } else if (!target.isDialling && nowMs >= target.dueAtMs) {
         const [source = ''] = target.sources
         const attempt = { address: target.address, source }
 
-        target.dueAtMs = WHILE_DIALLING
+        target.isDialling = true
         this.#attempts.set(attempt, target)
         effects.push({ kind: 'dial', attempt })
       }
@@ -142,6 +141,7 @@ export class Dialler<Peer> implements Machine<DiallerInput<Peer>, DiallerEffect>
   #endAttempt(attempt: DialAttempt, nowMs: number): Target<Peer> {
     const target = this.#attempts.get(attempt) as Target<Peer>
     this.#attempts.delete(attempt)
+    target.isDialling = false
 
     // The jitter keeps two peers from dialling each other at the same moment again.
     const delayMs = REDIAL_MS * 2 ** target.attemptCount * (0.5 + this.#options.random())

@@ -17,6 +17,11 @@ const KINDS = [
 ] as const
 export type TcpFrameKind = (typeof KINDS)[number]
 
+export interface TcpFrame {
+  readonly kind: TcpFrameKind
+  readonly payload: Uint8Array
+}
+
 const HEADER_BYTES = 4
 
 export function frameHeader(kind: TcpFrameKind, length: number): Uint8Array {
@@ -25,22 +30,27 @@ export function frameHeader(kind: TcpFrameKind, length: number): Uint8Array {
 
 /** Splits a byte stream into frames. Each payload gets its own buffer. */
 export class FrameReader {
-  /** Maximum accepted payload size. It may be changed between frames. */
-  bytesMax: number
+  #bytesMax: number
   readonly #splitter = new FrameSplitter(HEADER_BYTES, (header) => this.#frameLength(header))
 
+  /** `bytesMax` is the largest payload to accept. */
   constructor(bytesMax: number) {
-    this.bytesMax = bytesMax
+    this.#bytesMax = bytesMax
+  }
+
+  /** The new limit applies from the next frame on, even if that is in the current chunk. */
+  raiseLimit(bytesMax: number): void {
+    this.#bytesMax = bytesMax
   }
 
   /**
    * Yields the frames that the chunk completes. Throws a WireError for an unknown kind or an
    * oversized frame, after which the stream cannot be used.
    */
-  *read(chunk: Uint8Array): Generator<readonly [TcpFrameKind, Uint8Array]> {
+  *read(chunk: Uint8Array): Generator<TcpFrame> {
     for (const frame of this.#splitter.push(chunk)) {
       const kind = KINDS[frame[0] as number] as TcpFrameKind
-      yield [kind, frame.subarray(HEADER_BYTES)]
+      yield { kind, payload: frame.subarray(HEADER_BYTES) }
     }
   }
 
@@ -53,7 +63,7 @@ export class FrameReader {
     const word = new Reader(header).u32()
     const kindIndex = word >>> 24
     const length = word & 0xff_ffff
-    if (kindIndex >= KINDS.length || length > this.bytesMax) {
+    if (kindIndex >= KINDS.length || length > this.#bytesMax) {
       throw new WireError('bad-value')
     }
 

@@ -78,7 +78,7 @@ it("drops a member's oldest open proposal when the member makes a ninth, unless 
     Vertex,
   ]
 
-  const replaced = vertices.map((vertex) => ledger.add(vertex, vertices[0].id))
+  const replaced = vertices.map((vertex) => ledger.add(vertex, vertices[0].id).evicted)
   expect(replaced.filter(Boolean)).toEqual([vertices[1], vertices[2]])
 })
 
@@ -161,12 +161,12 @@ function isolatedMember(members = 4) {
 it('prepares only one vertex per round even after a reload, and reports conflicting offers', () => {
   const { world, peer, effects, dispatch, votes, first, second } = isolatedMember()
   dispatch(certificateOf('offer', 0, first))
-  expect(effects.map(({ kind }) => kind)).toEqual(['requestApproval', 'save', 'vote'])
+  expect(effects.map(({ kind }) => kind)).toEqual(['requestApproval', 'saveRecord', 'vote'])
   world.reload(peer)
   dispatch(certificateOf('offer', 0, second))
   dispatch(certificateOf('offer', 0, first))
   expect(votes()).toEqual([`prepare ${first.id}`])
-  expect(effects.filter(({ kind }) => kind === 'accuse')).toHaveLength(1)
+  expect(effects.filter(({ kind }) => kind === 'conflictingOffers')).toHaveLength(1)
 })
 
 it('remembers a lock across a reload, and refuses a different vertex from a later leader', () => {
@@ -325,7 +325,7 @@ it('lets only the proposer withdraw a proposal, which then stays closed even und
 
   expect(ledger.objection(vertexOf(bob, withdrawalKey(target), null))).toBe('restricted')
   const withdrawal = vertexOf(ada, withdrawalKey(target), null)
-  expect(ledger.add(withdrawal)).toBeUndefined()
+  expect(ledger.add(withdrawal)).toEqual({ isAdded: true })
   expect(ledger.append(withdrawal)).toEqual([target])
   ledger.append(vertexOf(ada, 'members', [ada], 1))
   expect(ledger.objection(target)).toBe('withdrawn')

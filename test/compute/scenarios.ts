@@ -2,7 +2,7 @@
 // full size.
 
 import { decodeValues, encodeValues } from '../../protocol/compute/averaging/compression.ts'
-import { SKIP_COORDINATOR_MS } from '../../protocol/compute/averaging/group-request.ts'
+import { SKIP_COORDINATOR_MS } from '../../protocol/compute/averaging/skipped-coordinators.ts'
 import type { Compress } from '../../protocol/compute/averaging/types.ts'
 import { Random } from '../sim/random.ts'
 import { expectReleased } from '../support/released.ts'

@@ -79,7 +79,7 @@ it('replaces the worker of a dropped job, and ignores its exit', () => {
   submit('ada', { job: 2 })
   serve()
 
-  expect(scheduler.receive({ kind: 'drop', from: 'ada', job: 1 }, 0)).toEqual([
+  expect(scheduler.receive({ kind: 'cancel', from: 'ada', job: 1 }, 0)).toEqual([
     { kind: 'terminate', worker: 1 },
     { kind: 'start', worker: 2 },
   ])

@@ -107,7 +107,7 @@ class Device {
 
   observeAgreement(effect: MemberEffect): void {
     if (effect.kind === 'requestApproval') {
-      this.#dispatch({ kind: 'asked', proposal: effect.vertex })
+      this.#dispatch({ kind: 'proposed', proposal: effect.vertex })
     } else if (effect.kind === 'decided') {
       this.#dispatch({ kind: 'decided', proposal: effect.certificate.vertex })
     }

@@ -141,7 +141,7 @@ export class World {
     }
 
     for (const proposal of device.votes ? this.#open.values() : []) {
-      this.dispatch(device, { kind: 'asked', proposal })
+      this.dispatch(device, { kind: 'proposed', proposal })
     }
   }
 
@@ -212,7 +212,7 @@ export class World {
     this.#after(20, () => {
       for (const device of this.devices) {
         if (device.votes && this.#open.has(id)) {
-          this.dispatch(device, { kind: 'asked', proposal })
+          this.dispatch(device, { kind: 'proposed', proposal })
         }
       }
     })

@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import makeDnsSocket from 'multicast-dns'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Endpoint } from '../../client/core/base/types.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { getLinks } from '../../client/core/internals.ts'
@@ -16,6 +16,7 @@ import { Introductions } from '../../client/node/introductions.ts'
 import { Mdns } from '../../client/node/mdns.ts'
 import { contractSource } from '../../client/node/peer/index.ts'
 import { type FindPeersOptions, findPeers, nodeStatus, type PeerFinder } from '../../client/node.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 import { addressOf, areDirect, NO_EDGE, openNode, viaBetween } from './peers.ts'
@@ -195,12 +196,12 @@ async function intrude(victim: Waypost, name: string, claimed?: Waypost) {
   const owner = {
     accepts: () => true,
     isFound: () => true,
-    introduced: (tab: Endpoint) => getLinks(host).connect(tab),
+    onIntroduced: (tab: Endpoint) => getLinks(host).connect(tab),
   }
 
   const key = new GroupKey('default', name)
   const introductions = new Introductions(
-    { host: liar, dialled: new Map(), tcpListener: undefined },
+    { host: liar, tcpListener: undefined, rememberAddress() {}, forgetAddress() {} },
     key.tag,
     owner,
   )
@@ -225,6 +226,18 @@ it("does not report a peer that knows the group's tag but not its name, or that 
   await host.peers.send(tab, Buffer.concat([key.tag, Buffer.alloc(33)]))
   await expect.poll(() => reportOf(alice.waypost).drops['not-a-member']).toBe(2)
   expect(alice.events).toEqual([])
+})
+
+it('reports a membership proof that could not be sent over a working link', async () => {
+  const name = randomUUID()
+  const alice = await member(name)
+  const { peers } = getFeatureHost(alice.waypost, 'node')
+  vi.spyOn(peers, 'send').mockRejectedValue(new WaypostError('queue-full', 'the queue is full'))
+
+  await intrude(alice.waypost, name)
+  await expect
+    .poll(() => reportOf(alice.waypost).failures?.['node: proving our membership']?.last)
+    .toContain('the queue is full')
 })
 
 it('refuses to link to a peer that claims an id without having its key', async () => {

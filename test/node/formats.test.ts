@@ -28,7 +28,7 @@ it('reads the same frames wherever the stream is split', () => {
       read.push(...reader.read(stream.subarray(at, at + size)))
     }
 
-    expect(read).toEqual(all.map((payload) => ['bulk', payload]))
+    expect(read).toEqual(all.map((payload) => ({ kind: 'bulk', payload })))
   })
 
   fc.assert(property)

@@ -84,7 +84,7 @@ it('checks at most 16 ports of an address that a peer claims, however the peer s
     return Object.defineProperty(new PeerConnection(...args), 'addRemoteCandidate', { value })
   }
 
-  const listener = { candidate() {}, opened() {}, received() {}, closed() {} }
+  const listener = { onCandidate() {}, onOpen() {}, onMessage() {}, onClose() {}, onError() {} }
   const attacker = new RtcConnection(PeerConnection, [], listener)
   const peer = new RtcConnection(
     RecordingConnection as unknown as typeof PeerConnection,

@@ -18,9 +18,17 @@ import { DISK_MB, MB, UPLOAD_KBPS } from './limits.ts'
 import { parseKeepRequest, StorageTasks } from './storage-tasks.ts'
 import { type Task, Tasks } from './tasks.ts'
 
-export async function openPeer(
+/**
+ * Starts a peer that stays online to keep topics, documents and content available. Resolves without
+ * waiting for the edge; its tasks start as soon as the edge is reachable.
+ *
+ * @example
+ * const peer = await startPeer('https://edge.example.com', { topics: ['news'], diskMb: 500 })
+ * console.log(peer.waypost.id, peer.tasks)
+ */
+export async function startPeer(
   edge: string | readonly string[],
-  options: PeerOptions,
+  options: PeerOptions = {},
 ): Promise<AlwaysOnPeer> {
   checkPeerOptions(options)
 

@@ -7,6 +7,7 @@ import { CID } from 'multiformats/cid'
 import { encodeStateAsUpdate } from 'yjs'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
+import { DAY_MS, HOUR_MS } from '../../../protocol/core/base/units.ts'
 import { type FeatureHost, getFeatureHost, type Waypost } from '../../core/index.ts'
 import { leaseClockMs } from '../../core/internals.ts'
 import { extendDht, getLazyDht } from '../../dht/index.ts'
@@ -16,12 +17,12 @@ import { MB } from './limits.ts'
 import { type RunningTask, type Task, type Tasks, taskTitle } from './tasks.ts'
 
 /** The DHT keeps content for seven days, so the peer stores it again well before then. */
-const CONTENT_RENEW_MS = 24 * 3_600_000
+const CONTENT_RENEW_MS = DAY_MS
 /**
  * Maximum size of a content item. The size is limited because the whole download is held in memory.
  */
 const CONTENT_MB_MAX = 128
-const CONTENT_TIMEOUT_MS = 3_600_000
+const CONTENT_TIMEOUT_MS = HOUR_MS
 /**
  * Maximum number of tasks that a peer accepts. Each open document needs its own socket to the edge.
  */

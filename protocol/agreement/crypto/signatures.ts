@@ -188,7 +188,7 @@ export async function checkMessage(
   crypto: Crypto,
   ledger: Ledger,
   bytes: Uint8Array,
-): Promise<Message | 'other-number' | 'malformed' | 'forged'> {
+): Promise<Message | 'other-decision' | 'malformed' | 'forged'> {
   const parsed = tryDecode(MESSAGE, bytes)
   if (parsed === undefined) {
     return 'malformed'
@@ -201,7 +201,7 @@ export async function checkMessage(
     parsed.kind === 'vote' || (parsed.kind === 'certificate' && parsed.phase !== 'offer')
   const isForOtherDecision = hasVotes && parsed.number !== ledger.number
   if (isForOtherDecision && !ledger.takesCheckpoint) {
-    return 'other-number'
+    return 'other-decision'
   }
 
   const message = await identifyMessage(crypto.hash, parsed)
@@ -209,7 +209,7 @@ export async function checkMessage(
     return message
   }
 
-  return isForOtherDecision ? 'other-number' : 'forged'
+  return isForOtherDecision ? 'other-decision' : 'forged'
 }
 
 /**

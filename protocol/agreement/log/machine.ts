@@ -102,15 +102,10 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   }
 
   #addProposal(vertex: Vertex): void {
-    if (this.ledger.open.has(vertex.id)) {
-      return
-    }
-
     // A proposer that is over its limit loses its oldest proposal, but never the one on offer.
     const offeredId = this.#offerRecord?.ballot.vertex
-    const evicted = this.ledger.add(vertex, offeredId)
-    const isAllowed = this.ledger.open.has(vertex.id)
-    if (!isAllowed) {
+    const { isAdded, evicted } = this.ledger.add(vertex, offeredId)
+    if (!isAdded) {
       return
     }
 
@@ -184,11 +179,10 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   }
 
   #decide(certificate: Certificate): void {
-    // The validators may have decided another vertex in a later round, in which case our offer has
-    // failed. We mark it as failed in any case. If it is the vertex that won, `#deleteProposal`
-    // below removes the mark again.
-    if (this.#offerRecord !== undefined) {
-      this.#failedVertices.add(this.#offerRecord.ballot.vertex)
+    // If the validators have decided another vertex in a later round, our offer has failed.
+    const offeredId = this.#offerRecord?.ballot.vertex
+    if (offeredId !== undefined && offeredId !== certificate.vertex.id) {
+      this.#failedVertices.add(offeredId)
     }
 
     // A decision, such as a ban, can make other open proposals illegal.

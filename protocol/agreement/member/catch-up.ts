@@ -8,15 +8,17 @@
 //
 // The *ledger* is our state of the agreement. Its `number` is that of the decision in progress.
 
+import { KeyedRateLimiter } from '../../core/base/rate-limiter.ts'
 import { NEVER } from '../../core/base/units.ts'
 import type { Ledger } from '../ledger.ts'
+import { MEMBERS_MAX } from '../limits.ts'
 import { type Certificate, EDGE, type Message } from '../types.ts'
 import type { Send } from './types.ts'
 
 /** How long a peer has to answer before we ask the next one. */
 const ANSWER_WAIT_MS = 2_000
-/** A peer that has fallen behind gets at most one answer in this time. */
-const ANSWER_INTERVAL_MS = 1_000
+/** How often we answer a peer that has fallen behind. */
+const ANSWER_RATE = { perSecond: 1, burst: 1 }
 /** Number of decisions that we send at a time. */
 const DECISIONS_PER_BATCH = 4
 
@@ -29,8 +31,8 @@ export class CatchUp {
   /** The peers that claim to be ahead, with their decision numbers, in the order of asking. */
   readonly #peersAhead = new Map<string, number>()
   #nextRequestAtMs = 0
-  /** When we last answered each requester. */
-  readonly #answeredAtMs = new Map<string, number>()
+  /** One rate limit for each member, and one for everybody else. */
+  readonly #answerLimiter = new KeyedRateLimiter(MEMBERS_MAX + 1)
   /** The first decision of the last batch that we uploaded to an edge that was behind. */
   #lastUploadStart = 0
   /** The number of the last decision that we got in a checkpoint (see `followCheckpoint`). */
@@ -61,7 +63,7 @@ export class CatchUp {
    */
   followCheckpoint(number: number): void {
     if (this.#ledger.takesCheckpoint && number >= this.#ledger.number) {
-      this.#ledger.number = number
+      this.#ledger.skipTo(number)
       this.#checkpointEnd = number
     }
   }
@@ -137,19 +139,9 @@ export class CatchUp {
   #answerSync(peer: string, first: number, nowMs: number): void {
     // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
     const requester = this.#ledger.epoch.isMember(peer) ? peer : 'non-members'
-    const answeredAtMs = this.#answeredAtMs.get(requester)
-    if (answeredAtMs !== undefined && nowMs - answeredAtMs < ANSWER_INTERVAL_MS) {
-      return
+    if (this.#answerLimiter.take(requester, ANSWER_RATE, 1, nowMs).ok) {
+      this.#sendDecisions(peer, first)
     }
-
-    for (const [other, atMs] of this.#answeredAtMs) {
-      if (nowMs - atMs >= ANSWER_INTERVAL_MS) {
-        this.#answeredAtMs.delete(other)
-      }
-    }
-
-    this.#answeredAtMs.set(requester, nowMs)
-    this.#sendDecisions(peer, first)
   }
 
   /** Sends a batch of decisions from the number `first` on. */

@@ -16,7 +16,6 @@ import type { Send, Voter } from './types.ts'
 const GOSSIP_PEERS = 3
 
 export class EdgeWatch {
-  gossipAtMs = NEVER
   readonly #voter: Voter
   readonly #send: Send
   /** The offers for the decision in progress, and for the one before. */
@@ -24,19 +23,25 @@ export class EdgeWatch {
   #previousOffer: Certificate | undefined
   #lastSharedOffer: Certificate | undefined
   #hasAccused = false
+  #gossipAtMs = NEVER
 
   constructor(voter: Voter, send: Send) {
     this.#voter = voter
     this.#send = send
   }
 
+  /** When the planned gossip is due. */
+  get wakeAtMs(): number {
+    return this.#gossipAtMs
+  }
+
   planGossip(nowMs: number): void {
-    this.gossipAtMs = Math.min(this.gossipAtMs, nowMs + LEADER_TIMEOUT_MS)
+    this.#gossipAtMs = Math.min(this.#gossipAtMs, nowMs + LEADER_TIMEOUT_MS)
   }
 
   /** Marks the planned gossip as done, and returns the peers to send it to. */
   beginGossip(): readonly string[] {
-    this.gossipAtMs = NEVER
+    this.#gossipAtMs = NEVER
     return this.#pickPeers()
   }
 
@@ -78,7 +83,7 @@ export class EdgeWatch {
 
     this.#previousOffer = offer
     this.#currentOffer = undefined
-    this.gossipAtMs = NEVER
+    this.#gossipAtMs = NEVER
   }
 
   #remember(offer: Certificate): void {
@@ -92,7 +97,7 @@ export class EdgeWatch {
   /** Reports both offers to the application, to the sender of the second, and to a few others. */
   #accuse(sender: string, first: Certificate, second: Certificate): void {
     this.#hasAccused = true
-    this.#voter.emit({ kind: 'accuse', offers: [first, second] })
+    this.#voter.emit({ kind: 'conflictingOffers', offers: [first, second] })
 
     for (const peer of [sender, ...this.#pickPeers()]) {
       if (peer !== EDGE) {

@@ -30,8 +30,6 @@ const EDGE_GRACE_MS = 1_000
 /** Each timeout without progress makes the next one this many times longer. */
 const TIMEOUT_GROWTH = 1.25
 
-const NO_EFFECTS: readonly MemberEffect[] = []
-
 export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter {
   readonly self: string
   readonly ledger: Ledger
@@ -43,7 +41,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * end of that checkpoint may be missing.
    */
   readonly decisions: Certificate[] = []
-  #effects: MemberEffect[] = []
+  readonly #effects: MemberEffect[] = []
   /**
    * The persisted voting state. Undefined while another tab of this peer is responsible for voting.
    */
@@ -80,7 +78,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   get wakeAtMs(): number | undefined {
     const atMs = Math.min(
       this.#timeoutAtMs,
-      this.#edgeWatch.gossipAtMs,
+      this.#edgeWatch.wakeAtMs,
       this.#catchUp.wakeAtMs,
       this.#voting?.wakeAtMs ?? NEVER,
     )
@@ -113,13 +111,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#voting?.advance(nowMs)
     this.#catchUp.askNextPeer(nowMs)
 
-    if (this.#effects.length === 0) {
-      return NO_EFFECTS
-    }
-
-    const effects = this.#effects
-    this.#effects = []
-    return effects
+    return this.#effects.splice(0)
   }
 
   #handle(input: MemberInput, nowMs: number): void {
@@ -134,13 +126,13 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       case 'refused':
         return this.#recordOwnAnswer(input.vertex, input.kind, nowMs)
 
-      case 'restore':
+      case 'startVoting':
         this.#votingRecord = input.record
         this.#votingDevice = input.device
         this.#beginDecision(nowMs)
         return this.#catchUp.syncWithEdge()
 
-      case 'edge':
+      case 'edgeChanged':
         this.#isEdgeConnected = input.isConnected
         this.#catchUp.forgetUploads()
 
@@ -150,7 +142,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
         return
 
       case 'wake':
-        if (nowMs >= this.#edgeWatch.gossipAtMs) {
+        if (nowMs >= this.#edgeWatch.wakeAtMs) {
           this.#gossip()
         }
 
@@ -165,7 +157,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #propose(vertex: Vertex, nowMs: number): void {
     const objection = this.ledger.objection(vertex)
     if (objection !== undefined) {
-      return this.emit({ kind: 'closed', vertex, objection })
+      return this.emit({ kind: 'proposalLost', vertex, objection })
     }
 
     this.#send(EDGE, { kind: 'proposal', vertex })
@@ -177,17 +169,12 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   #addProposal(vertex: Vertex, nowMs: number): void {
-    if (this.ledger.open.has(vertex.id)) {
-      return
-    }
-
-    const evicted = this.ledger.add(vertex)
+    const { isAdded, evicted } = this.ledger.add(vertex)
     if (evicted !== undefined) {
       this.approved.delete(evicted.id)
     }
 
-    const wasAdded = this.ledger.open.has(vertex.id)
-    if (!wasAdded) {
+    if (!isAdded) {
       return
     }
 
@@ -321,17 +308,12 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       return
     }
 
-    // We compare the state before and after the message, to see what progress it has brought.
-    const before = {
-      round: voting.round,
-      requestedRound: voting.requestedRound,
-      lockedRound: voting.lockedRound,
-      hasSomethingToDecide: voting.hasSomethingToDecide,
-    }
+    const before = voting.progress
     voting.receive(from, message, nowMs)
+    const after = voting.progress
 
     // Enough validators want a new leader that we have joined them, so we tell the others.
-    if (voting.requestedRound > before.requestedRound) {
+    if (after.requestedRound > before.requestedRound) {
       this.#isStalled = true
       this.#sendStatus(VALIDATORS)
     }
@@ -339,12 +321,12 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     // A new round restarts the timeout, which is a little longer in later rounds. A new lock (a
     // quorum of `prepare` votes) restarts it too, because a slow device may have spent its whole
     // timeout verifying those votes.
-    if (voting.round > before.round || voting.lockedRound > before.lockedRound) {
-      const stretch = 1 + Math.log2(Math.max(1, voting.round))
+    if (after.round > before.round || after.lock !== before.lock) {
+      const stretch = 1 + Math.log2(Math.max(1, after.round))
       this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * stretch
     }
 
-    const hasBecomeDecidable = !before.hasSomethingToDecide && voting.hasSomethingToDecide
+    const hasBecomeDecidable = !before.hasSomethingToDecide && after.hasSomethingToDecide
     if (!hasBecomeDecidable) {
       return
     }
@@ -364,16 +346,16 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const { ledger } = this
     this.#edgeWatch.finishDecision(certificate)
 
-    const closed = ledger.append(certificate.vertex)
+    const forbidden = ledger.append(certificate.vertex)
     this.decisions.push(certificate)
     this.#catchUp.forgetPeersNotAhead()
 
     this.emit({ kind: 'decided', certificate })
     this.approved.delete(certificate.vertex.id)
 
-    for (const vertex of closed) {
+    for (const vertex of forbidden) {
       this.approved.delete(vertex.id)
-      this.emit({ kind: 'closed', vertex, objection: ledger.objection(vertex) })
+      this.emit({ kind: 'proposalLost', vertex, objection: ledger.objection(vertex) })
     }
 
     this.#beginDecision(nowMs)
@@ -430,7 +412,6 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * decisions instead.
    */
   #sendStatus(to: string): void {
-    const { number } = this.ledger
     if (this.#voting === undefined) {
       if (to !== EDGE) {
         this.#catchUp.requestFrom(to)
@@ -440,7 +421,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
     this.#send(to, {
       kind: 'status',
-      number,
+      number: this.ledger.number,
       round: this.#voting.requestedRound,
       approved: [...this.approved],
     })

@@ -30,14 +30,27 @@ import type { Voter, VotingRecord } from './types.ts'
 /** How long a new leader waits for slow members to send their locks before it makes an offer. */
 const LOCK_WAIT_MS = 500
 
+/** How far the vote has come. */
+export interface Progress {
+  readonly round: number
+  readonly requestedRound: number
+  readonly lock: Certificate | undefined
+  readonly hasSomethingToDecide: boolean
+}
+
+/** Our part in the current round. A leader goes through the last three states in order. */
+type Role =
+  | { readonly kind: 'following' }
+  | { readonly kind: 'awaitingLocks'; readonly untilMs: number }
+  | { readonly kind: 'choosingVertex' }
+  | { readonly kind: 'countingVotes'; readonly vertex: Vertex; readonly tally: Tally }
+
 export class TwoPhase {
-  /** When we stop waiting for locks and make our offer, if we have just become the leader. */
-  wakeAtMs = NEVER
-  /** The round that this member has requested to move to. */
-  requestedRound: number
-  round: number
   readonly #voter: Voter
   readonly #decisionNumber: number
+  #round: number
+  #requestedRound: number
+  #role: Role = { kind: 'following' }
   /** The id of the vertex that we have prepared in this round. */
   #preparedId: string | undefined
   #lock: Certificate | undefined
@@ -49,17 +62,24 @@ export class TwoPhase {
    * over links only when decisions through the edge have stalled. It is undefined until then.
    */
   #statuses: { readonly approvals: Approvals; readonly rounds: Map<string, number> } | undefined
-  /** Set while this member leads the round. */
-  #leading: { readonly tally: Tally; vertex?: Vertex } | undefined
 
   /** Continues from the stored record, so that we never contradict an earlier vote. */
   constructor(voter: Voter, { number, round, voted, lock }: VotingRecord) {
     this.#voter = voter
     this.#decisionNumber = number
-    this.round = round
-    this.requestedRound = round
+    this.#round = round
+    this.#requestedRound = round
     this.#preparedId = voted
     this.#lock = lock
+  }
+
+  get wakeAtMs(): number {
+    return this.#role.kind === 'awaitingLocks' ? this.#role.untilMs : NEVER
+  }
+
+  /** The round that this member has requested to move to. */
+  get requestedRound(): number {
+    return this.#requestedRound
   }
 
   /** True if a vertex is ready to be decided, whether or not this member approves it. */
@@ -67,9 +87,13 @@ export class TwoPhase {
     return this.#lock !== undefined || this.#candidates().length > 0
   }
 
-  /** The round of our newest lock, or -1 if we have none. */
-  get lockedRound(): number {
-    return this.#lock?.round ?? -1
+  get progress(): Progress {
+    return {
+      round: this.#round,
+      requestedRound: this.#requestedRound,
+      lock: this.#lock,
+      hasSomethingToDecide: this.hasSomethingToDecide,
+    }
   }
 
   receive(from: string, message: Message, nowMs: number): void {
@@ -87,16 +111,19 @@ export class TwoPhase {
   /** Takes any protocol steps that have become possible. */
   advance(nowMs: number): void {
     if (nowMs >= this.wakeAtMs) {
-      this.wakeAtMs = NEVER
+      this.#role = { kind: 'choosingVertex' }
     }
 
-    const isWaitingForLocks = this.wakeAtMs !== NEVER
-    if (!isWaitingForLocks) {
-      this.#offerIfLeading()
+    if (this.#role.kind === 'choosingVertex') {
+      this.#makeOffer()
     }
 
+    this.#prepareOffer()
+  }
+
+  #prepareOffer(): void {
     // Rule 1: we prepare only the offer of the current round, and only once.
-    if (this.#offer?.round !== this.round || this.#preparedId !== undefined) {
+    if (this.#offer?.round !== this.#round || this.#preparedId !== undefined) {
       return
     }
 
@@ -116,13 +143,13 @@ export class TwoPhase {
   /** Does nothing unless there is something to decide. */
   requestNextLeader(): void {
     if (this.hasSomethingToDecide) {
-      this.#requestRound(this.round + 1)
+      this.#requestRound(this.#round + 1)
     }
   }
 
   /** Resends our votes, in case the edge has restarted and lost them. */
   resendVotes(): void {
-    if (this.round > 0) {
+    if (this.#round > 0) {
       return
     }
 
@@ -143,7 +170,7 @@ export class TwoPhase {
     const isFromLeader = votes[0]?.signer === leader
 
     // A leader cannot pull us into a round that we have not asked for.
-    const isAcceptableRound = round >= this.round && round <= this.requestedRound
+    const isAcceptableRound = round >= this.#round && round <= this.#requestedRound
     if (!isFromLeader || !isAcceptableRound) {
       return
     }
@@ -156,7 +183,7 @@ export class TwoPhase {
   }
 
   #receiveLock(lock: Certificate, nowMs: number): void {
-    if (lock.round <= this.lockedRound) {
+    if (this.#lock !== undefined && lock.round <= this.#lock.round) {
       return
     }
 
@@ -164,7 +191,7 @@ export class TwoPhase {
     this.#lockSentForRound = 0 // No leader has this lock from us yet.
 
     // Rule 2: a lock from an earlier round restricts what we prepare, but we do not commit it.
-    if (lock.round < this.round) {
+    if (lock.round < this.#round) {
       return
     }
 
@@ -183,7 +210,7 @@ export class TwoPhase {
     this.#statuses.approvals.set(from, approved)
     this.#statuses.rounds.set(from, round)
 
-    if (round <= this.round) {
+    if (round <= this.#round) {
       return
     }
 
@@ -193,7 +220,7 @@ export class TwoPhase {
     const requestedByOverAThird = rounds[validators.length - quorum] ?? 0
     const requestedByQuorum = rounds[quorum - 1] ?? 0
 
-    if (requestedByOverAThird > this.requestedRound) {
+    if (requestedByOverAThird > this.#requestedRound) {
       this.#requestRound(requestedByOverAThird)
     }
 
@@ -201,43 +228,40 @@ export class TwoPhase {
   }
 
   #requestRound(round: number): void {
-    this.requestedRound = Math.max(this.requestedRound, round)
+    this.#requestedRound = Math.max(this.#requestedRound, round)
 
     // Each leader gets our lock only once. A lock is large, and a leader that has not answered is
     // more likely to be slow than to have missed it.
-    if (this.#lock !== undefined && this.#lockSentForRound < this.requestedRound) {
-      this.#lockSentForRound = this.requestedRound
+    if (this.#lock !== undefined && this.#lockSentForRound < this.#requestedRound) {
+      this.#lockSentForRound = this.#requestedRound
       this.#voter.emit({
         kind: 'send',
-        to: this.#findLeader(this.requestedRound),
+        to: this.#findLeader(this.#requestedRound),
         message: this.#lock,
       })
     }
   }
 
   #enterRound(round: number, nowMs: number): void {
-    if (round <= this.round) {
+    if (round <= this.#round) {
       return
     }
 
-    this.round = round
-    this.requestedRound = Math.max(this.requestedRound, round)
+    this.#round = round
+    this.#requestedRound = Math.max(this.#requestedRound, round)
     this.#preparedId = undefined
 
     const isLeader = this.#findLeader(round) === this.#voter.self
-    this.#leading = isLeader ? { tally: new Tally() } : undefined
-    this.wakeAtMs = isLeader ? nowMs + LOCK_WAIT_MS : NEVER
+    this.#role = isLeader
+      ? { kind: 'awaitingLocks', untilMs: nowMs + LOCK_WAIT_MS }
+      : { kind: 'following' }
   }
 
   /**
-   * Makes an offer if we lead this round. Without a lock, we pick a candidate at random, so that
+   * Offers a vertex, if there is one. Without a lock, we pick a candidate at random, so that
    * members who approve a proposal but never vote for it cannot block other proposals.
    */
-  #offerIfLeading(): void {
-    if (this.#leading === undefined || this.#leading.vertex !== undefined) {
-      return
-    }
-
+  #makeOffer(): void {
     const candidates = this.#candidates()
     const vertex =
       this.#lock?.vertex ?? candidates[Math.floor(this.#voter.random() * candidates.length)]
@@ -245,7 +269,7 @@ export class TwoPhase {
       return
     }
 
-    this.#leading.vertex = vertex
+    this.#role = { kind: 'countingVotes', vertex, tally: new Tally() }
 
     // Members with an older lock need ours before they may prepare this vertex.
     if (this.#lock !== undefined) {
@@ -257,8 +281,12 @@ export class TwoPhase {
 
   /** Counts a vote for our own offer, and announces the certificate once there are enough. */
   #countVote(vote: Vote): void {
-    const { tally, vertex } = this.#leading ?? {}
-    if (vote.round !== this.round || vote.vertex !== vertex?.id) {
+    if (this.#role.kind !== 'countingVotes') {
+      return
+    }
+
+    const { tally, vertex } = this.#role
+    if (vote.round !== this.#round || vote.vertex !== vertex.id) {
       return
     }
 
@@ -267,7 +295,7 @@ export class TwoPhase {
       return
     }
 
-    const certificate = tally?.add(vote, vertex, this.#voter.ledger.epoch)
+    const certificate = tally.add(vote, vertex, this.#voter.ledger.epoch)
     if (certificate !== undefined) {
       const to = vote.phase === 'commit' ? EVERYONE : VALIDATORS
       this.#voter.emit({ kind: 'send', to, message: certificate })
@@ -286,18 +314,18 @@ export class TwoPhase {
   }
 
   #vote(phase: Phase, vertex: string): void {
-    const ballot = { phase, number: this.#decisionNumber, round: this.round, vertex }
-    this.#voter.emit({ kind: 'vote', to: this.#findLeader(this.round), ballot })
+    const ballot = { phase, number: this.#decisionNumber, round: this.#round, vertex }
+    this.#voter.emit({ kind: 'vote', to: this.#findLeader(this.#round), ballot })
   }
 
   #save(): void {
     const record = {
       number: this.#decisionNumber,
-      round: this.round,
+      round: this.#round,
       voted: this.#preparedId,
       lock: this.#lock,
     }
 
-    this.#voter.emit({ kind: 'save', record })
+    this.#voter.emit({ kind: 'saveRecord', record })
   }
 }

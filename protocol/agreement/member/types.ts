@@ -37,9 +37,9 @@ export type MemberInput =
    * Lets this tab vote whenever the member's vote is on `device`. Before this input, the tab only
    * follows the decisions.
    */
-  | { readonly kind: 'restore'; readonly record: VotingRecord; readonly device: string }
+  | { readonly kind: 'startVoting'; readonly record: VotingRecord; readonly device: string }
   /** The socket to the edge has opened or closed. */
-  | { readonly kind: 'edge'; readonly isConnected: boolean }
+  | { readonly kind: 'edgeChanged'; readonly isConnected: boolean }
   | { readonly kind: 'wake' }
 
 export type MemberEffect =
@@ -48,7 +48,7 @@ export type MemberEffect =
   /** Sign the ballot and send the vote. */
   | { readonly kind: 'vote'; readonly to: string; readonly ballot: Ballot }
   /** Store the record, and wait for the write to finish before running the next effect. */
-  | { readonly kind: 'save'; readonly record: VotingRecord }
+  | { readonly kind: 'saveRecord'; readonly record: VotingRecord }
   /** Request the application's approval, and dispatch `approved` or `refused`. */
   | { readonly kind: 'requestApproval'; readonly vertex: Vertex }
   /** Remember the refusal, so that the application is not asked again after a reload. */
@@ -64,9 +64,13 @@ export type MemberEffect =
    */
   | { readonly kind: 'decided'; readonly certificate: Certificate }
   /** The proposal can no longer be decided, and `objection` says why. */
-  | { readonly kind: 'closed'; readonly vertex: Vertex; readonly objection: Objection | undefined }
+  | {
+      readonly kind: 'proposalLost'
+      readonly vertex: Vertex
+      readonly objection: Objection | undefined
+    }
   /** The edge signed two different offers for the same number and round. */
-  | { readonly kind: 'accuse'; readonly offers: readonly [Certificate, Certificate] }
+  | { readonly kind: 'conflictingOffers'; readonly offers: readonly [Certificate, Certificate] }
 
 /** Sends a message. One for the edge is dropped while the edge is disconnected. */
 export type Send = (to: string, message: Message) => void

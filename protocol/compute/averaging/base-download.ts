@@ -1,9 +1,9 @@
 // A round of averaging yields only the mean change since the group's previous average, the *base*.
-// A member that lacks the base downloads it during the round, from one member at a time. series.ts
+// A member that lacks the base downloads it during the round, from one member at a time. round.ts
 // drives the download, and checks the hash of what arrives.
 
 import type { Frame } from '../frames.ts'
-import { decodeValues } from './compression.ts'
+import { decodeValues, UNCOMPRESSED } from './compression.ts'
 import { stallsAtMs } from './plan.ts'
 import type { Context, Vector } from './types.ts'
 
@@ -40,10 +40,10 @@ export class BaseDownload {
   }
 
   /** Asks the next member, unless the current one may still deliver. Fails if none is left. */
-  advance(): 'failed' | 'ok' {
+  advance(): 'failed' | 'running' {
     const { peers, nowMs, emit } = this.#context
     if (this.#attempt !== undefined && nowMs < this.wakeAtMs && peers.has(this.#attempt.from)) {
-      return 'ok'
+      return 'running'
     }
 
     let from = this.#sources.shift()
@@ -59,7 +59,7 @@ export class BaseDownload {
     this.#attempt = { from, beganAtMs: nowMs }
     emit({ kind: 'send', to: from, frame: { kind: 'load', tag, base } })
 
-    return 'ok'
+    return 'running'
   }
 
   /**
@@ -72,7 +72,7 @@ export class BaseDownload {
       return false
     }
 
-    const vector = decodeValues(data, length, false)
+    const vector = decodeValues(data, length, UNCOMPRESSED)
     if (vector === undefined) {
       this.endAttempt()
     } else {

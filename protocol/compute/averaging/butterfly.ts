@@ -1,5 +1,5 @@
 // Runs one member's side of a butterfly all-reduce, which is the default way for a group of peers
-// to average a vector. series.ts creates a `Butterfly` for each round.
+// to average a vector. round.ts creates a `Butterfly` for each round.
 //
 // Each member owns a segment of the vector. The owner receives that segment of every other member's
 // vector (their "parts"), averages the parts, and sends the result back. A large group forms a
@@ -9,7 +9,7 @@
 // `compress` is false for an exact mean, `int8` for 8 bits per value, or `top` for only the largest
 // values. With compression, whatever was not delivered stays in `setup.values` for the next round.
 
-import { decodeValues, encodeValues, SEGMENT_ONE_IN } from './compression.ts'
+import { decodeValues, encodeValues, SEGMENT_ONE_IN, UNCOMPRESSED } from './compression.ts'
 import { arrangeGrid, segmentBounds, stallsAtMs } from './plan.ts'
 import type { Context, Exchange, ExchangeSetup, StepValues, Vector } from './types.ts'
 import { add, clip, robustMean, weightedMean } from './vectors.ts'
@@ -28,6 +28,8 @@ const PARTS_STEP = 0
 const COLUMN_STEP = 1
 /** The step in which the owners send the averaged segments back to their row. */
 const SEGMENTS_STEP = 2
+
+type StepNumber = typeof PARTS_STEP | typeof COLUMN_STEP | typeof SEGMENTS_STEP
 
 interface Received {
   readonly values: Vector
@@ -55,13 +57,13 @@ export class Butterfly implements Exchange {
   readonly #position: number
   /** The segment of the owner at index `i` runs from `bounds[i]` to `bounds[i + 1]`. */
   readonly #bounds: readonly number[]
-  readonly #steps: readonly Step[]
+  readonly #steps: Readonly<Record<StepNumber, Step>>
   /**
    * The parts that we sent, by owner. Any part that its owner did not count is carried over to the
    * next round.
    */
   readonly #sentParts: Uint8Array[] = []
-  #step: number
+  #step: StepNumber
   /** A bit mask of the row's members whose parts are included in our segment. */
   #countedMask = 0
 
@@ -83,11 +85,12 @@ export class Butterfly implements Exchange {
 
     // A row may have one extra member, which owns no segment and only waits for the results.
     const isOwner = this.#position < columns
-    const partSenders = isOwner ? this.#row : []
-    const columnSenders = isOwner && rows.length > 1 ? grid.map((row) => row[this.#position]!) : []
-    const segmentSenders = this.#row.slice(0, columns)
-    const sendersByStep = [partSenders, columnSenders, segmentSenders]
-    this.#steps = sendersByStep.map((senders) => ({ senders, received: new Map() }))
+    const column = isOwner && rows.length > 1 ? grid.map((row) => row[this.#position]!) : []
+    this.#steps = {
+      [PARTS_STEP]: { senders: isOwner ? this.#row : [], received: new Map() },
+      [COLUMN_STEP]: { senders: column, received: new Map() },
+      [SEGMENTS_STEP]: { senders: this.#row.slice(0, columns), received: new Map() },
+    }
     this.#step = isOwner ? PARTS_STEP : SEGMENTS_STEP
 
     // A peer that has just joined sends its parts too, but marks them as not to be counted.
@@ -104,11 +107,11 @@ export class Butterfly implements Exchange {
    * the senders took.
    */
   get wakeAtMs(): number {
-    const { halfDeliveredAtMs } = this.#steps[this.#step]!
+    const { halfDeliveredAtMs } = this.#steps[this.#step]
     const { group, compress } = this.#setup
     const waitFactor = this.#stepsBegun
 
-    if (halfDeliveredAtMs === undefined || compress === false) {
+    if (halfDeliveredAtMs === undefined || compress === UNCOMPRESSED) {
       return stallsAtMs(this.#context, this.#beganAtMs, group.timeMs, waitFactor)
     }
 
@@ -130,13 +133,17 @@ export class Butterfly implements Exchange {
 
   /** True if we own a segment in a grid. */
   get #hasColumn(): boolean {
-    return this.#steps[COLUMN_STEP]!.senders.length > 0
+    return this.#steps[COLUMN_STEP].senders.length > 0
   }
 
   receive(from: string, frame: StepValues): boolean {
     const { counted, data } = frame
-    const step = this.#steps[frame.step]
-    if (!step?.senders.includes(from) || step.received.has(from)) {
+    if (frame.step > SEGMENTS_STEP) {
+      return false
+    }
+
+    const step = this.#steps[frame.step as StepNumber]
+    if (!step.senders.includes(from) || step.received.has(from)) {
       return false
     }
 
@@ -160,21 +167,21 @@ export class Butterfly implements Exchange {
     return true
   }
 
-  advance(): Vector | 'failed' | undefined {
+  advance(): Vector | 'running' | 'failed' {
     for (;;) {
-      const { senders, received } = this.#steps[this.#step]!
+      const { senders, received } = this.#steps[this.#step]
       const missing = senders.filter((peer) => !received.has(peer))
       const isInTime = this.#context.nowMs < this.wakeAtMs
       const awaited = isInTime ? missing.filter((peer) => this.#isAwaited(peer)) : []
 
       // Without compression the mean must be exact, so the round fails if we give up on any sender.
       const hasGivenUpOnSender = awaited.length < missing.length
-      if (this.#setup.compress === false && hasGivenUpOnSender) {
+      if (this.#setup.compress === UNCOMPRESSED && hasGivenUpOnSender) {
         return 'failed'
       }
 
       if (awaited.length > 0) {
-        return undefined
+        return 'running'
       }
 
       if (this.#step === SEGMENTS_STEP) {
@@ -194,7 +201,7 @@ export class Butterfly implements Exchange {
    * if we need its segment and it has already failed to send us its part.
    */
   #isAwaited(peer: string): boolean {
-    const parts = this.#steps[PARTS_STEP]!
+    const parts = this.#steps[PARTS_STEP]
     const isOwner = parts.senders.length > 0
     const isSilent = this.#step === SEGMENTS_STEP && isOwner && !parts.received.has(peer)
     return this.#context.peers.has(peer) && !isSilent
@@ -202,7 +209,7 @@ export class Butterfly implements Exchange {
 
   /** Averages our segment over our row, and passes the result to the next step. */
   #averageParts(): void {
-    const { senders, received } = this.#steps[PARTS_STEP]!
+    const { senders, received } = this.#steps[PARTS_STEP]
     const parts: Vector[] = []
 
     for (const [position, peer] of senders.entries()) {
@@ -217,7 +224,7 @@ export class Butterfly implements Exchange {
     const mean = this.#encodeMean(parts, equalWeights)
 
     if (this.#hasColumn) {
-      this.#beginStep(COLUMN_STEP, this.#steps[COLUMN_STEP]!.senders, mean)
+      this.#beginStep(COLUMN_STEP, this.#steps[COLUMN_STEP].senders, mean)
     } else {
       this.#beginStep(SEGMENTS_STEP, this.#row, mean)
     }
@@ -225,7 +232,7 @@ export class Butterfly implements Exchange {
 
   /** Averages the means of all rows. Each weighs as much as the number of members it includes. */
   #averageColumn(): void {
-    const { senders, received } = this.#steps[COLUMN_STEP]!
+    const { senders, received } = this.#steps[COLUMN_STEP]
     const rowMeans = senders
       .filter((peer) => received.get(peer)?.counted)
       .map((peer) => received.get(peer)!)
@@ -235,7 +242,7 @@ export class Butterfly implements Exchange {
     this.#beginStep(SEGMENTS_STEP, this.#row, this.#encodeMean(vectors, weights))
   }
 
-  #beginStep(step: number, recipients: readonly string[], data: Uint8Array): void {
+  #beginStep(step: StepNumber, recipients: readonly string[], data: Uint8Array): void {
     this.#step = step
     this.#send(recipients, { step, counted: this.#countedMask, data })
   }
@@ -266,7 +273,7 @@ export class Butterfly implements Exchange {
    */
   #joinSegments(): Vector {
     const { compress, values } = this.#setup
-    const { senders, received } = this.#steps[SEGMENTS_STEP]!
+    const { senders, received } = this.#steps[SEGMENTS_STEP]
 
     if (compress === 'int8') {
       const segments = [...received.values()].map((segment) => segment.values)
@@ -281,7 +288,7 @@ export class Butterfly implements Exchange {
       }
 
       const includesOurPart = ((segment?.counted ?? 0) & (1 << this.#position)) !== 0
-      if (compress === false || includesOurPart) {
+      if (compress === UNCOMPRESSED || includesOurPart) {
         continue
       }
 

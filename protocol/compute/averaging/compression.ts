@@ -9,6 +9,9 @@
 import { VALUE_MAX } from '../limits.ts'
 import type { Compress, Vector } from './types.ts'
 
+/** The mode that sends exact values. Applications write it as `compress: false`. */
+export const UNCOMPRESSED = false
+
 /** The number of values that share one scale in `int8`. */
 const BLOCK_VALUES = 1_024
 /** The size of a scale, which is a float32. */
@@ -33,7 +36,7 @@ export const SEGMENT_ONE_IN = 16
  * the array afterwards holds the compression error. That error is sent in the next round.
  */
 export function encodeValues(values: Vector, compress: Compress, oneIn = PART_ONE_IN): Uint8Array {
-  if (compress === false) {
+  if (compress === UNCOMPRESSED) {
     return new Uint8Array(values.buffer, values.byteOffset, values.byteLength)
   }
 
@@ -51,7 +54,7 @@ export function decodeValues(
   length: number,
   compress: Compress,
 ): Vector | undefined {
-  if (compress === false) {
+  if (compress === UNCOMPRESSED) {
     const isComplete = bytes.length === length * Float32Array.BYTES_PER_ELEMENT
 
     // The bytes are copied, because a Float32Array must be aligned.

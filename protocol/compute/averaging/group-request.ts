@@ -13,11 +13,6 @@ import type { Context } from './types.ts'
 /** A coordinator is replaced if it sends nothing for this long. */
 const COORDINATOR_SILENCE_MS = 2_000
 /**
- * A replaced coordinator is skipped for this long. If it was replaced only for being silent, it is
- * used again as soon as it responds.
- */
-export const SKIP_COORDINATOR_MS = 60_000
-/**
  * Other members may send us their values before our own `group` frame has arrived. We buffer those
  * frames up to a limit for each sender, and count each as this much larger than its data.
  */
@@ -78,10 +73,7 @@ export class GroupRequest {
 
     if (isOverdue && current !== undefined && current !== self) {
       this.#timedOut.push(current)
-      skippedCoordinators.set(current, {
-        untilMs: nowMs + SKIP_COORDINATOR_MS,
-        wasSilent: nowMs < this.#giveUpAtMs,
-      })
+      skippedCoordinators.skip(current, nowMs < this.#giveUpAtMs ? 'silent' : 'slow', nowMs)
     }
 
     // We are always a candidate ourselves, so there is a coordinator even if all others time out.

@@ -11,6 +11,7 @@
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { Coordinator } from './coordinator.ts'
 import { Series } from './series.ts'
+import { SkippedCoordinators } from './skipped-coordinators.ts'
 import type {
   AveragingConfig,
   AveragingEffect,
@@ -32,8 +33,13 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
   #effects: AveragingEffect[] = []
 
   constructor(config: AveragingConfig) {
-    const emit = (effect: AveragingEffect) => void this.#effects.push(effect)
-    this.#context = { ...config, nowMs: 0, peers: new Set(), skippedCoordinators: new Map(), emit }
+    this.#context = {
+      ...config,
+      nowMs: 0,
+      peers: new Set(),
+      skippedCoordinators: new SkippedCoordinators(),
+      emit: (effect) => this.#effects.push(effect),
+    }
     this.#coordinator = new Coordinator(this.#context)
   }
 
@@ -45,17 +51,9 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
   }
 
   receive(input: AveragingInput, nowMs: number): readonly AveragingEffect[] {
-    const { skippedCoordinators } = this.#context
-    this.#context.nowMs = nowMs
     this.#effects = []
-
-    // Peers that have timed out as coordinators are skipped in that role, but only for a while.
-    for (const [peer, { untilMs }] of skippedCoordinators) {
-      if (nowMs >= untilMs) {
-        skippedCoordinators.delete(peer)
-      }
-    }
-
+    this.#context.nowMs = nowMs
+    this.#context.skippedCoordinators.forgetExpired(nowMs)
     this.#handle(input)
 
     for (const series of this.#series.values()) {
@@ -97,10 +95,7 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
 
   #receiveFrame(from: string, frame: AveragingFrame): void {
     const { skippedCoordinators, emit } = this.#context
-    // A coordinator that we skipped only for its silence has just shown that it is alive.
-    if (skippedCoordinators.get(from)?.wasSilent) {
-      skippedCoordinators.delete(from)
-    }
+    skippedCoordinators.markAlive(from)
 
     // These two frames are for us as a coordinator, and all others for us as a member.
     if (frame.kind === 'ready') {

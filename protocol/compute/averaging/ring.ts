@@ -3,7 +3,7 @@
 // the mean.
 
 import type { Frame } from '../frames.ts'
-import { decodeValues, encodeValues } from './compression.ts'
+import { decodeValues, encodeValues, UNCOMPRESSED } from './compression.ts'
 import { stallsAtMs } from './plan.ts'
 import type { Context, Exchange, ExchangeSetup, Vector } from './types.ts'
 import { add, scale } from './vectors.ts'
@@ -40,7 +40,7 @@ export class Ring implements Exchange {
 
     // What we receive in this step is what we pass on in the next.
     const segment = this.#segment(step + 1)
-    const values = decodeValues(data, segment.length, false)
+    const values = decodeValues(data, segment.length, UNCOMPRESSED)
     if (values === undefined) {
       return false
     }
@@ -61,14 +61,14 @@ export class Ring implements Exchange {
     return true
   }
 
-  advance(): Vector | 'failed' | undefined {
+  advance(): Vector | 'running' | 'failed' {
     if (this.#isDone) {
       return this.#mean
     }
 
     const { self, peers, nowMs } = this.#context
     const isBroken = this.#members.some((peer) => peer !== self && !peers.has(peer))
-    return isBroken || nowMs >= this.wakeAtMs ? 'failed' : undefined
+    return isBroken || nowMs >= this.wakeAtMs ? 'failed' : 'running'
   }
 
   get #isDone(): boolean {
@@ -77,7 +77,7 @@ export class Ring implements Exchange {
 
   #send(): void {
     const next = this.#members[(this.#position + 1) % this.#members.length]!
-    const data = encodeValues(this.#segment(this.#step).slice(), false)
+    const data = encodeValues(this.#segment(this.#step).slice(), UNCOMPRESSED)
 
     this.#setup.send(next, { step: this.#step, counted: 1, data })
   }

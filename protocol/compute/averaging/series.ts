@@ -1,26 +1,27 @@
-// Runs this peer's side of a series of rounds. The rounds of a series share one tag, which is the
-// hash of a vector's name, length and compression. Each call of `average` waits for a group,
-// exchanges values with it, and adds the mean change to the *base*, which is the previous average
-// that the group shares.
+// Runs this peer's side of all calls of `average` for one vector, which is identified by its *tag*.
 //
 // A call first asks one peer, the coordinator, for a group (group-request.ts). It then runs a
-// *round* with that group. If the round fails, the call asks again. Without compression, the mean
-// is *exact*: the peers exchange their whole vectors, and need no base.
+// *round* with that group (round.ts), and asks for a new group if the round fails. Between calls,
+// the series keeps the *base*, which is the previous average, and serves it to peers that join.
 
+import { NO_BYTES } from '../../core/base/units.ts'
 import type { Frame } from '../frames.ts'
-import { ATTEMPTS_MAX, RING_PEERS_MAX } from '../limits.ts'
-import { BaseDownload } from './base-download.ts'
-import { Butterfly } from './butterfly.ts'
-import type { Call, Round } from './call-state.ts'
-import { encodeValues } from './compression.ts'
+import { ATTEMPTS_MAX } from '../limits.ts'
+import { encodeValues, UNCOMPRESSED } from './compression.ts'
 import { GroupRequest } from './group-request.ts'
 import { NO_BASE_HASH } from './plan.ts'
-import { Ring } from './ring.ts'
-import type { AveragingFrame, Compress, Context, Exchange, StepValues, Vector } from './types.ts'
-import { add, interleave } from './vectors.ts'
+import { type Base, Round } from './round.ts'
+import type { AveragingFrame, Compress, Context, Vector } from './types.ts'
+import { interleave } from './vectors.ts'
 
-/** Stands for the base of a round that starts from zero. */
-const ZERO_BASE = new Float32Array()
+interface Call {
+  /** The application's vector. If it is to be compressed, its values are interleaved. */
+  readonly vector: Vector
+  readonly beganAtMs: number
+  attempts: number
+  sentBytes: number
+  state: GroupRequest | Round
+}
 
 export class Series {
   readonly #context: Context
@@ -30,7 +31,7 @@ export class Series {
    * The current base and the previous one. We retain the previous base because a new peer may still
    * request it.
    */
-  #bases: { readonly vector: Vector; readonly hash: string }[] = []
+  #bases: readonly Base[] = []
   /**
    * The part of our last contribution that did not reach the average, because compression dropped
    * it or it arrived late. It is added to our next contribution.
@@ -48,24 +49,13 @@ export class Series {
   }
 
   get wakeAtMs(): number {
-    const state = this.#call?.state
-    if (state === undefined) {
-      return Infinity
-    }
-
-    if (state.kind === 'waiting') {
-      return state.wakeAtMs
-    }
-
-    const exchangeAtMs = state.mean ? Infinity : state.exchange!.wakeAtMs
-    return Math.min(exchangeAtMs, state.download.wakeAtMs)
+    return this.#call?.state.wakeAtMs ?? Infinity
   }
 
   // ---- inputs -----------------------------------------------------------------------------------
 
   begin(values: Vector): void {
-    // A vector that we compress is kept in a shuffled order until `receiveHash` restores it.
-    const vector = this.#compress === false ? values : interleave(values, 'spread')
+    const vector = this.#compress === UNCOMPRESSED ? values : interleave(values, 'spread')
     this.#call = {
       vector,
       beganAtMs: this.#context.nowMs,
@@ -98,7 +88,7 @@ export class Series {
       return frame.kind === 'wait'
     }
 
-    const { state, vector } = call
+    const { state } = call
     switch (frame.kind) {
       case 'wait':
         if (state.kind === 'waiting') {
@@ -113,46 +103,27 @@ export class Series {
         if (state.kind === 'waiting') {
           return state.bufferEarlyValues({ from, frame })
         }
-        return frame.id === state.group.id && state.exchange?.receive(from, frame) === true
+        return state.receiveValues(from, frame)
 
       case 'base':
-        return state.kind === 'round' && state.download.receive(from, frame.data, vector.length)
+        return state.kind === 'round' && state.receiveBase(from, frame.data)
     }
   }
 
-  /** Handles the hash of a downloaded base, or of our result, which becomes the next base. */
   receiveHash(vector: Vector, hash: string): void {
-    const round = this.#call?.state
-    if (round?.kind !== 'round') {
-      return
-    }
-
-    if (round.download.isChecking(vector)) {
-      // If the peer sent a wrong base, `advance` asks the next one.
-      round.download.endAttempt()
-      if (hash === round.group.base) {
-        round.base = vector
-      }
-    } else if (round.result === vector) {
-      this.#bases = [{ vector, hash }, ...this.#bases.slice(0, 1)]
-      this.#residual = round.exchange === undefined ? undefined : round.unsent
-      this.#resolve(round, interleave(vector, 'gather'))
+    if (this.#call?.state.kind === 'round') {
+      this.#call.state.receiveHash(vector, hash)
     }
   }
 
   /** Makes whatever progress the latest input or the passage of time allows. */
   advance(): void {
     const call = this.#call
-    if (call?.state.kind === 'round' && this.#advanceRound(call.state) === 'failed') {
-      if (call.attempts < ATTEMPTS_MAX) {
-        call.attempts++
-        call.state = this.#requestGroup(call.vector)
-      } else {
-        this.#call = undefined
-        this.#context.emit({ kind: 'reject', tag: this.#tag })
-      }
+    if (call?.state.kind === 'round') {
+      this.#advanceRound(call, call.state)
     }
 
+    // This includes the new request after a round that has just failed.
     if (call?.state.kind === 'waiting') {
       call.state.advance()
     }
@@ -163,7 +134,7 @@ export class Series {
       tag: this.#tag,
       round: this.#lastRoundNumber,
       length,
-      isExact: this.#compress === false,
+      isExact: this.#compress === UNCOMPRESSED,
       base: this.#bases[0]?.hash ?? NO_BASE_HASH,
     })
   }
@@ -174,109 +145,63 @@ export class Series {
   #joinGroup(call: Call, request: GroupRequest, from: string, group: Frame<'group'>): boolean {
     const { self } = this.#context
     const names = new Set(group.members.map(({ peer }) => peer))
-    const [ownBase] = this.#bases
 
     if (!request.isAnsweredBy(from, group)) {
       return false
     }
 
     const hasDuplicates = names.size < group.members.length
-    const discardsOurBase = ownBase !== undefined && group.base === NO_BASE_HASH
+    const discardsOurBase = this.#bases.length > 0 && group.base === NO_BASE_HASH
     if (!names.has(self) || hasDuplicates || discardsOurBase) {
       return false
     }
 
     request.cancelUnlessCoordinator(from)
 
-    // We contribute the change in our vector since the base. A peer that joins late has no base to
-    // compare with, so it contributes nothing in this round.
-    const { vector } = call
-    const contributes = ownBase !== undefined || group.base === NO_BASE_HASH
-    const contribution = contributes ? vector.slice() : new Float32Array(vector.length)
-
-    if (ownBase !== undefined) {
-      add(contribution, ownBase.vector, -1)
-    }
-
-    if (this.#residual !== undefined) {
-      add(contribution, this.#residual)
-    }
-
-    // A peer that is alone has nothing to exchange, and its own vector is the mean.
-    const exchange =
-      names.size > 1 ? this.#createExchange(group, contribution, contributes) : undefined
-    for (const early of request.earlyValues) {
-      if (early.frame.id === group.id) {
-        exchange?.receive(early.from, early.frame)
-      }
-    }
-
-    // If we are alone, the group has no base yet, or the mean is exact, then the mean is the result
-    // itself. Otherwise it is a change to the group's base, which we download unless we hold it.
-    const isFromZero =
-      exchange === undefined || group.base === NO_BASE_HASH || this.#compress === false
-    const base = isFromZero
-      ? ZERO_BASE
-      : this.#bases.find(({ hash }) => hash === group.base)?.vector
-    call.state = {
-      kind: 'round',
+    const round = new Round(this.#context, {
       group,
-      exchange,
-      unsent: contribution, // The exchange leaves in it only what was not delivered.
-      download: new BaseDownload(this.#context, group),
-      base,
-      mean: exchange ? undefined : vector,
+      compress: this.#compress,
+      vector: call.vector,
+      bases: this.#bases,
+      residual: this.#residual,
+      send: (to, frame) => this.#send(to, frame),
+    })
+    for (const early of request.earlyValues) {
+      round.receiveValues(early.from, early.frame)
     }
 
+    call.state = round
     this.#servedPeers.clear()
     return true
   }
 
-  #createExchange(group: Frame<'group'>, values: Vector, contributes: boolean): Exchange {
-    // The compression `top` sends only the largest values. That suits changes, but the first round
-    // exchanges whole vectors, and would lose nearly all of their values.
-    const compress =
-      this.#compress === 'top' && group.base === NO_BASE_HASH ? 'int8' : this.#compress
-    const send = (to: string, stepValues: StepValues) =>
-      this.#send(to, { kind: 'values', tag: this.#tag, id: group.id, ...stepValues })
-    const setup = { group, compress, values, contributes, send }
+  #advanceRound(call: Call, round: Round): void {
+    const status = round.advance()
+    switch (status.kind) {
+      case 'failed':
+        return this.#retry(call)
 
-    const isRing = group.isRing && compress === false && group.members.length <= RING_PEERS_MAX
-    return isRing ? new Ring(this.#context, setup) : new Butterfly(this.#context, setup)
+      case 'exactMean':
+        return this.#resolve(call, round, status.mean)
+
+      case 'newBase':
+        this.#bases = [status.base, ...this.#bases.slice(0, 1)]
+        this.#residual = status.residual
+        return this.#resolve(call, round, interleave(status.base.vector, 'gather'))
+    }
   }
 
-  /**
-   * Moves the round on. It needs both the mean and the base, which arrive in either order. Their
-   * sum is then hashed, and `receiveHash` ends the call.
-   */
-  #advanceRound(round: Round): 'failed' | 'ok' {
-    const mean = round.mean ?? round.exchange!.advance()
-    if (mean === 'failed') {
-      return 'failed'
-    }
-
-    round.mean = mean
-
-    if (round.base === undefined) {
-      return round.download.advance()
-    }
-
-    if (mean === undefined || round.result !== undefined) {
-      return 'ok'
-    }
-
-    if (this.#compress === false) {
-      this.#resolve(round, mean)
+  #retry(call: Call): void {
+    if (call.attempts < ATTEMPTS_MAX) {
+      call.attempts++
+      call.state = this.#requestGroup(call.vector)
     } else {
-      round.result = round.base === ZERO_BASE ? mean : add(mean, round.base)
-      this.#context.emit({ kind: 'hash', tag: this.#tag, vector: round.result })
+      this.#call = undefined
+      this.#context.emit({ kind: 'reject', tag: this.#tag })
     }
-
-    return 'ok'
   }
 
-  #resolve({ group, exchange }: Round, vector: Vector): void {
-    const { sentBytes, beganAtMs } = this.#call!
+  #resolve({ sentBytes, beganAtMs }: Call, { group, schedule }: Round, vector: Vector): void {
     this.#call = undefined
     this.#lastRoundNumber = group.round
 
@@ -285,8 +210,8 @@ export class Series {
       peers: group.members.length,
       bytes: sentBytes,
       ms: this.#context.nowMs - beganAtMs,
-      schedule: exchange instanceof Ring ? 'ring' : 'butterfly',
-    } as const
+      schedule,
+    }
 
     this.#context.emit({ kind: 'resolve', tag: this.#tag, vector, report })
   }
@@ -300,7 +225,7 @@ export class Series {
     this.#send(peer, {
       kind: 'base',
       tag: this.#tag,
-      data: encodeValues(base?.vector ?? ZERO_BASE, false),
+      data: base === undefined ? NO_BYTES : encodeValues(base.vector, UNCOMPRESSED),
     })
   }
 

@@ -5,6 +5,7 @@
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Frame } from '../frames.ts'
+import type { SkippedCoordinators } from './skipped-coordinators.ts'
 
 /** 8 bits per value, only the largest values, or no compression. See compression.ts. */
 export type Compress = 'int8' | 'top' | false
@@ -81,19 +82,12 @@ export type AveragingEffect =
   | { readonly kind: 'reject'; readonly tag: string }
   | { readonly kind: 'drop'; readonly reason: 'stale' | 'rate-limited' }
 
-export interface SkippedCoordinator {
-  readonly untilMs: number
-  /** True if it sent nothing at all, rather than taking too long to form a group. */
-  readonly wasSilent: boolean
-}
-
 /** The state that the averaging machine shares with its components. */
 export interface Context extends AveragingConfig {
   readonly nowMs: number
   /** The other peers, excluding this one. */
   readonly peers: ReadonlySet<string>
-  /** group-request.ts adds a coordinator that times out, and machine.ts removes it again. */
-  readonly skippedCoordinators: Map<string, SkippedCoordinator>
+  readonly skippedCoordinators: SkippedCoordinators
   emit(effect: AveragingEffect): void
 }
 
@@ -119,6 +113,6 @@ export interface Exchange {
    * Makes as much progress as possible. Returns the mean when finished, or 'failed' if values for
    * an exact mean are missing.
    */
-  advance(): Vector | 'failed' | undefined
+  advance(): Vector | 'running' | 'failed'
   readonly wakeAtMs: number
 }

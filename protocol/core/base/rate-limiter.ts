@@ -35,4 +35,10 @@ export class KeyedRateLimiter {
 
     return result
   }
+
+  /** Takes `cost` tokens even if there are too few, for work that has already been done. */
+  charge(key: string, rate: Rate, cost: number, nowMs: number): void {
+    const paidUntilMs = Math.max(this.#paidUntilMs.get(key) ?? FULL, nowMs)
+    this.#paidUntilMs.set(key, paidUntilMs + (cost / rate.perSecond) * 1_000)
+  }
 }

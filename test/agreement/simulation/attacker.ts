@@ -103,7 +103,7 @@ export class Attacker implements Adversary {
     }
 
     for (const peer of this.#world.honest) {
-      this.#world.dispatch(peer, { kind: 'edge', isConnected: peer.side === 0 })
+      this.#world.dispatch(peer, { kind: 'edgeChanged', isConnected: peer.side === 0 })
     }
   }
 

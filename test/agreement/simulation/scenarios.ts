@@ -92,7 +92,7 @@ export function attacked(setup: Setup): Counts & { p50: number; p99: number } {
 function watch(world: World, counts: Counts): void {
   let isAccused = false
   world.observe = (_, effect) => {
-    if (effect.kind !== 'accuse' || isAccused) {
+    if (effect.kind !== 'conflictingOffers' || isAccused) {
       return
     }
 

@@ -174,7 +174,7 @@ export class World {
     const saved = peer.machine?.decisions ?? []
     peer.machine = new MemberMachine(
       peer.id,
-      new Ledger(this.founding, new Map(), 1, this.#firstEpoch),
+      new Ledger(this.founding, { epoch: this.#firstEpoch }),
       () => this.random.unit(),
     )
 
@@ -182,8 +182,8 @@ export class World {
       this.dispatch(peer, { kind: 'message', from: EDGE, message })
     }
 
-    this.dispatch(peer, { kind: 'restore', record: peer.record, device: peer.device })
-    this.dispatch(peer, { kind: 'edge', isConnected: peer.side === 0 })
+    this.dispatch(peer, { kind: 'startVoting', record: peer.record, device: peer.device })
+    this.dispatch(peer, { kind: 'edgeChanged', isConnected: peer.side === 0 })
   }
 
   moveTo(peer: Peer, side: number): void {
@@ -191,7 +191,7 @@ export class World {
     peer.side = side
 
     if (changes) {
-      this.dispatch(peer, { kind: 'edge', isConnected: side === 0 })
+      this.dispatch(peer, { kind: 'edgeChanged', isConnected: side === 0 })
     }
   }
 
@@ -253,7 +253,7 @@ export class World {
       return this.#sendAll(peer, machine, effect.to, effect.message)
     }
 
-    if (effect.kind === 'save') {
+    if (effect.kind === 'saveRecord') {
       peer.record = effect.record
     } else if (effect.kind === 'decided') {
       this.decisions[effect.certificate.number - 1] ??= effect.certificate
