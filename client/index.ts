@@ -5,7 +5,12 @@ import { loadCode } from './core/base/lazy-code.ts'
 
 export { SERVER_USER_ID } from '../protocol/core/access/server-user.ts'
 export type { Channels, Claims, Fields, Presence } from '../protocol/core/base/declarations.ts'
-export { type ErrorCode, type ErrorReason, WaypostError } from '../protocol/core/base/errors.ts'
+export {
+  type ErrorCode,
+  type ErrorReason,
+  hasErrorCode,
+  WaypostError,
+} from '../protocol/core/base/errors.ts'
 export { VERSION as version } from '../protocol/core/base/version.ts'
 export { connect } from './connect.ts'
 export type {

@@ -50,9 +50,11 @@ export {
   type Pending,
   useAttachment,
   useChannel,
+  useConversation,
   useHost,
   useListener,
   usePeers,
+  usePeople,
   usePresence,
   useRoom,
   useSelf,
@@ -286,22 +288,22 @@ const HISTORIES: HandleKind<
   string,
   MailHistoryOptions<unknown>,
   MailHistory,
-  Pick<MailHistory, 'messages'>
+  Pick<MailHistory, 'messages' | 'unread'>
 > = {
   async open(waypost, name, options) {
     const { openMailHistory } = await loadDocuments()
     return openMailHistory<unknown>(waypost, name, options)
   },
   watch: (history, onChange) => [history.on('change', onChange)],
-  read: ({ state, error, messages }) => ({ state, error, messages }),
+  read: ({ state, error, messages, unread }) => ({ state, error, messages, unread }),
 }
 
 /**
  * Opens a mail channel with its history while the component is mounted, and re-renders when a
- * message is added or changes its state. See `openMailHistory`.
+ * message is added or changes its state. See `openMailHistory`, and `useConversation`.
  *
  * @example
- * const [history, { messages = [] }] = useMailHistory<string>(waypost, 'dm')
+ * const [history, { unread }] = useMailHistory<string>(waypost, 'dm')
  * const greet = () => history?.send('Hi', { to: { userId: 'bob' } })
  */
 export function useMailHistory<Content = unknown, Name extends ChannelName = never>(
@@ -310,7 +312,7 @@ export function useMailHistory<Content = unknown, Name extends ChannelName = nev
   options?: MailHistoryOptions<DeclaredMessage<Name, Content>>,
 ): [
   MailHistory<DeclaredMessage<Name, Content>> | undefined,
-  HandleStatus & Partial<Pick<MailHistory<DeclaredMessage<Name, Content>>, 'messages'>>,
+  HandleStatus & Partial<Pick<MailHistory<DeclaredMessage<Name, Content>>, 'messages' | 'unread'>>,
 ] {
   return useHandle(HISTORIES, waypost, name, options) as ReturnType<
     typeof useMailHistory<Content, Name>

@@ -1,5 +1,4 @@
-// Downloads, verifies and decrypts the chunks of one attachment in order, for `download()` and
-// `stream()`.
+// Downloads, verifies and decrypts the chunks of one attachment in order.
 //
 // The chunks form a hash chain. The attachment's *reference* (the object that its upload returned)
 // has the hash of the first chunk, and each chunk contains the hash of the next.
@@ -13,6 +12,7 @@ import type { FeatureHost } from '../core/index.ts'
 import type { AttachmentTransferOptions } from './api.ts'
 import { cacheChunk, readCachedChunk } from './chunk-cache.ts'
 import { request } from './requests.ts'
+import { readQueuedChunk } from './upload-queue.ts'
 
 export interface ChunkReaderOptions {
   readonly onProgress: AttachmentTransferOptions['onProgress']
@@ -51,13 +51,14 @@ export class ChunkReader {
     return this.#nextIndex === chunkCount(this.#reference.size)
   }
 
-  async readNext(signal: AbortSignal): Promise<Uint8Array> {
+  /** Resolves to the next chunk, both decrypted (`bytes`) and as it is stored (`sealed`). */
+  async readNext(signal: AbortSignal): Promise<{ bytes: Uint8Array; sealed: Uint8Array }> {
     const { usesCache, onProgress } = this.#options
     const { size } = this.#reference
     const index = this.#nextIndex
     const chunk = { index, length: sealedLength(size, index) }
 
-    // A cache that fails must not fail the download.
+    // Storage that fails must not fail the download.
     const { storage } = this.#host
     const reportFailure = this.#host.report.failure('caching an attachment')
     const cached = usesCache
@@ -66,6 +67,7 @@ export class ChunkReader {
 
     const sealed =
       cached ??
+      (await readQueuedChunk(storage, this.#reference.id, index).catch(reportFailure)) ??
       (await request(this.#host, { method: 'GET', address: this.#reference, chunk, signal }))
     const opened = await this.#cipher.open(index, { sealed, hash: this.#nextHash })
     if (opened === undefined) {
@@ -83,6 +85,6 @@ export class ChunkReader {
     this.#nextHash = opened.nextHash
     onProgress?.(this.isDone ? 1 : (this.#nextIndex * CHUNK_BYTES) / size)
 
-    return opened.bytes
+    return { bytes: opened.bytes, sealed }
   }
 }

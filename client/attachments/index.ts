@@ -6,28 +6,23 @@
 // and its *address* (its id, and the document and room that it belongs to, if any). Anyone who
 // downloads the file needs that reference.
 
-import { ChunkCipher, END_OF_CHAIN } from '../../protocol/attachments/crypto/chunks.ts'
-import { chunkCount } from '../../protocol/attachments/layout.ts'
 import {
   ATTACHMENT_BYTES_MAX,
   ATTACHMENT_ID_BYTES,
   ATTACHMENT_TTL_MAX_MS,
   CHUNK_BYTES,
   DOWNLOAD_BYTES_DEFAULT,
-  LABEL_LENGTH_MAX,
 } from '../../protocol/attachments/limits.ts'
 import { type ParsedReference, parseReference } from '../../protocol/attachments/reference.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import {
   checkDuration,
   checkOptions,
   type FeatureHost,
   getFeatureHost,
   type Waypost,
-  within,
 } from '../core/index.ts'
 import type {
   Attachment,
@@ -36,9 +31,11 @@ import type {
   AttachmentTransferOptions,
   AttachmentUploadOptions,
 } from './api.ts'
+import { withinLimits } from './call-limits.ts'
 import { CACHED_FILE_BYTES_MAX } from './chunk-cache.ts'
 import { ChunkReader } from './chunk-reader.ts'
-import { type AttachmentRequest, getAttachmentEdge, getLastSuccess, request } from './requests.ts'
+import { type AttachmentRequest, chunkUpload, request } from './requests.ts'
+import { type Address, newAttachmentId, sealFile } from './sealing.ts'
 
 export type {
   Attachment,
@@ -48,6 +45,7 @@ export type {
   AttachmentTransferOptions,
   AttachmentUploadOptions,
 } from './api.ts'
+export { type QueueEntry, UploadQueue } from './upload-queue.ts'
 
 /** The document that an attachment belongs to, as the feature `documents` provides it. */
 export interface OwningDocument {
@@ -72,48 +70,17 @@ export async function upload(
   checkFile(callName, file)
 
   const host = getFeatureHost(waypost, 'attachments')
+  const address = toAddress(newAttachmentId(host.suite), document)
   const { size } = file
-  const key = host.suite.random(SIZES.aeadKey)
-  const address = newAddress(host, document)
 
-  const query: Record<string, string> = { size: `${size}` }
-  if (options.ttlMs !== undefined) {
-    query.ttlMs = `${Math.ceil(options.ttlMs)}`
-  }
+  return withinLimits(host, callName, options, (signal) => {
+    const target = { address, size, ttlMs: options.ttlMs, signal }
 
-  const firstHash = await withinLimits(host, callName, options, async (signal) => {
-    const cipher = await ChunkCipher.create(host.suite, key, size)
-    let nextHash = END_OF_CHAIN
-
-    // Each chunk contains the hash of the next one, so the upload starts at the end of the file.
-    for (let index = chunkCount(size) - 1; index >= 0; index--) {
-      const start = index * CHUNK_BYTES
-      const bytes = new Uint8Array(await file.slice(start, start + CHUNK_BYTES).arrayBuffer())
-      const { sealed, hash } = await cipher.seal(index, { bytes, nextHash })
-
-      // An upload that has begun waits out an outage, so that its progress is not lost.
-      const failsOffline = index === chunkCount(size) - 1
-      const chunk = { index, length: sealed.length }
-      await sendChange(
-        host,
-        { method: 'PUT', address, chunk, query, body: sealed, failsOffline, signal },
-        document,
-      )
-      nextHash = hash
-      options.onProgress?.(index === 0 ? 1 : (size - start) / size)
-    }
-
-    return nextHash
+    return sealFile(host.suite, file, address, async (index, sealed) => {
+      await sendChange(host, chunkUpload(target, index, sealed), document)
+      options.onProgress?.(uploadedFraction(size, index))
+    })
   })
-
-  return {
-    name: ((file as Partial<File>).name ?? '').slice(0, LABEL_LENGTH_MAX),
-    type: file.type.slice(0, LABEL_LENGTH_MAX),
-    size,
-    ...address,
-    key: toBase64url(key),
-    hash: toBase64url(firstHash),
-  }
 }
 
 export async function download(
@@ -145,7 +112,7 @@ export async function download(
 
     const parts: Blob[] = []
     while (!reader.isDone) {
-      const bytes = await reader.readNext(signal)
+      const { bytes } = await reader.readNext(signal)
 
       // A browser can move a Blob to its disk, which it cannot do with an array.
       parts.push(new Blob([bytes as Uint8Array<ArrayBuffer>]))
@@ -173,7 +140,7 @@ export async function stream(
 
   return new ReadableStream({
     async pull(controller) {
-      const bytes = await withinLimits(host, 'stream', limits, (chunkSignal) =>
+      const { bytes } = await withinLimits(host, 'stream', limits, (chunkSignal) =>
         reader.readNext(chunkSignal),
       )
       controller.enqueue(bytes)
@@ -202,8 +169,8 @@ export async function remove(
   )
 }
 
-/** Undoes `remove` for an attachment of a document. */
-export async function restore(
+/** Restores an attachment that was detached from this document, or copies one from elsewhere. */
+export async function attachReference(
   waypost: Waypost,
   attachment: Attachment,
   options: AttachmentTransferOptions = {},
@@ -211,22 +178,76 @@ export async function restore(
 ): Promise<Attachment> {
   checkOptions('attach', options, TRANSFER_OPTIONS)
 
-  if (parseReference(attachment) === undefined) {
+  const reference = parseReference(attachment)
+  if (reference === undefined) {
     throw new TypeError('attach: expected a File, a Blob, or the reference of an attachment')
   }
 
-  const address = checkedAddress('attach', attachment, document)
   const host = getFeatureHost(waypost, 'attachments')
-  await withinLimits(host, 'attach', options, (signal) =>
-    sendChange(host, { method: 'PUT', address, signal }, document),
-  )
+  return withinLimits(host, 'attach', options, async (signal) => {
+    if (belongsTo(reference, document)) {
+      await sendChange(host, { method: 'PUT', address: reference, signal }, document)
+      return attachment
+    }
 
-  return attachment
+    const { name, type, size, key, hash } = attachment
+    const address = await copy(host, reference, document, { ...options, signal })
+    return { name, type, size, ...address, key, hash }
+  })
+}
+
+/**
+ * Stores the same encrypted chunks under an address in the document, and resolves to that address.
+ * Chunks are verified from first to last but uploaded from last to first, so all are held in memory.
+ */
+async function copy(
+  host: FeatureHost,
+  source: ParsedReference,
+  document: OwningDocument,
+  { signal, onProgress }: AttachmentTransferOptions & { readonly signal: AbortSignal },
+): Promise<Address> {
+  const { size } = source
+  if (size > DOWNLOAD_BYTES_DEFAULT) {
+    throw new WaypostError('too-large', `the attachment exceeds ${DOWNLOAD_BYTES_DEFAULT} bytes`, {
+      hint: 'Download it, and attach the file.',
+    })
+  }
+
+  const reader = await ChunkReader.open(host, source, { onProgress: undefined, usesCache: false })
+  const chunks: Uint8Array[] = []
+  while (!reader.isDone) {
+    const { sealed } = await reader.readNext(signal)
+    chunks.push(sealed)
+  }
+
+  const address = toAddress(await deriveCopyId(host, source), document)
+  for (const [index, sealed] of [...chunks.entries()].reverse()) {
+    await sendChange(host, chunkUpload({ address, size, signal }, index, sealed), document)
+    onProgress?.(uploadedFraction(size, index))
+  }
+
+  return address
+}
+
+/**
+ * A copy's id depends only on the file and the user, so repeating the copy, even on another device,
+ * takes no more storage. The file's key makes the id impossible to guess.
+ */
+async function deriveCopyId(host: FeatureHost, { key, hash }: ParsedReference): Promise<string> {
+  const uploader = host.waypost.userId ?? host.self.id
+  const input = `waypost attachment copy ${toBase64url(key)} ${toBase64url(hash)} ${uploader}`
+  const digest = await host.suite.hash.sha256(utf8(input))
+
+  return toBase64url(digest.subarray(0, ATTACHMENT_ID_BYTES))
+}
+
+/** Returns the progress of an upload that has sent the chunks from the last one down to `index`. */
+function uploadedFraction(size: number, index: number): number {
+  return index === 0 ? 1 : (size - index * CHUNK_BYTES) / size
 }
 
 /** A reference is plain JSON, so the fields that do not apply are left out. */
-function newAddress(host: FeatureHost, document: OwningDocument | undefined) {
-  const id = toBase64url(host.suite.random(ATTACHMENT_ID_BYTES))
+function toAddress(id: string, document: OwningDocument | undefined): Address {
   if (document === undefined) {
     return { id }
   }
@@ -235,10 +256,14 @@ function newAddress(host: FeatureHost, document: OwningDocument | undefined) {
   return room === undefined ? { id, document: document.id } : { id, document: document.id, room }
 }
 
+function belongsTo(reference: ParsedReference, document: OwningDocument | undefined): boolean {
+  return reference.document === document?.id && reference.room === document?.room
+}
+
 /** Returns the attachment's address, and throws unless it belongs where the caller expects. */
 function checkedAddress(callName: string, attachment: Attachment, document?: OwningDocument) {
   const address = checkedReference(attachment)
-  if (address.document !== document?.id || address.room !== document?.room) {
+  if (!belongsTo(address, document)) {
     const owner = document ? 'does not belong to this document' : 'belongs to a document'
     throw new WaypostError('not-allowed', `${callName}: the attachment ${owner}`, {
       hint: 'Use the methods of its own document, or `attachments.delete()` if it has none.',
@@ -262,35 +287,6 @@ async function sendChange(
   } else {
     await document.asWriter(details.signal, (accessKey) => request(host, { ...details, accessKey }))
   }
-}
-
-/**
- * Runs `work` until the caller's timeout or signal ends it. Without a `timeoutMs`, it fails only
- * once no request of this client has succeeded for a while.
- */
-function withinLimits<Result>(
-  host: FeatureHost,
-  callName: string,
-  { timeoutMs, signal }: AttachmentCallOptions,
-  work: (signal: AbortSignal) => Promise<Result>,
-): Promise<Result> {
-  const timeoutError = () => {
-    const cause = getAttachmentEdge(host).problem
-    const reason = cause === undefined ? '' : `: ${cause.message}`
-    const problem =
-      timeoutMs === undefined
-        ? `made no progress for ${DEFAULT_TIMEOUT_MS} ms`
-        : `did not finish in ${timeoutMs} ms`
-
-    return new WaypostError('timeout', `${callName} ${problem}${reason}`, { cause })
-  }
-
-  const progressAtMs = () => getLastSuccess(host).atMs
-  return within(
-    callName,
-    { timeoutMs, signal, closed: host.signal, progressAtMs, timeoutError },
-    work,
-  )
 }
 
 function checkFile(callName: string, file: Blob): void {

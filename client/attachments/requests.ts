@@ -1,7 +1,7 @@
 // Sends the HTTP requests for attachments to the edge, and retries them during an outage. Each
 // request carries one chunk, so an interrupted transfer resumes at the chunk that failed.
 
-import { CHUNK_OVERHEAD_BYTES } from '../../protocol/attachments/layout.ts'
+import { CHUNK_OVERHEAD_BYTES, chunkCount } from '../../protocol/attachments/layout.ts'
 import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
 import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
 import { ACCESS_KEY_HEADER } from '../../protocol/attachments/service.ts'
@@ -65,6 +65,30 @@ export interface AttachmentRequest {
   readonly signal: AbortSignal
 }
 
+/** The attachment that an upload creates. */
+interface UploadTarget extends Pick<AttachmentRequest, 'address' | 'signal'> {
+  readonly size: number
+  readonly ttlMs?: number | undefined
+}
+
+/** Returns the request that uploads one chunk. The edge expects the last chunk of a file first. */
+export function chunkUpload(
+  { address, size, ttlMs, signal }: UploadTarget,
+  index: number,
+  sealed: Uint8Array,
+): AttachmentRequest {
+  const query: Record<string, string> = { size: `${size}` }
+  if (ttlMs !== undefined) {
+    query.ttlMs = `${Math.ceil(ttlMs)}`
+  }
+
+  // An upload that has begun waits out an outage, so that its progress is not lost.
+  const failsOffline = index === chunkCount(size) - 1
+  const chunk = { index, length: sealed.length }
+
+  return { method: 'PUT', address, chunk, query, body: sealed, failsOffline, signal }
+}
+
 interface Answer {
   readonly status: number
   /** It is empty if the edge has sent more than any chunk can have. */
@@ -88,7 +112,7 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
     // We ask the browser only after an attempt, because a local edge needs no network.
     if (answer === undefined && details.failsOffline && globalThis.navigator?.onLine === false) {
       throw new WaypostError('edge-unreachable', 'this device is offline', {
-        hint: 'Uploads are not queued. Keep the file, and try again when the device is online.',
+        hint: 'Try again when the device is online. Only `history.send()` queues its files.',
       })
     }
 

@@ -110,7 +110,8 @@ export interface SharedDocument<Presence extends object = DeclaredPresence>
    * Encrypts a file and stores it at the edge, for as long as this document exists. Resolves to a
    * small reference, which you put into `doc` or into a message. Others get the file with
    * `attachments.download()`, and only when they ask for it. Pass a reference instead of a file to
-   * undo `detach()`.
+   * undo `detach()`, or to copy an attachment of up to 64 MiB from elsewhere. A user who copies the
+   * same file again gets the same attachment.
    *
    * @throws {WaypostError} `read-only` or `not-allowed` unless this client may edit the document,
    * `quota` if the budget of attachments cannot cover the file, `too-large` above 256 MiB, or

@@ -6,7 +6,7 @@ import type { OwningDocument } from '../attachments/index.ts'
 import { problemError } from './problems.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
-export { remove, restore, upload } from '../attachments/index.ts'
+export { attachReference, remove, upload } from '../attachments/index.ts'
 
 export function toOwningDocument(document: SyncedDocument): OwningDocument {
   return {

@@ -42,7 +42,7 @@ import { checkSettings, type DocumentTarget, parseTarget } from './arguments.ts'
 import { syncInBackground } from './background-sync.ts'
 import { derivePasswordSeed, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
 import { parseUrl } from './document-url.ts'
-import type { MailHistory, MailHistoryOptions } from './mail-history.ts'
+import type { MailHistory, MailHistoryOptions } from './history/api.ts'
 import { OpenDocuments } from './open-documents.ts'
 import { type FoundDocument, openFound } from './opening.ts'
 import { saveShortcut } from './shortcuts.ts'
@@ -260,8 +260,8 @@ export async function openMailHistory<Content = unknown>(
   }
 
   const { schema, ...limits } = options
-  const channel = waypost.channel<Content>(name, schema && { schema })
-  const { DocumentHistory } = await loadCode(() => import('./mail-history.ts'))
+  const channel = waypost.channel<unknown>(name, schema && { schema })
+  const { DocumentHistory } = await loadCode(() => import('./history/document-history.ts'))
   const settings = { ...limits, listed: false }
   const document = await openDocument(waypost, `waypost/mail-history/${name}`, settings)
 
@@ -269,7 +269,7 @@ export async function openMailHistory<Content = unknown>(
     .commit(new Map([[FOLDERS.history + document.id, MARK]]))
     .catch(host.report.failure('marking a mail history'))
 
-  return new DocumentHistory(host, document, name, channel)
+  return new DocumentHistory<Content>(host, document, name, channel)
 }
 
 export const moveDocuments: DocumentMover = async (waypost, next) =>

@@ -122,12 +122,12 @@ function createAttachmentCalls(whenOpen: WhenOpen): Pick<DocumentApi, 'attach' |
   return {
     attach: (file, options) =>
       whenOpen('attach', options, async ({ document, documents }) => {
-        const { upload, restore, toOwningDocument } = await loadAttachments()
+        const { upload, attachReference, toOwningDocument } = await loadAttachments()
         const { waypost } = documents.host
 
         return file instanceof Blob
           ? upload(waypost, file, options, toOwningDocument(document))
-          : restore(waypost, file, options, toOwningDocument(document))
+          : attachReference(waypost, file, options, toOwningDocument(document))
       }),
     detach: (attachment, options) =>
       whenOpen('detach', options, async ({ document, documents }) => {

@@ -24,8 +24,8 @@ import type {
   SharedDocument,
 } from './api.ts'
 import { openWhileConnecting } from './early-handle.ts'
+import type { MailHistory, MailHistoryOptions } from './history/api.ts'
 import { loadCalls, preloadCalls, waitWithin } from './load.ts'
-import type { MailHistory, MailHistoryOptions } from './mail-history.ts'
 
 export type {
   DocumentEvents,
@@ -49,7 +49,8 @@ export type {
   MailHistory,
   MailHistoryEvents,
   MailHistoryOptions,
-} from './mail-history.ts'
+  OutgoingContent,
+} from './history/api.ts'
 
 if (typeof location !== 'undefined') {
   preloadCalls()

@@ -1,7 +1,7 @@
 // React hooks for the core: the client, rooms, presence and channels. client/react.ts adds the
 // hooks of the optional features.
 
-import { useCallback, useEffect, useRef } from 'react'
+import { useCallback, useEffect, useMemo, useRef } from 'react'
 import type {
   ChannelName,
   DeclaredMessage,
@@ -31,6 +31,7 @@ import { useLatest, useResolved, useSelected } from './values.ts'
 
 export type { HandleStatus, HookError, ListStatus, Pending } from './types.ts'
 export { type AttachmentStatus, useAttachment } from './use-attachment.ts'
+export { useConversation } from './use-conversation.ts'
 export { type HandleKind, useHandle } from './use-handle.ts'
 export { type FollowList, useList } from './use-list.ts'
 export { useLastClient, useLoginOfOtherTabs, useReconnection } from './use-login.ts'
@@ -194,6 +195,33 @@ export function usePeers<Presence extends object, Selected = Peer<Presence>>(
     peers.map((peer) => (select ? select(peer) : (peer as Selected)))
 
   return useSelected(scope, watch, read) ?? NO_PEERS
+}
+
+/**
+ * Returns the other people in a room or a document, by user id, or by peer id for a guest. Whereas
+ * `usePeers` lists every tab, this has one tab of each person, and prefers one that is connected.
+ *
+ * @example
+ * const people = usePeople(room)
+ * const label = people.get('bob')?.presence.name ?? 'Bob is offline'
+ */
+export function usePeople<Presence extends object>(
+  scope: PresenceScope<Presence> | undefined,
+): ReadonlyMap<string, Peer<Presence>> {
+  const peers = usePeers(scope)
+  const ownId = scope?.self?.userId ?? scope?.self?.id
+
+  return useMemo(() => {
+    const people = new Map<string, Peer<Presence>>()
+    for (const peer of peers) {
+      const id = peer.userId ?? peer.id
+      if (id !== ownId && people.get(id)?.state !== 'connected') {
+        people.set(id, peer)
+      }
+    }
+
+    return people
+  }, [peers, ownId])
 }
 
 /**

@@ -25,6 +25,7 @@ export interface AttachmentStatus {
 interface Download {
   readonly waypost: Waypost
   readonly key: string
+  readonly address: string
   readonly url?: string
   readonly progress?: number
   readonly error?: HookError
@@ -56,7 +57,9 @@ export function useAttachment(
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
 
   // A new key starts a new download. It changes with the attachment's content, and with `retry`.
-  const key = attachment ? `${attempt} ${maxBytes} ${toDependencyKey(attachment)}` : undefined
+  const content = toDependencyKey(attachment, ['key', 'hash', 'size', 'type'])
+  const address = toDependencyKey(attachment, ['id', 'document', 'room'])
+  const key = attachment ? `${attempt} ${maxBytes} ${content}` : undefined
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for the attachment, which may be a new object in each render
   useEffect(() => {
@@ -68,7 +71,7 @@ export function useAttachment(
     const { signal } = unmounted
     const show = (fields: Partial<Download>) => {
       if (!signal.aborted) {
-        setDownload({ waypost, key, ...fields })
+        setDownload({ waypost, key, address, ...fields })
       }
     }
 
@@ -111,15 +114,27 @@ export function useAttachment(
     }
   }, [isWaitingForEdge, hasTimedOut, retry])
 
+  // A mail history replaces a reference when it has copied the file to a new address. The content
+  // is the same, so we download it again only if the old address has failed.
+  const hasFailedElsewhere = current?.error !== undefined && current.address !== address
+  useEffect(() => {
+    if (hasFailedElsewhere) {
+      retry()
+    }
+  }, [hasFailedElsewhere, retry])
+
   return [url, { progress, isWaitingForEdge, error: isWaitingForEdge ? undefined : error, retry }]
 }
 
 /**
- * Returns a string that changes when the attachment does. The attachment may come from a malicious
- * peer, so we skip values such as a bigint, on which `JSON.stringify` would throw during the
- * render.
+ * Returns a string that changes when one of these fields does. The attachment may come from a
+ * malicious peer, so we skip values such as a bigint, on which `JSON.stringify` would throw during
+ * the render.
  */
-function toDependencyKey({ id, key, hash, size, type, document, room }: Attachment): string {
-  const isPrintable = (field: unknown) => typeof field === 'string' || typeof field === 'number'
-  return JSON.stringify([id, key, hash, size, type, document, room].filter(isPrintable))
+function toDependencyKey(
+  attachment: Attachment | null | undefined,
+  fields: readonly (keyof Attachment)[],
+): string {
+  const isPrintable = (value: unknown) => typeof value === 'string' || typeof value === 'number'
+  return JSON.stringify(fields.map((field) => attachment?.[field]).filter(isPrintable))
 }

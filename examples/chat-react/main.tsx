@@ -25,6 +25,11 @@ interface Message {
   isOwn?: boolean
 }
 
+// `npx waypost deploy` writes sw.js, with which the page starts without a network.
+if (import.meta.env.PROD) {
+  navigator.serviceWorker?.register('/sw.js')
+}
+
 const waypost = connect('/edge')
 const presence = { name: guestName(), isTyping: false }
 

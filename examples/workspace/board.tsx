@@ -2,7 +2,6 @@
 // edit, and so can the bot in functions.ts. A card's photo is an attachment of that document.
 import { useState } from 'react'
 import type { LoggedInWaypost, Waypost } from 'waypost'
-import type { Attachment } from 'waypost/attachments'
 import type { SharedDocument } from 'waypost/documents'
 import { useContent } from 'waypost/react'
 import { Avatar, Heading, Icon, Problem, post, useAction } from './components.tsx'
@@ -30,8 +29,9 @@ export function Board({ waypost, team }: Props) {
   // A moved card is a new element, so we give the keyboard's focus back to it.
   const [movedId, setMovedId] = useState<string>()
 
-  const add = (text: string, photo?: Attachment) => {
+  const add = async (text: string, file?: File) => {
     if (waypost !== undefined) {
+      const photo = file && (await team.attach(file))
       const id = crypto.randomUUID()
       stored.set(id, {
         id,
@@ -65,7 +65,7 @@ export function Board({ waypost, team }: Props) {
         label="New card"
         submitLabel="Add card"
         disabled={waypost === undefined}
-        upload={(file) => team.attach(file)}
+        takesPhotos
         onSend={add}
       />
       <Problem error={removing.error} />

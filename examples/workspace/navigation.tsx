@@ -1,7 +1,7 @@
 // The top bar and the sidebar, which is a menu on a phone.
 import { type ReactNode, useState } from 'react'
 import type { HandleState, Room, Waypost } from 'waypost'
-import { useDocuments, usePeers, useStatus, useValue } from 'waypost/react'
+import { useDocuments, usePeople, useStatus, useValue } from 'waypost/react'
 import { STATUS } from '../shared/ui.ts'
 import { Avatar, hrefOf, Icon, Problem, useAction, useRoute } from './components.tsx'
 import type { DirectMessages } from './messages.tsx'
@@ -23,8 +23,7 @@ interface Props {
 export function Navigation({ waypost, me, room, state, documents, unread, offers }: Props) {
   const { view, target } = useRoute()
   const [isMenuOpen, setMenuOpen] = useState(false)
-  const news = offers + unread.length
-  const unreadFrom = (userId: string) => unread.filter((each) => each.userId === userId).length
+  const news = [...(unread?.values() ?? [])].reduce((sum, count) => sum + count, offers)
 
   const link = (label: ReactNode, to: View, toTarget = '', count = 0) => (
     <a
@@ -65,7 +64,7 @@ export function Navigation({ waypost, me, room, state, documents, unread, offers
         <DocumentLinks {...documents} link={link} onCreated={() => setMenuOpen(false)} />
         <h2>Direct messages</h2>
         {TEAM.filter(({ id }) => id !== me).map(({ id }) =>
-          link(<Teammate room={room} userId={id} />, 'messages', id, unreadFrom(id)),
+          link(<Teammate room={room} userId={id} />, 'messages', id, unread?.get(id)),
         )}
         <Account waypost={waypost} me={me} />
       </nav>
@@ -108,7 +107,7 @@ function ConnectionStatus({ waypost, state }: { waypost: Waypost; state: HandleS
 }
 
 function People({ room, me }: { room: Room | undefined; me: string }) {
-  const userIds = [...new Set([me, ...usePeers(room, (peer) => peer.userId)])]
+  const userIds = [me, ...usePeople(room).keys()]
   return (
     <div className="people">
       {userIds.map((userId) => (
@@ -128,10 +127,7 @@ function Unapproved({ room }: { room: Room | undefined }) {
 }
 
 function Teammate({ room, userId }: { room: Room | undefined; userId: string }) {
-  const isOnline = usePeers(
-    room,
-    (peer) => peer.userId === userId && peer.state === 'connected',
-  ).includes(true)
+  const isOnline = usePeople(room).get(userId)?.state === 'connected'
 
   return (
     <>

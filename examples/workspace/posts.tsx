@@ -74,20 +74,18 @@ interface ComposerProps {
   label: string
   submitLabel?: string
   disabled?: boolean
-  /** Stores a photo at the edge. Without it, the form takes only text. */
-  upload?(file: File): Promise<Attachment>
-  onSend(text: string, photo?: Attachment): void
+  takesPhotos?: boolean
+  /** The form keeps its content until the result has resolved, so a failure loses nothing. */
+  onSend(text: string, photo?: File): unknown
   onTyping?(isTyping: boolean): void
 }
 
 export function Composer(props: ComposerProps) {
-  const { label, submitLabel = 'Send', disabled, upload, onSend, onTyping } = props
+  const { label, submitLabel = 'Send', disabled, takesPhotos, onSend, onTyping } = props
   const [file, setFile] = useState<File>()
 
-  // The form keeps its content until the photo is stored, so a failed upload loses nothing.
   const [send, { isPending, error }] = useAction(async (form: HTMLFormElement) => {
-    const photo = file && (await upload?.(file))
-    onSend(String(new FormData(form).get('text')), photo)
+    await onSend(String(new FormData(form).get('text')), file)
 
     form.reset()
     setFile(undefined)
@@ -112,7 +110,7 @@ export function Composer(props: ComposerProps) {
           onChange={({ target }) => onTyping?.(target.value !== '')}
           onBlur={() => onTyping?.(false)}
         />
-        {upload && (
+        {takesPhotos && (
           <label className="button quiet picker" title="Attach a photo">
             <Icon name="photo" />
             <input

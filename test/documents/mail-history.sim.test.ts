@@ -85,6 +85,21 @@ it('rejects a message that cannot be sent, and lists it as failed', async () => 
 
   expect(await errorCode(ada.send('Hello?', 'nobody'))).toBe('user-unknown')
   expect(linesOf(ada.history)).toEqual(['to nobody: Hello? (failed)'])
+  expect(ada.history.messages[0]?.error?.code).toBe('not-found')
+})
+
+it('lists one conversation, and counts the unread messages of each user', async () => {
+  const [ada, bob, cy] = [await open('ada'), await open('bob'), await open('cy')]
+  await bob.send('Lunch?', 'ada')
+  await bob.send('Now?', 'ada')
+  await cy.send('Hello', 'ada')
+  await team.advance(MINUTE)
+  expect(Object.fromEntries(ada.history.unread)).toEqual({ bob: 2, cy: 1 })
+
+  await ada.send('Hi', 'cy')
+  await ada.tab.run(() => ada.history.markRead('bob'))
+  expect(Object.fromEntries(ada.history.unread)).toEqual({ cy: 1 })
+  expect(ada.history.conversation('cy').map(({ content }) => content)).toEqual(['Hello', 'Hi'])
 })
 
 it('keeps every value that a channel can carry, also for a later device', async () => {
@@ -231,7 +246,7 @@ it('marks nothing as read once it has closed', async () => {
   expect(lastStateOf(ada.history)).toBe('unread')
 })
 
-it('cannot get a file offline, because the upload fails at once', async () => {
+it('does not queue the upload of `attachments`, which fails at once offline', async () => {
   const { tab } = await open('ada')
   tab.device.goOffline()
 
@@ -255,7 +270,8 @@ it('is not counted as an edited document when signing out', async () => {
   await ada.tab.run(() => notes.doc.getText('text').insert(0, 'Agenda'))
   await ada.send('Lunch?', 'bob')
 
-  await expect(ada.tab.run((waypost) => waypost.signOut())).rejects.toThrow(
+  // Waiting cannot help while the device is offline, so the refusal comes at once.
+  await expect(ada.tab.run((waypost) => waypost.signOut(), SECOND)).rejects.toThrow(
     'not yet sent edits to 1 document and changes to your conversations and 1 message to bob',
   )
 })

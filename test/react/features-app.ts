@@ -3,6 +3,7 @@
 
 import { createElement as h, StrictMode, useEffect, useState } from 'react'
 import { createRoot } from 'react-dom/client'
+import type { Attachment } from '../../client/attachments.ts'
 import type { Waypost } from '../../client/index.ts'
 import { mail } from '../../client/mail/index.ts'
 import { useAgreement } from '../../client/react/experimental.ts'
@@ -155,6 +156,31 @@ function Team({ edge, name = '' }: Props) {
   return button(`${state} ${handles.length}`, () => signOut({ discardUnsent: true }))
 }
 
+/** `name` is the user, who writes to `other`. A click opens their conversation and sends a file. */
+function Messenger({ edge, name = '' }: Props) {
+  const other = name.startsWith('ada') ? name.replace('ada', 'bob') : name.replace('bob', 'ada')
+  const [waypost] = hooks.useWaypost(edge, {
+    token: () => fetch('/token'),
+    identity: { name, secret: () => fetch('/secret') },
+    features: [mail],
+  })
+  const [room] = hooks.useRoom(waypost, 'team')
+  const people = [...hooks.usePeople(room).keys()].map((userId) => userId.slice(0, 3))
+
+  const [isOpen, setOpen] = useState(false)
+  const [history, { unread }] = hooks.useMailHistory<{ file: Attachment }>(waypost, 'dm')
+  const [first] = hooks.useConversation(history, isOpen ? other : undefined)
+  const [url] = hooks.useAttachment(waypost, first?.content.file)
+
+  const onClick = () => {
+    setOpen(true)
+    return history?.send({ file: new File(['a photo'], 'photo.png') }, { to: { userId: other } })
+  }
+
+  const file = url && first?.content.file.document ? first.content.file.name : 'no file'
+  return button(history ? `[${people}] ${unread?.get(other) ?? 0} unread, ${file}` : '', onClick)
+}
+
 /** `name` is the attachment as JSON, so each render passes a new object to the hook. */
 function Photo({ edge, name = 'null' }: Props) {
   const [url, { progress, error }] = hooks.useAttachment(clientFor(edge), JSON.parse(name))
@@ -174,6 +200,7 @@ const COMPONENTS = {
   Devices,
   Login,
   Team,
+  Messenger,
 }
 
 /** Renders a component `count` times. */

@@ -167,6 +167,34 @@ describe('a component', () => {
     await shows('closed 0')
   })
 
+  it('lists people, shows a file in a conversation, and marks that as read', async () => {
+    const closed = await LocalEdge.start({ vars: CLOSED })
+    onTestFinished(() => closed.stop())
+
+    async function openMessenger(userId: string) {
+      const app = await open(closed.url)
+      const token = await createToken(TOKEN_SECRET, { userId })
+      const secret = await createIdentitySecret(TOKEN_SECRET, { userId })
+      await app.page.route('**/token', (route) => route.fulfill({ body: token }))
+      await app.page.route('**/secret', (route) => route.fulfill({ body: secret }))
+      await app.render('Messenger', userId)
+      return app
+    }
+
+    const ada = await openMessenger('ada')
+    await ada.shows('[] 0 unread, no file')
+    const bob = await openMessenger('bob')
+    await bob.shows('[ada] 0 unread, no file')
+    const adaAgain = await openMessenger('ada')
+    await adaAgain.shows('[bob] 0 unread, no file')
+
+    await ada.page.click('button')
+    await ada.shows('[bob] 0 unread, photo.png')
+    await bob.shows('[ada] 1 unread, no file')
+    await bob.page.click('button')
+    await bob.shows('[ada] 0 unread, photo.png')
+  })
+
   it('reloads the devices after an outage, and signs a removed device out and in again', async () => {
     const closed = await LocalEdge.start({ vars: CLOSED })
     onTestFinished(() => closed.stop())

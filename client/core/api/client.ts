@@ -119,7 +119,10 @@ export interface LoggedInWaypost extends Waypost {
 export interface SignOutOptions {
   /** Signs out at once, even if edits or mail are lost. */
   readonly discardUnsent?: boolean
-  /** How long to wait for unsent edits and mail, in milliseconds. Default: 7 seconds. */
+  /**
+   * How long to wait for unsent edits and mail, in milliseconds. Default: 7 seconds, or 0.3 while
+   * the device has no network.
+   */
   readonly timeoutMs?: number
 }
 

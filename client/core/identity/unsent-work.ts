@@ -12,6 +12,8 @@ import { type Storage, storageBelow } from './storage.ts'
  * within five seconds.
  */
 const SIGN_OUT_TIMEOUT_MS = 7_000
+/** Without a network, it waits only for the features to store the latest changes. */
+const OFFLINE_TIMEOUT_MS = 300
 const UNSENT_POLL_MS = 100
 /** How long `signOut()` waits for each of its optional steps at the edge. */
 const EDGE_STEP_TIMEOUT_MS = 3_000
@@ -30,7 +32,7 @@ export const attemptAtEdge = (step: Promise<unknown> | undefined, ms = EDGE_STEP
 export async function waitUntilSent(
   client: ManagedClient,
   storage: Storage,
-  timeoutMs = SIGN_OUT_TIMEOUT_MS,
+  timeoutMs = globalThis.navigator?.onLine === false ? OFFLINE_TIMEOUT_MS : SIGN_OUT_TIMEOUT_MS,
 ): Promise<void> {
   const hooks = client.features?.extensions
   const getStorage = (feature: string) =>
@@ -63,7 +65,8 @@ export async function waitUntilSent(
 
     const edits = await describeUnsentEdits(getStorage('documents'))
     const mail = await describeMail()
-    unsent = [...edits, mail].filter(Boolean).join(' and ')
+    const uploads = await describeQueuedUploads(getStorage('attachments'))
+    unsent = [...edits, mail, uploads].filter(Boolean).join(' and ')
     if (unsent === '') {
       return
     }
@@ -93,6 +96,12 @@ async function describeUnsentEdits(documents: Storage): Promise<string[]> {
     ...(editedCount > 0 ? [`edits to ${pluralize(editedCount, 'document')}`] : []),
     ...(unsentHistories.length > 0 ? ['changes to your conversations'] : []),
   ]
+}
+
+/** A mail history keeps each message that waits for the upload of its files below `queues/`. */
+async function describeQueuedUploads(attachments: Storage): Promise<string | undefined> {
+  const { length } = await attachments.list('queues/')
+  return length > 0 ? `${pluralize(length, 'message')} with files` : undefined
 }
 
 function pluralize(count: number, noun: string): string {

@@ -92,7 +92,7 @@ export type ErrorReason =
  * try {
  *   await waypost.join('lobby')
  * } catch (error) {
- *   if (error instanceof WaypostError && error.code === 'room-full') await waypost.join('lobby-2')
+ *   if (hasErrorCode(error, 'room-full')) await waypost.join('lobby-2')
  *   else throw error
  * }
  */
@@ -153,4 +153,20 @@ export class WaypostError extends Error {
     this.retryAfterMs = retryAfterMs
     this.reason = options.reason
   }
+}
+
+/**
+ * Returns true if the value is a `WaypostError` with this code. TypeScript then knows its fields.
+ *
+ * @example
+ * await waypost.signOut().catch((error) => {
+ *   if (!hasErrorCode(error, 'unsent-work')) throw error
+ *   console.log(error.message)
+ * })
+ */
+export function hasErrorCode<Code extends ErrorCode>(
+  error: unknown,
+  code: Code,
+): error is WaypostError & { readonly code: Code } {
+  return error instanceof WaypostError && error.code === code
 }

@@ -1,0 +1,113 @@
+// Keeps files on this device until they can be uploaded, so that they survive an outage and a
+// reload. A file is encrypted when it is added, so its reference is known before the upload, and
+// this device can already download it.
+//
+// An *entry* is a group of files with a *note*, in which the queue's owner says what they are for.
+// All tabs of a device share the queue.
+
+import { chunkCount } from '../../protocol/attachments/layout.ts'
+import { ATTACHMENT_TTL_MAX_MS } from '../../protocol/attachments/limits.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { type FeatureHost, getFeatureHost, type Storage, type Waypost } from '../core/index.ts'
+import type { Attachment } from './api.ts'
+import { withinLimits } from './call-limits.ts'
+import { chunkUpload, request } from './requests.ts'
+import { newAttachmentId, sealFile } from './sealing.ts'
+
+export interface QueueEntry<Note> {
+  readonly id: string
+  readonly attachments: readonly Attachment[]
+  readonly note: Note
+}
+
+const chunkKey = (attachmentId: string, index: number) => `queued-chunks/${attachmentId}/${index}`
+
+/** Resolves to undefined unless the attachment is waiting in a queue of this device. */
+export function readQueuedChunk(
+  storage: Storage,
+  attachmentId: string,
+  index: number,
+): Promise<Uint8Array | undefined> {
+  return storage.get(chunkKey(attachmentId, index))
+}
+
+export class UploadQueue<Note> {
+  readonly #host: FeatureHost
+  /** `signOut()` counts the entries below `queues/` as unsent work. */
+  readonly #folder: string
+
+  constructor(waypost: Waypost, name: string) {
+    this.#host = getFeatureHost(waypost, 'attachments')
+    this.#folder = `queues/${name}/`
+  }
+
+  /** Stores the files and the note in one commit. `createNote` gets each file's reference. */
+  async add(
+    files: readonly Blob[],
+    createNote: (references: ReadonlyMap<Blob, Attachment>) => Note,
+  ): Promise<QueueEntry<Note>> {
+    const { suite, storage } = this.#host
+    const changes = new Map<string, Uint8Array>()
+    const references = new Map<Blob, Attachment>()
+
+    for (const file of new Set(files)) {
+      const id = newAttachmentId(suite)
+      const addChunk = (index: number, sealed: Uint8Array) =>
+        changes.set(chunkKey(id, index), sealed)
+
+      references.set(file, await sealFile(suite, file, { id }, addChunk))
+    }
+
+    const attachments = [...references.values()]
+    const entry = { id: newAttachmentId(suite), attachments, note: createNote(references) }
+    changes.set(this.#folder + entry.id, encodeCbor([entry], 'message'))
+    await storage.commit(changes)
+
+    return entry
+  }
+
+  /** Resolves to the entries in no particular order. */
+  async list(): Promise<QueueEntry<Note>[]> {
+    const stored = await this.#host.storage.list(this.#folder)
+    return stored.map(([, bytes]) => decodeCbor(bytes)[0] as QueueEntry<Note>)
+  }
+
+  /**
+   * Uploads the entry's files as attachments that expire as late as possible. It is safe to repeat,
+   * because the edge ignores a chunk that it already has.
+   */
+  async upload({ attachments }: QueueEntry<Note>, signal: AbortSignal): Promise<void> {
+    for (const attachment of attachments) {
+      await withinLimits(this.#host, 'upload', { signal }, (limitedSignal) =>
+        this.#uploadFile(attachment, limitedSignal),
+      )
+    }
+  }
+
+  remove({ id, attachments }: QueueEntry<Note>): Promise<void> {
+    const deletions = new Map([[this.#folder + id, undefined]])
+    for (const attachment of attachments) {
+      for (let index = 0; index < chunkCount(attachment.size); index++) {
+        deletions.set(chunkKey(attachment.id, index), undefined)
+      }
+    }
+
+    return this.#host.storage.commit(deletions)
+  }
+
+  async #uploadFile({ id, size }: Attachment, signal: AbortSignal): Promise<void> {
+    const target = { address: { id }, size, ttlMs: ATTACHMENT_TTL_MAX_MS, signal }
+
+    for (let index = chunkCount(size) - 1; index >= 0; index--) {
+      const sealed = await readQueuedChunk(this.#host.storage, id, index)
+      if (sealed === undefined) {
+        throw new WaypostError('damaged', 'this device has lost a file before its upload', {
+          hint: 'Send the file again.',
+        })
+      }
+
+      await request(this.#host, chunkUpload(target, index, sealed))
+    }
+  }
+}

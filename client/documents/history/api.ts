@@ -1,0 +1,121 @@
+// The public types of mail histories.
+
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { Attachment } from '../../attachments/index.ts'
+import type { CallOptions, ChannelOptions, Handle, On } from '../../core/index.ts'
+
+/** The options of `openMailHistory()`. */
+export interface MailHistoryOptions<Content>
+  extends CallOptions,
+    Pick<ChannelOptions<Content>, 'schema'> {}
+
+/** The content that `history.send()` takes. Where it has an `Attachment`, you can pass a file. */
+export type OutgoingContent<Content> = Content extends Attachment
+  ? Content | Blob
+  : Content extends Date | Map<unknown, unknown> | Set<unknown> | ArrayBuffer | ArrayBufferView
+    ? Content
+    : Content extends object
+      ? { [Field in keyof Content]: OutgoingContent<Content[Field]> }
+      : Content
+
+/** A message that the user has sent or received. */
+export interface HistoryMessage<Content = unknown> {
+  /** Unique within the history, and suitable as a React key. */
+  readonly id: string
+  /** The other user in the conversation. It is undefined for a guest. */
+  readonly userId: string | undefined
+  /** True if this user has sent the message, from any device. */
+  readonly isOwn: boolean
+  /**
+   * Any value that a channel can carry, including a `Date`, a `Map` or bytes. Each file in it is an
+   * `Attachment`, for `useAttachment` or `attachments.download()`.
+   */
+  readonly content: Content
+  /** By the sender's clock, which may be wrong. */
+  readonly sentAt: Date
+  /**
+   * A received message is `unread` or `read`. One of your own is `pending` while only the device
+   * that wrote it has it, `sent` once it is safe in the recipient's mailbox at the edge, and
+   * `delivered` once a device of the recipient has it.
+   */
+  readonly state: 'unread' | 'read' | 'pending' | 'sent' | 'delivered' | 'failed' | 'expired'
+  /** Why the message has `failed`, if it could not leave the device that wrote it. */
+  readonly error: Pick<WaypostError, 'code' | 'message'> | undefined
+}
+
+/** The events of a `MailHistory`. */
+export interface MailHistoryEvents {
+  /** `messages`, `state` or `error` has changed. */
+  change(): void
+}
+
+/** A mail channel whose messages are kept, and are the same on all of the user's devices. */
+export interface MailHistory<Content = unknown> extends Pick<Handle, 'state' | 'error'> {
+  /** The messages of all conversations, oldest first. Each change produces a new array. */
+  readonly messages: readonly HistoryMessage<Content>[]
+  /** The number of unread messages from each user who has any. */
+  readonly unread: ReadonlyMap<string | undefined, number>
+  /**
+   * Returns the messages that were exchanged with one user, oldest first.
+   *
+   * @example
+   * const history = await openMailHistory(waypost, 'dm')
+   * console.log(history.conversation('bob').at(-1))
+   */
+  conversation(userId: string | undefined): HistoryMessage<Content>[]
+  /**
+   * Sends a message on the channel, which lists it at once. Unlike `channel.send()`, it does not
+   * reject with `timeout` while the message waits in the outbox. Its `state` tells what happens.
+   *
+   * With a list in `to`, each recipient's conversation gets its own message. The list may include
+   * this user, who is skipped. If some recipients fail, the error's `failures` lists them, and the
+   * others still get the message.
+   *
+   * The content may have a `File` or a `Blob` in its objects and arrays, up to four levels deep.
+   * The call then resolves once this device has stored the message, which is sent after the upload.
+   *
+   * @throws {WaypostError} the errors of `channel.send()`. The message is then listed as `failed`.
+   * With files, it throws only `too-large` above 64 MiB, and `storage-failed`.
+   * @example
+   * const history = await openMailHistory<string>(waypost, 'dm')
+   * await history.send('Lunch?', { to: { userId: 'bob' } })
+   * await history.send('Lunch!', { to: [{ userId: 'bob' }, { userId: 'cy' }] })
+   */
+  send(
+    content: OutgoingContent<Content>,
+    options: { readonly to: { readonly userId: string } | readonly { readonly userId: string }[] },
+  ): Promise<void>
+  /**
+   * Marks the messages from a user as read, on all devices. Their sender is not told. On a closed
+   * history the messages stay unread. In React, `useConversation` calls this for you.
+   *
+   * @example
+   * const history = await openMailHistory(waypost, 'dm')
+   * history.markRead('bob')
+   */
+  markRead(userId: string | undefined): void
+  /**
+   * Deletes a message with its files on all of this user's devices. The other user keeps them.
+   *
+   * @example
+   * const history = await openMailHistory(waypost, 'dm')
+   * for (const { id } of history.messages.slice(0, -1_000)) history.delete(id)
+   */
+  delete(id: string): void
+  /**
+   * Stops receiving. New mail waits until the history is opened again.
+   *
+   * @example
+   * const history = await openMailHistory(waypost, 'dm')
+   * await history.close()
+   */
+  close(): Promise<void>
+  /**
+   * Adds a listener, and returns a function that removes it.
+   *
+   * @example
+   * const history = await openMailHistory(waypost, 'dm')
+   * history.on('change', () => console.log(history.messages.at(-1)))
+   */
+  readonly on: On<MailHistoryEvents>
+}

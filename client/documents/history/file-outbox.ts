@@ -1,0 +1,144 @@
+// Sends the messages that contain files. Such a message is stored on this device and listed as
+// `pending`. Once its files have been uploaded, it is mailed with their references in their place.
+//
+// It stays in the queue until mail has taken it over, so a crash at any step only repeats that
+// step. The recipient recognises a repeated message by its stamp (see content-files.ts).
+
+import { DOWNLOAD_BYTES_DEFAULT } from '../../../protocol/attachments/limits.ts'
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { type QueueEntry, UploadQueue } from '../../attachments/index.ts'
+import { type Channel, type FeatureHost, wallClockMs } from '../../core/index.ts'
+import type { SharedDocument } from '../api.ts'
+import { isInterruption, runInBackground } from './background-task.ts'
+import { addStamp, findFiles, isBlob, replaceFiles } from './content-files.ts'
+import { type HistoryStore, waitUntilSaved } from './store.ts'
+
+type QueuedMessage = QueueEntry<{
+  /** It has references in place of the files. */
+  readonly content: unknown
+  readonly userIds: readonly string[]
+  readonly writtenAtMs: number
+}>
+
+/** Each recipient's conversation lists the message under a key of its own. */
+const keyOf = ({ id }: QueuedMessage, userId: string) => `queued ${id} ${userId}`
+
+/**
+ * Ignores the timeout of a `channel.send()` whose message stays in mail's outbox, and throws any
+ * other error. Such a timeout has a `messageId`, and the message's receipt comes later.
+ */
+export function ignoreIfStillQueued(error: WaypostError): void {
+  if (error.messageId === undefined) {
+    throw error
+  }
+}
+
+export class FileOutbox {
+  readonly #document: SharedDocument
+  readonly #store: HistoryStore
+  readonly #channel: Channel
+  readonly #queue: UploadQueue<QueuedMessage['note']>
+
+  constructor(host: FeatureHost, document: SharedDocument, store: HistoryStore, channel: Channel) {
+    this.#document = document
+    this.#store = store
+    this.#channel = channel
+    this.#queue = new UploadQueue(host.waypost, document.id)
+
+    runInBackground(host, document, 'sending files', () => this.#sendAll())
+  }
+
+  /** Resolves when the message and its files are stored on this device. */
+  async add(content: unknown, userIds: readonly string[]): Promise<void> {
+    const writtenAtMs = wallClockMs()
+    const files = findFiles(content, isBlob)
+
+    if (files.some(({ size }) => size > DOWNLOAD_BYTES_DEFAULT)) {
+      throw new WaypostError('too-large', `a file is larger than ${DOWNLOAD_BYTES_DEFAULT} bytes`, {
+        hint: 'Send it to a peer who is online with `sendFile`.',
+      })
+    }
+
+    const message = await this.#queue.add(files, (references) => ({
+      content: replaceFiles(content, isBlob, (file) => references.get(file)),
+      userIds,
+      writtenAtMs,
+    }))
+
+    // This edits the document, which starts the background task.
+    this.#addToHistory(message)
+  }
+
+  #addToHistory(message: QueuedMessage): void {
+    const { content, userIds, writtenAtMs } = message.note
+    const encodedContent = encodeCbor([content], 'message')
+    this.#document.signal.throwIfAborted()
+
+    for (const userId of userIds) {
+      const stored = { userId, isOwn: true, encodedContent, sentAtMs: writtenAtMs }
+      this.#store.add(keyOf(message, userId), stored)
+    }
+  }
+
+  async #sendAll(): Promise<void> {
+    const messages = await this.#queue.list()
+    messages.sort((one, other) => one.note.writtenAtMs - other.note.writtenAtMs)
+
+    // A page may have crashed before it saved these in the document.
+    for (const message of messages) {
+      this.#addToHistory(message)
+    }
+
+    for (const message of messages) {
+      await this.#send(message)
+      await waitUntilSaved(this.#document)
+      await this.#queue.remove(message)
+    }
+  }
+
+  /** Resolves when the message has been mailed, has failed or is deleted, for each recipient. */
+  async #send(message: QueuedMessage): Promise<void> {
+    const getWaitingUsers = () =>
+      message.note.userIds.filter((userId) => this.#store.isPending(keyOf(message, userId)))
+
+    if (getWaitingUsers().length === 0) {
+      return
+    }
+
+    try {
+      await this.#queue.upload(message, this.#document.signal)
+    } catch (error) {
+      this.#failUnlessInterrupted(message, getWaitingUsers(), error)
+    }
+
+    for (const userId of getWaitingUsers()) {
+      try {
+        await this.#mail(message, userId)
+      } catch (error) {
+        this.#failUnlessInterrupted(message, [userId], error)
+      }
+    }
+  }
+
+  async #mail(message: QueuedMessage, userId: string): Promise<void> {
+    const { content, writtenAtMs } = message.note
+    const stamped = addStamp(content, { id: message.id, writtenAtMs })
+    this.#document.signal.throwIfAborted()
+
+    const sending = this.#channel.send(stamped, { to: { userId } })
+    this.#store.setMailId(keyOf(message, userId), sending.id)
+    await sending.catch(ignoreIfStillQueued)
+  }
+
+  /** An interruption is thrown again, so that the background task retries the message. */
+  #failUnlessInterrupted(message: QueuedMessage, userIds: readonly string[], error: unknown): void {
+    if (isInterruption(error) || this.#document.signal.aborted) {
+      throw error
+    }
+
+    for (const userId of userIds) {
+      this.#store.markFailed(keyOf(message, userId), error as WaypostError)
+    }
+  }
+}

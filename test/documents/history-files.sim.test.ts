@@ -1,0 +1,156 @@
+// Tests the files of a mail history with whole clients, in virtual time.
+
+import { beforeEach, expect, it } from 'vitest'
+import type { Attachment } from '../../client/attachments.ts'
+import { DAY, errorCode, MINUTE, startTeam, type Team } from '../sim/clients/team.ts'
+
+interface Content {
+  readonly text: string
+  readonly file: Attachment
+}
+
+let team: Team
+beforeEach(async () => {
+  team = await startTeam()
+})
+
+/** A real Blob would be read outside virtual time. */
+function createFile(size = 7): File {
+  const bytes = new Uint8Array(size).fill(42)
+  return Object.assign(new File([bytes], 'photo.png', { type: 'image/png' }), {
+    slice: (start: number, end: number) => ({
+      arrayBuffer: async () => bytes.slice(start, end).buffer,
+    }),
+  })
+}
+
+async function open(userId: string, device = 'laptop') {
+  const tab = await team.device(userId, device).open()
+  const history = await tab.run((waypost) => team.sdk.openMailHistory<Content>(waypost, 'dm'))
+
+  const send = (file: Blob, ...userIds: string[]) => {
+    const to = userIds.map((userId) => ({ userId }))
+    return tab.run(() => history.send({ text: 'Look', file }, { to }))
+  }
+  const files = () => history.messages.map(({ content }) => content.file)
+  const states = () => history.messages.map(({ state }) => state)
+  const download = (file = files()[0]) =>
+    tab.run((waypost) => team.sdk.attachments.download(waypost, file as Attachment))
+  const deleteFirst = () => tab.run(() => history.delete(history.messages[0]?.id ?? ''))
+
+  return { tab, history, send, files, states, download, deleteFirst }
+}
+
+it('lists a file that is written offline, and sends it after a crash, once', async () => {
+  const [ada, bob] = [await open('ada'), await open('bob')]
+  ada.tab.device.goOffline()
+  await ada.send(createFile(600_000), 'bob')
+
+  expect(ada.states()).toEqual(['pending'])
+  expect(await ada.download()).toMatchObject({ name: 'photo.png', size: 600_000 })
+  const { id } = ada.history.messages[0] ?? {}
+
+  ada.tab.device.crash()
+  const tabs = [await open('ada'), await open('ada')]
+  await team.advance(MINUTE)
+  ada.tab.device.goOnline()
+  await team.advance(2 * MINUTE)
+
+  for (const { history } of tabs) {
+    expect(history.messages).toMatchObject([{ id, state: 'delivered' }])
+  }
+
+  expect(bob.states()).toEqual(['unread'])
+  expect(await bob.download()).toMatchObject({ type: 'image/png', size: 600_000 })
+})
+
+it('lists a message once if its sender crashes after it has left', async () => {
+  const [ada, bob] = [await open('ada'), await open('bob')]
+  await ada.send(createFile(), 'bob')
+  await team.until(() => bob.states().length > 0)
+  ada.tab.device.crash()
+
+  const reopened = await open('ada')
+  await team.advance(2 * MINUTE)
+
+  expect([reopened.states(), bob.states()]).toEqual([['delivered'], ['unread']])
+})
+
+it('keeps a file on both sides for as long as each has the message', async () => {
+  const [ada, bob] = [await open('ada'), await open('bob')]
+  await ada.send(createFile(), 'bob')
+  await team.advance(MINUTE)
+  await ada.tab.close()
+  await bob.tab.close()
+  await team.advance(40 * DAY)
+
+  const [adaPhone, bobPhone] = [await open('ada', 'phone'), await open('bob', 'phone')]
+  await team.advance(MINUTE)
+  const [file] = adaPhone.files()
+  expect(await errorCode(adaPhone.download())).toBe('none')
+
+  await adaPhone.deleteFirst()
+  await team.advance(MINUTE)
+  expect(await errorCode(adaPhone.download(file))).toBe('not-found')
+  expect(await errorCode(bobPhone.download())).toBe('none')
+})
+
+it('keeps a file until its last message is deleted, and for a recipient who comes later', async () => {
+  const [ada, bob] = [await open('ada'), await open('bob'), await open('cy')]
+  await bob.tab.close()
+  await ada.send(createFile(), 'ada', 'bob', 'cy')
+  await team.advance(MINUTE)
+  expect(ada.states()).toHaveLength(2)
+
+  const [file] = ada.files()
+  for (const expected of ['none', 'not-found']) {
+    await ada.deleteFirst()
+    await team.advance(MINUTE)
+    expect(await errorCode(ada.download(file))).toBe(expected)
+  }
+
+  const returned = await open('bob')
+  await team.advance(MINUTE)
+  expect(await errorCode(returned.download())).toBe('none')
+})
+
+it("keeps only some of a stranger's files, until the user replies", async () => {
+  const [mallory, bob] = [await open('mallory'), await open('bob')]
+  const countKept = () => bob.files().filter((file) => file.document !== undefined).length
+
+  for (let count = 0; count < 22; count++) {
+    await mallory.send(createFile(), 'bob')
+  }
+
+  await team.advance(5 * MINUTE)
+  expect([bob.files().length, countKept()]).toEqual([22, 20])
+
+  await bob.send(createFile(), 'mallory')
+  await team.advance(MINUTE)
+  expect(countKept()).toBe(23)
+})
+
+it('lists a message as failed, with the cause, if its file is refused', async () => {
+  team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
+  const [ada, bob] = [await open('ada'), await open('bob')]
+  await ada.send(createFile(), 'bob')
+  await team.advance(MINUTE)
+
+  expect(ada.history.messages).toMatchObject([{ state: 'failed', error: { code: 'quota' } }])
+  expect(bob.states()).toEqual([])
+  await ada.tab.run((waypost) => waypost.signOut())
+})
+
+it('counts a waiting file as unsent work, and does not send it once it is deleted', async () => {
+  const [ada, bob] = [await open('ada'), await open('bob')]
+  ada.tab.device.goOffline()
+  await ada.send(createFile(), 'bob')
+  await expect(ada.tab.run((waypost) => waypost.signOut())).rejects.toThrow('1 message with files')
+
+  await ada.deleteFirst()
+  ada.tab.device.goOnline()
+  await team.advance(MINUTE)
+
+  expect(bob.states()).toEqual([])
+  await ada.tab.run((waypost) => waypost.signOut())
+})
