@@ -130,6 +130,19 @@ it("keeps only some of a stranger's files, until the user replies", async () => 
   expect(countKept()).toBe(23)
 })
 
+it('does not keep a file that differs from its reference', async () => {
+  const [mallory, bob] = [await open('mallory'), await open('bob')]
+  const upload = () =>
+    mallory.tab.run((waypost) => team.sdk.attachments.upload(waypost, createFile()))
+  const [real, other] = [await upload(), await upload()]
+
+  const content = { text: 'Look', file: { ...real, id: other.id } }
+  await mallory.tab.run(() => mallory.history.send(content, { to: { userId: 'bob' } }))
+  await team.advance(MINUTE)
+
+  expect(bob.history.messages.map((message) => message.content)).toEqual([content])
+})
+
 it('lists a message as failed, with the cause, if its file is refused', async () => {
   team = await startTeam({ vars: { ATTACHMENT_BUDGET_SCALE: '0' } })
   const [ada, bob] = [await open('ada'), await open('bob')]

@@ -53,6 +53,11 @@ it('refuses to delete unsent mail of any tab, unless it is told to', async () =>
   })
   expect(await sender.run((waypost) => waypost.status().unsent)).toBe(1)
 
+  const failure = await signOut(tab).catch((error: unknown) => error)
+  expect(team.sdk.hasErrorCode(failure, 'unsent-work')).toBe(true)
+  expect(team.sdk.hasErrorCode(failure, 'timeout')).toBe(false)
+  expect(team.sdk.hasErrorCode({ code: 'unsent-work' }, 'unsent-work')).toBe(false)
+
   await signOut(tab, { discardUnsent: true })
   expect(await laptop.disk.databases()).toEqual([])
 })

@@ -115,13 +115,17 @@ export class FileCopies {
       }
 
       const group = userId !== undefined && contacts.has(userId) ? ofContacts : ofStrangers
-      const foreignFiles = files.filter(({ document }) => document !== this.#document.id)
-      for (const file of foreignFiles) {
+      for (const file of files.filter((each) => this.#needsCopy(each))) {
         group.push({ file, messageKey: key })
       }
     }
 
     return [...ofContacts, ...this.#limitStrangers(ofStrangers)]
+  }
+
+  /** The attachments of a room do not expire, and the room decides who may download them. */
+  #needsCopy({ document, room }: Attachment): boolean {
+    return document !== this.#document.id && room === undefined
   }
 
   /** Returns the files that fit beside the copies that strangers have caused so far. */

@@ -27,7 +27,7 @@ export {
   watchDocuments,
 } from '../../../../client/documents/index.ts'
 export { OpenDocuments } from '../../../../client/documents/open-documents.ts'
-export { identities } from '../../../../client/index.ts'
+export { hasErrorCode, identities } from '../../../../client/index.ts'
 export { runReplacement } from '../../../../client/users/api.ts'
 export { getUsers } from '../../../../client/users/index.ts'
 export {
