@@ -64,9 +64,9 @@ export const ACCESS_PROBLEMS: readonly (DocumentProblem | undefined)[] = [
   'refused',
 ]
 
-export function problemError(problem: keyof typeof PROBLEMS): WaypostError {
+export function problemError(problem: keyof typeof PROBLEMS, cause?: Error): WaypostError {
   const { message, hint }: Description = PROBLEMS[problem]
-  return new WaypostError(problem, message, hint === undefined ? {} : { hint })
+  return new WaypostError(problem, message, { ...(hint && { hint }), ...(cause && { cause }) })
 }
 
 /**
@@ -76,6 +76,11 @@ export function problemError(problem: keyof typeof PROBLEMS): WaypostError {
 export function reportUncaught(error: unknown): void {
   // biome-ignore lint/suspicious/noConsole: Node has no reportError
   ;(globalThis.reportError ?? console.error)(error)
+}
+
+/** A sign-out has a `reason` only if it was forced on the user, as when a device is removed. */
+export function isVoluntarySignOut(error: WaypostError | undefined): boolean {
+  return error?.code === 'signed-out' && error.reason === undefined
 }
 
 export function unsavedEditsError(cause: unknown): WaypostError {

@@ -74,6 +74,11 @@ export class DocumentRoster {
     return this.slots.filter(({ until }) => until > this.version)
   }
 
+  isActive(slotNumber: number): boolean {
+    const slot = this.slots[slotNumber]
+    return slot !== undefined && slot.until > this.version
+  }
+
   get members(): RosterSlot[] {
     return this.active.filter(({ invitation }) => invitation === undefined)
   }
