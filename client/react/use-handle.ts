@@ -93,6 +93,47 @@ export function useHandle<
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
   const request = useRequest(parent, name, options, attempt)
+  const { opening, opened, error, hasFailedPermanently } = useOpening(kind, request)
+  const details = useSelected(opened, kind.watch, kind.read)
+
+  const mustReopen = details?.error !== undefined && details.error.code === kind.reopensAfter
+  useEffect(() => {
+    if (mustReopen) {
+      retry()
+    }
+  }, [mustReopen, retry])
+
+  const status = useMemo(
+    () =>
+      ({
+        state: hasFailedPermanently ? 'closed' : 'connecting',
+        error,
+        ...(opening && { opening }),
+        ...details,
+        retry,
+      }) as OpeningStatus<Opened> & Partial<Details>,
+    [hasFailedPermanently, error, opening, details, retry],
+  )
+
+  const isReadable = kind.isReadableWhenClosed && !hasClosedWithClient(status.error)
+  const isUnusable = status.state === 'closed' && !isReadable
+  return [isUnusable ? undefined : opened, status]
+}
+
+/** Opens the request's handle, and closes it when the request changes or the component unmounts. */
+function useOpening<
+  Parent,
+  Name,
+  Options extends CallOptions,
+  Opened extends Pick<Handle, 'close'>,
+>(
+  kind: HandleKind<Parent, Name, Options, Opened, unknown>,
+  request: {
+    readonly parent: Pending<Parent>
+    readonly name: Name | null | undefined
+    readonly options: Options | undefined
+  },
+): Partial<OpenResult<Opened>> {
   const [result, setResult] = useState<OpenResult<Opened>>()
 
   useEffect(() => {
@@ -140,31 +181,7 @@ export function useHandle<
   }, [kind, request])
 
   // Until the effect has run, the state may still hold the result of the previous request.
-  const { opening, opened, error, hasFailedPermanently } = result?.request === request ? result : {}
-  const details = useSelected(opened, kind.watch, kind.read)
-
-  const mustReopen = details?.error !== undefined && details.error.code === kind.reopensAfter
-  useEffect(() => {
-    if (mustReopen) {
-      retry()
-    }
-  }, [mustReopen, retry])
-
-  const status = useMemo(
-    () =>
-      ({
-        state: hasFailedPermanently ? 'closed' : 'connecting',
-        error,
-        ...(opening && { opening }),
-        ...details,
-        retry,
-      }) as OpeningStatus<Opened> & Partial<Details>,
-    [hasFailedPermanently, error, opening, details, retry],
-  )
-
-  const isReadable = kind.isReadableWhenClosed && !hasClosedWithClient(status.error)
-  const isUnusable = status.state === 'closed' && !isReadable
-  return [isUnusable ? undefined : opened, status]
+  return result?.request === request ? result : {}
 }
 
 /**
