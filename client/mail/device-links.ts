@@ -11,7 +11,7 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { LinkFrame } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_PEERS_MAX } from '../../protocol/mail/limits.ts'
 import type { FeatureHost } from '../core/index.ts'
-import type { DeviceDirectory } from './devices.ts'
+import type { DeviceLists } from './device-lists.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
 import type { FromLeader, MailLink } from './tab-messages.ts'
 import type { UserLookups } from './user-lookups.ts'
@@ -24,8 +24,8 @@ interface Recipient {
 
 interface LinksContext {
   readonly host: FeatureHost
-  readonly users: UserLookups
-  readonly directory: DeviceDirectory
+  readonly userLookups: UserLookups
+  readonly deviceLists: DeviceLists
   announce(message: FromLeader): void
 }
 
@@ -63,7 +63,7 @@ export class DeviceLinks {
     // For a message, as opposed to a frame such as an acknowledgement, a cached list of several
     // devices is not enough, because one of them may just have removed another.
     const isMessage = frames[0]?.kind === 'content'
-    const checking = this.#isTrusted(link, { watchesRemovals: isMessage })
+    const checking = this.#isTrusted(link, { mustSeeRemovals: isMessage })
 
     // Checks run concurrently and can finish in any order, so a queue keeps the frames to each peer
     // in the order of the calls.
@@ -83,15 +83,15 @@ export class DeviceLinks {
    * identity was ever removed.
    */
   async isEphemeral({ peer }: MailLink): Promise<boolean> {
-    const list = this.hasLogins ? await this.#context.directory.getRecent(peer) : undefined
+    const list = this.hasLogins ? await this.#context.deviceLists.getRecent(peer) : undefined
     return !list?.hasRemovals
   }
 
-  async #isTrusted(link: MailLink, options: { watchesRemovals: boolean }): Promise<boolean> {
+  async #isTrusted(link: MailLink, options: { mustSeeRemovals: boolean }): Promise<boolean> {
     const { peer, device, userId } = link
-    const { directory, users } = this.#context
+    const { deviceLists, userLookups } = this.#context
 
-    const list = this.hasLogins ? await directory.getRecent(peer, options) : undefined
+    const list = this.hasLogins ? await deviceLists.getRecent(peer, options) : undefined
 
     // If no device was ever removed, everyone with the identity's key is one of its devices.
     if (!list?.hasRemovals) {
@@ -106,7 +106,7 @@ export class DeviceLinks {
 
     // A removed device can no longer log in as its user, but it could log in as another user and
     // keep the old key. So the link's user must be the one that this key belongs to.
-    return userId !== undefined && userId === (await users.tryFindUserId(peer))
+    return userId !== undefined && userId === (await userLookups.tryFindUserId(peer))
   }
 
   get hasLogins(): boolean {

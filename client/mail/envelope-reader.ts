@@ -10,8 +10,8 @@
 
 import { MIB } from '../../protocol/core/base/units.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
-import { withProof } from '../../protocol/mail/crypto/session-record.ts'
+import { type Opened, openEnvelope } from '../../protocol/mail/crypto/decryption.ts'
+import { applyDeviceProof } from '../../protocol/mail/crypto/session-record.ts'
 import { tryDecodeContent } from '../../protocol/mail/envelope-content.ts'
 import type { Arrival } from '../../protocol/mail/inbox/types.ts'
 import { deviceAddress } from '../../protocol/mail/mailbox/devices.ts'
@@ -181,6 +181,16 @@ export class EnvelopeReader {
       return { kind: 'unreadable' }
     }
 
+    return this.#acceptDecrypted(opened, { isForDevice, storedAtMs: received.storedAtMs }, changes)
+  }
+
+  /** Updates what we know about the sender's device, and returns the envelope's part, if any. */
+  async #acceptDecrypted(
+    opened: Opened,
+    { isForDevice, storedAtMs }: { readonly isForDevice: boolean; readonly storedAtMs: number },
+    changes: Changes,
+  ): Promise<OpenedEnvelope> {
+    const { host, state } = this.#context
     const from = peerIdText(opened.from)
     const device = peerIdText(opened.sessionRecord.mailbox ?? opened.from)
     const address = deviceAddress(from, device)
@@ -200,14 +210,17 @@ export class EnvelopeReader {
     const accessKey = content?.accessKey?.slice() ?? peerState.accessKey
 
     if (isForDevice) {
-      const sessionRecord = await withProof(state.suite, opened.sessionRecord, content?.proof)
+      const sessionRecord = await applyDeviceProof(
+        state.suite,
+        opened.sessionRecord,
+        content?.deviceProof,
+      )
       state.setPrekeys(opened.prekeys, changes)
-      state.setPeer(address, { sessionRecord, accessKey, departedAtMs: undefined }, changes)
+      state.setPeer(address, { sessionRecord, accessKey, unlistedAtMs: undefined }, changes)
     } else if (peerState.accessKey === undefined) {
       state.setPeer(address, { accessKey }, changes)
     }
 
-    const { storedAtMs } = received
     const part = content?.part
     if (part === undefined) {
       return { kind: 'consumed' }
@@ -226,7 +239,7 @@ export class EnvelopeReader {
     const { state, startAfterCommit } = this.#context
     const { outbox } = this.#port
 
-    outbox.dispatch({ kind: 'seen', to: from, device })
+    outbox.dispatch({ kind: 'deviceDiscovered', to: from, device })
 
     if (state.knownDevices(from).length > 0) {
       startAfterCommit(() => outbox.listDevices(from))

@@ -18,26 +18,23 @@ import { sealAcknowledgement } from '../../protocol/mail/crypto/ack-envelope.ts'
 import type { Bundle } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { envelopeHash, toEnvelopeId } from '../../protocol/mail/crypto/put-proof.ts'
 import {
-  awaitsAnswer,
   deviceProof,
+  needsEmptyReply,
   newSessionRecord,
+  type Sender,
   seal,
 } from '../../protocol/mail/crypto/session-record.ts'
 import { ackKeyCodec, encodeContent, type Part } from '../../protocol/mail/envelope-content.ts'
-import type { InboxStream } from '../../protocol/mail/inbox/types.ts'
+import type { InboxSequence } from '../../protocol/mail/inbox/types.ts'
 import { MAIL_TTL_MAX_MS, MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, deviceAddress } from '../../protocol/mail/mailbox/devices.ts'
-import {
-  type Batch,
-  NO_LIST_VERSION,
-  nextLoginDevice,
-  type PutOutcome,
-} from '../../protocol/mail/outbox/types.ts'
+import type { Batch, PutOutcome } from '../../protocol/mail/outbox/types.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { BundleResult, MailboxAccess, SealedEnvelope } from './mailbox-access.ts'
 import { sealingBundle } from './next-login.ts'
 import { explainMissingPrekeys, explainRefusal } from './put-outcomes.ts'
 import type { MailState } from './state.ts'
+import type { PeerState } from './storage.ts'
 
 /** How many envelopes are kept for their next attempt. Others are encrypted again. */
 const RETRY_ENVELOPES_MAX = 256
@@ -74,9 +71,9 @@ export class EnvelopeWriter {
     const { to, device } = batch
     const address = deviceAddress(to, device)
 
-    // Mail can also wait for whichever device the user logs in on next. That device has no prekeys
-    // yet, so we encrypt to the user's long-term key (next-login.ts).
-    const isForNextLogin = device === nextLoginDevice(to)
+    // A batch for the identity itself waits for whichever device the user logs in on next. That
+    // device has no prekeys yet, so we encrypt to the user's long-term key (next-login.ts).
+    const isForNextLogin = device === to
     const prekeys = isForNextLogin
       ? await this.#fetchLongTermBundle(to)
       : await this.#access.fetchBundle(address)
@@ -89,9 +86,7 @@ export class EnvelopeWriter {
     const { accessKey } = this.#state.peer(address)
     const firstMessagePartCount = allParts[0]?.count
     const parts = accessKey === undefined ? allParts.slice(0, firstMessagePartCount) : allParts
-    const envelopes = await this.#seal(address, parts, prekeys.bundle, {
-      keepsSession: !isForNextLogin,
-    })
+    const envelopes = await this.#sealParts(address, parts, prekeys.bundle, { isForNextLogin })
 
     return this.#putParts(batch, parts, envelopes, accessKey)
   }
@@ -136,19 +131,18 @@ export class EnvelopeWriter {
           this.#envelopesForRetry.delete(envelopeKey(address, part))
         }
 
-        return { kind: 'stored', through: last.heading.number, repeatAtMs }
+        return { kind: 'stored', through: last.header.number, repeatAtMs }
       }
     }
   }
 
-  /** Resolves to false if the acknowledgement should be sent again later. */
   async putAcknowledgement(
-    { from, device, ackKey, accessKey }: InboxStream,
+    { from, device, ackKey, accessKey }: InboxSequence,
     acknowledgement: Acknowledgement,
-  ): Promise<boolean> {
+  ): Promise<'done' | 'retryLater'> {
     if (accessKey === undefined) {
       // We would need a proof of work, which a sender must not be able to demand. So we give up.
-      return true
+      return 'done'
     }
 
     const address = deviceAddress(from, device)
@@ -157,94 +151,99 @@ export class EnvelopeWriter {
     const sealed = await sealAcknowledgement(this.#state.suite, key, content)
 
     const ackEnvelope = await this.#withMetadata(sealed)
-    const ratchetEnvelopes = await this.#turnRatchet(address)
-    const envelopes = [ackEnvelope, ...ratchetEnvelopes]
+    const emptyReply = await this.#sealEmptyReply(address)
+    const envelopes = emptyReply === undefined ? [ackEnvelope] : [ackEnvelope, emptyReply]
 
     const answer = await this.#access.put(address, envelopes, {
       accessKey,
-      listVersion: NO_LIST_VERSION,
+      listVersion: undefined,
       allowsProofOfWork: false,
     })
 
-    return answer.kind === 'stored' || FINAL_REFUSALS.includes(answer.reason)
+    const isDone = answer.kind === 'stored' || FINAL_REFUSALS.includes(answer.reason)
+    return isDone ? 'done' : 'retryLater'
   }
 
-  /**
-   * A session gets fresh keys only when both sides write. If the peer has just started this
-   * session, or has sent many envelopes without a reply, this returns an envelope without a
-   * message, which advances the ratchet. Otherwise it returns none.
-   */
-  async #turnRatchet(address: DeviceAddress): Promise<SealedEnvelope[]> {
-    if (!awaitsAnswer(this.#state.peer(address).sessionRecord)) {
-      return []
-    }
+  // ---- encrypting -------------------------------------------------------------------------------
+  // Both methods resolve only once the advanced session is on disk, so that no key is used twice.
 
-    // Without prekeys the answer has to wait for the next acknowledgement.
-    const prekeys = await this.#access.fetchBundle(address)
-    if (prekeys.kind !== 'ready') {
-      return []
-    }
-
-    const oneEmptyEnvelope = [undefined]
-    return this.#seal(address, oneEmptyEnvelope, prekeys.bundle, { keepsSession: true })
-  }
-
-  /**
-   * Encrypts each part into an envelope, and an undefined part into an empty one. Resolves once the
-   * advanced session is on disk, so that no message key is used twice. Without `keepsSession`, it
-   * uses a new session and discards it.
-   */
-  #seal(
+  #sealParts(
     address: DeviceAddress,
-    parts: readonly (Part | undefined)[],
+    parts: readonly Part[],
     bundle: Bundle | undefined,
-    { keepsSession }: { readonly keepsSession: boolean },
+    { isForNextLogin }: { readonly isForNextLogin: boolean },
   ): Promise<SealedEnvelope[]> {
     const state = this.#state
-    const me = { identity: state.me, mailbox: state.device }
+    const { suite, accessKey } = state
 
     return state.update(async (changes) => {
       const nowMs = state.dateMs()
-      const peer = state.peer(address)
+      const stored = state.peer(address).sessionRecord
 
-      // A peer to whom we never write does not get our access key, and remains a stranger.
-      const carriesMessage = parts[0] !== undefined
-      const isContact = peer.isContact || carriesMessage
-      const accessKey = isContact ? state.accessKey : undefined
-      let sessionRecord = keepsSession
-        ? peer.sessionRecord
-        : newSessionRecord(peer.sessionRecord.peer, nowMs)
-      const proof = await deviceProof(state.suite, sessionRecord, nowMs)
+      // Mail for the next login has a session of its own, which we discard at once.
+      let sessionRecord = isForNextLogin ? newSessionRecord(stored.peer, nowMs) : stored
+      const proof = await deviceProof(suite, sessionRecord, nowMs)
 
       const envelopes: SealedEnvelope[] = []
       for (const part of parts) {
-        let envelope = part && this.#envelopesForRetry.get(envelopeKey(address, part))
+        let envelope = this.#envelopesForRetry.get(envelopeKey(address, part))
         if (envelope === undefined) {
-          const content = encodeContent({ accessKey, proof, part })
-          const sealed = await seal(state.suite, me, sessionRecord, content, { nowMs, bundle })
+          const content = encodeContent({ accessKey, deviceProof: proof, part })
+          const sealed = await seal(suite, this.#sender, sessionRecord, content, { nowMs, bundle })
           sessionRecord = sealed.sessionRecord
           envelope = await this.#withMetadata(sealed.envelope, part)
         }
 
-        if (part !== undefined) {
-          this.#envelopesForRetry.set(envelopeKey(address, part), envelope)
-        }
-
+        this.#envelopesForRetry.set(envelopeKey(address, part), envelope)
         envelopes.push(envelope)
       }
 
-      // A device reports the ids of envelopes that it cannot decrypt. We remember our latest ids,
-      // so that we can tell from such a report that our session is broken (`applyList` in
-      // state.ts).
-      if (keepsSession && sessionRecord !== peer.sessionRecord) {
-        const newIds = envelopes.map(({ digest }) => toBase64url(toEnvelopeId(digest)))
-        const allIds = [...new Set([...peer.envelopeIds, ...newIds])]
-        const envelopeIds = allIds.slice(-MAIL_UNREADABLE_MAX)
-        state.setPeer(address, { sessionRecord, isContact, envelopeIds }, changes)
+      if (!isForNextLogin && sessionRecord !== stored) {
+        const envelopeIds = addEnvelopeIds(state.peer(address), envelopes)
+        state.setPeer(address, { sessionRecord, isContact: true, envelopeIds }, changes)
       }
 
       return envelopes
     })
+  }
+
+  /**
+   * A session gets fresh keys only when both sides write. If the peer has waited long enough for
+   * that, this returns an envelope without a message, which advances the ratchet.
+   */
+  async #sealEmptyReply(address: DeviceAddress): Promise<SealedEnvelope | undefined> {
+    const state = this.#state
+    if (!needsEmptyReply(state.peer(address).sessionRecord)) {
+      return undefined
+    }
+
+    // Without prekeys the reply has to wait for the next acknowledgement.
+    const prekeys = await this.#access.fetchBundle(address)
+    if (prekeys.kind !== 'ready') {
+      return undefined
+    }
+
+    return state.update(async (changes) => {
+      const peer = state.peer(address)
+      const options = { nowMs: state.dateMs(), bundle: prekeys.bundle }
+      const content = encodeContent({
+        // A peer to whom we have never written does not get our access key, and remains a stranger.
+        accessKey: peer.isContact ? state.accessKey : undefined,
+        deviceProof: await deviceProof(state.suite, peer.sessionRecord, options.nowMs),
+        part: undefined,
+      })
+
+      const sealed = await seal(state.suite, this.#sender, peer.sessionRecord, content, options)
+      const envelope = await this.#withMetadata(sealed.envelope)
+      const envelopeIds = addEnvelopeIds(peer, [envelope])
+      state.setPeer(address, { sessionRecord: sealed.sessionRecord, envelopeIds }, changes)
+
+      return envelope
+    })
+  }
+
+  get #sender(): Sender {
+    return { identity: this.#state.me, mailbox: this.#state.device }
   }
 
   /** An envelope without a message has low priority, so that it causes no push notification. */
@@ -252,8 +251,8 @@ export class EnvelopeWriter {
     return {
       envelope,
       digest: await envelopeHash(this.#state.suite.hash, envelope),
-      priority: part?.heading.priority ?? 'low',
-      expiresAtMs: part?.heading.expiresAtMs ?? this.#state.dateMs() + MAIL_TTL_MAX_MS,
+      priority: part?.header.priority ?? 'low',
+      expiresAtMs: part?.header.expiresAtMs ?? this.#state.dateMs() + MAIL_TTL_MAX_MS,
     }
   }
 
@@ -277,11 +276,20 @@ export class EnvelopeWriter {
 }
 
 /**
+ * A device reports the ids of the envelopes that it cannot decrypt. We keep our latest ids, so that
+ * we can tell from such a report that our session with it is broken.
+ */
+function addEnvelopeIds(peer: PeerState, envelopes: readonly SealedEnvelope[]): string[] {
+  const newIds = envelopes.map(({ digest }) => toBase64url(toEnvelopeId(digest)))
+  return [...new Set([...peer.envelopeIds, ...newIds])].slice(-MAIL_UNREADABLE_MAX)
+}
+
+/**
  * The key under which an envelope is kept for a retry. An envelope names the earlier messages that
  * its receiver must wait for, so those are part of the key. If one of them has been cancelled, the
  * key changes and the part is encrypted again.
  */
-function envelopeKey(address: DeviceAddress, { heading, index }: Part): string {
-  const predecessors = heading.after.map(({ number }) => number)
-  return [address, heading.id, index, heading.ackKey, ...predecessors].join(' ')
+function envelopeKey(address: DeviceAddress, { header, index }: Part): string {
+  const predecessors = header.predecessors.map(({ number }) => number)
+  return [address, header.id, index, header.ackKey, ...predecessors].join(' ')
 }

@@ -7,7 +7,7 @@
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { nowMs, within } from '../core/index.ts'
-import type { TabContext } from './deliveries.ts'
+import type { TabContext } from './tab-context.ts'
 import type { OutgoingMessage } from './tab-messages.ts'
 import { isTemporary } from './user-lookups.ts'
 
@@ -36,7 +36,7 @@ export function findUser(
 
 async function lookUp(context: TabContext, userId: string): Promise<Recipient | undefined> {
   try {
-    const user = await context.users.find(userId)
+    const user = await context.userLookups.find(userId)
     return { to: user.id as PeerId, userId, formerIds: user.previousIds as PeerId[] }
   } catch (error) {
     const recipient = findInRooms(context, userId)
@@ -59,7 +59,7 @@ async function lookUp(context: TabContext, userId: string): Promise<Recipient | 
 function findInRooms(context: TabContext, userId: string): Recipient | undefined {
   const endpoint = context.port.findEndpoint({ userId })
 
-  const pin = context.users.pins.table.get(userId)
+  const pin = context.userLookups.pins.table.get(userId)
   const newKeyAwaitsApproval = pin?.change !== undefined
   const isTrusted = pin === undefined || (pin.id === endpoint?.id && !newKeyAwaitsApproval)
 

@@ -3,8 +3,8 @@
 // pass the check in sender-check.ts, and are then offered to all tabs.
 //
 // A message reaches the application, and an acknowledgement its sender, only once the machine's
-// changes are on disk. A *stream* is the numbered messages from one device at one priority, and
-// each acknowledgement covers a whole stream.
+// changes are on disk. A *sequence* is the numbered messages from one device at one priority, and
+// each acknowledgement covers a whole sequence.
 
 import { InboxMachine } from '../../protocol/mail/inbox/machine.ts'
 import type {
@@ -16,10 +16,10 @@ import type {
 import { MachineRunner } from '../core/index.ts'
 import type { LeaderContext } from './leader-context.ts'
 import { SenderCheck } from './sender-check.ts'
-import { IN_MESSAGES, IN_PARTS, IN_STREAMS } from './storage.ts'
+import { IN_MESSAGES, IN_PARTS, IN_SEQUENCES } from './storage.ts'
 import type { ToLeader } from './tab-messages.ts'
 
-type AckEffect = Extract<InboxEffect, { kind: 'linkAck' | 'mailAck' }>
+type AckEffect = Extract<InboxEffect, { kind: 'sendAckByLink' | 'sendAckByMail' }>
 
 /** How many messages that one tab has handled are kept for a late listener in another. */
 const RECENTLY_HANDLED_MAX = 1_000
@@ -32,8 +32,9 @@ export class Inbox {
   /** The messages that the tabs have been given, each with its sender's user. */
   readonly #offered = new Map<InboxMessage, string | undefined>()
   /**
-   * The newest acknowledgement of each stream that is about to be sent over a link, by the stream's
-   * `ackKey`. They are cumulative, so if one commit releases several, we send only the last.
+   * The newest acknowledgement of each sequence that is about to be sent over a link, by the
+   * sequence's `ackKey`. They are cumulative, so if one commit releases several, we send only the
+   * last.
    */
   readonly #linkAcks = new Map<string, AckEffect>()
   readonly #recentlyHandled: Pick<InboxMessage, 'from' | 'id'>[] = []
@@ -48,10 +49,10 @@ export class Inbox {
     this.#senderCheck = new SenderCheck(context, {
       admit: (message, userId) => this.#offer(message, userId),
       // The machine lets other mail pass a held message, just like one that has no listener.
-      hold: (message) => this.dispatch({ kind: 'unheard', message }),
+      hold: (message) => this.dispatch({ kind: 'unclaimed', message }),
       refuse: (message) => {
         context.host.report.dropped('stranger')
-        this.dispatch({ kind: 'finished', message, fate: 'refused' })
+        this.dispatch({ kind: 'finished', message, status: 'refused' })
         context.state.journal.afterCommit(onSpaceFreed)
       },
     })
@@ -67,11 +68,11 @@ export class Inbox {
   }
 
   /** The first tab that handles or refuses a message decides its outcome. */
-  finishMessage({ from, id, fate }: Extract<ToLeader, { kind: 'finished' }>): void {
+  finishMessage({ from, id, status }: Extract<ToLeader, { kind: 'messageFinished' }>): void {
     for (const message of this.#offered.keys()) {
       if (message.from === from && message.id === id) {
         this.#offered.delete(message)
-        this.dispatch({ kind: 'finished', message, fate })
+        this.dispatch({ kind: 'finished', message, status })
 
         this.#uncommittedDeletions += 1
         this.#context.state.journal.afterCommit(() => {
@@ -83,10 +84,10 @@ export class Inbox {
   }
 
   /** A tab has no listener for this message's channel, so other mail may pass the message. */
-  markUnheard({ from, id }: Extract<ToLeader, { kind: 'unheard' }>): void {
+  markUnclaimed({ from, id }: Extract<ToLeader, { kind: 'messageUnclaimed' }>): void {
     for (const message of this.#offered.keys()) {
       if (message.from === from && message.id === id) {
-        this.dispatch({ kind: 'unheard', message })
+        this.dispatch({ kind: 'unclaimed', message })
       }
     }
   }
@@ -107,8 +108,8 @@ export class Inbox {
     const { host, state, startAfterCommit, announce } = this.#context
 
     switch (effect.kind) {
-      case 'saveStream':
-        return IN_STREAMS.write(state.journal, effect.key, effect.value)
+      case 'saveSequence':
+        return IN_SEQUENCES.write(state.journal, effect.key, effect.value)
 
       case 'savePart':
         return IN_PARTS.write(state.journal, effect.key, effect.value)
@@ -119,18 +120,18 @@ export class Inbox {
       case 'deliver':
         return state.journal.afterCommit(() => this.#senderCheck.check(effect.message))
 
-      case 'withdraw': {
+      case 'evict': {
         const { from, id } = effect.message
         return state.journal.afterCommit(() => {
-          this.#senderCheck.withdraw(effect.message)
-          announce({ kind: 'withdrawn', from, id })
+          this.#senderCheck.evict(effect.message)
+          announce({ kind: 'evict', from, id })
         })
       }
 
-      case 'linkAck':
+      case 'sendAckByLink':
         return startAfterCommit(() => this.#sendAckByLink(effect))
 
-      case 'mailAck':
+      case 'sendAckByMail':
         return startAfterCommit(() => this.#sendAckByMail(effect))
 
       case 'dropped':
@@ -148,7 +149,7 @@ export class Inbox {
 
     const excess = Math.max(0, this.#recentlyHandled.length - RECENTLY_HANDLED_MAX)
     for (const oldest of this.#recentlyHandled.splice(0, excess)) {
-      this.#context.announce({ kind: 'withdrawn', ...oldest })
+      this.#context.announce({ kind: 'evict', ...oldest })
     }
   }
 
@@ -156,14 +157,14 @@ export class Inbox {
     const { from, id, data, via } = message
     this.#offered.set(message, userId)
     this.#context.announce({
-      kind: 'received',
+      kind: 'deliver',
       message: { from, userId, id, data, via, isStored: true },
     })
   }
 
   async #sendAckByLink(effect: AckEffect): Promise<void> {
-    const { stream, acknowledgement } = effect
-    const { from, device, ackKey } = stream
+    const { sequence, acknowledgement } = effect
+    const { from, device, ackKey } = sequence
 
     // Wait until the other acknowledgements of this commit have had a chance to replace this one.
     this.#linkAcks.set(ackKey, effect)
@@ -178,15 +179,15 @@ export class Inbox {
     await this.#context.links.send({ to: from, device }, [frame])
   }
 
-  async #sendAckByMail({ stream, acknowledgement }: AckEffect): Promise<void> {
-    const { from, id, revision } = stream
+  async #sendAckByMail({ sequence, acknowledgement }: AckEffect): Promise<void> {
+    const { from, id, revision } = sequence
     try {
-      const isSettled = await this.#context.writer.putAcknowledgement(stream, acknowledgement)
-      if (isSettled) {
-        this.dispatch({ kind: 'ackSettled', from, stream: id, revision })
+      const next = await this.#context.writer.putAcknowledgement(sequence, acknowledgement)
+      if (next === 'done') {
+        this.dispatch({ kind: 'ackConfirmed', from, sequenceId: id, revision })
       }
     } finally {
-      this.dispatch({ kind: 'ackEnded', from, stream: id })
+      this.dispatch({ kind: 'ackAttemptEnded', from, sequenceId: id })
     }
   }
 }

@@ -11,18 +11,22 @@ import type { Changes } from './storage.ts'
 const RETRY_MS = 2_000
 
 export class Journal {
-  /** Called each time a commit fails. The outbox (outbox.ts) sets it, to reject waiting sends. */
-  onFailure: (problem: unknown) => void = () => {}
   readonly #storage: Storage
   readonly #commits = new SerialQueue()
   readonly #closing = new AbortController()
   readonly #commitSoon = oncePerMicrotask(() => this.#commits.run(() => this.#commit()))
+  readonly #failureListeners: ((problem: unknown) => void)[] = []
   #changes: Changes = new Map()
   /** What to run once the pending changes are on disk. */
   #actions: (() => void)[] = []
 
   constructor(storage: Storage) {
     this.#storage = storage
+  }
+
+  /** Calls the listener each time that a commit fails. */
+  watchFailures(listener: (problem: unknown) => void): void {
+    this.#failureListeners.push(listener)
   }
 
   /** Deletes the entry if the value is undefined. */
@@ -70,9 +74,7 @@ export class Journal {
       this.#actions = [...actions, ...this.#actions]
 
       if (!signal.aborted) {
-        this.onFailure(problem)
-        // Closing cuts the pause short, and makes its own attempt.
-        await sleep(RETRY_MS, signal).then(this.#commitSoon, () => {})
+        await this.#retryAfterFailure(problem)
       }
 
       return
@@ -85,5 +87,14 @@ export class Journal {
     for (const action of actions) {
       action()
     }
+  }
+
+  async #retryAfterFailure(problem: unknown): Promise<void> {
+    for (const listener of this.#failureListeners) {
+      listener(problem)
+    }
+
+    // The pause rejects only if we close, and `close` makes its own attempt.
+    await sleep(RETRY_MS, this.#closing.signal).then(this.#commitSoon, () => {})
   }
 }

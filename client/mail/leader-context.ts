@@ -1,26 +1,30 @@
-// What the hosts of the outbox and the inbox share while their tab is the leader.
+// What the outbox and the inbox share. They run in the *leader*, the one tab of this device that
+// stores mail.
 
 import type { FeatureHost } from '../core/index.ts'
 import type { Users } from '../users/index.ts'
 import type { DeviceLinks } from './device-links.ts'
-import type { DeviceDirectory } from './devices.ts'
+import type { DeviceLists } from './device-lists.ts'
 import type { EnvelopeWriter } from './envelope-writer.ts'
-import type { MailServers } from './mailboxes.ts'
+import type { ReachableEdges } from './mailboxes.ts'
 import type { MailState } from './state.ts'
 import type { FromLeader } from './tab-messages.ts'
 import type { UserLookups } from './user-lookups.ts'
 
 export interface LeaderContext {
   readonly host: FeatureHost
-  /** This client's view of the user directory. */
-  readonly account: Users
-  /** Wraps `account` for the lookups whose callers must stay in order. */
-  readonly users: UserLookups
+  /** The feature `users`, which knows the keys of other users. */
+  readonly users: Users
+  /** Wraps `users` for the lookups whose callers must stay in order. */
+  readonly userLookups: UserLookups
+  /** Our keys and sessions, and the storage. */
   readonly state: MailState
-  readonly directory: DeviceDirectory
+  /** Knows which devices each peer has. */
+  readonly deviceLists: DeviceLists
+  /** These two send mail through a peer's mailbox, and over a live connection. */
   readonly writer: EnvelopeWriter
   readonly links: DeviceLinks
-  servers(): MailServers
+  edges(): ReachableEdges
   /** Notifies all tabs, including this one. */
   announce(message: FromLeader): void
   /** Starts background work once all changes so far are on disk, and reports it if it fails. */

@@ -12,7 +12,7 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import type { Storage } from '../core/index.ts'
 import { DeviceLinks } from './device-links.ts'
-import { DeviceDirectory } from './devices.ts'
+import { DeviceLists } from './device-lists.ts'
 import { EnvelopeReader, type ReaderPort } from './envelope-reader.ts'
 import { EnvelopeWriter } from './envelope-writer.ts'
 import { Inbox } from './inbox.ts'
@@ -25,9 +25,9 @@ import { MailState } from './state.ts'
 import {
   IN_MESSAGES,
   IN_PARTS,
-  IN_STREAMS,
+  IN_SEQUENCES,
   OUT_MESSAGES,
-  OUT_STREAMS,
+  OUT_SEQUENCES,
   RECEIPTS,
   UNADDRESSED,
 } from './storage.ts'
@@ -35,28 +35,28 @@ import type { MailLink, OutgoingMessage, ToLeader, UnaddressedMessage } from './
 import { Unaddressed } from './unaddressed.ts'
 
 export interface LeaderOptions
-  extends Pick<LeaderContext, 'host' | 'account' | 'users' | 'announce'>,
+  extends Pick<LeaderContext, 'host' | 'users' | 'userLookups' | 'announce'>,
     Pick<ReaderPort, 'isBlocked' | 'onFatalError'> {
   readonly device: PeerId
   /** Refuses our commits once another tab leads. */
   readonly storage: Storage
 }
 
-async function loadStoredState({ host, account, device, storage }: LeaderOptions) {
+async function loadStoredState({ host, users, device, storage }: LeaderOptions) {
   const me = { id: host.self.bytes, key: host.self.key }
   const { dateMs } = host.edge.clock
 
   return {
     state: await MailState.open(host.suite, me, storage, parsePeerId(device), dateMs),
-    deviceCredentials: await account.deviceCredentials(),
+    deviceCredentials: await users.deviceCredentials(),
     receipts: await RECEIPTS.read(storage),
     unaddressed: await UNADDRESSED.read(storage),
     outbox: {
-      streams: await OUT_STREAMS.read(storage),
+      sequences: await OUT_SEQUENCES.read(storage),
       messages: await OUT_MESSAGES.read(storage),
     },
     inbox: {
-      streams: await IN_STREAMS.read(storage),
+      sequences: await IN_SEQUENCES.read(storage),
       parts: await IN_PARTS.read(storage),
       messages: await IN_MESSAGES.read(storage),
     },
@@ -65,7 +65,7 @@ async function loadStoredState({ host, account, device, storage }: LeaderOptions
 
 export class Leader {
   readonly mailboxes: Mailboxes
-  readonly directory: DeviceDirectory
+  readonly deviceLists: DeviceLists
   readonly outbox: Outbox
   readonly unaddressed: Unaddressed
   readonly inbox: Inbox
@@ -82,32 +82,32 @@ export class Leader {
   }
 
   private constructor(options: LeaderOptions, stored: Awaited<ReturnType<typeof loadStoredState>>) {
-    const { host, users, account, announce, isBlocked, onFatalError } = options
+    const { host, userLookups, users, announce, isBlocked, onFatalError } = options
     const { state } = stored
     this.mailboxes = new Mailboxes(host, state, stored.deviceCredentials, {
       onUserDenied: ({ code, reason, message, hint }) =>
-        this.outbox.dispatch({ kind: 'denied', failure: { code, reason, message, hint } }),
-      onSocketRefused: (error) => account.closeIfFatal(error),
+        this.outbox.dispatch({ kind: 'failQueued', failure: { code, reason, message, hint } }),
+      onSocketRefused: (error) => users.closeIfFatal(error),
       onDeviceReplaced: (replacement) => announce({ kind: 'deviceReplaced', replacement }),
       onConnected: () => this.retryNow(),
       onEmptied: () => this.outbox.dispatch({ kind: 'mailboxEmptied' }),
       onEnvelopes: (envelopes) => this.#reader.read(envelopes),
     })
 
-    const servers = () => this.mailboxes.servers
-    const directory = new DeviceDirectory(servers)
-    this.directory = directory
-    this.#access = new MailboxAccess(state, host.self.network, servers)
+    const edges = () => this.mailboxes.edges
+    const deviceLists = new DeviceLists(edges)
+    this.deviceLists = deviceLists
+    this.#access = new MailboxAccess(host, state, edges)
     this.#context = {
       host,
-      account,
       users,
+      userLookups,
       state,
-      directory,
-      servers,
+      deviceLists,
+      edges,
       announce,
       writer: new EnvelopeWriter(host, state, this.#access),
-      links: new DeviceLinks({ host, users, directory, announce }),
+      links: new DeviceLinks({ host, userLookups, deviceLists, announce }),
       startAfterCommit: (work) => state.journal.afterCommit(() => this.#track(work())),
     }
 
@@ -154,20 +154,20 @@ export class Leader {
         this.unaddressed.delete(message.id)
         return this.outbox.dispatch(message)
 
-      case 'finished':
+      case 'messageFinished':
         this.inbox.finishMessage(message)
         return this.#reader.resume()
 
-      case 'unheard':
-        return this.inbox.markUnheard(message)
+      case 'messageUnclaimed':
+        return this.inbox.markUnclaimed(message)
 
-      case 'joined':
+      case 'replayMessages':
         return this.inbox.replay()
 
-      case 'listening':
+      case 'replayReceipts':
         return this.#receipts.replay(message.channel)
 
-      case 'receiptHeard':
+      case 'deleteReceipt':
         return this.#receipts.delete(message.order)
 
       case 'peerConnected':
@@ -250,7 +250,7 @@ export class Leader {
   }
 
   #onLinkOpened(link: MailLink): void {
-    const { links, users, announce } = this.#context
+    const { links, userLookups, announce } = this.#context
     const { peer, device } = link
 
     // A link without a device id claims that the peer has no persistent identity, and thus no
@@ -269,12 +269,12 @@ export class Leader {
     // The room has told us the peer's user id, but only a directory lookup stores it on this
     // device. We look it up now, so that we can reply to that user later while offline.
     if (link.userId !== undefined) {
-      void users.tryFindUserId(peer)
+      void userLookups.tryFindUserId(peer)
     }
 
     links.add(link)
-    this.outbox.dispatch({ kind: 'linked', to: peer, device })
-    this.inbox.dispatch({ kind: 'linked', from: peer })
+    this.outbox.dispatch({ kind: 'linkOpened', to: peer, device })
+    this.inbox.dispatch({ kind: 'linkOpened', from: peer })
   }
 
   #onLinkClosed(link: MailLink): void {
@@ -284,7 +284,7 @@ export class Leader {
 
     if (device !== undefined) {
       // Another tab may still have a link to the same device.
-      const kind = links.find(peer, device) ? 'linked' : 'unlinked'
+      const kind = links.find(peer, device) ? 'linkOpened' : 'linkClosed'
       this.outbox.dispatch({ kind, to: peer, device })
     }
   }
@@ -296,17 +296,21 @@ export class Leader {
     if (frame.kind === 'content' && frame.part !== undefined && device !== undefined) {
       const accessKey = frame.accessKey?.slice()
       this.#reader.readFromLink({ from: peer, device, via, accessKey, part: frame.part })
-    } else if (frame.kind === 'settled') {
-      this.inbox.dispatch({ ...frame, kind: 'ackSettled', from: peer })
+    } else if (frame.kind === 'ackConfirmed') {
+      this.inbox.dispatch({ ...frame, from: peer })
     } else if (frame.kind === 'acknowledgement') {
       const { ackKey, acknowledgement } = frame
-      const { stream, revision } = acknowledgement
-      this.outbox.dispatch({ kind: 'acknowledged', ...acknowledgement, ackKey, via })
+      const { sequenceId, revision } = acknowledgement
+      this.outbox.dispatch({ kind: 'ackReceived', ...acknowledgement, ackKey, via })
 
-      // Unless we confirm an acknowledgement with `settled`, the peer also sends it through our
-      // mailbox. We confirm it once it is on disk.
+      // Unless we confirm an acknowledgement with `ackConfirmed`, the peer also sends it through
+      // our mailbox. We confirm it once it is on disk.
       state.journal.afterCommit(() =>
-        announce({ kind: 'linkSend', link, frames: [{ kind: 'settled', stream, revision }] }),
+        announce({
+          kind: 'linkSend',
+          link,
+          frames: [{ kind: 'ackConfirmed', sequenceId, revision }],
+        }),
       )
     }
   }

@@ -14,9 +14,9 @@ import { envelopeHash, PREKEY_PROOF_CONTENT } from '../../protocol/mail/crypto/p
 import { needsBundle } from '../../protocol/mail/crypto/session-record.ts'
 import { MAIL_BATCH_ENVELOPES_MAX, MAIL_ENVELOPE_BYTES_MAX } from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
-import { NO_LIST_VERSION } from '../../protocol/mail/outbox/types.ts'
+import type { FeatureHost } from '../core/index.ts'
 import type { HashedPut, MailboxApi, PrekeysAnswer, PutAnswer, PutRefusal } from './mailbox-api.ts'
-import type { MailServers } from './mailboxes.ts'
+import type { ReachableEdges } from './mailboxes.ts'
 import { Prover } from './prover.ts'
 import type { MailState } from './state.ts'
 
@@ -29,11 +29,8 @@ export interface SealedEnvelope extends Pick<HashedPut, 'envelope' | 'digest' | 
 
 interface PutOptions {
   readonly accessKey: Uint8Array | undefined
-  /**
-   * The version of the peer's device list that we know. The edge refuses an outdated one, but
-   * `NO_LIST_VERSION` skips that check.
-   */
-  readonly listVersion: string
+  /** If set, the edge refuses the put unless the peer's list of devices still has this version. */
+  readonly listVersion: string | undefined
   /** Whether to do a proof of work if the mailbox refuses the access key. */
   readonly allowsProofOfWork: boolean
 }
@@ -56,14 +53,16 @@ interface ProvedPuts {
 }
 
 export class MailboxAccess {
+  readonly #host: FeatureHost
   readonly #state: MailState
-  readonly #servers: () => MailServers
+  readonly #edges: () => ReachableEdges
   readonly #prover: Prover
 
-  constructor(state: MailState, network: string, servers: () => MailServers) {
+  constructor(host: FeatureHost, state: MailState, edges: () => ReachableEdges) {
+    this.#host = host
     this.#state = state
-    this.#prover = new Prover(state, network)
-    this.#servers = servers
+    this.#prover = new Prover(state, host.self.network)
+    this.#edges = edges
   }
 
   close(): void {
@@ -76,12 +75,12 @@ export class MailboxAccess {
     envelopes: readonly SealedEnvelope[],
     options: PutOptions,
   ): Promise<PutAnswer> {
-    const { apis, areAllReachable } = this.#servers()
+    const { apis, areAllReachable } = this.#edges()
 
     for (const api of apis) {
       // Each edge has its own list of the peer's devices, and the version of one list means nothing
       // to another edge. So only the preferred edge is asked to check `listVersion`.
-      const listVersion = api === apis[0] ? options.listVersion : NO_LIST_VERSION
+      const listVersion = api === apis[0] ? options.listVersion : undefined
       const answer = await this.#putAtEdge(api, mailbox, envelopes, { ...options, listVersion })
       if (answer.kind === 'stored' || answer.reason !== 'no-such-mailbox') {
         return answer
@@ -166,7 +165,7 @@ export class MailboxAccess {
       return { kind: 'ready', bundle: undefined }
     }
 
-    const { apis, areAllReachable } = this.#servers()
+    const { apis, areAllReachable } = this.#edges()
     for (const api of apis) {
       const answer = await this.#requestPrekeys(api, to)
       if (answer.kind === 'refused' && answer.reason === 'no-such-mailbox') {
@@ -211,10 +210,9 @@ export class MailboxAccess {
 
     const digest = await envelopeHash(this.#state.suite.hash, PREKEY_PROOF_CONTENT)
 
-    // Computing the proof of work fails if the client closes or the difficulty is too high. The
-    // outbox then retries later.
+    // If this fails, for example because the difficulty is too high, the outbox retries later.
     const solving = this.#prover.solve(api, to, answer.challenge, digest)
-    const proofOfWork = await solving.catch(() => undefined)
+    const proofOfWork = await solving.catch(this.#host.report.failure('computing a proof of work'))
     if (proofOfWork === undefined) {
       return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
     }

@@ -36,7 +36,6 @@ import {
   type DeviceList,
   splitAddress,
 } from '../../protocol/mail/mailbox/devices.ts'
-import { NO_LIST_VERSION } from '../../protocol/mail/outbox/types.ts'
 import { type EdgeAccess, type EdgeRequest, refusalError } from '../core/index.ts'
 import { parseEdgeError } from '../core/internals.ts'
 
@@ -91,21 +90,18 @@ interface Answer {
 export class MailboxApi {
   readonly #edge: EdgeAccess
   readonly #onUserDenied: (error: WaypostError) => void
-  readonly #ownDevice: DeviceCredentials | undefined
+  readonly #ownDevice: DeviceCredentials
   readonly #closing = new AbortController()
   /** Each peer's first device. Requests for it omit its id, which saves the edge a lookup. */
   readonly #firstDevices = new BoundedMap<PeerId, PeerId | undefined>(MAIL_PEERS_MAX)
   /** Aborts only the requests that are in flight now, whereas `#closing` also aborts later ones. */
   #inFlight = new AbortController()
 
-  /**
-   * `onUserDenied` is called when the edge or the application's `token()` refuses the user.
-   * `ownDevice` is needed only for requests to this device's own mailbox.
-   */
+  /** `onUserDenied` is called when the edge or the application's `token()` refuses the user. */
   constructor(
     edge: EdgeAccess,
-    onUserDenied: (error: WaypostError) => void = () => {},
-    ownDevice?: DeviceCredentials,
+    onUserDenied: (error: WaypostError) => void,
+    ownDevice: DeviceCredentials,
   ) {
     this.#ownDevice = ownDevice
     this.#onUserDenied = onUserDenied
@@ -136,11 +132,10 @@ export class MailboxApi {
   async put(
     mailbox: DeviceAddress,
     puts: readonly HashedPut[],
-    listVersion = NO_LIST_VERSION,
+    listVersion?: string,
   ): Promise<PutAnswer> {
     const body = encodePutBatch(puts)
-    const path =
-      listVersion === NO_LIST_VERSION ? 'messages' : `messages?listVersion=${listVersion}`
+    const path = listVersion === undefined ? 'messages' : `messages?listVersion=${listVersion}`
     const answer = await this.#request(mailbox, path, {
       method: 'POST',
       body,
@@ -219,8 +214,8 @@ export class MailboxApi {
 
     const unreadableIds = Array.isArray(unreadable) ? unreadable.slice(-MAIL_UNREADABLE_MAX) : []
     return {
-      ...(Boolean(isMailOnly) && { isMailOnly: true }),
-      ...(Boolean(hasRemovals) && { hasRemovals: true }),
+      isMailOnly: Boolean(isMailOnly),
+      hasRemovals: Boolean(hasRemovals),
       devices: deviceIds.slice(0, MAIL_DEVICES_MAX),
       unreadable: unreadableIds,
       version: readTag(version),
@@ -255,7 +250,7 @@ export class MailboxApi {
         return true
       }
 
-      path = `messages?cursor=${readTag(cursor)}`
+      path = `messages?cursor=${readTag(cursor) ?? ''}`
     }
 
     return false
@@ -363,9 +358,9 @@ function readBase64url(value: unknown): Uint8Array | undefined {
   return typeof value === 'string' ? fromBase64url(value) : undefined
 }
 
-/** Returns a short opaque value from a response, or '' if it is not safe to store and send back. */
-function readTag(value: unknown): string {
-  return typeof value === 'string' && /^[\w-]{1,64}$/.test(value) ? value : ''
+/** Returns a short opaque value from a response, if it is safe to store and to send back. */
+function readTag(value: unknown): string | undefined {
+  return typeof value === 'string' && /^[\w-]{1,64}$/.test(value) ? value : undefined
 }
 
 function readRefusalReason(answer: Answer | undefined): PutRefusal['reason'] {

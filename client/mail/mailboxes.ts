@@ -55,7 +55,7 @@ export interface MailboxesListener {
 }
 
 /** The edges at which other peers' mailboxes can be reached right now. */
-export interface MailServers {
+export interface ReachableEdges {
   /** In order of preference. */
   readonly apis: readonly MailboxApi[]
   /** False if some edge is unreachable, so a peer's mailbox may be at one that is not listed. */
@@ -76,8 +76,7 @@ export class Mailboxes {
     ReopeningEffect<OwnMailbox>
   >(this.#reopeningMachine, (effect) => this.#perform(effect))
   #nextRefresh: Alarm | undefined
-  #isStarted = false
-  #isClosed = false
+  #phase: 'created' | 'started' | 'closed' = 'created'
 
   constructor(
     host: FeatureHost,
@@ -105,7 +104,7 @@ export class Mailboxes {
     return this.#current.problem
   }
 
-  get servers(): MailServers {
+  get edges(): ReachableEdges {
     const { working, configured } = getEdges(this.#host)
     const areAllReachable = configured.every((edge) => working.includes(edge))
     return { apis: working.map((edge) => this.#findOrOpen(edge).api), areAllReachable }
@@ -113,7 +112,7 @@ export class Mailboxes {
 
   start(): void {
     this.#openMissing()
-    this.#isStarted = true
+    this.#phase = 'started'
     this.#refreshKeys()
 
     for (const mailbox of this.#mailboxes.values()) {
@@ -146,7 +145,7 @@ export class Mailboxes {
    * edge, so that they are retried there.
    */
   switchEdge(): void {
-    if (this.#isClosed) {
+    if (this.#phase === 'closed') {
       return
     }
 
@@ -174,7 +173,7 @@ export class Mailboxes {
   }
 
   close(): void {
-    this.#isClosed = true
+    this.#phase = 'closed'
     this.#nextRefresh?.cancel()
     this.#reopeningRunner.stop()
 
@@ -189,7 +188,7 @@ export class Mailboxes {
 
   /**
    * Erases our expired keys, and renews those that each mailbox hands out to senders. Runs at the
-   * start and then daily. Unlike a timer, a *lease alarm* counts the time that the device sleeps.
+   * start and then daily, by a clock that also counts the time that the device sleeps.
    */
   #refreshKeys(): void {
     this.#nextRefresh = setLeaseAlarm(leaseClockMs() + DAY_MS, () => this.#refreshKeys())
@@ -236,9 +235,9 @@ export class Mailboxes {
     })
     this.#mailboxes.set(edge, mailbox)
 
-    if (this.#isClosed) {
+    if (this.#phase === 'closed') {
       mailbox.close()
-    } else if (this.#isStarted) {
+    } else if (this.#phase === 'started') {
       mailbox.connect()
     }
 
@@ -275,7 +274,7 @@ export class Mailboxes {
   #perform(effect: ReopeningEffect<OwnMailbox>): void {
     if (effect.kind === 'forgetRefusal') {
       getEdges(this.#host).forgetRefusal()
-    } else if (!this.#isClosed) {
+    } else if (this.#phase !== 'closed') {
       effect.mailbox.connect()
     }
   }

@@ -1,11 +1,10 @@
 // Opens the feature `mail`. `connect()` waits for this module, but not for the much larger mail.ts.
 
-import { lazy } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { getFeatureHost, loadCode, type Waypost } from '../core/index.ts'
 import { extendCore, getEdges } from '../core/internals.ts'
 import { getUsers } from '../users/index.ts'
-import { installRouter } from './channel-router.ts'
+import { ChannelRouter } from './channel-router.ts'
 
 const loadMail = () => loadCode(() => import('./mail.ts'))
 
@@ -19,9 +18,7 @@ export function open(waypost: Waypost): void {
     return
   }
 
-  const router = installRouter(host, () => tryToOpen())
-
-  const openOnce = lazy(async () => {
+  const router = new ChannelRouter(host, async (port, onSent) => {
     const users = getUsers(waypost)
 
     // A device that the edge refuses to enrol must not open a mailbox.
@@ -29,29 +26,21 @@ export function open(waypost: Waypost): void {
     const device = (await users.deviceId()) as PeerId
 
     if (host.signal.aborted) {
-      return
+      return undefined
     }
 
-    const mail = new Mail(host, router.port, users, device)
-    router.onMailOpened(mail)
+    const mail = new Mail({ host, port, users, device, onSent })
     host.report.status(() => mail.status)
     host.onClose(() => mail.close())
+
+    return mail
   })
 
-  /** Resolves when mail has opened or failed to. After a failure, the next call tries again. */
-  async function tryToOpen(): Promise<void> {
-    try {
-      await openOnce()
-    } catch (error) {
-      router.onMailFailed(error)
-      host.report.failure('opening')(error)
-    }
-  }
-
   extendCore(host, {
+    messageRouter: router,
     async flushReceipts() {
-      await tryToOpen()
-      await router.mail?.flush()
+      const mail = await router.tryToOpen()
+      await mail?.flush()
     },
     // `signOut()` calls this to learn whether it would erase unsent mail. It reads storage
     // directly, so that it also works if mail has failed to open.
@@ -63,9 +52,9 @@ export function open(waypost: Waypost): void {
 
   getEdges(host).on('online', (isOnline) => {
     if (isOnline) {
-      void tryToOpen()
+      void router.tryToOpen()
     }
   })
 
-  void tryToOpen()
+  void router.tryToOpen()
 }

@@ -13,25 +13,22 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { ACKNOWLEDGEMENT } from '../../protocol/mail/acknowledgement.ts'
 import { openAcknowledgement } from '../../protocol/mail/crypto/ack-envelope.ts'
-import { ackKeyCodec, type Heading, type Part } from '../../protocol/mail/envelope-content.ts'
+import { ackKeyCodec, type MessageHeader, type Part } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_PART_BYTES_MAX } from '../../protocol/mail/limits.ts'
 import { OutboxMachine, type StoredOutbox } from '../../protocol/mail/outbox/machine.ts'
-import {
-  type Batch,
-  type Failure,
-  hasPlaintext,
-  type Listing,
-  NO_LIST_VERSION,
-  nextLoginDevice,
-  type OutboxEffect,
-  type OutboxInput,
-  type PutOutcome,
+import type {
+  Batch,
+  Failure,
+  Listing,
+  OutboxEffect,
+  OutboxInput,
+  PutOutcome,
 } from '../../protocol/mail/outbox/types.ts'
 import { MachineRunner } from '../core/index.ts'
 import type { LeaderContext } from './leader-context.ts'
 import { TRY_LATER } from './put-outcomes.ts'
 import type { Receipts } from './receipts.ts'
-import { OUT_MESSAGES, OUT_STREAMS, PLAINTEXT } from './storage.ts'
+import { OUT_MESSAGES, OUT_SEQUENCES, PLAINTEXT } from './storage.ts'
 import type { OutgoingMessage } from './tab-messages.ts'
 
 const DAMAGED: Failure = { code: 'storage-failed', message: 'the stored message is damaged' }
@@ -58,7 +55,7 @@ export class Outbox {
     })
 
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
-    state.journal.onFailure = (problem) => this.#rejectUnsaved(problem)
+    state.journal.watchFailures((problem) => this.#rejectUnsaved(problem))
   }
 
   /**
@@ -66,7 +63,7 @@ export class Outbox {
    * key changes and awaits the application's approval, the queued mail to that user fails.
    */
   start(): void {
-    const { table, events } = this.#context.users.pins
+    const { table, events } = this.#context.userLookups.pins
     const failMailToChangedKeys = () => {
       for (const { id } of table.changed) {
         this.#failIfKeyChanged(id)
@@ -104,7 +101,7 @@ export class Outbox {
     // redirect that mail first, or this message would overtake it.
     if (userId !== undefined) {
       for (const former of formerIds) {
-        this.dispatch({ kind: 'replaced', userId, former, to })
+        this.dispatch({ kind: 'identityReplaced', userId, former, to })
       }
     }
 
@@ -121,10 +118,10 @@ export class Outbox {
   }
 
   #failIfKeyChanged(to: PeerId): void {
-    const refusal = this.#context.users.pins.findRefusal(to)
+    const refusal = this.#context.userLookups.pins.findRefusal(to)
     if (refusal !== undefined) {
       const { code, message, hint } = refusal
-      this.dispatch({ kind: 'denied', to, failure: { code, message, hint } })
+      this.dispatch({ kind: 'failQueued', to, failure: { code, message, hint } })
     }
   }
 
@@ -139,7 +136,7 @@ export class Outbox {
       const bytes = await openAcknowledgement(host.suite, t.encode(ackKeyCodec, ackKey), envelope)
       const acknowledgement = bytes && t.tryDecode(ACKNOWLEDGEMENT, bytes)
       if (acknowledgement !== undefined) {
-        this.dispatch({ kind: 'acknowledged', ...acknowledgement, ackKey, via: 'mailbox' })
+        this.dispatch({ kind: 'ackReceived', ...acknowledgement, ackKey, via: 'mailbox' })
         return true
       }
     }
@@ -152,8 +149,8 @@ export class Outbox {
    * machine is told of each device that has lost mail of ours.
    */
   async listDevices(to: PeerId): Promise<Listing | undefined> {
-    const { state, directory, writer } = this.#context
-    const list = await directory.fetch(to)
+    const { state, deviceLists, writer } = this.#context
+    const list = await deviceLists.fetch(to)
     if (list === undefined) {
       return undefined
     }
@@ -165,18 +162,18 @@ export class Outbox {
       }
 
       for (const device of devicesWithLoss) {
-        this.dispatch({ kind: 'envelopesLost', to, device })
+        this.dispatch({ kind: 'resendNeeded', to, device })
       }
     })
 
-    // This device is left out, so that mail to our own identity goes only to our other devices. So
-    // is the placeholder id for the device on which a user will next log in, which no real one has.
+    // Mail to our own identity goes only to our other devices. No device may have its identity's
+    // id, which is reserved for mail that waits for the next login.
     const ownDevice = peerIdText(state.device)
-    const devices = list.devices.filter((id) => id !== ownDevice && id !== nextLoginDevice(to))
+    const devices = list.devices.filter((id) => id !== ownDevice && id !== to)
 
     return {
       devices: devices as PeerId[],
-      version: list.version ?? NO_LIST_VERSION,
+      version: list.version,
       hadDevices: list.hasRemovals === true || list.devices.includes(ownDevice),
     }
   }
@@ -194,48 +191,45 @@ export class Outbox {
       case 'saveMessage':
         return OUT_MESSAGES.write(journal, effect.message.id, effect.message)
       case 'deleteMessage':
-        return OUT_MESSAGES.write(journal, effect.id)
+        return OUT_MESSAGES.delete(journal, effect.id)
       case 'erasePlaintext':
         return journal.set(PLAINTEXT + effect.id, undefined)
-      case 'saveStream':
-        return OUT_STREAMS.write(journal, effect.record.id, effect.record)
-      case 'deleteStream':
-        return OUT_STREAMS.write(journal, effect.id)
-      case 'sent':
-        return journal.afterCommit(() => announce(effect))
+      case 'saveSequence':
+        return OUT_SEQUENCES.write(journal, effect.record.id, effect.record)
+      case 'deleteSequence':
+        return OUT_SEQUENCES.delete(journal, effect.id)
+      case 'resolveSend':
+        return journal.afterCommit(() => announce({ kind: 'sent', id: effect.id, via: effect.via }))
       case 'receipt':
         return this.#receipts.add(effect)
-      case 'list':
-        return startAfterCommit(() => this.#answerListRequest(effect))
+      case 'fetchDevices':
+        return startAfterCommit(() => this.#fetchDevices(effect))
       case 'put':
         return startAfterCommit(() => this.#put(effect.batch))
       case 'sendByLink':
         return startAfterCommit(() => this.#sendByLink(effect.batch))
-      case 'catchUp':
-        return startAfterCommit(() => this.#catchUp())
+      case 'fetchAcks':
+        return startAfterCommit(() => this.#fetchAcks())
     }
   }
 
-  async #answerListRequest({
-    stream,
-    to,
-    userId,
-  }: Extract<OutboxEffect, { kind: 'list' }>): Promise<void> {
-    const { host, users } = this.#context
+  async #fetchDevices(request: Extract<OutboxEffect, { kind: 'fetchDevices' }>): Promise<void> {
+    const { sequenceId, to, userId } = request
+    const { host, userLookups } = this.#context
     const listing = await this.listDevices(to).catch(host.report.failure('listing devices'))
 
     // An empty list may mean that the user has replaced this identity, which removes all of its
     // devices. We look the user up again, and redirect the mail if there is a new identity.
     if (userId !== undefined && listing?.devices.length === 0) {
-      const user = await users
+      const user = await userLookups
         .find(userId, { isFresh: true })
         .catch(host.report.failure('looking up a user'))
       if (user !== undefined && user.id !== to) {
-        this.dispatch({ kind: 'replaced', userId, former: to, to: user.id as PeerId })
+        this.dispatch({ kind: 'identityReplaced', userId, former: to, to: user.id as PeerId })
       }
     }
 
-    this.dispatch({ kind: 'listed', stream, listing })
+    this.dispatch({ kind: 'devicesFetched', sequenceId, listing })
   }
 
   async #put(batch: Batch): Promise<void> {
@@ -246,7 +240,12 @@ export class Outbox {
         outcome = await this.#context.writer.putMessages(batch, parts)
       }
     } finally {
-      this.dispatch({ kind: 'putEnded', stream: batch.stream, device: batch.device, outcome })
+      this.dispatch({
+        kind: 'putEnded',
+        sequenceId: batch.sequenceId,
+        device: batch.device,
+        outcome,
+      })
     }
   }
 
@@ -257,7 +256,7 @@ export class Outbox {
     const parts = await this.#linkBatches.run(() => this.#readParts(batch))
     const { accessKey } = state
     const frames = parts.map(
-      (part) => ({ kind: 'content', accessKey, proof: undefined, part }) as const,
+      (part) => ({ kind: 'content', accessKey, deviceProof: undefined, part }) as const,
     )
 
     const isSent = await links.send(batch, frames)
@@ -271,15 +270,15 @@ export class Outbox {
    * meanwhile, the batch ends before it. The later messages name it as their predecessor, so the
    * receiver would hold them while it waits for a message that never comes.
    */
-  async #readParts({ headings }: Batch): Promise<Part[]> {
+  async #readParts({ headers }: Batch): Promise<Part[]> {
     const { storage } = this.#context.state
-    const plaintexts = await Promise.all(headings.map(({ id }) => storage.get(PLAINTEXT + id)))
+    const plaintexts = await Promise.all(headers.map(({ id }) => storage.get(PLAINTEXT + id)))
     const parts: Part[] = []
 
-    for (const [position, heading] of headings.entries()) {
+    for (const [position, header] of headers.entries()) {
       const data = plaintexts[position]
-      const message = this.machine.find(heading.id)
-      if (message === undefined || !hasPlaintext(message)) {
+      const message = this.machine.find(header.id)
+      if (message === undefined || !message.hasPlaintext) {
         break
       }
 
@@ -289,7 +288,7 @@ export class Outbox {
         break
       }
 
-      parts.push(...splitIntoParts(heading, data))
+      parts.push(...splitIntoParts(header, data))
     }
 
     return parts
@@ -300,18 +299,18 @@ export class Outbox {
    * sure that it has missed none. This uses HTTP, because a quiet socket proves nothing: it may
    * have died while the device slept, or be paused by a full inbox.
    */
-  async #catchUp(): Promise<void> {
-    const { state, servers } = this.#context
+  async #fetchAcks(): Promise<void> {
+    const { state, edges } = this.#context
     let isComplete = false
 
     try {
-      const scans = servers().apis.map((api) =>
+      const scans = edges().apis.map((api) =>
         api.scan(state.address, 'low', (envelope) => this.readAcknowledgement(envelope)),
       )
       const results = await Promise.all(scans)
       isComplete = results.length > 0 && results.every(Boolean)
     } finally {
-      this.dispatch({ kind: 'caughtUp', isComplete })
+      this.dispatch({ kind: 'acksFetched', isComplete })
     }
   }
 
@@ -328,11 +327,11 @@ export class Outbox {
   }
 }
 
-function splitIntoParts(heading: Heading, data: Uint8Array): Part[] {
+function splitIntoParts(header: MessageHeader, data: Uint8Array): Part[] {
   const count = Math.ceil(data.length / MAIL_PART_BYTES_MAX)
 
   return Array.from({ length: count }, (_, index) => {
     const start = index * MAIL_PART_BYTES_MAX
-    return { heading, index, count, bytes: data.subarray(start, start + MAIL_PART_BYTES_MAX) }
+    return { header, index, count, bytes: data.subarray(start, start + MAIL_PART_BYTES_MAX) }
   })
 }

@@ -40,12 +40,17 @@ export interface OwnMailboxListener {
   onDeviceReplaced(frame: DeviceReplacedFrame): void
 }
 
+type Status =
+  /** `problem` says why the last connection ended. */
+  | { readonly kind: 'disconnected'; readonly problem?: unknown }
+  /** Connected, but the prekeys are not published yet. `problem` is the latest failure. */
+  | { readonly kind: 'publishing'; readonly problem: unknown }
+  /** Peers can write to the mailbox. */
+  | { readonly kind: 'ready'; readonly problem?: undefined }
+  | { readonly kind: 'closed'; readonly problem?: undefined }
+
 export class OwnMailbox {
   readonly api: MailboxApi
-  /** Why the mailbox is disconnected, or why its prekeys are not published. */
-  problem: unknown
-  /** True when it is connected and its prekeys are published, so that peers can write to it. */
-  isReady = false
   readonly #host: FeatureHost
   readonly #edge: EdgeAccess
   readonly #state: MailState
@@ -54,9 +59,7 @@ export class OwnMailbox {
   readonly #prekeys: PrekeyPublisher
   #connection: { readonly socket: FeatureSocket; readonly client: MailboxClient } | undefined
   #nextPublication: Alarm | undefined
-  #isSocketConnected = false
-  /** True once `close()` has been called. */
-  #isClosed = false
+  #status: Status = { kind: 'disconnected' }
 
   constructor(
     host: FeatureHost,
@@ -81,9 +84,20 @@ export class OwnMailbox {
     })
   }
 
+  get isReady(): boolean {
+    return this.#status.kind === 'ready'
+  }
+
+  get problem(): unknown {
+    return this.#status.problem
+  }
+
+  get #isConnected(): boolean {
+    return this.#status.kind === 'publishing' || this.#status.kind === 'ready'
+  }
+
   /** Opens a new socket, which reconnects by itself until the edge refuses it. */
   connect(): void {
-    // The socket and the client below need each other. No callback runs before `socket.start()`.
     const socket: FeatureSocket = this.#edge.createSocket({
       path: `v1/mailboxes/${this.#host.self.id}?device=${this.#device.id}`,
       subprotocols: (pass) => [
@@ -100,6 +114,7 @@ export class OwnMailbox {
       },
     })
 
+    // The callbacks above use this client, and none of them runs before `start`.
     const client = this.#createClient(socket)
     this.#connection = { socket, client }
     socket.start()
@@ -129,13 +144,13 @@ export class OwnMailbox {
    */
   refreshKeys(): void {
     this.#prekeys.markAccessKeyDue()
-    if (this.#isSocketConnected) {
+    if (this.#isConnected) {
       void this.#publish()
     }
   }
 
   close(): void {
-    this.#isClosed = true
+    this.#status = { kind: 'closed' }
     this.#nextPublication?.cancel()
     this.#connection?.socket.close()
     this.api.close()
@@ -143,12 +158,7 @@ export class OwnMailbox {
 
   #createClient(socket: FeatureSocket): MailboxClient {
     return new MailboxClient(socket, {
-      onReady: (_envelopeCount, oneTimeLeft) => {
-        this.#listener.onConnected()
-        this.#isSocketConnected = true
-        this.#prekeys.beginConnection(oneTimeLeft)
-        void this.#publish()
-      },
+      onReady: (_envelopeCount, oneTimeLeft) => this.#onConnected(oneTimeLeft),
       onPrekeysLow: (oneTimeLeft) => {
         this.#prekeys.recordOneTimeLeft(oneTimeLeft)
         void this.#publish()
@@ -160,35 +170,42 @@ export class OwnMailbox {
     })
   }
 
+  #onConnected(oneTimeLeft: number): void {
+    this.#listener.onConnected()
+    this.#setStatus({ kind: 'publishing', problem: this.problem })
+    this.#prekeys.beginConnection(oneTimeLeft)
+    void this.#publish()
+  }
+
   #onDisconnected(problem: unknown): void {
-    this.problem = problem
     this.#nextPublication?.cancel()
-    this.#isSocketConnected = false
-    this.isReady = false
+    this.#setStatus({ kind: 'disconnected', problem })
   }
 
   /** Publishes the prekeys, and retries with backoff for as long as the socket is connected. */
   async #publish(retries = 0): Promise<void> {
     this.#nextPublication?.cancel()
 
-    let problem: unknown
-    try {
-      await this.#prekeys.publish()
-    } catch (error) {
-      problem = error
-    }
-
-    if (!this.#isSocketConnected || this.#isClosed) {
+    const status = await this.#prekeys.publish().then(
+      (): Status => ({ kind: 'ready' }),
+      (problem): Status => ({ kind: 'publishing', problem }),
+    )
+    if (!this.#isConnected) {
       return // The next connection publishes again.
     }
 
-    this.problem = problem
-    this.isReady = problem === undefined
+    this.#setStatus(status)
     this.#nextPublication?.cancel()
 
-    if (!this.isReady) {
+    if (status.kind !== 'ready') {
       const delayMs = backoffMs(retries, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
       this.#nextPublication = setAlarm(nowMs() + delayMs, () => void this.#publish(retries + 1))
+    }
+  }
+
+  #setStatus(status: Status): void {
+    if (this.#status.kind !== 'closed') {
+      this.#status = status
     }
   }
 }

@@ -7,7 +7,7 @@ import type { PutOutcome } from '../../protocol/mail/outbox/types.ts'
 import type { BundleResult } from './mailbox-access.ts'
 import type { PutRefusal } from './mailbox-api.ts'
 
-export const TRY_LATER: PutOutcome = { kind: 'later', retryAfterMs: 0 }
+export const TRY_LATER: PutOutcome = { kind: 'requestFailed', retryAfterMs: 0 }
 
 export function explainMissingPrekeys(
   result: Exclude<BundleResult, { kind: 'ready' }>,
@@ -33,9 +33,9 @@ export function explainRefusal({ reason, retryAfterMs }: PutRefusal, to: PeerId)
   switch (reason) {
     case 'unreachable':
     case 'internal':
-      return { kind: 'later', retryAfterMs }
+      return { kind: 'requestFailed', retryAfterMs }
     case 'rate-limited':
-      return { kind: 'later', retryAfterMs, isCertainlyNotStored: true }
+      return { kind: 'rateLimited', retryAfterMs }
     case 'devices-changed':
       return { kind: 'devicesChanged' }
     case 'no-such-mailbox':

@@ -52,7 +52,7 @@ export class Receipts {
 
     // The application's server (the backend) has no receipt listeners, so its receipts are not
     // stored. They are still announced, because a failure must reject a `send()` that is waiting.
-    if (this.#context.users.isBackend) {
+    if (this.#context.userLookups.isBackend) {
       journal.afterCommit(() => this.#context.announce({ kind: 'receipt', receipt, failure }))
       return
     }
@@ -76,8 +76,7 @@ export class Receipts {
 
   delete(order: number): void {
     if (this.#waiting.delete(order)) {
-      // A write without a value deletes the record.
-      RECEIPTS.write(this.#context.state.journal, String(order))
+      RECEIPTS.delete(this.#context.state.journal, String(order))
     }
   }
 

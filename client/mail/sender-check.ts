@@ -33,7 +33,7 @@ export interface SenderActions {
   refuse(message: InboxMessage): void
 }
 
-type Context = Pick<LeaderContext, 'host' | 'account' | 'users' | 'links'>
+type Context = Pick<LeaderContext, 'host' | 'users' | 'userLookups' | 'links'>
 
 export class SenderCheck {
   readonly #context: Context
@@ -77,7 +77,7 @@ export class SenderCheck {
   }
 
   /** Refuses a message if it is being held, because the inbox needs its space. */
-  withdraw(message: InboxMessage): void {
+  evict(message: InboxMessage): void {
     if (this.#held.get(message.from)?.delete(message)) {
       this.#actions.refuse(message)
     }
@@ -92,7 +92,7 @@ export class SenderCheck {
    * lookup. Returns undefined if the directory has to be asked after all.
    */
   #findSenderByLink({ from, via }: InboxMessage): Sender | undefined {
-    const { links, users } = this.#context
+    const { links, userLookups } = this.#context
     const link = via === 'mailbox' ? undefined : links.find(from)
     if (link === undefined) {
       return undefined
@@ -103,14 +103,14 @@ export class SenderCheck {
       return links.hasLogins ? undefined : { kind: 'guest' }
     }
 
-    return users.pins.table.contradicts(userId, from) ? undefined : { kind: 'user', userId }
+    return userLookups.pins.table.contradicts(userId, from) ? undefined : { kind: 'user', userId }
   }
 
   /** Resolves to undefined if the directory could not be asked. */
   async #lookUp(from: PeerId): Promise<Sender | undefined> {
-    const { host, account } = this.#context
+    const { host, users } = this.#context
     try {
-      return await account.findSender(from)
+      return await users.findSender(from)
     } catch (error) {
       host.report.failure("looking up a peer's user")(error)
       return undefined
@@ -167,7 +167,7 @@ export class SenderCheck {
 
   /** Resolves once this key no longer awaits the application's approval, or we close. */
   async #waitForApproval(from: PeerId): Promise<void> {
-    const { table, events } = this.#context.users.pins
+    const { table, events } = this.#context.userLookups.pins
     const { signal } = this.#closing
     const ended = Promise.withResolvers<void>()
     const awaitsApproval = () => table.withKey(from)?.change?.id === from

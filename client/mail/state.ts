@@ -37,12 +37,6 @@ import { type Storage, wallClockMs } from '../core/index.ts'
 import { Journal } from './journal.ts'
 import { ACCESS_KEY, type Changes, OWN_PREKEYS, PEERS, type PeerState } from './storage.ts'
 
-/**
- * A device list has a *tag* for each mailbox, which changes when the mailbox loses its contents.
- * This value stands for a device that we have not seen in a list yet.
- */
-const NO_MAILBOX_TAG = ''
-
 export class MailState {
   readonly suite: Suite
   readonly me: Identity
@@ -121,14 +115,14 @@ export class MailState {
       for (const [address, peer] of [...this.#peers]) {
         // We may have several sessions with a device. Once the same one has been in use for as long
         // as an envelope can be delayed, no message can arrive in the others, so they are erased.
-        const isSessionStable = peer.settledAtMs + MAIL_LATE_MS < dateMs
+        const isSessionStable = peer.sameSessionSinceMs + MAIL_LATE_MS < dateMs
         const trimmedRecord = isSessionStable
           ? forgetOtherSessions(peer.sessionRecord, dateMs)
           : peer.sessionRecord
         const sessionRecord = forgetOldKeys(trimmedRecord, dateMs)
 
-        const { departedAtMs } = peer
-        const isLongGone = departedAtMs !== undefined && departedAtMs + MAIL_LATE_MS < dateMs
+        const { unlistedAtMs } = peer
+        const isLongGone = unlistedAtMs !== undefined && unlistedAtMs + MAIL_LATE_MS < dateMs
         if (isLongGone) {
           this.#deletePeer(address, changes)
         } else if (sessionRecord !== peer.sessionRecord) {
@@ -156,9 +150,9 @@ export class MailState {
       },
       accessKey: undefined,
       isContact: false,
-      mailboxTag: NO_MAILBOX_TAG,
-      departedAtMs: undefined,
-      settledAtMs: 0,
+      mailboxTag: undefined,
+      unlistedAtMs: undefined,
+      sameSessionSinceMs: 0,
       envelopeIds: [],
     }
   }
@@ -202,13 +196,12 @@ export class MailState {
     const before = this.peer(address)
     const after = { ...before, ...fields }
 
-    // `settledAtMs` records since when the same session has been the most recently used one, which
-    // is the first in the list. `eraseExpiredKeys` needs that to erase the others.
+    // The most recently used session comes first.
     const [formerSession] = before.sessionRecord.sessions
     const [session] = after.sessionRecord.sessions
     const isSameSession = session && formerSession && equalBytes(session.id, formerSession.id)
     if (!isSameSession) {
-      after.settledAtMs = this.dateMs()
+      after.sameSessionSinceMs = this.dateMs()
     }
 
     this.#peers.delete(address)
@@ -235,38 +228,35 @@ export class MailState {
    */
   applyList(peer: PeerId, list: DeviceList, changes: Changes): PeerId[] {
     // A device that has left the list keeps its sessions for a while, for mail that is on its way.
-    for (const { address, departedAtMs } of this.knownDevices(peer)) {
+    for (const { address, unlistedAtMs } of this.knownDevices(peer)) {
       const isListed = list.devices.includes(splitAddress(address).device)
-      if (!isListed && departedAtMs === undefined) {
-        this.setPeer(address, { departedAtMs: this.dateMs() }, changes)
+      if (!isListed && unlistedAtMs === undefined) {
+        this.setPeer(address, { unlistedAtMs: this.dateMs() }, changes)
       }
     }
 
     const devicesWithLoss: PeerId[] = []
     for (const [index, device] of (list.devices as PeerId[]).entries()) {
-      const address = deviceAddress(peer, device)
-      const known = this.peer(address)
-      const mailboxTag = list.mailboxTags?.[index] ?? NO_MAILBOX_TAG
-      if (mailboxTag !== known.mailboxTag || known.departedAtMs !== undefined) {
-        this.setPeer(address, { mailboxTag, departedAtMs: undefined }, changes)
+      const known = this.peer(deviceAddress(peer, device))
+      const { address } = known
+
+      // A mailbox's tag changes when it has lost its contents.
+      const mailboxTag = list.mailboxTags?.[index]
+      const wasEmptied = known.mailboxTag !== undefined && known.mailboxTag !== mailboxTag
+      if (mailboxTag !== known.mailboxTag || known.unlistedAtMs !== undefined) {
+        this.setPeer(address, { mailboxTag, unlistedAtMs: undefined }, changes)
       }
 
-      // The device could not decrypt one of our envelopes, so it has lost our session.
-      const isBroken = known.envelopeIds.some((id) => list.unreadable?.includes(id))
-      if (isBroken) {
+      // A device that could not decrypt one of our envelopes has lost our session.
+      const hasLostSession = known.envelopeIds.some((id) => list.unreadable?.includes(id))
+      if (hasLostSession) {
         const sessionRecord = abandonSessions(known.sessionRecord, this.dateMs())
         this.setPeer(address, { sessionRecord, envelopeIds: [] }, changes)
-      } else if (list.hasRemovals && !known.sessionRecord.isStrict) {
-        // The peer has removed a device, which may have been stolen, so a session that the other
-        // side began may be the thief's. A *strict* record sends only in sessions whose other side
-        // is known to be the device that owns the mailbox.
-        const sessionRecord = { ...known.sessionRecord, isStrict: true }
-        this.setPeer(address, { sessionRecord }, changes)
+      } else if (list.hasRemovals) {
+        this.#requireVerifiedSessions(known, changes)
       }
 
-      // The edge changes a mailbox's tag when it has lost its contents.
-      const wasEmptied = known.mailboxTag !== NO_MAILBOX_TAG && known.mailboxTag !== mailboxTag
-      if (isBroken || wasEmptied) {
+      if (hasLostSession || wasEmptied) {
         devicesWithLoss.push(device)
       }
     }
@@ -274,9 +264,19 @@ export class MailState {
     return devicesWithLoss
   }
 
+  /**
+   * A device that the peer has removed may have been stolen, and the thief could start a session in
+   * the name of another device. From now on, we send only in sessions whose device we are sure of.
+   */
+  #requireVerifiedSessions({ address, sessionRecord }: PeerState, changes: Changes): void {
+    if (!sessionRecord.isStrict) {
+      this.setPeer(address, { sessionRecord: { ...sessionRecord, isStrict: true } }, changes)
+    }
+  }
+
   #deletePeer(address: DeviceAddress, changes: Changes): void {
     this.#peers.delete(address)
-    PEERS.write(changes, address)
+    PEERS.delete(changes, address)
   }
 
   // ---- this client's keys -----------------------------------------------------------------------
@@ -287,6 +287,12 @@ export class MailState {
 
   get prekeys(): Prekeys {
     return this.#prekeys
+  }
+
+  /** Stores new prekeys, and adopts them only if that succeeds. Call it within `exclusively`. */
+  async commitPrekeys(prekeys: Prekeys): Promise<void> {
+    await this.storage.commit(new Map([[OWN_PREKEYS, t.encode(PREKEYS, prekeys)]]))
+    this.#prekeys = prekeys
   }
 
   setPrekeys(prekeys: Prekeys, changes: Changes): void {

@@ -3,15 +3,15 @@
 //   out/<message>        a message in the outbox
 //   plaintext/<message>  its data, until all devices have acknowledged it
 //   toUser/<message>     a message whose recipient has not been looked up yet, with its data
-//   outStream/<stream>   how far each of a recipient's devices has got
+//   outStream/<id>       how far each of a recipient's devices has got
 //   receipt/<number>     a receipt that no listener has had yet
 //   in/<message>         a received message that the application has not handled
 //   part/<message>/<i>   a part that waits for other parts, or for an earlier message
-//   inStream/<stream>    what became of a sender's messages
+//   inStream/<id>        what became of a sender's messages
 //   peer/<address>       the session record and access key for one device of a peer
 //   prekeys, accessKey   this client's own keys
 //
-// A *stream* is the numbered messages from one device to one identity at one priority. A large
+// A *sequence* is the numbered messages from one device to one identity at one priority. A large
 // message travels in several *parts*. A *receipt* tells the application what became of a message
 // that it has sent. An *access key* lets its holder write to a mailbox without a proof of work.
 //
@@ -20,11 +20,12 @@
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { peerIdCodec } from '../../protocol/core/identity/peer-id-codec.ts'
-import { RUNS, streamIdCodec } from '../../protocol/mail/acknowledgement.ts'
+import { RANGES, sequenceIdCodec } from '../../protocol/mail/acknowledgement.ts'
 import { SESSION_RECORD } from '../../protocol/mail/crypto/session.ts'
 import { ackKeyCodec, maybe, messageIdCodec, PART } from '../../protocol/mail/envelope-content.ts'
 import { ENVELOPE_ID_BYTES, priorityCodec } from '../../protocol/mail/frames.ts'
 import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
+import type { OutboxMessage } from '../../protocol/mail/outbox/types.ts'
 import type { Storage } from '../core/index.ts'
 
 export const PLAINTEXT = 'plaintext/'
@@ -35,18 +36,23 @@ export type Changes = Map<string, Uint8Array | undefined>
 
 const VERSION = 1
 
-/** Returns functions that write and read the records under one key prefix, which share a codec. */
+/** A `Changes` map, or the journal. */
+interface ChangeSink {
+  set(key: string, bytes: Uint8Array | undefined): unknown
+}
+
+/** Returns functions for the records under one key prefix, which share a codec. */
 function table<Value>(folder: string, codec: t.Codec<Value>) {
   const versioned = t.prefixed(VERSION, codec)
 
   return {
-    /** Deletes the record if there is no value. */
-    write(
-      changes: { set(key: string, bytes: Uint8Array | undefined): unknown },
-      key: string,
-      value?: Value,
-    ): void {
+    /** Deletes the record if the value is undefined. */
+    write(changes: ChangeSink, key: string, value: Value | undefined): void {
       changes.set(folder + key, value === undefined ? undefined : t.encode(versioned, value))
+    },
+
+    delete(changes: ChangeSink, key: string): void {
+      changes.set(folder + key, undefined)
     },
 
     async read(storage: Storage): Promise<Value[]> {
@@ -57,29 +63,35 @@ function table<Value>(folder: string, codec: t.Codec<Value>) {
 }
 
 const text = t.sized(t.text)
-const userId = t.sized(t.optional(t.text))
+const optionalText = t.sized(t.optional(t.text))
 const accessKey = maybe(t.bytes(ACCESS_KEY_BYTES))
 const via = t.oneOf('direct', 'relay', 'mailbox')
 /** When the mailbox stored the data, by the edge's clock. Absent if it came over a link. */
 const storedAtMs = maybe(t.u48)
 
+const OUT_MESSAGE = t.record({
+  id: messageIdCodec,
+  to: peerIdCodec,
+  userId: optionalText,
+  channel: text,
+  priority: priorityCodec,
+  expiresAtMs: t.u48,
+  /** If the recipient has no device, the message waits at the edge instead of failing. */
+  keepForNextLogin: t.flag,
+  /** The size of its data under `plaintext/`, or 0 once that has been erased. */
+  bytes: t.u32,
+  /** Its position in its sequence. */
+  number: t.u64,
+  state: t.oneOf('queued', 'sent', 'delivered', 'finished'),
+})
+
 export const OUT_MESSAGES = table(
   'out/',
-  t.record({
-    id: messageIdCodec,
-    to: peerIdCodec,
-    userId,
-    channel: text,
-    priority: priorityCodec,
-    expiresAtMs: t.u48,
-    /** If the recipient has no device, the message waits at the edge instead of failing. */
-    keepForNextLogin: t.flag,
-    /** The size of its data under `plaintext/`, or 0 once that has been erased. */
-    bytes: t.u32,
-    /** Its position in its stream. */
-    number: t.u64,
-    state: t.oneOf('queued', 'sent', 'delivered', 'finished'),
-  }),
+  t.mapped(
+    OUT_MESSAGE,
+    (stored): OutboxMessage => ({ ...stored, hasPlaintext: stored.bytes > 0 }),
+    (message) => ({ ...message, bytes: message.hasPlaintext ? message.bytes : 0 }),
+  ),
 )
 
 const UNADDRESSED_MESSAGE = t.record({
@@ -97,7 +109,7 @@ const UNADDRESSED_MESSAGE = t.record({
 export type StoredUnaddressed = t.Infer<typeof UNADDRESSED_MESSAGE>
 export const UNADDRESSED = table('toUser/', UNADDRESSED_MESSAGE)
 
-/** How far a stream has got at one of the recipient's devices. */
+/** How far a sequence has got at one of the recipient's devices. */
 const DEVICE_CURSOR = t.record({
   id: peerIdCodec,
   /** The number of the last message that the device's mailbox has accepted. */
@@ -108,7 +120,7 @@ const DEVICE_CURSOR = t.record({
   repeatAtMs: maybe(t.u48),
 })
 
-/** The secret with which one device encrypts its acknowledgements of a stream. */
+/** The secret with which one device encrypts its acknowledgements of a sequence. */
 const ACK_KEY = t.record({
   key: ackKeyCodec,
   device: peerIdCodec,
@@ -118,16 +130,16 @@ const ACK_KEY = t.record({
   isRetired: t.flag,
 })
 
-export const OUT_STREAMS = table(
+export const OUT_SEQUENCES = table(
   'outStream/',
   t.record({
-    id: streamIdCodec,
+    id: sequenceIdCodec,
     to: peerIdCodec,
     priority: priorityCodec,
     lastNumber: t.u64,
     usedAtMs: t.u48,
     /** The version of the recipient's list of devices. */
-    listVersion: text,
+    listVersion: optionalText,
     /** When the edge last confirmed that list. */
     listedAtMs: t.u48,
     /** The number of the last message that was added before that confirmation. */
@@ -143,7 +155,7 @@ const RECEIPT = t.record({
   atMs: t.u48,
   id: messageIdCodec,
   to: maybe(peerIdCodec),
-  userId,
+  userId: optionalText,
   channel: text,
   state: t.oneOf('delivered', 'handled', 'failed', 'expired'),
 })
@@ -154,7 +166,7 @@ export const IN_MESSAGES = table(
   'in/',
   t.record({
     from: peerIdCodec,
-    stream: streamIdCodec,
+    sequenceId: sequenceIdCodec,
     number: t.u64,
     id: messageIdCodec,
     priority: priorityCodec,
@@ -166,24 +178,24 @@ export const IN_MESSAGES = table(
 
 export const IN_PARTS = table('part/', t.record({ from: peerIdCodec, via, storedAtMs, part: PART }))
 
-export const IN_STREAMS = table(
+export const IN_SEQUENCES = table(
   'inStream/',
   t.record({
     from: peerIdCodec,
-    id: streamIdCodec,
+    id: sequenceIdCodec,
     /** The device that gets our acknowledgements. */
     device: peerIdCodec,
     accessKey,
     ackKey: ackKeyCodec,
     /** The highest message number that has arrived. */
-    newest: t.u64,
+    newestNumber: t.u64,
     usedAtMs: t.u48,
-    /** Counts the changes of the stream. */
+    /** Counts the changes of the sequence. */
     revision: t.u48,
     /** True until the sender or its mailbox has the acknowledgement of this revision. */
     isAckOwed: t.flag,
     /** What became of each message, as ranges of numbers. */
-    runs: RUNS,
+    ranges: RANGES,
   }),
 )
 
@@ -192,12 +204,12 @@ const PEER = t.record({
   accessKey,
   /** True once we have written to the device. Such a record is never evicted to make room. */
   isContact: t.flag,
-  /** Changes if the device loses its mailbox. It is '' until a list of devices has named it. */
-  mailboxTag: text,
+  /** Changes if the device loses its mailbox. Undefined until a list of devices has named it. */
+  mailboxTag: optionalText,
   /** When the device was first missing from its identity's list. */
-  departedAtMs: maybe(t.u48),
+  unlistedAtMs: maybe(t.u48),
   /** Since when the same encryption session has been the most recently used one. */
-  settledAtMs: t.u48,
+  sameSessionSinceMs: t.u48,
   /** Our latest encrypted messages, which the device may report as unreadable. */
   envelopeIds: t.list(t.base64url(ENVELOPE_ID_BYTES), { count: t.u8 }),
   sessionRecord: SESSION_RECORD,

@@ -254,5 +254,5 @@ function framePriority(frame: LinkFrame): Priority {
     return 'critical'
   }
 
-  return frame.part?.heading.priority ?? 'low'
+  return frame.part?.header.priority ?? 'low'
 }

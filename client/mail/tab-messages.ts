@@ -54,20 +54,21 @@ export type ToLeader =
   | { readonly kind: 'cancel'; readonly id: string }
   /** The application has handled or refused a received message. */
   | {
-      readonly kind: 'finished'
+      readonly kind: 'messageFinished'
       readonly from: PeerId
       readonly id: string
-      readonly fate: 'handled' | 'refused'
+      readonly status: 'handled' | 'refused'
     }
   /** A tab listens for mail, but not on this message's channel. */
-  | { readonly kind: 'unheard'; readonly from: PeerId; readonly id: string }
+  | { readonly kind: 'messageUnclaimed'; readonly from: PeerId; readonly id: string }
   /** This channel has a listener for receipts, so the leader should repeat the stored ones. */
-  | { readonly kind: 'listening'; readonly channel: string }
+  | { readonly kind: 'replayReceipts'; readonly channel: string }
   /** The application has had this receipt, so the leader can delete it. */
-  | { readonly kind: 'receiptHeard'; readonly order: number }
+  | { readonly kind: 'deleteReceipt'; readonly order: number }
   /** The peer is reachable from this tab. The leader answers with `greet` if it has mail for it. */
   | { readonly kind: 'peerConnected'; readonly peer: PeerId }
   | { readonly kind: 'linkOpened' | 'linkClosed'; readonly link: MailLink }
+  /** A frame for the outbox or the inbox has arrived on this link. */
   | {
       readonly kind: 'linkReceived'
       readonly link: MailLink
@@ -75,7 +76,7 @@ export type ToLeader =
       readonly frame: LinkFrame
     }
   /** Asks for the received messages that no tab has handled yet. */
-  | { readonly kind: 'joined' }
+  | { readonly kind: 'replayMessages' }
   /** Asks the leader to send the pending acknowledgements. */
   | { readonly kind: 'flush' }
 
@@ -86,15 +87,16 @@ export type FromLeader =
   | { readonly kind: 'addressed'; readonly id: string; readonly to: PeerId }
   /** The message never entered the outbox. */
   | { readonly kind: 'rejected'; readonly id: string; readonly failure: Failure }
+  /** `failure` is the error for a `send()` that is still waiting. */
   | {
       readonly kind: 'receipt'
       readonly receipt: StoredReceipt
       readonly failure?: Failure | undefined
     }
-  /** Any tab also posts this, to share a message for all tabs that came over one of its links. */
-  | { readonly kind: 'received'; readonly message: ReceivedMessage }
+  /** Tabs pass this message to the application. A tab also shares what it gets on its own links. */
+  | { readonly kind: 'deliver'; readonly message: ReceivedMessage }
   /** Tabs refuse this message if it is still waiting for a listener. */
-  | { readonly kind: 'withdrawn'; readonly from: PeerId; readonly id: string }
+  | { readonly kind: 'evict'; readonly from: PeerId; readonly id: string }
   /** Tabs that are connected to this peer should ask it for its device, to open a link for mail. */
   | { readonly kind: 'greet'; readonly peer: PeerId }
   /** The peer has no persistent identity, so messages to it take the link directly. */

@@ -14,12 +14,10 @@ export interface MailTabs {
   close(): Promise<void>
 }
 
-interface Broadcast {
-  /** The sender's device id, or `echoId` for an *echo*, the marker that `drain` posts to itself. */
-  readonly from: string | number
-  /** Absent in an echo. */
-  readonly message?: TabMessage
-}
+type Broadcast =
+  | { readonly kind: 'message'; readonly device: string; readonly message: TabMessage }
+  /** The marker that `drain` posts to its own tab. The other tabs ignore it. */
+  | { readonly kind: 'marker'; readonly tab: number }
 
 /** Tells this Node process, or this worker thread, from the others. */
 const PROCESS_ID = String(Math.random())
@@ -27,7 +25,7 @@ const PROCESS_ID = String(Math.random())
 /** Opens the channel to this identity's other tabs, and in Node to its other processes. */
 export function connectTabs(
   host: FeatureHost,
-  device: Promise<string>,
+  device: string,
   receive: (message: TabMessage) => void,
 ): MailTabs {
   const { self, storage } = host
@@ -70,7 +68,7 @@ export function connectTabs(
  */
 function connectByBroadcast(
   name: string,
-  device: Promise<string>,
+  device: string,
   receive: (message: TabMessage) => void,
 ): MailTabs {
   const channel = openTabChannel(`waypost mail ${name}`)
@@ -80,31 +78,29 @@ function connectByBroadcast(
 
   // A channel does not receive its own messages, so `drain` posts a marker from a second channel.
   // The marker arrives after everything that the other tabs have already posted.
-  const echo = new BroadcastChannel(channel.name)
-  const echoId = Math.random()
+  const markerChannel = new BroadcastChannel(channel.name)
+  const tab = Math.random()
   const pendingDrains: (() => void)[] = []
   let isClosed = false
 
-  channel.onmessage = async ({ data }: MessageEvent<Broadcast>) => {
-    const { from, message } = data
-    const isFromThisDevice = from === (await device)
-    if (isFromThisDevice && !isClosed) {
-      receive(message as TabMessage)
-    } else if (from === echoId) {
+  channel.onmessage = ({ data }: MessageEvent<Broadcast>) => {
+    if (data.kind === 'message' && data.device === device && !isClosed) {
+      receive(data.message)
+    } else if (data.kind === 'marker' && data.tab === tab) {
       pendingDrains.shift()?.()
     }
   }
 
-  echo.onmessage = () => {} // Node would otherwise keep every message for a later listener.
+  markerChannel.onmessage = () => {} // Node would otherwise keep them for a later listener.
 
   // In Node, these channels must not keep the process alive.
   unref(channel)
-  unref(echo)
+  unref(markerChannel)
 
   return {
     post: (message) => {
       if (!isClosed) {
-        void device.then((from) => channel.postMessage({ from, message }))
+        channel.postMessage({ kind: 'message', device, message } satisfies Broadcast)
       }
     },
     drain: () =>
@@ -114,18 +110,16 @@ function connectByBroadcast(
         }
 
         pendingDrains.push(resolve)
-        echo.postMessage({ from: echoId })
+        markerChannel.postMessage({ kind: 'marker', tab } satisfies Broadcast)
       }),
     close: async () => {
       isClosed = true
-      echo.close()
+      markerChannel.close()
+      channel.close()
 
       for (const resolve of pendingDrains.splice(0)) {
         resolve()
       }
-
-      // `post` waits for `device` too, so this lets earlier messages go out first.
-      void device.then(() => channel.close())
     },
   }
 }

@@ -106,7 +106,7 @@ export class Unaddressed {
         return UNADDRESSED.write(journal, effect.message.id, effect.message)
 
       case 'erase':
-        return UNADDRESSED.write(journal, effect.id)
+        return UNADDRESSED.delete(journal, effect.id)
 
       case 'lookUp':
         void this.#lookUp(effect.userId)
@@ -134,7 +134,7 @@ export class Unaddressed {
 
   async #lookUp(userId: string): Promise<void> {
     try {
-      const { id, previousIds } = await this.#context.users.find(userId)
+      const { id, previousIds } = await this.#context.userLookups.find(userId)
       const user = { to: id as PeerId, formerIds: previousIds as PeerId[] }
       this.#runner.dispatch({ kind: 'found', userId, user })
     } catch (error) {

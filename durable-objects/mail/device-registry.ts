@@ -6,19 +6,22 @@
 // Tombstones have rows of their own, because in a list of limited length, later removals would push
 // out an old tombstone and so let its device back in.
 
+import { MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
 import {
-  type Admission,
-  admitDevice,
   type DeviceRemoval,
   type DeviceRequest,
   type DeviceRoster,
   EMPTY_ROSTER,
+  type Enrolment,
+  enrolDevice,
   removableDevices,
   removeDevice,
   unclearedExcept,
 } from '../../protocol/mail/mailbox/device-roster.ts'
+import type { RosterListing } from '../../protocol/mail/mailbox/devices.ts'
 
 const ROSTER_KEY = 'roster'
+const UNREADABLE_KEY = 'unreadable'
 const REMOVED_PREFIX = 'removed/'
 
 interface Tombstone {
@@ -45,28 +48,40 @@ export class DeviceRegistry {
     return this.#kv.get<DeviceRoster>(ROSTER_KEY) ?? EMPTY_ROSTER
   }
 
-  /** Returns what `admit` would do, without writing anything. */
-  preview(request: DeviceRequest): Admission & { readonly needsWrite: boolean } {
+  /** Everything that senders are told about the identity. */
+  get listing(): RosterListing {
+    const { devices, removedAtMs } = this.roster
+    return { devices, removedAtMs, unreadable: this.#kv.get<string[]>(UNREADABLE_KEY) ?? [] }
+  }
+
+  /** Records the ids of envelopes that one of the devices could not decrypt. */
+  addUnreadable(ids: readonly string[]): void {
+    const all = [...this.listing.unreadable, ...ids]
+    this.#kv.put(UNREADABLE_KEY, all.slice(-MAIL_UNREADABLE_MAX))
+  }
+
+  /** Returns what `enrol` would do, without writing anything. */
+  preview(request: DeviceRequest): Enrolment & { readonly needsWrite: boolean } {
     const tombstone = this.#kv.get<Tombstone>(REMOVED_PREFIX + request.id)
     if (tombstone !== undefined && !hasLoggedInAgain(request, tombstone)) {
       return { kind: 'refused', reason: 'device-removed', needsWrite: false }
     }
 
     const { roster } = this
-    const admission = admitDevice(roster, request, Date.now())
-    const needsWrite = admission.kind !== 'refused' && admission.roster !== roster
+    const enrolment = enrolDevice(roster, request, Date.now())
+    const needsWrite = enrolment.kind !== 'refused' && enrolment.roster !== roster
 
-    return { ...admission, needsWrite }
+    return { ...enrolment, needsWrite }
   }
 
-  admit(request: DeviceRequest): Admission {
-    const admission = this.preview(request)
-    if (admission.kind !== 'refused' && admission.needsWrite) {
-      this.#kv.put(ROSTER_KEY, admission.roster)
+  enrol(request: DeviceRequest): Enrolment {
+    const enrolment = this.preview(request)
+    if (enrolment.kind !== 'refused' && enrolment.needsWrite) {
+      this.#kv.put(ROSTER_KEY, enrolment.roster)
       this.#kv.delete(REMOVED_PREFIX + request.id)
     }
 
-    return admission
+    return enrolment
   }
 
   /**
@@ -86,8 +101,8 @@ export class DeviceRegistry {
     this.#kv.put(ROSTER_KEY, { ...roster, unclearedIds: unclearedExcept(roster, id) })
   }
 
-  /** Removes a device and stores its tombstone. Returns its slot, or -1 if it had none. */
-  remove(removal: DeviceRemoval): number {
+  /** Removes a device and stores its tombstone. Returns its slot, if it had one. */
+  remove(removal: DeviceRemoval): number | undefined {
     const { id, isUser, isSelf } = removal
     const key = REMOVED_PREFIX + id
 
@@ -103,7 +118,9 @@ export class DeviceRegistry {
 
     const roster = removeDevice(this.roster, removal, Date.now())
     this.#kv.put(ROSTER_KEY, roster)
-    return roster.devices.findIndex((device) => device.id === id)
+
+    const slot = roster.devices.findIndex((device) => device.id === id)
+    return slot >= 0 ? slot : undefined
   }
 
   /** Runs `erase`, which deletes all storage, and then restores the removals that must last. */

@@ -53,11 +53,10 @@ interface MailboxParts {
 }
 
 export class EnvelopeQueue {
-  /** How often a read or a write of the storage has failed. */
-  storeFailures = 0
   readonly #parts: MailboxParts
   /** Loaded on first use, because many calls do not need it, and its index is slow to load. */
   #machine: MailboxMachine | undefined
+  #storeFailures = 0
   /** The latest storage error. A put rethrows it if its cause was a Cloudflare quota. */
   #storeError: unknown
   /** The machine's count of stored and deleted envelopes at our last report of the metrics. */
@@ -65,6 +64,11 @@ export class EnvelopeQueue {
 
   constructor(parts: MailboxParts) {
     this.#parts = parts
+  }
+
+  /** How often a read or a write of the storage has failed. */
+  get storeFailures(): number {
+    return this.#storeFailures
   }
 
   // ---- storing, reading and deleting ------------------------------------------------------------
@@ -84,22 +88,11 @@ export class EnvelopeQueue {
     sockets.closeExpired()
     this.#storeError = undefined
 
-    const stored: Confirmation[] = []
-    let refusal: Refused | undefined
+    const { stored, refusal } = this.#storeUntilRefused(paidPuts)
     let needsPush = false
 
-    for (const put of paidPuts) {
-      // After a refusal the remaining puts are not attempted, but they are still refunded.
-      const outcome: PutOutcome =
-        refusal ?? (this.#dispatch({ kind: 'put', put }).outcome as PutOutcome)
-      if (outcome.ok) {
-        stored.push({ id: put.id, known: outcome.known, expiresAtMs: outcome.expiresAtMs })
-      } else {
-        refusal = outcome
-      }
-
-      // An envelope is `known` if the mailbox already had it.
-      const isNewlyStored = outcome.ok && !outcome.known
+    for (const [index, put] of paidPuts.entries()) {
+      const isNewlyStored = stored[index]?.known === false
       if (isNewlyStored) {
         needsPush ||= wakesOwner(put)
       } else {
@@ -127,6 +120,21 @@ export class EnvelopeQueue {
     }
 
     return refusal
+  }
+
+  #storeUntilRefused(puts: readonly Put[]): { stored: Confirmation[]; refusal?: Refused } {
+    const stored: Confirmation[] = []
+
+    for (const put of puts) {
+      const outcome = this.#dispatch({ kind: 'put', put }).outcome as PutOutcome
+      if (!outcome.ok) {
+        return { stored, refusal: outcome }
+      }
+
+      stored.push({ id: put.id, known: outcome.known, expiresAtMs: outcome.expiresAtMs })
+    }
+
+    return { stored }
   }
 
   /** Counts a put that never reaches `payAndStore`, because its sender may not write here. */
@@ -242,7 +250,7 @@ export class EnvelopeQueue {
           break
 
         case 'storeFailed':
-          this.storeFailures++
+          this.#storeFailures++
           this.#storeError = effect.error
           break
 

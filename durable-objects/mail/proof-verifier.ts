@@ -11,7 +11,7 @@ import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto
 import { senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
 import type { MailRefusal, PutRequest } from '../../protocol/mail/frames.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
-import type { AccessRules, Put } from '../../protocol/mail/mailbox/types.ts'
+import type { AccessRules, Put, PutOrigin } from '../../protocol/mail/mailbox/types.ts'
 import { subtle } from '../core/native-suite.ts'
 
 /**
@@ -34,15 +34,10 @@ export class ProofVerifier {
   /**
    * Verifies a batch in order, and returns the puts that have passed. It stops at a request that
    * could not be decoded, at the first refusal, and after the first proof of work.
-   *
-   * @param audience A hash that identifies this edge and network. A proof of work is bound to it.
-   * @param address The keyed hash of the sender's network address, or undefined if the edge does
-   * not apply limits per address.
    */
   async verify(
     requests: readonly (PutRequest | undefined)[],
-    audience: Uint8Array,
-    address: string | undefined,
+    { audience, address }: PutOrigin,
     rules: AccessRules,
   ): Promise<{ readonly puts: readonly Put[]; readonly refusal?: MailRefusal }> {
     this.#ring ??= await keyRing(this.#hash, this.#secrets)

@@ -1,18 +1,13 @@
-// The Durable Object of one mailbox. It stores *envelopes* (encrypted messages) until their
-// recipient acknowledges them, and a request to store one is called a *put*. It also hands out the
-// recipient's *prekeys*, the public keys with which a sender starts an encrypted session.
+// The Durable Object of one mailbox. It stores *envelopes* (encrypted messages) until its *owner*,
+// one device of an identity, acknowledges them over a WebSocket. It also hands out the owner's
+// *prekeys*, the public keys with which a sender starts an encrypted session. The mailbox of an
+// identity's first device also stores the *roster*, the list of all its devices.
 //
-// This class accepts the owner's socket, and the RPC calls with which the Worker acts for senders
-// and for the owner. It verifies that a sender may write, and leaves the envelopes themselves to
-// envelope-queue.ts. A *contact* is a sender that has one of the owner's access keys. Any other
-// sender is a *stranger*, and needs a proof of work.
+// This class accepts the owner's socket and the Worker's RPC calls, and passes them on to the parts
+// in this folder. A call's `payer` is the address or user whose storage budget it is charged to.
 //
-// Cloudflare's output gate holds back responses until earlier writes are durable, so a confirmed
-// put is on disk.
-//
-// Each device of an identity has its own mailbox, and is that mailbox's *owner*. The first mailbox
-// also stores the *roster*, the list of the identity's devices. A *payer* is the address or user
-// whose storage budget a write is charged to. Without one, the write is not charged.
+// Cloudflare's output gate holds back responses until earlier writes are durable, so an envelope is
+// on disk by the time that its sender is told so.
 
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -45,11 +40,10 @@ import {
   tryDecodePutRequest,
   trySplitPutBatch,
 } from '../../protocol/mail/frames.ts'
-import { MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
 import type {
-  Admission,
   DeviceRemoval,
   DeviceRequest,
+  Enrolment,
 } from '../../protocol/mail/mailbox/device-roster.ts'
 import { type MailboxAddress, parseMailboxName } from '../../protocol/mail/mailbox/devices.ts'
 import { MAILBOX_FRAME_BYTES_MAX, MAILBOX_PREKEYS_LOW } from '../../protocol/mail/mailbox/limits.ts'
@@ -60,6 +54,7 @@ import type {
   Page,
   PrekeyDraw,
   Put,
+  PutOrigin,
   PutResult,
 } from '../../protocol/mail/mailbox/types.ts'
 import type { Subscription } from '../../protocol/mail/push.ts'
@@ -95,20 +90,21 @@ const OWNER_RATE: Rate = { perSecond: TOKENS_PER_SECOND, burst: TOKENS_BURST }
  */
 const BATCHES_IN_FLIGHT_MAX = 256
 const BUSY_RETRY_MS = 250
-/**
- * The storage key for the number of prekey bytes that have already been charged to the owner's
- * budget.
- */
-const PAID_PREKEYS_KEY = 'paidPrekeyBytes'
-/** The storage key that marks the mailbox of a replaced identity. */
-const REPLACED_KEY = 'isReplaced'
-/**
- * The storage key, in an identity's first mailbox, for the ids of envelopes that its devices could
- * not decrypt.
- */
-const UNREADABLE_KEY = 'unreadable'
-/** The storage key for the enrolment time of the last device for which the mailbox was cleared. */
-const CLEARED_FOR_KEY = 'clearedFor'
+
+const STORAGE_KEYS = {
+  /** How many bytes of prekeys have already been charged to the owner's budget. */
+  paidPrekeyBytes: 'paidPrekeyBytes',
+  /** Set if the user has replaced the identity to which this mailbox belongs. */
+  isReplaced: 'isReplaced',
+  /** The enrolment time of the last device for which the mailbox was cleared. */
+  clearedFor: 'clearedFor',
+}
+
+type OwnerRequest =
+  | { readonly kind: 'ack'; readonly ids: readonly Uint8Array[] }
+  /** The owner wants a new *pass*, the credential that proves its peer id. */
+  | { readonly kind: 'renewPass' }
+  | { readonly kind: 'invalid'; readonly code: 'too-large' | 'malformed' | 'unexpected' }
 
 export class RelayMailbox extends SocketObject<MailboxEnv> {
   protected readonly className = 'RelayMailbox'
@@ -220,39 +216,33 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
     this.sockets.closeExpired()
 
-    const owner = this.sockets.getState(socket)
-    if (owner === undefined) {
+    if (this.sockets.getState(socket) === undefined) {
       return
     }
 
     this.sockets.noteActive(socket)
 
     const bytes = typeof message === 'string' ? new Uint8Array() : new Uint8Array(message)
-    const isTooLarge = bytes.length > MAILBOX_FRAME_BYTES_MAX
-    const frame = isTooLarge ? undefined : tryDecodeMail(bytes)
+    const request = readOwnerRequest(bytes)
 
     // Acknowledgements that delete an envelope are not rate limited, because the limits on senders
     // already bound the number of envelopes.
-    if (frame?.kind === 'ack' && this.deleteEnvelopes(frame.ids)) {
+    const deletedCount = request.kind === 'ack' ? (this.deleteEnvelopes(request.ids) ?? 0) : 0
+    if (deletedCount > 0) {
       return
     }
 
-    // The only other valid frame asks for a new *pass*, the credential that proves the owner's peer
-    // id. Anything else is answered with a refusal.
-    const wantsPass = bytes.length === 1 && bytes[0] === FRAME.passWanted
-    const tokens = wantsPass ? TOKEN_COST.pass : TOKEN_COST.message
-
+    const tokens = request.kind === 'renewPass' ? TOKEN_COST.pass : TOKEN_COST.message
     if (!this.sockets.spend(socket, OWNER_RATE, tokens)) {
       this.sockets.noteDropped(socket, 'flooding')
       this.sockets.close(socket, 'flooding')
       return
     }
 
-    if (wantsPass) {
+    if (request.kind === 'renewPass') {
       this.ctx.waitUntil(this.#renewPass(socket))
-    } else if (frame?.kind !== 'ack') {
-      const undecodedCode = isTooLarge ? 'too-large' : 'malformed'
-      const code = frame === undefined ? undecodedCode : 'unexpected'
+    } else if (request.kind === 'invalid') {
+      const { code } = request
       this.sockets.noteDropped(socket, code)
       sendTo(socket, encode({ kind: 'refusal', code, refusedType: bytes[0] ?? 0, retryAfterMs: 0 }))
     }
@@ -281,18 +271,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    * Stores a batch of envelopes in order. Each one is verified, limited and charged exactly as if
    * it had arrived alone.
    *
-   * The batch ends at the first envelope that is not stored, so that later ones cannot overtake it.
-   * It also ends after an envelope from a stranger, so that one request cannot make the mailbox
-   * verify many proofs of work. The sender then sends the rest again, so only a refusal or an error
-   * of the first envelope has to be reported.
+   * The batch ends at the first envelope that is not stored, so that later ones cannot overtake it,
+   * and after one with a proof of work, which is costly to verify. The sender then sends the rest
+   * again, so only a refusal of the first envelope has to be reported.
    */
-  async put(
-    audience: Uint8Array,
-    batch: Uint8Array,
-    address?: string,
-    payer?: Payer,
-    isFromBackend = false,
-  ): Promise<PutResult> {
+  async put(batch: Uint8Array, origin: PutOrigin): Promise<PutResult> {
+    const { payer, isBackend } = origin
     const requests = (trySplitPutBatch(batch) ?? []).map(tryDecodePutRequest)
     if (requests[0] === undefined) {
       return refused('malformed')
@@ -310,7 +294,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
     try {
       const rules = this.#ownerStore.access()
-      const { puts, refusal } = await this.#proofs.verify(requests, audience, address, rules)
+      const { puts, refusal } = await this.#proofs.verify(requests, origin, rules)
 
       if (refusal !== undefined) {
         this.#envelopes.countRefusal(refusal, payer)
@@ -320,9 +304,9 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
         }
       }
 
-      // The application's server has no access key, but gets the limits of a contact.
+      // The application's server has no access key, but gets the limits of a sender with one.
       const asContact = (put: Put): Put => ({ ...put, sender: 'contact' })
-      return await this.#envelopes.payAndStore(isFromBackend ? puts.map(asContact) : puts, payer)
+      return await this.#envelopes.payAndStore(isBackend ? puts.map(asContact) : puts, payer)
     } finally {
       this.#batchesInFlight--
     }
@@ -362,12 +346,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     const { kv } = this.ctx.storage
-    const paidBytes = kv.get<number>(PAID_PREKEYS_KEY) ?? 0
+    const paidBytes = kv.get<number>(STORAGE_KEYS.paidPrekeyBytes) ?? 0
     const cost = publicationCost(publication.length, paidBytes)
     await this.#budget.pay(payer, cost)
 
     if (payer !== undefined && cost.bytes > 0) {
-      kv.put(PAID_PREKEYS_KEY, paidBytes + cost.bytes)
+      kv.put(STORAGE_KEYS.paidPrekeyBytes, paidBytes + cost.bytes)
     }
 
     this.#prekeys.publish(parts)
@@ -413,7 +397,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    * old mailbox is reported as missing, which makes senders look the user up again.
    */
   acceptsMail(): boolean {
-    return this.#ownerStore.opened && this.ctx.storage.kv.get(REPLACED_KEY) === undefined
+    return this.#ownerStore.opened && this.ctx.storage.kv.get(STORAGE_KEYS.isReplaced) === undefined
   }
 
   /**
@@ -435,25 +419,20 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   /** Returns everything that senders are told about the identity. */
   listing() {
-    const unreadable = this.ctx.storage.kv.get<string[]>(UNREADABLE_KEY) ?? []
-    const { devices, removedAtMs } = this.roster()
-    return { all: devices, removedAtMs, unreadable }
+    return this.#registry.listing
   }
 
   /**
    * Records envelopes that a device could not decrypt, so that their senders start new sessions.
    */
   async noteUnreadable(ids: readonly string[], payer?: Payer): Promise<void> {
-    if (!this.#ownerStore.opened || !(await this.#budget.tryToPay(payer, ownerCost(1)))) {
-      return
+    if (this.#ownerStore.opened && (await this.#budget.tryToPay(payer, ownerCost(1)))) {
+      this.#registry.addUnreadable(ids)
     }
-
-    const all = [...this.listing().unreadable, ...ids]
-    this.ctx.storage.kv.put(UNREADABLE_KEY, all.slice(-MAIL_UNREADABLE_MAX))
   }
 
   /** Enrols a device, or updates when it was last seen. */
-  async addDevice(request: DeviceRequest, payer?: Payer): Promise<Admission> {
+  async addDevice(request: DeviceRequest, payer?: Payer): Promise<Enrolment> {
     const preview = this.#registry.preview(request)
     if (preview.kind === 'refused') {
       return preview
@@ -463,7 +442,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
     if (preview.kind !== 'known') {
       await this.#budget.pay(payer, NEW_DEVICE_COST)
-      return this.#registry.admit(request)
+      return this.#registry.enrol(request)
     }
 
     // A known device must always be able to read its mail, so if its budget is used up we just skip
@@ -472,7 +451,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const hasNewLogin =
       this.#registry.roster.devices[preview.slot]?.loggedInAtMs !== request.loggedInAtMs
     const isPaid = preview.needsWrite && (await this.#budget.tryToPay(payer, ownerCost(1)))
-    return isPaid || hasNewLogin ? this.#registry.admit(request) : preview
+    return isPaid || hasNewLogin ? this.#registry.enrol(request) : preview
   }
 
   /** Opens the mailbox of a user who has never logged in, so that mail can wait in it. */
@@ -481,9 +460,9 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#registry.markSignedOut()
   }
 
-  /** Returns the slot that the device had, or -1 if it had none. */
-  removeDevice(removal: DeviceRemoval): number {
-    return this.#ownerStore.opened ? this.#registry.remove(removal) : -1
+  /** Returns the slot that the device had, if any. */
+  removeDevice(removal: DeviceRemoval): number | undefined {
+    return this.#ownerStore.opened ? this.#registry.remove(removal) : undefined
   }
 
   /** Passes a frame on to the owner, if it is connected. */
@@ -505,7 +484,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     if (reason === 'identity-replaced') {
-      this.ctx.storage.kv.put(REPLACED_KEY, true)
+      this.ctx.storage.kv.put(STORAGE_KEYS.isReplaced, true)
     }
 
     this.deletePrekeys()
@@ -518,14 +497,14 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    */
   clearFor(enrolledAtMs: number): void {
     const { kv } = this.ctx.storage
-    if ((kv.get<number>(CLEARED_FOR_KEY) ?? 0) >= enrolledAtMs) {
+    if ((kv.get<number>(STORAGE_KEYS.clearedFor) ?? 0) >= enrolledAtMs) {
       return
     }
 
     this.vacate('superseded')
 
     if (this.#ownerStore.opened) {
-      kv.put(CLEARED_FOR_KEY, enrolledAtMs)
+      kv.put(STORAGE_KEYS.clearedFor, enrolledAtMs)
     }
   }
 
@@ -604,4 +583,21 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#ownerStore.open()
     this.#reporter.scheduleReport(undefined)
   }
+}
+
+function readOwnerRequest(bytes: Uint8Array): OwnerRequest {
+  if (bytes.length > MAILBOX_FRAME_BYTES_MAX) {
+    return { kind: 'invalid', code: 'too-large' }
+  }
+
+  if (bytes.length === 1 && bytes[0] === FRAME.passWanted) {
+    return { kind: 'renewPass' }
+  }
+
+  const frame = tryDecodeMail(bytes)
+  if (frame === undefined) {
+    return { kind: 'invalid', code: 'malformed' }
+  }
+
+  return frame.kind === 'ack' ? frame : { kind: 'invalid', code: 'unexpected' }
 }

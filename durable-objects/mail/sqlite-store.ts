@@ -14,7 +14,7 @@ import type { Metrics } from '../../protocol/core/edge/metrics.ts'
 import { ACCESS_KEY_BYTES } from '../../protocol/mail/limits.ts'
 import type {
   AccessRules,
-  EnvelopeHead,
+  EnvelopeEntry,
   EnvelopeStore,
   OwnerStore,
   PrekeyDraw,
@@ -49,7 +49,7 @@ function prepareStatements(db: Database) {
       .where(atRow)
       .prepare(),
     remove: db.delete(envelopes).where(atRow).prepare(),
-    heads: db.select({ rowId, revision: envelopes.revision, id, head }).from(envelopes).prepare(),
+    entries: db.select({ rowId, revision: envelopes.revision, id, head }).from(envelopes).prepare(),
     envelope: db.select({ envelope }).from(envelopes).where(atRow).prepare(),
     counts: db.select({ counts: envelopes.counts }).from(envelopes).where(atRow).prepare(),
     oneTimeLeft: db
@@ -85,11 +85,11 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
    * Returns the metadata of all envelopes, oldest first. This also loads the index of rows, so call
    * it before any other method.
    */
-  heads(): Iterable<EnvelopeHead> {
-    const heads: EnvelopeHead[] = []
+  entries(): Iterable<EnvelopeEntry> {
+    const entries: EnvelopeEntry[] = []
     this.#emptyRows.length = 0
 
-    for (const row of this.#tables.read()?.heads.all() ?? []) {
+    for (const row of this.#tables.read()?.entries.all() ?? []) {
       const { rowId, revision, id } = row
       this.#lastRowId = Math.max(this.#lastRowId, rowId)
 
@@ -101,31 +101,31 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
       if (isEmptyRow) {
         this.#emptyRows.push(rowId)
       } else {
-        const head: EnvelopeHead = { ...JSON.parse(row.head), id }
-        this.#rowIds.set(head.seq, rowId)
-        heads.push(head)
+        const entry: EnvelopeEntry = { ...JSON.parse(row.head), id }
+        this.#rowIds.set(entry.seq, rowId)
+        entries.push(entry)
       }
     }
 
-    return heads.sort((a, b) => a.seq - b.seq)
+    return entries.sort((a, b) => a.seq - b.seq)
   }
 
-  insert({ id, envelope, ...head }: StoredEnvelope): void {
-    if (this.#rowIds.has(head.seq)) {
+  insert({ id, envelope, ...metadata }: StoredEnvelope): void {
+    if (this.#rowIds.has(metadata.seq)) {
       throw new Error('an envelope with this seq is already stored')
     }
 
     const rowId = this.#emptyRows[0] ?? this.#lastRowId + 1
-    this.#tables.write().put.run({ rowId, id, head: JSON.stringify(head), envelope })
+    this.#tables.write().put.run({ rowId, id, head: JSON.stringify(metadata), envelope })
     this.#lastRowId = Math.max(this.#lastRowId, rowId)
     this.#emptyRows.shift()
-    this.#rowIds.set(head.seq, rowId)
+    this.#rowIds.set(metadata.seq, rowId)
   }
 
-  remove(heads: readonly EnvelopeHead[], counts: Metrics): void {
+  remove(entries: readonly EnvelopeEntry[], counts: Metrics): void {
     // The first row is emptied instead of deleted, so that the same write can store the counters.
     const [rowToEmpty, ...rowsToDelete] = new Set(
-      heads.flatMap(({ seq }) => this.#rowIds.get(seq) ?? []),
+      entries.flatMap(({ seq }) => this.#rowIds.get(seq) ?? []),
     )
     if (rowToEmpty === undefined) {
       return
@@ -151,7 +151,7 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
     this.#countsRow = countsRow
     this.#emptyRows.push(rowToEmpty)
 
-    for (const { seq } of heads) {
+    for (const { seq } of entries) {
       this.#rowIds.delete(seq)
     }
   }
@@ -161,7 +161,7 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
     return row && JSON.parse(row.counts)
   }
 
-  envelope({ seq }: EnvelopeHead): Uint8Array | undefined {
+  envelope({ seq }: EnvelopeEntry): Uint8Array | undefined {
     const rowId = this.#rowIds.get(seq)
     return rowId === undefined ? undefined : this.#tables.read()?.envelope.get({ rowId })?.envelope
   }

@@ -1,12 +1,12 @@
 // Defines what an envelope contains once it is decrypted, and the frames that carry the same
 // content when a link lets mail bypass the mailbox. README.md shows the layouts.
 //
-// A *link* is a live connection between two tabs. A *stream* is the numbered messages from one
+// A *link* is a live connection between two tabs. A *sequence* is the numbered messages from one
 // sender to one recipient at one priority.
 
 import * as t from '../core/base/codec.ts'
 import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
-import { ACKNOWLEDGEMENT, messageNumberCodec, streamIdCodec } from './acknowledgement.ts'
+import { ACKNOWLEDGEMENT, messageNumberCodec, sequenceIdCodec } from './acknowledgement.ts'
 import { priorityCodec } from './frames.ts'
 import { ACCESS_KEY_BYTES, MAIL_PARTS_MAX, MAIL_PREDECESSORS_MAX } from './limits.ts'
 
@@ -21,31 +21,36 @@ export function maybe<Value>(codec: t.Codec<Value>): t.Codec<Value | undefined> 
   return t.sized(t.optional(codec), t.u8)
 }
 
-/** An earlier message of the same stream, which the receiver has not acknowledged yet. */
+/** An earlier message of the same sequence, which the receiver has not acknowledged yet. */
 const PREDECESSOR = t.record({ number: messageNumberCodec, expiresAtMs: t.u48 })
 export type Predecessor = t.Infer<typeof PREDECESSOR>
 
-const HEADING = t.record({
+const MESSAGE_HEADER = t.record({
   id: messageIdCodec,
-  stream: streamIdCodec,
+  sequenceId: sequenceIdCodec,
   priority: priorityCodec,
   number: messageNumberCodec,
-  /** The oldest message of the stream for which the sender still wants an acknowledgement. */
-  oldest: messageNumberCodec,
+  /** The oldest message of the sequence for which the sender still wants an acknowledgement. */
+  oldestNumber: messageNumberCodec,
   expiresAtMs: t.u48,
   /** The receiver holds this message until each of these has arrived or expired. */
-  after: t.list(PREDECESSOR, { count: t.u8, max: MAIL_PREDECESSORS_MAX }),
-  /** The key with which the receiving device acknowledges the stream. */
+  predecessors: t.list(PREDECESSOR, { count: t.u8, max: MAIL_PREDECESSORS_MAX }),
+  /** The key with which the receiving device acknowledges the sequence. */
   ackKey: ackKeyCodec,
 })
-/** A message's place in its stream. */
-export type Heading = t.Infer<typeof HEADING>
+/** A message's place in its sequence. */
+export type MessageHeader = t.Infer<typeof MESSAGE_HEADER>
 
 /** A message, or a piece of one that is too large for a single envelope. */
 export const PART = t.checked(
-  t.record({ heading: HEADING, index: t.u8, count: t.atMost(t.u8, MAIL_PARTS_MAX), bytes: t.rest }),
-  ({ heading, index, count }) =>
-    index < count && heading.oldest > 0 && heading.oldest <= heading.number,
+  t.record({
+    header: MESSAGE_HEADER,
+    index: t.u8,
+    count: t.atMost(t.u8, MAIL_PARTS_MAX),
+    bytes: t.rest,
+  }),
+  ({ header, index, count }) =>
+    index < count && header.oldestNumber > 0 && header.oldestNumber <= header.number,
 )
 export type Part = t.Infer<typeof PART>
 
@@ -54,9 +59,9 @@ const CONTENT = t.record({
   accessKey: maybe(t.bytes(ACCESS_KEY_BYTES)),
   /**
    * Two devices may each have begun an encrypted session with the other. This hash of both session
-   * ids shows that the same device is in both (see `deviceProof`).
+   * ids shows that the same device is in both.
    */
-  proof: maybe(t.bytes(32)),
+  deviceProof: maybe(t.bytes(32)),
   /** Missing if the envelope is an empty reply, which only gives the session new keys. */
   part: t.optional(PART),
 })
@@ -72,10 +77,10 @@ const LINK_FRAME = t.union({
    */
   acknowledgement: { ackKey: ackKeyCodec, acknowledgement: ACKNOWLEDGEMENT },
   /**
-   * Tells the receiver of a stream that its acknowledgement has been stored, so that it does not
+   * Tells the receiver of a sequence that its acknowledgement has been stored, so that it does not
    * have to mail it as well.
    */
-  settled: { stream: streamIdCodec, revision: t.u48 },
+  ackConfirmed: { sequenceId: sequenceIdCodec, revision: t.u48 },
   /** A listener has handled a message that was not mail, such as one to a single tab. */
   handled: { id: messageIdCodec },
 })

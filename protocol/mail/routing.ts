@@ -1,5 +1,5 @@
 // Decides the route and the outcome of each call of `send()` in one tab. Its host is
-// client/mail/calls.ts.
+// client/mail/send-calls.ts.
 //
 // A message normally goes to the outbox, which runs in the *leader*, the one tab of this device
 // that stores mail. It takes a link directly if it is meant for a single tab, if the peer has no
@@ -11,6 +11,7 @@
 import { WaypostError } from '../core/base/errors.ts'
 import type { Machine } from '../core/base/machine-interface.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
+import type { Path } from './envelope-content.ts'
 import { MAIL_MESSAGE_BYTES_MAX } from './limits.ts'
 import type { Failure, ReceiptState } from './outbox/types.ts'
 
@@ -46,7 +47,6 @@ export interface PeerView<Endpoint> {
 }
 
 type Route = 'undecided' | 'outbox' | 'link'
-type SentVia = 'direct' | 'relay' | 'mailbox'
 
 export type RoutingInput<Endpoint> =
   /** The application has called `send()`, and waits until the deadline. */
@@ -58,14 +58,16 @@ export type RoutingInput<Endpoint> =
   /** The leader has found the user whom this tab could not look up. */
   | { readonly kind: 'addressed'; readonly id: string; readonly to: PeerId }
   /** The message has reached a device or its mailbox. */
-  | { readonly kind: 'sent'; readonly id: string; readonly via: SentVia }
+  | { readonly kind: 'sent'; readonly id: string; readonly via: Path }
   /** The outbox has not taken the message. */
   | { readonly kind: 'rejected'; readonly id: string; readonly failure: Failure }
+  /** The outbox reports what has become of a message, which may be from an earlier run. */
   | {
       readonly kind: 'receipt'
       readonly receipt: ChannelReceipt
       readonly failure?: Failure | undefined
     }
+  /** The link could not deliver the message, or the application has aborted the call. */
   | { readonly kind: 'linkFailed' | 'aborted'; readonly id: string; readonly error: WaypostError }
   /** A connected peer has turned out to have no persistent identity. */
   | { readonly kind: 'ephemeral'; readonly peer: PeerId }
@@ -80,8 +82,8 @@ export type RoutingEffect<Endpoint> =
   | { readonly kind: 'sendByLink'; readonly id: string; readonly endpoint: Endpoint }
   /** Reject `send()`, but keep the message. */
   | { readonly kind: 'timeOut'; readonly id: string }
-  /** One of these two is the last effect that needs the message. */
-  | { readonly kind: 'succeed'; readonly id: string; readonly via: SentVia }
+  /** Settle `send()`, if it is still waiting, and forget the message. */
+  | { readonly kind: 'succeed'; readonly id: string; readonly via: Path }
   | { readonly kind: 'fail'; readonly id: string; readonly error: WaypostError }
   /** Emit the receipt, or let the leader delete it without emitting it. */
   | { readonly kind: 'reportReceipt' | 'dismissReceipt'; readonly receipt: ChannelReceipt }
@@ -338,7 +340,7 @@ export class RoutingMachine<Endpoint>
     }
   }
 
-  #succeed(id: string, via: SentVia): void {
+  #succeed(id: string, via: Path): void {
     this.#deadlines.delete(id)
     if (this.#calls.delete(id)) {
       this.#effects.push({ kind: 'succeed', id, via })

@@ -2,12 +2,7 @@
 // `npm run test:long -- fuzz` fuzzes them.
 
 import { ACKNOWLEDGEMENT } from '../../protocol/mail/acknowledgement.ts'
-import {
-  ADDRESS,
-  HEADER,
-  INITIAL_MESSAGE,
-  readOutside,
-} from '../../protocol/mail/crypto/envelope.ts'
+import { ADDRESS, HEADER, INTRODUCTION, readPreamble } from '../../protocol/mail/crypto/envelope.ts'
 import { readHead, splitPublication } from '../../protocol/mail/crypto/prekey-publication.ts'
 import {
   OWN_COPY,
@@ -21,10 +16,10 @@ import { type Decoders, ofCodec, ofText } from '../support/decoder.ts'
 
 export const decoders: Decoders = {
   'protocol/mail/crypto/envelope.ts': {
-    readOutside,
+    readPreamble,
     header: ofCodec(HEADER),
     address: ofCodec(ADDRESS),
-    initialMessage: ofCodec(INITIAL_MESSAGE),
+    introduction: ofCodec(INTRODUCTION),
   },
   'protocol/mail/crypto/prekey-publication.ts': { readHead, splitPublication },
   'protocol/mail/envelope-content.ts': {

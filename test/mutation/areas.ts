@@ -112,7 +112,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'ratchet.ts',
       'decryption.ts',
       'introduction.ts',
-      'initial-message.ts',
+      'session-start.ts',
     ),
     tests: [
       'test/mail/crypto/{golden,erasure,ratchet,decryption,messages,attacks,forgeries}.test.ts',

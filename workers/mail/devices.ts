@@ -2,39 +2,29 @@
 // identity's first mailbox, and the users feature serves it.
 //
 // A device's index in the list is its *slot*, and each slot has its own mailbox object. The list is
-// also called the *roster*, and an `Admission` says how a device got its slot, or why it got none.
+// also called the *roster*.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeMail } from '../../protocol/mail/frames.ts'
 import {
-  type Admission,
+  type Enrolment,
   type Replacement,
   removableDevices,
   replacementsFor,
 } from '../../protocol/mail/mailbox/device-roster.ts'
-import {
-  deviceName,
-  type ListedDevice,
-  mailboxObjectName,
-} from '../../protocol/mail/mailbox/devices.ts'
+import { deviceName, type ListedDevice } from '../../protocol/mail/mailbox/devices.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import { type DeviceStore, issuedAtMs, userRefusal } from '../users/index.ts'
-import type { Bindings } from './admission.ts'
+import { getMailbox, getOwner } from './find-mailbox.ts'
 import type { MailboxStub } from './mailbox-stub.ts'
-
-/** Without a slot, this returns the first mailbox, which holds the list. */
-function getMailbox(c: EdgeContext, owner: PeerId, slot = 0) {
-  const name = mailboxObjectName(c.get('network'), owner, slot)
-  return (c.env as Bindings).MAILBOXES.getByName(name)
-}
 
 const encodeAnnouncement = (replacement: Replacement) =>
   encodeMail({ kind: 'deviceReplaced', ...replacement })
 
 /** Finds a slot for a device, and cleans up after the device that had the slot before. */
-async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Admission> {
+async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Enrolment> {
   const payer = await getPayer(c)
   const request = {
     id,
@@ -45,36 +35,36 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Adm
 
   // If the list is full, the new device may replace one that is offline. Finding those takes a call
   // to every device's mailbox, so we first try without them.
-  let admission = await getMailbox(c, owner).addDevice({ ...request, offlineIds: [] }, payer)
-  if (admission.kind === 'refused' && admission.reason === 'too-many-devices') {
+  let enrolment = await getMailbox(c, owner).addDevice({ ...request, offlineIds: [] }, payer)
+  if (enrolment.kind === 'refused' && enrolment.reason === 'too-many-devices') {
     const offlineIds = await findOfflineDevices(c, owner)
-    admission = await getMailbox(c, owner).addDevice({ ...request, offlineIds }, payer)
+    enrolment = await getMailbox(c, owner).addDevice({ ...request, offlineIds }, payer)
   }
 
-  if (admission.kind === 'reused') {
+  if (enrolment.kind === 'reused') {
     // The slot belonged to a device that was removed, so we delete that device's prekeys, the
     // public keys that senders encrypt to. Mail that has arrived since then stays, because it is
     // meant for whichever device the user logs in with next.
-    await getMailbox(c, owner, admission.slot).deletePrekeys()
+    await getMailbox(c, owner, enrolment.slot).deletePrekeys()
   }
 
   // A device that has replaced another must not find that one's mail in its mailbox. The device
   // stays in `unclearedIds` until we have emptied the mailbox, so its next request repeats this
   // step if it fails.
-  if (admission.kind !== 'refused' && admission.roster.unclearedIds?.includes(id)) {
-    const { enrolledAtMs } = admission.roster.devices[admission.slot] as ListedDevice
-    await getMailbox(c, owner, admission.slot).clearFor(enrolledAtMs)
+  if (enrolment.kind !== 'refused' && enrolment.roster.unclearedIds?.includes(id)) {
+    const { enrolledAtMs } = enrolment.roster.devices[enrolment.slot] as ListedDevice
+    await getMailbox(c, owner, enrolment.slot).clearFor(enrolledAtMs)
     await getMailbox(c, owner).markCleared(id)
   }
 
   // Tell the user's connected devices, so that they can show what has happened.
-  if (admission.kind === 'replaced') {
-    const frame = encodeAnnouncement(admission.replacement)
-    const slots = [...admission.roster.devices.keys()]
+  if (enrolment.kind === 'replaced') {
+    const frame = encodeAnnouncement(enrolment.replacement)
+    const slots = [...enrolment.roster.devices.keys()]
     await Promise.all(slots.map((slot) => getMailbox(c, owner, slot).announce(frame)))
   }
 
-  return admission
+  return enrolment
 }
 
 async function findOfflineDevices(c: EdgeContext, owner: PeerId): Promise<string[]> {
@@ -97,18 +87,18 @@ interface RegisteredDevice {
  * is new. Call this only for the authenticated owner.
  */
 export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice | Response> {
-  const owner = c.req.param('id') as PeerId
+  const owner = getOwner(c)
   const device = c.req.query('device')
   if (device === undefined) {
     return { stub: getMailbox(c, owner), announcements: [] }
   }
 
-  const admission = await addDevice(c, owner, device)
-  if (admission.kind === 'refused') {
-    return refuse(c, ...userRefusal(admission.reason))
+  const enrolment = await addDevice(c, owner, device)
+  if (enrolment.kind === 'refused') {
+    return refuse(c, ...userRefusal(enrolment.reason))
   }
 
-  const { roster, slot } = admission
+  const { roster, slot } = enrolment
   const announcements = replacementsFor(roster, slot).map(encodeAnnouncement)
   return { stub: getMailbox(c, owner, slot), announcements }
 }
@@ -122,8 +112,8 @@ export const devices: DeviceStore = {
   },
 
   async add(c, owner, device) {
-    const admission = await addDevice(c, owner, device)
-    return admission.kind === 'refused' ? admission.reason : undefined
+    const enrolment = await addDevice(c, owner, device)
+    return enrolment.kind === 'refused' ? enrolment.reason : undefined
   },
 
   prepare: (c, owner) => getMailbox(c, owner).prepareForFirstDevice(),
@@ -136,8 +126,7 @@ export const devices: DeviceStore = {
       isUser: c.get('userId') !== undefined,
     })
 
-    const hadSlot = slot >= 0
-    if (hadSlot) {
+    if (slot !== undefined) {
       await getMailbox(c, owner, slot).vacate(reason)
     }
   },

@@ -1,6 +1,6 @@
 // HTTP routes for a mailbox's *envelopes*, the encrypted messages that it stores. Anyone can send
 // an envelope, in a request that is called a *put*, but only the owner can read and delete them.
-// Each of the owner's devices has its own mailbox object, which admission.ts finds.
+// Each of the owner's devices has its own mailbox.
 
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { MailRefusal } from '../../protocol/mail/frames.ts'
@@ -15,16 +15,8 @@ import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressTag } from '../core/middleware/client-address.ts'
 import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import {
-  addressedMailbox,
-  deviceMailbox,
-  isFromBackend,
-  mailboxInList,
-  mailboxQuery,
-  OWNER,
-  refuseUnknownDevice,
-  SENDER,
-} from './admission.ts'
+import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
+import { findDeviceMailbox, getMailbox, getOwner, refuseUnknownDevice } from './find-mailbox.ts'
 import { tagListing } from './list-version.ts'
 import type { MailboxStub } from './mailbox-stub.ts'
 
@@ -55,11 +47,15 @@ const EnvelopePage = s.object(
 
 const path = { id: s.peerId }
 
+/** 16 bytes in base64url. The last character holds only two bits, and so has four values. */
+const ID_PATTERN = '[\\w-]{21}[AQgw]'
+const ID_LIST_PATTERN = `^${ID_PATTERN}(,${ID_PATTERN})*$`
+
 export const envelopeRoutes: Routes = {
   'POST /v1/mailboxes/:id/messages': {
     summary: 'Put envelopes into a mailbox',
     description:
-      'Send the envelopes that the response does not list again. An error refers to the first.',
+      'The response lists the stored envelopes. Resend any others. An error means that none was stored.',
     access: SENDER,
     path,
     query: {
@@ -112,7 +108,7 @@ export const envelopeRoutes: Routes = {
       ids: s.described(
         'Ids of envelopes, separated by commas',
         s.text({
-          pattern: '^[\\w-]{21}[AQgw](,[\\w-]{21}[AQgw])*$',
+          pattern: ID_LIST_PATTERN,
           $comment: 'ids of 16 bytes in base64url, separated by commas',
         }),
       ),
@@ -160,14 +156,14 @@ const PUT_ERRORS: Readonly<Record<MailRefusal, readonly [ErrorStatus, string]>> 
  * sender's list of devices is out of date. A sender encrypts one envelope for each device, so with
  * an outdated list it would miss a new device or write to a removed one.
  */
-async function recipientMailbox(c: EdgeContext): Promise<MailboxStub | Response> {
-  const { listVersion, device } = c.req.query()
+async function findMailboxForPut(c: EdgeContext): Promise<MailboxStub | Response> {
+  const listVersion = c.req.query('listVersion')
   if (listVersion === undefined) {
-    return (await deviceMailbox(c)) ?? refuseUnknownDevice(c)
+    return (await findDeviceMailbox(c)) ?? refuseUnknownDevice(c)
   }
 
-  const listing = await addressedMailbox(c).stub.listing()
-  if (listing.all.every(({ isRemoved }) => isRemoved)) {
+  const listing = await getMailbox(c, getOwner(c)).listing()
+  if (listing.devices.every(({ isRemoved }) => isRemoved)) {
     return refuseUnknownDevice(c)
   }
 
@@ -177,11 +173,7 @@ async function recipientMailbox(c: EdgeContext): Promise<MailboxStub | Response>
     return refuse(c, 409, 'devices-changed', problem)
   }
 
-  if (device === undefined) {
-    return addressedMailbox(c).stub
-  }
-
-  return mailboxInList(c, listing.all, device) ?? refuseUnknownDevice(c)
+  return (await findDeviceMailbox(c, listing.devices)) ?? refuseUnknownDevice(c)
 }
 
 /**
@@ -189,18 +181,17 @@ async function recipientMailbox(c: EdgeContext): Promise<MailboxStub | Response>
  * only once.
  */
 async function putEnvelopes(c: EdgeContext): Promise<Response> {
-  const stub = await recipientMailbox(c)
+  const stub = await findMailboxForPut(c)
   if (stub instanceof Response) {
     return stub
   }
 
-  const result = await stub.put(
-    await proofOfWorkAudience(c),
-    c.get('bytes'),
-    await addressTag(c.req.raw, c.env),
-    await getPayer(c),
-    isFromBackend(c),
-  )
+  const result = await stub.put(c.get('bytes'), {
+    audience: await proofOfWorkAudience(c),
+    address: await addressTag(c.req.raw, c.env),
+    payer: await getPayer(c),
+    isBackend: isFromBackend(c),
+  })
 
   if (!result.ok) {
     const { reason, retryAfterMs } = result
@@ -223,7 +214,7 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
 async function readEnvelopes(c: EdgeContext): Promise<Response> {
   const cursor = c.req.query('cursor')
   const limit = Number(c.req.query('limit') ?? MAILBOX_PAGE_ENVELOPES_MAX)
-  const stub = await deviceMailbox(c)
+  const stub = await findDeviceMailbox(c)
   if (stub === undefined) {
     return refuseUnknownDevice(c)
   }
@@ -258,13 +249,13 @@ async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
     return refuse(c, 413, 'too-large', problem)
   }
 
-  const stub = await deviceMailbox(c)
+  const stub = await findDeviceMailbox(c)
   if (stub === undefined) {
     return refuseUnknownDevice(c)
   }
 
   if (c.req.query('unreadable')) {
-    await addressedMailbox(c).stub.noteUnreadable(ids.map(toBase64url), await getPayer(c))
+    await getMailbox(c, getOwner(c)).noteUnreadable(ids.map(toBase64url), await getPayer(c))
   }
 
   const deleted = await stub.deleteEnvelopes(ids)

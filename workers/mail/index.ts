@@ -2,7 +2,7 @@
 
 import { PUSH_SETTINGS } from '../../protocol/mail/push.ts'
 import type { EdgeFeature } from '../core/feature.ts'
-import { withDeviceCheck } from './admission.ts'
+import { withDeviceCheck } from './access.ts'
 import { devices } from './devices.ts'
 import { envelopeRoutes } from './envelope-routes.ts'
 import { mailboxRoutes } from './mailbox-routes.ts'

@@ -1,24 +1,24 @@
-// The version of an identity's device list. A sender names it with each put, and so needs to fetch
-// the list only when it has changed.
+// Computes the version of an identity's device list. A sender names it whenever it stores mail, and
+// so needs to fetch the list only when it has changed.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { activeDevices } from '../../protocol/mail/mailbox/devices.ts'
+import { activeDevices, type RosterListing } from '../../protocol/mail/mailbox/devices.ts'
 import { hash } from '../core/admission-context.ts'
-import type { RosterListing } from './mailbox-stub.ts'
 
 const TAG_BYTES = 9
 
 /** Returns the list's version, and a tag for the mailbox of each active device. */
-export async function tagListing({ all, removedAtMs, unreadable }: RosterListing) {
+export async function tagListing({ devices, removedAtMs, unreadable }: RosterListing) {
   // A device that was replaced and has come back has the same id, but an empty mailbox.
   const tagMailbox = (id: string) => {
-    const enrolledAtMs = all.find((device) => device.id === id)?.enrolledAtMs
+    const enrolledAtMs = devices.find((device) => device.id === id)?.enrolledAtMs
     return shortHash([id, enrolledAtMs])
   }
 
-  const mailboxTags = await Promise.all(activeDevices(all).map(tagMailbox))
+  const mailboxTags = await Promise.all(activeDevices(devices).map(tagMailbox))
 
+  // A new report of an unreadable message also makes senders fetch the list, which includes it.
   const version = await shortHash([mailboxTags, removedAtMs, unreadable.at(-1)])
   return { mailboxTags, version }
 }

@@ -19,8 +19,9 @@ import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuseUpgrade } from '../core/refusal.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
-import { addressedMailbox, deviceMailbox, mailboxQuery, OWNER, SENDER } from './admission.ts'
+import { mailboxQuery, OWNER, SENDER } from './access.ts'
 import { registerDevice } from './devices.ts'
+import { findDeviceMailbox, getMailbox, getOwner } from './find-mailbox.ts'
 import { tagListing } from './list-version.ts'
 import { prekeyRoutes } from './prekey-routes.ts'
 
@@ -68,7 +69,7 @@ export const mailboxRoutes: Routes = {
     path,
     query,
     handler: openMailbox,
-    findObject: deviceMailbox,
+    findObject: (c) => findDeviceMailbox(c),
   }),
   'GET /v1/mailboxes/:id/devices': {
     summary: "List the devices of a mailbox's owner",
@@ -133,14 +134,14 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
 const MAIL_ONLY_MS = MINUTE_MS
 
 async function listDevices(c: EdgeContext): Promise<Response> {
-  const listing = await addressedMailbox(c).stub.listing()
-  const { all, removedAtMs, unreadable } = listing
+  const listing = await getMailbox(c, getOwner(c)).listing()
+  const { devices, removedAtMs, unreadable } = listing
   const { mailboxTags, version } = await tagListing(listing)
   const body: s.TypeOf<typeof DeviceList> = {
-    devices: activeDevices(all),
+    devices: activeDevices(devices),
     mailboxTags,
     version,
-    first: all[0]?.id ?? null,
+    first: devices[0]?.id ?? null,
     unreadable,
   }
 

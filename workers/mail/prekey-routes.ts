@@ -8,6 +8,7 @@
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { PREKEY_DRAW_COST } from '../../protocol/mail/cost.ts'
 import type { PrekeyDrop } from '../../protocol/mail/crypto/drops.ts'
 import {
@@ -31,15 +32,8 @@ import { addressTag, limitedAddress } from '../core/middleware/client-address.ts
 import { extraBitsForCaller } from '../core/middleware/rate-limit.ts'
 import { type HttpRefusal, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import {
-  addressedMailbox,
-  deviceMailbox,
-  isFromBackend,
-  mailboxQuery,
-  OWNER,
-  refuseUnknownDevice,
-  SENDER,
-} from './admission.ts'
+import { isFromBackend, mailboxQuery, OWNER, SENDER } from './access.ts'
+import { findDeviceMailbox, getOwner, refuseUnknownDevice } from './find-mailbox.ts'
 import type { MailboxStub } from './mailbox-stub.ts'
 
 const DrawnPrekeys = s.object(
@@ -131,12 +125,12 @@ async function publishPrekeys(c: EdgeContext): Promise<Response> {
   const body = c.get('bytes')
   const context = await admissionContext(c.env)
 
-  const problem = await verifyPublication(context, body, addressedMailbox(c).id, Date.now())
+  const problem = await verifyPublication(context, body, parsePeerId(getOwner(c)), Date.now())
   if (problem !== undefined) {
     return refuse(c, ...PUBLICATION_ERRORS[problem])
   }
 
-  const stub = await deviceMailbox(c)
+  const stub = await findDeviceMailbox(c)
   if (stub === undefined) {
     return refuseUnknownDevice(c)
   }
@@ -146,8 +140,9 @@ async function publishPrekeys(c: EdgeContext): Promise<Response> {
 
 /** Answers with a prekey bundle, and with the challenge for a new sender's proof of work. */
 async function drawPrekeys(c: EdgeContext): Promise<Response> {
-  const { network, id } = addressedMailbox(c)
-  const stub = await deviceMailbox(c)
+  const network = c.get('network')
+  const id = parsePeerId(getOwner(c))
+  const stub = await findDeviceMailbox(c)
   if (stub === undefined) {
     return refuseUnknownDevice(c)
   }

@@ -9,7 +9,8 @@ import { pay } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { deviceMailbox, mailboxQuery, OWNER, refuseUnknownDevice } from './admission.ts'
+import { mailboxQuery, OWNER } from './access.ts'
+import { findDeviceMailbox, refuseUnknownDevice } from './find-mailbox.ts'
 
 const ENDPOINT_LENGTH_MAX = 2_048
 
@@ -94,7 +95,7 @@ async function storeSubscription(
   c: EdgeContext,
   subscription: Subscription | null,
 ): Promise<Response> {
-  const mailbox = await deviceMailbox(c)
+  const mailbox = await findDeviceMailbox(c)
   if (mailbox === undefined || !(await mailbox.acceptsMail())) {
     return refuseUnknownDevice(c)
   }

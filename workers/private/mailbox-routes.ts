@@ -103,14 +103,12 @@ async function storeForwardedEnvelope(c: EdgeContext): Promise<Response> {
 
   const mailbox = c.req.param('id') ?? ''
 
-  // The first argument, the audience, is needed only to check a proof of work. A body of this size
+  // The audience is needed only to check a proof of work. A body of this size
   // cannot contain such a proof, so we pass zeros.
-  const result = await getMailbox(c, mailbox).put(
-    new Uint8Array(SIZES.hash),
-    joinPutBatch([put]),
-    undefined,
-    await getPayer(c),
-  )
+  const result = await getMailbox(c, mailbox).put(joinPutBatch([put]), {
+    audience: new Uint8Array(SIZES.hash),
+    payer: await getPayer(c),
+  })
 
   const [stored] = result.ok ? result.stored : []
 

@@ -11,12 +11,12 @@ import {
   deriveSaltedKey,
   LOOKUP_TAG_BYTES,
   openBody,
-  readOutside,
+  PREAMBLE_BYTES,
+  readPreamble,
   SALT_BYTES,
-  SLOT_OFFSET,
   sealBody,
   sizeFor,
-  writeOutside,
+  writePreamble,
 } from './envelope.ts'
 import { ACK_BODY, ACK_TAG } from './labels.ts'
 import { expand } from './layout.ts'
@@ -30,7 +30,7 @@ export async function sealAcknowledgement(
   const tag = await expand(suite.hash, key, ACK_TAG, [salt], LOOKUP_TAG_BYTES)
   const bodyKey = await deriveSaltedKey(suite, key, ACK_BODY, salt)
 
-  return sealBody(bodyKey, writeOutside({ salt, tag }), content, sizeFor('later', content.length))
+  return sealBody(bodyKey, writePreamble({ salt, tag }), content, sizeFor('later', content.length))
 }
 
 /** Resolves to undefined unless the envelope was sealed with this key and is intact. */
@@ -39,18 +39,18 @@ export async function openAcknowledgement(
   key: Uint8Array,
   envelope: Uint8Array,
 ): Promise<Uint8Array | undefined> {
-  const outside = readOutside(envelope)
-  if (outside === undefined) {
+  const preamble = readPreamble(envelope)
+  if (preamble === undefined) {
     return undefined
   }
 
-  const tag = await expand(suite.hash, key, ACK_TAG, [outside.salt], LOOKUP_TAG_BYTES)
-  if (!equalMacs(tag, outside.tag)) {
+  const tag = await expand(suite.hash, key, ACK_TAG, [preamble.salt], LOOKUP_TAG_BYTES)
+  if (!equalMacs(tag, preamble.tag)) {
     return undefined
   }
 
-  const bodyKey = await deriveSaltedKey(suite, key, ACK_BODY, outside.salt)
-  const content = await openBody(bodyKey, envelope, SLOT_OFFSET)
+  const bodyKey = await deriveSaltedKey(suite, key, ACK_BODY, preamble.salt)
+  const content = await openBody(bodyKey, envelope, PREAMBLE_BYTES)
   const isDamaged = content === 'unopened' || content === 'malformed'
 
   return isDamaged ? undefined : content

@@ -18,30 +18,36 @@ import { equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
-import { MAIL_CLOCK_SKEW_MS } from '../limits.ts'
 import { type Dropped, dropped, type MailDrop } from './drops.ts'
 import {
   bodyOffset,
   deriveSaltedKey,
   HEADER,
-  hasSlot,
+  hasKemCiphertext,
   headerOffset,
-  type Outside,
   openBody,
-  readOutside,
+  type Preamble,
+  readPreamble,
 } from './envelope.ts'
 import { findPrekey, openIntroduction, type PrekeyMatch } from './introduction.ts'
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { isZero } from './layout.ts'
 import {
   canRememberSender,
-  consumePrekey,
+  eraseOneTimePrekey,
   forgetOldPrekeys,
   isRemembered,
   type Prekeys,
+  rememberSession,
 } from './prekeys.ts'
 import { closeChain, computeTag, receivingKey, turnSecrets } from './ratchet.ts'
-import type { HeaderKeys, ReceivingChain, Session, SessionRecord } from './session.ts'
+import {
+  clampCreationTime,
+  type HeaderKeys,
+  type ReceivingChain,
+  type Session,
+  type SessionRecord,
+} from './session.ts'
 import { newSessionRecord, withSession } from './session-record.ts'
 
 export interface Recipient {
@@ -89,18 +95,18 @@ export async function openEnvelope(
   envelope: Uint8Array,
   nowMs: number,
 ): Promise<OpenResult> {
-  const outside = readOutside(envelope)
-  if (outside === undefined) {
+  const preamble = readPreamble(envelope)
+  if (preamble === undefined) {
     return dropped('malformed')
   }
 
-  const candidate = await findTurn(suite, me.sessionRecords, outside)
+  const candidate = await findTurn(suite, me.sessionRecords, preamble)
   if (candidate !== undefined) {
-    return openLater(suite, me, candidate, { envelope, salt: outside.salt, nowMs })
+    return openLater(suite, me, candidate, { envelope, salt: preamble.salt, nowMs })
   }
 
   // An envelope of the smallest size has no room for the KEM ciphertext of a first message.
-  if (!hasSlot(envelope.length)) {
+  if (!hasKemCiphertext(envelope.length)) {
     return dropped('not-for-us')
   }
 
@@ -110,7 +116,7 @@ export async function openEnvelope(
     return dropped('not-for-us')
   }
 
-  const incoming = { envelope, salt: outside.salt, nowMs }
+  const incoming = { envelope, salt: preamble.salt, nowMs }
   return openFirst(suite, me, prekeys, match, incoming).finally(() => match.sharedSecret.fill(0))
 }
 
@@ -136,14 +142,14 @@ const TAG_BATCH_SIZE = 64
 async function findTurn(
   { hash }: Suite,
   sessionRecords: readonly SessionRecord[],
-  { salt, tag }: Outside,
+  { salt, tag }: Preamble,
 ): Promise<Candidate | undefined> {
   const candidates = sessionRecords.flatMap(listCandidates)
 
   for (let start = 0; start < candidates.length; start += TAG_BATCH_SIZE) {
     const batch = candidates.slice(start, start + TAG_BATCH_SIZE)
     const tags = await Promise.all(
-      batch.map(({ headerKeys }) => computeTag(hash, headerKeys.tags, salt)),
+      batch.map(({ headerKeys }) => computeTag(hash, headerKeys.tagKey, salt)),
     )
 
     const index = tags.findIndex((expected) => equalMacs(expected, tag))
@@ -160,12 +166,13 @@ function listCandidates(sessionRecord: SessionRecord): readonly Candidate[] {
   return sessionRecord.sessions.flatMap((session) => {
     const { phase, receiving } = session
     // If we sent last, the peer's reply will begin a new turn, which has no chain yet.
-    const answer = phase.kind === 'sending' ? [{ headerKeys: phase.answer, chain: undefined }] : []
+    const reply =
+      phase.kind === 'sending' ? [{ headerKeys: phase.replyKeys, chain: undefined }] : []
     const received = receiving.flatMap((chain) =>
       chain.headerKeys === undefined ? [] : [{ headerKeys: chain.headerKeys, chain }],
     )
 
-    return [...answer, ...received].map((candidate) => ({ sessionRecord, session, ...candidate }))
+    return [...reply, ...received].map((candidate) => ({ sessionRecord, session, ...candidate }))
   })
 }
 
@@ -181,8 +188,8 @@ async function openLater(
   const start = headerOffset(envelope.length)
   const end = bodyOffset('later', envelope.length)
 
-  const { headers } = candidate.headerKeys
-  const { key, nonce } = await deriveSaltedKey(suite, headers, SEAL_HEADER, salt)
+  const { encryptionKey } = candidate.headerKeys
+  const { key, nonce } = await deriveSaltedKey(suite, encryptionKey, SEAL_HEADER, salt)
   const bytes = await key.open(nonce, envelope.slice(0, start), envelope.slice(start, end))
   const header = bytes && t.tryDecode(HEADER, bytes)
   if (header === undefined) {
@@ -231,7 +238,7 @@ async function nextTurn(
 
   // The peer's previous turn is over. We keep the keys of its messages that have not arrived.
   const [last, ...older] = receiving
-  const previous = last && (await closeChain(suite.hash, last, header.before, nowMs))
+  const previous = last && (await closeChain(suite.hash, last, header.previousTurnLength, nowMs))
   if (previous === 'too-far') {
     return previous
   }
@@ -240,17 +247,16 @@ async function nextTurn(
   const { root, chain } = await turnSecrets(suite.hash, session, turn, sharedSecret, header)
   const newChain: ReceivingChain = { turn, headerKeys, key: chain, next: 0, skipped: [] }
 
-  // The peer tells us when it created its session record, and we send in the sessions of its newest
-  // record. We cap that time, or one in the far future would outrank every later session. It is at
-  // least 1, because 0 means that the time is not known yet.
-  const claimedCreatedAtMs = Math.max(1, Math.min(header.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS))
-
   return {
     ...session,
     turn,
     root,
-    peerCreatedAtMs: session.peerCreatedAtMs || claimedCreatedAtMs,
-    phase: { kind: 'receiving', peerKey: header.ratchetKey.slice(), before: phase.next },
+    peerCreatedAtMs: session.peerCreatedAtMs ?? clampCreationTime(header.createdAtMs, nowMs),
+    phase: {
+      kind: 'receiving',
+      peerKey: header.ratchetKey.slice(),
+      previousTurnLength: phase.next,
+    },
     receiving: previous === undefined ? [newChain] : [newChain, previous, ...older],
   }
 }
@@ -356,9 +362,8 @@ async function openFirst(
     return opened
   }
 
-  return {
-    ...opened,
-    prekeys: consumePrekey(prekeys, match.signed, oneTimeId, sessionId, from),
-    introduced: true,
-  }
+  const remainingPrekeys = usesOneTimePrekey
+    ? eraseOneTimePrekey(prekeys, oneTimeId)
+    : rememberSession(prekeys, match.signed, { sessionId, sender: from })
+  return { ...opened, prekeys: remainingPrekeys, introduced: true }
 }

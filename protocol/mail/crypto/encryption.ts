@@ -11,34 +11,34 @@ import {
   type EnvelopeSize,
   HEADER,
   HEADER_BYTES,
-  hasSlot,
+  hasKemCiphertext,
   LOOKUP_TAG_BYTES,
   SALT_BYTES,
   sealBody,
-  writeOutside,
+  writePreamble,
 } from './envelope.ts'
-import { deriveAddressKey, deriveIntroductionKey, encapsulateTo } from './initial-message.ts'
 import { SEAL_BODY, SEAL_HEADER } from './labels.ts'
 import { computeTag, type SendingStep } from './ratchet.ts'
-import type { Introduction } from './session.ts'
+import type { PendingIntroduction } from './session.ts'
+import { deriveAddressKey, deriveIntroductionKey, encapsulateTo } from './session-start.ts'
 
 /** Encrypts a message together with our introduction, for a peer that has not replied yet. */
 export async function sealFirst(
   suite: Suite,
   recipient: Uint8Array,
-  introduction: Introduction,
+  introduction: PendingIntroduction,
   { session, messageKey, number }: SendingStep,
   content: Uint8Array,
   size: EnvelopeSize,
 ): Promise<Uint8Array> {
-  const { oneTimeId, ciphertext, psk, initialMessage, signedPrekey } = introduction
+  const { oneTimeId, ciphertext, psk, plaintext, signedPrekey } = introduction
 
   // The envelope starts with unencrypted fields. In a later message, the tag identifies the
   // session. A first message has a random one, so that it looks the same.
   const salt = suite.random(SALT_BYTES)
-  const outside = writeOutside({ salt, tag: suite.random(LOOKUP_TAG_BYTES) })
+  const preamble = writePreamble({ salt, tag: suite.random(LOOKUP_TAG_BYTES) })
   const { ciphertext: encapsulation, sharedSecret } = await encapsulateTo(suite, signedPrekey)
-  const prefix = concat([outside, encapsulation])
+  const prefix = concat([preamble, encapsulation])
 
   // Each of the next steps appends one encrypted part, and authenticates everything before it. The
   // *address* tells the recipient which session and one-time prekey to use.
@@ -55,7 +55,7 @@ export async function sealFirst(
   const sealedIntroduction = await introductionKey.key.seal(
     introductionKey.nonce,
     withAddress,
-    initialMessage,
+    plaintext,
   )
   const withIntroduction = concat([withAddress, sealedIntroduction])
 
@@ -71,22 +71,25 @@ export async function sealLater(
   content: Uint8Array,
   size: EnvelopeSize,
 ): Promise<Uint8Array> {
-  const { headerKeys, ciphertext, ratchetKey, before } = sending
+  const { headerKeys, ciphertext, ratchetKey, previousTurnLength } = sending
   if (headerKeys === undefined) {
     throw new TypeError('the session has neither header keys nor an introduction')
   }
 
   const salt = suite.random(SALT_BYTES)
-  const outside = writeOutside({ salt, tag: await computeTag(suite.hash, headerKeys.tags, salt) })
+  const preamble = writePreamble({
+    salt,
+    tag: await computeTag(suite.hash, headerKeys.tagKey, salt),
+  })
 
   // A first message has a KEM ciphertext at this offset. If this envelope is large enough to be
   // mistaken for one, it gets a decoy there. All KEM ciphertexts look alike, so any key will do.
-  const decoy = hasSlot(size) ? await encapsulateTo(suite, ratchetKey) : undefined
-  const prefix = decoy === undefined ? outside : concat([outside, decoy.ciphertext])
+  const decoy = hasKemCiphertext(size) ? await encapsulateTo(suite, ratchetKey) : undefined
+  const prefix = decoy === undefined ? preamble : concat([preamble, decoy.ciphertext])
 
-  const fields = { ciphertext, ratchetKey, createdAtMs, number, before }
+  const fields = { ciphertext, ratchetKey, createdAtMs, number, previousTurnLength }
   const header = t.encode(HEADER, fields, HEADER_BYTES)
-  const { key, nonce } = await deriveSaltedKey(suite, headerKeys.headers, SEAL_HEADER, salt)
+  const { key, nonce } = await deriveSaltedKey(suite, headerKeys.encryptionKey, SEAL_HEADER, salt)
   const withHeader = concat([prefix, await key.seal(nonce, prefix, header)])
 
   const bodyKey = await deriveSaltedKey(suite, messageKey, SEAL_BODY, salt)

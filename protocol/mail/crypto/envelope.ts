@@ -1,28 +1,25 @@
 // The binary format of envelopes, which are the encrypted messages that a mailbox stores. They come
 // in four sizes and look like random bytes.
 //
-// There are two kinds. A *first* message goes to a peer that has not replied yet, and carries an
-// address and an *introduction* that start a session. A *later* message carries a ratchet header
-// instead. A first message needs a key encapsulation (KEM) ciphertext at an offset that we call the
-// *slot*. A later message of the same size has a decoy there, so an observer cannot tell them
-// apart.
+// There are two kinds. A *first* message goes to a peer that has not replied yet, and starts a
+// session. A *later* message continues one.
 //
-//   first  version ‖ salt ‖ tag ‖ slot ‖ address ‖ introduction ‖ body
-//   later  version ‖ salt ‖ tag ‖ slot (except in the smallest size) ‖ header ‖ body
+//   first  preamble ‖ KEM ciphertext ‖ address ‖ introduction ‖ body
+//   later  preamble ‖ decoy          ‖ ratchet header         ‖ body
 //
-// The *lookup tag* after the salt lets the recipient find the key. The parts after the slot are
-// encrypted separately, and each ends with an AEAD tag (`SIZES.tag`).
+// The decoy keeps an observer from telling the two apart. The smallest size has none, because it
+// is too small for a first message anyway. The parts after it are encrypted separately.
 
 import { concat } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { type AeadKey, type Hash, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { MAIL_ENVELOPE_CLASSES } from '../limits.ts'
 import {
-  CREATED_AT_BYTES,
+  encodedSize,
   expand,
-  ID_BYTES,
   isZero,
   MAILBOX_BYTES,
+  ONE_TIME_ID_BYTES,
   SESSION_ID_BYTES,
   u32,
 } from './layout.ts'
@@ -30,46 +27,31 @@ import {
 export const VERSION = 1
 export const SALT_BYTES = 16
 export const LOOKUP_TAG_BYTES = 16
-/** The size of a message number, or of a time in hours. */
-const U32_BYTES = 4
-export const SLOT_OFFSET = 1 + SALT_BYTES + LOOKUP_TAG_BYTES
+export const PREAMBLE_BYTES = 1 + SALT_BYTES + LOOKUP_TAG_BYTES
 
-/**
- * The encrypted header of a `later` message. Messages of kind `first` carry an introduction
- * instead.
- */
+/** Advances the recipient's ratchet. A *turn* is what one side sends before it gets a reply. */
 export const HEADER = t.record({
-  /**
-   * Encapsulates the secret of this turn (the messages that one side sends before it gets a reply)
-   * to the recipient's latest ratchet key.
-   */
+  /** Encapsulates the secret of this turn to the recipient's latest ratchet key. */
   ciphertext: t.bytes(SIZES.kemCiphertext),
   ratchetKey: t.bytes(SIZES.kemPublicKey),
-  /** When the sender created its session record. */
+  /** When the sender began to store sessions with the recipient. */
   createdAtMs: t.u48,
+  /** The message's position in its turn. */
   number: t.u32,
-  /** The number of messages in the sender's previous turn. */
-  before: t.u32,
+  previousTurnLength: t.u32,
 })
 
-export const HEADER_BYTES =
-  SIZES.kemCiphertext + SIZES.kemPublicKey + CREATED_AT_BYTES + 2 * U32_BYTES
-
-/**
- * The part of a first message that names its one-time prekey and its session, and encapsulates the
- * session's secret.
- */
+/** Tells the recipient which session a first message starts, and with which of its keys. */
 export const ADDRESS = t.record({
-  oneTimeId: t.bytes(ID_BYTES),
+  oneTimeId: t.bytes(ONE_TIME_ID_BYTES),
+  /** Encapsulates the session's secret. */
   ciphertext: t.bytes(SIZES.kemCiphertext),
   session: t.bytes(SESSION_ID_BYTES),
   number: t.u32,
 })
 
-const ADDRESS_BYTES = ID_BYTES + SIZES.kemCiphertext + SESSION_ID_BYTES + U32_BYTES
-
-/** The plaintext of an introduction. */
-export const INITIAL_MESSAGE = t.record({
+/** Proves who has sent a first message, and says how to reply. */
+export const INTRODUCTION = t.record({
   publicKey: t.bytes(SIZES.signaturePublicKey),
   signature: t.bytes(SIZES.signature),
   /** When the introduction was signed, in hours since 1970. */
@@ -79,35 +61,34 @@ export const INITIAL_MESSAGE = t.record({
   ratchetKey: t.bytes(SIZES.kemPublicKey),
 })
 
-export const INITIAL_MESSAGE_BYTES =
-  SIZES.signaturePublicKey +
-  SIZES.signature +
-  U32_BYTES +
-  CREATED_AT_BYTES +
-  MAILBOX_BYTES +
-  SIZES.kemPublicKey
-
-export const ADDRESS_OFFSET = SLOT_OFFSET + SIZES.kemCiphertext
-export const INTRODUCTION_OFFSET = ADDRESS_OFFSET + ADDRESS_BYTES + SIZES.tag
-const FIRST_BODY_OFFSET = INTRODUCTION_OFFSET + INITIAL_MESSAGE_BYTES + SIZES.tag
+export const HEADER_BYTES = encodedSize(HEADER)
+export const INTRODUCTION_BYTES = encodedSize(INTRODUCTION)
+/** The body begins with the length of its content, which is followed by padding. */
 const LENGTH_BYTES = 4
 
-/** Until the peer has replied, every message is of kind `first` and includes an introduction. */
+/** Encryption appends an authentication tag. */
+const encryptedSize = (plaintextBytes: number) => plaintextBytes + SIZES.tag
+
+export const ADDRESS_OFFSET = PREAMBLE_BYTES + SIZES.kemCiphertext
+export const INTRODUCTION_OFFSET = ADDRESS_OFFSET + encryptedSize(encodedSize(ADDRESS))
+
 export type MessageKind = 'first' | 'later'
 export type EnvelopeSize = (typeof MAIL_ENVELOPE_CLASSES)[number]
 const [SMALLEST_SIZE] = MAIL_ENVELOPE_CLASSES
 
 /** Returns false for the smallest size, which has no room for the KEM ciphertext or its decoy. */
-export function hasSlot(size: number): boolean {
+export function hasKemCiphertext(size: number): boolean {
   return size > SMALLEST_SIZE
 }
 
 export function headerOffset(size: number): number {
-  return hasSlot(size) ? SLOT_OFFSET + SIZES.kemCiphertext : SLOT_OFFSET
+  return hasKemCiphertext(size) ? PREAMBLE_BYTES + SIZES.kemCiphertext : PREAMBLE_BYTES
 }
 
 export function bodyOffset(kind: MessageKind, size: number): number {
-  return kind === 'first' ? FIRST_BODY_OFFSET : headerOffset(size) + HEADER_BYTES + SIZES.tag
+  return kind === 'first'
+    ? INTRODUCTION_OFFSET + encryptedSize(INTRODUCTION_BYTES)
+    : headerOffset(size) + encryptedSize(HEADER_BYTES)
 }
 
 /**
@@ -115,7 +96,7 @@ export function bodyOffset(kind: MessageKind, size: number): number {
  * is too small for this kind of message.
  */
 export function contentMax(kind: MessageKind, size: EnvelopeSize): number | undefined {
-  const freeBytes = size - bodyOffset(kind, size) - SIZES.tag - LENGTH_BYTES
+  const freeBytes = size - bodyOffset(kind, size) - encryptedSize(LENGTH_BYTES)
   return freeBytes < 0 ? undefined : freeBytes
 }
 
@@ -135,14 +116,15 @@ export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
   throw new RangeError(`a ${kind} message holds at most ${max} bytes, not ${contentBytes}`)
 }
 
-/** The fields of an envelope that are not encrypted. */
-export interface Outside {
+/** The unencrypted start of an envelope, after its version byte. */
+export interface Preamble {
   readonly salt: Uint8Array
+  /** Lets the recipient find the key for this envelope. */
   readonly tag: Uint8Array
 }
 
-/** Returns the unencrypted fields. Returns undefined if the size or the version is unknown. */
-export function readOutside(envelope: Uint8Array): Outside | undefined {
+/** Returns undefined if the envelope's size or version is unknown. */
+export function readPreamble(envelope: Uint8Array): Preamble | undefined {
   const hasValidSize = MAIL_ENVELOPE_CLASSES.some((size) => size === envelope.length)
   if (!hasValidSize || envelope[0] !== VERSION) {
     return undefined
@@ -150,11 +132,11 @@ export function readOutside(envelope: Uint8Array): Outside | undefined {
 
   return {
     salt: envelope.slice(1, 1 + SALT_BYTES),
-    tag: envelope.slice(1 + SALT_BYTES, SLOT_OFFSET),
+    tag: envelope.slice(1 + SALT_BYTES, PREAMBLE_BYTES),
   }
 }
 
-export function writeOutside({ salt, tag }: Outside): Uint8Array {
+export function writePreamble({ salt, tag }: Preamble): Uint8Array {
   return concat([Uint8Array.of(VERSION), salt, tag])
 }
 

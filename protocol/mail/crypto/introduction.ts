@@ -5,20 +5,15 @@
 
 import * as t from '../../core/base/codec.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
+import type { MailDrop } from './drops.ts'
 import {
   ADDRESS,
   ADDRESS_OFFSET,
   bodyOffset,
-  INITIAL_MESSAGE,
+  INTRODUCTION,
   INTRODUCTION_OFFSET,
-  SLOT_OFFSET,
+  PREAMBLE_BYTES,
 } from './envelope.ts'
-import {
-  acceptSession,
-  deriveAddressKey,
-  deriveIntroductionKey,
-  introductionPsk,
-} from './initial-message.ts'
 import { isZero } from './layout.ts'
 import {
   canRemember,
@@ -27,6 +22,13 @@ import {
   type Prekeys,
   type SignedPrekey,
 } from './prekeys.ts'
+import {
+  type AcceptedSession,
+  acceptSession,
+  deriveAddressKey,
+  deriveIntroductionKey,
+  introductionPsk,
+} from './session-start.ts'
 
 type Address = t.Infer<typeof ADDRESS>
 
@@ -50,7 +52,7 @@ export async function findPrekey(
 ): Promise<PrekeyMatch | undefined> {
   for (const signed of prekeys.signed) {
     const pair = await deriveKeyPair(suite, signed)
-    const sharedSecret = await pair.decapsulate(envelope.slice(SLOT_OFFSET, ADDRESS_OFFSET))
+    const sharedSecret = await pair.decapsulate(envelope.slice(PREAMBLE_BYTES, ADDRESS_OFFSET))
     if (sharedSecret === undefined) {
       continue
     }
@@ -75,15 +77,23 @@ export async function openIntroduction(
   { signed, signedPublicKey, sharedSecret, address }: PrekeyMatch,
   envelope: Uint8Array,
   nowMs: number,
-) {
+): Promise<AcceptedSession | MailDrop> {
   const { oneTimeId, ciphertext, session: sessionId } = address
-  const oneTimePair = await findOneTimePair(suite, prekeys, address)
-  if (typeof oneTimePair === 'string') {
-    return oneTimePair
+  const usesOneTimePrekey = !isZero(oneTimeId)
+
+  // Without a one-time prekey to use up, only a list of past sessions stops a replay.
+  if (!usesOneTimePrekey && !canRemember(prekeys)) {
+    return 'too-much-held'
+  }
+
+  const oneTime = usesOneTimePrekey ? findOneTime(prekeys, oneTimeId) : undefined
+  if (usesOneTimePrekey && oneTime === undefined) {
+    return 'prekey-used'
   }
 
   // `sharedSecret` is new for each envelope, whereas this secret is the basis of the whole session.
   // The introduction's key depends on both.
+  const oneTimePair = oneTime && (await suite.kem.keyPair(oneTime.seed))
   const recipientPair = oneTimePair ?? (await deriveKeyPair(suite, signed))
   const sessionSecret = await recipientPair.decapsulate(ciphertext)
   if (sessionSecret === undefined) {
@@ -95,7 +105,7 @@ export async function openIntroduction(
   const end = bodyOffset('first', envelope.length)
   const sealed = envelope.slice(INTRODUCTION_OFFSET, end)
   const bytes = await key.open(nonce, envelope.slice(0, INTRODUCTION_OFFSET), sealed)
-  const initialMessage = bytes && t.tryDecode(INITIAL_MESSAGE, bytes)
+  const introduction = bytes && t.tryDecode(INTRODUCTION, bytes)
 
   const to = {
     recipient: ownId,
@@ -106,23 +116,11 @@ export async function openIntroduction(
   }
 
   const accepted =
-    initialMessage &&
-    (await acceptSession(suite, to, sessionId.slice(), sessionSecret, initialMessage, nowMs))
+    introduction &&
+    (await acceptSession(suite, to, sessionId.slice(), sessionSecret, introduction, nowMs))
 
   sessionSecret.fill(0)
   psk.key.fill(0)
 
   return accepted ?? 'unopened'
-}
-
-/** Resolves to undefined if the message uses no one-time prekey, or to the reason for a drop. */
-async function findOneTimePair(suite: Suite, prekeys: Prekeys, { oneTimeId }: Address) {
-  if (isZero(oneTimeId)) {
-    // Without a one-time prekey to use up, only a list of past sessions stops a replay of this
-    // message. That list may be full.
-    return canRemember(prekeys) ? undefined : 'too-much-held'
-  }
-
-  const oneTime = findOneTime(prekeys, oneTimeId)
-  return oneTime === undefined ? 'prekey-used' : suite.kem.keyPair(oneTime.seed)
 }

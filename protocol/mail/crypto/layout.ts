@@ -1,15 +1,13 @@
 // Field sizes and helpers shared by the binary formats of mail encryption.
 
-import { concat } from '../../core/base/bytes.ts'
+import { concat, Reader } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
-import { HOUR_MS } from '../../core/base/units.ts'
+import { HOUR_MS, KIB } from '../../core/base/units.ts'
 import type { Hash } from '../../core/crypto/suite.ts'
 
-export const ID_BYTES = 8
+export const ONE_TIME_ID_BYTES = 8
 export const SESSION_ID_BYTES = 16
 export const MAILBOX_BYTES = 32
-/** Size of a timestamp in milliseconds since 1970. Six bytes last until the year 10889. */
-export const CREATED_AT_BYTES = 6
 
 export const u32 = (value: number): Uint8Array => t.encode(t.u32, value, 4)
 export const u48 = (value: number): Uint8Array => t.encode(t.u48, value, 6)
@@ -25,6 +23,12 @@ export function toHour(timeMs: number): number {
  */
 export function copied(length: number): t.Codec<Uint8Array> {
   return { write: t.rest.write, read: (from) => from.bytes(length).slice() }
+}
+
+/** Returns the encoded size of a record whose fields all have a fixed length, up to 16 KiB. */
+export function encodedSize<Value>(codec: t.Codec<Value>): number {
+  const sample = codec.read(new Reader(new Uint8Array(16 * KIB)))
+  return t.encode(codec, sample).length
 }
 
 export const shortList = <Item>(item: t.Codec<Item>) => t.list(item, { count: t.u16 })

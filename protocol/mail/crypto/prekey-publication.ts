@@ -14,14 +14,10 @@ import { isKeyOf } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_ONE_TIME_MAX, MAIL_PREKEY_MS } from '../limits.ts'
 import { type Dropped, dropped, type PrekeyDrop } from './drops.ts'
 import { SIGN_PREKEYS } from './labels.ts'
-import { ID_BYTES } from './layout.ts'
+import { encodedSize, ONE_TIME_ID_BYTES } from './layout.ts'
 import { buildTree, hashLeaf, isInTree, PATH_BYTES } from './merkle-tree.ts'
 
 const MAGIC = utf8('WPP1')
-const SIGNED_FIELDS_BYTES = MAGIC.length + 1 + 4 + 4 + SIZES.kemPublicKey + SIZES.hash // 1261
-export const HEAD_BYTES = SIGNED_FIELDS_BYTES + SIZES.signaturePublicKey + SIZES.signature // 6555
-export const ONE_TIME_BYTES = 1 + ID_BYTES + SIZES.kemPublicKey + PATH_BYTES // 1417
-export const PUBLICATION_BYTES_MAX = HEAD_BYTES + MAIL_ONE_TIME_MAX * ONE_TIME_BYTES // 97,243
 
 /** The fields that the owner signs. They come directly after the magic bytes. */
 const SIGNED_FIELDS = {
@@ -45,11 +41,16 @@ type Head = t.Infer<typeof HEAD>
 
 const ONE_TIME = t.record({
   index: t.u8,
-  id: t.bytes(ID_BYTES),
+  id: t.bytes(ONE_TIME_ID_BYTES),
   publicKey: t.bytes(SIZES.kemPublicKey),
   /** The Merkle path from this prekey to the signed root. */
   path: t.bytes(PATH_BYTES),
 })
+
+const SIGNED_FIELDS_BYTES = MAGIC.length + encodedSize(t.record(SIGNED_FIELDS))
+export const HEAD_BYTES = SIGNED_FIELDS_BYTES + SIZES.signaturePublicKey + SIZES.signature
+export const ONE_TIME_BYTES = encodedSize(ONE_TIME)
+export const PUBLICATION_BYTES_MAX = HEAD_BYTES + MAIL_ONE_TIME_MAX * ONE_TIME_BYTES
 
 export const readHead = (bytes: Uint8Array) => t.tryDecode(HEAD, bytes)
 const readOneTime = (bytes: Uint8Array) => t.tryDecode(ONE_TIME, bytes)

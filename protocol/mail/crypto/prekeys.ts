@@ -22,7 +22,7 @@ import {
   MAIL_SIGNED_RETAINED_MAX,
 } from '../limits.ts'
 import { SIGN_PREKEYS } from './labels.ts'
-import { copied, ID_BYTES, isZero, SESSION_ID_BYTES, shortList, toHour } from './layout.ts'
+import { copied, ONE_TIME_ID_BYTES, SESSION_ID_BYTES, shortList, toHour } from './layout.ts'
 import { buildTree, hashLeaf } from './merkle-tree.ts'
 import { encodeSignedFields, toSignedMessage, writeOneTime } from './prekey-publication.ts'
 
@@ -38,7 +38,7 @@ export const PREKEYS = t.prefixed(
   t.record({
     /** The newest prekey comes first, here and in `oneTime`. */
     signed: shortList(t.record({ seed, madeHour: t.u32, endHour: t.u32, eraseHour: t.u32 })),
-    oneTime: shortList(t.record({ id: copied(ID_BYTES), seed, eraseHour: t.u32 })),
+    oneTime: shortList(t.record({ id: copied(ONE_TIME_ID_BYTES), seed, eraseHour: t.u32 })),
     /**
      * Sessions that began without a one-time prekey. Each entry holds the first 10 bytes of the
      * session id and the first 6 bytes of the sender's id.
@@ -130,7 +130,7 @@ async function publish(
   const generated: (OneTimePrekey & { readonly publicKey: Uint8Array })[] = []
 
   for (let index = 0; index < count; index++) {
-    const id = suite.random(ID_BYTES)
+    const id = suite.random(ONE_TIME_ID_BYTES)
     const seed = suite.random(SIZES.kemSeed)
     const pair = await suite.kem.keyPair(seed)
     generated.push({ id, seed, eraseHour: signed.eraseHour, publicKey: pair.publicKey })
@@ -216,22 +216,16 @@ export function canRememberSender({ remembered }: Prekeys, sender: Uint8Array): 
   return fromSender.length < MAIL_REMEMBERED_OF_PEER_MAX
 }
 
-/**
- * Erases the one-time prekey that began a session. If there was none, the session is remembered
- * instead, so that its first message cannot be replayed.
- */
-export function consumePrekey(
+export function eraseOneTimePrekey(prekeys: Prekeys, oneTimeId: Uint8Array): Prekeys {
+  return { ...prekeys, oneTime: prekeys.oneTime.filter(({ id }) => !equalBytes(id, oneTimeId)) }
+}
+
+/** Remembers a session that began without a one-time prekey, so that it cannot be replayed. */
+export function rememberSession(
   prekeys: Prekeys,
   signed: SignedPrekey,
-  oneTimeId: Uint8Array,
-  sessionId: Uint8Array,
-  sender: Uint8Array,
+  { sessionId, sender }: { readonly sessionId: Uint8Array; readonly sender: Uint8Array },
 ): Prekeys {
-  const usedOneTimePrekey = !isZero(oneTimeId)
-  if (usedOneTimePrekey) {
-    return { ...prekeys, oneTime: prekeys.oneTime.filter(({ id }) => !equalBytes(id, oneTimeId)) }
-  }
-
   const session = concat([
     sessionId.subarray(0, SESSION_PREFIX_BYTES),
     sender.subarray(0, SENDER_PREFIX_BYTES),

@@ -64,18 +64,18 @@ export async function deriveHeaderKeys(
   turn: number,
 ): Promise<HeaderKeys> {
   return {
-    tags: await expand(hash, root, NEXT_TAGS, [u32(turn)]),
-    headers: await expand(hash, root, NEXT_HEADERS, [u32(turn)]),
+    tagKey: await expand(hash, root, NEXT_TAGS, [u32(turn)]),
+    encryptionKey: await expand(hash, root, NEXT_HEADERS, [u32(turn)]),
   }
 }
 
 /** Computes the tag by which the recipient recognises an envelope's turn. */
 export async function computeTag(
   hash: Hash,
-  tags: Uint8Array,
+  tagKey: Uint8Array,
   salt: Uint8Array,
 ): Promise<Uint8Array> {
-  const mac = await hash.hmac(tags, salt)
+  const mac = await hash.hmac(tagKey, salt)
   return mac.subarray(0, salt.length)
 }
 
@@ -120,13 +120,13 @@ async function beginTurn(suite: Suite, session: Session): Promise<Session> {
     kind: 'sending',
     key: secrets.chain,
     next: 0,
-    before: phase.before,
+    previousTurnLength: phase.previousTurnLength,
     headerKeys: await deriveHeaderKeys(suite.hash, root, turn),
     introduction: undefined,
     ciphertext,
     ratchetKey,
     seed,
-    answer: await deriveHeaderKeys(suite.hash, secrets.root, turn + 1),
+    replyKeys: await deriveHeaderKeys(suite.hash, secrets.root, turn + 1),
   }
 
   return { ...session, turn, root: secrets.root, phase: sending }
@@ -140,27 +140,29 @@ async function stepChain(hash: Hash, key: Uint8Array) {
   }
 }
 
-/**
- * Advances the chain to a message number, retaining the keys of skipped messages. The chain must
- * still have a key, and `number` must be at least `next`.
- */
+/** The chain of a turn that has not ended. */
+type OpenChain = ReceivingChain & { readonly key: Uint8Array }
+
+const isOpen = (chain: ReceivingChain): chain is OpenChain => chain.key !== undefined
+
+/** Advances the chain to a message number, retaining the keys of skipped messages. */
 async function advanceTo(
   hash: Hash,
-  chain: ReceivingChain,
+  chain: OpenChain,
   number: number,
   nowMs: number,
-): Promise<ReceivingChain> {
+): Promise<OpenChain> {
   const skipped = [...chain.skipped]
-  let key = chain.key
+  let key: Uint8Array = chain.key
   let next = chain.next
 
   // We keep at most `MAIL_SKIPPED_MAX` keys of skipped messages. If the gap is longer, we step over
   // its first part without deriving message keys.
-  for (; key !== undefined && next < number - MAIL_SKIPPED_MAX; next++) {
+  for (; next < number - MAIL_SKIPPED_MAX; next++) {
     key = await expand(hash, key, CHAIN_STEP, [])
   }
 
-  for (; key !== undefined && next < number; next++) {
+  for (; next < number; next++) {
     const { messageKey, nextKey } = await stepChain(hash, key)
     skipped.push({ number: next, key: messageKey, untilMs: nowMs + MAIL_LATE_MS })
     key = nextKey
@@ -179,7 +181,7 @@ export async function closeChain(
   length: number,
   nowMs: number,
 ): Promise<ReceivingChain | 'too-far'> {
-  if (chain.key === undefined) {
+  if (!isOpen(chain)) {
     return chain
   }
 
@@ -218,7 +220,7 @@ export async function receivingKey(
   }
 
   // The turn has ended, and had no message with this number.
-  if (chain.key === undefined) {
+  if (!isOpen(chain)) {
     return 'unopened'
   }
 
@@ -227,10 +229,6 @@ export async function receivingKey(
   }
 
   const advanced = await advanceTo(hash, chain, number, nowMs)
-  if (advanced.key === undefined) {
-    return 'unopened'
-  }
-
   const { messageKey, nextKey } = await stepChain(hash, advanced.key)
   return { chain: { ...advanced, key: nextKey, next: number + 1 }, messageKey }
 }

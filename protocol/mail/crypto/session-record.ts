@@ -17,15 +17,15 @@ import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
 import { MAIL_CHAINS_MAX, MAIL_SESSIONS_MAX, MAIL_SKIPPED_MAX } from '../limits.ts'
 import { sealFirst, sealLater } from './encryption.ts'
 import { type MessageKind, sizeFor } from './envelope.ts'
-import { initiateSession, type Sender } from './initial-message.ts'
 import { DEVICE_PROOF } from './labels.ts'
 import { MAILBOX_BYTES } from './layout.ts'
 import type { Bundle } from './prekey-publication.ts'
 import { nextSendingKey } from './ratchet.ts'
 import type { Session, SessionRecord } from './session.ts'
+import { initiateSession, type Sender } from './session-start.ts'
 
-export type { Sender } from './initial-message.ts'
 export type { SessionRecord } from './session.ts'
+export type { Sender } from './session-start.ts'
 
 /**
  * Creates the record for a new peer, or for one whose record was lost. Its creation time tells the
@@ -56,9 +56,9 @@ export function newSessionRecord(peer: Uint8Array, nowMs: number): SessionRecord
  */
 export function sessionToSendOn(record: SessionRecord, nowMs: number): Session | undefined {
   const sessions = record.sessions.filter(({ isVerified }) => isVerified || !record.isStrict)
-  const answered = sessions.filter(hasPeerWritten)
-  const newestAtMs = Math.max(...answered.map(({ peerCreatedAtMs }) => peerCreatedAtMs))
-  const inNewestRecord = answered.filter(({ peerCreatedAtMs }) => peerCreatedAtMs === newestAtMs)
+  const creationTimes = sessions.flatMap(({ peerCreatedAtMs }) => peerCreatedAtMs ?? [])
+  const newestAtMs = Math.max(...creationTimes)
+  const inNewestRecord = sessions.filter(({ peerCreatedAtMs }) => peerCreatedAtMs === newestAtMs)
   if (inNewestRecord.length > 0) {
     return inNewestRecord.reduce((smallest, session) =>
       isLess(session.id, smallest.id) ? session : smallest,
@@ -68,11 +68,6 @@ export function sessionToSendOn(record: SessionRecord, nowMs: number): Session |
   return sessions.find(
     ({ phase }) => phase.kind === 'sending' && nowMs < (phase.introduction?.untilMs ?? 0),
   )
-}
-
-/** We learn the creation time of the peer's record from its first message in a session. */
-function hasPeerWritten({ peerCreatedAtMs }: Session): boolean {
-  return peerCreatedAtMs > 0
 }
 
 /** Compares two ids of the same length in lexicographic order. */
@@ -88,7 +83,7 @@ function isLess(one: Uint8Array, other: Uint8Array): boolean {
  * Each side verifies only the session that it began itself. Two strict peers would therefore each
  * send only in their own session, and neither ratchet would advance. The proof is a hash of the ids
  * of both sessions. Only the two sides of a session know its id, so this shows the peer that the
- * same device is in both, and it can then verify ours too (`withProof`).
+ * same device is in both, and it can then verify ours too (`applyDeviceProof`).
  */
 export async function deviceProof({ hash }: Suite, record: SessionRecord, nowMs: number) {
   const current = sessionToSendOn(record, nowMs)
@@ -106,7 +101,7 @@ export async function deviceProof({ hash }: Suite, record: SessionRecord, nowMs:
  * Marks the session that has just received a message as verified, if the message's proof refers to
  * a verified session.
  */
-export async function withProof(
+export async function applyDeviceProof(
   { hash }: Suite,
   record: SessionRecord,
   proof: Uint8Array | undefined,
@@ -151,7 +146,7 @@ const UNANSWERED_MAX = 32
  * Returns true if we should reply just to advance the ratchet: either the peer is still repeating
  * its introduction, or it has sent `UNANSWERED_MAX` messages without a reply.
  */
-export function awaitsAnswer({ sessions: [session] }: SessionRecord): boolean {
+export function needsEmptyReply({ sessions: [session] }: SessionRecord): boolean {
   if (session?.phase.kind !== 'receiving') {
     return false
   }

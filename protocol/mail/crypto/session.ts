@@ -8,8 +8,9 @@
 import * as t from '../../core/base/codec.ts'
 import { SIZES } from '../../core/crypto/suite.ts'
 import { PEER_ID_BYTES } from '../../core/identity/peer-id.ts'
-import { INITIAL_MESSAGE_BYTES } from './envelope.ts'
-import { copied, ID_BYTES, MAILBOX_BYTES, SESSION_ID_BYTES, shortList } from './layout.ts'
+import { MAIL_CLOCK_SKEW_MS } from '../limits.ts'
+import { INTRODUCTION_BYTES } from './envelope.ts'
+import { copied, MAILBOX_BYTES, ONE_TIME_ID_BYTES, SESSION_ID_BYTES, shortList } from './layout.ts'
 
 const VERSION = 1
 
@@ -26,15 +27,23 @@ function maybe<Value>(codec: t.Codec<Value>): t.Codec<Value | undefined> {
   }
 }
 
+/** An unknown time is stored as 0. */
+const timeIfKnown = t.mapped(
+  t.u48,
+  (stored): number | undefined => (stored === 0 ? undefined : stored),
+  (timeMs) => timeMs ?? 0,
+)
+
 const key = copied(32)
 const publicKey = copied(SIZES.kemPublicKey)
 const ciphertext = copied(SIZES.kemCiphertext)
 
-/**
- * Two keys of a ratchet turn: `tags` is used to recognise the turn's messages, and `headers`
- * encrypts their headers.
- */
-const HEADER_KEYS = t.record({ tags: key, headers: key })
+const HEADER_KEYS = t.record({
+  /** Makes the tags by which the recipient recognises a turn's messages. */
+  tagKey: key,
+  /** Encrypts their headers. */
+  encryptionKey: key,
+})
 export type HeaderKeys = t.Infer<typeof HEADER_KEYS>
 
 /** The keys with which we decrypt one of the peer's turns. */
@@ -57,23 +66,23 @@ export type ReceivingChain = t.Infer<typeof RECEIVING_CHAIN>
  * Introduces this client to a new peer. It is included in every message until the peer replies. It
  * must not contain the session's secret, from which the keys of all those messages can be derived.
  */
-const INTRODUCTION = t.record({
+const PENDING_INTRODUCTION = t.record({
   signedPrekey: publicKey,
   /** If no one-time prekey was used, this field is all zeros. */
-  oneTimeId: copied(ID_BYTES),
+  oneTimeId: copied(ONE_TIME_ID_BYTES),
   /**
    * Encapsulates the session's secret to the one-time prekey, or to the signed prekey if there is
    * none.
    */
   ciphertext,
-  /** HPKE's pre-shared key for encrypting `initialMessage`. */
+  /** HPKE's pre-shared key for encrypting `plaintext`. */
   psk: key,
-  /** The encoded `InitialMessage`, before encryption. */
-  initialMessage: copied(INITIAL_MESSAGE_BYTES),
+  /** The signed introduction. */
+  plaintext: copied(INTRODUCTION_BYTES),
   /** After this time, the introduction is no longer sent, and a new session is needed. */
   untilMs: t.u48,
 })
-export type Introduction = t.Infer<typeof INTRODUCTION>
+export type PendingIntroduction = t.Infer<typeof PENDING_INTRODUCTION>
 
 const PHASE = t.union({
   /** The peer sent the session's most recent message. */
@@ -81,7 +90,7 @@ const PHASE = t.union({
     /** Our next turn encapsulates its secret to this key. */
     peerKey: publicKey,
     /** The number of messages that we sent in our last turn. */
-    before: t.u32,
+    previousTurnLength: t.u32,
   },
   /** We sent the session's most recent message. */
   sending: {
@@ -89,10 +98,10 @@ const PHASE = t.union({
     key,
     next: t.u32,
     /** The number of messages that we sent in our previous turn. */
-    before: t.u32,
+    previousTurnLength: t.u32,
     /** Undefined for turn 0, which has an introduction instead. */
     headerKeys: maybe(HEADER_KEYS),
-    introduction: maybe(INTRODUCTION),
+    introduction: maybe(PENDING_INTRODUCTION),
     /**
      * A secret encapsulated to the peer's latest key. Every message of the turn includes it,
      * together with our new `ratchetKey`.
@@ -102,7 +111,7 @@ const PHASE = t.union({
     /** The seed of our new ratchet key. It is deleted when the peer replies. */
     seed: copied(SIZES.kemSeed),
     /** The keys with which we will recognise the peer's reply. */
-    answer: HEADER_KEYS,
+    replyKeys: HEADER_KEYS,
   },
 })
 export type SendingPhase = Extract<t.Infer<typeof PHASE>, { kind: 'sending' }>
@@ -115,11 +124,8 @@ const SESSION = t.record({
    * began the session with that mailbox's prekeys, or because the peer has sent a `deviceProof`.
    */
   isVerified: t.flag,
-  /**
-   * The creation time of the peer's session record, or 0 until the peer has sent a message in this
-   * session.
-   */
-  peerCreatedAtMs: t.u48,
+  /** When the peer created its session record. Undefined until it has written in this session. */
+  peerCreatedAtMs: timeIfKnown,
   /** The number of the latest turn, whether it is ours or the peer's. */
   turn: t.u32,
   /** The root key, from which the next turn derives its secrets. */
@@ -150,3 +156,11 @@ export const SESSION_RECORD = t.prefixed(
   }),
 )
 export type SessionRecord = t.Infer<typeof SESSION_RECORD>
+
+/**
+ * Limits the time at which a peer claims to have created its record. We send in the sessions of its
+ * newest record, so a time in the far future would outrank every later session.
+ */
+export function clampCreationTime(claimedMs: number, nowMs: number): number {
+  return Math.max(1, Math.min(claimedMs, nowMs + MAIL_CLOCK_SKEW_MS))
+}

@@ -1,42 +1,41 @@
-// The receiver's half of the mail protocol. It puts each stream's messages in order, drops
+// The receiver's half of the mail protocol. It puts each sequence's messages in order, drops
 // duplicates, hands messages to the application, and decides when to acknowledge them. It treats
 // messages from a link exactly like those from the mailbox. The host decrypts what arrives, and
 // stores the machine's state. `nowMs` is the machine's own time, and `dateMs` is the date, which
 // expiry times refer to.
 //
 // Invariants
-// 1. A stream's messages are accepted at most once, and in the order of their numbers.
+// 1. A sequence's messages are accepted at most once, and in the order of their numbers.
 // 2. A message is skipped only if it has expired, or its sender has given it up or is blocked.
 // 3. An accepted message stays stored until the application has handled or refused it.
 // 4. An acknowledgement stays pending, across restarts, until the sender or its mailbox stores it.
 //
-// A *stream* is the numbered messages from one sender at one priority. Its `runs` record each
-// message's *fate* (skipped, delivered, handled or refused) as ranges of numbers, and are what an
-// acknowledgement reports. A message arrives in one or more parts, and a part is *held* while it
-// waits for the others, or for an earlier message. A message is *unheard* while the application has
-// no listener on its channel.
+// A *sequence* is the numbered messages from one sender at one priority. A large message arrives in
+// several parts, and a part is *held* while it waits for the others, or for an earlier message. A
+// message is *unclaimed* while the application has no listener on its channel.
 
 import { concat } from '../../core/base/bytes.ts'
 import type { Machine, ToWallClock } from '../../core/base/machine-interface.ts'
 import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import { findFate, forgetBefore, lastNumber, withFate } from '../acknowledgement.ts'
-import type { Heading, Path } from '../envelope-content.ts'
+import { findStatus, forgetBefore, lastNumber, withStatus } from '../acknowledgement.ts'
+import type { MessageHeader, Path, Predecessor } from '../envelope-content.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_PEERS_MAX, MAIL_TTL_MAX_MS } from '../limits.ts'
 import { AckSchedule } from './ack-schedule.ts'
 import { heldShare, inboxShare, oldestOfHeaviestSender } from './capacity.ts'
 import type {
-  AckOutcome,
+  AckAttemptEnded,
+  AckConfirmed,
   Arrival,
   HeldPart,
   InboxEffect,
   InboxInput,
   InboxMessage,
-  InboxStream,
+  InboxSequence,
   StoredInbox,
 } from './types.ts'
-import { UnheardMessages } from './unheard-messages.ts'
+import { UnclaimedMessages } from './unclaimed-messages.ts'
 
 /** How many messages the application may be handling at once. */
 const HANDLING_MAX = 64
@@ -50,34 +49,31 @@ const HANDLING_MAX = 64
 const OVERDUE_MS = { min: MINUTE_MS, max: HOUR_MS + 2 * MINUTE_MS }
 
 /**
- * The number of streams that we remember for one peer, and in total. At the first limit we forget
- * that peer's least recently used stream, and at the second that of the peer with the most streams.
- * The unacknowledged messages of a forgotten stream could be delivered twice.
+ * The number of sequences that we remember for one peer, and in total. At the first limit we forget
+ * that peer's least recently used sequence, and at the second that of the peer with the most
+ * sequences. The unacknowledged messages of a forgotten sequence could be delivered twice.
  */
-export const STREAMS_PER_PEER_MAX = 64
-const STREAMS_MAX = 4 * MAIL_PEERS_MAX
-/** After this long without a message, a stream has none left that its sender could repeat. */
-const STREAM_IDLE_MS = MAIL_TTL_MAX_MS + MAIL_CLOCK_SKEW_MS
+export const SEQUENCES_PER_PEER_MAX = 64
+const SEQUENCES_MAX = 4 * MAIL_PEERS_MAX
+/** After this long without a message, a sequence has none left that its sender could repeat. */
+const SEQUENCE_IDLE_MS = MAIL_TTL_MAX_MS + MAIL_CLOCK_SKEW_MS
 
-/** A date in the past, for a message that waits for no earlier one. */
-const NO_WAIT = 0
-
-type MessagePosition = Pick<Heading, 'stream' | 'number'>
+type MessagePosition = Pick<MessageHeader, 'sequenceId' | 'number'>
 type AssembledMessage = Pick<InboxMessage, 'data' | 'storedAtMs'>
 
 export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   readonly #dateMs: ToWallClock
-  /** The least recently used stream comes first. */
-  readonly #streams = new Map<string, InboxStream>()
+  /** The least recently used sequence comes first. */
+  readonly #sequences = new Map<string, InboxSequence>()
   readonly #heldParts = new Map<string, HeldPart>()
   /** When a held part next stops waiting for an earlier message, or is dropped. */
   #reviewHeldAtMs = NEVER
   /** An accepted message is in one of these three until the application has handled it. */
   readonly #waiting: InboxMessage[]
   readonly #handling = new Set<InboxMessage>()
-  readonly #unheard = new UnheardMessages()
-  /** The streams that the current input has changed, and that need a new acknowledgement. */
-  readonly #changedStreams = new Set<InboxStream>()
+  readonly #unclaimed = new UnclaimedMessages()
+  /** The sequences that the current input has changed, and that need a new acknowledgement. */
+  readonly #changedSequences = new Set<InboxSequence>()
   readonly #acks = new AckSchedule()
   /** The effects of the current input. A `save…` effect without a value deletes the record. */
   #effects: InboxEffect[] = []
@@ -87,10 +83,12 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     this.#dateMs = dateMs
     this.#waiting = stored.messages.toSorted((one, other) => one.number - other.number)
 
-    for (const stream of stored.streams.toSorted((one, other) => one.usedAtMs - other.usedAtMs)) {
-      this.#streams.set(streamKey(stream.from, stream.id), stream)
-      if (stream.isAckOwed) {
-        this.#acks.restore(stream)
+    for (const sequence of stored.sequences.toSorted(
+      (one, other) => one.usedAtMs - other.usedAtMs,
+    )) {
+      this.#sequences.set(sequenceKey(sequence.from, sequence.id), sequence)
+      if (sequence.isAckOwed) {
+        this.#acks.restore(sequence)
       }
     }
 
@@ -101,20 +99,20 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   /** The number of messages that the application has not handled. */
   get size(): number {
-    return this.#waiting.length + this.#handling.size + this.#unheard.messages.size
+    return this.#waiting.length + this.#handling.size + this.#unclaimed.all.size
   }
 
   get hasRoom(): boolean {
-    return inboxShare([...this.#waiting, ...this.#handling, ...this.#unheard.messages]) < 1
+    return inboxShare([...this.#waiting, ...this.#handling, ...this.#unclaimed.all]) < 1
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = Math.min(this.#reviewHeldAtMs, this.#unheard.wakeAtMs, this.#acks.wakeAtMs)
+    const atMs = Math.min(this.#reviewHeldAtMs, this.#unclaimed.wakeAtMs, this.#acks.wakeAtMs)
     return atMs === NEVER ? undefined : atMs
   }
 
   owesAckTo(peer: PeerId): boolean {
-    return [...this.#acks.streams()].some(({ from }) => from === peer)
+    return [...this.#acks.sequences()].some(({ from }) => from === peer)
   }
 
   receive(input: InboxInput, nowMs: number): readonly InboxEffect[] {
@@ -127,10 +125,10 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     this.#limitHeld()
 
     this.#deliver()
-    this.#withdrawUnheard(nowMs)
+    this.#evictUnclaimed(nowMs)
 
     this.#acknowledge(nowMs, { isUrgent: input.kind === 'flush' })
-    this.#forgetIdleStreams(this.#dateMs(nowMs))
+    this.#forgetIdleSequences(this.#dateMs(nowMs))
 
     return this.#effects
   }
@@ -144,30 +142,28 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         break
 
       case 'finished':
-        // The application has added a listener late, so we give it time to add more.
-        if (input.fate === 'handled' && this.#unheard.messages.has(input.message)) {
-          this.#unheard.restartGrace()
-        }
-
-        this.#finishMessage(input.message, input.fate)
+        this.#finishMessage(input.message, input.status)
         break
 
-      case 'unheard':
+      case 'unclaimed':
         if (this.#handling.delete(input.message)) {
-          this.#unheard.messages.add(input.message)
+          this.#unclaimed.add(input.message)
         }
         break
 
-      case 'ackSettled':
-      case 'ackEnded':
-        this.#recordAckOutcome(input, nowMs)
+      case 'ackConfirmed':
+        this.#onAckConfirmed(input, nowMs)
         break
 
-      case 'linked':
+      case 'ackAttemptEnded':
+        this.#onAckAttemptEnded(input, nowMs)
+        break
+
+      case 'linkOpened':
         // A link to a sender has opened, and can carry the acknowledgements that we owe it.
-        for (const stream of this.#acks.streams()) {
-          if (stream.from === input.from) {
-            this.#emitAck('linkAck', stream)
+        for (const sequence of this.#acks.sequences()) {
+          if (sequence.from === input.from) {
+            this.#emitAck('sendAckByLink', sequence)
           }
         }
         break
@@ -178,9 +174,9 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   #receivePart(arrival: Arrival, dateMs: number): void {
     const { from, via, part, storedAtMs } = arrival
-    const { number, oldest, expiresAtMs } = part.heading
-    const known = this.#streams.get(streamKey(from, part.heading.stream))
-    const isNew = number > lastNumber(known?.runs ?? [])
+    const { number, oldestNumber, expiresAtMs } = part.header
+    const known = this.#sequences.get(sequenceKey(from, part.header.sequenceId))
+    const isNew = number > lastNumber(known?.ranges ?? [])
 
     const overdueMs = dateMs - expiresAtMs
     const isOverdue = overdueMs >= OVERDUE_MS.min && overdueMs <= OVERDUE_MS.max
@@ -188,27 +184,27 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       return
     }
 
-    const stream = this.#touchStream(arrival, dateMs)
+    const sequence = this.#touchSequence(arrival, dateMs)
 
-    // `oldest` is the first message for which the sender still wants an acknowledgement, so earlier
-    // fates can go. Forgetting beyond the last accepted message would skip some still to come.
-    const nextExpected = lastNumber(stream.runs) + 1
-    stream.runs = forgetBefore(stream.runs, Math.min(oldest, nextExpected))
+    // The sender wants no acknowledgement for the messages before `oldestNumber`, so we can forget
+    // them. Forgetting beyond the last accepted message would skip some still to come.
+    const nextExpected = lastNumber(sequence.ranges) + 1
+    sequence.ranges = forgetBefore(sequence.ranges, Math.min(oldestNumber, nextExpected))
 
     // A blocked sender's message is skipped, so that it holds up no later one. It is not
     // acknowledged.
     if (arrival.isBlocked) {
       if (isNew) {
-        stream.runs = withFate(stream.runs, number, 'skipped')
+        sequence.ranges = withStatus(sequence.ranges, number, 'skipped')
       }
 
-      this.#saveStream(stream)
+      this.#saveSequence(sequence)
       this.#effects.push({ kind: 'dropped', reason: 'stranger' })
       return
     }
 
     // A duplicate is acknowledged too, because the sender has evidently missed the last answer.
-    this.#markChanged(stream, via)
+    this.#markChanged(sequence, via)
 
     if (isNew) {
       const held = { from, via, part, storedAtMs }
@@ -221,28 +217,29 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   #reviewHeld(nowMs: number): void {
     const dateMs = this.#dateMs(nowMs)
     const inOrder = [...this.#heldParts.values()].sort(
-      (one, other) => one.part.heading.number - other.part.heading.number,
+      (one, other) => one.part.header.number - other.part.header.number,
     )
     this.#reviewHeldAtMs = NEVER
 
     for (const held of inOrder) {
-      const { heading } = held.part
-      const stream = this.#streams.get(streamKey(held.from, heading.stream))
+      const { header } = held.part
+      const sequence = this.#sequences.get(sequenceKey(held.from, header.sequenceId))
 
-      // The stream has been forgotten, or has already accepted or skipped this message.
-      if (stream === undefined || heading.number <= lastNumber(stream.runs)) {
+      // The sequence has been forgotten, or has already accepted or skipped this message.
+      if (sequence === undefined || header.number <= lastNumber(sequence.ranges)) {
         this.#dropPart(held)
         continue
       }
 
       // A message is accepted once it is complete, and each earlier one has arrived or expired.
-      const readyAtMs = predecessorDeadlineMs(heading, stream)
+      const missing = missingPredecessors(header, sequence)
+      const readyAtMs = Math.max(dateMs, ...missing.map(({ expiresAtMs }) => expiresAtMs))
       const assembled = readyAtMs <= dateMs ? this.#assemble(held) : undefined
 
       // The sender's clock may be behind ours, so an incomplete message gets some extra time.
-      const dropAtMs = Math.max(heading.expiresAtMs, stream.usedAtMs + HOUR_MS)
+      const dropAtMs = Math.max(header.expiresAtMs, sequence.usedAtMs + HOUR_MS)
       if (assembled !== undefined) {
-        this.#accept(stream, held, assembled)
+        this.#accept(sequence, held, assembled)
         this.#dropPart(held)
       } else if (dropAtMs <= dateMs) {
         this.#dropPart(held)
@@ -271,12 +268,16 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  #accept(stream: InboxStream, { from, via, part }: HeldPart, assembled: AssembledMessage): void {
-    const { id, number, priority } = part.heading
-    stream.runs = withFate(stream.runs, number, 'delivered')
-    this.#markChanged(stream, via)
+  #accept(
+    sequence: InboxSequence,
+    { from, via, part }: HeldPart,
+    assembled: AssembledMessage,
+  ): void {
+    const { id, number, priority } = part.header
+    sequence.ranges = withStatus(sequence.ranges, number, 'delivered')
+    this.#markChanged(sequence, via)
 
-    const message = { from, stream: stream.id, number, id, priority, via, ...assembled }
+    const message = { from, sequenceId: sequence.id, number, id, priority, via, ...assembled }
     this.#waiting.push(message)
     this.#effects.push({ kind: 'saveMessage', key: messageKey(from, message), value: message })
   }
@@ -292,9 +293,9 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       this.#dropPart(held)
       this.#effects.push({ kind: 'dropped', reason: 'too-much-held' })
 
-      const stream = this.#streams.get(streamKey(held.from, held.part.heading.stream))
-      if (stream !== undefined) {
-        this.#changedStreams.add(stream)
+      const sequence = this.#sequences.get(sequenceKey(held.from, held.part.header.sequenceId))
+      if (sequence !== undefined) {
+        this.#changedSequences.add(sequence)
       }
     }
   }
@@ -318,36 +319,36 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  #finishMessage(message: InboxMessage, fate: 'handled' | 'refused'): void {
+  #finishMessage(message: InboxMessage, status: 'handled' | 'refused'): void {
     this.#handling.delete(message)
-    this.#unheard.messages.delete(message)
+    this.#unclaimed.finish(message, status)
     this.#effects.push({ kind: 'saveMessage', key: messageKey(message.from, message) })
 
-    const stream = this.#streams.get(streamKey(message.from, message.stream))
-    if (stream !== undefined && findFate(stream.runs, message.number) === 'delivered') {
-      stream.runs = withFate(stream.runs, message.number, fate)
-      this.#markChanged(stream, message.via)
+    const sequence = this.#sequences.get(sequenceKey(message.from, message.sequenceId))
+    if (sequence !== undefined && findStatus(sequence.ranges, message.number) === 'delivered') {
+      sequence.ranges = withStatus(sequence.ranges, message.number, status)
+      this.#markChanged(sequence, message.via)
     }
   }
 
-  /** Makes room in a full inbox by refusing unheard messages, once their grace period is over. */
-  #withdrawUnheard(nowMs: number): void {
-    this.#unheard.updateGrace(nowMs)
-    if (this.#unheard.isInGrace(nowMs) || this.hasRoom) {
+  /** Makes room in a full inbox by refusing unclaimed messages, once their grace period is over. */
+  #evictUnclaimed(nowMs: number): void {
+    this.#unclaimed.updateGrace(nowMs)
+    if (!this.#unclaimed.isGraceOver || this.hasRoom) {
       return
     }
 
-    for (const message of this.#unheard.chooseWithdrawals()) {
-      this.#effects.push({ kind: 'withdraw', message })
+    for (const message of this.#unclaimed.chooseEvictions()) {
+      this.#effects.push({ kind: 'evict', message })
     }
   }
 
   // ---- acknowledging ----------------------------------------------------------------------------
 
-  #markChanged(stream: InboxStream, via: Path): void {
-    this.#changedStreams.add(stream)
+  #markChanged(sequence: InboxSequence, via: Path): void {
+    this.#changedSequences.add(sequence)
     if (via === 'mailbox') {
-      this.#acks.exemptFromRateLimit(stream)
+      this.#acks.exemptFromRateLimit(sequence)
     }
   }
 
@@ -355,139 +356,157 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
    * Acknowledges each change over the link at once, and mails the acknowledgements that are due.
    */
   #acknowledge(nowMs: number, { isUrgent }: { readonly isUrgent: boolean }): void {
-    for (const stream of this.#changedStreams) {
-      stream.revision += 1
-      stream.isAckOwed = true
-      this.#saveStream(stream)
-      this.#emitAck('linkAck', stream)
-      this.#acks.schedule(stream, nowMs)
+    for (const sequence of this.#changedSequences) {
+      sequence.revision += 1
+      sequence.isAckOwed = true
+      this.#saveSequence(sequence)
+      this.#emitAck('sendAckByLink', sequence)
+      this.#acks.schedule(sequence, nowMs)
     }
 
-    this.#changedStreams.clear()
+    this.#changedSequences.clear()
 
-    for (const stream of this.#acks.startDue(nowMs, { isUrgent })) {
-      this.#emitAck('mailAck', stream)
+    for (const sequence of this.#acks.startDue(nowMs, { isUrgent })) {
+      this.#emitAck('sendAckByMail', sequence)
     }
   }
 
-  /** `ackEnded` ends an attempt to mail an acknowledgement, and `ackSettled` confirms one. */
-  #recordAckOutcome(input: AckOutcome, nowMs: number): void {
-    const stream = this.#streams.get(streamKey(input.from, input.stream))
-    if (stream === undefined || !this.#acks.has(stream)) {
+  #onAckAttemptEnded({ from, sequenceId }: AckAttemptEnded, nowMs: number): void {
+    const sequence = this.#sequences.get(sequenceKey(from, sequenceId))
+    if (sequence !== undefined) {
+      this.#acks.retryLater(sequence, nowMs)
+    }
+  }
+
+  #onAckConfirmed({ from, sequenceId, revision }: AckConfirmed, nowMs: number): void {
+    const sequence = this.#sequences.get(sequenceKey(from, sequenceId))
+    if (sequence === undefined || !this.#acks.has(sequence)) {
       return
     }
 
-    if (input.kind === 'ackEnded') {
-      this.#acks.retryLater(stream, nowMs)
-    } else if (input.revision === stream.revision) {
-      stream.isAckOwed = false
-      this.#acks.delete(stream)
-      this.#saveStream(stream)
+    if (revision === sequence.revision) {
+      sequence.isAckOwed = false
+      this.#acks.delete(sequence)
+      this.#saveSequence(sequence)
     } else {
       // The sender has confirmed an older acknowledgement than our latest. It is evidently getting
       // them, so we give it time to confirm the latest one before we mail that.
-      this.#acks.postpone(stream, nowMs)
+      this.#acks.postpone(sequence, nowMs)
     }
   }
 
-  #emitAck(kind: 'linkAck' | 'mailAck', stream: InboxStream): void {
-    const { from, id, revision, runs, newest } = stream
+  #emitAck(kind: 'sendAckByLink' | 'sendAckByMail', sequence: InboxSequence): void {
+    const { id, revision, ranges } = sequence
+    const acknowledgement = { sequenceId: id, revision, hasGap: this.#hasGap(sequence), ranges }
 
-    // We report a gap if a message has arrived that we could not accept, and the sender then
-    // repeats what is unacknowledged. That is unnecessary if the newest message waits for no
-    // earlier one, and only its remaining parts are still on their way.
-    const firstPart = this.#heldParts.get(partKeyAt(from, { stream: id, number: newest }, 0))
-    const isArriving =
-      firstPart !== undefined && predecessorDeadlineMs(firstPart.part.heading, stream) === NO_WAIT
-    const hasGap = newest > lastNumber(runs) && !isArriving
-
-    this.#effects.push({
-      kind,
-      stream: { ...stream },
-      acknowledgement: { stream: id, revision, hasGap, runs },
-    })
+    this.#effects.push({ kind, sequence: { ...sequence }, acknowledgement })
   }
 
-  // ---- streams ----------------------------------------------------------------------------------
+  /** Returns true if the sender should repeat its messages, because one of them is missing. */
+  #hasGap(sequence: InboxSequence): boolean {
+    const { from, id, newestNumber, ranges } = sequence
+    if (newestNumber <= lastNumber(ranges)) {
+      return false
+    }
 
-  /** Finds or creates the stream of an arrival, and marks it as the most recently used. */
-  #touchStream({ from, device, accessKey, part }: Arrival, dateMs: number): InboxStream {
-    const { ackKey, number } = part.heading
-    const id = part.heading.stream
-    const key = streamKey(from, id)
-    const replyTo = { device, accessKey, ackKey, newest: number }
+    // We could not accept the newest message. That is fine if it only waits for its own parts.
+    const newest = { sequenceId: id, number: newestNumber }
+    const firstPart = this.#heldParts.get(partKeyAt(from, newest, 0))
+    return (
+      firstPart === undefined || missingPredecessors(firstPart.part.header, sequence).length > 0
+    )
+  }
 
-    let stream = this.#streams.get(key)
-    if (stream === undefined) {
-      this.#makeRoomForStream(from)
-      stream = { from, id, ...replyTo, usedAtMs: dateMs, revision: 0, isAckOwed: false, runs: [] }
-    } else if (number >= stream.newest) {
+  // ---- sequences --------------------------------------------------------------------------------
+
+  /** Finds or creates the sequence of an arrival, and marks it as the most recently used. */
+  #touchSequence({ from, device, accessKey, part }: Arrival, dateMs: number): InboxSequence {
+    const { ackKey, number } = part.header
+    const id = part.header.sequenceId
+    const key = sequenceKey(from, id)
+    const replyTo = { device, accessKey, ackKey, newestNumber: number }
+
+    let sequence = this.#sequences.get(key)
+    if (sequence === undefined) {
+      this.#makeRoomForSequence(from)
+      sequence = {
+        from,
+        id,
+        ...replyTo,
+        usedAtMs: dateMs,
+        revision: 0,
+        isAckOwed: false,
+        ranges: [],
+      }
+    } else if (number >= sequence.newestNumber) {
       // Only the newest message decides where acknowledgements go, so that a late one cannot bring
       // back an old key.
-      Object.assign(stream, replyTo)
+      Object.assign(sequence, replyTo)
     }
 
-    stream.usedAtMs = dateMs
-    this.#streams.delete(key)
-    this.#streams.set(key, stream)
+    sequence.usedAtMs = dateMs
+    this.#sequences.delete(key)
+    this.#sequences.set(key, sequence)
 
-    return stream
+    return sequence
   }
 
-  #makeRoomForStream(peer: PeerId): void {
-    const all = [...this.#streams.values()]
+  #makeRoomForSequence(peer: PeerId): void {
+    const all = [...this.#sequences.values()]
     const fromPeer = all.filter(({ from }) => from === peer)
-    if (fromPeer.length >= STREAMS_PER_PEER_MAX) {
-      this.#forgetStream(fromPeer[0] as InboxStream)
-    } else if (all.length >= STREAMS_MAX) {
-      this.#forgetStream(oldestOfHeaviestSender(all, (streams) => streams.length))
+    if (fromPeer.length >= SEQUENCES_PER_PEER_MAX) {
+      this.#forgetSequence(fromPeer[0] as InboxSequence)
+    } else if (all.length >= SEQUENCES_MAX) {
+      this.#forgetSequence(oldestOfHeaviestSender(all, (sequences) => sequences.length))
     }
   }
 
-  #forgetIdleStreams(dateMs: number): void {
-    for (const stream of this.#streams.values()) {
-      if (dateMs < stream.usedAtMs + STREAM_IDLE_MS) {
+  #forgetIdleSequences(dateMs: number): void {
+    for (const sequence of this.#sequences.values()) {
+      if (dateMs < sequence.usedAtMs + SEQUENCE_IDLE_MS) {
         return
       }
 
-      this.#forgetStream(stream)
+      this.#forgetSequence(sequence)
     }
   }
 
-  #forgetStream(stream: InboxStream): void {
-    const key = streamKey(stream.from, stream.id)
-    this.#streams.delete(key)
-    this.#acks.delete(stream)
-    this.#changedStreams.delete(stream)
-    this.#effects.push({ kind: 'saveStream', key })
+  #forgetSequence(sequence: InboxSequence): void {
+    const key = sequenceKey(sequence.from, sequence.id)
+    this.#sequences.delete(key)
+    this.#acks.delete(sequence)
+    this.#changedSequences.delete(sequence)
+    this.#effects.push({ kind: 'saveSequence', key })
   }
 
-  #saveStream(stream: InboxStream): void {
+  #saveSequence(sequence: InboxSequence): void {
     this.#effects.push({
-      kind: 'saveStream',
-      key: streamKey(stream.from, stream.id),
-      value: stream,
+      kind: 'saveSequence',
+      key: sequenceKey(sequence.from, sequence.id),
+      value: sequence,
     })
   }
 }
 
-/** Returns the date at which the last missing predecessor expires, or `NO_WAIT`. */
-function predecessorDeadlineMs({ after }: Heading, { runs }: InboxStream): number {
-  const missing = after.filter(({ number }) => number > lastNumber(runs))
-  return Math.max(NO_WAIT, ...missing.map(({ expiresAtMs }) => expiresAtMs))
+/** Returns the earlier messages that this one must wait for, until they arrive or expire. */
+function missingPredecessors(
+  { predecessors }: MessageHeader,
+  { ranges }: InboxSequence,
+): Predecessor[] {
+  return predecessors.filter(({ number }) => number > lastNumber(ranges))
 }
 
-/** Streams are scoped to their sender, so that one peer cannot disturb those of another. */
-function streamKey(from: PeerId, id: string): string {
+/** Sequences are scoped to their sender, so that one peer cannot disturb those of another. */
+function sequenceKey(from: PeerId, id: string): string {
   return `${from}.${id}`
 }
 
-function messageKey(from: PeerId, { stream, number }: MessagePosition): string {
-  return `${streamKey(from, stream)}.${number}`
+function messageKey(from: PeerId, { sequenceId, number }: MessagePosition): string {
+  return `${sequenceKey(from, sequenceId)}.${number}`
 }
 
 function partKey({ from, part }: HeldPart, index = part.index): string {
-  return partKeyAt(from, part.heading, index)
+  return partKeyAt(from, part.header, index)
 }
 
 function partKeyAt(from: PeerId, position: MessagePosition, index: number): string {

@@ -1,6 +1,6 @@
 // How much a mailbox stores, and how fast senders may fill it. Contacts, who know the owner's
-// access key, have higher rate limits than strangers, who pay with a proof of work. put-limits.ts
-// enforces these values.
+// access key, have higher rate limits than strangers, who pay with a proof of work. quotas.ts and
+// put-limits.ts enforce these values.
 
 import type { Rate } from '../../core/base/token-bucket.ts'
 import { KIB, MIB } from '../../core/base/units.ts'

@@ -75,37 +75,30 @@ export interface DeviceRemoval {
 
 export type DeviceRefusal = 'device-removed' | 'token-stale' | 'too-many-devices'
 
-interface Admitted {
+interface Enrolled {
   readonly slot: number
   /** The same object as before if nothing needs to be stored. */
   readonly roster: DeviceRoster
 }
 
-export type Admission =
+export type Enrolment =
   | { readonly kind: 'refused'; readonly reason: DeviceRefusal }
   /** `reused` means that the slot used to belong to a device that has been removed. */
-  | (Admitted & { readonly kind: 'known' | 'added' | 'reused' })
-  | (Admitted & { readonly kind: 'replaced'; readonly replacement: Replacement })
+  | (Enrolled & { readonly kind: 'known' | 'added' | 'reused' })
+  | (Enrolled & { readonly kind: 'replaced'; readonly replacement: Replacement })
 
 /** Finds a slot for a device. The caller has checked that no removal keeps the device out. */
-export function admitDevice(
+export function enrolDevice(
   roster: DeviceRoster,
   request: DeviceRequest,
   nowMs: number,
-): Admission {
+): Enrolment {
   const { devices, replacements } = roster
-  const { id, name, loggedInAtMs, issuedAtMs, offlineIds } = request
+  const { id, name, loggedInAtMs, issuedAtMs } = request
 
-  // A device that has a slot keeps it. We only update when it was last seen.
   const known = devices.find((device) => device.id === id && !device.isRemoved)
   if (known !== undefined) {
-    const slot = devices.indexOf(known)
-    const isUpToDate =
-      known.loggedInAtMs === loggedInAtMs && nowMs - known.seenAtMs < SEEN_PRECISION_MS
-    const isRegular = known.isRegular || nowMs - known.enrolledAtMs >= DAY_MS
-    const updated = { ...known, loggedInAtMs, seenAtMs: nowMs, isRegular }
-
-    return { kind: 'known', slot, roster: isUpToDate ? roster : withDevice(roster, slot, updated) }
+    return updateKnownDevice(roster, known, request, nowMs)
   }
 
   // A user's new device needs a fresh token, so that a removed one cannot enrol under another id.
@@ -131,7 +124,37 @@ export function admitDevice(
     return { kind: 'added', slot, roster: withDevice(roster, slot, newcomer) }
   }
 
-  // The list is full, so we replace the offline device that is least likely to come back.
+  return replaceOfflineDevice(roster, newcomer, request.offlineIds, nowMs)
+}
+
+/** A device that has a slot keeps it. We only update its login, and when it was last seen. */
+function updateKnownDevice(
+  roster: DeviceRoster,
+  known: ListedDevice,
+  { loggedInAtMs }: DeviceRequest,
+  nowMs: number,
+): Enrolment {
+  const slot = roster.devices.indexOf(known)
+  const wasSeenRecently = nowMs - known.seenAtMs < SEEN_PRECISION_MS
+  if (wasSeenRecently && known.loggedInAtMs === loggedInAtMs) {
+    return { kind: 'known', slot, roster }
+  }
+
+  const isRegular = known.isRegular || nowMs - known.enrolledAtMs >= DAY_MS
+  const updated = { ...known, loggedInAtMs, seenAtMs: nowMs, isRegular }
+  return { kind: 'known', slot, roster: withDevice(roster, slot, updated) }
+}
+
+/** Makes room in a full list, by replacing the offline device that is least likely to come back. */
+function replaceOfflineDevice(
+  roster: DeviceRoster,
+  newcomer: ListedDevice,
+  offlineIds: readonly string[],
+  nowMs: number,
+): Enrolment {
+  const { devices, replacements } = roster
+  const { id, name } = newcomer
+
   const [replaced] = devices
     .filter((device) => offlineIds.includes(device.id))
     .sort((one, other) => expectedUntilMs(one) - expectedUntilMs(other))

@@ -59,9 +59,9 @@ export interface ListedDevice {
 export interface DeviceList {
   readonly devices: readonly string[]
   /** Changes whenever a sender needs to fetch the list again. */
-  readonly version?: string
+  readonly version?: string | undefined
   /** One for each device. It changes if the device has lost its mailbox and got an empty one. */
-  readonly mailboxTags?: readonly string[]
+  readonly mailboxTags?: readonly (string | undefined)[]
   /**
    * True if senders must use mailboxes instead of live connections, because a removed device may
    * still have connections open, on which it could pose as another device.
@@ -71,6 +71,15 @@ export interface DeviceList {
   readonly hasRemovals?: boolean
   /** The ids of the latest messages (envelopes) that a device could not decrypt. */
   readonly unreadable?: readonly string[]
+}
+
+/** What an identity's first mailbox knows about its devices. */
+export interface RosterListing {
+  /** The devices by slot, including removed ones. */
+  readonly devices: readonly ListedDevice[]
+  readonly removedAtMs: number | undefined
+  /** The ids of the latest envelopes that a device could not decrypt. */
+  readonly unreadable: string[]
 }
 
 type DeviceActivity = Pick<ListedDevice, 'id' | 'seenAtMs' | 'isRemoved'>

@@ -1,18 +1,17 @@
-// The mailbox machine's in-memory index of its envelopes (stored messages), by id, and by priority
-// in the order of their sequence numbers (`seq`). It holds only each envelope's metadata, which is
-// called its *head*, and takes 2 MB for 10,000 envelopes.
+// A mailbox's in-memory index of its envelopes (stored messages): by id, and by priority in the
+// order of arrival (`seq`). An entry holds only metadata, so 10,000 envelopes take 2 MB.
 
 import { firstIndex } from '../../core/base/binary-search.ts'
 import { toMapKey } from '../../core/base/encoding.ts'
 import type { Priority } from '../../core/base/priority-queue.ts'
 import { ENVELOPE_ID_BYTES } from '../frames.ts'
-import { Usage } from './put-limits.ts'
-import type { EnvelopeHead } from './types.ts'
+import { Usage } from './quotas.ts'
+import type { EnvelopeEntry } from './types.ts'
 
 export class EnvelopeIndex {
   readonly usage = new Usage()
-  readonly #byId = new Map<string, EnvelopeHead>()
-  readonly #queues: Readonly<Record<Priority, EnvelopeHead[]>> = {
+  readonly #byId = new Map<string, EnvelopeEntry>()
+  readonly #queues: Readonly<Record<Priority, EnvelopeEntry[]>> = {
     critical: [],
     high: [],
     normal: [],
@@ -22,28 +21,28 @@ export class EnvelopeIndex {
   #nextExpiryMs: number | undefined = Number.POSITIVE_INFINITY
 
   /** The envelope's `seq` must be higher than any other in the index. */
-  add(head: EnvelopeHead): void {
-    this.#byId.set(toMapKey(head.id), head)
-    this.#queues[head.priority].push(head)
-    this.usage.change(head, 1)
+  add(entry: EnvelopeEntry): void {
+    this.#byId.set(toMapKey(entry.id), entry)
+    this.#queues[entry.priority].push(entry)
+    this.usage.add(entry)
 
     if (this.#nextExpiryMs !== undefined) {
-      this.#nextExpiryMs = Math.min(this.#nextExpiryMs, head.expiresAtMs)
+      this.#nextExpiryMs = Math.min(this.#nextExpiryMs, entry.expiresAtMs)
     }
   }
 
-  remove(head: EnvelopeHead): void {
-    this.#byId.delete(toMapKey(head.id))
-    const queue = this.#queues[head.priority]
-    queue.splice(indexAfter(queue, head.seq - 1), 1)
-    this.usage.change(head, -1)
+  remove(entry: EnvelopeEntry): void {
+    this.#byId.delete(toMapKey(entry.id))
+    const queue = this.#queues[entry.priority]
+    queue.splice(indexAfter(queue, entry.seq - 1), 1)
+    this.usage.remove(entry)
 
-    if (head.expiresAtMs === this.#nextExpiryMs) {
+    if (entry.expiresAtMs === this.#nextExpiryMs) {
       this.#nextExpiryMs = undefined
     }
   }
 
-  get(id: Uint8Array): EnvelopeHead | undefined {
+  get(id: Uint8Array): EnvelopeEntry | undefined {
     return id.length === ENVELOPE_ID_BYTES ? this.#byId.get(toMapKey(id)) : undefined
   }
 
@@ -52,7 +51,7 @@ export class EnvelopeIndex {
   }
 
   /** Returns the first envelope of a priority with a `seq` above `afterSeq`. */
-  first(priority: Priority, afterSeq: number): EnvelopeHead | undefined {
+  first(priority: Priority, afterSeq: number): EnvelopeEntry | undefined {
     const queue = this.#queues[priority]
     return queue[indexAfter(queue, afterSeq)]
   }
@@ -69,7 +68,7 @@ export class EnvelopeIndex {
     return this.#nextExpiryMs
   }
 
-  expiredBy(nowMs: number): readonly EnvelopeHead[] {
+  expiredBy(nowMs: number): readonly EnvelopeEntry[] {
     if (this.nextExpiryMs > nowMs) {
       return []
     }
@@ -77,12 +76,12 @@ export class EnvelopeIndex {
     return [...this].filter(({ expiresAtMs }) => expiresAtMs <= nowMs)
   }
 
-  [Symbol.iterator](): Iterator<EnvelopeHead> {
+  [Symbol.iterator](): Iterator<EnvelopeEntry> {
     return this.#byId.values()
   }
 }
 
 /** Returns the position of the first envelope with a higher `seq`. */
-function indexAfter(queue: readonly EnvelopeHead[], seq: number): number {
-  return firstIndex(queue.length, (index) => (queue[index] as EnvelopeHead).seq > seq)
+function indexAfter(queue: readonly EnvelopeEntry[], seq: number): number {
+  return firstIndex(queue.length, (index) => (queue[index] as EnvelopeEntry).seq > seq)
 }

@@ -4,7 +4,7 @@ import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { HOUR_MS } from '../../core/base/units.ts'
 import { addMetric, type Metrics } from '../../core/edge/metrics.ts'
 import type { EnvelopeIndex } from './envelope-index.ts'
-import type { EnvelopeHead } from './types.ts'
+import type { EnvelopeEntry } from './types.ts'
 
 /**
  * Adds the current contents of a mailbox to its event counts. `expired` are the envelopes that have
@@ -13,7 +13,7 @@ import type { EnvelopeHead } from './types.ts'
 export function mailboxGauges(
   counts: Metrics,
   index: EnvelopeIndex,
-  expired: Iterable<EnvelopeHead>,
+  expired: Iterable<EnvelopeEntry>,
 ): Metrics {
   const gauges: Metrics = { ...counts, bytes: index.usage.total.bytes }
 

@@ -2,7 +2,7 @@
 // and when it deletes them. The host is durable-objects/mail/envelope-queue.ts. The Durable Object
 // verifies that a sender may write before the machine sees the request.
 //
-// A *put* is a sender's request to store an envelope. An envelope's *head* is its metadata, which
+// A *put* is a sender's request to store an envelope. Only an envelope's metadata, its *entry*,
 // stays in memory. A *cursor* is a read position that the owner can pass back. It names the
 // machine's *incarnation*, a random number that changes with each restart.
 //
@@ -39,7 +39,7 @@ import { OwnerConnection } from './owner-connection.ts'
 import { allowedTtlMs, checkSizes, computeExpiry, RateLimits, refused } from './put-limits.ts'
 import type {
   Amount,
-  EnvelopeHead,
+  EnvelopeEntry,
   EnvelopeStore,
   MailboxEffect,
   MailboxInput,
@@ -66,11 +66,7 @@ const OVERTAKEN_MAX = MAIL_SKIPPED_MAX / 2
 export const MAILBOX_DELETED_IDS_MAX = 4_096
 
 export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
-  /**
-   * The number of envelopes that were stored or deleted since the object started. The host reports
-   * its metrics when this changes.
-   */
-  changes = 0
+  #changes = 0
   /**
    * Event counts since the mailbox was opened, for operators. To avoid extra row writes, they are
    * only saved when envelopes are deleted, so a restart loses the counts of any deliveries,
@@ -81,16 +77,16 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   readonly #incarnation: number
   readonly #config: MailboxConfig
   readonly #rateLimits: RateLimits
-  readonly #heads = new EnvelopeIndex()
+  readonly #index = new EnvelopeIndex()
   /**
    * The expiry times of recently deleted envelopes, so that a put that is retried is not stored
    * twice.
    */
   readonly #deletedExpiries = new BoundedMap<string, number>(MAILBOX_DELETED_IDS_MAX)
   /** Expired envelopes that are still in the store. */
-  readonly #expired = new Map<string, EnvelopeHead>()
+  readonly #expired = new Map<string, EnvelopeEntry>()
   /** The envelopes that have been counted as delivered, so that a repeat is not counted again. */
-  readonly #delivered = new WeakSet<EnvelopeHead>()
+  readonly #delivered = new WeakSet<EnvelopeEntry>()
   /** The highest sequence number in the store when this machine started (see invariant 3). */
   readonly #seqAtStart: number
   #lastSeq = 0
@@ -120,13 +116,18 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     this.#config = config
     this.#rateLimits = new RateLimits(config.rates)
 
-    for (const head of store.heads()) {
-      this.#heads.add(head)
-      this.#lastSeq = head.seq
+    for (const entry of store.entries()) {
+      this.#index.add(entry)
+      this.#lastSeq = entry.seq
     }
 
     this.#seqAtStart = this.#lastSeq
     this.#counts = { ...store.counts() }
+  }
+
+  /** The number of envelopes that were stored or deleted since the object started. */
+  get changes(): number {
+    return this.#changes
   }
 
   get wakeAtMs(): number | undefined {
@@ -134,7 +135,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       return this.#retryAtMs
     }
 
-    let atMs = this.#heads.nextExpiryMs
+    let atMs = this.#index.nextExpiryMs
     for (const { expiresAtMs } of this.#expired.values()) {
       atMs = Math.min(atMs, expiresAtMs)
     }
@@ -159,12 +160,12 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
       case 'hello': {
         const position = this.#decodeCursor(input.cursor)
-        this.#attachOwner(new OwnerConnection(input.window, position, this.#heads), nowMs)
+        this.#attachOwner(new OwnerConnection(input.window, position, this.#index), nowMs)
         break
       }
 
       case 'resumed': {
-        const owner = OwnerConnection.restore(input.state, this.#heads, this.#seqAtStart)
+        const owner = OwnerConnection.restore(input.state, this.#index, this.#seqAtStart)
         this.#attachOwner(owner, nowMs)
         break
       }
@@ -195,7 +196,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   /** Returns the number and total size of the stored envelopes that have not expired. */
   stats(nowMs: number): Amount {
     this.#hideExpired(nowMs)
-    return this.#heads.usage.total
+    return this.#index.usage.total
   }
 
   /**
@@ -204,7 +205,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    */
   gauges(nowMs: number): Metrics {
     this.#hideExpired(nowMs)
-    return mailboxGauges(this.#counts, this.#heads, this.#expired.values())
+    return mailboxGauges(this.#counts, this.#index, this.#expired.values())
   }
 
   /** The host calls this for puts with invalid proofs, which never reach the machine. */
@@ -226,36 +227,36 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
     const position = this.#decodeCursor(cursor)
     const envelopesMax = Math.min(Math.max(1, Math.floor(limit)), MAILBOX_PAGE_ENVELOPES_MAX)
-    const pageHeads: EnvelopeHead[] = []
+    const pageEntries: EnvelopeEntry[] = []
     const envelopes: StoredEnvelope[] = []
     let bytes = 0
 
-    let head = this.#nextToDeliver(position)
-    while (head !== undefined && envelopes.length < envelopesMax) {
+    let entry = this.#nextToDeliver(position)
+    while (entry !== undefined && envelopes.length < envelopesMax) {
       // A page always has at least one envelope, however large.
-      if (envelopes.length > 0 && bytes + head.bytes > MAILBOX_PAGE_BYTES_MAX) {
+      if (envelopes.length > 0 && bytes + entry.bytes > MAILBOX_PAGE_BYTES_MAX) {
         break
       }
 
-      const envelope = this.#store.envelope(head)
+      const envelope = this.#store.envelope(entry)
       if (envelope === undefined) {
-        this.#unindex(head)
+        this.#unindex(entry)
       } else {
-        pageHeads.push(head)
-        envelopes.push({ ...head, envelope })
-        bytes += head.bytes
-        position.markRead(head)
+        pageEntries.push(entry)
+        envelopes.push({ ...entry, envelope })
+        bytes += entry.bytes
+        position.markRead(entry)
       }
 
-      head = this.#nextToDeliver(position)
+      entry = this.#nextToDeliver(position)
     }
 
     // Count only now, because the store may have thrown halfway through the page.
-    for (const delivered of pageHeads) {
+    for (const delivered of pageEntries) {
       this.#countDelivery(delivered)
     }
 
-    return { envelopes, cursor: this.#encodeCursor(position), more: head !== undefined }
+    return { envelopes, cursor: this.#encodeCursor(position), more: entry !== undefined }
   }
 
   // ---- storing ----------------------------------------------------------------------------------
@@ -272,15 +273,15 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       return addMetric(this.#counts, 'known')
     }
 
-    this.changes++
+    this.#changes++
     this.#push(nowMs, put)
   }
 
   /** Confirms a repeated put, if its envelope is stored or was recently deleted. */
   #outcomeIfKnown({ id }: Put): PutOutcome | undefined {
     const key = toMapKey(id)
-    const head = this.#heads.get(id) ?? this.#expired.get(key)
-    const expiresAtMs = head?.expiresAtMs ?? this.#deletedExpiries.get(key)
+    const entry = this.#index.get(id) ?? this.#expired.get(key)
+    const expiresAtMs = entry?.expiresAtMs ?? this.#deletedExpiries.get(key)
 
     return expiresAtMs === undefined ? undefined : { ok: true, known: true, expiresAtMs }
   }
@@ -288,7 +289,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   /** Stores a new envelope, if the quotas and the rate limits allow it. */
   #insert(put: Put, nowMs: number): PutOutcome {
     const { sender, source, priority, envelope } = put
-    const head: EnvelopeHead = {
+    const entry: EnvelopeEntry = {
       seq: this.#lastSeq + 1,
       id: put.id.slice(), // A view would keep the whole request in memory.
       priority,
@@ -299,27 +300,27 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       expiresAtMs: computeExpiry(allowedTtlMs(put), nowMs),
     }
 
-    if (!this.#heads.usage.hasRoomFor(head, this.#config)) {
+    if (!this.#index.usage.hasRoomFor(entry, this.#config)) {
       return refused('over-quota', MAILBOX_FULL_RETRY_MS)
     }
 
-    const charge = this.#rateLimits.check(put, nowMs)
-    if ('reason' in charge) {
-      return charge
+    const rateCheck = this.#rateLimits.check(put, nowMs)
+    if (!rateCheck.ok) {
+      return rateCheck
     }
 
     try {
-      this.#store.insert({ ...head, envelope })
+      this.#store.insert({ ...entry, envelope })
     } catch (error) {
       this.#effects.push({ kind: 'storeFailed', doing: 'insert', error })
       return refused('internal', MAILBOX_STORE_RETRY_MS)
     }
 
-    this.#rateLimits.commit(charge, nowMs)
-    this.#heads.add(head)
-    this.#lastSeq = head.seq
+    this.#rateLimits.commit(rateCheck.charge, nowMs)
+    this.#index.add(entry)
+    this.#lastSeq = entry.seq
 
-    return { ok: true, known: false, expiresAtMs: head.expiresAtMs }
+    return { ok: true, known: false, expiresAtMs: entry.expiresAtMs }
   }
 
   // ---- pushing to the owner ---------------------------------------------------------------------
@@ -348,9 +349,9 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     this.#hasPositionMoved = true
 
     // Envelopes before the read position were delivered on an earlier connection.
-    for (const head of this.#heads) {
-      if (owner.position.has(head)) {
-        this.#delivered.add(head)
+    for (const entry of this.#index) {
+      if (owner.position.has(entry)) {
+        this.#delivered.add(entry)
       }
     }
 
@@ -367,25 +368,23 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       return
     }
 
-    while (true) {
-      const head = this.#nextToDeliver(owner.position)
-      if (head === undefined || this.#retryAtMs !== undefined || !owner.hasRoomFor(head)) {
+    while (this.#retryAtMs === undefined) {
+      const entry = this.#nextToDeliver(owner.position)
+      if (entry === undefined || !owner.hasRoomFor(entry)) {
         return
       }
 
-      const isJustStored = justStored !== undefined && head.seq === this.#lastSeq
+      const isJustStored = justStored !== undefined && entry.seq === this.#lastSeq
       const stored = isJustStored
-        ? { ...head, envelope: justStored.envelope }
-        : this.#load(head, nowMs)
-
-      // Either the envelope has left the index, or delivery is paused and the loop ends above.
+        ? { ...entry, envelope: justStored.envelope }
+        : this.#load(entry, nowMs)
       if (stored === undefined) {
         continue
       }
 
-      owner.recordPush(head)
+      owner.recordPush(entry)
       this.#hasPositionMoved = true
-      this.#countDelivery(head)
+      this.#countDelivery(entry)
       this.#effects.push({ kind: 'push', stored, cursor: this.#encodeCursor(owner.position) })
     }
   }
@@ -394,18 +393,18 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * Loads an envelope, or returns undefined if loading fails. A storage error pauses delivery, and
    * a missing envelope is removed from the index.
    */
-  #load(head: EnvelopeHead, nowMs: number): StoredEnvelope | undefined {
+  #load(entry: EnvelopeEntry, nowMs: number): StoredEnvelope | undefined {
     try {
-      const envelope = this.#store.envelope(head)
+      const envelope = this.#store.envelope(entry)
       if (envelope !== undefined) {
-        return { ...head, envelope }
+        return { ...entry, envelope }
       }
     } catch (error) {
       this.#pauseAfterStoreFailure('read', error, nowMs)
       return undefined
     }
 
-    this.#unindex(head)
+    this.#unindex(entry)
     this.#effects.push({
       kind: 'storeFailed',
       doing: 'read',
@@ -416,26 +415,26 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   /** Returns the envelope to deliver next. An urgent one may overtake only so many others. */
-  #nextToDeliver(position: ReadPosition): EnvelopeHead | undefined {
+  #nextToDeliver(position: ReadPosition): EnvelopeEntry | undefined {
     const firstUnread = (priority: Priority) =>
-      this.#heads.first(priority, position.queues[priority].seq)
+      this.#index.first(priority, position.queues[priority].seq)
     const oldestSeq = Math.min(
       ...PRIORITIES.map((priority) => firstUnread(priority)?.seq ?? Infinity),
     )
 
     return position.next((priority) => {
-      const head = firstUnread(priority)
-      return head !== undefined && head.seq <= oldestSeq + OVERTAKEN_MAX ? head : undefined
+      const entry = firstUnread(priority)
+      return entry !== undefined && entry.seq <= oldestSeq + OVERTAKEN_MAX ? entry : undefined
     })
   }
 
-  #countDelivery(head: EnvelopeHead): void {
-    if (this.#delivered.has(head)) {
+  #countDelivery(entry: EnvelopeEntry): void {
+    if (this.#delivered.has(entry)) {
       return
     }
 
-    this.#delivered.add(head)
-    addMetric(this.#counts, `delivered ${head.priority}`)
+    this.#delivered.add(entry)
+    addMetric(this.#counts, `delivered ${entry.priority}`)
   }
 
   // ---- deleting ---------------------------------------------------------------------------------
@@ -443,10 +442,10 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   // store at the next alarm.
 
   #ack(ids: readonly Uint8Array[], nowMs: number): void {
-    const deleted = new Set(ids.flatMap((id) => this.#heads.get(id) ?? []))
+    const deleted = new Set(ids.flatMap((id) => this.#index.get(id) ?? []))
     if (this.#deleteFromStore([...deleted], 'acknowledged', nowMs)) {
-      for (const head of deleted) {
-        this.#forget(head)
+      for (const entry of deleted) {
+        this.#retire(entry)
       }
 
       this.#effects.push({ kind: 'deleted', envelopes: deleted.size })
@@ -455,7 +454,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
     // The deletion failed, but the owner has no way of knowing that. Push the envelopes again after
     // the retry delay, so that the owner acknowledges them again.
-    this.#owner?.rewind(deleted, this.#heads)
+    this.#owner?.rewind(deleted, this.#index)
     this.#hasPositionMoved = true
   }
 
@@ -464,9 +463,9 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * alarm deletes them from the store.
    */
   #hideExpired(nowMs: number): void {
-    for (const head of this.#heads.expiredBy(nowMs)) {
-      this.#forget(head)
-      this.#expired.set(toMapKey(head.id), head)
+    for (const entry of this.#index.expiredBy(nowMs)) {
+      this.#retire(entry)
+      this.#expired.set(toMapKey(entry.id), entry)
     }
   }
 
@@ -482,40 +481,40 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
 
   /** Deletes envelopes from the store, and counts them. Returns false if the store fails. */
   #deleteFromStore(
-    heads: readonly EnvelopeHead[],
+    entries: readonly EnvelopeEntry[],
     cause: 'acknowledged' | 'expired',
     nowMs: number,
   ): boolean {
-    if (heads.length === 0) {
+    if (entries.length === 0) {
       return true
     }
 
     const counts = { ...this.#counts }
-    for (const { priority } of heads) {
+    for (const { priority } of entries) {
       addMetric(counts, `${cause} ${priority}`)
     }
 
     try {
-      this.#store.remove(heads, counts)
+      this.#store.remove(entries, counts)
     } catch (error) {
       this.#pauseAfterStoreFailure('remove', error, nowMs)
       return false
     }
 
     this.#counts = counts
-    this.changes += heads.length
+    this.#changes += entries.length
     return true
   }
 
   /** Removes an acknowledged or expired envelope from the index, and remembers its id. */
-  #forget(head: EnvelopeHead): void {
-    this.#unindex(head)
-    this.#deletedExpiries.set(toMapKey(head.id), head.expiresAtMs)
+  #retire(entry: EnvelopeEntry): void {
+    this.#unindex(entry)
+    this.#deletedExpiries.set(toMapKey(entry.id), entry.expiresAtMs)
   }
 
-  #unindex(head: EnvelopeHead): void {
-    this.#heads.remove(head)
-    this.#owner?.forget(head)
+  #unindex(entry: EnvelopeEntry): void {
+    this.#index.remove(entry)
+    this.#owner?.forget(entry)
   }
 
   #pauseAfterStoreFailure(doing: 'remove' | 'read', error: unknown, nowMs: number): void {

@@ -5,7 +5,7 @@ import * as t from '../../core/base/codec.ts'
 import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { POSITION, ReadPosition } from './cursor.ts'
 import { DEFAULT_WINDOW, MAILBOX_WINDOW_BYTES_MAX, MAILBOX_WINDOW_ENVELOPES_MAX } from './limits.ts'
-import type { EnvelopeHead, Window } from './types.ts'
+import type { EnvelopeEntry, Window } from './types.ts'
 
 /**
  * The part of the owner's connection that must survive hibernation. The rest is recomputed from the
@@ -23,7 +23,7 @@ export class OwnerConnection {
   #envelopesInFlight = 0
   #bytesInFlight = 0
 
-  constructor(window: Window, position: ReadPosition, stored: Iterable<EnvelopeHead>) {
+  constructor(window: Window, position: ReadPosition, stored: Iterable<EnvelopeEntry>) {
     this.#window = {
       envelopes: Math.min(window.envelopes, MAILBOX_WINDOW_ENVELOPES_MAX),
       bytes: Math.min(window.bytes, MAILBOX_WINDOW_BYTES_MAX),
@@ -39,7 +39,7 @@ export class OwnerConnection {
    */
   static restore(
     state: Uint8Array,
-    stored: Iterable<EnvelopeHead>,
+    stored: Iterable<EnvelopeEntry>,
     seqAtStart: number,
   ): OwnerConnection {
     const { window = DEFAULT_WINDOW, position = new ReadPosition() } =
@@ -61,7 +61,7 @@ export class OwnerConnection {
    * Returns true if the envelope fits in the window. An envelope larger than the window is sent
    * once nothing else is in flight.
    */
-  hasRoomFor({ bytes }: EnvelopeHead): boolean {
+  hasRoomFor({ bytes }: EnvelopeEntry): boolean {
     if (this.#envelopesInFlight >= this.#window.envelopes) {
       return false
     }
@@ -69,45 +69,45 @@ export class OwnerConnection {
     return this.#envelopesInFlight === 0 || this.#bytesInFlight + bytes <= this.#window.bytes
   }
 
-  recordPush(head: EnvelopeHead): void {
-    this.position.markRead(head)
+  recordPush(entry: EnvelopeEntry): void {
+    this.position.markRead(entry)
     this.#envelopesInFlight++
-    this.#bytesInFlight += head.bytes
+    this.#bytesInFlight += entry.bytes
   }
 
   /** Frees the window's space for a deleted envelope, if it had been pushed. */
-  forget(head: EnvelopeHead): void {
-    if (!this.position.has(head)) {
+  forget(entry: EnvelopeEntry): void {
+    if (!this.position.has(entry)) {
       return
     }
 
     this.#envelopesInFlight--
-    this.#bytesInFlight -= head.bytes
+    this.#bytesInFlight -= entry.bytes
   }
 
   /**
    * Rewinds the read position so that these envelopes, and later ones of the same priority, are
    * pushed again.
    */
-  rewind(heads: Iterable<EnvelopeHead>, stored: Iterable<EnvelopeHead>): void {
-    for (const { priority, seq } of heads) {
+  rewind(entries: Iterable<EnvelopeEntry>, stored: Iterable<EnvelopeEntry>): void {
+    for (const { priority, seq } of entries) {
       this.position.stepBack(priority, seq - 1)
     }
 
     this.#countInFlight(stored)
   }
 
-  #countInFlight(stored: Iterable<EnvelopeHead>): void {
+  #countInFlight(stored: Iterable<EnvelopeEntry>): void {
     this.#envelopesInFlight = 0
     this.#bytesInFlight = 0
 
-    for (const head of stored) {
-      if (!this.position.has(head)) {
+    for (const entry of stored) {
+      if (!this.position.has(entry)) {
         continue
       }
 
       this.#envelopesInFlight++
-      this.#bytesInFlight += head.bytes
+      this.#bytesInFlight += entry.bytes
     }
   }
 }

@@ -1,13 +1,11 @@
-// The limits that decide whether a mailbox accepts a put: valid sizes, lifetimes, rate limits and
-// storage space. Stored envelopes are never evicted to make room, because their senders have
-// received a confirmation.
+// Checks the size and the lifetime of an envelope that a sender wants to *put* into a mailbox, and
+// enforces the senders' rate limits.
 //
-// A *put* is a request to store one envelope. A *stranger* is a sender without the owner's access
-// key, and its *source* is a number that stands for its network address.
+// A *stranger* is a sender without the owner's access key, and its *source* is a number that stands
+// for its network address.
 
-import { PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 import { FULL, take } from '../../core/base/token-bucket.ts'
-import { DAY_MS, HOUR_MS, KIB } from '../../core/base/units.ts'
+import { DAY_MS, HOUR_MS } from '../../core/base/units.ts'
 import { ENVELOPE_ID_BYTES, type MailRefusal } from '../frames.ts'
 import {
   MAIL_ENVELOPE_BYTES_MAX,
@@ -17,23 +15,11 @@ import {
   MAIL_TTL_MS,
 } from '../limits.ts'
 import type { MailboxConfig } from './config.ts'
-import type { Amount, EnvelopeHead, Put, Refused, SenderKind } from './types.ts'
+import { MAILBOX_SMALL_BYTES_MAX } from './quotas.ts'
+import type { Put, Refused, SenderKind } from './types.ts'
 
-/**
- * The share of a mailbox that messages of this priority or lower can fill. The rest is reserved for
- * more urgent messages, because stored envelopes are never evicted.
- */
-export const MAILBOX_SHARES = { critical: 1, high: 0.9, normal: 0.75, low: 0.5 } as const
-/** The share of a mailbox that all strangers together can fill, at any priority. */
-const MAILBOX_STRANGERS_SHARE = 0.25
-/** The share of the strangers' space that messages from one network address can fill. */
-const MAILBOX_SOURCE_SHARE = 0.25
 /** The share of the strangers' rate limits that one network address can use. */
 const MAILBOX_SOURCE_RATE_SHARE = 0.5
-/** Envelopes above this size count as large. A short first message is padded to this size. */
-const MAILBOX_SMALL_BYTES_MAX = 16 * KIB
-/** The share of the strangers' space that large envelopes can fill. */
-const MAILBOX_LARGE_SHARE = 0.5
 /** A stranger's large envelope is stored for at most the default TTL. */
 const MAILBOX_LARGE_TTL_MS = MAIL_TTL_MS
 
@@ -85,20 +71,22 @@ interface Buckets {
 /** The state that the token buckets would have after a put, by kind of sender and by source. */
 type Charge = Map<SenderKind | number, Buckets>
 
+type CheckResult = { readonly ok: true; readonly charge: Charge } | Refused
+
 /**
  * Enforces the senders' rate limits. A put is only charged once its envelope has been stored, so
  * failed puts cost nothing.
  */
 export class RateLimits {
   readonly #rates: MailboxConfig['rates']
-  readonly #buckets: Charge = new Map()
+  readonly #buckets = new Map<SenderKind | number, Buckets>()
 
   constructor(rates: MailboxConfig['rates']) {
     this.#rates = rates
   }
 
   /** Returns the charge to pass to `commit`, or a refusal if the put exceeds a limit. */
-  check({ sender, source, envelope }: Put, nowMs: number): Charge | Refused {
+  check({ sender, source, envelope }: Put, nowMs: number): CheckResult {
     const rates = this.#rates[sender]
     const charge: Charge = new Map()
 
@@ -118,7 +106,7 @@ export class RateLimits {
       charge.set(bucketKey, { envelopes: byCount.paidUntilMs, bytes: byBytes.paidUntilMs })
     }
 
-    return charge
+    return { ok: true, charge }
   }
 
   /** Applies a charge, and drops the buckets that have filled up again. */
@@ -130,90 +118,6 @@ export class RateLimits {
     for (const [bucketKey, { envelopes, bytes }] of this.#buckets) {
       if (Math.max(envelopes, bytes) <= nowMs) {
         this.#buckets.delete(bucketKey)
-      }
-    }
-  }
-}
-
-type QuotaFields = Pick<EnvelopeHead, 'priority' | 'sender' | 'source' | 'bytes'>
-
-const NOTHING: Amount = { envelopes: 0, bytes: 0 }
-
-/**
- * A group of envelopes that share a quota. There are groups for each priority (including all lower
- * ones), for all envelopes from strangers, for large envelopes from strangers, and for each network
- * address.
- */
-type Group = Priority | 'strangers' | 'large' | number
-
-interface Quota {
-  readonly group: Group
-  /** The fraction of the mailbox that the group can fill. */
-  readonly share: number
-}
-
-/**
- * Returns the quotas that apply to an envelope. It counts towards its own priority and every more
- * urgent one. A stranger's envelope always counts as `low`, so that a flood cannot fill the space
- * reserved for urgent messages.
- */
-function listQuotas({ priority, sender, source, bytes }: QuotaFields): Quota[] {
-  // `PRIORITIES` begins with the most urgent one.
-  const countsAs = sender === 'stranger' ? 'low' : priority
-  const priorities = PRIORITIES.slice(0, PRIORITIES.indexOf(countsAs) + 1)
-  const quotas = priorities.map((group): Quota => ({ group, share: MAILBOX_SHARES[group] }))
-
-  if (sender !== 'stranger') {
-    return quotas
-  }
-
-  quotas.push({ group: 'strangers', share: MAILBOX_STRANGERS_SHARE })
-
-  if (source !== undefined) {
-    quotas.push({ group: source, share: MAILBOX_STRANGERS_SHARE * MAILBOX_SOURCE_SHARE })
-  }
-
-  if (bytes > MAILBOX_SMALL_BYTES_MAX) {
-    quotas.push({ group: 'large', share: MAILBOX_STRANGERS_SHARE * MAILBOX_LARGE_SHARE })
-  }
-
-  return quotas
-}
-
-/** Tracks how much of the mailbox each group of envelopes fills. */
-export class Usage {
-  readonly #groups = new Map<Group, Amount>()
-
-  /** Every envelope counts towards the most urgent priority, so that group holds the total. */
-  get total(): Amount {
-    return this.#groups.get('critical') ?? NOTHING
-  }
-
-  /**
-   * Returns true if the envelope fits all its quotas. A group's first envelope always fits, even in
-   * the smallest mailbox.
-   */
-  hasRoomFor(head: QuotaFields, { envelopesMax, bytesMax }: MailboxConfig): boolean {
-    return listQuotas(head).every(({ group, share }) => {
-      const used = this.#groups.get(group)
-      if (used === undefined) {
-        return true
-      }
-
-      return (
-        used.envelopes + 1 <= envelopesMax * share && used.bytes + head.bytes <= bytesMax * share
-      )
-    })
-  }
-
-  /** Adds the envelope if `sign` is 1, and removes it if `sign` is -1. */
-  change(head: QuotaFields, sign: 1 | -1): void {
-    for (const { group } of listQuotas(head)) {
-      const { envelopes, bytes } = this.#groups.get(group) ?? NOTHING
-      if (envelopes + sign === 0) {
-        this.#groups.delete(group)
-      } else {
-        this.#groups.set(group, { envelopes: envelopes + sign, bytes: bytes + sign * head.bytes })
       }
     }
   }

@@ -5,6 +5,7 @@
 // which a sender starts an encrypted session, and a *publication* is one upload of them.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
+import type { Payer } from '../../core/edge/budget/budget.ts'
 import type { Metrics } from '../../core/edge/metrics.ts'
 import type { MailRefusal } from '../frames.ts'
 
@@ -15,7 +16,7 @@ import type { MailRefusal } from '../frames.ts'
 export type SenderKind = 'contact' | 'stranger'
 
 /** The metadata of a stored envelope. The machine keeps it in memory. */
-export interface EnvelopeHead {
+export interface EnvelopeEntry {
   /**
    * The sequence number, which is higher than that of every envelope already stored. Numbers of
    * deleted envelopes may be reused after a restart.
@@ -39,7 +40,7 @@ export interface EnvelopeHead {
   readonly expiresAtMs: number
 }
 
-export interface StoredEnvelope extends EnvelopeHead {
+export interface StoredEnvelope extends EnvelopeEntry {
   readonly envelope: Uint8Array
 }
 
@@ -53,13 +54,13 @@ export interface EnvelopeStore {
    * Returns the metadata of all envelopes, ordered by `seq`. The machine calls it once, before any
    * other method.
    */
-  heads(): Iterable<EnvelopeHead>
+  entries(): Iterable<EnvelopeEntry>
   insert(envelope: StoredEnvelope): void
   /** Deletes envelopes, and replaces the stored counts. */
-  remove(heads: readonly EnvelopeHead[], counts: Metrics): void
+  remove(entries: readonly EnvelopeEntry[], counts: Metrics): void
   /** Returns the stored counts, or undefined before the first deletion. */
   counts(): Metrics | undefined
-  envelope(head: EnvelopeHead): Uint8Array | undefined
+  envelope(entry: EnvelopeEntry): Uint8Array | undefined
 }
 
 /**
@@ -100,6 +101,18 @@ export interface AccessRules {
   readonly strangers: boolean
 }
 
+/** What the Worker knows about the origin of a batch of puts. */
+export interface PutOrigin {
+  /** A hash of the edge's origin and the network, to which a proof of work is bound. */
+  readonly audience: Uint8Array
+  /** A keyed hash of the sender's network address, if the edge applies limits per address. */
+  readonly address?: string | undefined
+  /** Whose storage budget pays for the envelopes. */
+  readonly payer: Payer
+  /** True if the sender is the application's server. */
+  readonly isBackend?: boolean
+}
+
 /** A request to store an envelope. The sender's proof has already been verified. */
 export interface Put {
   readonly id: Uint8Array
@@ -110,6 +123,7 @@ export interface Put {
   readonly envelope: Uint8Array
 }
 
+/** An envelope is `known` if the mailbox already had it. */
 export type PutOutcome =
   | { readonly ok: true; readonly known: boolean; readonly expiresAtMs: number }
   | { readonly ok: false; readonly reason: MailRefusal; readonly retryAfterMs: number }
@@ -181,7 +195,7 @@ export interface Page {
 
 /** A sender's request for a one-time prekey. */
 export interface PrekeyDraw {
-  /** The hash of the sender's network address, as in `EnvelopeHead`. */
+  /** The hash of the sender's network address, as in `EnvelopeEntry`. */
   readonly source: number | undefined
   /** The challenge for which the request has a valid proof of work, if any. */
   readonly challenge: string | undefined

@@ -1,71 +1,71 @@
-// Manages the keys with which a recipient's devices authenticate their acknowledgements of a
-// *stream* (our numbered messages to that recipient at one priority). Each device gets its own key
-// along with the messages. A key can only confirm the messages that were sent with it, and its
-// `through` is the number of the last of those.
+// The keys with which a recipient's devices authenticate their acknowledgements of our messages.
+//
+// Each device gets its own random key along with the messages. A key can confirm only the messages
+// that were sent with it, so a device cannot confirm a message that it never got.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import type { DeviceProgress } from './device.ts'
-import type { AckKey, OutboxOptions, StreamRecord } from './types.ts'
+import type { DeviceProgress } from './device-progress.ts'
+import type { AckKey, OutboxOptions } from './types.ts'
 
 /** Each incoming acknowledgement is tried with every key, so the oldest beyond this are dropped. */
 const ACK_KEYS_MAX = 64
 const ACK_KEY_BYTES = 32
 
-type KeyedStream = Pick<StreamRecord, 'keys' | 'listedThrough'>
+export class AckKeys {
+  /** The newest comes first. */
+  #keys: readonly AckKey[]
+  readonly #newSecret: OutboxOptions['newSecret']
 
-/** Returns the number of the last message that any device could acknowledge. */
-export function lastTransmitted({ keys }: KeyedStream): number {
-  return Math.max(0, ...keys.map(({ through }) => through))
-}
-
-/**
- * Returns a device's current key. Adding one also drops the retired keys that cannot confirm
- * `oldestNumber`, the oldest message in the stream, or any later one.
- */
-export function findOrAddAckKey(
-  stream: KeyedStream,
-  device: PeerId,
-  oldestNumber: number,
-  options: Pick<OutboxOptions, 'newSecret'>,
-): AckKey {
-  const current = stream.keys.find((key) => key.device === device && !key.isRetired)
-  if (current !== undefined) {
-    return current
+  constructor(stored: readonly AckKey[], newSecret: OutboxOptions['newSecret']) {
+    this.#keys = stored
+    this.#newSecret = newSecret
   }
 
-  const created = { key: options.newSecret(ACK_KEY_BYTES), device, through: 0, isRetired: false }
-  const stillUseful = stream.keys.filter((key) => !key.isRetired || key.through >= oldestNumber)
-  stream.keys = [created, ...stillUseful].slice(0, ACK_KEYS_MAX)
+  get all(): readonly Readonly<AckKey>[] {
+    return this.#keys
+  }
 
-  return created
-}
+  /** The number of the last message that has been sent to any device. */
+  get lastTransmitted(): number {
+    return Math.max(0, ...this.#keys.map(({ through }) => through))
+  }
 
-/**
- * Retires all keys, so that new messages are sent with new ones. This is called when a device has
- * left the recipient's device list, because a stolen device may have learned the keys of the others
- * by posing as them.
- *
- * A retired key can still confirm the messages that its device has acknowledged, and those that
- * were added before we last checked the device list (up to `listedThrough`). It cannot confirm
- * newer ones, which may never have been sent.
- */
-export function retireAckKeys(
-  stream: KeyedStream,
-  devices: ReadonlyMap<PeerId, DeviceProgress>,
-): void {
-  for (const key of stream.keys.filter(({ isRetired }) => !isRetired)) {
-    const device = devices.get(key.device)
-    const acknowledged = device?.cursor.acknowledged ?? 0
-    const confirmableThrough = Math.max(stream.listedThrough, acknowledged)
-    key.through = Math.min(key.through, confirmableThrough)
-    key.isRetired = true
+  /**
+   * Returns the key to send to a device, and lets it confirm the messages up to the number
+   * `through`. `oldestNumber` is the oldest message that still waits for an acknowledgement.
+   */
+  issue(device: PeerId, { oldestNumber, through }: { oldestNumber: number; through: number }) {
+    const current = this.#keys.find((key) => key.device === device && !key.isRetired)
+    if (current !== undefined) {
+      current.through = Math.max(current.through, through)
+      return current.key
+    }
 
-    // A newer message may be in the device's mailbox already, or on its way there. The retired key
-    // cannot confirm it, so we send it again with a new key.
-    const storedThrough = device?.cursor.stored ?? 0
-    const inFlightThrough = device?.put?.through ?? 0
-    if (Math.max(storedThrough, inFlightThrough) > key.through) {
-      device?.rewind()
+    const created = { key: this.#newSecret(ACK_KEY_BYTES), device, through, isRetired: false }
+    const stillUseful = this.#keys.filter((key) => !key.isRetired || key.through >= oldestNumber)
+    this.#keys = [created, ...stillUseful].slice(0, ACK_KEYS_MAX)
+
+    return created.key
+  }
+
+  /**
+   * Retires all keys, so that new messages are sent with new ones. Call this when the recipient has
+   * removed a device. That device may have been stolen, and may know the keys of the others.
+   *
+   * `listedThrough` is the last message from before the removal. A retired key can confirm nothing
+   * after that, except what its device has already acknowledged.
+   */
+  retireAll(devices: ReadonlyMap<PeerId, DeviceProgress>, listedThrough: number): void {
+    for (const key of this.#keys.filter(({ isRetired }) => !isRetired)) {
+      const device = devices.get(key.device)
+      const trustedThrough = Math.max(listedThrough, device?.cursor.acknowledged ?? 0)
+      key.through = Math.min(key.through, trustedThrough)
+      key.isRetired = true
+
+      // The device could not confirm any later message that went out with this key.
+      if (device !== undefined && device.mailedThrough > key.through) {
+        device.rewind()
+      }
     }
   }
 }

@@ -1,38 +1,33 @@
 // The sender's half of the mail protocol. It keeps each message until the recipient's devices have
 // acknowledged it, and decides when to send it, to which device, and over which path.
 //
-// The host (client/mail/outbox.ts) has the plaintext and the sessions. Most of the work is done by
-// the streams (stream.ts). This file passes each input to the streams that it concerns, and manages
-// what they share: the size limits, the limit on requests in flight, the open links, and catching
-// up.
+// The numbered messages to one identity at one priority form a *sequence*, and most of the work is
+// done there (sequence.ts). This file passes each input to the sequences that it concerns, and
+// manages what they share: the size limits, the limit on requests in flight, and the open links.
+// The host (client/mail/outbox.ts) stores the plaintext, encrypts it and makes the requests.
 //
 // Invariants
 // 1. Unless it is cancelled, each message is reported as `delivered`, `failed` or `expired`.
 // 2. A message is `delivered` only if a device that was sent it has acknowledged it.
 // 3. A transmitted message expires only after our mailbox has been read since its deadline.
 // 4. A message that a mailbox has accepted never goes to another identity.
-//
-// A *stream* is the numbered messages to one identity at one priority. To *catch up* is to read the
-// acknowledgements that are waiting in our own mailbox. We do that before we report a message as
-// expired, because it may have been delivered while we were offline.
 
-import { backoffMs } from '../../core/base/backoff.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import { MIB, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
-import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../limits.ts'
-import { OutboxStream, type StreamContext } from './stream.ts'
+import { AckFetcher } from './ack-fetcher.ts'
+import { storedBytes } from './pending-messages.ts'
+import { OutboxSequence, type SequenceContext } from './sequence.ts'
 import {
   type DeviceInput,
   type Failure,
   isConfirmed,
   type NewMessage,
-  NO_LIST_VERSION,
   type OutboxEffect,
   type OutboxInput,
   type OutboxMessage,
   type OutboxOptions,
-  type StreamRecord,
+  type SequenceRecord,
 } from './types.ts'
 
 /**
@@ -55,24 +50,20 @@ export const OUTBOX_FULL: Failure = {
 }
 
 export interface StoredOutbox {
-  readonly streams: readonly StreamRecord[]
+  readonly sequences: readonly SequenceRecord[]
   readonly messages: readonly OutboxMessage[]
 }
 
 export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
-  readonly #context: StreamContext
-  readonly #streams = new Map<string, OutboxStream>()
-  /** The open links, which a new stream must be told about. */
+  readonly #context: SequenceContext
+  readonly #sequences = new Map<string, OutboxSequence>()
+  /** The open links, which a new sequence must be told about. */
   readonly #links = new Map<string, DeviceInput>()
-  readonly #waitingForRequest = new Set<OutboxStream>()
+  readonly #waitingForRequest = new Set<OutboxSequence>()
   #requestsInFlight = 0
   /** The lowest number that a message gets in this run of the client. */
   #firstNumber: number | undefined
-  /** We have seen all acknowledgements that reached our mailbox before this date. */
-  #caughtUpAtMs = 0
-  #catchUpInFlight: { readonly beganAtMs: number } | undefined
-  #catchUpFailures = 0
-  #catchUpRetryAtMs = 0
+  readonly #ackFetcher = new AckFetcher()
   #effects: OutboxEffect[] = []
 
   /** The machine resumes the stored work at its first `networkChanged`. */
@@ -80,88 +71,86 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     this.#context = {
       ...options,
       emit: (effect) => this.#effects.push(effect),
-      startRequest: (stream) => this.#startRequest(stream),
+      tryToStartRequest: (sequence) => this.#tryToStartRequest(sequence),
     }
 
-    for (const record of stored.streams) {
-      this.#streams.set(streamKey(record), new OutboxStream(record, this.#context))
+    for (const record of stored.sequences) {
+      this.#sequences.set(sequenceKey(record), new OutboxSequence(record, this.#context))
     }
 
     for (const message of stored.messages.toSorted((one, other) => one.number - other.number)) {
-      const stream = this.#streams.get(streamKey(message)) ?? this.#openStream(message, 0)
-      stream.restore({ ...message })
+      const sequence = this.#sequences.get(sequenceKey(message)) ?? this.#openSequence(message, 0)
+      sequence.restore({ ...message })
     }
   }
 
   get messages(): OutboxMessage[] {
-    return this.#allStreams.flatMap((stream) => [...stream.messages.values()])
+    return this.#allSequences.flatMap((sequence) => [...sequence.messages])
   }
 
-  /** The streams' keys for incoming acknowledgements, with the most recently used stream first. */
+  /**
+   * The sequences' keys for incoming acknowledgements, with the most recently used sequence first.
+   */
   get ackKeys(): string[] {
-    const streams = this.#allStreams.sort(
-      (one, other) => other.record.usedAtMs - one.record.usedAtMs,
-    )
-    return streams.flatMap(({ record }) => record.keys.map(({ key }) => key))
+    const sequences = this.#allSequences.sort((one, other) => other.usedAtMs - one.usedAtMs)
+    return sequences.flatMap(({ ackKeys }) => ackKeys.all.map(({ key }) => key))
   }
 
   get wakeAtMs(): number | undefined {
-    const catchUpAtMs = this.#wantsCatchUp ? this.#catchUpRetryAtMs : NEVER
-    const atMs = this.#allStreams.reduce(
-      (min, stream) => Math.min(min, stream.wakeAtMs),
-      catchUpAtMs,
+    const atMs = this.#allSequences.reduce(
+      (min, sequence) => Math.min(min, sequence.wakeAtMs),
+      this.#nextAckFetchAtMs,
     )
     return atMs === NEVER ? undefined : atMs
   }
 
   find(id: string): OutboxMessage | undefined {
-    return this.#allStreams.find((stream) => stream.messages.has(id))?.messages.get(id)
+    return this.#allSequences.find(({ messages }) => messages.get(id))?.messages.get(id)
   }
 
   hasMailFor(peer: PeerId): boolean {
-    return this.#streamsTo(peer).some((stream) => stream.messages.size > 0)
+    return this.#sequencesTo(peer).some((sequence) => sequence.messages.size > 0)
   }
 
   receive(input: OutboxInput, nowMs: number): readonly OutboxEffect[] {
     this.#effects = []
     const dateMs = this.#context.dateMs(nowMs)
 
-    // `review` reports the outcomes of a stream's messages, and `advance` sends what is due.
+    // `review` reports the outcomes of a sequence's messages, and `advance` sends what is due.
     const changed = this.#apply(input, nowMs)
-    for (const stream of changed) {
-      stream.review(nowMs, this.#caughtUpAtMs)
+    for (const sequence of changed) {
+      sequence.review(nowMs, this.#ackFetcher.completeUntilMs)
     }
 
-    // Streams that have been waiting for a request go first, so that a busy one cannot starve them.
-    for (const stream of this.#waitingForRequest) {
+    // Sequences that have been waiting for a request go first, so that a busy one cannot starve
+    // them.
+    for (const sequence of this.#waitingForRequest) {
       if (this.#requestsInFlight >= OUTBOX_REQUESTS_MAX) {
         break
       }
 
-      this.#waitingForRequest.delete(stream)
-      stream.advance(nowMs)
+      this.#waitingForRequest.delete(sequence)
+      sequence.advance(nowMs)
     }
 
-    for (const stream of changed) {
-      stream.advance(nowMs)
-      if (stream.obsoleteAtMs <= dateMs) {
-        this.#streams.delete(streamKey(stream.record))
-        this.#effects.push({ kind: 'deleteStream', id: stream.record.id })
+    for (const sequence of changed) {
+      sequence.advance(nowMs)
+      if (sequence.obsoleteAtMs <= dateMs) {
+        this.#sequences.delete(sequenceKey(sequence))
+        this.#effects.push({ kind: 'deleteSequence', id: sequence.id })
       }
     }
 
-    if (this.#wantsCatchUp && this.#catchUpRetryAtMs <= nowMs) {
-      this.#catchUpInFlight = { beganAtMs: dateMs }
-      this.#effects.push({ kind: 'catchUp' })
+    if (this.#nextAckFetchAtMs <= nowMs) {
+      this.#ackFetcher.begin(dateMs)
+      this.#effects.push({ kind: 'fetchAcks' })
     }
 
     return this.#effects
   }
 
-  /**
-   * Applies an input, and returns the streams that it may have changed, for `receive` to review.
-   */
-  #apply(input: OutboxInput, nowMs: number): readonly OutboxStream[] {
+  /** Applies an input, and returns the sequences that it may have changed. */
+  #apply(input: OutboxInput, nowMs: number): readonly OutboxSequence[] {
     switch (input.kind) {
       case 'add':
         this.#add(input.message, nowMs)
@@ -170,62 +159,62 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       case 'cancel':
         return this.#cancel(input.id)
 
-      case 'replaced': {
-        // A recipient has moved to a new identity. The messages that no mailbox has accepted yet
-        // are readdressed to it.
-        const streams = this.#streamsTo(input.former)
-        const unsent = streams.flatMap((stream) => stream.takeUnsent(input.userId))
-        for (const message of unsent) {
+      case 'identityReplaced': {
+        const sequences = this.#sequencesTo(input.former)
+        for (const message of sequences.flatMap((sequence) => sequence.takeUnsent(input.userId))) {
           this.#add({ ...message, to: input.to }, nowMs)
         }
 
-        return this.#streamsTo(input.former)
+        return sequences
       }
 
-      case 'denied': {
-        const streams = input.to === undefined ? this.#allStreams : this.#streamsTo(input.to)
-        return updateEach(streams, (stream) => stream.deny(input.failure))
+      case 'failQueued': {
+        const sequences = input.to === undefined ? this.#allSequences : this.#sequencesTo(input.to)
+        return updateEach(sequences, (sequence) => sequence.failQueued(input.failure))
       }
 
-      case 'caughtUp':
-        this.#endCatchUp(input.isComplete, nowMs)
-        return this.#allStreams.filter((stream) => stream.needsCatchUp)
+      case 'acksFetched':
+        this.#ackFetcher.end(input, nowMs)
+        return this.#allSequences.filter(({ messages }) => messages.needsAckFetch)
 
       case 'mailboxEmptied':
         // Our own mailbox may have lost acknowledgements. Resending makes the devices repeat them.
-        return updateEach(this.#allStreams, (stream) => stream.repeatStored())
+        return updateEach(this.#allSequences, (sequence) => sequence.repeatStored())
 
       case 'networkChanged':
-        this.#catchUpRetryAtMs = 0
-        this.#caughtUpAtMs = 0 // The clock may have been set back.
-        return updateEach(this.#allStreams, (stream) => stream.retryNow())
+        this.#ackFetcher.reset()
+        return updateEach(this.#allSequences, (sequence) => sequence.retryNow())
 
       case 'wake':
-        return this.#allStreams.filter((stream) => stream.wakeAtMs <= nowMs)
+        return this.#allSequences.filter((sequence) => sequence.wakeAtMs <= nowMs)
 
-      case 'listed':
+      case 'devicesFetched':
       case 'putEnded':
-      case 'acknowledged': {
-        // `listed` ends a request for the recipient's devices, and `putEnded` one that stores mail.
-        // `#startRequest` has counted both.
-        if (input.kind !== 'acknowledged') {
-          this.#requestsInFlight -= 1
-        }
+        this.#requestsInFlight -= 1
+        return this.#passToSequence(input, nowMs)
 
-        const streams = this.#allStreams.filter(({ record }) => record.id === input.stream)
-        return updateEach(streams, (stream) => stream.receive(input, nowMs))
-      }
+      case 'ackReceived':
+        return this.#passToSequence(input, nowMs)
 
       default:
-        // The remaining inputs concern one device, and so every stream to its identity.
-        if (input.kind === 'linked') {
-          this.#links.set(`${input.to} ${input.device}`, input)
-        } else if (input.kind === 'unlinked') {
-          this.#links.delete(`${input.to} ${input.device}`)
-        }
-
-        return updateEach(this.#streamsTo(input.to), (stream) => stream.receive(input, nowMs))
+        return this.#applyDeviceInput(input, nowMs)
     }
+  }
+
+  #passToSequence(input: Extract<OutboxInput, { sequenceId: string }>, nowMs: number) {
+    const sequences = this.#allSequences.filter(({ id }) => id === input.sequenceId)
+    return updateEach(sequences, (sequence) => sequence.receive(input, nowMs))
+  }
+
+  #applyDeviceInput(input: DeviceInput, nowMs: number): readonly OutboxSequence[] {
+    const linkKey = `${input.to} ${input.device}`
+    if (input.kind === 'linkOpened') {
+      this.#links.set(linkKey, input)
+    } else if (input.kind === 'linkClosed') {
+      this.#links.delete(linkKey)
+    }
+
+    return updateEach(this.#sequencesTo(input.to), (sequence) => sequence.receive(input, nowMs))
   }
 
   #add(message: NewMessage, nowMs: number): void {
@@ -239,15 +228,21 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     // otherwise reuse numbers, and its new messages would be acknowledged as duplicates.
     this.#firstNumber ??= this.#context.dateMs(nowMs) * NUMBERS_PER_MS
 
-    const stream = this.#streams.get(streamKey(message)) ?? this.#openStream(message, nowMs)
-    const number = Math.max(stream.record.lastNumber + 1, this.#firstNumber)
-    stream.add(message, number, nowMs)
-    stream.advance(nowMs)
+    const sequence = this.#sequences.get(sequenceKey(message)) ?? this.#openSequence(message, nowMs)
+    sequence.add(message, this.#firstNumber, nowMs)
+    sequence.advance(nowMs)
   }
 
-  #cancel(id: string): readonly OutboxStream[] {
-    const streams = this.#allStreams.filter((stream) => stream.messages.has(id))
-    return updateEach(streams, (stream) => stream.delete(stream.messages.get(id) as OutboxMessage))
+  #cancel(id: string): readonly OutboxSequence[] {
+    for (const sequence of this.#sequences.values()) {
+      const message = sequence.messages.get(id)
+      if (message !== undefined) {
+        sequence.messages.delete(message)
+        return [sequence]
+      }
+    }
+
+    return []
   }
 
   /**
@@ -255,57 +250,57 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
    * false if it still does not.
    */
   #makeRoom(addedBytes: number): boolean {
-    const streams = this.#allStreams
+    const sequences = this.#allSequences
 
     // Both totals include the new message.
-    let count = streams.reduce((sum, stream) => sum + stream.messages.size, 1)
-    let bytes = streams.reduce((sum, stream) => sum + stream.bytes, addedBytes)
+    let count = sequences.reduce((sum, sequence) => sum + sequence.messages.size, 1)
+    let bytes = sequences.reduce((sum, sequence) => sum + sequence.messages.bytes, addedBytes)
     const fits = () => count <= OUTBOX_MESSAGES_MAX && bytes <= OUTBOX_BYTES_MAX
 
-    for (const stream of streams) {
-      for (const message of stream.messages.values()) {
+    for (const sequence of sequences) {
+      for (const message of sequence.messages) {
         if (fits() || !isConfirmed(message)) {
           break
         }
 
         count -= 1
-        bytes -= message.bytes
-        stream.delete(message)
+        bytes -= storedBytes(message)
+        sequence.messages.delete(message)
       }
     }
 
     return fits()
   }
 
-  #openStream({ to, priority }: NewMessage, nowMs: number): OutboxStream {
-    const record: StreamRecord = {
+  #openSequence({ to, priority }: NewMessage, nowMs: number): OutboxSequence {
+    const record: SequenceRecord = {
       id: this.#context.newSecret(16),
       to,
       priority,
       lastNumber: 0,
       usedAtMs: 0,
-      listVersion: NO_LIST_VERSION,
+      listVersion: undefined,
       listedAtMs: 0,
       listedThrough: 0,
       keys: [],
       devices: [],
     }
 
-    const stream = new OutboxStream(record, this.#context)
-    this.#streams.set(streamKey(record), stream)
+    const sequence = new OutboxSequence(record, this.#context)
+    this.#sequences.set(sequenceKey(record), sequence)
 
     for (const link of this.#links.values()) {
       if (link.to === to) {
-        stream.receive(link, nowMs)
+        sequence.receive(link, nowMs)
       }
     }
 
-    return stream
+    return sequence
   }
 
-  #startRequest(stream: OutboxStream): boolean {
+  #tryToStartRequest(sequence: OutboxSequence): boolean {
     if (this.#requestsInFlight >= OUTBOX_REQUESTS_MAX) {
-      this.#waitingForRequest.add(stream)
+      this.#waitingForRequest.add(sequence)
       return false
     }
 
@@ -313,40 +308,29 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     return true
   }
 
-  #endCatchUp(isComplete: boolean, nowMs: number): void {
-    if (isComplete) {
-      this.#caughtUpAtMs = this.#catchUpInFlight?.beganAtMs ?? 0
-      this.#catchUpFailures = 0
-    } else {
-      this.#catchUpFailures += 1
-    }
-
-    const delayMs = backoffMs(this.#catchUpFailures, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS)
-    this.#catchUpInFlight = undefined
-    this.#catchUpRetryAtMs = nowMs + delayMs
+  get #nextAckFetchAtMs(): number {
+    const isNeeded = this.#allSequences.some(({ messages }) => messages.needsAckFetch)
+    return isNeeded ? this.#ackFetcher.readyAtMs : NEVER
   }
 
-  get #wantsCatchUp(): boolean {
-    return (
-      this.#catchUpInFlight === undefined && this.#allStreams.some((stream) => stream.needsCatchUp)
-    )
+  get #allSequences(): OutboxSequence[] {
+    return [...this.#sequences.values()]
   }
 
-  get #allStreams(): OutboxStream[] {
-    return [...this.#streams.values()]
-  }
-
-  #streamsTo(peer: PeerId): OutboxStream[] {
-    return this.#allStreams.filter(({ record }) => record.to === peer)
+  #sequencesTo(peer: PeerId): OutboxSequence[] {
+    return this.#allSequences.filter(({ to }) => to === peer)
   }
 }
 
-function streamKey({ to, priority }: Pick<NewMessage, 'to' | 'priority'>): string {
+function sequenceKey({ to, priority }: Pick<NewMessage, 'to' | 'priority'>): string {
   return `${to} ${priority}`
 }
 
-/** Applies a change to each of the streams, and returns them. */
-function updateEach(streams: readonly OutboxStream[], change: (stream: OutboxStream) => void) {
-  streams.forEach(change)
-  return streams
+/** Applies a change to each of the sequences, and returns them. */
+function updateEach(
+  sequences: readonly OutboxSequence[],
+  change: (sequence: OutboxSequence) => void,
+) {
+  sequences.forEach(change)
+  return sequences
 }

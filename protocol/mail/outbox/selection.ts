@@ -1,6 +1,5 @@
-// Chooses the messages of a stream (our numbered messages to one recipient at one priority) that go
-// to one of the recipient's devices in the next batch. stream.ts calls this both for a link and for
-// a *put*, which is a request that stores messages in the device's mailbox.
+// Chooses the messages that go to one of a recipient's devices in the next batch, whether that
+// batch takes a link or is put into the device's mailbox.
 //
 // Each chosen message names its *predecessors*: the earlier messages that the device still lacks.
 // The receiver holds the message back until those have arrived or expired.
@@ -8,78 +7,81 @@
 import { KIB, MIB, NEVER } from '../../core/base/units.ts'
 import type { Predecessor } from '../envelope-content.ts'
 import { MAIL_BATCH_ENVELOPES_MAX, MAIL_PREDECESSORS_MAX } from '../limits.ts'
-import {
-  type DeviceCursor,
-  hasPlaintext,
-  isConfirmed,
-  nextLoginDevice,
-  type OutboxMessage,
-  type StreamRecord,
-} from './types.ts'
+import { isConfirmed, type OutboxMessage } from './types.ts'
 
 /** A batch ends with the message that reaches either limit. */
-interface BatchWindow {
+export interface BatchLimits {
   readonly messages: number
   readonly bytes: number
 }
 
-export const PUT_WINDOW: BatchWindow = { messages: MAIL_BATCH_ENVELOPES_MAX, bytes: 128 * KIB }
-export const LINK_WINDOW: BatchWindow = { messages: 128, bytes: MIB }
+export const PUT_BATCH: BatchLimits = { messages: MAIL_BATCH_ENVELOPES_MAX, bytes: 128 * KIB }
+export const LINK_BATCH: BatchLimits = { messages: 128, bytes: MIB }
 /** A mailbox whose last put failed gets a single message, in case it fails again. */
-export const PROBE_WINDOW: BatchWindow = { messages: 1, bytes: Infinity }
+export const PROBE_BATCH: BatchLimits = { messages: 1, bytes: Infinity }
 
 interface SelectionRequest {
-  /** Names the device, and says how far it has acknowledged the stream. */
-  readonly cursor: DeviceCursor
   /** The batch begins after the message with this number. */
-  readonly start: number
-  readonly window: BatchWindow
+  readonly afterNumber: number
+  /** The last message that the device has acknowledged. */
+  readonly acknowledgedThrough: number
+  /** The last message that was added before the edge confirmed our list of devices. */
+  readonly listedThrough: number
+  /** True if the user has no device, and the batch is for the one on which it logs in next. */
+  readonly isForNextLogin: boolean
+  readonly limits: BatchLimits
   readonly dateMs: number
 }
 
 export interface SelectedMessage {
   readonly message: OutboxMessage
-  readonly after: readonly Predecessor[]
+  readonly predecessors: readonly Predecessor[]
 }
 
-/** Returns the next messages after `start`, each with the ones that must arrive before it. */
 export function selectMessages(
   messages: Iterable<OutboxMessage>,
-  { to, listedThrough }: Pick<StreamRecord, 'to' | 'listedThrough'>,
-  { cursor, start, window, dateMs }: SelectionRequest,
+  request: SelectionRequest,
 ): SelectedMessage[] {
-  // A user who has signed out everywhere has no device. Mail can then wait for the device on which
-  // the user logs in next, but has to be encrypted to a long-term key.
-  const isForNextLogin = cursor.id === nextLoginDevice(to)
+  const { afterNumber, limits } = request
   const selected: SelectedMessage[] = []
   const predecessors: Predecessor[] = []
   let bytes = 0
 
   for (const message of messages) {
-    const { number, expiresAtMs } = message
-    const isPending = number > cursor.acknowledged && hasPlaintext(message) && expiresAtMs > dateMs
-
-    // The sender must have opted in to the long-term key, no device may have acknowledged the
-    // message, and the edge must have confirmed the list of devices since the message was added.
-    const isDeviceListNewer = number <= listedThrough
-    const mayUseLongTermKey = message.keepForNextLogin && !isConfirmed(message) && isDeviceListNewer
-    if (!isPending || (isForNextLogin && !mayUseLongTermKey)) {
+    if (!shouldReachDevice(message, request)) {
       continue
     }
 
-    if (number > start) {
-      selected.push({ message, after: [...predecessors] })
+    if (message.number > afterNumber) {
+      selected.push({ message, predecessors: [...predecessors] })
       bytes += message.bytes
     }
 
-    if (selected.length >= window.messages || bytes >= window.bytes) {
+    if (selected.length >= limits.messages || bytes >= limits.bytes) {
       break
     }
 
-    addPredecessor(predecessors, { number, expiresAtMs })
+    addPredecessor(predecessors, { number: message.number, expiresAtMs: message.expiresAtMs })
   }
 
   return selected
+}
+
+function shouldReachDevice(message: OutboxMessage, request: SelectionRequest): boolean {
+  const isAcknowledged = message.number <= request.acknowledgedThrough
+  const hasExpired = message.expiresAtMs <= request.dateMs
+  if (isAcknowledged || hasExpired || !message.hasPlaintext) {
+    return false
+  }
+
+  if (!request.isForNextLogin) {
+    return true
+  }
+
+  // Mail for the next login is encrypted to a long-term key, which is weaker. So the sender must
+  // have opted in, and we must have checked since then that there really is no device.
+  const isListNewer = message.number <= request.listedThrough
+  return message.keepForNextLogin && !isConfirmed(message) && isListNewer
 }
 
 /**

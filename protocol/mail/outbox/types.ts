@@ -1,17 +1,15 @@
 // The stored records, inputs and effects of the outbox machine.
 //
-// A *stream* is the numbered messages to one identity at one priority. They reach each of its
-// devices over a *link* (a live connection), or by a *put* into that device's mailbox.
+// The messages to one identity at one priority form a *sequence*, in which they are numbered. They
+// reach each of that identity's devices over a *link* (a live connection), or by a *put*, which is
+// a request that stores them in the device's mailbox.
 
 import type { ErrorCode, ErrorReason } from '../../core/base/errors.ts'
 import type { Random, ToWallClock } from '../../core/base/machine-interface.ts'
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import type { Acknowledgement } from '../acknowledgement.ts'
-import type { Heading, Path } from '../envelope-content.ts'
-
-/** Stands for an unknown list of devices. The edge then has no version to check a put against. */
-export const NO_LIST_VERSION = ''
+import type { MessageHeader, Path } from '../envelope-content.ts'
 
 export type ReceiptState = 'delivered' | 'handled' | 'failed' | 'expired'
 
@@ -22,6 +20,9 @@ export interface Failure {
   readonly hint?: string | undefined
 }
 
+// ---- stored records -----------------------------------------------------------------------------
+
+/** Describes a message. Its content, the *plaintext*, is stored by the host. */
 export interface NewMessage {
   readonly id: string
   readonly to: PeerId
@@ -32,14 +33,25 @@ export interface NewMessage {
   readonly expiresAtMs: number
   /** If the recipient has no device, the message waits at the edge instead of failing. */
   readonly keepForNextLogin: boolean
-  /** The size of the plaintext, which the host stores. It is 0 once that has been erased. */
-  bytes: number
+  /** The size of the plaintext. */
+  readonly bytes: number
 }
+
+export type MessageState =
+  /** It has not reached the recipient's mailboxes yet. */
+  | 'queued'
+  /** It is in the mailboxes. */
+  | 'sent'
+  /** A device has acknowledged it. */
+  | 'delivered'
+  /** The recipient's application has handled or refused it. */
+  | 'finished'
 
 export interface OutboxMessage extends NewMessage {
   readonly number: number
-  /** A `sent` message is in the mailboxes. A `finished` one has had its last receipt. */
-  state: 'queued' | 'sent' | 'delivered' | 'finished'
+  state: MessageState
+  /** False once no device needs the message any more, and its plaintext has been erased. */
+  hasPlaintext: boolean
 }
 
 /** Returns true if a device has acknowledged the message. */
@@ -47,166 +59,166 @@ export function isConfirmed({ state }: OutboxMessage): boolean {
   return state === 'delivered' || state === 'finished'
 }
 
-export function hasPlaintext({ bytes }: OutboxMessage): boolean {
-  return bytes > 0
-}
-
-/**
- * A user who has signed out everywhere has no devices. The user's own peer id then stands for the
- * device on which the user logs in next. No real device has that id.
- */
-export function nextLoginDevice(to: PeerId): PeerId {
-  return to
-}
-
-/** How far a stream has got at one device. Both numbers are cumulative. */
+/** How far a sequence has got at one device. */
 export interface DeviceCursor {
-  /** The device's id, or `nextLoginDevice(to)`. */
   readonly id: PeerId
-  /** The last message that the device's mailbox has accepted. */
+  /** The device's mailbox has accepted the messages up to this number. */
   stored: number
-  /** The last message that the device itself has acknowledged. */
+  /** The device itself has acknowledged the messages up to this number. */
   acknowledged: number
-  /**
-   * Set if the mailbox will delete a stored envelope before its message expires. On this date we
-   * put the unacknowledged messages again.
-   */
+  /** When to put the messages again, if the mailbox will delete them before they expire. */
   repeatAtMs: number | undefined
 }
 
-/** The secret with which one device encrypts its acknowledgements of a stream. */
+/** The secret with which one device encrypts its acknowledgements of a sequence. */
 export interface AckKey {
   readonly key: string
   readonly device: PeerId
   /** The last message that was sent with this key. The key cannot acknowledge later ones. */
   through: number
-  /** A retired key still confirms the messages up to `through`, but is sent with no new ones. */
+  /** A retired key is sent with no new messages. */
   isRetired: boolean
 }
 
-export interface StreamRecord {
+/** What we know about the edge's list of the recipient's devices. */
+export interface DeviceListRecord {
+  /** Undefined while the edge has listed no device. */
+  listVersion: string | undefined
+  /** When the edge last confirmed that our list is current. */
+  listedAtMs: number
+  /**
+   * The number of the newest message at that time. A later message keeps its plaintext even if all
+   * known devices have acknowledged it, because the recipient may have added a device since.
+   */
+  listedThrough: number
+}
+
+export interface SequenceRecord extends DeviceListRecord {
   readonly id: string
   readonly to: PeerId
   readonly priority: Priority
-  lastNumber: number
-  /** When the last message was added. */
-  usedAtMs: number
-  /** The version of the recipient's device list, or `NO_LIST_VERSION` while we know no device. */
-  listVersion: string
-  /** When the edge last confirmed that list. */
-  listedAtMs: number
-  /**
-   * The last message that was added before the edge confirmed the list of devices. Only up to here
-   * do we know every device that must get a message. For later ones, our list may lack one.
-   */
-  listedThrough: number
-  keys: readonly AckKey[]
+  /** The number of the newest message, and when it was added. */
+  readonly lastNumber: number
+  readonly usedAtMs: number
+  readonly keys: readonly AckKey[]
   readonly devices: readonly DeviceCursor[]
 }
+
+// ---- inputs -------------------------------------------------------------------------------------
 
 /** The edge's list of a recipient's devices. */
 export interface Listing {
   readonly devices: readonly PeerId[]
-  readonly version: string
-  /**
-   * Explains an empty list: true if the user has signed out everywhere, and false if its first
-   * mailbox may be about to open.
-   */
+  readonly version: string | undefined
+  /** Tells a user who has signed out everywhere from one whose first mailbox has yet to open. */
   readonly hadDevices: boolean
 }
 
 export type PutOutcome =
-  /** The mailbox has the messages up to this one. */
+  /** The mailbox has the messages up to the number `through`. */
   | { readonly kind: 'stored'; readonly through: number; readonly repeatAtMs?: number | undefined }
-  /** The device list has changed or may have, and must be fetched again. */
+  /** Our list of devices may be out of date, and must be fetched again. */
   | { readonly kind: 'devicesChanged' }
-  /** A temporary failure. If only the response was lost, the mailbox has stored the messages. */
-  | {
-      readonly kind: 'later'
-      readonly retryAfterMs: number
-      readonly isCertainlyNotStored?: boolean
-    }
+  /** The mailbox has stored nothing, and asks us to wait. */
+  | { readonly kind: 'rateLimited'; readonly retryAfterMs: number }
+  /** The request has failed, so we cannot tell whether the mailbox has stored the messages. */
+  | { readonly kind: 'requestFailed'; readonly retryAfterMs: number }
+  /** The mailbox does not take the messages, and trying again soon will not help. */
   | { readonly kind: 'refused'; readonly failure: Failure }
 
-/** Messages for one device, in order. */
-export interface Batch {
-  readonly to: PeerId
-  readonly device: PeerId
-  readonly stream: string
-  readonly listVersion: string
-  readonly userId: string | undefined
-  readonly headings: readonly Heading[]
+/** Answers `fetchDevices`. */
+export interface DevicesFetched {
+  readonly kind: 'devicesFetched'
+  readonly sequenceId: string
+  /** Undefined if the edge could not be reached. */
+  readonly listing: Listing | undefined
 }
 
-/** Inputs that concern one stream. */
-export type StreamInput =
-  /** Answers `list`. There is no listing if the edge could not be reached. */
-  | { readonly kind: 'listed'; readonly stream: string; readonly listing: Listing | undefined }
-  /** Answers `put`. */
-  | {
-      readonly kind: 'putEnded'
-      readonly stream: string
-      readonly device: PeerId
-      readonly outcome: PutOutcome
-    }
-  /** A device has reported what became of the messages, under the key `ackKey`. */
-  | ({
-      readonly kind: 'acknowledged'
-      readonly ackKey: string
-      readonly via: Path
-    } & Acknowledgement)
+/** Answers `put`. */
+export interface PutEnded {
+  readonly kind: 'putEnded'
+  readonly sequenceId: string
+  readonly device: PeerId
+  readonly outcome: PutOutcome
+}
 
-/** Inputs that concern all streams to a device. */
+/** A device has reported what became of a sequence's messages. */
+export interface AckReceived extends Acknowledgement {
+  readonly kind: 'ackReceived'
+  readonly ackKey: string
+  readonly via: Path
+}
+
+/** News about one device, which concerns every sequence to its identity. */
 export interface DeviceInput {
-  /**
-   * `linked` and `unlinked` mean that a link to the device has opened or closed, and `linkFailed`
-   * that a batch could not be sent on it. `seen` means that the device has written to us, and
-   * `envelopesLost` that it could not decrypt our envelopes, or that its mailbox was emptied.
-   */
-  readonly kind: 'linked' | 'unlinked' | 'linkFailed' | 'seen' | 'envelopesLost'
+  readonly kind:
+    | 'linkOpened'
+    | 'linkClosed'
+    /** A batch could not be sent on the device's link. */
+    | 'linkFailed'
+    /** The device has written to us for the first time. */
+    | 'deviceDiscovered'
+    /** The device could not decrypt what we sent, or its mailbox was emptied. */
+    | 'resendNeeded'
   readonly to: PeerId
   readonly device: PeerId
 }
 
 export type OutboxInput =
-  | StreamInput
+  | DevicesFetched
+  | PutEnded
+  | AckReceived
   | DeviceInput
   | { readonly kind: 'add'; readonly message: NewMessage }
   | { readonly kind: 'cancel'; readonly id: string }
   /** A user has a new identity. Only mail that has not left yet follows the user there. */
   | {
-      readonly kind: 'replaced'
+      readonly kind: 'identityReplaced'
       readonly userId: string
       readonly former: PeerId
       readonly to: PeerId
     }
-  /** Queued messages fail, because the edge refuses our user, or we no longer trust `to`. */
-  | { readonly kind: 'denied'; readonly to?: PeerId; readonly failure: Failure }
-  /** Answers `catchUp`. It is incomplete if a mailbox could not be read to its end. */
-  | { readonly kind: 'caughtUp'; readonly isComplete: boolean }
+  /** Fails the queued messages to one identity, or to all if `to` is missing. */
+  | { readonly kind: 'failQueued'; readonly to?: PeerId; readonly failure: Failure }
+  /** Answers `fetchAcks`. It is incomplete if our mailbox could not be read to its end. */
+  | { readonly kind: 'acksFetched'; readonly isComplete: boolean }
   /** Our own mailbox is new or was emptied, so acknowledgements may have been lost. */
   | { readonly kind: 'mailboxEmptied' }
   /** Ends all backoffs, because the edge may be reachable again. */
   | { readonly kind: 'networkChanged' }
   | { readonly kind: 'wake' }
 
+// ---- effects ------------------------------------------------------------------------------------
+
+/** Messages for one device, in order. */
+export interface Batch {
+  readonly to: PeerId
+  readonly device: PeerId
+  readonly sequenceId: string
+  /** If set, the edge refuses the put unless its list of devices still has this version. */
+  readonly listVersion: string | undefined
+  readonly userId: string | undefined
+  readonly headers: readonly MessageHeader[]
+}
+
 /** The host must commit the changes of an input before any of its other effects becomes visible. */
 export type OutboxEffect =
   | { readonly kind: 'saveMessage'; readonly message: OutboxMessage }
-  | { readonly kind: 'erasePlaintext' | 'deleteMessage' | 'deleteStream'; readonly id: string }
-  | { readonly kind: 'saveStream'; readonly record: StreamRecord }
-  /** Fetch the recipient's devices, and answer with `listed`. */
+  | { readonly kind: 'saveSequence'; readonly record: SequenceRecord }
+  | { readonly kind: 'erasePlaintext' | 'deleteMessage' | 'deleteSequence'; readonly id: string }
+  /** Ask the edge for the recipient's devices. */
   | {
-      readonly kind: 'list'
-      readonly stream: string
+      readonly kind: 'fetchDevices'
+      readonly sequenceId: string
       readonly to: PeerId
       readonly userId: string | undefined
     }
   | { readonly kind: 'put' | 'sendByLink'; readonly batch: Batch }
-  /** Pass on the acknowledgements that are waiting in our mailbox, and answer with `caughtUp`. */
-  | { readonly kind: 'catchUp' }
-  /** The message has reached a device or the mailboxes, so `send()` can resolve. */
-  | { readonly kind: 'sent'; readonly id: string; readonly via: Path }
+  /** Read our own mailbox, and pass on the acknowledgements that are waiting in it. */
+  | { readonly kind: 'fetchAcks' }
+  /** The message is no longer queued, so the application's `send()` can resolve. */
+  | { readonly kind: 'resolveSend'; readonly id: string; readonly via: Path }
+  /** Tell the application what has become of the message. */
   | {
       readonly kind: 'receipt'
       readonly message: NewMessage

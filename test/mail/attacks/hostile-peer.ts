@@ -9,7 +9,7 @@ import { newSessionRecord, seal } from '../../../protocol/mail/crypto/session-re
 import {
   type Content,
   encodeContent,
-  type Heading,
+  type MessageHeader,
 } from '../../../protocol/mail/envelope-content.ts'
 import { type MailOwner, newOwner } from '../support/participants.ts'
 import { type HostileEnvelope, storedEnvelopeOf } from './hostile-edge.ts'
@@ -57,22 +57,26 @@ export function numberedContent(n: number, bytes: number): Content {
   return said(n, bytes, n === 0 ? [] : [predecessor])
 }
 
-export const said = (n: number, bytes = 0, after: Heading['after'] = []): Content => {
+export const said = (
+  n: number,
+  bytes = 0,
+  predecessors: MessageHeader['predecessors'] = [],
+): Content => {
   const data = encodedMessage(n, bytes === 0 ? `said ${n}` : new Uint8Array(bytes))
-  const heading: Heading = {
+  const header: MessageHeader = {
     id: toBase64url(idOf(n)),
-    stream: toBase64url(idOf(0)),
+    sequenceId: toBase64url(idOf(0)),
     priority: 'normal',
     number: n + 1,
-    oldest: 1,
+    oldestNumber: 1,
     expiresAtMs: Date.now() + 60_000,
-    after,
+    predecessors,
     ackKey: toBase64url(new Uint8Array(32)),
   }
 
   return {
     accessKey: undefined,
-    proof: undefined,
-    part: { heading, index: 0, count: 1, bytes: data },
+    deviceProof: undefined,
+    part: { header, index: 0, count: 1, bytes: data },
   }
 }

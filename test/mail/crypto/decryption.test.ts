@@ -4,9 +4,9 @@
 import { expect, it } from 'vitest'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { ADDRESS_OFFSET } from '../../../protocol/mail/crypto/envelope.ts'
-import { encapsulateTo } from '../../../protocol/mail/crypto/initial-message.ts'
 import { nextSendingKey } from '../../../protocol/mail/crypto/ratchet.ts'
 import { newSessionRecord } from '../../../protocol/mail/crypto/session-record.ts'
+import { encapsulateTo } from '../../../protocol/mail/crypto/session-start.ts'
 import { MAIL_REMEMBERED_OF_PEER_MAX } from '../../../protocol/mail/limits.ts'
 import { suiteOf } from '../../core/crypto/suites.ts'
 import { NOW, pairOf } from './correspondents.ts'
@@ -92,6 +92,9 @@ it('an invalid ciphertext from the peer is dropped, and an invalid key in our ow
   expect(await alice.opens(await bob.writes(alice, 'invalid'), NOW)).toEqual(dropped('not-a-key'))
   const peerKey = new Uint8Array(SIZES.kemPublicKey)
   await expect(encapsulateTo(suite, peerKey)).rejects.toThrow('invalid prekey')
-  const damaged = { ...session, phase: { kind: 'receiving' as const, peerKey, before: 0 } }
+  const damaged = {
+    ...session,
+    phase: { kind: 'receiving' as const, peerKey, previousTurnLength: 0 },
+  }
   await expect(nextSendingKey(suite, damaged)).rejects.toThrow('invalid ratchet key')
 })

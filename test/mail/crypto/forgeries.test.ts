@@ -6,10 +6,10 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../protocol/core/identity/keys.ts'
 import { bodyOffset, HEADER_BYTES, headerOffset } from '../../../protocol/mail/crypto/envelope.ts'
-import { encapsulateTo, introductionPsk } from '../../../protocol/mail/crypto/initial-message.ts'
 import { makePrekeys, NO_PREKEYS } from '../../../protocol/mail/crypto/prekeys.ts'
 import type { SendingPhase, Session } from '../../../protocol/mail/crypto/session.ts'
 import { newSessionRecord, seal } from '../../../protocol/mail/crypto/session-record.ts'
+import { encapsulateTo, introductionPsk } from '../../../protocol/mail/crypto/session-start.ts'
 import {
   MAIL_GAP_MAX,
   MAIL_REMEMBERED_MAX,
@@ -99,7 +99,7 @@ describe('an unknown sender', () => {
     expect(await bob.reads(envelope)).toBe('(misaddressed)')
 
     // Mallory does not have Alice's signature over the correct transcript.
-    const initialMessage = phase.introduction!.initialMessage
+    const initialMessage = phase.introduction!.plaintext
     const signature = initialMessage.slice(1_985, 1_985 + 3_309)
     const replaying = {
       id: alice.id,
@@ -263,9 +263,9 @@ describe('a peer with an established session', () => {
     await bob.reads(await alice.writes(bob, 'a turn of one'))
     await alice.reads(await bob.writes(alice, 'an answer'))
     await alice.writes(bob, 'a turn')
-    cheats(alice, () => ({ before: MAIL_GAP_MAX + 2 }))
+    cheats(alice, () => ({ previousTurnLength: MAIL_GAP_MAX + 2 }))
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(too-far)')
-    cheats(alice, () => ({ before: 1 }))
+    cheats(alice, () => ({ previousTurnLength: 1 }))
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('x')
   })
 

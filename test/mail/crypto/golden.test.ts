@@ -187,7 +187,7 @@ describe('a first message', () => {
       const envelope = await one.writes(other, 'hello')
       const [session] = one.with(other)!.sessions
       const { introduction } = session!.phase as SendingPhase
-      const { signedPrekey, oneTimeId, ciphertext, initialMessage, psk } = introduction!
+      const { signedPrekey, oneTimeId, ciphertext, plaintext, psk } = introduction!
       const pair = await suite.kem.keyPair(
         (other.prekeys.oneTime[0] ?? other.prekeys.signed[0]!).seed,
       )
@@ -196,7 +196,7 @@ describe('a first message', () => {
       const parts = [other.id, signedPrekey, oneTimeKey, oneTimeId, ciphertext, one.id]
       const transcript = createHash('sha256')
         .update('waypost/1 mail transcript')
-        .update(Buffer.concat([...parts, initialMessage.subarray(1_985 + 3_309)]))
+        .update(Buffer.concat([...parts, plaintext.subarray(1_985 + 3_309)]))
         .digest()
       expect([psk, session!.root].map(hex)).toEqual(
         [expand(secret, 'first psk', []), expand(secret, 'first root', [transcript])].map(hex),

@@ -219,13 +219,13 @@ async function mirrored(thief: Correspondent): Promise<Correspondent> {
     kind: 'sending',
     key: new Uint8Array(32),
     next: 1,
-    before: 0,
+    previousTurnLength: 0,
     headerKeys: undefined,
     introduction: undefined,
     ciphertext: new Uint8Array(1_120),
     ratchetKey: new Uint8Array(1_216),
     seed: suite.random(32),
-    answer: await deriveHeaderKeys(suite.hash, session.root, session.turn + 1),
+    replyKeys: await deriveHeaderKeys(suite.hash, session.root, session.turn + 1),
   }
 
   const mirror = thief.stolen()

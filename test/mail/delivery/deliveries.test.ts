@@ -1,7 +1,9 @@
 // Tests how a tab recognises the messages that the leader offers again.
 
 import { expect, it, vi } from 'vitest'
-import { Deliveries, type TabContext } from '../../../client/mail/deliveries.ts'
+import { Deliveries } from '../../../client/mail/deliveries.ts'
+import { ReceiptEvents } from '../../../client/mail/receipt-events.ts'
+import type { TabContext } from '../../../client/mail/tab-context.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 
 it('queues a message once, however many others pass while it waits for a listener', () => {
@@ -36,12 +38,12 @@ it('does not report a stored `delivered` receipt after `handled`', async () => {
     host: { self: { id: 'ada' }, signal: new AbortController().signal },
     port: { emitReceipt, channelsWithListener: () => ['chat'] },
   }
-  const deliveries = new Deliveries(context as unknown as TabContext)
+  const receiptEvents = new ReceiptEvents(context as unknown as TabContext)
   const receipt = { id: 'first', to: 'bob' as PeerId, userId: 'bob', channel: 'chat' }
 
-  deliveries.report({ ...receipt, state: 'handled' })
-  deliveries.report({ ...receipt, state: 'delivered' })
-  deliveries.report({ ...receipt, id: 'second', state: 'delivered' })
+  receiptEvents.report({ ...receipt, state: 'handled' })
+  receiptEvents.report({ ...receipt, state: 'delivered' })
+  receiptEvents.report({ ...receipt, id: 'second', state: 'delivered' })
 
   const reported = () => emitReceipt.mock.calls.map(([{ id, state }]) => `${id} ${state}`)
   await expect.poll(reported).toContain('second delivered')

@@ -3,34 +3,43 @@
 import { expect, it } from 'vitest'
 import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
-import { findFate, RUNS_MAX, type Run, withFate } from '../../../protocol/mail/acknowledgement.ts'
-import type { Heading } from '../../../protocol/mail/envelope-content.ts'
+import {
+  findStatus,
+  RANGES_MAX,
+  type StatusRange,
+  withStatus,
+} from '../../../protocol/mail/acknowledgement.ts'
+import type { MessageHeader } from '../../../protocol/mail/envelope-content.ts'
 import { HELD_PARTS_MAX } from '../../../protocol/mail/inbox/capacity.ts'
-import { InboxMachine, STREAMS_PER_PEER_MAX } from '../../../protocol/mail/inbox/machine.ts'
-import type { Arrival, InboxInput, InboxStream } from '../../../protocol/mail/inbox/types.ts'
+import { InboxMachine, SEQUENCES_PER_PEER_MAX } from '../../../protocol/mail/inbox/machine.ts'
+import type { Arrival, InboxInput, InboxSequence } from '../../../protocol/mail/inbox/types.ts'
 import { MAIL_ACK_DELAY_MS, MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'
 
 const ADA = 'ada' as PeerId
 const MALLORY = 'mallory' as PeerId
 
-function openInbox(streams: InboxStream[] = []) {
-  return new InboxMachine({ streams, parts: [], messages: [] }, (nowMs) => nowMs)
+function openInbox(sequences: InboxSequence[] = []) {
+  return new InboxMachine({ sequences, parts: [], messages: [] }, (nowMs) => nowMs)
 }
 
-function arrival(from: PeerId, fields: Partial<Heading>, { index = 0, count = 1 } = {}): Arrival {
-  const heading: Heading = {
+function arrival(
+  from: PeerId,
+  fields: Partial<MessageHeader>,
+  { index = 0, count = 1 } = {},
+): Arrival {
+  const header: MessageHeader = {
     id: 'id',
-    stream: 'stream',
+    sequenceId: 'sequence',
     priority: 'normal',
     number: 1,
-    oldest: 1,
+    oldestNumber: 1,
     expiresAtMs: 1_000,
-    after: [],
+    predecessors: [],
     ackKey: 'key',
     ...fields,
   }
 
-  const part = { heading, index, count, bytes: new Uint8Array(1) }
+  const part = { header, index, count, bytes: new Uint8Array(1) }
   return { from, device: from, accessKey: undefined, via: 'mailbox', part, isBlocked: false }
 }
 
@@ -40,8 +49,8 @@ function countDeliveries(inbox: InboxMachine, arrivals: readonly Arrival[]): num
 }
 
 /** Returns the effects of the first parts of these messages, each of which has `count` parts. */
-function receive(headings: readonly Partial<Heading>[], count = 1) {
-  const arrivals = headings.map((fields, index) =>
+function receive(headers: readonly Partial<MessageHeader>[], count = 1) {
+  const arrivals = headers.map((fields, index) =>
     arrival(ADA, { id: String(index), number: index + 1, ...fields }, { count }),
   )
   return openInbox().receive({ kind: 'arrived', arrivals }, 0)
@@ -49,7 +58,7 @@ function receive(headings: readonly Partial<Heading>[], count = 1) {
 
 it('delivers by priority, and in order within each priority', () => {
   const priorities = ['low', 'normal', 'critical', 'low', 'high', 'critical'] as const
-  const effects = receive(priorities.map((priority) => ({ priority, stream: priority })))
+  const effects = receive(priorities.map((priority) => ({ priority, sequenceId: priority })))
 
   const delivered = effects.flatMap((effect) =>
     effect.kind === 'deliver' ? effect.message.id : [],
@@ -63,21 +72,23 @@ it('holds a limited number of parts of messages that are never completed', () =>
   expect(effects.filter(({ kind }) => kind === 'dropped')).toHaveLength(3)
 })
 
-it('remembers a limited number of streams for each peer', () => {
-  const effects = receive(Array.from({ length: 100 }, (_, index) => ({ stream: String(index) })))
+it('remembers a limited number of sequences for each peer', () => {
+  const effects = receive(
+    Array.from({ length: 100 }, (_, index) => ({ sequenceId: String(index) })),
+  )
 
-  const saved = effects.filter((effect) => effect.kind === 'saveStream' && effect.value)
-  expect(saved).toHaveLength(STREAMS_PER_PEER_MAX)
+  const saved = effects.filter((effect) => effect.kind === 'saveSequence' && effect.value)
+  expect(saved).toHaveLength(SEQUENCES_PER_PEER_MAX)
 })
 
 it('stops confirming the oldest messages when an acknowledgement grows too long', () => {
-  let runs: readonly Run[] = []
-  for (let number = 1; number <= RUNS_MAX + 10; number++) {
-    runs = withFate(runs, number, number % 2 === 0 ? 'handled' : 'refused')
+  let ranges: readonly StatusRange[] = []
+  for (let number = 1; number <= RANGES_MAX + 10; number++) {
+    ranges = withStatus(ranges, number, number % 2 === 0 ? 'handled' : 'refused')
   }
 
-  expect(runs).toHaveLength(RUNS_MAX)
-  expect([11, 12, 13].map((number) => findFate(runs, number))).toEqual([
+  expect(ranges).toHaveLength(RANGES_MAX)
+  expect([11, 12, 13].map((number) => findStatus(ranges, number))).toEqual([
     'skipped',
     'handled',
     'refused',
@@ -94,24 +105,24 @@ it("does not let one sender's incomplete messages push out those of another", ()
   expect(countDeliveries(inbox, [arrival(ADA, {}, { index: 1, count: 2 })])).toBe(1)
 })
 
-it("does not let many peers' streams push out the record of what another has delivered", () => {
-  const stream = (from: string, id: string): InboxStream => ({
+it("does not let many peers' sequences push out the record of what another has delivered", () => {
+  const sequence = (from: string, id: string): InboxSequence => ({
     from: from as PeerId,
     id,
     device: from as PeerId,
     accessKey: undefined,
     ackKey: 'key',
-    newest: 1,
+    newestNumber: 1,
     usedAtMs: 0,
     revision: 1,
     isAckOwed: false,
-    runs: [{ through: 1, fate: 'handled' }],
+    ranges: [{ through: 1, status: 'handled' }],
   })
 
   const flood = Array.from({ length: 4 * MAIL_PEERS_MAX }, (_, index) =>
-    stream(`peer ${Math.floor(index / STREAMS_PER_PEER_MAX)}`, String(index)),
+    sequence(`peer ${Math.floor(index / SEQUENCES_PER_PEER_MAX)}`, String(index)),
   )
-  const inbox = openInbox([stream(ADA, 'stream'), ...flood])
+  const inbox = openInbox([sequence(ADA, 'sequence'), ...flood])
   countDeliveries(inbox, [arrival(MALLORY, {})])
 
   expect(countDeliveries(inbox, [arrival(ADA, {})])).toBe(0)
@@ -124,10 +135,10 @@ it('mails few acknowledgements for what came over a link, but answers every enve
 
   function dispatch(input: InboxInput): void {
     for (const effect of inbox.receive(input, nowMs)) {
-      if (effect.kind === 'mailAck') {
+      if (effect.kind === 'sendAckByMail') {
         mailed += 1
-        dispatch({ kind: 'ackSettled', from: MALLORY, ...effect.acknowledgement })
-        dispatch({ kind: 'ackEnded', from: MALLORY, ...effect.acknowledgement })
+        dispatch({ kind: 'ackConfirmed', from: MALLORY, ...effect.acknowledgement })
+        dispatch({ kind: 'ackAttemptEnded', from: MALLORY, ...effect.acknowledgement })
       }
     }
   }
@@ -136,7 +147,7 @@ it('mails few acknowledgements for what came over a link, but answers every enve
     mailed = 0
 
     for (let round = 0; round < 100; round++) {
-      const repeated = { ...arrival(MALLORY, { stream: String(round % 10) }), via }
+      const repeated = { ...arrival(MALLORY, { sequenceId: String(round % 10) }), via }
       dispatch({ kind: 'arrived', arrivals: [repeated] })
       nowMs += MAIL_ACK_DELAY_MS
       dispatch({ kind: 'wake' })
@@ -149,15 +160,15 @@ it('mails few acknowledgements for what came over a link, but answers every enve
   expect(sendOften('mailbox')).toBe(100)
 })
 
-it('refuses only the excess of unheard mail, from the sender with the most', () => {
+it('refuses only the excess of unclaimed mail, from the sender with the most', () => {
   const inbox = openInbox()
   const withdrawn: PeerId[] = []
 
   function dispatch(input: InboxInput, nowMs: number): void {
     for (const effect of inbox.receive(input, nowMs)) {
       if (effect.kind === 'deliver') {
-        dispatch({ kind: 'unheard', message: effect.message }, nowMs)
-      } else if (effect.kind === 'withdraw') {
+        dispatch({ kind: 'unclaimed', message: effect.message }, nowMs)
+      } else if (effect.kind === 'evict') {
         withdrawn.push(effect.message.from)
       }
     }

@@ -11,7 +11,7 @@ import type {
   HeldPart,
   InboxInput,
   InboxMessage,
-  InboxStream,
+  InboxSequence,
 } from '../../../protocol/mail/inbox/types.ts'
 import { OUTBOX_BYTES_MAX, OutboxMachine } from '../../../protocol/mail/outbox/machine.ts'
 import type {
@@ -20,7 +20,7 @@ import type {
   OutboxEffect,
   OutboxInput,
   OutboxMessage,
-  StreamRecord,
+  SequenceRecord,
 } from '../../../protocol/mail/outbox/types.ts'
 import { cases } from '../../support/cases.ts'
 
@@ -33,17 +33,17 @@ const dateMs = (nowMs: number) => nowMs
 class Receiver {
   readonly received: string[] = []
   readonly disk = {
-    saveStream: new Map<string, InboxStream>(),
+    saveSequence: new Map<string, InboxSequence>(),
     savePart: new Map<string, HeldPart>(),
     saveMessage: new Map<string, InboxMessage>(),
   }
   machine = this.load()
 
   load(): InboxMachine {
-    const { saveStream, savePart, saveMessage } = structuredClone(this.disk)
+    const { saveSequence, savePart, saveMessage } = structuredClone(this.disk)
     return new InboxMachine(
       {
-        streams: [...saveStream.values()],
+        sequences: [...saveSequence.values()],
         parts: [...savePart.values()],
         messages: [...saveMessage.values()],
       },
@@ -60,7 +60,10 @@ class Conversation {
   readonly receivers = new Map([LAPTOP, PHONE].map((id) => [id, new Receiver()]))
   readonly receipts = new Map<string, string[]>()
   readonly batches: Batch[] = []
-  disk = { streams: new Map<string, StreamRecord>(), messages: new Map<string, OutboxMessage>() }
+  disk = {
+    sequences: new Map<string, SequenceRecord>(),
+    messages: new Map<string, OutboxMessage>(),
+  }
   #outbox!: OutboxMachine
   #events: { readonly atMs: number; readonly run: () => void }[] = []
   #seed: number
@@ -76,10 +79,10 @@ class Conversation {
   }
 
   restartSender(): void {
-    const { streams, messages } = structuredClone(this.disk)
+    const { sequences, messages } = structuredClone(this.disk)
     const options = { random: this.random, newSecret: () => String(this.random()), dateMs }
     this.#outbox = new OutboxMachine(
-      { streams: [...streams.values()], messages: [...messages.values()] },
+      { sequences: [...sequences.values()], messages: [...messages.values()] },
       options,
     )
     this.toSender({ kind: 'networkChanged' })
@@ -152,41 +155,41 @@ class Conversation {
       this.disk.messages.set(effect.message.id, effect.message)
     } else if (effect.kind === 'deleteMessage') {
       this.disk.messages.delete(effect.id)
-    } else if (effect.kind === 'saveStream') {
-      this.disk.streams.set(effect.record.id, effect.record)
-    } else if (effect.kind === 'deleteStream') {
-      this.disk.streams.delete(effect.id)
+    } else if (effect.kind === 'saveSequence') {
+      this.disk.sequences.set(effect.record.id, effect.record)
+    } else if (effect.kind === 'deleteSequence') {
+      this.disk.sequences.delete(effect.id)
     } else if (effect.kind === 'receipt') {
       this.receipts.get(effect.message.id)?.push(effect.state)
-    } else if (effect.kind === 'catchUp') {
-      answer({ kind: 'caughtUp', isComplete: true })
-    } else if (effect.kind === 'list') {
+    } else if (effect.kind === 'fetchAcks') {
+      answer({ kind: 'acksFetched', isComplete: true })
+    } else if (effect.kind === 'fetchDevices') {
       const listing = { devices: [...this.receivers.keys()], version: '1', hadDevices: false }
-      answer({ kind: 'listed', stream: effect.stream, listing })
+      answer({ kind: 'devicesFetched', sequenceId: effect.sequenceId, listing })
     } else if (effect.kind === 'sendByLink') {
       this.#transmit(effect.batch, 'direct')
     } else if (effect.kind === 'put' && !this.receivers.has(effect.batch.device)) {
-      const { stream, device } = effect.batch
-      answer({ kind: 'putEnded', stream, device, outcome: { kind: 'devicesChanged' } })
+      const { sequenceId, device } = effect.batch
+      answer({ kind: 'putEnded', sequenceId, device, outcome: { kind: 'devicesChanged' } })
     } else if (effect.kind === 'put') {
-      const { stream, device, headings } = effect.batch
+      const { sequenceId, device, headers } = effect.batch
       const isAnswered = this.random() >= this.lossRate
       this.#transmit(effect.batch, 'mailbox')
       answer({
         kind: 'putEnded',
-        stream,
+        sequenceId,
         device,
         outcome: isAnswered
-          ? { kind: 'stored', through: headings.at(-1)!.number }
-          : { kind: 'later', retryAfterMs: 0 },
+          ? { kind: 'stored', through: headers.at(-1)!.number }
+          : { kind: 'requestFailed', retryAfterMs: 0 },
       })
     }
   }
 
   #transmit(batch: Batch, via: Path): void {
     this.batches.push(batch)
-    for (const heading of this.isArriving ? batch.headings : []) {
-      const part = { heading, index: 0, count: 1, bytes: new Uint8Array(1) }
+    for (const header of this.isArriving ? batch.headers : []) {
+      const part = { header, index: 0, count: 1, bytes: new Uint8Array(1) }
       const arrivals = [
         { from: ADA, device: ADA, accessKey: undefined, via, part, isBlocked: false },
       ]
@@ -205,21 +208,21 @@ class Conversation {
         receiver.disk[effect.kind].set(effect.key, structuredClone(effect.value) as never)
       } else if (effect.kind === 'deliver') {
         receiver.received.push(effect.message.id)
-        answers.push({ kind: 'finished', message: effect.message, fate: 'handled' })
-      } else if (effect.kind === 'mailAck') {
-        const { acknowledgement, stream } = effect
+        answers.push({ kind: 'finished', message: effect.message, status: 'handled' })
+      } else if (effect.kind === 'sendAckByMail') {
+        const { acknowledgement, sequence } = effect
         this.#unreliably(() =>
           this.toSender({
-            kind: 'acknowledged',
+            kind: 'ackReceived',
             ...acknowledgement,
-            ackKey: stream.ackKey,
+            ackKey: sequence.ackKey,
             via: 'mailbox',
           }),
         )
 
         answers.push(
-          { kind: 'ackSettled', from: ADA, ...acknowledgement },
-          { kind: 'ackEnded', from: ADA, ...acknowledgement },
+          { kind: 'ackConfirmed', from: ADA, ...acknowledgement },
+          { kind: 'ackAttemptEnded', from: ADA, ...acknowledgement },
         )
       }
     }
@@ -263,7 +266,7 @@ it.for(Array.from({ length: cases(100) }, (_, index) => index + 1))(
         () => conversation.restartReceiver(device),
         () =>
           conversation.toSender({
-            kind: pick(['linked', 'unlinked', 'envelopesLost'] as const),
+            kind: pick(['linkOpened', 'linkClosed', 'resendNeeded'] as const),
             to: BOB,
             device,
           }),
@@ -294,7 +297,7 @@ it.for(Array.from({ length: cases(100) }, (_, index) => index + 1))(
       expect(allowed).toContain(states.join())
     }
 
-    expect(conversation.disk.messages.size + conversation.disk.streams.size).toBe(0)
+    expect(conversation.disk.messages.size + conversation.disk.sequences.size).toBe(0)
   },
 )
 
@@ -319,20 +322,20 @@ it('lets the keys that a removed device may know acknowledge only earlier mail',
   conversation.lossRate = 1
   conversation.send('before')
   conversation.advance(HOUR_MS)
-  const stolen = conversation.batches.flatMap(({ headings }) => headings)
+  const stolen = conversation.batches.flatMap(({ headers }) => headers)
 
   conversation.receivers.delete(PHONE)
   conversation.advance(12 * HOUR_MS)
   conversation.send('after')
-  conversation.toSender({ kind: 'linked', to: BOB, device: LAPTOP })
+  conversation.toSender({ kind: 'linkOpened', to: BOB, device: LAPTOP })
 
-  for (const { stream, ackKey } of stolen) {
-    const runs = [{ through: Number.MAX_SAFE_INTEGER, fate: 'delivered' }] as const
+  for (const { sequenceId, ackKey } of stolen) {
+    const ranges = [{ through: Number.MAX_SAFE_INTEGER, status: 'delivered' }] as const
     conversation.toSender({
-      kind: 'acknowledged',
-      stream,
+      kind: 'ackReceived',
+      sequenceId,
       ackKey,
-      runs,
+      ranges,
       revision: 1,
       hasGap: false,
       via: 'mailbox',
@@ -366,9 +369,9 @@ function withBacklog() {
 }
 
 function acknowledge(batch: Batch, fields: Partial<Acknowledgement>): OutboxInput {
-  const { stream, ackKey } = batch.headings[0]!
-  const empty = { revision: 1, hasGap: false, runs: [] }
-  return { kind: 'acknowledged', stream, ackKey, via: 'mailbox', ...empty, ...fields }
+  const { sequenceId, ackKey } = batch.headers[0]!
+  const empty = { revision: 1, hasGap: false, ranges: [] }
+  return { kind: 'ackReceived', sequenceId, ackKey, via: 'mailbox', ...empty, ...fields }
 }
 
 it.for(['gap', 'lost', 'new device', 'greeting'] as const)(
@@ -386,16 +389,16 @@ it.for(['gap', 'lost', 'new device', 'greeting'] as const)(
 
       const inputs = {
         gap: acknowledge(first, { hasGap: true }),
-        lost: { kind: 'envelopesLost', to: BOB, device: LAPTOP },
-        'new device': { kind: 'seen', to: BOB, device: invented },
-        greeting: { kind: 'linked', to: BOB, device: LAPTOP },
+        lost: { kind: 'resendNeeded', to: BOB, device: LAPTOP },
+        'new device': { kind: 'deviceDiscovered', to: BOB, device: invented },
+        greeting: { kind: 'linkOpened', to: BOB, device: LAPTOP },
       } as const
 
       conversation.toSender(inputs[claim])
       conversation.advance(claim === 'greeting' ? 10 : 6 * MINUTE_MS)
     }
 
-    expect(conversation.batches.flatMap(({ headings }) => headings).length).toBeLessThan(2_000)
+    expect(conversation.batches.flatMap(({ headers }) => headers).length).toBeLessThan(2_000)
   },
 )
 
@@ -407,8 +410,8 @@ it('does not let a removed device confirm a message that its mailbox has refused
   conversation.receivers.set(PHONE, new Receiver())
   conversation.send('after')
   conversation.advance(MINUTE_MS)
-  const runs = [{ through: Number.MAX_SAFE_INTEGER, fate: 'handled' }] as const
-  conversation.toSender(acknowledge(stolen, { runs }))
+  const ranges = [{ through: Number.MAX_SAFE_INTEGER, status: 'handled' }] as const
+  conversation.toSender(acknowledge(stolen, { ranges }))
 
   expect(conversation.receipts.get('99')).toEqual(['delivered', 'handled'])
   expect(conversation.receipts.get('after')).toEqual([])
@@ -418,12 +421,12 @@ it("confirms a message whose put was in flight when another device's removal was
   const conversation = new Conversation()
   conversation.send('first')
   conversation.advance(MINUTE_MS)
-  const { stream } = conversation.batches[0]!
+  const { sequenceId } = conversation.batches[0]!
 
   conversation.receivers.delete(LAPTOP)
   conversation.send('second')
   const listing = { devices: [PHONE], version: '2', hadDevices: true }
-  conversation.toSender({ kind: 'listed', stream, listing })
+  conversation.toSender({ kind: 'devicesFetched', sequenceId, listing })
   conversation.advance(HOUR_MS)
 
   expect(conversation.receipts.get('second')).toEqual(['delivered', 'handled'])

@@ -13,6 +13,7 @@ import { OUTBOX_BYTES_MAX } from '../../../protocol/mail/outbox/machine.ts'
 beforeEach(() => {
   vi.useFakeTimers()
   vi.spyOn(UNADDRESSED, 'write').mockImplementation(() => {})
+  vi.spyOn(UNADDRESSED, 'delete').mockImplementation(() => {})
 })
 
 afterEach(() => {
@@ -26,7 +27,7 @@ function openDuringOutage() {
   })
   const clock = { dateMs: Date.now, latestDateMs: Date.now }
   const host = { edge: { clock }, signal: new AbortController().signal }
-  const context = { host, state: {}, users: { find } } as unknown as LeaderContext
+  const context = { host, state: {}, userLookups: { find } } as unknown as LeaderContext
   const outbox = { add: vi.fn(), machine: { find: () => undefined } }
   const receipts = { add: vi.fn() }
 

@@ -4,9 +4,9 @@ import { expect, it } from 'vitest'
 import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import { MAIL_PREKEY_MS } from '../../../protocol/mail/limits.ts'
 import {
-  admitDevice,
   type DeviceRequest,
   EMPTY_ROSTER,
+  enrolDevice,
   REPLACEMENTS_MAX,
   removableDevices,
   removeDevice,
@@ -32,7 +32,7 @@ class User {
   connect(id: string, overrides: Partial<DeviceRequest> = {}): string {
     this.nowMs += 1
     const request = { id, name: id, issuedAtMs: this.nowMs, offlineIds: this.ids, ...overrides }
-    const admission = admitDevice(this.roster, request, this.nowMs)
+    const admission = enrolDevice(this.roster, request, this.nowMs)
     if (admission.kind === 'refused') {
       return admission.reason
     }

@@ -4,7 +4,7 @@ import { runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { mailboxObjectName } from '../../../protocol/mail/mailbox/devices.ts'
-import type { EnvelopeHead } from '../../../protocol/mail/mailbox/types.ts'
+import type { EnvelopeEntry } from '../../../protocol/mail/mailbox/types.ts'
 
 const bindings = env as unknown as Readonly<
   Record<'MAILBOXES' | 'SERVICE_OBJECTS', DurableObjectNamespace>
@@ -53,7 +53,7 @@ export function onDisk(id: Uint8Array | PeerId, network?: string): Promise<OnDis
 export function letEnd(
   id: Uint8Array | PeerId,
   network: string,
-  which: (head: EnvelopeHead) => boolean = () => true,
+  which: (head: EnvelopeEntry) => boolean = () => true,
 ): Promise<void> {
   return runInDurableObject(mailboxObject(id, network), (_, { storage }) => {
     const query = "SELECT row_id AS rowId, head FROM envelopes WHERE head != ''"

@@ -29,7 +29,7 @@ import { mailboxObject } from './mailbox-objects.edge.ts'
 function storesOver(storage: DurableObjectStorage): Stores {
   const tables = mailboxTables(storage)
   const envelopes = new SqliteEnvelopeStore(tables)
-  envelopes.heads() // Loads the store, as the machine does.
+  envelopes.entries() // Loads the store, as the machine does.
 
   return {
     envelopes,
@@ -202,8 +202,8 @@ describe('a mailbox store that restarts', () => {
           expect(isSame, `seed ${seed}, step ${step}, envelope ${item.seq}`).toBe(true)
         }
 
-        expect([...storesOver(storage).envelopes.heads()], `seed ${seed}`).toEqual([
-          ...memory.heads(),
+        expect([...storesOver(storage).envelopes.entries()], `seed ${seed}`).toEqual([
+          ...memory.entries(),
         ])
         expect(envelopes.counts(), `seed ${seed}`).toEqual(memory.counts())
       }
@@ -261,7 +261,7 @@ describe('an unused mailbox', () => {
       const size = storage.sql.databaseSize
       const { envelopes, owner } = storesOver(storage)
       const asked = [
-        [...envelopes.heads()],
+        [...envelopes.entries()],
         envelopes.envelope(storedEnvelopeOf(1)),
         owner.opened,
         owner.access(),

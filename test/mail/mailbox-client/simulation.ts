@@ -12,7 +12,7 @@ import { CLOSE_CODE_BASE, REFUSAL } from '../../../protocol/core/wire/frame-regi
 import { encodeMail, type HelloFrame } from '../../../protocol/mail/frames.ts'
 import { MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
 import type {
-  EnvelopeHead,
+  EnvelopeEntry,
   EnvelopeStore,
   MailboxEffect,
   MailboxInput,
@@ -52,21 +52,21 @@ class FlakyStore implements EnvelopeStore {
   readonly #inner = new MemoryEnvelopeStore()
   failing = false
 
-  heads(): Iterable<EnvelopeHead> {
-    return this.#inner.heads()
+  entries(): Iterable<EnvelopeEntry> {
+    return this.#inner.entries()
   }
   insert(envelope: StoredEnvelope): void {
     this.#check()
     this.#inner.insert(envelope)
   }
-  remove(heads: readonly EnvelopeHead[], counts: Metrics): void {
+  remove(heads: readonly EnvelopeEntry[], counts: Metrics): void {
     this.#check()
     this.#inner.remove(heads, counts)
   }
   counts(): Metrics | undefined {
     return this.#inner.counts()
   }
-  envelope(head: EnvelopeHead): Uint8Array | undefined {
+  envelope(head: EnvelopeEntry): Uint8Array | undefined {
     this.#check()
     return this.#inner.envelope(head)
   }
@@ -102,7 +102,7 @@ export class World {
   }
 
   get stillThere(): number[] {
-    return [...this.store.heads()].map(({ id }) => numberOf(id))
+    return [...this.store.entries()].map(({ id }) => numberOf(id))
   }
 
   get #connection(): Connection | undefined {

@@ -7,7 +7,7 @@ import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
 import { type MailboxConfig, mailboxConfig } from '../../../protocol/mail/mailbox/config.ts'
 import { MailboxMachine } from '../../../protocol/mail/mailbox/machine.ts'
 import type {
-  EnvelopeHead,
+  EnvelopeEntry,
   EnvelopeStore,
   MailboxEffect,
   MailboxInput,
@@ -38,8 +38,8 @@ export class FailingStore implements EnvelopeStore {
   readonly failing = new Set<'insert' | 'remove' | 'envelope'>()
   readonly #store = new MemoryEnvelopeStore()
 
-  heads(): Iterable<EnvelopeHead> {
-    return this.#store.heads()
+  entries(): Iterable<EnvelopeEntry> {
+    return this.#store.entries()
   }
 
   insert(envelope: StoredEnvelope): void {
@@ -47,7 +47,7 @@ export class FailingStore implements EnvelopeStore {
     this.#store.insert(envelope)
   }
 
-  remove(heads: readonly EnvelopeHead[], counts: Metrics): void {
+  remove(heads: readonly EnvelopeEntry[], counts: Metrics): void {
     this.#called('remove')
     this.#store.remove(heads, counts)
   }
@@ -56,14 +56,14 @@ export class FailingStore implements EnvelopeStore {
     return this.#store.counts()
   }
 
-  envelope(head: EnvelopeHead): Uint8Array | undefined {
+  envelope(head: EnvelopeEntry): Uint8Array | undefined {
     this.#called('envelope')
     return this.#store.envelope(head)
   }
 
   /** Loses an envelope without notifying the mailbox, as a faulty disk might. */
   lose(id: Uint8Array): void {
-    const lost = [...this.heads()].filter((head) => toMapKey(head.id) === toMapKey(id))
+    const lost = [...this.entries()].filter((head) => toMapKey(head.id) === toMapKey(id))
     this.#store.remove(lost, this.#store.counts() ?? {})
   }
 
@@ -216,7 +216,7 @@ export class TestMailbox {
 
   /** Returns true if the envelope is stored and has not expired. */
   has(id: Uint8Array): boolean {
-    return [...this.store.heads()].some(
+    return [...this.store.entries()].some(
       (head) => equalBytes(head.id, id) && head.expiresAtMs > this.nowMs,
     )
   }
@@ -226,6 +226,6 @@ export class TestMailbox {
   }
 
   stored(): number[] {
-    return [...this.store.heads()].map(({ id }) => numberOf(id))
+    return [...this.store.entries()].map(({ id }) => numberOf(id))
   }
 }

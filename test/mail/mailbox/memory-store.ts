@@ -5,7 +5,7 @@ import { toMapKey } from '../../../protocol/core/base/encoding.ts'
 import type { Metrics } from '../../../protocol/core/edge/metrics.ts'
 import type {
   AccessRules,
-  EnvelopeHead,
+  EnvelopeEntry,
   EnvelopeStore,
   OwnerStore,
   PrekeyDraw,
@@ -17,7 +17,7 @@ export class MemoryEnvelopeStore implements EnvelopeStore {
   readonly #seqs = new Set<number>()
   #counts: Metrics | undefined
 
-  heads(): Iterable<EnvelopeHead> {
+  entries(): Iterable<EnvelopeEntry> {
     const heads = [...this.#envelopes.values()].map(({ envelope: _, ...head }) => head)
     return heads.sort((a, b) => a.seq - b.seq)
   }
@@ -32,7 +32,7 @@ export class MemoryEnvelopeStore implements EnvelopeStore {
     this.#seqs.add(stored.seq)
   }
 
-  remove(heads: readonly EnvelopeHead[], counts: Metrics): void {
+  remove(heads: readonly EnvelopeEntry[], counts: Metrics): void {
     if (heads.length > 0) {
       this.#counts = counts
     }
@@ -51,7 +51,7 @@ export class MemoryEnvelopeStore implements EnvelopeStore {
     return this.#counts
   }
 
-  envelope({ id }: EnvelopeHead): Uint8Array | undefined {
+  envelope({ id }: EnvelopeEntry): Uint8Array | undefined {
     return this.#envelopes.get(toMapKey(id))?.envelope.slice()
   }
 }

@@ -4,7 +4,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
-import { MAILBOX_SHARES, Usage } from '../../../protocol/mail/mailbox/put-limits.ts'
+import { MAILBOX_SHARES, Usage } from '../../../protocol/mail/mailbox/quotas.ts'
 import type { PutOutcome } from '../../../protocol/mail/mailbox/types.ts'
 import {
   DAY_MS,
@@ -117,7 +117,7 @@ describe('mailbox quota', () => {
             continue
           }
 
-          usage.change(each, 1)
+          usage.add(each)
           kept.push(each)
         }
 

@@ -60,7 +60,7 @@ export function insertAll(store: EnvelopeStore, envelopes: readonly StoredEnvelo
 }
 
 const headOf = ({ envelope: _, ...head }: StoredEnvelope) => head
-const headsIn = ({ envelopes }: Stores) => [...envelopes.heads()]
+const headsIn = ({ envelopes }: Stores) => [...envelopes.entries()]
 const prekeysOf = (from: number, count: number) =>
   Array.from({ length: count }, (_, at) => noise(from + at, 1_300))
 

@@ -22,7 +22,7 @@ import { SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { derivePeerId, type Identity } from '../../core/identity/keys.ts'
 import { MAIL_CLOCK_SKEW_MS, MAIL_LATE_MS, MAIL_REPEAT_MS } from '../limits.ts'
 import type { MailDrop } from './drops.ts'
-import { INITIAL_MESSAGE, type SealingKey } from './envelope.ts'
+import { INTRODUCTION, type SealingKey } from './envelope.ts'
 import {
   BOX_ADDRESS,
   BOX_INTRODUCTION,
@@ -30,10 +30,10 @@ import {
   SIGN_FIRST,
   TRANSCRIPT,
 } from './labels.ts'
-import { expand, ID_BYTES, SESSION_ID_BYTES, toHour, u32, u48 } from './layout.ts'
+import { expand, ONE_TIME_ID_BYTES, SESSION_ID_BYTES, toHour, u32, u48 } from './layout.ts'
 import type { Bundle } from './prekey-publication.ts'
 import { deriveHeaderKeys, firstTurn } from './ratchet.ts'
-import type { Introduction, Session } from './session.ts'
+import { clampCreationTime, type PendingIntroduction, type Session } from './session.ts'
 
 /** This client's identity, and the mailbox to which replies should go. */
 export interface Sender {
@@ -42,7 +42,7 @@ export interface Sender {
   readonly mailbox: Uint8Array
 }
 
-type InitialMessage = t.Infer<typeof INITIAL_MESSAGE>
+type Introduction = t.Infer<typeof INTRODUCTION>
 
 /**
  * The recipient and the prekeys to which a first message is encrypted. Both sides know these
@@ -67,10 +67,10 @@ function hashTranscript(
   { hash }: Suite,
   to: RecipientKeys,
   sender: Uint8Array,
-  initialMessage: Omit<InitialMessage, 'publicKey' | 'signature'>,
+  introduction: Omit<Introduction, 'publicKey' | 'signature'>,
 ): Promise<Uint8Array> {
   const { recipient, signedPrekey, oneTimeKey = NO_KEY, oneTimeId, ciphertext } = to
-  const { hour, createdAtMs, mailbox, ratchetKey } = initialMessage
+  const { hour, createdAtMs, mailbox, ratchetKey } = introduction
   const keys = [recipient, signedPrekey, oneTimeKey, oneTimeId, ciphertext]
 
   return hash.sha256(TRANSCRIPT, ...keys, sender, u32(hour), u48(createdAtMs), mailbox, ratchetKey)
@@ -126,7 +126,7 @@ export async function initiateSession(
     recipient: bundle.owner,
     signedPrekey: bundle.signedPrekey,
     oneTimeKey: bundle.oneTime?.publicKey,
-    oneTimeId: bundle.oneTime?.id ?? new Uint8Array(ID_BYTES),
+    oneTimeId: bundle.oneTime?.id ?? new Uint8Array(ONE_TIME_ID_BYTES),
     ciphertext,
   }
 
@@ -137,12 +137,12 @@ export async function initiateSession(
   const transcript = await hashTranscript(suite, to, identity.id, unsigned)
   const signature = await identity.key.sign(SIGN_FIRST, transcript)
 
-  const introduction: Introduction = {
+  const introduction: PendingIntroduction = {
     signedPrekey: to.signedPrekey,
     oneTimeId: to.oneTimeId,
     ciphertext,
     psk: await introductionPsk(suite, sharedSecret),
-    initialMessage: t.encode(INITIAL_MESSAGE, {
+    plaintext: t.encode(INTRODUCTION, {
       ...unsigned,
       publicKey: identity.key.publicKey,
       signature,
@@ -157,14 +157,14 @@ export async function initiateSession(
     id: transcript.slice(0, SESSION_ID_BYTES),
     // We used the prekeys from the device's own mailbox, so only that device can reply.
     isVerified: true,
-    peerCreatedAtMs: 0, // Unknown until the peer replies.
+    peerCreatedAtMs: undefined,
     turn: 0,
     root,
     phase: {
       kind: 'sending',
       key: chain,
       next: 0,
-      before: 0,
+      previousTurnLength: 0,
       headerKeys: undefined,
       introduction,
       // The first turn has no header, so this field is never sent.
@@ -172,7 +172,7 @@ export async function initiateSession(
       ratchetKey,
       seed,
       // The keys with which we will recognise the peer's reply, which is turn 1.
-      answer: await deriveHeaderKeys(suite.hash, root, 1),
+      replyKeys: await deriveHeaderKeys(suite.hash, root, 1),
     },
     receiving: [],
   }
@@ -202,50 +202,46 @@ export async function acceptSession(
   to: RecipientKeys,
   id: Uint8Array,
   secret: Uint8Array,
-  initialMessage: InitialMessage,
+  introduction: Introduction,
   nowMs: number,
 ): Promise<AcceptedSession | MailDrop> {
-  const from = await derivePeerId(suite.hash, initialMessage.publicKey)
+  const from = await derivePeerId(suite.hash, introduction.publicKey)
 
   // We reject an introduction that is too old, but accept one with a timestamp in the future. The
   // sender's clock is probably just wrong, and it has already been told that the message was
   // stored.
   const oldestAcceptedMs = nowMs - MAIL_REPEAT_MS - MAIL_LATE_MS - MAIL_CLOCK_SKEW_MS
-  if (initialMessage.hour * HOUR_MS < oldestAcceptedMs) {
+  if (introduction.hour * HOUR_MS < oldestAcceptedMs) {
     return 'hour'
   }
 
-  const transcript = await hashTranscript(suite, to, from, initialMessage)
+  const transcript = await hashTranscript(suite, to, from, introduction)
   if (!equalBytes(transcript.subarray(0, SESSION_ID_BYTES), id)) {
     return 'misaddressed'
   }
 
-  const { publicKey, signature } = initialMessage
+  const { publicKey, signature } = introduction
   if (!(await suite.signatures.verify(publicKey, SIGN_FIRST, transcript, signature))) {
     return 'signature'
   }
 
   // Our reply will encapsulate to this key, so an invalid one must be rejected now.
-  if ((await suite.kem.encapsulate(initialMessage.ratchetKey)) === undefined) {
+  if ((await suite.kem.encapsulate(introduction.ratchetKey)) === undefined) {
     return 'not-a-key'
   }
 
   const { root, chain } = await firstTurn(suite.hash, secret, transcript)
 
-  // Without this bound, a session with a timestamp in the far future would be preferred over every
-  // session that follows it.
-  const plausibleCreatedAtMs = Math.min(initialMessage.createdAtMs, nowMs + MAIL_CLOCK_SKEW_MS)
-
   const session: Session = {
     id,
     // The signature proves the sender's identity, but not which of its devices has sent this.
     isVerified: false,
-    peerCreatedAtMs: Math.max(1, plausibleCreatedAtMs), // 0 would mean that it is unknown.
+    peerCreatedAtMs: clampCreationTime(introduction.createdAtMs, nowMs),
     turn: 0,
     root,
-    phase: { kind: 'receiving', peerKey: initialMessage.ratchetKey.slice(), before: 0 },
+    phase: { kind: 'receiving', peerKey: introduction.ratchetKey.slice(), previousTurnLength: 0 },
     receiving: [{ turn: 0, headerKeys: undefined, key: chain, next: 0, skipped: [] }],
   }
 
-  return { from, mailbox: initialMessage.mailbox.slice(), session }
+  return { from, mailbox: introduction.mailbox.slice(), session }
 }

@@ -1,24 +1,19 @@
-// Finds the mailbox that a request addresses, and declares who may use it. The routes in this
-// folder share these helpers.
+// Declares who may use the routes of a mailbox.
 //
 // A mailbox's id is the peer id of its owner. The owner authenticates with a *pass*, the credential
-// that proves that peer id. Senders need no pass, because each *envelope* (an encrypted message)
-// carries either a proof of work, or proof of an *access key* that the owner gives to its contacts.
-//
-// All devices of a user share one peer id. Each has a numbered *slot* with its own mailbox object,
-// and the mailbox in slot 0 also stores the list of devices.
+// that proves that peer id. Senders need no pass, because each encrypted message carries either a
+// proof of work, or proof of an *access key* that the owner gives to its contacts.
 
 import { DEVICE_KEY_HEADER, presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import { type ListedDevice, mailboxObjectName } from '../../protocol/mail/mailbox/devices.ts'
 import { hash } from '../core/admission-context.ts'
-import type { EdgeContext, Env, Namespace, PeerAccess, Route } from '../core/feature.ts'
+import type { EdgeContext, PeerAccess, Route } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import type { MailboxStub } from './mailbox-stub.ts'
+import { getMailbox, getOwner } from './find-mailbox.ts'
 
 export const mailboxQuery = {
   network: s.networkName,
@@ -38,10 +33,6 @@ export const OWNER: PeerAccess = {
 }
 export const SENDER: PeerAccess = { right: 'mail', anonymous: true }
 
-export interface Bindings extends Env {
-  readonly MAILBOXES: Namespace<MailboxStub>
-}
-
 /**
  * Returns true if the sender is the application's server, whose mail needs no proof of work. Other
  * senders avoid that work with an access key, which they get in a message from the recipient. The
@@ -49,35 +40,6 @@ export interface Bindings extends Env {
  */
 export function isFromBackend(c: EdgeContext): boolean {
   return c.get('userId') === SERVER_USER_ID
-}
-
-/** Returns the mailbox that a request addresses. It may not exist yet. */
-export function addressedMailbox(c: EdgeContext, slot = 0) {
-  const network = c.get('network')
-  const id = parsePeerId(c.req.param('id') ?? '')
-  const stub = (c.env as Bindings).MAILBOXES.getByName(mailboxObjectName(network, id, slot))
-
-  return { network, id, stub }
-}
-
-/**
- * Returns the mailbox object of the device that the request names, or undefined if the owner has no
- * such device.
- */
-export async function deviceMailbox(c: EdgeContext): Promise<MailboxStub | undefined> {
-  const { stub } = addressedMailbox(c)
-  const device = c.req.query('device')
-  if (device === undefined) {
-    return stub
-  }
-
-  return mailboxInList(c, await stub.devices(), device)
-}
-
-/** Returns the mailbox object of a device, or undefined unless the device has a slot. */
-export function mailboxInList(c: EdgeContext, devices: readonly ListedDevice[], device: string) {
-  const slot = devices.findIndex(({ id, isRemoved }) => id === device && !isRemoved)
-  return slot < 0 ? undefined : addressedMailbox(c, slot).stub
 }
 
 /**
@@ -100,7 +62,7 @@ export function withDeviceCheck(route: Route): Route {
     // A request that names no device goes to the first mailbox, so it needs that device's key.
     const namedDevice = c.req.query('device')
     const [defaultDevice] =
-      namedDevice === undefined ? await addressedMailbox(c).stub.devices() : []
+      namedDevice === undefined ? await getMailbox(c, getOwner(c)).devices() : []
 
     // After its device has been removed, the first mailbox may collect mail for the user's next
     // device. The removed device could decrypt that mail, so it must not get in.
@@ -118,9 +80,4 @@ export function withDeviceCheck(route: Route): Route {
   }
 
   return { ...route, headers: { ...route.headers, ...OWNER_HEADERS }, handler }
-}
-
-export function refuseUnknownDevice(c: EdgeContext): Response {
-  const problem = 'the owner has no such device; see GET /v1/mailboxes/:id/devices'
-  return refuse(c, 404, 'no-such-mailbox', problem)
 }

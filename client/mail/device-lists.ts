@@ -14,7 +14,7 @@ import {
 } from '../../protocol/mail/limits.ts'
 import type { DeviceList } from '../../protocol/mail/mailbox/devices.ts'
 import { leaseClockMs } from '../core/internals.ts'
-import type { MailServers } from './mailboxes.ts'
+import type { ReachableEdges } from './mailboxes.ts'
 
 interface Lookup {
   readonly beganAtMs: number
@@ -23,13 +23,13 @@ interface Lookup {
   isAnswered: boolean
 }
 
-export class DeviceDirectory {
-  readonly #servers: () => MailServers
+export class DeviceLists {
+  readonly #edges: () => ReachableEdges
   readonly #lookups = new BoundedMap<PeerId, Lookup>(MAIL_PEERS_MAX)
   readonly #lists = new BoundedMap<PeerId, DeviceList>(MAIL_PEERS_MAX)
 
-  constructor(servers: () => MailServers) {
-    this.#servers = servers
+  constructor(edges: () => ReachableEdges) {
+    this.#edges = edges
   }
 
   /** Resolves to undefined if the edge does not answer. */
@@ -54,16 +54,16 @@ export class DeviceDirectory {
    * Resolves to a list that is at most a minute old, or to the last known one if the edge does not
    * answer in time.
    *
-   * With `watchesRemovals`, a cached list of several devices is fetched again, because any of them
+   * With `mustSeeRemovals`, a cached list of several devices is fetched again, because any of them
    * may just have removed another. That is skipped while the last request is unanswered, so that an
    * outage does not delay every message.
    */
-  async getRecent(peer: PeerId, { watchesRemovals = false } = {}): Promise<DeviceList | undefined> {
+  async getRecent(peer: PeerId, { mustSeeRemovals = false } = {}): Promise<DeviceList | undefined> {
     const lastLookup = this.#lookups.get(peer)
     const hasSeveralDevices = (this.#lists.get(peer)?.devices.length ?? 0) > 1
     const isOld =
       lastLookup === undefined || leaseClockMs() > lastLookup.beganAtMs + MAIL_DEVICE_CACHE_MS
-    const mayMissRemoval = watchesRemovals && hasSeveralDevices && lastLookup?.isAnswered
+    const mayMissRemoval = mustSeeRemovals && hasSeveralDevices && lastLookup?.isAnswered
     if (isOld || mayMissRemoval) {
       void this.fetch(peer)
     }
@@ -80,7 +80,7 @@ export class DeviceDirectory {
 
   /** Asks each edge in turn, until one fails or knows a device of the peer. */
   async #request(peer: PeerId): Promise<DeviceList | undefined> {
-    const { apis, areAllReachable } = this.#servers()
+    const { apis, areAllReachable } = this.#edges()
     let emptyList: DeviceList = { devices: [] }
 
     for (const api of apis) {

@@ -23,10 +23,11 @@ import {
 } from '../../protocol/mail/routing.ts'
 import { type Endpoint, MachineRunner, type Via } from '../core/index.ts'
 import { getAccount, parseRecipient, type RoutedMessage } from '../core/internals.ts'
-import type { Deliveries, TabContext } from './deliveries.ts'
 import { findUser } from './find-user.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
 import { createOwnCopy } from './own-copy.ts'
+import type { ReceiptEvents } from './receipt-events.ts'
+import type { TabContext } from './tab-context.ts'
 import type { OutgoingMessage, UnaddressedMessage } from './tab-messages.ts'
 
 /** How many messages that took a link can wait for their `handled` receipt. */
@@ -48,9 +49,9 @@ interface UnhandledMessage {
   readonly sending: Promise<unknown>
 }
 
-export class Calls {
+export class SendCalls {
   readonly #context: TabContext
-  readonly #deliveries: Deliveries
+  readonly #receiptEvents: ReceiptEvents
   readonly #lacksMailbox: (peer: PeerId) => boolean
   readonly #machine: RoutingMachine<Endpoint>
   readonly #runner: MachineRunner<RoutingInput<Endpoint>, RoutingEffect<Endpoint>>
@@ -62,11 +63,11 @@ export class Calls {
 
   constructor(
     context: TabContext,
-    deliveries: Deliveries,
+    receiptEvents: ReceiptEvents,
     lacksMailbox: (peer: PeerId) => boolean,
   ) {
     this.#context = context
-    this.#deliveries = deliveries
+    this.#receiptEvents = receiptEvents
     this.#lacksMailbox = lacksMailbox
 
     this.#machine = new RoutingMachine<Endpoint>({
@@ -139,7 +140,7 @@ export class Calls {
 
     const { receipt, sending } = unhandled
     this.#awaitingHandled.delete(id)
-    void sending.then(() => this.#deliveries.report({ ...receipt, state: 'handled' }))
+    void sending.then(() => this.#receiptEvents.report({ ...receipt, state: 'handled' }))
   }
 
   // ---- starting a call --------------------------------------------------------------------------
@@ -259,10 +260,17 @@ export class Calls {
   }
 
   #showInOtherTabs({ to, id, data }: OutgoingMessage): void {
-    const { users, tabs } = this.#context
+    const { userLookups, tabs } = this.#context
     tabs.post({
-      kind: 'received',
-      message: { from: to, userId: users.ownUserId, id, data, via: 'mailbox', isStored: false },
+      kind: 'deliver',
+      message: {
+        from: to,
+        userId: userLookups.ownUserId,
+        id,
+        data,
+        via: 'mailbox',
+        isStored: false,
+      },
     })
   }
 
@@ -285,9 +293,9 @@ export class Calls {
       case 'fail':
         return this.#endCall(effect.id).result.reject(effect.error)
       case 'reportReceipt':
-        return this.#deliveries.report(effect.receipt)
+        return this.#receiptEvents.report(effect.receipt)
       case 'dismissReceipt':
-        return this.#deliveries.dismiss(effect.receipt)
+        return this.#receiptEvents.dismiss(effect.receipt)
     }
   }
 
@@ -301,7 +309,7 @@ export class Calls {
       .then(
         (via) => {
           this.dispatch({ kind: 'sent', id, via })
-          this.#deliveries.report(receipt)
+          this.#receiptEvents.report(receipt)
         },
         (error: WaypostError) => {
           this.#awaitingHandled.delete(id)

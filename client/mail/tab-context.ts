@@ -1,0 +1,21 @@
+// What the parts of mail that run in every tab share.
+
+import type { FeatureHost } from '../core/index.ts'
+import type { RouterPort } from '../core/internals.ts'
+import type { TabLinks } from './tab-links.ts'
+import type { ToLeader } from './tab-messages.ts'
+import type { MailTabs } from './tabs.ts'
+import type { UserLookups } from './user-lookups.ts'
+
+export interface TabContext {
+  readonly host: FeatureHost
+  /** Gives access to the application's channels in this tab. */
+  readonly port: RouterPort
+  readonly userLookups: UserLookups
+  /** Reaches the other tabs of this device. */
+  readonly tabs: MailTabs
+  /** This tab's live connections to peers. */
+  readonly links: TabLinks
+  /** Sends a message to the one tab that stores mail, which may be this one. */
+  toLeader(message: ToLeader): void
+}

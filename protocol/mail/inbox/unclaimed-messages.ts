@@ -1,0 +1,84 @@
+// Tracks the *unclaimed* messages of the inbox: those on a channel for which the application has no
+// listener. They wait for one, but must not keep other mail out of the inbox for good.
+
+import { MINUTE_MS, NEVER } from '../../core/base/units.ts'
+import { inboxShare, oldestOfHeaviestSender } from './capacity.ts'
+import type { InboxMessage } from './types.ts'
+
+/**
+ * Anybody can send messages for channels without a listener. Once the inbox is full, they may keep
+ * only this share of it, so that other mail still flows. The sender with the most loses its oldest.
+ */
+const UNCLAIMED_SHARE_MAX = 0.9
+
+/**
+ * The grace period before any unclaimed message is refused. It starts when such messages fill
+ * `share` of the inbox, and lasts `waitMs`, so that an application can add its listeners late. It
+ * restarts when one of the messages is handled, but not when more arrive, so a flood cannot extend
+ * it.
+ */
+const UNCLAIMED_GRACE = { share: 0.5, waitMs: MINUTE_MS }
+
+type Grace =
+  | { readonly kind: 'notStarted' }
+  | { readonly kind: 'running'; readonly endsAtMs: number }
+  | { readonly kind: 'over' }
+
+export class UnclaimedMessages {
+  readonly #messages = new Set<InboxMessage>()
+  /** The messages that `chooseEvictions` has already returned. */
+  readonly #evicted = new WeakSet<InboxMessage>()
+  #grace: Grace = { kind: 'notStarted' }
+
+  get all(): ReadonlySet<InboxMessage> {
+    return this.#messages
+  }
+
+  get wakeAtMs(): number {
+    return this.#grace.kind === 'running' ? this.#grace.endsAtMs : NEVER
+  }
+
+  get isGraceOver(): boolean {
+    return this.#grace.kind === 'over'
+  }
+
+  add(message: InboxMessage): void {
+    this.#messages.add(message)
+  }
+
+  finish(message: InboxMessage, status: 'handled' | 'refused'): void {
+    const wasUnclaimed = this.#messages.delete(message)
+
+    // The application has added a listener late, so we give it time to add more.
+    if (wasUnclaimed && status === 'handled') {
+      this.#grace = { kind: 'notStarted' }
+    }
+  }
+
+  updateGrace(nowMs: number): void {
+    const isPiledUp = inboxShare([...this.#messages]) >= UNCLAIMED_GRACE.share
+
+    if (!isPiledUp) {
+      this.#grace = { kind: 'notStarted' }
+    } else if (this.#grace.kind === 'notStarted') {
+      this.#grace = { kind: 'running', endsAtMs: nowMs + UNCLAIMED_GRACE.waitMs }
+    } else if (this.wakeAtMs <= nowMs) {
+      this.#grace = { kind: 'over' }
+    }
+  }
+
+  /** Returns the messages to refuse, so that the rest fit their share. None is returned twice. */
+  chooseEvictions(): InboxMessage[] {
+    const remaining = new Set([...this.#messages].filter((message) => !this.#evicted.has(message)))
+    const chosen: InboxMessage[] = []
+
+    while (inboxShare([...remaining]) > UNCLAIMED_SHARE_MAX) {
+      const message = oldestOfHeaviestSender(remaining, inboxShare)
+      remaining.delete(message)
+      this.#evicted.add(message)
+      chosen.push(message)
+    }
+
+    return chosen
+  }
+}
