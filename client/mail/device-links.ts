@@ -70,7 +70,7 @@ export class DeviceLinks {
     return this.#sending.run(to, async () => {
       const isTrusted = await checking
       if (isTrusted) {
-        this.#context.announce({ kind: 'linkSend', link, frames })
+        this.#context.announce({ kind: 'sendOnLink', link, frames })
       }
 
       return isTrusted

@@ -179,7 +179,7 @@ export class Leader {
       case 'linkClosed':
         return this.#onLinkClosed(message.link)
 
-      case 'linkReceived':
+      case 'frameReceived':
         return this.#onLinkFrame(message)
 
       case 'flush':
@@ -258,7 +258,7 @@ export class Leader {
     if (device === undefined) {
       const checking = links.isEphemeral(link).then((isConfirmed) => {
         if (isConfirmed) {
-          announce({ kind: 'ephemeral', link })
+          announce({ kind: 'peerIsEphemeral', link })
         }
       })
 
@@ -289,7 +289,7 @@ export class Leader {
     }
   }
 
-  #onLinkFrame({ link, via, frame }: Extract<ToLeader, { kind: 'linkReceived' }>): void {
+  #onLinkFrame({ link, via, frame }: Extract<ToLeader, { kind: 'frameReceived' }>): void {
     const { state, announce } = this.#context
     const { peer, device } = link
 
@@ -307,7 +307,7 @@ export class Leader {
       // our mailbox. We confirm it once it is on disk.
       state.journal.afterCommit(() =>
         announce({
-          kind: 'linkSend',
+          kind: 'sendOnLink',
           link,
           frames: [{ kind: 'ackConfirmed', sequenceId, revision }],
         }),

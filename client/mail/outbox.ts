@@ -320,7 +320,11 @@ export class Outbox {
 
     for (const id of this.#unsaved) {
       this.dispatch({ kind: 'cancel', id })
-      this.#context.announce({ kind: 'rejected', id, failure: { code: 'storage-failed', message } })
+      this.#context.announce({
+        kind: 'outboxRejected',
+        id,
+        failure: { code: 'storage-failed', message },
+      })
     }
 
     this.#unsaved.clear()

@@ -128,7 +128,7 @@ export class SendCalls {
       this.#showInOtherTabs(createOwnCopy(this.#context.host, call.message))
     }
 
-    this.dispatch({ kind: 'addressed', id, to })
+    this.dispatch({ kind: 'recipientFound', id, to })
   }
 
   /** Called when a listener of the peer has handled a message that took a link. */

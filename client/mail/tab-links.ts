@@ -172,7 +172,7 @@ export class TabLinks {
       // Only a link with a direct path has `receivedAtMs`.
       const isDirect = getLinks(this.#host).find(from)?.receivedAtMs !== undefined
       const via = isDirect ? 'direct' : 'relay'
-      this.#listener.toLeader({ kind: 'linkReceived', link, via, frame })
+      this.#listener.toLeader({ kind: 'frameReceived', link, via, frame })
     } else if (!this.#greeted.has(from.connectionId)) {
       // The endpoint still uses a link that we have forgotten, so we do not know its device. We
       // drop the frame and greet it again, which makes it resend.

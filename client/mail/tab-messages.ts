@@ -70,7 +70,7 @@ export type ToLeader =
   | { readonly kind: 'linkOpened' | 'linkClosed'; readonly link: MailLink }
   /** A frame for the outbox or the inbox has arrived on this link. */
   | {
-      readonly kind: 'linkReceived'
+      readonly kind: 'frameReceived'
       readonly link: MailLink
       readonly via: Via
       readonly frame: LinkFrame
@@ -84,9 +84,9 @@ export type FromLeader =
   /** The message has reached a device or its mailbox, so `send()` can resolve. */
   | { readonly kind: 'sent'; readonly id: string; readonly via: Via }
   /** The user of an unaddressed message has been found. */
-  | { readonly kind: 'addressed'; readonly id: string; readonly to: PeerId }
+  | { readonly kind: 'recipientFound'; readonly id: string; readonly to: PeerId }
   /** The message never entered the outbox. */
-  | { readonly kind: 'rejected'; readonly id: string; readonly failure: Failure }
+  | { readonly kind: 'outboxRejected'; readonly id: string; readonly failure: Failure }
   /** `failure` is the error for a `send()` that is still waiting. */
   | {
       readonly kind: 'receipt'
@@ -100,9 +100,9 @@ export type FromLeader =
   /** Tabs that are connected to this peer should ask it for its device, to open a link for mail. */
   | { readonly kind: 'greet'; readonly peer: PeerId }
   /** The peer has no persistent identity, so messages to it take the link directly. */
-  | { readonly kind: 'ephemeral'; readonly link: MailLink }
+  | { readonly kind: 'peerIsEphemeral'; readonly link: MailLink }
   /** The tab that has this link should send the frames on it. */
-  | { readonly kind: 'linkSend'; readonly link: MailLink; readonly frames: readonly LinkFrame[] }
+  | { readonly kind: 'sendOnLink'; readonly link: MailLink; readonly frames: readonly LinkFrame[] }
   | { readonly kind: 'deviceReplaced'; readonly replacement: DeviceReplacement }
   /** Answers `flush`. */
   | { readonly kind: 'flushed' }

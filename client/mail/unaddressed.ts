@@ -112,7 +112,7 @@ export class Unaddressed {
         void this.#lookUp(effect.userId)
         return
 
-      case 'addressed':
+      case 'moveToOutbox':
         return this.#moveToOutbox(effect.message, effect.user)
 
       case 'failed':
@@ -164,7 +164,7 @@ export class Unaddressed {
     const message = { ...fields, ...user, ttlMs: expiresAtMs - host.edge.clock.dateMs() }
     const isInOutbox = this.#outbox.machine.find(message.id) !== undefined
 
-    announce({ kind: 'addressed', id: message.id, to: user.to })
+    announce({ kind: 'recipientFound', id: message.id, to: user.to })
     this.#outbox.add(message, { wasStored: true })
 
     if (copyToSelf && !isInOutbox) {

@@ -20,6 +20,8 @@ export class UserLookups {
   readonly #host: FeatureHost
   readonly #users: Users
   readonly #pendingRecords = new Map<string, Promise<UserRecord>>()
+  /** A lookup that bypasses the cache must not share the promise of one that may use it. */
+  readonly #pendingFreshRecords = new Map<string, Promise<UserRecord>>()
   readonly #pendingUserIds = new Map<PeerId, Promise<string | undefined>>()
 
   constructor(host: FeatureHost, users: Users) {
@@ -46,9 +48,8 @@ export class UserLookups {
    * seen the user and cannot reach the directory.
    */
   find(userId: string, { isFresh = false } = {}): Promise<UserRecord> {
-    // A fresh lookup must not share the promise of one that may use the cache.
-    const key = `${isFresh} ${userId}`
-    return sharePending(this.#pendingRecords, key, () => this.#users.find(userId, { isFresh }))
+    const pending = isFresh ? this.#pendingFreshRecords : this.#pendingRecords
+    return sharePending(pending, userId, () => this.#users.find(userId, { isFresh }))
   }
 
   /**

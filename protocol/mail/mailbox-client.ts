@@ -85,11 +85,7 @@ export const MAILBOX_HELD_WINDOWS = 2
 export const MAILBOX_ACKED_IDS_MAX = 4_096
 
 export class MailboxClient {
-  /**
-   * The envelopes that were passed to the host but not yet acknowledged. It maps each envelope's
-   * base64url id to its size.
-   */
-  readonly held = new Map<string, number>()
+  readonly #held = new Map<string, number>()
   #heldBytes = 0
   /** The ids of recently acknowledged envelopes, in case an acknowledgement is lost. */
   readonly #acked = new BoundedMap<string, true>(MAILBOX_ACKED_IDS_MAX, (_, key) =>
@@ -109,6 +105,11 @@ export class MailboxClient {
     this.#socket = socket
     this.#listener = listener
     this.#window = window
+  }
+
+  /** The size of each envelope that the host has not acknowledged yet, by its id in base64url. */
+  get held(): ReadonlyMap<string, number> {
+    return this.#held
   }
 
   /** Call this for each attempt to connect. Returns the frame to send in the upgrade request. */
@@ -152,8 +153,8 @@ export class MailboxClient {
   ack(ids: readonly Uint8Array[]): void {
     for (const id of ids) {
       const key = toBase64url(id)
-      this.#heldBytes -= this.held.get(key) ?? 0
-      this.held.delete(key)
+      this.#heldBytes -= this.#held.get(key) ?? 0
+      this.#held.delete(key)
       this.#acked.set(key, true)
       this.#unsentAcks.add(key)
 
@@ -171,7 +172,7 @@ export class MailboxClient {
     this.#sendAcks()
 
     const hasRoom =
-      this.held.size <= this.#window.envelopes && this.#heldBytes <= this.#window.bytes
+      this.#held.size <= this.#window.envelopes && this.#heldBytes <= this.#window.bytes
     if (this.#hasDroppedEnvelope && hasRoom && this.#socket.isAccepted) {
       this.#socket.reconnect()
     }
@@ -220,7 +221,7 @@ export class MailboxClient {
       this.#unsentAcks.add(key)
     }
 
-    if (this.#acked.has(key) || this.held.has(key)) {
+    if (this.#acked.has(key) || this.#held.has(key)) {
       return this.#listener.onDrop('duplicate')
     }
 
@@ -229,7 +230,7 @@ export class MailboxClient {
       return this.#listener.onDrop('over-window')
     }
 
-    this.held.set(key, envelope.length)
+    this.#held.set(key, envelope.length)
     this.#heldBytes += envelope.length
     newEnvelopes.push({ id, priority, storedAtMs, envelope })
   }
@@ -239,11 +240,11 @@ export class MailboxClient {
    * mailbox uses the same rule.
    */
   #canHold(bytes: number): boolean {
-    if (this.held.size === 0) {
+    if (this.#held.size === 0) {
       return true
     }
 
-    if (this.held.size >= this.#window.envelopes * MAILBOX_HELD_WINDOWS) {
+    if (this.#held.size >= this.#window.envelopes * MAILBOX_HELD_WINDOWS) {
       return false
     }
 

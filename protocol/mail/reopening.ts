@@ -40,12 +40,12 @@ export type ReopeningEffect<Mailbox> =
 
 interface MailboxBackoff {
   /** Why the last socket was refused. It is cleared once a socket is accepted. */
-  reason: SocketEnd | undefined
+  reason?: SocketEnd | undefined
   /** The number of recent refusals, which determines the backoff. */
   refusalCount: number
-  lastRefusedAtMs: number
+  lastRefusedAtMs?: number
   /** Set while the mailbox waits for its next attempt. */
-  reopenAtMs: number | undefined
+  reopenAtMs?: number | undefined
 }
 
 export class ReopeningMachine<Mailbox>
@@ -96,7 +96,8 @@ export class ReopeningMachine<Mailbox>
 
     // Being accepted does not reset the backoff, because two copies of one device would then take
     // the mailbox from each other in a tight loop.
-    const isRepeated = nowMs - backoff.lastRefusedAtMs < 2 * REOPEN_MAX_MS
+    const { lastRefusedAtMs } = backoff
+    const isRepeated = lastRefusedAtMs !== undefined && nowMs - lastRefusedAtMs < 2 * REOPEN_MAX_MS
     backoff.refusalCount = isRepeated ? backoff.refusalCount + 1 : 0
     backoff.lastRefusedAtMs = nowMs
     backoff.reopenAtMs = nowMs + backoffMs(backoff.refusalCount, REOPEN_BASE_MS, REOPEN_MAX_MS)
@@ -123,16 +124,8 @@ export class ReopeningMachine<Mailbox>
   }
 
   #findOrAdd(mailbox: Mailbox): MailboxBackoff {
-    let backoff = this.#mailboxes.get(mailbox)
-    if (backoff === undefined) {
-      backoff = {
-        reason: undefined,
-        refusalCount: 0,
-        lastRefusedAtMs: -Infinity,
-        reopenAtMs: undefined,
-      }
-      this.#mailboxes.set(mailbox, backoff)
-    }
+    const backoff = this.#mailboxes.get(mailbox) ?? { refusalCount: 0 }
+    this.#mailboxes.set(mailbox, backoff)
 
     return backoff
   }

@@ -56,11 +56,11 @@ export type RoutingInput<Endpoint> =
   /** Mails a copy to our own devices. Nobody waits for it. */
   | { readonly kind: 'mailCopy'; readonly message: MessageSummary }
   /** The leader has found the user whom this tab could not look up. */
-  | { readonly kind: 'addressed'; readonly id: string; readonly to: PeerId }
+  | { readonly kind: 'recipientFound'; readonly id: string; readonly to: PeerId }
   /** The message has reached a device or its mailbox. */
   | { readonly kind: 'sent'; readonly id: string; readonly via: Path }
   /** The outbox has not taken the message. */
-  | { readonly kind: 'rejected'; readonly id: string; readonly failure: Failure }
+  | { readonly kind: 'outboxRejected'; readonly id: string; readonly failure: Failure }
   /** The outbox reports what has become of a message, which may be from an earlier run. */
   | {
       readonly kind: 'receipt'
@@ -70,7 +70,7 @@ export type RoutingInput<Endpoint> =
   /** The link could not deliver the message, or the application has aborted the call. */
   | { readonly kind: 'linkFailed' | 'aborted'; readonly id: string; readonly error: WaypostError }
   /** A connected peer has turned out to have no persistent identity. */
-  | { readonly kind: 'ephemeral'; readonly peer: PeerId }
+  | { readonly kind: 'peerIsEphemeral'; readonly peer: PeerId }
   /** No tab can open the outbox. This holds until the next `leaderChanged`. */
   | { readonly kind: 'storageFailed'; readonly failure: Failure }
   | { readonly kind: 'leaderChanged' | 'close' | 'wake' }
@@ -134,11 +134,11 @@ export class RoutingMachine<Endpoint>
         return this.#route(input.id, input.namedTab)
       case 'mailCopy':
         return this.#mail(this.#add(input.message))
-      case 'addressed':
+      case 'recipientFound':
         return this.#setRecipient(input.id, input.to)
       case 'sent':
         return this.#succeed(input.id, input.via)
-      case 'rejected':
+      case 'outboxRejected':
         return this.#failIfInOutbox(input.id, input.failure)
       case 'receipt':
         return this.#handleReceipt(input.receipt, input.failure)
@@ -147,7 +147,7 @@ export class RoutingMachine<Endpoint>
       case 'aborted':
         this.#effects.push({ kind: 'cancelMail', id: input.id })
         return this.#fail(input.id, input.error)
-      case 'ephemeral':
+      case 'peerIsEphemeral':
         return this.#divertToLink(input.peer)
       case 'storageFailed':
         return this.#handleStorageFailure(input.failure)

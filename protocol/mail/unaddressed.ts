@@ -52,7 +52,7 @@ export type UnaddressedEffect<Message> =
   /** Ask the directory, and answer with `found` or `lookupFailed`. */
   | { readonly kind: 'lookUp'; readonly userId: string }
   /** The message moves to the outbox, in the same commit that erases it here. */
-  | { readonly kind: 'addressed'; readonly message: Ordered<Message>; readonly user: FoundUser }
+  | { readonly kind: 'moveToOutbox'; readonly message: Ordered<Message>; readonly user: FoundUser }
   | {
       readonly kind: 'failed' | 'expired'
       readonly message: Ordered<Message>
@@ -254,7 +254,7 @@ export class UnaddressedMachine<Message extends WaitingMessage>
     this.#dropExpired(this.#byUser.get(userId) ?? [], nowMs)
 
     for (const message of this.#removeAllFor(userId)) {
-      this.#effects.push({ kind: 'addressed', message, user })
+      this.#effects.push({ kind: 'moveToOutbox', message, user })
     }
   }
 

@@ -15,7 +15,7 @@ import { copied, MAILBOX_BYTES, ONE_TIME_ID_BYTES, SESSION_ID_BYTES, shortList }
 const VERSION = 1
 
 /** Codec for an optional value, which is preceded by a flag that says whether it is present. */
-function maybe<Value>(codec: t.Codec<Value>): t.Codec<Value | undefined> {
+function optional<Value>(codec: t.Codec<Value>): t.Codec<Value | undefined> {
   return {
     write(value, to) {
       return value === undefined ? to.u8(0) : codec.write(value, to.u8(1))
@@ -53,9 +53,9 @@ const RECEIVING_CHAIN = t.record({
    * Undefined for turn 0, because we recognise that turn's messages by decrypting them with our
    * prekeys.
    */
-  headerKeys: maybe(HEADER_KEYS),
+  headerKeys: optional(HEADER_KEYS),
   /** The chain key for message number `next`. It is undefined once the turn has ended. */
-  key: maybe(key),
+  key: optional(key),
   next: t.u32,
   /** The keys of skipped messages, retained in case those messages arrive late. */
   skipped: shortList(t.record({ number: t.u32, key, untilMs: t.u48 })),
@@ -100,8 +100,8 @@ const PHASE = t.union({
     /** The number of messages that we sent in our previous turn. */
     previousTurnLength: t.u32,
     /** Undefined for turn 0, which has an introduction instead. */
-    headerKeys: maybe(HEADER_KEYS),
-    introduction: maybe(PENDING_INTRODUCTION),
+    headerKeys: optional(HEADER_KEYS),
+    introduction: optional(PENDING_INTRODUCTION),
     /**
      * A secret encapsulated to the peer's latest key. Every message of the turn includes it,
      * together with our new `ratchetKey`.
@@ -148,7 +148,7 @@ export const SESSION_RECORD = t.prefixed(
      */
     createdAtMs: t.u48,
     /** The id of the peer's mailbox, from its latest introduction. */
-    mailbox: maybe(copied(MAILBOX_BYTES)),
+    mailbox: optional(copied(MAILBOX_BYTES)),
     /** If true, we send only in verified sessions. We still receive in all of them. */
     isStrict: t.flag,
     /** The most recently used session comes first. */

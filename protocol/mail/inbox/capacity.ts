@@ -1,30 +1,16 @@
 // Measures how full the inbox is, and chooses what to evict when it overflows.
 
-import { MIB } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { MAIL_INBOX_BYTES_MAX } from '../limits.ts'
-import type { HeldPart, InboxMessage } from './types.ts'
+import type { InboxMessage } from './types.ts'
 
 /** With this many unhandled messages, the host stops reading, and mail waits in the mailbox. */
 const INBOX_MESSAGES_MAX = 1_000
-
-/**
- * Limits on the parts that wait for other parts or for earlier messages. Beyond either, the sender
- * with the most loses its oldest, and is asked to repeat it.
- */
-export const HELD_PARTS_MAX = 1_000
-const HELD_BYTES_MAX = 16 * MIB
 
 /** Returns the fraction of the inbox that these messages take, by number or by size. */
 export function inboxShare(messages: readonly InboxMessage[]): number {
   const bytes = messages.reduce((sum, { data }) => sum + data.length, 0)
   return Math.max(messages.length / INBOX_MESSAGES_MAX, bytes / MAIL_INBOX_BYTES_MAX)
-}
-
-/** Returns the fraction of the space for waiting parts that these take, by number or by size. */
-export function heldShare(parts: readonly HeldPart[]): number {
-  const bytes = parts.reduce((sum, { part }) => sum + part.bytes.length, 0)
-  return Math.max(parts.length / HELD_PARTS_MAX, bytes / HELD_BYTES_MAX)
 }
 
 /** Chooses what to evict, so that whoever has filled a shared space makes room in it. */

@@ -14,16 +14,17 @@
 // several parts, and a part is *held* while it waits for the others, or for an earlier message. A
 // message is *unclaimed* while the application has no listener on its channel.
 
-import { concat } from '../../core/base/bytes.ts'
 import type { Machine, ToWallClock } from '../../core/base/machine-interface.ts'
 import { PRIORITIES } from '../../core/base/priority-queue.ts'
 import { HOUR_MS, MINUTE_MS, NEVER } from '../../core/base/units.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { findStatus, forgetBefore, lastNumber, withStatus } from '../acknowledgement.ts'
 import type { MessageHeader, Path, Predecessor } from '../envelope-content.ts'
-import { MAIL_CLOCK_SKEW_MS, MAIL_PEERS_MAX, MAIL_TTL_MAX_MS } from '../limits.ts'
 import { AckSchedule } from './ack-schedule.ts'
-import { heldShare, inboxShare, oldestOfHeaviestSender } from './capacity.ts'
+import { inboxShare } from './capacity.ts'
+import { type AssembledMessage, HeldParts } from './held-parts.ts'
+import { messageKey, partKey, sequenceKey } from './record-keys.ts'
+import { SequenceTable } from './sequence-table.ts'
 import type {
   AckAttemptEnded,
   AckConfirmed,
@@ -48,24 +49,10 @@ const HANDLING_MAX = 64
  */
 const OVERDUE_MS = { min: MINUTE_MS, max: HOUR_MS + 2 * MINUTE_MS }
 
-/**
- * The number of sequences that we remember for one peer, and in total. At the first limit we forget
- * that peer's least recently used sequence, and at the second that of the peer with the most
- * sequences. The unacknowledged messages of a forgotten sequence could be delivered twice.
- */
-export const SEQUENCES_PER_PEER_MAX = 64
-const SEQUENCES_MAX = 4 * MAIL_PEERS_MAX
-/** After this long without a message, a sequence has none left that its sender could repeat. */
-const SEQUENCE_IDLE_MS = MAIL_TTL_MAX_MS + MAIL_CLOCK_SKEW_MS
-
-type MessagePosition = Pick<MessageHeader, 'sequenceId' | 'number'>
-type AssembledMessage = Pick<InboxMessage, 'data' | 'storedAtMs'>
-
 export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   readonly #dateMs: ToWallClock
-  /** The least recently used sequence comes first. */
-  readonly #sequences = new Map<string, InboxSequence>()
-  readonly #heldParts = new Map<string, HeldPart>()
+  readonly #sequences: SequenceTable
+  readonly #heldParts: HeldParts
   /** When a held part next stops waiting for an earlier message, or is dropped. */
   #reviewHeldAtMs = NEVER
   /** An accepted message is in one of these three until the application has handled it. */
@@ -82,18 +69,15 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   constructor(stored: StoredInbox, dateMs: ToWallClock) {
     this.#dateMs = dateMs
     this.#waiting = stored.messages.toSorted((one, other) => one.number - other.number)
+    this.#heldParts = new HeldParts(stored.parts)
+    this.#sequences = new SequenceTable(stored.sequences, (sequence) =>
+      this.#onSequenceForgotten(sequence),
+    )
 
-    for (const sequence of stored.sequences.toSorted(
-      (one, other) => one.usedAtMs - other.usedAtMs,
-    )) {
-      this.#sequences.set(sequenceKey(sequence.from, sequence.id), sequence)
+    for (const sequence of this.#sequences.all) {
       if (sequence.isAckOwed) {
         this.#acks.restore(sequence)
       }
-    }
-
-    for (const held of stored.parts) {
-      this.#heldParts.set(partKey(held), held)
     }
   }
 
@@ -128,7 +112,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     this.#evictUnclaimed(nowMs)
 
     this.#acknowledge(nowMs, { isUrgent: input.kind === 'flush' })
-    this.#forgetIdleSequences(this.#dateMs(nowMs))
+    this.#sequences.forgetIdle(this.#dateMs(nowMs))
 
     return this.#effects
   }
@@ -175,7 +159,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   #receivePart(arrival: Arrival, dateMs: number): void {
     const { from, via, part, storedAtMs } = arrival
     const { number, oldestNumber, expiresAtMs } = part.header
-    const known = this.#sequences.get(sequenceKey(from, part.header.sequenceId))
+    const known = this.#sequences.find(from, part.header.sequenceId)
     const isNew = number > lastNumber(known?.ranges ?? [])
 
     const overdueMs = dateMs - expiresAtMs
@@ -184,7 +168,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       return
     }
 
-    const sequence = this.#touchSequence(arrival, dateMs)
+    const sequence = this.#sequences.recordArrival(arrival, dateMs)
 
     // The sender wants no acknowledgement for the messages before `oldestNumber`, so we can forget
     // them. Forgetting beyond the last accepted message would skip some still to come.
@@ -208,7 +192,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
     if (isNew) {
       const held = { from, via, part, storedAtMs }
-      this.#heldParts.set(partKey(held), held)
+      this.#heldParts.add(held)
       this.#effects.push({ kind: 'savePart', key: partKey(held), value: held })
     }
   }
@@ -216,14 +200,11 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   /** Accepts the messages whose turn has come, and drops the parts that are of no more use. */
   #reviewHeld(nowMs: number): void {
     const dateMs = this.#dateMs(nowMs)
-    const inOrder = [...this.#heldParts.values()].sort(
-      (one, other) => one.part.header.number - other.part.header.number,
-    )
     this.#reviewHeldAtMs = NEVER
 
-    for (const held of inOrder) {
+    for (const held of this.#heldParts.inOrder()) {
       const { header } = held.part
-      const sequence = this.#sequences.get(sequenceKey(held.from, header.sequenceId))
+      const sequence = this.#sequences.find(held.from, header.sequenceId)
 
       // The sequence has been forgotten, or has already accepted or skipped this message.
       if (sequence === undefined || header.number <= lastNumber(sequence.ranges)) {
@@ -234,7 +215,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       // A message is accepted once it is complete, and each earlier one has arrived or expired.
       const missing = missingPredecessors(header, sequence)
       const readyAtMs = Math.max(dateMs, ...missing.map(({ expiresAtMs }) => expiresAtMs))
-      const assembled = readyAtMs <= dateMs ? this.#assemble(held) : undefined
+      const assembled = readyAtMs <= dateMs ? this.#heldParts.assemble(held) : undefined
 
       // The sender's clock may be behind ours, so an incomplete message gets some extra time.
       const dropAtMs = Math.max(header.expiresAtMs, sequence.usedAtMs + HOUR_MS)
@@ -247,24 +228,6 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         const nextDateMs = readyAtMs > dateMs ? Math.min(readyAtMs, dropAtMs) : dropAtMs
         this.#reviewHeldAtMs = Math.min(this.#reviewHeldAtMs, nowMs + nextDateMs - dateMs)
       }
-    }
-  }
-
-  /** Joins the parts of a message. Returns undefined while any of them is missing. */
-  #assemble(held: HeldPart): AssembledMessage | undefined {
-    const pieces = Array.from({ length: held.part.count }, (_, index) =>
-      this.#heldParts.get(partKey(held, index)),
-    )
-    if (!pieces.every((piece) => piece !== undefined)) {
-      return undefined
-    }
-
-    const storedTimes = pieces.map(({ storedAtMs }) => storedAtMs)
-    const areAllFromMailbox = storedTimes.every((atMs) => atMs !== undefined)
-
-    return {
-      data: concat(pieces.map(({ part }) => part.bytes)),
-      storedAtMs: areAllFromMailbox ? Math.max(...storedTimes) : undefined,
     }
   }
 
@@ -286,14 +249,12 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
    * Evicts held parts beyond the limits. The next acknowledgement asks the sender to repeat them.
    */
   #limitHeld(): void {
-    const isOverLimit = () => heldShare([...this.#heldParts.values()]) > 1
-
-    while (isOverLimit()) {
-      const held = oldestOfHeaviestSender(this.#heldParts.values(), heldShare)
+    while (this.#heldParts.isOverLimit) {
+      const held = this.#heldParts.chooseEviction()
       this.#dropPart(held)
       this.#effects.push({ kind: 'dropped', reason: 'too-much-held' })
 
-      const sequence = this.#sequences.get(sequenceKey(held.from, held.part.header.sequenceId))
+      const sequence = this.#sequences.find(held.from, held.part.header.sequenceId)
       if (sequence !== undefined) {
         this.#changedSequences.add(sequence)
       }
@@ -301,7 +262,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   }
 
   #dropPart(held: HeldPart): void {
-    this.#heldParts.delete(partKey(held))
+    this.#heldParts.delete(held)
     this.#effects.push({ kind: 'savePart', key: partKey(held) })
   }
 
@@ -324,7 +285,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     this.#unclaimed.finish(message, status)
     this.#effects.push({ kind: 'saveMessage', key: messageKey(message.from, message) })
 
-    const sequence = this.#sequences.get(sequenceKey(message.from, message.sequenceId))
+    const sequence = this.#sequences.find(message.from, message.sequenceId)
     if (sequence !== undefined && findStatus(sequence.ranges, message.number) === 'delivered') {
       sequence.ranges = withStatus(sequence.ranges, message.number, status)
       this.#markChanged(sequence, message.via)
@@ -372,14 +333,14 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   }
 
   #onAckAttemptEnded({ from, sequenceId }: AckAttemptEnded, nowMs: number): void {
-    const sequence = this.#sequences.get(sequenceKey(from, sequenceId))
+    const sequence = this.#sequences.find(from, sequenceId)
     if (sequence !== undefined) {
       this.#acks.retryLater(sequence, nowMs)
     }
   }
 
   #onAckConfirmed({ from, sequenceId, revision }: AckConfirmed, nowMs: number): void {
-    const sequence = this.#sequences.get(sequenceKey(from, sequenceId))
+    const sequence = this.#sequences.find(from, sequenceId)
     if (sequence === undefined || !this.#acks.has(sequence)) {
       return
     }
@@ -411,72 +372,18 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
     // We could not accept the newest message. That is fine if it only waits for its own parts.
     const newest = { sequenceId: id, number: newestNumber }
-    const firstPart = this.#heldParts.get(partKeyAt(from, newest, 0))
+    const firstPart = this.#heldParts.find(from, newest, 0)
     return (
       firstPart === undefined || missingPredecessors(firstPart.part.header, sequence).length > 0
     )
   }
 
-  // ---- sequences --------------------------------------------------------------------------------
+  // ---- storage ----------------------------------------------------------------------------------
 
-  /** Finds or creates the sequence of an arrival, and marks it as the most recently used. */
-  #touchSequence({ from, device, accessKey, part }: Arrival, dateMs: number): InboxSequence {
-    const { ackKey, number } = part.header
-    const id = part.header.sequenceId
-    const key = sequenceKey(from, id)
-    const replyTo = { device, accessKey, ackKey, newestNumber: number }
-
-    let sequence = this.#sequences.get(key)
-    if (sequence === undefined) {
-      this.#makeRoomForSequence(from)
-      sequence = {
-        from,
-        id,
-        ...replyTo,
-        usedAtMs: dateMs,
-        revision: 0,
-        isAckOwed: false,
-        ranges: [],
-      }
-    } else if (number >= sequence.newestNumber) {
-      // Only the newest message decides where acknowledgements go, so that a late one cannot bring
-      // back an old key.
-      Object.assign(sequence, replyTo)
-    }
-
-    sequence.usedAtMs = dateMs
-    this.#sequences.delete(key)
-    this.#sequences.set(key, sequence)
-
-    return sequence
-  }
-
-  #makeRoomForSequence(peer: PeerId): void {
-    const all = [...this.#sequences.values()]
-    const fromPeer = all.filter(({ from }) => from === peer)
-    if (fromPeer.length >= SEQUENCES_PER_PEER_MAX) {
-      this.#forgetSequence(fromPeer[0] as InboxSequence)
-    } else if (all.length >= SEQUENCES_MAX) {
-      this.#forgetSequence(oldestOfHeaviestSender(all, (sequences) => sequences.length))
-    }
-  }
-
-  #forgetIdleSequences(dateMs: number): void {
-    for (const sequence of this.#sequences.values()) {
-      if (dateMs < sequence.usedAtMs + SEQUENCE_IDLE_MS) {
-        return
-      }
-
-      this.#forgetSequence(sequence)
-    }
-  }
-
-  #forgetSequence(sequence: InboxSequence): void {
-    const key = sequenceKey(sequence.from, sequence.id)
-    this.#sequences.delete(key)
+  #onSequenceForgotten(sequence: InboxSequence): void {
     this.#acks.delete(sequence)
     this.#changedSequences.delete(sequence)
-    this.#effects.push({ kind: 'saveSequence', key })
+    this.#effects.push({ kind: 'saveSequence', key: sequenceKey(sequence.from, sequence.id) })
   }
 
   #saveSequence(sequence: InboxSequence): void {
@@ -494,21 +401,4 @@ function missingPredecessors(
   { ranges }: InboxSequence,
 ): Predecessor[] {
   return predecessors.filter(({ number }) => number > lastNumber(ranges))
-}
-
-/** Sequences are scoped to their sender, so that one peer cannot disturb those of another. */
-function sequenceKey(from: PeerId, id: string): string {
-  return `${from}.${id}`
-}
-
-function messageKey(from: PeerId, { sequenceId, number }: MessagePosition): string {
-  return `${sequenceKey(from, sequenceId)}.${number}`
-}
-
-function partKey({ from, part }: HeldPart, index = part.index): string {
-  return partKeyAt(from, part.header, index)
-}
-
-function partKeyAt(from: PeerId, position: MessagePosition, index: number): string {
-  return `${messageKey(from, position)}/${index}`
 }

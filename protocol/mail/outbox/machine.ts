@@ -88,9 +88,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     return this.#allSequences.flatMap((sequence) => [...sequence.messages])
   }
 
-  /**
-   * The sequences' keys for incoming acknowledgements, with the most recently used sequence first.
-   */
+  /** The keys for incoming acknowledgements, starting with the most recently used sequence's. */
   get ackKeys(): string[] {
     const sequences = this.#allSequences.sort((one, other) => other.usedAtMs - one.usedAtMs)
     return sequences.flatMap(({ ackKeys }) => ackKeys.all.map(({ key }) => key))

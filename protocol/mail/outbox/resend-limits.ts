@@ -2,7 +2,8 @@
 // link, or by claiming a gap, a broken session or a new device. We pay for the traffic and the
 // storage, so these token buckets limit how often we comply. All of its devices share them.
 
-import { FULL, type Rate, type TakeResult, take } from '../../core/base/token-bucket.ts'
+import { RateLimiter } from '../../core/base/rate-limiter.ts'
+import type { Rate, TakeResult } from '../../core/base/token-bucket.ts'
 import { HOUR_MS, KIB } from '../../core/base/units.ts'
 import { MAIL_DEVICES_MAX, MAIL_ENVELOPE_CLASSES } from '../limits.ts'
 import type { OutboxMessage } from './types.ts'
@@ -13,17 +14,12 @@ const MAILBOX_RATE: Rate = { burst: 2 * MAIL_DEVICES_MAX, perSecond: 1_000 / (6 
 const FULL_COST_BYTES = 64 * KIB
 
 export class ResendLimits {
-  #linkBucket = FULL
-  #mailboxBucket = FULL
+  readonly #link = new RateLimiter()
+  readonly #mailbox = new RateLimiter()
 
   /** Asks for permission to send the backlog over a link again. */
   takeForLink(nowMs: number): TakeResult {
-    const result = take(this.#linkBucket, LINK_RATE, 1, nowMs)
-    if (result.ok) {
-      this.#linkBucket = result.paidUntilMs
-    }
-
-    return result
+    return this.#link.take(LINK_RATE, 1, nowMs)
   }
 
   /** Asks for permission to put these messages into a mailbox again. */
@@ -33,11 +29,6 @@ export class ResendLimits {
     const backlogBytes = backlog.reduce((sum, { bytes }) => sum + Math.max(bytes, smallestSize), 0)
     const cost = Math.min(1, backlogBytes / FULL_COST_BYTES)
 
-    const result = take(this.#mailboxBucket, MAILBOX_RATE, cost, nowMs)
-    if (result.ok) {
-      this.#mailboxBucket = result.paidUntilMs
-    }
-
-    return result
+    return this.#mailbox.take(MAILBOX_RATE, cost, nowMs)
   }
 }

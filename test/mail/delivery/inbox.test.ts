@@ -10,8 +10,9 @@ import {
   withStatus,
 } from '../../../protocol/mail/acknowledgement.ts'
 import type { MessageHeader } from '../../../protocol/mail/envelope-content.ts'
-import { HELD_PARTS_MAX } from '../../../protocol/mail/inbox/capacity.ts'
-import { InboxMachine, SEQUENCES_PER_PEER_MAX } from '../../../protocol/mail/inbox/machine.ts'
+import { HELD_PARTS_MAX } from '../../../protocol/mail/inbox/held-parts.ts'
+import { InboxMachine } from '../../../protocol/mail/inbox/machine.ts'
+import { SEQUENCES_PER_PEER_MAX } from '../../../protocol/mail/inbox/sequence-table.ts'
 import type { Arrival, InboxInput, InboxSequence } from '../../../protocol/mail/inbox/types.ts'
 import { MAIL_ACK_DELAY_MS, MAIL_PEERS_MAX } from '../../../protocol/mail/limits.ts'
 

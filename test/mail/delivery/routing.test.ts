@@ -94,12 +94,15 @@ describe('the route', () => {
 
   it('changes to the link when the peer turns out to be ephemeral', () => {
     send('a')
-    expect(dispatch({ kind: 'ephemeral', peer: BOB })).toEqual([])
+    expect(dispatch({ kind: 'peerIsEphemeral', peer: BOB })).toEqual([])
 
     bob.endpoint = 'tab'
-    expect(dispatch({ kind: 'ephemeral', peer: 'cy' as PeerId })).toEqual([])
-    expect(dispatch({ kind: 'ephemeral', peer: BOB })).toEqual(['cancelMail a', 'sendByLink a'])
-    expect(dispatch({ kind: 'rejected', id: 'a', failure: NO_STORAGE })).toEqual([])
+    expect(dispatch({ kind: 'peerIsEphemeral', peer: 'cy' as PeerId })).toEqual([])
+    expect(dispatch({ kind: 'peerIsEphemeral', peer: BOB })).toEqual([
+      'cancelMail a',
+      'sendByLink a',
+    ])
+    expect(dispatch({ kind: 'outboxRejected', id: 'a', failure: NO_STORAGE })).toEqual([])
   })
 
   it('falls back on the link only if the peer has never had a mailbox', () => {
@@ -187,9 +190,9 @@ it('stores the unrouted messages when it closes, and rejects all calls', () => {
 it('names the user in an error, also if the leader has looked that user up', () => {
   dispatch({ kind: 'begin', message: { ...summary('a'), to: undefined }, deadlineMs: DEADLINE_MS })
   route('a')
-  dispatch({ kind: 'addressed', id: 'a', to: BOB })
+  dispatch({ kind: 'recipientFound', id: 'a', to: BOB })
 
-  expect(machine.receive({ kind: 'rejected', id: 'a', failure: UNREACHABLE }, 0)).toMatchObject([
-    { error: { message: "'bob' has no device" } },
-  ])
+  expect(
+    machine.receive({ kind: 'outboxRejected', id: 'a', failure: UNREACHABLE }, 0),
+  ).toMatchObject([{ error: { message: "'bob' has no device" } }])
 })

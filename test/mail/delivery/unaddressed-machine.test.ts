@@ -29,8 +29,8 @@ it('keeps the order of sending across a restart, and leaves out what has expired
   const effects = machine.receive({ kind: 'found', userId: 'ada', user }, 10)
   expect(effects.filter(({ kind }) => kind !== 'erase')).toMatchObject([
     { kind: 'expired', message: { id: 'expired' } },
-    { kind: 'addressed', message: { id: 'first' }, user },
-    { kind: 'addressed', message: { id: 'last', order: 9 }, user },
+    { kind: 'moveToOutbox', message: { id: 'first' }, user },
+    { kind: 'moveToOutbox', message: { id: 'last', order: 9 }, user },
   ])
   expect(machine.wakeAtMs).toBeUndefined()
 })
