@@ -275,8 +275,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    * and after one with a proof of work, which is costly to verify. The sender then sends the rest
    * again, so only a refusal of the first envelope has to be reported.
    */
-  async put(batch: Uint8Array, origin: PutOrigin): Promise<PutResult> {
-    const { payer, isBackend } = origin
+  async put(batch: Uint8Array, origin: PutOrigin, payer: Payer): Promise<PutResult> {
+    const { isBackend } = origin
     const requests = (trySplitPutBatch(batch) ?? []).map(tryDecodePutRequest)
     if (requests[0] === undefined) {
       return refused('malformed')

@@ -186,12 +186,12 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
     return stub
   }
 
-  const result = await stub.put(c.get('bytes'), {
+  const origin = {
     audience: await proofOfWorkAudience(c),
     address: await addressTag(c.req.raw, c.env),
-    payer: await getPayer(c),
     isBackend: isFromBackend(c),
-  })
+  }
+  const result = await stub.put(c.get('bytes'), origin, await getPayer(c))
 
   if (!result.ok) {
     const { reason, retryAfterMs } = result

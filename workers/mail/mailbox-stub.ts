@@ -29,7 +29,7 @@ export interface MailboxStub extends LeaseStub {
 
   // ---- envelopes (encrypted messages)
   /** Verifies a batch of envelopes, and stores as many of them as it can, in order. */
-  put(batch: Uint8Array, origin: PutOrigin): Promise<PutResult>
+  put(batch: Uint8Array, origin: PutOrigin, payer: Payer): Promise<PutResult>
   /** Returns undefined if the cursor is invalid. */
   page(cursor: Uint8Array | undefined, limit: number, payer: Payer): Promise<Page | undefined>
   /** Returns how many envelopes were deleted, or undefined if storage failed. */

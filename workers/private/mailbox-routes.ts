@@ -105,10 +105,8 @@ async function storeForwardedEnvelope(c: EdgeContext): Promise<Response> {
 
   // The audience is needed only to check a proof of work. A body of this size
   // cannot contain such a proof, so we pass zeros.
-  const result = await getMailbox(c, mailbox).put(joinPutBatch([put]), {
-    audience: new Uint8Array(SIZES.hash),
-    payer: await getPayer(c),
-  })
+  const origin = { audience: new Uint8Array(SIZES.hash) }
+  const result = await getMailbox(c, mailbox).put(joinPutBatch([put]), origin, await getPayer(c))
 
   const [stored] = result.ok ? result.stored : []
 

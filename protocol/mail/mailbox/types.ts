@@ -5,7 +5,6 @@
 // which a sender starts an encrypted session, and a *publication* is one upload of them.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
-import type { Payer } from '../../core/edge/budget/budget.ts'
 import type { Metrics } from '../../core/edge/metrics.ts'
 import type { MailRefusal } from '../frames.ts'
 
@@ -107,8 +106,6 @@ export interface PutOrigin {
   readonly audience: Uint8Array
   /** A keyed hash of the sender's network address, if the edge applies limits per address. */
   readonly address?: string | undefined
-  /** Whose storage budget pays for the envelopes. */
-  readonly payer: Payer
   /** True if the sender is the application's server. */
   readonly isBackend?: boolean
 }
