@@ -69,7 +69,7 @@ export class SignalingRoom extends SocketObject<Settings> {
 
     // A *group* is a hidden room in which the peers of a mesh find each other.
     const isGroup = name.startsWith(roomObjectName(network, GROUP_PREFIX))
-    this.#machine = new RoomMachine(this.#connections, readConfig(env), isGroup)
+    this.#machine = new RoomMachine(this.#connections, readConfig(env), { isGroup })
     this.#batcher = new FrameBatcher(this.#connections, (connection) =>
       this.#dispatch({ kind: 'slowReader', member: connection.member }),
     )

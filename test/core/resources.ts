@@ -38,7 +38,10 @@ export const ROOM_OUTBOX: Resources = [
   { '#members.*': ['pendingBytes'] },
 ]
 
-export const ROOM_INBOX: Resources = ['#waitingSinceMs', '#waitingBytes']
+export const ROOM_INBOX: Resources = [
+  '#waitingSinceMs',
+  { '#senders.*.streams.*': ['#waitingBytes', '#waitingByNumber'] },
+]
 
 export const MEMBERSHIP: Resources = [{ '#held': ['#bySender', '#bytes'] }, '#awaitedByJoin']
 

@@ -163,7 +163,7 @@ export class Client {
 
     // Frames are sent at the end of the turn, which stands in for the end of a microtask.
     const queuesFrame =
-      input.kind === 'relay' || input.kind === 'broadcast' || input.kind === 'describe'
+      input.kind === 'relay' || input.kind === 'broadcast' || input.kind === 'setMetadata'
     if (!queuesFrame || this.#isEndOfTurnScheduled) {
       return
     }
@@ -220,9 +220,9 @@ export class Client {
         return
 
       case 'received':
-        if (effect.as === 'broadcast') {
+        if (effect.frameKind === 'broadcast') {
           this.#listener.broadcast(this, effect.from.connectionId, effect.payload)
-        } else if (effect.as === 'relay') {
+        } else if (effect.frameKind === 'relay') {
           this.links.get(effect.from.connectionId)?.receive('relay', effect.payload)
         }
 
@@ -233,7 +233,7 @@ export class Client {
         this.#world.trace(this.name, `ended ${effect.reason}`)
         return this.#host.stop()
 
-      case 'described':
+      case 'entryChanged':
         return
 
       case 'drop':

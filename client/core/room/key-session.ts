@@ -112,7 +112,7 @@ export class KeySession {
 
   update(member: KeyMember, placement: Placement): void {
     const entry = toMemberEntry(this.#getHash(member), member, placement)
-    this.#runner.dispatch({ kind: 'member', member: entry })
+    this.#runner.dispatch({ kind: 'memberChanged', member: entry })
   }
 
   left(member: KeyMember, isRevoked: boolean, atMs: number): void {
@@ -263,7 +263,7 @@ export class KeySession {
 
   #perform(effect: RoomKeyEffect): void {
     switch (effect.kind) {
-      case 'ask': {
+      case 'sendRequest': {
         const { to, message } = effect
         void this.#send(to, message).then((isDelivered) => {
           this.#runner.dispatch({ kind: 'requestSettled', to, wanted: message.wanted, isDelivered })
@@ -271,7 +271,7 @@ export class KeySession {
         return
       }
 
-      case 'answer':
+      case 'sendAnswer':
         void this.#send(effect.to, effect.message)
         return
 

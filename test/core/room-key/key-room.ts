@@ -130,8 +130,8 @@ export class KeyRoom {
     }
 
     for (const other of shownTo ?? this.members) {
-      this.#notify(other, { kind: 'member', member: member.entry })
-      this.#notify(member, { kind: 'member', member: other.entry })
+      this.#notify(other, { kind: 'memberChanged', member: member.entry })
+      this.#notify(member, { kind: 'memberChanged', member: other.entry })
     }
 
     this.#enter(member, 'first')
@@ -190,7 +190,7 @@ export class KeyRoom {
       this.#notify(member, { kind: 'interrupted', atMs: this.nowMs })
 
       for (const other of this.members.filter((each) => each !== member)) {
-        this.#notify(member, { kind: 'member', member: other.entry })
+        this.#notify(member, { kind: 'memberChanged', member: other.entry })
       }
 
       this.#enter(member, 'restarted')
@@ -366,11 +366,11 @@ export class KeyRoom {
   #perform(member: Member, effect: RoomKeyEffect): void {
     const { operationMs } = this
     switch (effect.kind) {
-      case 'ask':
+      case 'sendRequest':
         this.requests += 1
         return this.transmit(member, this.#everyone.get(effect.to) as Member, effect.message)
 
-      case 'answer':
+      case 'sendAnswer':
         return this.#answer(member, this.#everyone.get(effect.to) as Member, effect.message)
 
       case 'appendRecord':

@@ -7,7 +7,7 @@ import {
   QUESTION_INTERVAL_MS,
 } from '../../../protocol/core/room/password/machine.ts'
 
-const ENTER = [{ kind: 'enter', again: false }]
+const ENTER = [{ kind: 'enter', isRejoin: false }]
 const REFUSE = [{ kind: 'refuse' }]
 const question = (to: string) => ({ kind: 'signal', to, signal: 'question' })
 
@@ -17,7 +17,7 @@ function joinAfter(...members: string[]) {
   for (const [index, member] of members.entries()) {
     const hasOurPassword = member.startsWith('same')
     const isPresent = !member.startsWith('offline')
-    machine.receive({ kind: 'member', member, hasOurPassword, isPresent, joinPosition: index }, 0)
+    machine.receive({ kind: 'memberChanged', member, hasOurPassword, isPresent, joinPosition: index }, 0)
   }
 
   const effects = machine.receive({ kind: 'connected', joinPosition: members.length }, 0)
@@ -75,7 +75,7 @@ it('stays inside whoever else is in the room, and answers questions at a limited
   machine.receive({ kind: 'departed', member: 'same' }, 2)
   machine.receive({ kind: 'interrupted' }, 3)
   expect(machine.receive({ kind: 'connected', joinPosition: 9 }, 4)).toEqual([
-    { kind: 'enter', again: true },
+    { kind: 'enter', isRejoin: true },
   ])
 })
 

@@ -34,6 +34,12 @@ export interface RoomClientConfig {
   readonly dropsLostMembers?: boolean
 }
 
+/**
+ * What a member can send through the room without the log. `relay` carries a link's encrypted
+ * traffic, `signal` its WebRTC negotiation, and `broadcast` an unreliable message to everyone.
+ */
+type MemberFrameKind = 'relay' | 'signal' | 'broadcast'
+
 export type RoomClientInput =
   | SocketInput
   | {
@@ -61,9 +67,9 @@ export type RoomClientInput =
    * Sets our credentials, and the `audience` number that members with our password share. This must
    * precede `start`, because both are fixed until we leave.
    */
-  | { readonly kind: 'identify'; readonly credentials: Uint8Array; readonly audience: number }
+  | { readonly kind: 'setCredentials'; readonly credentials: Uint8Array; readonly audience: number }
   /** Replaces our metadata in the roster. */
-  | { readonly kind: 'describe'; readonly metadata: Uint8Array }
+  | { readonly kind: 'setMetadata'; readonly metadata: Uint8Array }
   /**
    * The page is being closed or put into the back/forward cache. We leave the room, and rejoin if
    * the page resumes.
@@ -86,29 +92,36 @@ export type RoomClientEffect =
     }
   | { readonly kind: 'sendMessage'; readonly socket: number; readonly message: Uint8Array }
   /**
-   * The client is in the room and has the roster. `again` is true after a reconnect. `greeted` is
-   * true if the room has forwarded our *hello*, the first message of a link's handshake, to the
-   * members.
+   * The edge has banned this peer for `retryAfterMs`, or indefinitely if that is 0. An `ended`
+   * event follows.
    */
-  | { readonly kind: 'entered'; readonly again: boolean; readonly greeted: boolean }
+  | { readonly kind: 'banned'; readonly retryAfterMs: number }
+  | RoomEvent
+
+/** The effects that tell the rest of the client what has happened in the room. */
+export type RoomEvent =
+  /**
+   * We are in the room and have the roster. `isHelloSent` is true if the room has forwarded our
+   * *hello*, the first message of a link's handshake, to the members.
+   */
+  | { readonly kind: 'entered'; readonly isRejoin: boolean; readonly isHelloSent?: boolean }
+  /** We have lost our socket, and are reconnecting. */
+  | { readonly kind: 'interrupted' }
   | Exclude<LogEvent, { kind: 'arrived' }>
   /** In small rooms, `hello` is the first message of the joining member's handshake. */
   | { readonly kind: 'arrived'; readonly member: KnownMember; readonly hello?: Uint8Array }
   /** Another member has sent us a frame through the room. */
   | {
       readonly kind: 'received'
-      readonly as: 'relay' | 'signal' | 'broadcast'
-      readonly from: KnownMember
+      readonly frameKind: MemberFrameKind
+      readonly member: KnownMember
       readonly payload: Uint8Array
     }
   /** We exceeded a rate limit, and the room dropped one of our messages. */
-  | { readonly kind: 'throttled' }
-  /**
-   * The edge has banned this peer for `retryAfterMs`, or indefinitely if that is 0. An `ended`
-   * effect follows.
-   */
-  | { readonly kind: 'blocked'; readonly retryAfterMs: number }
-  /** The client left, or cannot join. This is the last effect. */
+  | { readonly kind: 'rateLimited' }
+  /** We have left, or cannot join. This is the last event. */
   | { readonly kind: 'ended'; readonly reason: EndReason }
+
+export type RoomEventOf<Kind extends RoomEvent['kind']> = Extract<RoomEvent, { kind: Kind }>
 
 export type EndReason = 'left' | SocketEnd

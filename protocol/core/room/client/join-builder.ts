@@ -17,9 +17,8 @@ const UNFINISHED_REPLAYS_MAX = 2
 const NO_LOG = 0
 
 export class JoinBuilder {
-  /** Our current metadata, which the other members see in the room's list of members. */
-  metadata: Uint8Array
   readonly #config: RoomClientConfig
+  #metadata: Uint8Array
   #credentials: Uint8Array
   /** Derived from our password, or 0. Room-wide frames reach only the same audience. */
   #audience = 0
@@ -35,13 +34,18 @@ export class JoinBuilder {
   constructor(config: RoomClientConfig) {
     this.#config = config
     this.#credentials = config.credentials ?? NO_BYTES
-    this.metadata = config.metadata
+    this.#metadata = config.metadata
     this.#metadataInLastJoin = config.metadata
+  }
+
+  /** Our current metadata, which the other members see in the room's list of members. */
+  get metadata(): Uint8Array {
+    return this.#metadata
   }
 
   /** True if our metadata has changed since our last join. */
   get hasNewerMetadata(): boolean {
-    return this.#metadataInLastJoin !== this.metadata
+    return this.#metadataInLastJoin !== this.#metadata
   }
 
   /** `log` says which of the room's logs we have read, and how far. */
@@ -49,7 +53,7 @@ export class JoinBuilder {
     const { peer, sessionSecret, dropsLostMembers } = this.#config
     // A client that drops members as soon as they lose their socket asks for no replay.
     const wantsReplay = !dropsLostMembers && this.#unfinishedReplays < UNFINISHED_REPLAYS_MAX
-    this.#metadataInLastJoin = this.metadata
+    this.#metadataInLastJoin = this.#metadata
 
     return {
       kind: 'join',
@@ -66,11 +70,15 @@ export class JoinBuilder {
         term: this.#highestTerm,
         credentials: this.#credentials,
       },
-      metadata: this.metadata,
+      metadata: this.#metadata,
     }
   }
 
-  identify(credentials: Uint8Array, audience: number): void {
+  setMetadata(metadata: Uint8Array): void {
+    this.#metadata = metadata
+  }
+
+  setCredentials(credentials: Uint8Array, audience: number): void {
     this.#credentials = credentials
     this.#audience = audience
   }

@@ -41,8 +41,9 @@ export interface Resumption {
 
 export type LogEvent =
   | RosterChange
-  | { readonly kind: 'resumed'; readonly resumption: Resumption }
-  | { readonly kind: 'logged'; readonly entry: LogEntry }
+  /** We have a new socket, or have noticed a gap. The entries that we have missed follow. */
+  | { readonly kind: 'logResumed'; readonly resumption: Resumption }
+  | { readonly kind: 'logEntry'; readonly entry: LogEntry }
   | { readonly kind: 'drop'; readonly reason: DropReason }
 
 export type OwnEntry = Pick<RosterMember, 'address' | 'joinPosition' | 'connectedAtMs'>
@@ -106,7 +107,7 @@ export class LogReader {
     const unreachable = awaited.map((member): RosterChange => ({ kind: 'reachChanged', member }))
 
     return [
-      { kind: 'resumed', resumption },
+      { kind: 'logResumed', resumption },
       ...replayed,
       ...accessChanges,
       ...reconciled,
@@ -126,7 +127,7 @@ export class LogReader {
     this.log.position = position
 
     const events = this.#applyEntry(frame)
-    return hasGap ? [{ kind: 'resumed', resumption: { log: 'same', hasGap } }, ...events] : events
+    return hasGap ? [{ kind: 'logResumed', resumption: { log: 'same', hasGap } }, ...events] : events
   }
 
   /** The log has a gap if fewer entries were replayed than its positions have advanced. */
@@ -279,5 +280,5 @@ function logPosition(frame: EntryFrame): number {
 }
 
 function toLogEvent(entry: LogEntry): LogEvent {
-  return { kind: 'logged', entry }
+  return { kind: 'logEntry', entry }
 }

@@ -56,6 +56,8 @@ export type {
   RoomClientConfig,
   RoomClientEffect,
   RoomClientInput,
+  RoomEvent,
+  RoomEventOf,
 } from './host-interface.ts'
 
 /** Upper bound on the retry delay that a refusal may specify. */
@@ -211,11 +213,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         }
         return
 
-      case 'identify':
-        return this.#joinBuilder.identify(input.credentials, input.audience)
+      case 'setCredentials':
+        return this.#joinBuilder.setCredentials(input.credentials, input.audience)
 
-      case 'describe':
-        this.#joinBuilder.metadata = input.metadata
+      case 'setMetadata':
+        this.#joinBuilder.setMetadata(input.metadata)
         if (this.state === 'joined') {
           this.#sendMetadata()
         }
@@ -315,7 +317,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   /** Decides at random, so that about `SWEEPERS` members sweep however large the room is. */
   #isOurTurnToSweep(): boolean {
-    const memberCount = this.roster.present + 1
+    const memberCount = this.roster.presentCount + 1
     return this.roster.size > 0 && this.#config.random() * memberCount <= SWEEPERS
   }
 
@@ -412,8 +414,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'relay':
       case 'signal':
       case 'broadcast': {
-        const from = this.roster.at(frame.address)
-        if (from === undefined) {
+        const member = this.roster.at(frame.address)
+        if (member === undefined) {
           return this.#emit({ kind: 'drop', reason: 'unknown-peer' })
         }
 
@@ -421,7 +423,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
           this.#recentSenders.record(frame.address, nowMs)
         }
 
-        return this.#emit({ kind: 'received', as: frame.kind, from, payload: frame.payload })
+        return this.#emit({ kind: 'received', frameKind: frame.kind, member, payload: frame.payload })
       }
 
       case 'swept':
@@ -454,7 +456,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
    * event can come seconds later.
    */
   #handleBan(retryAfterMs: number, nowMs: number): void {
-    this.#emit({ kind: 'blocked', retryAfterMs })
+    this.#emit({ kind: 'banned', retryAfterMs })
 
     const { socket } = this.#socket
     if (socket !== undefined) {
@@ -509,12 +511,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       { perSecond: welcome.bytesPerSecond, burst: welcome.bytesBurst },
     )
 
-    const hasEnteredBefore = this.log.id !== 0
+    const isRejoin = this.log.id !== 0
     const knownBefore = this.roster.size
     this.#emitEvents(this.#logReader.enter(welcome, frames, nowMs))
 
     this.#reportAwaitedMembers(knownBefore)
-    this.#emit({ kind: 'entered', again: hasEnteredBefore, greeted: welcome.greeted })
+    this.#emit({ kind: 'entered', isRejoin, isHelloSent: welcome.greeted })
     this.#startGracePeriods(nowMs)
 
     // Our metadata may have changed while the socket was connecting.
@@ -601,7 +603,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       this.#sendMetadata()
     }
 
-    this.#emit({ kind: 'throttled' })
+    this.#emit({ kind: 'rateLimited' })
   }
 
   /**
@@ -617,13 +619,13 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     // A sweep costs nothing extra if it shares a WebSocket message with other frames, so we send it
     // a little early when we are sending anyway.
     const isSending = this.#sendAtMs <= nowMs
-    const everyMemberSweeps = this.roster.present < SWEEPERS
+    const everyMemberSweeps = this.roster.presentCount < SWEEPERS
     if (isSending && everyMemberSweeps && this.#socket.isPingNear(nowMs)) {
       this.#sendUrgently({ kind: 'sweep' })
       this.#socket.onPinged(nowMs)
     }
 
-    const memberCount = this.roster.present + 1
+    const memberCount = this.roster.presentCount + 1
     const limit = this.#sendWindow.available + extraMessages
 
     for (const message of this.outgoing.take(memberCount, nowMs, limit)) {

@@ -62,7 +62,7 @@ export type RosterChange =
   | { readonly kind: 'arrived'; readonly member: KnownMember }
   | { readonly kind: 'departed'; readonly member: KnownMember; readonly departure: Departure }
   /** The member's metadata or rights have changed. */
-  | { readonly kind: 'described'; readonly member: KnownMember }
+  | { readonly kind: 'entryChanged'; readonly member: KnownMember }
   /** Either the member or this client has reconnected. The member's address may have changed. */
   | { readonly kind: 'returned'; readonly member: KnownMember }
   /** The member has lost its socket. */
@@ -117,7 +117,7 @@ export class Roster {
   }
 
   /** Number of members that can be reached now. */
-  get present(): number {
+  get presentCount(): number {
     return this.#present.size
   }
 
@@ -255,7 +255,7 @@ export class Roster {
     }
 
     member.metadata = metadata.slice()
-    return [{ kind: 'described', member }]
+    return [{ kind: 'entryChanged', member }]
   }
 
   /** Stores an endpoint's rights, which may arrive before the endpoint has joined. */
@@ -279,7 +279,7 @@ export class Roster {
     }
 
     member.access = this.access.get(connectionId)
-    return isSame ? [] : [{ kind: 'described', member }]
+    return isSame ? [] : [{ kind: 'entryChanged', member }]
   }
 
   // ---- lost sockets and restarts ----------------------------------------------------------------

@@ -101,7 +101,7 @@ export class LogWriter {
 
     this.#outbox.emit({
       kind: 'seal',
-      append: message.attemptId,
+      attemptId: message.attemptId,
       stream: message.stream,
       number: message.number,
       ...content,
@@ -114,7 +114,7 @@ export class LogWriter {
     const attempt = this.#attempts.get(id)
     if (attempt !== undefined) {
       attempt.isSealed = true
-      this.#outbox.emit({ kind: 'append', append: id, frame })
+      this.#outbox.emit({ kind: 'append', attemptId: id, frame })
     }
   }
 

@@ -4,7 +4,7 @@
 // the host first *seals* the frame, which means encrypting and signing it, and then *appends* it.
 // Members are identified by their connection ids.
 //
-// A `token` identifies one call to send, and `append` one attempt to put its message into the log.
+// A `token` identifies one call to send, and `attemptId` one attempt to append its message.
 // Each priority is a `stream`, whose messages are ordered by their `number`.
 
 import type { LoggedMessage } from './messages.ts'
@@ -23,9 +23,9 @@ export type OutboxInput =
   /** The caller has stopped waiting for the result. The message may still arrive. */
   | { readonly kind: 'cancel'; readonly token: number }
   /** A member has joined. `membershipId` differs each time that its application joins. */
-  | { readonly kind: 'added'; readonly member: string; readonly membershipId: string }
+  | { readonly kind: 'memberAdded'; readonly member: string; readonly membershipId: string }
   /** `hasTimedOut` is true if the member did not reconnect in time. */
-  | { readonly kind: 'removed'; readonly member: string; readonly hasTimedOut?: boolean }
+  | { readonly kind: 'memberRemoved'; readonly member: string; readonly hasTimedOut?: boolean }
   /**
    * Whether the room has members that we have blocked. They hold the room key too, and so could
    * read whatever we put into the log.
@@ -36,11 +36,11 @@ export type OutboxInput =
   /** The outcome of `sendByLink`. */
   | { readonly kind: 'linkSettled'; readonly message: LinkMessage; readonly outcome: LinkOutcome }
   /** The answer to `seal`. */
-  | { readonly kind: 'sealed'; readonly append: number; readonly frame: Uint8Array }
+  | { readonly kind: 'sealed'; readonly attemptId: number; readonly frame: Uint8Array }
   /** The edge has confirmed an `append`. */
-  | { readonly kind: 'appended'; readonly append: number }
+  | { readonly kind: 'appended'; readonly attemptId: number }
   /** The edge has dropped something that we sent, because we exceeded its rate limit. */
-  | { readonly kind: 'throttled' }
+  | { readonly kind: 'rateLimited' }
   /**
    * We are about to leave the room. Our links will close, so any message that a member still lacks
    * must go to the log now.
@@ -57,8 +57,7 @@ export type SendOutcome = 'member' | 'edge' | 'empty' | 'unreachable' | 'queue-f
 /** Asks the host to encrypt and sign a frame for the log. */
 export interface SealRequest extends LoggedMessage {
   readonly kind: 'seal'
-  /** Identifies this attempt to append the message. */
-  readonly append: number
+  readonly attemptId: number
   readonly stream: number
   readonly number: number
   /** True if the frame must be encrypted under a key that no former member holds. */
@@ -73,6 +72,6 @@ export type OutboxEffect =
   /** The frames that are being sealed are no longer needed. */
   | { readonly kind: 'cancelSeals' }
   /** Send the frame to the edge, which adds it to the log. */
-  | { readonly kind: 'append'; readonly append: number; readonly frame: Uint8Array }
+  | { readonly kind: 'append'; readonly attemptId: number; readonly frame: Uint8Array }
   /** The result of the send with this token. */
   | { readonly kind: 'settled'; readonly token: number; readonly outcome: SendOutcome }

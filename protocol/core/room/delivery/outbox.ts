@@ -100,12 +100,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
    */
   readonly #ackDeadlines = new Map<OutboxMember, number>()
   readonly #logWriter: LogWriter
-  /** While we are closing, when we give up on the messages that still have no key. */
+  /** While we are closing, when we tell the members about the messages that they will not get. */
   #reportLossesAtMs = NEVER
-  /**
-   * A *loss notice* tells the members that they may have missed a message. This is false once we
-   * have sent ours while closing, because the socket may close before we could send another.
-   */
+  /** False once we have done so, because the socket may close before we could do it again. */
   #canReportLoss = true
   /** The serial number of the last link message. */
   #lastSerial = 0
@@ -175,10 +172,10 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         this.#deferredSends = this.#deferredSends.filter(({ token }) => token !== input.token)
         return this.#forgetSend(input.token)
 
-      case 'added':
+      case 'memberAdded':
         return this.#addMember(input.member, input.membershipId)
 
-      case 'removed':
+      case 'memberRemoved':
         if (input.hasTimedOut && !this.#isOnline) {
           this.#timedOutMembers.add(input.member)
           return
@@ -197,14 +194,14 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
       case 'sealed':
         if (this.#isOnline) {
-          this.#logWriter.submit(input.append, input.frame)
+          this.#logWriter.submit(input.attemptId, input.frame)
         }
         return
 
       case 'appended':
-        return this.#confirmAppend(input.append)
+        return this.#confirmAppend(input.attemptId)
 
-      case 'throttled':
+      case 'rateLimited':
         return this.#logWriter.restartAll()
 
       case 'closing':

@@ -6,19 +6,12 @@
 // key's id to the room's log, and the first record wins. The others then fetch its key. An epoch
 // becomes current only through such a record, or as the answer to a newcomer's request.
 //
-// machine.ts reports records and received keys to this class, and calls `advance` for whatever has
-// become due.
-//
 // Nothing here can make a key acceptable to send under. key-store.ts alone decides that, so a
 // hostile record can delay us but cannot expose our messages.
 //
-// Waits for other members are measured in *patiences*. A patience is one second, or longer on an
+// Waits for other members are multiples of `patienceMs`, which is one second, or longer on an
 // overloaded device. An *outsider* is someone who holds a key but is not in the room.
-//
-// An epoch's `chain` is the keys of it that we have. An epoch is `spare` from when we obtain or
-// create it until it becomes current.
 
-import { FULL, take } from '../../base/token-bucket.ts'
 import { NEVER } from '../../base/units.ts'
 import { KeyChain } from './chain.ts'
 import type { EpochRecord } from './crypto/frame-cipher.ts'
@@ -32,10 +25,9 @@ import {
   EPOCH_USE_MS,
   FORMER_HOLDER_MS,
   RECORD_RATE,
-  SILENCE_PATIENCES,
   UNEXPECTED_EPOCH_RATE,
 } from './limits.ts'
-import type { MemberEntry, MemberTable, ObservedMember } from './members.ts'
+import { type MemberEntry, type MemberTable, type ObservedMember, RateLimits } from './members.ts'
 import { CURRENT } from './messages.ts'
 import { isAfter } from './position.ts'
 import type { LogPosition } from './types.ts'
@@ -48,9 +40,6 @@ const URGENT_SPEEDUP = 4
  * starts its own epoch, whatever the others announce.
  */
 const FAILED_ANNOUNCEMENTS_MAX = 2
-
-/** A time that has always passed. */
-const LONG_AGO = -NEVER
 
 export interface EpochsOptions {
   /** Identifies the room, and binds the keys to it. */
@@ -107,8 +96,8 @@ export class Epochs {
   #lastWinnerPosition: LogPosition | undefined
   /** How many announced keys in a row were missing or useless. */
   #failedAnnouncements = 0
-  /** The token bucket for fetching announced keys while no epoch is due. */
-  #unexpectedPaidUntilMs = FULL
+  /** The limits that apply to the records of all members together. */
+  readonly #sharedLimits = new RateLimits()
   #pendingEpoch: PendingEpoch | undefined
   /** When it is our turn to start the epoch that is due. */
   #ownTurn: { readonly atMs: number; readonly isUrgent: boolean } | undefined
@@ -117,12 +106,16 @@ export class Epochs {
   /** Set by `excludeOutsiders`, until no outsider holds the current key. */
   #mustExcludeOutsiders = false
   #wakeAtMs = NEVER
-  /** The number of epochs that have been current. */
-  count = 0
+  #count = 0
 
   constructor(options: EpochsOptions) {
     this.#options = options
     this.#store = options.store
+  }
+
+  /** The number of epochs that have been current. */
+  get count(): number {
+    return this.#count
   }
 
   get wakeAtMs(): number {
@@ -191,19 +184,19 @@ export class Epochs {
   ): void {
     // An honest announcer can have seen only entries that precede its record.
     const isPlausible = isAfter(position, record.seen)
-    const isTrusted = nowMs >= announcer.distrustedUntilMs
+    const isTrusted = nowMs >= (announcer.distrustedUntilMs ?? 0)
     const mayWin = isPlausible && isTrusted && !this.#isSuperseded(record.seen)
     if (!mayWin) {
       return
     }
 
-    if (!takeRecordToken(announcer, nowMs)) {
+    if (!announcer.limits.charge(RECORD_RATE, nowMs)) {
       return
     }
 
     // A record that names a key which we have already used announces nothing new.
     const [known] = this.#store.withKey(record.keyId)
-    if (known !== undefined && known.state !== 'spare') {
+    if (known !== undefined && known.state !== 'candidate') {
       return
     }
 
@@ -215,7 +208,7 @@ export class Epochs {
 
     // A winning record normally cancels our own turn to start an epoch. Once several announced keys
     // have failed to come, we keep our turn, so that records cannot postpone it for ever.
-    if (this.#failedAnnouncements < FAILED_ANNOUNCEMENTS_MAX) {
+    if (!this.#haveAnnouncementsFailed) {
       this.#ownTurn = undefined
     }
 
@@ -224,9 +217,10 @@ export class Epochs {
     this.#announcement = { record, announcer, isBeforeOurJoin, awaitedSinceMs, isOverdue: false }
 
     // We may have the key already. As a newcomer, we may even have received it as the current one.
-    const candidate = known ?? (isBeforeOurJoin ? this.#store.current : undefined)
-    if (candidate !== undefined) {
-      this.#adoptIfAwaited(candidate, { answersNewcomerFetch: false }, nowMs)
+    const epoch = known ?? (isBeforeOurJoin ? this.#store.current : undefined)
+    if (epoch !== undefined && this.#isAnnounced(epoch.chain)) {
+      this.#endAnnouncement(epoch, nowMs)
+      this.#adoptUnlessWorse(epoch, nowMs)
     }
   }
 
@@ -236,15 +230,13 @@ export class Epochs {
     this.#pendingEpoch = undefined
 
     // There is nothing to do if we started no epoch, or if it has already been current.
-    if (pending?.epoch.state !== 'spare') {
+    if (pending?.epoch.state !== 'candidate') {
       return
     }
 
-    // Our record has lost if another one won after we created ours. We use our epoch even then if
-    // the winners' keys have repeatedly been missing or useless, and we have no key to send under.
-    const isStuck =
-      this.#failedAnnouncements >= FAILED_ANNOUNCEMENTS_MAX && !this.#store.usable(nowMs)
-    if (isStuck || !this.#isSuperseded(pending.seen)) {
+    // Our record has lost if another one won after we created ours. If we are stuck, we use our
+    // epoch even then.
+    if (this.#isStuck(nowMs) || !this.#isSuperseded(pending.seen)) {
       this.#lastWinnerPosition = position
       this.#announcement = undefined
       this.#adopt(pending.epoch, nowMs)
@@ -258,38 +250,44 @@ export class Epochs {
 
   /** Reports the epoch that a fetch has obtained. */
   onFetched(epoch: Epoch, fetch: Fetch, nowMs: number): void {
-    this.#adoptIfAwaited(epoch, { answersNewcomerFetch: fetch === this.#newcomerFetch }, nowMs)
-  }
-
-  /** Makes an epoch current if it is the one that we were waiting for. */
-  #adoptIfAwaited(
-    epoch: Epoch,
-    { answersNewcomerFetch }: { answersNewcomerFetch: boolean },
-    nowMs: number,
-  ): void {
     const isAnnounced = this.#isAnnounced(epoch.chain)
     if (isAnnounced) {
-      this.#announcement = undefined
+      this.#endAnnouncement(epoch, nowMs)
     }
+
+    if (isAnnounced || fetch === this.#newcomerFetch) {
+      this.#adoptUnlessWorse(epoch, nowMs)
+    }
+  }
+
+  /** Called when we have the announced epoch. */
+  #endAnnouncement(epoch: Epoch, nowMs: number): void {
+    this.#announcement = undefined
 
     // A key that is already due for replacement is useless, and counts as a failure. Otherwise a
     // hostile member could keep the room without a good key, by announcing only such keys.
-    if (isAnnounced && isExpiring(epoch, nowMs)) {
+    if (isExpiring(epoch, nowMs)) {
       this.#failedAnnouncements += 1
     }
+  }
 
-    const wasAwaited = answersNewcomerFetch || isAnnounced
-
-    // If the new key is already due for replacement, and would expire before the one that we send
-    // under now, we keep the one that we have.
+  /** We keep the epoch that we have if the new one is about to expire, and would do so first. */
+  #adoptUnlessWorse(epoch: Epoch, nowMs: number): void {
     const usable = this.#store.usable(nowMs)
-    const isWorse =
-      isExpiring(epoch, nowMs) &&
-      usable !== undefined &&
-      sendDeadlineMs(epoch) < sendDeadlineMs(usable)
-    if (epoch.state === 'spare' && wasAwaited && !isWorse) {
+    const expiresFirst = usable !== undefined && sendDeadlineMs(epoch) < sendDeadlineMs(usable)
+    const isWorse = isExpiring(epoch, nowMs) && expiresFirst
+    if (epoch.state === 'candidate' && !isWorse) {
       this.#adopt(epoch, nowMs)
     }
+  }
+
+  get #haveAnnouncementsFailed(): boolean {
+    return this.#failedAnnouncements >= FAILED_ANNOUNCEMENTS_MAX
+  }
+
+  /** True if we have no key to send under, and the others keep announcing keys that do not help. */
+  #isStuck(nowMs: number): boolean {
+    return this.#haveAnnouncementsFailed && this.#store.usable(nowMs) === undefined
   }
 
   // ---- timers -----------------------------------------------------------------------------------
@@ -320,8 +318,8 @@ export class Epochs {
     return record
   }
 
-  /** Returns true if the time has come, and otherwise arranges to be woken then. */
-  #isDueOrSchedule(atMs: number, nowMs: number): boolean {
+  /** Returns true if the time has come, and otherwise schedules a wake-up for it. */
+  #checkDeadline(atMs: number, nowMs: number): boolean {
     if (atMs > nowMs) {
       this.#wakeAtMs = Math.min(this.#wakeAtMs, atMs)
     }
@@ -340,12 +338,10 @@ export class Epochs {
       return
     }
 
-    const endsAtMs = fetch.hasReachedAnyone
-      ? fetch.failsAtMs(patienceMs)
-      : fetch.startedAtMs + SILENCE_PATIENCES * patienceMs
+    const endsAtMs = fetch.failsEarlyAtMs(patienceMs)
     const hasNobodyToAsk =
       fetch.isIdle && !this.#options.members.reachable().some(fetch.options.mayHold)
-    if (hasNobodyToAsk || this.#isDueOrSchedule(endsAtMs, nowMs)) {
+    if (hasNobodyToAsk || this.#checkDeadline(endsAtMs, nowMs)) {
       this.#newcomerFetch = undefined
     }
   }
@@ -367,13 +363,13 @@ export class Epochs {
     announcement.awaitedSinceMs = Math.min(announcement.awaitedSinceMs, fetch.startedAtMs)
 
     const overdueAtMs = announcement.awaitedSinceMs + EPOCH_PATIENCES * patienceMs
-    if (!announcement.isOverdue && this.#isDueOrSchedule(overdueAtMs, nowMs)) {
+    if (!announcement.isOverdue && this.#checkDeadline(overdueAtMs, nowMs)) {
       announcement.isOverdue = true
       announcer.distrustedUntilMs = nowMs + DISTRUST_MS
       this.#failedAnnouncements += 1
     }
 
-    if (this.#isDueOrSchedule(fetch.failsAtMs(patienceMs), nowMs)) {
+    if (this.#checkDeadline(fetch.failsAtMs(patienceMs), nowMs)) {
       this.#announcement = undefined
     }
   }
@@ -385,14 +381,9 @@ export class Epochs {
    */
   #fetchAnnounced(announcement: Announcement, nowMs: number): Fetch | undefined {
     // An epoch is expected if our own would be due now or soon.
-    const isExpected = this.#nextEpochDueAtMs() < nowMs + FORMER_HOLDER_MS
-    if (!isExpected) {
-      const allowance = take(this.#unexpectedPaidUntilMs, UNEXPECTED_EPOCH_RATE, 1, nowMs)
-      if (!allowance.ok) {
-        return undefined
-      }
-
-      this.#unexpectedPaidUntilMs = allowance.paidUntilMs
+    const isExpected = this.#nextEpochDueAtMs(nowMs) < nowMs + FORMER_HOLDER_MS
+    if (!isExpected && !this.#sharedLimits.charge(UNEXPECTED_EPOCH_RATE, nowMs)) {
+      return undefined
     }
 
     const { record, announcer, isBeforeOurJoin } = announcement
@@ -409,11 +400,10 @@ export class Epochs {
     return new Fetch(options, nowMs)
   }
 
-  /** Returns when the next epoch is due. That is `LONG_AGO` if we need one at once. */
-  #nextEpochDueAtMs(): number {
+  #nextEpochDueAtMs(nowMs: number): number {
     const { current } = this.#store
     if (current === undefined || this.#mustExcludeOutsiders) {
-      return LONG_AGO
+      return nowMs
     }
 
     // A split room gets the same time to reunite as it has to shut out a member that has left. The
@@ -422,29 +412,32 @@ export class Epochs {
     return deadlineMs - EPOCH_LEAD_MS
   }
 
-  /** Schedules our turn if an epoch is due. Returns true if we should start that epoch now. */
-  #scheduleOwnTurn({ self, patienceMs, hasWaitingSender, nowMs }: EpochContext): boolean {
-    // We normally start no epoch while another member's key is on its way. We stop waiting if
-    // several announced keys were missing or useless, and the application cannot send.
-    const isUsable = this.#store.usable(nowMs) !== undefined
-    const isStuck =
-      hasWaitingSender && !isUsable && this.#failedAnnouncements >= FAILED_ANNOUNCEMENTS_MAX
-    const waitsForKey = this.isExpectingKey && !isStuck
+  /** True if the room needs a new epoch, and none is on its way. */
+  #needsEpoch({ patienceMs, hasWaitingSender, nowMs }: EpochContext): boolean {
+    // We wait for another member's key, unless we are stuck while the application wants to send.
+    const mustStopWaiting = hasWaitingSender && this.#isStuck(nowMs)
+    if (this.isExpectingKey && !mustStopWaiting) {
+      return false
+    }
 
-    // We also wait for our own record to come back from the log, if we have appended one.
-    const pendingEndsAtMs =
-      (this.#pendingEpoch?.sentAtMs ?? LONG_AGO) + EPOCH_PATIENCES * patienceMs
+    // We also wait for our own record to come back from the log.
+    const pending = this.#pendingEpoch
+    if (pending && !this.#checkDeadline(pending.sentAtMs + EPOCH_PATIENCES * patienceMs, nowMs)) {
+      return false
+    }
 
-    const isDue =
-      !waitsForKey &&
-      this.#isDueOrSchedule(pendingEndsAtMs, nowMs) &&
-      this.#isDueOrSchedule(this.#nextEpochDueAtMs(), nowMs)
-    if (!isDue) {
+    return this.#checkDeadline(this.#nextEpochDueAtMs(nowMs), nowMs)
+  }
+
+  /** Schedules our turn if an epoch is needed. Returns true if we should start that epoch now. */
+  #scheduleOwnTurn(context: EpochContext): boolean {
+    const { self, patienceMs, nowMs } = context
+    if (!this.#needsEpoch(context)) {
       this.#ownTurn = undefined
       return false
     }
 
-    const isUrgent = !isUsable || this.#mustExcludeOutsiders
+    const isUrgent = this.#store.usable(nowMs) === undefined || this.#mustExcludeOutsiders
     const hasBecomeUrgent = isUrgent && this.#ownTurn?.isUrgent === false
     if (this.#ownTurn === undefined || hasBecomeUrgent) {
       // The member with the lowest slot goes at once. The delay of the others grows only
@@ -455,7 +448,7 @@ export class Epochs {
       this.#ownTurn = { atMs, isUrgent }
     }
 
-    return this.#isDueOrSchedule(this.#ownTurn.atMs, nowMs)
+    return this.#checkDeadline(this.#ownTurn.atMs, nowMs)
   }
 
   /** Creates an epoch. Returns its record, unless we are alone or over our rate limit. */
@@ -464,7 +457,7 @@ export class Epochs {
     const isAlone = members.size === 1
 
     // The others would ignore a record beyond our rate, so we leave the turn to the next member.
-    if (!isAlone && !takeRecordToken(members.present(self.hash) as ObservedMember, nowMs)) {
+    if (!isAlone && !members.present(self.hash)?.limits.charge(RECORD_RATE, nowMs)) {
       this.#ownTurn = { atMs: nowMs + 1_000 / RECORD_RATE.perSecond, isUrgent: true }
       return undefined
     }
@@ -507,7 +500,7 @@ export class Epochs {
   /** Makes an epoch current, and clears the reasons for a new one that it has resolved. */
   #adopt(epoch: Epoch, nowMs: number): void {
     this.#store.setCurrent(epoch, nowMs)
-    this.count += 1
+    this.#count += 1
     this.#newcomerFetch = undefined
     this.#disagreedAtMs = NEVER
 
@@ -525,14 +518,4 @@ export class Epochs {
 /** True if we may not send under the epoch, or if its successor is already due. */
 function isExpiring(epoch: Epoch, nowMs: number): boolean {
   return sendDeadlineMs(epoch) - EPOCH_LEAD_MS <= nowMs
-}
-
-/** Returns false if the member has started too many epochs recently. */
-function takeRecordToken(member: ObservedMember, nowMs: number): boolean {
-  const allowance = take(member.recordsPaidUntilMs, RECORD_RATE, 1, nowMs)
-  if (allowance.ok) {
-    member.recordsPaidUntilMs = allowance.paidUntilMs
-  }
-
-  return allowance.ok
 }

@@ -11,7 +11,7 @@
 import type { Random } from '../../base/machine-interface.ts'
 import { pickOne } from '../../base/random.ts'
 import { NEVER } from '../../base/units.ts'
-import { CHILDREN_PER_MEMBER, FETCH_PATIENCES } from './limits.ts'
+import { CHILDREN_PER_MEMBER, FETCH_PATIENCES, SILENCE_PATIENCES } from './limits.ts'
 import { type MemberEntry, nearestAncestor } from './members.ts'
 import type { LogPosition } from './types.ts'
 
@@ -42,8 +42,7 @@ export interface FetchOptions {
 export class Fetch {
   readonly options: FetchOptions
   readonly startedAtMs: number
-  /** machine.ts sets this once a request has been delivered to any member. */
-  hasReachedAnyone = false
+  #hasReachedAnyone = false
   readonly #askedMembers = new Set<string>()
   readonly #unanswered = new Set<string>()
   /** A request that replaces a failed one does not count as a round. */
@@ -68,6 +67,12 @@ export class Fetch {
 
   failsAtMs(patienceMs: number): number {
     return this.startedAtMs + FETCH_PATIENCES * patienceMs
+  }
+
+  /** Like `failsAtMs`, but earlier while no member has even received one of our requests. */
+  failsEarlyAtMs(patienceMs: number): number {
+    const patiences = this.#hasReachedAnyone ? FETCH_PATIENCES : SILENCE_PATIENCES
+    return this.startedAtMs + patiences * patienceMs
   }
 
   nextRoundAtMs(patienceMs: number): number {
@@ -108,6 +113,10 @@ export class Fetch {
     }
 
     return chosen?.hash
+  }
+
+  onRequestDelivered(): void {
+    this.#hasReachedAnyone = true
   }
 
   /** Closes the request to a member. Returns false if none was open. */

@@ -29,12 +29,12 @@ export interface WaitingSender extends SendingRule {
 }
 
 /**
- * The machine's code is loaded on demand, so some inputs reach it late. Their `atMs` says when the
- * event really happened.
+ * The machine starts when we have entered the room, so earlier inputs reach it late. Their `atMs`
+ * says when the event really happened.
  */
 export type RoomKeyInput =
   /** A member has joined, or its entry has changed. */
-  | { readonly kind: 'member'; readonly member: MemberEntry }
+  | { readonly kind: 'memberChanged'; readonly member: MemberEntry }
   /** A member has left. If it `isRevoked`, we stop sending under its keys at once. */
   | {
       readonly kind: 'left'
@@ -89,7 +89,7 @@ export type RoomKeyInput =
 export type RoomKeyEffect =
   | ServerEffect
   /** Send a key request over the link to a member, and report `requestSettled`. */
-  | { readonly kind: 'ask'; readonly to: string; readonly message: KeyRequest }
+  | { readonly kind: 'sendRequest'; readonly to: string; readonly message: KeyRequest }
   /** Sign the record of our new epoch, and append it to the log. */
   | { readonly kind: 'appendRecord'; readonly record: EpochRecord }
   /** The key of a received frame, or why there is none. Only the first one for a token counts. */

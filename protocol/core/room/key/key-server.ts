@@ -10,7 +10,6 @@
 // because we are probably fetching the same key, or are about to see the asker join.
 
 import { BoundedMap } from '../../base/bounded-map.ts'
-import { take } from '../../base/token-bucket.ts'
 import type { ChainSeed, KeyChain } from './chain.ts'
 import type { KeyStore } from './key-store.ts'
 import { ANSWER_RATE, WAITING_ASKERS_MAX, WAITING_REQUESTS_PER_ASKER } from './limits.ts'
@@ -18,7 +17,7 @@ import type { MemberTable } from './members.ts'
 import { CURRENT, type KeyAnswer, type KeyRequest } from './messages.ts'
 
 export type ServerEffect =
-  | { readonly kind: 'answer'; readonly to: string; readonly message: KeyAnswer }
+  | { readonly kind: 'sendAnswer'; readonly to: string; readonly message: KeyAnswer }
   | { readonly kind: 'drop'; readonly reason: 'rate-limited' }
 
 interface WaitingRequest {
@@ -30,7 +29,7 @@ export class KeyServer {
   readonly #members: MemberTable
   readonly #store: KeyStore
   /** The requests that we could not answer yet, by the endpoint that sent them. */
-  readonly #waiting = new BoundedMap<string, WaitingRequest[]>(WAITING_ASKERS_MAX)
+  readonly #waiting = new BoundedMap<string, Set<WaitingRequest>>(WAITING_ASKERS_MAX)
 
   constructor(members: MemberTable, store: KeyStore) {
     this.#members = members
@@ -39,10 +38,10 @@ export class KeyServer {
 
   /** Queues a request. It replaces the endpoint's earlier request for the same key. */
   add(endpoint: string, request: KeyRequest, expiresAtMs: number): void {
-    const earlier = this.#waiting.get(endpoint) ?? []
+    const earlier = [...(this.#waiting.get(endpoint) ?? [])]
     const others = earlier.filter((waiting) => waiting.request.wanted !== request.wanted)
     const requests = [...others, { request, expiresAtMs }]
-    this.#waiting.set(endpoint, requests.slice(-WAITING_REQUESTS_PER_ASKER))
+    this.#waiting.set(endpoint, new Set(requests.slice(-WAITING_REQUESTS_PER_ASKER)))
   }
 
   /** Answers what can be answered. Newcomers get `currentChain`, and wait while there is none. */
@@ -50,20 +49,20 @@ export class KeyServer {
     const effects: ServerEffect[] = []
 
     for (const [endpoint, requests] of this.#waiting) {
-      for (const waiting of [...requests]) {
-        if (waiting.expiresAtMs > nowMs) {
-          const effect = this.#tryToAnswer(endpoint, waiting.request, currentChain, nowMs)
-          if (effect === undefined) {
-            continue // The request keeps waiting.
-          }
-
-          effects.push(effect)
+      for (const waiting of requests) {
+        if (waiting.expiresAtMs <= nowMs) {
+          requests.delete(waiting)
+          continue
         }
 
-        requests.splice(requests.indexOf(waiting), 1)
+        const effect = this.#tryToAnswer(endpoint, waiting.request, currentChain, nowMs)
+        if (effect !== undefined) {
+          requests.delete(waiting)
+          effects.push(effect)
+        }
       }
 
-      if (requests.length === 0) {
+      if (requests.size === 0) {
         this.#waiting.delete(endpoint)
       }
     }
@@ -84,8 +83,7 @@ export class KeyServer {
       return undefined
     }
 
-    const allowance = take(asker.answersPaidUntilMs, ANSWER_RATE, 1, nowMs)
-    if (!allowance.ok) {
+    if (!asker.limits.allows(ANSWER_RATE, nowMs)) {
       return { kind: 'drop', reason: 'rate-limited' }
     }
 
@@ -96,8 +94,8 @@ export class KeyServer {
 
     // The asker's rate limit is charged only now that we answer. A waiting request is tried again
     // after every input, and would otherwise use up the allowance.
-    asker.answersPaidUntilMs = allowance.paidUntilMs
-    return { kind: 'answer', to: request.asker, message }
+    asker.limits.charge(ANSWER_RATE, nowMs)
+    return { kind: 'sendAnswer', to: request.asker, message }
   }
 
   /** Looks up the wanted key: the current one, a presence key, or a key of some chain. */

@@ -32,10 +32,10 @@ export interface Epoch {
   /** The earliest of those times, or `NEVER` if there are no outsiders. */
   excludedAtMs: number
   /**
-   * A `spare` epoch has been obtained or created, and can still become current. A `retired` one has
+   * A `candidate` has been obtained or created, and can still become current. A `retired` epoch has
    * been replaced, and is kept only to read late frames.
    */
-  state: 'spare' | 'current' | 'retired'
+  state: 'candidate' | 'current' | 'retired'
   /** When it entered its state. */
   sinceMs: number
   /** When we first saw a frame under one of its keys, or `NEVER`. */
@@ -95,7 +95,7 @@ export class KeyStore {
     this.#unseenExcludedAtMs = Math.min(this.#unseenExcludedAtMs, nowMs + FORMER_HOLDER_MS)
   }
 
-  /** Stores a chain as a spare epoch. */
+  /** Stores a chain as a candidate for the current epoch. */
   add(chain: KeyChain, nowMs: number): Epoch {
     const outsiders = this.#findOutsiders(chain, nowMs)
 
@@ -107,7 +107,7 @@ export class KeyStore {
       chain,
       outsiders,
       excludedAtMs: earliest(outsiders.values()),
-      state: 'spare',
+      state: 'candidate',
       sinceMs: nowMs,
       firstUsedAtMs: earliest(copies.map(({ firstUsedAtMs }) => firstUsedAtMs)),
     }
@@ -116,10 +116,10 @@ export class KeyStore {
     this.addPresenceKey(chain.presence.secret.slice(), nowMs)
 
     if (this.#epochs.length > CHAINS_MAX) {
-      // We evict a spare epoch if there is one. Other members can make us fetch any number of
+      // We evict a candidate if there is one. Other members can make us fetch any number of
       // those, and they must not displace the retired epochs that we need for reading late frames.
       const others = this.#epochs.filter((other) => other !== epoch && other.state !== 'current')
-      const evicted = others.find(({ state }) => state === 'spare') ?? others[0]
+      const evicted = others.find(({ state }) => state === 'candidate') ?? others[0]
       this.#erase(evicted as Epoch)
     }
 

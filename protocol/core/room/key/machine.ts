@@ -22,6 +22,7 @@ import { KeyServer } from './key-server.ts'
 import { type Epoch, KeyStore } from './key-store.ts'
 import {
   FETCH_PATIENCES,
+  FORMER_HOLDER_MS,
   FORMER_MEMBERS_MAX,
   OPERATIONS_PER_FETCH,
   PATIENCE_MAX_MS,
@@ -144,7 +145,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
   #dispatch(input: Exclude<RoomKeyInput, { kind: 'close' }>, nowMs: number): void {
     switch (input.kind) {
-      case 'member':
+      case 'memberChanged':
         return this.#onMemberChanged(input.member, nowMs)
 
       case 'left':
@@ -231,8 +232,10 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   ): void {
     // A leave that we learn of when we reconnect may be as old as our interruption.
     const leftAtMs = Math.min(atMs, this.#interruptedAtMs)
-    const excludedAtMs = this.#members.remove(member, leftAtMs, isRevoked)
-    if (excludedAtMs === undefined) {
+    const excludedAtMs = isRevoked ? leftAtMs : leftAtMs + FORMER_HOLDER_MS
+
+    const wasPresent = this.#members.remove(member, excludedAtMs)
+    if (!wasPresent) {
       return
     }
 
@@ -301,6 +304,10 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     return [...this.#epochs.fetches, ...this.#waitingFrames.fetches]
   }
 
+  #fetchesOf(keyId: string): Fetch[] {
+    return this.#fetches.filter(({ options }) => options.wanted === keyId)
+  }
+
   #stopWaitingFor(member: string): void {
     for (const fetch of this.#fetches) {
       fetch.close(member)
@@ -309,9 +316,9 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
   #onRequestSettled(input: Extract<RoomKeyInput, { kind: 'requestSettled' }>): void {
     const { to, wanted, isDelivered } = input
-    for (const fetch of this.#fetches.filter(({ options }) => options.wanted === wanted)) {
+    for (const fetch of this.#fetchesOf(wanted)) {
       if (isDelivered) {
-        fetch.hasReachedAnyone = true
+        fetch.onRequestDelivered()
       } else {
         fetch.close(to)
       }
@@ -323,8 +330,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
     // Find the fetch that has an open request to this member, and close that request. `close`
     // returns false if there is none, so unsolicited answers match no fetch.
-    const fetchesOfKey = this.#fetches.filter(({ options }) => options.wanted === wanted)
-    const fetch = fetchesOfKey.find((candidate) => candidate.close(from))
+    const fetch = this.#fetchesOf(wanted).find((candidate) => candidate.close(from))
     if (fetch === undefined) {
       // Usually another member was faster.
       this.#effects.push({ kind: 'drop', reason: 'stale' })
@@ -341,19 +347,14 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
     this.#openingKeys.retryAll(nowMs)
 
-    // A fetch's *source* is the member that announced or used the key. Once a member has used a key
-    // that nobody could give us, we ask only that member for its keys. A valid answer ends that.
-    const sourceHash = fetch.options.source
-    const source = sourceHash === undefined ? undefined : this.#members.known(sourceHash)
+    // A fetch's *source* is the member that announced or used the key.
+    const { source } = fetch.options
     if (isAccepted && source !== undefined) {
-      source.unavailableKeyId = undefined
+      this.#openingKeys.trust(source)
     }
 
-    // If the source itself has answered, we give up on its frames that still lack this key.
-    if (from === sourceHash) {
-      this.#openingKeys.fail(
-        this.#waitingFrames.removeWhere(({ sender, keyId }) => sender === from && keyId === wanted),
-      )
+    if (from === source) {
+      this.#openingKeys.failUnanswered(fetch.options)
     }
   }
 
@@ -419,7 +420,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     const { wanted, expectedFounders } = fetch.options
     const expectedList = expectedFounders && listHash(expectedFounders)
     const message: KeyRequest = { kind: 'request', wanted, asker: self.hash, expectedList }
-    this.#effects.push({ kind: 'ask', to, message })
+    this.#effects.push({ kind: 'sendRequest', to, message })
     this.#measureDeviceSpeed()
   }
 
@@ -439,6 +440,14 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
   // ---- doing what has become due ----------------------------------------------------------------
 
+  /**
+   * The timers pause while we are disconnected, and while we measure this device's speed. Until we
+   * have the result, we cannot tell whether a late answer means that the others are slow or we are.
+   */
+  get #areTimersRunning(): boolean {
+    return this.#isConnected && !this.#isMeasuring
+  }
+
   /** Runs after every input. */
   #advance(nowMs: number): void {
     if (this.#store.sweepAtMs <= nowMs) {
@@ -449,12 +458,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       this.#epochs.excludeOutsiders()
     }
 
-    // The timers are paused while we measure this device's speed. Until we have the result, we
-    // cannot tell whether a late answer means that the others are slow or that we are.
-    let wakeAtMs = NEVER
-    if (this.#isConnected && this.#self !== undefined && !this.#isMeasuring) {
-      wakeAtMs = this.#advanceTimers(this.#self, nowMs)
-    }
+    const self = this.#areTimersRunning ? this.#self : undefined
+    const nextFetchAtMs = self === undefined ? NEVER : this.#advanceTimers(self, nowMs)
 
     // We do not send while joins are pending, because the key has not been advanced for those
     // members yet, and they could not read the frame.
@@ -466,8 +471,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     this.#effects.push(...this.#server.serve(chainForNewcomers, nowMs))
     this.#sealingKeys.resealPresenceIfDue()
 
-    const nextEpochAtMs = this.#isConnected && !this.#isMeasuring ? this.#epochs.wakeAtMs : NEVER
-    this.#wakeAtMs = Math.min(wakeAtMs, nextEpochAtMs, this.#store.sweepAtMs)
+    const nextEpochAtMs = this.#areTimersRunning ? this.#epochs.wakeAtMs : NEVER
+    this.#wakeAtMs = Math.min(nextFetchAtMs, nextEpochAtMs, this.#store.sweepAtMs)
   }
 
   /** Starts the epochs, fetches and requests that are due. Returns when the next one will be. */

@@ -6,8 +6,8 @@
 // and decides its turn when the room needs a new *epoch* (a fresh key).
 
 import { BoundedMap } from '../../base/bounded-map.ts'
-import { FULL } from '../../base/token-bucket.ts'
-import { CHILDREN_PER_MEMBER, FORMER_HOLDER_MS, FORMER_MEMBERS_MAX } from './limits.ts'
+import { FULL, type Rate, take } from '../../base/token-bucket.ts'
+import { CHILDREN_PER_MEMBER, FORMER_MEMBERS_MAX } from './limits.ts'
 import { isAfter } from './position.ts'
 import type { LogPosition } from './types.ts'
 
@@ -22,10 +22,7 @@ export interface MemberEntry {
   readonly isReachable: boolean
 }
 
-/**
- * A member's entry, together with what we have observed of its behaviour. The other parts of the
- * machine update these observations in place.
- */
+/** A member's entry, together with what we have observed of its behaviour. */
 export interface ObservedMember {
   entry: MemberEntry
   /** For a former member, the time from which we may not send under a key that it holds. */
@@ -34,15 +31,32 @@ export interface ObservedMember {
   presenceId?: string
   /** The last key that this member used and nobody gave us. */
   unavailableKeyId?: string | undefined
-  /** Until this time, we ignore the member's *epoch records*, which announce new epochs. */
-  distrustedUntilMs: number
-  /**
-   * Rate limits on its epoch records, the key fetches that it causes, and our answers to it. Each
-   * is a token bucket, stored as the time at which it will be full again.
-   */
-  recordsPaidUntilMs: number
-  fetchesPaidUntilMs: number
-  answersPaidUntilMs: number
+  /** Until this time, we ignore the new epochs that the member announces. */
+  distrustedUntilMs?: number
+  readonly limits: RateLimits
+}
+
+/** Limits how often somebody can make us do something. Each `Rate` has a bucket of its own. */
+export class RateLimits {
+  readonly #paidUntilMs = new Map<Rate, number>()
+
+  allows(rate: Rate, nowMs: number): boolean {
+    return this.#take(rate, nowMs).ok
+  }
+
+  /** Counts one event against the rate. Returns false, and counts nothing, if it is exceeded. */
+  charge(rate: Rate, nowMs: number): boolean {
+    const result = this.#take(rate, nowMs)
+    if (result.ok) {
+      this.#paidUntilMs.set(rate, result.paidUntilMs)
+    }
+
+    return result.ok
+  }
+
+  #take(rate: Rate, nowMs: number) {
+    return take(this.#paidUntilMs.get(rate) ?? FULL, rate, 1, nowMs)
+  }
 }
 
 export class MemberTable {
@@ -74,13 +88,7 @@ export class MemberTable {
 
   /** Adds a member or updates its entry. Its rate limits survive a leave. */
   set(entry: MemberEntry): void {
-    const member = this.known(entry.hash) ?? {
-      entry,
-      distrustedUntilMs: 0,
-      recordsPaidUntilMs: FULL,
-      fetchesPaidUntilMs: FULL,
-      answersPaidUntilMs: FULL,
-    }
+    const member: ObservedMember = this.known(entry.hash) ?? { entry, limits: new RateLimits() }
 
     member.entry = entry
     member.excludedAtMs = undefined
@@ -89,20 +97,20 @@ export class MemberTable {
   }
 
   /**
-   * Makes a member a former one. Returns the time from which we may not send under its keys, or
-   * undefined if it was not in the room.
+   * Makes a member a former one, under whose keys we may send until `excludedAtMs`. Returns false
+   * if it was not in the room.
    */
-  remove(hash: string, leftAtMs: number, isRevoked: boolean): number | undefined {
+  remove(hash: string, excludedAtMs: number): boolean {
     const member = this.#present.get(hash)
     if (member === undefined) {
-      return undefined
+      return false
     }
 
-    member.excludedAtMs = isRevoked ? leftAtMs : leftAtMs + FORMER_HOLDER_MS
+    member.excludedAtMs = excludedAtMs
     this.#present.delete(hash)
     this.#former.set(hash, member)
 
-    return member.excludedAtMs
+    return true
   }
 
   /** Ends the time for which we may still send under the keys that former members hold. */

@@ -5,6 +5,7 @@
 // other members, unless we can tell that it will not come. machine.ts calls `retryAll` when a key
 // has arrived.
 
+import type { FetchOptions } from './fetch.ts'
 import { NO_KEY } from './frames.ts'
 import type { RoomKeyEffect } from './host-interface.ts'
 import type { Epoch, KeyStore } from './key-store.ts'
@@ -101,11 +102,30 @@ export class OpeningKeys {
       return 'key-unavailable'
     }
 
-    // If an earlier key of this sender could not be fetched (see `fail`), we no longer ask other
-    // members for its keys. So we give up if this is the same key again, or if the sender has left.
+    // We give up if we have failed to get this key before, or if the only member that we may ask
+    // has left.
     const failedKeyId = members.known(sender)?.unavailableKeyId
     const hasNobodyToAsk = failedKeyId !== undefined && members.present(sender) === undefined
     return failedKeyId === keyId || hasNobodyToAsk ? 'key-unavailable' : undefined
+  }
+
+  // ---- keys that do not come --------------------------------------------------------------------
+  //
+  // Any member can name a key that does not exist. Once a sender has done so, we ask nobody else
+  // for its keys, until one of them turns out to be real.
+
+  /** Called when we have obtained a key that this member has used or announced. */
+  trust(source: string): void {
+    const member = this.#options.members.known(source)
+    if (member !== undefined) {
+      member.unavailableKeyId = undefined
+    }
+  }
+
+  /** Called when the member that used a key has answered. Its frames that still wait are lost. */
+  failUnanswered({ source, wanted }: FetchOptions): void {
+    const { frames } = this.#options
+    this.fail(frames.removeWhere(({ sender, keyId }) => sender === source && keyId === wanted))
   }
 
   /** Reports the frames as unreadable, and remembers that their senders named unavailable keys. */

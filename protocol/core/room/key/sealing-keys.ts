@@ -69,7 +69,6 @@ export class SealingKeys {
       const { token, frameKind } = sender
 
       if (usable !== undefined && meetsSendingRule(usable, sender)) {
-        this.#isDroppingFrames = false
         const key = this.#takeKey(usable, frameKind, nowMs)
         emit({ kind: 'sealWith', token, key, seen: log.lastSeen })
       } else if (frameKind === 'unreliable') {
@@ -118,5 +117,5 @@ export class SealingKeys {
 /** Some frames may only be sealed with a key that nobody outside the room holds. */
 export function meetsSendingRule(epoch: Epoch, { withoutFormerMembers }: SendingRule): boolean {
   const isHeldOnlyByMembers = epoch.outsiders.size === 0
-  return withoutFormerMembers ? isHeldOnlyByMembers : true
+  return isHeldOnlyByMembers || !withoutFormerMembers
 }

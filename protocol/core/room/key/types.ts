@@ -1,5 +1,4 @@
-// The types and sizes that users of the room key need. This file has no logic, so that a page's
-// first script can import it while the rest of the folder is loaded on demand.
+// The types and sizes that users of the room key need.
 //
 // The *room key* encrypts the *frames* that a member sends to everyone through the edge. To *seal*
 // a frame is to encrypt and sign it, and to *open* it is the reverse. The room's *log* is its

@@ -10,7 +10,6 @@
 // A *fetch* is one attempt to obtain a key from other members (fetch.ts). Waits are measured in
 // *patiences*. A patience is one second, or longer on an overloaded device.
 
-import { take } from '../../base/token-bucket.ts'
 import { NEVER } from '../../base/units.ts'
 import { Fetch } from './fetch.ts'
 import { FETCH_PATIENCES, FETCH_RATE, FRAME_FETCH_PATIENCES, FRAME_FETCHES_MAX } from './limits.ts'
@@ -168,13 +167,9 @@ export class WaitingFrames {
         continue
       }
 
-      // `fetchesPaidUntilMs` is the state of the sender's token bucket for fetches.
-      const allowance = take(member.fetchesPaidUntilMs, FETCH_RATE, 1, nowMs)
-      if (!allowance.ok) {
+      if (!member.limits.charge(FETCH_RATE, nowMs)) {
         continue
       }
-
-      member.fetchesPaidUntilMs = allowance.paidUntilMs
 
       // If the sender has named an unavailable key before, we ask nobody else for this one.
       const mayAskOthers = member.unavailableKeyId === undefined

@@ -33,7 +33,7 @@ export type MembershipInput<Message> =
    * The member is about to join again. If its previous visit has not been announced yet, that must
    * happen now, before the new one replaces it.
    */
-  | { readonly kind: 'replacing'; readonly member: string }
+  | { readonly kind: 'rejoining'; readonly member: string }
   /** The member has lost its socket, or has a new one. */
   | { readonly kind: 'reachChanged'; readonly member: string; readonly isReachable: boolean }
   /** `hasLeft` is true if the member left deliberately, rather than being removed. */
@@ -41,7 +41,7 @@ export type MembershipInput<Message> =
   /** The member's user, rights or path have changed. */
   | { readonly kind: 'detailsChanged'; readonly member: string }
   /** The member has sent us something, such as a step of a handshake. */
-  | { readonly kind: 'heard'; readonly member: string }
+  | { readonly kind: 'signOfLife'; readonly member: string }
   /** We have entered or re-entered the room, and have its roster. */
   | { readonly kind: 'entered' }
   /** Our socket is lost, so we are not notified of new members. */
@@ -52,9 +52,9 @@ export type MembershipInput<Message> =
   /** `otherSenders` counts the members that have recently sent presence or unreliable frames. */
   | { readonly kind: 'ownPresenceChanged'; readonly otherSenders: number }
   /** Our entry in the roster must be sealed with a newer key. */
-  | { readonly kind: 'republish' }
+  | { readonly kind: 'resealPresence' }
   /** The application wants to send an unreliable broadcast. */
-  | { readonly kind: 'unreliable'; readonly data: Uint8Array; readonly otherSenders: number }
+  | { readonly kind: 'sendUnreliable'; readonly data: Uint8Array; readonly otherSenders: number }
   /** A message from a sender that is unknown or still arriving. */
   | {
       readonly kind: 'hold'
@@ -81,7 +81,7 @@ export type MembershipEffect<Message> =
    * Nothing more will arrive over the member's link. This effect precedes `leave`, unless the
    * member left deliberately.
    */
-  | { readonly kind: 'silenced'; readonly member: string }
+  | { readonly kind: 'linkDrained'; readonly member: string }
   | { readonly kind: 'leave'; readonly member: string }
   /** The last effect for the member. */
   | { readonly kind: 'forgotten'; readonly member: string }

@@ -98,8 +98,9 @@ export class MembershipMachine<Message>
   readonly #deadlines = new Map<TrackedMember, number>()
   /** The members whose presence `join()` is waiting for. */
   readonly #awaitedByJoin = new Set<TrackedMember>()
-  #isReady = false
-  /** When `join()` stops waiting for them. */
+  /** `join()` first waits for us to enter the room, and then for the presence of those members. */
+  #joinState: 'entering' | 'waiting' | 'ready' = 'entering'
+  /** When `join()` stops waiting for presence. */
   #readyAtMs = NEVER
   readonly #held = new HeldMessages<Message>()
   readonly #ownPresence = new OwnPresence({
@@ -108,8 +109,7 @@ export class MembershipMachine<Message>
     emit: (effect) => this.#effects.push(effect),
   })
   readonly #broadcastPacer = new BroadcastPacer()
-  #hasEntered = false
-  /** When our socket last entered the room. Infinity while we are disconnected. */
+  /** When our socket last entered the room. `NEVER` while we are disconnected. */
   #enteredAtMs = NEVER
   #nowMs = 0
   #effects: MembershipEffect<Message>[] = []
@@ -133,8 +133,12 @@ export class MembershipMachine<Message>
   /**
    * In a large room, presence and unreliable broadcasts travel through the edge, not over links.
    */
-  get isLarge(): boolean {
+  get #isLarge(): boolean {
     return this.#presentCount >= SMALL_ROOM_PEERS_MAX
+  }
+
+  get #hasEntered(): boolean {
+    return this.#joinState !== 'entering'
   }
 
   get wakeAtMs(): number | undefined {
@@ -175,10 +179,10 @@ export class MembershipMachine<Message>
       case 'ownPresenceChanged':
         return this.#ownPresence.onChange(input.otherSenders)
 
-      case 'republish':
+      case 'resealPresence':
         return this.#ownPresence.republish()
 
-      case 'unreliable':
+      case 'sendUnreliable':
         return this.#sendUnreliable(input.data, input.otherSenders)
 
       case 'wake':
@@ -207,7 +211,7 @@ export class MembershipMachine<Message>
     }
 
     switch (input.kind) {
-      case 'replacing':
+      case 'rejoining':
         // The member is about to join again, so a visit that has ended unannounced cannot wait.
         if (member.departure !== undefined) {
           this.#announce(member)
@@ -223,7 +227,7 @@ export class MembershipMachine<Message>
       case 'detailsChanged':
         return this.#emitUpdate(member)
 
-      case 'heard':
+      case 'signOfLife':
         return this.#extendJoinWait(member)
 
       case 'presence':
@@ -240,26 +244,26 @@ export class MembershipMachine<Message>
   // waited long enough for it.
 
   #onEntered(): void {
-    if (!this.#hasEntered) {
+    if (this.#joinState === 'entering') {
+      this.#joinState = 'waiting'
       this.#readyAtMs = this.#nowMs + JOIN_PATIENCE_MS
     }
 
-    this.#hasEntered = true
     this.#enteredAtMs = this.#nowMs
     this.#ownPresence.onEntered()
   }
 
   /** `join()` keeps waiting for as long as the members that it waits for show signs of life. */
   #extendJoinWait(member: TrackedMember): void {
-    if (this.#hasEntered && this.#awaitedByJoin.has(member)) {
+    if (this.#joinState === 'waiting' && this.#awaitedByJoin.has(member)) {
       this.#readyAtMs = this.#nowMs + JOIN_PATIENCE_MS
     }
   }
 
   #emitReadyIfDue(): void {
     const isWaitOver = this.#awaitedByJoin.size === 0 || this.#readyAtMs <= this.#nowMs
-    if (this.#hasEntered && !this.#isReady && isWaitOver) {
-      this.#isReady = true
+    if (this.#joinState === 'waiting' && isWaitOver) {
+      this.#joinState = 'ready'
       this.#readyAtMs = NEVER
       this.#awaitedByJoin.clear()
       this.#effects.push({ kind: 'ready' })
@@ -401,8 +405,7 @@ export class MembershipMachine<Message>
     this.#members.delete(id)
     this.#deadlines.delete(member)
 
-    // `silenced` tells the host that nothing more will arrive over the member's link.
-    this.#effects.push({ kind: 'silenced', member: id })
+    this.#effects.push({ kind: 'linkDrained', member: id })
     if (emitsLeave) {
       this.#effects.push({ kind: 'leave', member: id })
     }
@@ -470,7 +473,7 @@ export class MembershipMachine<Message>
   #receivePresence(member: TrackedMember, { version, presence, source }: ReceivedPresence): void {
     // In a small room, presence from the roster can be out of date. `join()` therefore keeps
     // waiting for the presence from the member's link, unless the member cannot be reached.
-    const isFreshestAvailable = source === 'link' || this.isLarge || !member.isReachable
+    const isFreshestAvailable = source === 'link' || this.#isLarge || !member.isReachable
     if (isFreshestAvailable) {
       this.#extendJoinWait(member)
       this.#awaitedByJoin.delete(member)
@@ -503,7 +506,7 @@ export class MembershipMachine<Message>
   }
 
   #sendUnreliable(data: Uint8Array, otherSenders: number): void {
-    if (!this.isLarge) {
+    if (!this.#isLarge) {
       this.#effects.push({ kind: 'sendDatagrams', data })
       return
     }

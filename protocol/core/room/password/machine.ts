@@ -53,7 +53,7 @@ export interface PasswordMember {
 
 export type PasswordInput =
   /** A member has joined, or its entry has changed. */
-  | ({ readonly kind: 'member' } & PasswordMember)
+  | ({ readonly kind: 'memberChanged' } & PasswordMember)
   | { readonly kind: 'departed'; readonly member: string }
   /** The edge has accepted our socket, and has told us about all members. */
   | { readonly kind: 'connected'; readonly joinPosition: number }
@@ -65,8 +65,8 @@ export type PasswordInput =
   | { readonly kind: 'wake' }
 
 export type PasswordEffect =
-  /** We may enter. `again` is true if we were inside before our socket was lost. */
-  | { readonly kind: 'enter'; readonly again: boolean }
+  /** We may enter. `isRejoin` is true if we were inside before our socket was lost. */
+  | { readonly kind: 'enter'; readonly isRejoin: boolean }
   /** Our password is not the room's. */
   | { readonly kind: 'refuse' }
   | { readonly kind: 'signal'; readonly to: string; readonly signal: PasswordSignal }
@@ -103,7 +103,7 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
 
   receive(input: PasswordInput, nowMs: number): readonly PasswordEffect[] {
     switch (input.kind) {
-      case 'member':
+      case 'memberChanged':
         this.#members.set(input.member, input)
         return this.#decide(nowMs)
 
@@ -135,7 +135,7 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
 
   #onConnected(joinPosition: number, nowMs: number): PasswordEffect[] {
     if (this.#state.kind === 'inside') {
-      return [{ kind: 'enter', again: true }]
+      return [{ kind: 'enter', isRejoin: true }]
     }
 
     if (this.#state.kind !== 'refused') {
@@ -220,6 +220,6 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
 
   #enter(): PasswordEffect[] {
     this.#state = { kind: 'inside' }
-    return [{ kind: 'enter', again: false }]
+    return [{ kind: 'enter', isRejoin: false }]
   }
 }

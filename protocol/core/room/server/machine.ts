@@ -23,7 +23,6 @@
 // simulator. The machine loads only the members that it needs, so relaying a frame loads just two
 // members, even in a room of 1,000.
 
-import { equalBytes } from '../../base/bytes.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import { NO_BYTES } from '../../base/units.ts'
 import {
@@ -35,6 +34,7 @@ import {
 import type { JoinFrame } from '../../wire/frames.ts'
 import { ORIGIN_BYTES } from '../origin.ts'
 import type { RoomConfig } from './config.ts'
+import { ConnectedMembers } from './connected-members.ts'
 import type {
   JoinSource,
   MemberDirectory,
@@ -56,18 +56,25 @@ import { Membership } from './membership.ts'
 import { PeerBuckets } from './peer-buckets.ts'
 import { RoomState } from './room-state.ts'
 
+interface RoomOptions {
+  /**
+   * A *group* is a hidden room in which peers choose their neighbours. There, the edge puts a few
+   * bytes in front of each member's metadata that say where it connects from: its *origin*.
+   */
+  readonly isGroup?: boolean
+}
+
 export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   /**
    * A room has no timers. Instead, its members send sweeps that make it check for expired members
    * (README.md, presence).
    */
   readonly wakeAtMs = undefined
-  readonly #members: MemberDirectory
+  readonly #directory: MemberDirectory
+  readonly #connected: ConnectedMembers
   readonly #config: RoomConfig
-  /** The size of the origin in front of each member's metadata, or 0 (see the constructor). */
+  /** How many bytes the edge writes in front of each member's metadata. */
   readonly #originBytes: number
-  /** Members whose sockets are removed. The host lists them until it has performed the effects. */
-  readonly #removed = new WeakSet<ConnectedMember>()
   /** Limits how many bytes of the log are replayed to each peer. */
   readonly #replayedBytes = new PeerBuckets(REPLAY_RATE)
   readonly #messages: MemberMessages
@@ -76,19 +83,16 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   #nowMs = 0
   #effects: RoomEffect[] = []
 
-  /**
-   * A *group* is a hidden room in which peers choose their neighbours. There, the edge puts a few
-   * bytes in front of each member's metadata that say where it connects from: its *origin*.
-   */
-  constructor(members: MemberDirectory, config: RoomConfig, isGroup = false) {
+  constructor(directory: MemberDirectory, config: RoomConfig, { isGroup }: RoomOptions = {}) {
     this.#originBytes = isGroup ? ORIGIN_BYTES : 0
-    this.#members = members
+    this.#directory = directory
+    this.#connected = new ConnectedMembers(directory, (effect) => this.#emit(effect))
     this.#config = config
-    this.#messages = new MemberMessages(members, config, {
+    this.#messages = new MemberMessages(directory, config, {
       originBytes: this.#originBytes,
-      removed: this.#removed,
+      connected: this.#connected,
       loadState: () => this.#loadState(),
-      membership: () => this.#createMembership(),
+      loadMembership: () => this.#loadMembership(),
       expel: (member) => this.#disconnect(member, 'expelled', { code: 'flooding' }),
       emit: (effect) => this.#emit(effect),
     })
@@ -134,7 +138,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         return this.#disconnect(input.member, 'expelled', { code: 'slow-reader' })
 
       case 'ban':
-        return this.#createMembership().revoke(input.peer)
+        return this.#loadMembership().revoke(input.peer)
 
       case 'banWhere':
         return this.#banWhere(input.isBanned)
@@ -147,7 +151,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
         // The deployment has changed, which affects every socket and not only this one.
         if (code === 'edge-changed') {
-          return this.#restart(member)
+          return this.#restartWith(member)
         }
 
         // A *lease* is a member's time-limited access. It also ends if the server that renews it is
@@ -173,7 +177,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       return this.#emit({ kind: 'refuseJoin', code: 'too-large' })
     }
 
-    this.#createMembership().join(join, access, source)
+    this.#loadMembership().join(join, access, source)
   }
 
   /**
@@ -189,7 +193,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
     for (const { peer, access } of [...reconnecting, ...state.absentees.all()]) {
       if (isBanned(peer, access)) {
-        this.#createMembership().revoke(peer)
+        this.#loadMembership().revoke(peer)
       }
     }
   }
@@ -198,15 +202,14 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
    * The Worker has refused to let a member reconnect. We remove it as revoked, which tells the
    * other members to replace the key with which they encrypt their messages.
    */
-  #revokeRefused({ peer, session }: Endpoint): void {
+  #revokeRefused(endpoint: Endpoint): void {
     // The room may not have noticed yet that the endpoint's socket is lost.
-    const connections = this.#members.ofPeer(peer)
-    const connected = connections.find((member) => equalBytes(member.session, session))
+    const connected = this.#connected.find(endpoint)
     if (connected !== undefined) {
       this.#disconnect(connected, 'revoked', { code: 'lease-ended' })
     }
 
-    this.#createMembership().revoke(peer, session)
+    this.#loadMembership().revoke(endpoint.peer, endpoint.session)
   }
 
   /** Interprets the code with which a member's socket has closed. */
@@ -219,7 +222,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         // The client says that it has lost its access. That makes the others replace the room's
         // key. On an edge without access control, any member could force this at will, so there it
         // is an ordinary leave.
-        const hadAccess = this.#members.getAccess(member).length > 0
+        const hadAccess = this.#directory.getAccess(member).length > 0
         return hadAccess ? 'revoked' : 'closed'
       }
 
@@ -227,7 +230,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         // A browser uses this code when a tab closes, but also for a handshake that the page has
         // abandoned in order to try again. So it is a leave only if the client has used the socket.
         const hasSent = member.activeAtMs >= member.joinedAtMs
-        const wasUsed = hasSent || this.#members.lastPingMs(member) > member.joinedAtMs
+        const wasUsed = hasSent || this.#directory.lastPingMs(member) > member.joinedAtMs
         return wasUsed ? 'closed' : 'lost'
       }
 
@@ -238,41 +241,40 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   #disconnect(member: ConnectedMember, reason: RemovalReason, notice: RemovalNotice = {}): void {
     const state = this.#loadState()
-    if (this.#removed.has(member)) {
+    if (this.#connected.wasRemoved(member)) {
       return
     }
 
     // The socket belongs to an earlier log, so the current one has nothing to record.
     if (member.header.logId !== state.logId) {
-      this.#removed.add(member)
-      return this.#emit({ kind: 'remove', member, reason, ...notice })
+      return this.#connected.remove(member, reason, notice)
     }
 
     // After hibernation, we restore the room's counters (its *header*) from the attachments of the
     // open sockets, but cannot see the sockets whose close events are still queued. If this one has
     // a newer header than we restored, we may have reused log positions, so we have to restart.
     if (state.isOutdatedBy(member)) {
-      return this.#restart(member)
+      return this.#restartWith(member)
     }
 
-    this.#createMembership().disconnect(member, reason, notice)
+    this.#loadMembership().disconnect(member, reason, notice)
   }
 
   // ---- the room's state -------------------------------------------------------------------------
 
-  /**
-   * Closes all sockets and forgets the room's state. Clients recover from this as from a crash.
-   * `unlisted` are further members to close, which the host may already have removed from its list.
-   */
-  #restart(...unlisted: ConnectedMember[]): void {
-    for (const member of [...unlisted, ...this.#members.all()]) {
-      if (!this.#removed.has(member)) {
-        this.#removed.add(member)
-        this.#emit({ kind: 'remove', member, reason: 'lost', code: 'edge-changed' })
-      }
+  /** Closes all sockets and forgets the room's state. Clients recover from this as from a crash. */
+  #restart(): void {
+    for (const member of this.#connected.all()) {
+      this.#connected.remove(member, 'lost', { code: 'edge-changed' })
     }
 
     this.#state = undefined
+  }
+
+  /** Also closes a socket that the directory may no longer list, because it is closing. */
+  #restartWith(member: ConnectedMember): void {
+    this.#connected.remove(member, 'lost', { code: 'edge-changed' })
+    this.#restart()
   }
 
   /**
@@ -280,10 +282,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
    * the old log has run out of positions.
    */
   #loadState(): RoomState {
-    if (this.#state === undefined) {
-      const connected = [...this.#members.all()].filter((member) => !this.#removed.has(member))
-      this.#state = RoomState.restore(connected)
-    }
+    this.#state ??= RoomState.restore(this.#connected.all())
 
     if (this.#state === undefined || this.#state.position >= LOG_POSITION_MAX) {
       this.#restart()
@@ -294,13 +293,13 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     return this.#state
   }
 
-  #createMembership(): Membership {
+  #loadMembership(): Membership {
     return new Membership({
-      members: this.#members,
+      directory: this.#directory,
+      connected: this.#connected,
       config: this.#config,
       state: this.#loadState(),
       originBytes: this.#originBytes,
-      removed: this.#removed,
       replayedBytes: this.#replayedBytes,
       nowMs: this.#nowMs,
       emit: (effect) => this.#emit(effect),

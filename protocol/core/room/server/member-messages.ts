@@ -18,6 +18,7 @@ import { encode, type Frame, type FrameOf, tryDecode } from '../../wire/frames.t
 import { isEpochRecord } from '../epoch-record.ts'
 import { extraByteCost, extraTokenCost } from '../prices.ts'
 import type { RoomConfig } from './config.ts'
+import type { ConnectedMembers } from './connected-members.ts'
 import type { MemberDirectory, RoomEffect } from './host-interface.ts'
 import {
   APPEND_BYTES_MAX,
@@ -43,18 +44,17 @@ const NO_FRAME_TYPE = 0
 interface Room {
   /** How many bytes the edge writes in front of each member's metadata. */
   readonly originBytes: number
-  /** Members whose sockets are removed. The host lists them until it has performed the effects. */
-  readonly removed: WeakSet<ConnectedMember>
+  readonly connected: ConnectedMembers
   /** After hibernation, these two read every member's attachment. Relaying needs neither. */
   loadState(): RoomState
-  membership(): Membership
+  loadMembership(): Membership
   /** Closes the socket of a member that ignores its rate limits. */
   expel(member: ConnectedMember): void
   emit(effect: RoomEffect): void
 }
 
 export class MemberMessages {
-  readonly #members: MemberDirectory
+  readonly #directory: MemberDirectory
   readonly #config: RoomConfig
   readonly #room: Room
   /** Rate limits that all connections of a peer share. */
@@ -63,8 +63,8 @@ export class MemberMessages {
   /** When the current message arrived. */
   #nowMs = 0
 
-  constructor(members: MemberDirectory, config: RoomConfig, room: Room) {
-    this.#members = members
+  constructor(directory: MemberDirectory, config: RoomConfig, room: Room) {
+    this.#directory = directory
     this.#config = config
     this.#room = room
     this.#appendedBytes = new PeerBuckets(config.bytes)
@@ -146,14 +146,14 @@ export class MemberMessages {
         return this.#append(from, frame)
 
       case 'awaiting':
-        return this.#room.membership().addAwaited(frame.members, from)
+        return this.#room.loadMembership().addAwaited(frame.members, from)
 
       case 'passWanted':
         return this.#room.emit({ kind: 'renewPass', member: from })
 
       case 'sweep':
         this.#send(from, { kind: 'swept', nowMs: Math.floor(this.#nowMs) })
-        return this.#room.membership().sweep(from)
+        return this.#room.loadMembership().sweep(from)
 
       default:
         return this.#refuseFrame(from, 'unexpected', type)
@@ -167,12 +167,12 @@ export class MemberMessages {
     }
 
     const address = readAddress(bytes)
-    const to = this.#members.at(address)
-    if (to === undefined || this.#room.removed.has(to)) {
+    const to = this.#room.connected.at(address)
+    if (to === undefined) {
       return this.#reportUndeliverable(from, address, 'gone')
     }
 
-    if (this.#members.unreadBytes(to) + bytes.length > UNREAD_BYTES_MAX) {
+    if (this.#directory.unreadBytes(to) + bytes.length > UNREAD_BYTES_MAX) {
       return this.#reportUndeliverable(from, address, 'slow')
     }
 
@@ -192,7 +192,7 @@ export class MemberMessages {
 
     // Loading the state can restart the room, which removes the sender too.
     const state = this.#room.loadState()
-    if (this.#room.removed.has(from)) {
+    if (this.#room.connected.wasRemoved(from)) {
       return
     }
 
@@ -206,7 +206,7 @@ export class MemberMessages {
 
     // Members with another password get only the position, so that they see no gap.
     const hasOtherPassword = (member: ConnectedMember) => member.audience !== audience
-    if ([...this.#members.all()].some(hasOtherPassword)) {
+    if (this.#room.connected.all().some(hasOtherPassword)) {
       const empty = encode({ kind: 'logged', position, address, payload: NO_BYTES })
       this.#room.emit({
         kind: 'sendAll',
@@ -226,7 +226,7 @@ export class MemberMessages {
    * that key.
    */
   #mayAppend(from: ConnectedMember, payload: Uint8Array): boolean {
-    if (this.#members.maySend(from)) {
+    if (this.#directory.maySend(from)) {
       return true
     }
 
@@ -238,7 +238,7 @@ export class MemberMessages {
       return this.#refuseFrame(from, 'malformed', FRAME.broadcast)
     }
 
-    if (!this.#members.maySend(from)) {
+    if (!this.#directory.maySend(from)) {
       return this.#refuseFrame(from, 'not-allowed', FRAME.broadcast)
     }
 
@@ -280,7 +280,7 @@ export class MemberMessages {
   #tokenCost(frames: readonly Uint8Array[]): number {
     let cost = TOKEN_COST.message + TOKEN_COST.batchedFrame * (frames.length - 1)
     for (const frame of frames) {
-      cost += extraTokenCost(frame, () => this.#members.count)
+      cost += extraTokenCost(frame, () => this.#directory.count)
     }
 
     return cost

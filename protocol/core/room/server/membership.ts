@@ -21,6 +21,7 @@ import { encode, type JoinFrame, type RosterMember } from '../../wire/frames.ts'
 import { memberAddress } from '../../wire/member-address.ts'
 import { createOwnEntry } from '../origin.ts'
 import type { RoomConfig } from './config.ts'
+import type { ConnectedMembers } from './connected-members.ts'
 import type {
   JoinSource,
   MemberDirectory,
@@ -37,7 +38,8 @@ import type { ReconnectingMember } from './shares.ts'
 import { keepAliveIntervalMs, type WelcomeFlags, welcomeFrames } from './welcome.ts'
 
 export interface MembershipContext {
-  readonly members: MemberDirectory
+  readonly directory: MemberDirectory
+  readonly connected: ConnectedMembers
   readonly config: RoomConfig
   readonly state: RoomState
   /**
@@ -45,8 +47,6 @@ export interface MembershipContext {
    * about each member's location in front of its metadata (../origin.ts).
    */
   readonly originBytes: number
-  /** Members whose sockets are removed. The host lists them until it has performed the effects. */
-  readonly removed: WeakSet<ConnectedMember>
   readonly replayedBytes: PeerBuckets
   readonly nowMs: number
   emit(effect: RoomEffect): void
@@ -55,10 +55,12 @@ export interface MembershipContext {
 export class Membership {
   readonly #context: MembershipContext
   readonly #state: RoomState
+  readonly #connected: ConnectedMembers
 
   constructor(context: MembershipContext) {
     this.#context = context
     this.#state = context.state
+    this.#connected = context.connected
   }
 
   // ---- joining ----------------------------------------------------------------------------------
@@ -72,10 +74,7 @@ export class Membership {
     }
 
     const credentials = join.stay?.credentials ?? NO_BYTES
-    const peerConnections = this.#context.members.ofPeer(join.peer)
-    const connected = peerConnections.find(
-      (member) => equalBytes(member.session, join.session) && !this.#context.removed.has(member),
-    )
+    const connected = this.#connected.find(join)
 
     // Remove the expired members first, so that they do not count against the room's size limit.
     this.sweep(connected)
@@ -99,7 +98,7 @@ export class Membership {
       this.#endGracePeriod(reconnecting, 'closed')
     }
 
-    if (this.#makePlaceFor(join.peer, peerConnections)) {
+    if (this.#makePlaceFor(join.peer)) {
       this.#admit(join, credentials, access)
     } else {
       this.#context.emit({ kind: 'refuseJoin', code: 'room-full' })
@@ -121,9 +120,8 @@ export class Membership {
   }
 
   /** Returns false if the room is full, or if the peer has too many connections. */
-  #makePlaceFor(peer: Uint8Array, peerConnections: readonly ConnectedMember[]): boolean {
-    const { removed, config } = this.#context
-    const connectedCount = peerConnections.filter((member) => !removed.has(member)).length
+  #makePlaceFor(peer: Uint8Array): boolean {
+    const connectedCount = this.#connected.ofPeer(peer).length
     if (connectedCount >= CONNECTIONS_OF_PEER_MAX) {
       return false
     }
@@ -136,7 +134,7 @@ export class Membership {
       this.#endGracePeriod(oldest, 'timeout')
     }
 
-    return this.#memberCount() < config.peersMax
+    return this.#memberCount() < this.#context.config.peersMax
   }
 
   /** Begins a new membership. */
@@ -213,8 +211,8 @@ export class Membership {
    * that it still expects back. We record them as absentees, and check whether they are banned.
    */
   addAwaited(endpoints: readonly Endpoint[], witness: ConnectedMember): void {
-    const { removed, nowMs, emit } = this.#context
-    if (removed.has(witness)) {
+    const { nowMs, emit } = this.#context
+    if (this.#connected.wasRemoved(witness)) {
       return
     }
 
@@ -231,7 +229,7 @@ export class Membership {
       yield createOwnEntry(member)
     }
 
-    for (const other of this.#connectedMembers()) {
+    for (const other of this.#connected.all()) {
       if (other !== member) {
         yield other
       }
@@ -249,7 +247,7 @@ export class Membership {
    */
   #findFreeSlot(): number {
     let slot = 0
-    while (this.#context.members.isSlotTaken(slot) || this.#state.isSlotReserved(slot)) {
+    while (this.#context.directory.isSlotTaken(slot) || this.#state.isSlotReserved(slot)) {
       slot++
     }
 
@@ -263,14 +261,13 @@ export class Membership {
    * Otherwise it keeps its place for what remains of its grace period.
    */
   disconnect(member: ConnectedMember, reason: RemovalReason, notice: RemovalNotice = {}): void {
-    const { members, removed, nowMs, emit } = this.#context
+    const { directory, nowMs } = this.#context
     const untilMs = Math.floor(this.#lostAtMs(member, reason) + RECONNECT_GRACE_MS)
-    const access = members.getAccess(member)
-    const source = members.getSourceHash(member)
+    const access = directory.getAccess(member)
+    const source = directory.getSourceHash(member)
 
-    removed.add(member)
     this.#state.removeConnected(member)
-    emit({ kind: 'remove', member, reason, ...notice })
+    this.#connected.remove(member, reason, notice)
 
     if (reason === 'closed' || reason === 'revoked') {
       return this.#logLeave(member, reason, access)
@@ -335,7 +332,7 @@ export class Membership {
       }
     }
 
-    for (const member of this.#connectedMembers()) {
+    for (const member of this.#connected.all()) {
       if (member !== except && nowMs - this.#lastActivityMs(member) > config.presenceTimeoutMs) {
         this.disconnect(member, 'vanished', { code: 'vanished' })
       }
@@ -357,7 +354,7 @@ export class Membership {
   }
 
   #lastActivityMs(member: ConnectedMember): number {
-    return Math.max(this.#context.members.lastPingMs(member), member.activeAtMs)
+    return Math.max(this.#context.directory.lastPingMs(member), member.activeAtMs)
   }
 
   #endGracePeriod(record: ReconnectingMember, reason: LeftReason): void {
@@ -387,16 +384,11 @@ export class Membership {
     this.#context.emit({ kind: 'sendAll', except, frame, lossy: false })
   }
 
-  #connectedMembers(): ConnectedMember[] {
-    const { members, removed } = this.#context
-    return [...members.all()].filter((member) => !removed.has(member))
-  }
-
   #reconnectingSessions(peer: Uint8Array): ReconnectingMember[] {
     return [...this.#state.reconnecting()].filter(({ member }) => equalBytes(member.peer, peer))
   }
 
   #memberCount(): number {
-    return this.#connectedMembers().length + this.#state.reconnectingCount
+    return this.#connected.all().length + this.#state.reconnectingCount
   }
 }

@@ -119,7 +119,7 @@ export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput,
         this.stay = effect.join.stay
         return
 
-      case 'resumed':
+      case 'logResumed':
         this.read.push(
           `${effect.resumption.log} log${effect.resumption.hasGap ? ' with a gap' : ''}`,
         )
@@ -129,7 +129,7 @@ export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput,
         this.unreachable.push(effect.member.peer[0])
         return
 
-      case 'logged':
+      case 'logEntry':
         this.read.push(`${effect.entry.kind} ${effect.entry.position}`)
         return
 
@@ -141,7 +141,7 @@ export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput,
         return this.#recordRosterChange(effect)
 
       case 'returned':
-      case 'described':
+      case 'entryChanged':
         if (!this.here.has(effect.member.connectionId)) {
           throw new Error(`${effect.kind} was emitted for an absent member`)
         }
@@ -150,7 +150,7 @@ export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput,
         return
 
       case 'received':
-        this.events.push(`heard ${effect.as} ${effect.from.peer[0]}`)
+        this.events.push(`heard ${effect.frameKind} ${effect.member.peer[0]}`)
         return
 
       case 'interrupted':
@@ -160,7 +160,7 @@ export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput,
       case 'entered':
         this.#enteredSocket = this.socket
         this.events.push(
-          `entered${effect.again ? ' again' : ''}${effect.greeted ? ', greeted' : ''}`,
+          `entered${effect.isRejoin ? ' again' : ''}${effect.isHelloSent ? ', greeted' : ''}`,
         )
         return
 

@@ -473,14 +473,14 @@ describe('the roster', () => {
 describe('sent frames', () => {
   it('metadata that changed during a join is sent once the join completes', () => {
     const scenario = new Scenario().starts()
-    scenario.dispatch({ kind: 'describe', metadata: Uint8Array.of(1) }).welcomes()
+    scenario.dispatch({ kind: 'setMetadata', metadata: Uint8Array.of(1) }).welcomes()
     expect(scenario.sent('metadata').map(({ metadata }) => [...metadata])).toEqual([[1]])
   })
 
   it('metadata is included in every later join', () => {
     const scenario = joined()
     scenario
-      .dispatch({ kind: 'describe', metadata: Uint8Array.of(1) })
+      .dispatch({ kind: 'setMetadata', metadata: Uint8Array.of(1) })
       .closes()
       .after(RECONNECT_BASE_MS)
     expect([...(scenario.joinMetadata ?? [])]).toEqual([1])
@@ -490,7 +490,7 @@ describe('sent frames', () => {
   it('metadata changes within one microtask are sent once, with the newest value', () => {
     const scenario = joined()
     for (let i = 0; i < 1_000; i++) {
-      scenario.dispatch({ kind: 'describe', metadata: Uint8Array.of(i & 255) })
+      scenario.dispatch({ kind: 'setMetadata', metadata: Uint8Array.of(i & 255) })
     }
 
     scenario.dispatch({ kind: 'endOfTurn' })
@@ -512,7 +512,7 @@ describe('sent frames', () => {
     const moveCursor = (ms: number) => {
       for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 20) {
         broadcast(scenario, 'cursor').dispatch({
-          kind: 'describe',
+          kind: 'setMetadata',
           metadata: Uint8Array.of(elapsedMs),
         })
         scenario.dispatch({ kind: 'endOfTurn' }).after(20)

@@ -107,7 +107,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     arbitrary: fc.uint8Array({ maxLength: 8 }).map(
       (metadata): Step =>
         (scenario) =>
-          scenario.dispatch({ kind: 'describe', metadata }).dispatch({ kind: 'endOfTurn' }),
+          scenario.dispatch({ kind: 'setMetadata', metadata }).dispatch({ kind: 'endOfTurn' }),
     ),
   },
   {

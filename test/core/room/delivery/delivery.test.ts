@@ -80,12 +80,12 @@ class Room {
 
   add(name: string): this {
     this.members.set(name, new Member(name))
-    return this.ada({ kind: 'added', member: name, membershipId: name })
+    return this.ada({ kind: 'memberAdded', member: name, membershipId: name })
   }
 
   remove(name: string): this {
     this.members.delete(name)
-    return this.ada({ kind: 'removed', member: name })
+    return this.ada({ kind: 'memberRemoved', member: name })
   }
 
   send(text: string, { to, bytes = 0 }: { to?: string; bytes?: number } = {}): this {
@@ -109,7 +109,7 @@ class Room {
         }
       } else if (effect.kind === 'seal' && this.hasKey) {
         this.appends.push(effect)
-        this.ada({ kind: 'sealed', append: effect.append, frame: new Uint8Array() })
+        this.ada({ kind: 'sealed', attemptId: effect.attemptId, frame: new Uint8Array() })
       } else if (effect.kind === 'settled') {
         this.outcomes.push(effect.outcome)
       }
@@ -171,7 +171,7 @@ class Room {
         unread.push(frame)
       }
 
-      this.ada({ kind: 'appended', append: frame.append })
+      this.ada({ kind: 'appended', attemptId: frame.attemptId })
     }
 
     return this
@@ -351,9 +351,9 @@ describe('a small room', () => {
 
   it('still owes a message to a member that timed out and returned while the sender was away', () => {
     const room = smallRoom().ada({ kind: 'online', isOnline: false }).send('one').after(5_000)
-    room.ada({ kind: 'removed', member: 'bob', hasTimedOut: true })
+    room.ada({ kind: 'memberRemoved', member: 'bob', hasTimedOut: true })
     room
-      .ada({ kind: 'added', member: 'bob', membershipId: 'bob' })
+      .ada({ kind: 'memberAdded', member: 'bob', membershipId: 'bob' })
       .ada({ kind: 'online', isOnline: true })
     expect(room.settle().bob.received).toEqual(['one'])
   })
@@ -473,7 +473,7 @@ describe('a large room', () => {
     room.outbox = new RoomOutbox(room.outbox.handOver(), Math.random)
 
     for (const member of room.members.keys()) {
-      room.ada({ kind: 'added', member, membershipId: member })
+      room.ada({ kind: 'memberAdded', member, membershipId: member })
     }
 
     room.ada({ kind: 'online', isOnline: true }).send('three').settle()

@@ -137,7 +137,7 @@ describe('joining', () => {
   })
 
   it('waits longer for a member that is slow but answers', () => {
-    const scenario = new Scenario('bob').after(1_000).dispatch({ kind: 'heard', member: 'bob' })
+    const scenario = new Scenario('bob').after(1_000).dispatch({ kind: 'signOfLife', member: 'bob' })
     expect(scenario.after(1_000).take()).not.toContain('ready')
   })
 })
@@ -167,7 +167,7 @@ describe('the events of a member', () => {
       'message to eve',
       'join eve connected {}',
       'leave eve',
-      'silenced eve',
+      'linkDrained eve',
       'forgotten eve',
     ])
   })
@@ -221,7 +221,7 @@ describe('the events of a member', () => {
     const scenario = withBob().dispatch({ kind: 'departed', member: 'bob', hasLeft: true })
     scenario.presence('bob', 2).dispatch({ kind: 'hold', member: 'bob', message: 'bye', bytes: 3 })
     expect(scenario.take()).toEqual(['leave bob', 'release bye'])
-    expect(scenario.after(DEPARTED_GRACE_MS).take()).toEqual(['silenced bob', 'forgotten bob'])
+    expect(scenario.after(DEPARTED_GRACE_MS).take()).toEqual(['linkDrained bob', 'forgotten bob'])
   })
 
   it('are not ended by the grace period of its earlier stay', () => {
@@ -281,7 +281,7 @@ describe('our presence', () => {
 })
 
 it('sends an unreliable broadcast as one frame in a large room, and drops the excess', () => {
-  const broadcast = { kind: 'unreliable', data: new Uint8Array(), otherSenders: 0 } as const
+  const broadcast = { kind: 'sendUnreliable', data: new Uint8Array(), otherSenders: 0 } as const
   expect(withBob().dispatch(broadcast).take()).toEqual(['sendDatagrams'])
 
   const scenario = largeRoom(30)
