@@ -8,7 +8,7 @@
 // row, and all of them refer to the list's signed header, its *head*. A head is stored and charged
 // once, so this class also counts the rows that refer to it.
 
-import { isSource } from '../client-source.ts'
+import { isAddressTag } from '../address-tag.ts'
 import { keyText } from '../key-space.ts'
 import type { ShardConfig } from './config.ts'
 import type { HeadRow, ShardStore, ShardUsage } from './types.ts'
@@ -42,12 +42,16 @@ export class Quota {
   readonly #config: ShardConfig
   readonly #accounts = new Map<string, Account>()
   readonly #heads = new Map<string, HeadReferences>()
-  /** The change in the shard's number of rows, which is negative if rows were deleted. */
-  addedRows = 0
+  #addedRows = 0
 
   constructor(store: ShardStore, config: ShardConfig) {
     this.#store = store
     this.#config = config
+  }
+
+  /** The change in the shard's number of rows, which is negative if rows were deleted. */
+  get addedRows(): number {
+    return this.#addedRows
   }
 
   canStore(owner: Uint8Array, records: number, bytes: number): boolean {
@@ -59,7 +63,7 @@ export class Quota {
     const { usage } = this.#getAccount(owner)
 
     // This owner is a client address rather than a peer, and only its number of records is limited.
-    if (isSource(owner)) {
+    if (isAddressTag(owner)) {
       return usage.records + records <= this.#config.DHT_ADDRESS_RECORDS
     }
 
@@ -74,7 +78,7 @@ export class Quota {
 
   /** Adds to an owner's usage. The numbers are negative when rows are deleted. */
   addUsage(owner: Uint8Array, records: number, bytes: number): void {
-    this.addedRows += records
+    this.#addedRows += records
     this.#addToAccount(owner, records, bytes)
   }
 
