@@ -26,7 +26,7 @@ import { declineMail } from './link/decline-mail.ts'
 import type { Handling } from './link/handling.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import type { ActiveRoom } from './room/active-room.ts'
-import type { ClientServices } from './room/key-session-types.ts'
+import type { ClientServices } from './room/client-services.ts'
 import type { RoomView } from './room/room-view.ts'
 
 /** The parts of a client (client.ts) to which a message can go. */
@@ -119,7 +119,7 @@ function routeToRoom(client: Receivers, message: ReceivedMessage): void {
     client.dropped('wrong-room')
     message.handling.refuse('not-in-room')
   } else {
-    view.receive(message)
+    view.receiver.receiveByLink(message)
   }
 }
 
@@ -158,5 +158,5 @@ function routeKeyMessage(client: Receivers, from: PeerLink, bytes: Uint8Array): 
     return client.dropped('wrong-room')
   }
 
-  view.frames.keys.receive(from, message)
+  view.receiveKeyMessage(from, message)
 }

@@ -60,7 +60,7 @@ function buildReport(client: StatusSource): ClientReport {
     edges: edges.status,
     network,
     turn: links.direct?.turn,
-    rooms: [...rooms.values()].filter(({ isHidden }) => !isHidden).map(({ status }) => status),
+    rooms: [...rooms.values()].filter(({ view }) => view !== undefined).map(({ status }) => status),
     links: [...links.all.values()]
       .filter(({ isVisible, isReachable }) => isVisible || isReachable)
       .map((link) => ({ ...link.status, streams: streams?.count(link) ?? 0 })),

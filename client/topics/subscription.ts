@@ -6,6 +6,7 @@
 // deliver, forward and request.
 
 import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
+import { CLOSE_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { TopicCipher } from '../../protocol/topics/crypto/password.ts'
 import { encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
@@ -35,9 +36,6 @@ import { Neighbours } from './neighbours.ts'
 import { Publisher } from './publisher.ts'
 import { RelaySocket } from './relay-socket.ts'
 import { reportLinks, traceReceived, traceSent } from './telemetry.ts'
-
-/** How long `close` waits for pending messages to be accepted. */
-const FLUSH_TIMEOUT_MS = 1_000
 
 type Events = TopicEvents<unknown>
 
@@ -127,7 +125,7 @@ export class Subscription {
     // After a normal close, pending messages get a moment to be accepted before the socket closes.
     resource.onEnd = async (error) => {
       if (error === undefined) {
-        await withDeadline(this.#publisher.flush(), FLUSH_TIMEOUT_MS, () => {})
+        await withDeadline(this.#publisher.flush(), CLOSE_TIMEOUT_MS, () => {})
       }
 
       closing.abort(resource.closed.reason)

@@ -58,7 +58,7 @@ const ROOM_DELIVERY: Resources = [
   '#pending',
   '#unfinished',
   { '#frames': ['#opening', '#appends'] },
-  { '#outbox.#machine': ROOM_OUTBOX, '#inbox.#machine': ROOM_INBOX },
+  { '#outbox': ROOM_OUTBOX },
 ]
 
 const PEER_LINK: Resources = [
@@ -71,6 +71,7 @@ const PEER_LINK: Resources = [
 export const IDLE_CLIENT: Resources = [
   '#leaving',
   { 'views.*': [{ channels: CHANNELS, delivery: ROOM_DELIVERY, '#machine': MEMBERSHIP }] },
+  { 'views.*.receiver.#inbox.#machine': ROOM_INBOX },
   { 'allRooms.*.connection': ['#encrypting', { 'machine.outgoing': SEND_QUEUE }] },
   { 'links.all.*': PEER_LINK },
   { 'streams.#streamsByLink.*': ['#open', { '#machine': STREAMS }] },

@@ -221,9 +221,9 @@ export class Client {
 
       case 'received':
         if (effect.frameKind === 'broadcast') {
-          this.#listener.broadcast(this, effect.from.connectionId, effect.payload)
+          this.#listener.broadcast(this, effect.member.connectionId, effect.payload)
         } else if (effect.frameKind === 'relay') {
-          this.links.get(effect.from.connectionId)?.receive('relay', effect.payload)
+          this.links.get(effect.member.connectionId)?.receive('relay', effect.payload)
         }
 
         return

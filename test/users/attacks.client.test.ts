@@ -223,7 +223,7 @@ it("does not take a peer for a user when the edge lists the user's key under tha
     credentials: new Uint8Array(),
     metadata: new Uint8Array(),
   })) {
-    listener.arrived(member)
+    listener({ kind: 'arrived', member })
   }
 
   await expect(eve.channel('dm').send('I am Bob', { to: ada.id })).rejects.toThrow()

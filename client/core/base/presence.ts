@@ -1,4 +1,4 @@
-// The rules for changing one's own presence, which are the same in rooms and in documents.
+// The rules for presence, which apart from its size are the same in rooms and in documents.
 
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { Fields } from '../../../protocol/core/base/declarations.ts'
@@ -25,4 +25,13 @@ export function mergePresence(
   }
 
   return merged
+}
+
+/** True if another member's presence is one that `mergePresence` would have let it send. */
+export function fitsRoomPresence(presence: object): boolean {
+  try {
+    return encodeCbor([presence], 'presence').length <= ROOM_PRESENCE_BYTES_MAX
+  } catch {
+    return false // It is nested too deeply to be encoded.
+  }
 }

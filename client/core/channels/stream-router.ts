@@ -11,6 +11,7 @@ import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { CLOSE_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { ENDED_LINKS_MAX } from '../../../protocol/core/link/limits.ts'
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import type { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
@@ -28,9 +29,6 @@ import { Downloads } from './files/receive.ts'
 import { NO_ROOM } from './messages.ts'
 import { type IncomingStream, notConnectedError, receiveStream } from './transfers.ts'
 import { passToChannel, type StreamChannels } from './waiting-streams.ts'
-
-/** How long `close()` waits for peers to be notified that their streams have ended. */
-const FLUSH_TIMEOUT_MS = 1_000
 
 /** The label of streams that belong to channels. Each feature has a label of its own. */
 const CHANNEL_STREAM = 'waypost/channel'
@@ -144,7 +142,7 @@ export class Streams {
 
     const reachable = [...this.#streamsByLink].filter(([link]) => link.isReachable)
     const notifications = reachable.map(([, streams]) => streams.shutDown())
-    await withDeadline(Promise.all(notifications), FLUSH_TIMEOUT_MS, () => {})
+    await withDeadline(Promise.all(notifications), CLOSE_TIMEOUT_MS, () => {})
 
     for (const streams of this.#streamsByLink.values()) {
       streams.close()

@@ -2,13 +2,17 @@
 // meeting has neither a room key nor presence, because both belong to the application's view.
 //
 // A plain meeting gives every member a link. With a `MemberSelection`, we intercept the events of
-// the room's socket (see `#createSelectingListener`), so that a member gets a link only if the
+// the room's socket (see `#filterEvent`), so that a member gets a link only if the
 // feature connects to it, or accepts its request.
 
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { JOIN_WITHIN_MS } from '../../../protocol/core/room/client/limits.ts'
-import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
+import type {
+  EndReason,
+  RoomEvent,
+  RoomEventOf,
+} from '../../../protocol/core/room/client/machine.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { HandleState } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
@@ -16,7 +20,6 @@ import type { Endpoint, PeerId } from '../base/types.ts'
 import { getClient, type WaypostClient } from '../client.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import { ActiveRoom } from '../room/active-room.ts'
-import type { ConnectionListener } from '../room/room-connection.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { roomsWithoutHold } from './link-control.ts'
 
@@ -71,8 +74,7 @@ export function meet(host: FeatureHost, name: string, selection?: MemberSelectio
 export class Meeting {
   readonly #client: WaypostClient
   readonly #room: ActiveRoom
-  /** The room's own listener, if we have put a selection in front of it. */
-  readonly #roomListener: ConnectionListener | undefined
+  readonly #selection: MemberSelection | undefined
   /** The selection's answer to `accept` for each member. */
   readonly #acceptance = new WeakMap<KnownMember, Promise<boolean>>()
   /** Marks the selected members whose links use this room. */
@@ -81,10 +83,13 @@ export class Meeting {
 
   constructor(client: WaypostClient, name: string, selection?: MemberSelection) {
     this.#client = client
+    this.#selection = selection
+
+    // A plain meeting shares the room with the application or other meetings that are there.
+    const sharedRoom = selection === undefined ? client.rooms.get(name) : undefined
 
     if (selection === undefined) {
-      // Share the room with the application or other meetings, if they are there already.
-      this.#room = client.rooms.get(name) ?? client.makeRoom(name)
+      this.#room = sharedRoom ?? client.makeRoom(name)
     } else if (isReservedName(name)) {
       // Open a room of our own, and put the selection between its socket and its listener.
       this.#room = new ActiveRoom(name, client, {
@@ -94,8 +99,7 @@ export class Meeting {
         onConnecting() {}, // The code for direct connections can wait until a member is chosen.
       })
 
-      this.#roomListener = this.#room.connection.listener
-      this.#room.connection.listener = this.#createSelectingListener(this.#roomListener, selection)
+      this.#room.connection.setFilter({ onEvent: (event) => this.#filterEvent(event) })
 
       // Membership of a room in this set does not keep a link in use, so a feature may close it.
       if (!selection.keepsLinks) {
@@ -110,7 +114,7 @@ export class Meeting {
 
     if (client.isClosed) {
       this.leave()
-    } else {
+    } else if (sharedRoom === undefined) {
       this.#room.start()
     }
   }
@@ -141,9 +145,8 @@ export class Meeting {
 
   /** The room of the same name that the application has joined, if it has replaced ours. */
   get #applicationRoom(): ActiveRoom | undefined {
-    // A room is hidden while only features have joined it.
     const room = this.#client.rooms.get(this.#room.name)
-    return room !== this.#room && room?.isHidden === false ? room : undefined
+    return room !== this.#room && room?.view !== undefined ? room : undefined
   }
 
   /** Returns false if either the member or this client has left the room. */
@@ -166,11 +169,11 @@ export class Meeting {
 
   /** Replaces the selection's `metadata`. */
   describe(metadata: Uint8Array): void {
-    if (this.#roomListener === undefined) {
+    if (this.#selection === undefined) {
       throw new TypeError('describe: only a meeting that selects its members has metadata')
     }
 
-    this.#room.connection.dispatch({ kind: 'describe', metadata })
+    this.#room.connection.dispatch({ kind: 'setMetadata', metadata })
   }
 
   /**
@@ -187,7 +190,7 @@ export class Meeting {
     const others = (meetingCounts.get(this.#room) ?? 1) - 1
     meetingCounts.set(this.#room, others)
 
-    const isApplicationThere = !this.#room.isHidden
+    const isApplicationThere = this.#room.view !== undefined
     if (others === 0 && !isApplicationThere) {
       roomsWithoutHold.add(this.#room)
       void this.#room.leave()
@@ -210,74 +213,94 @@ export class Meeting {
     // event so far, or the member's earlier link has ended, so we pass it on now.
     if (!this.#linkedMembers.has(member) || links.to(member) === undefined) {
       this.#linkedMembers.add(member)
-      this.#roomListener?.arrived(member)
+
+      if (this.#selection !== undefined) {
+        this.#room.connection.listener({ kind: 'arrived', member })
+      }
     }
 
     return links.to(member)
   }
 
-  /**
-   * Wraps the room's listener. The room creates a link when it hears that a member has arrived, so
-   * we withhold that event until the feature connects to the member, or an accepted member writes.
-   */
-  #createSelectingListener(
-    room: ConnectionListener,
-    selection: MemberSelection,
-  ): ConnectionListener {
-    // The feature gets no more calls once the meeting is over.
-    const activeSelection = () => (this.#isOver ? undefined : selection)
+  // ---- selecting members ------------------------------------------------------------------------
 
-    const requestAcceptance = (member: KnownMember) => {
-      room.described(member) // This checks the member's user before the feature sees it.
-      this.#acceptance.set(member, activeSelection()?.accept(member) ?? Promise.resolve(false))
+  /** The feature gets no more calls once the meeting is over. */
+  get #activeSelection(): MemberSelection | undefined {
+    return this.#isOver ? undefined : this.#selection
+  }
+
+  /**
+   * The room creates a link when it hears that a member has arrived, so we withhold that event
+   * until the feature connects to the member, or an accepted member writes.
+   */
+  #filterEvent(event: RoomEvent): void {
+    const { listener: pass } = this.#room.connection
+
+    switch (event.kind) {
+      case 'arrived':
+      case 'entryChanged':
+        return this.#requestAcceptance(event.member)
+
+      case 'received':
+        void this.#receiveIfAccepted(event)
+        return
+
+      case 'entered':
+        pass(event)
+        void this.#reportEntered(event)
+        return
+
+      case 'interrupted':
+        pass(event)
+        return this.#activeSelection?.interrupted?.(true)
+
+      case 'departed':
+        if (this.#linkedMembers.has(event.member)) {
+          pass(event)
+        }
+
+        return this.#activeSelection?.memberLeft?.(event.member)
+
+      case 'ended':
+        pass(event)
+        return this.#activeSelection?.closed?.(event.reason)
+
+      default:
+        return pass(event)
+    }
+  }
+
+  #requestAcceptance(member: KnownMember): void {
+    // This makes the room check the member's user before the feature sees it.
+    this.#room.connection.listener({ kind: 'entryChanged', member })
+    this.#acceptance.set(member, this.#activeSelection?.accept(member) ?? Promise.resolve(false))
+  }
+
+  async #receiveIfAccepted(event: RoomEventOf<'received'>): Promise<void> {
+    const { frameKind, member } = event
+    if (frameKind === 'broadcast') {
+      return this.#client.dropped('unexpected')
     }
 
-    return {
-      ...room,
-      arrived: requestAcceptance,
-      described: requestAcceptance,
-      received: async (as, member, payload) => {
-        if (as === 'broadcast') {
-          return this.#client.dropped('unexpected')
-        }
+    // The member wants a link. We copy its message, because we may have to wait for `accept`.
+    const payload = event.payload.slice()
+    const isAccepted = await this.#acceptance.get(member)
+    if (isAccepted && this.has(member)) {
+      this.#ensureLink(member)
+      this.#room.connection.listener({ ...event, payload })
+    }
+  }
 
-        // The member wants a link. We copy its message, because we may have to wait for `accept`.
-        const copy = payload.slice()
-        const isAccepted = await this.#acceptance.get(member)
-        if (isAccepted && this.has(member)) {
-          this.#ensureLink(member)
-          room.received(as, member, copy)
-        }
-      },
-      entered: async (isRejoin) => {
-        room.entered(isRejoin)
+  async #reportEntered({ isRejoin }: RoomEventOf<'entered'>): Promise<void> {
+    if (isRejoin) {
+      return this.#activeSelection?.interrupted?.(false)
+    }
 
-        if (isRejoin) {
-          return activeSelection()?.interrupted?.(false)
-        }
+    // On the first join, wait until the feature has decided about everyone who is there.
+    await Promise.all(this.members.map((member) => this.#acceptance.get(member)))
 
-        // On the first join, wait until the feature has decided about everyone who is there.
-        await Promise.all(this.members.map((member) => this.#acceptance.get(member)))
-
-        if (this.state !== 'closed') {
-          selection.joined?.()
-        }
-      },
-      interrupted: () => {
-        room.interrupted()
-        activeSelection()?.interrupted?.(true)
-      },
-      departed: (member, departure) => {
-        if (this.#linkedMembers.has(member)) {
-          room.departed(member, departure)
-        }
-
-        activeSelection()?.memberLeft?.(member)
-      },
-      ended: (reason, cause, edge) => {
-        room.ended(reason, cause, edge)
-        activeSelection()?.closed?.(reason)
-      },
+    if (this.state !== 'closed') {
+      this.#selection?.joined?.()
     }
   }
 }

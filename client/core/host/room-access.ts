@@ -80,7 +80,7 @@ export function createRoomAccess(
     isCutOff: ({ connectionId }) => !getMachine()?.canReach(connectionId),
     password: client.rooms.get(name)?.password,
     requireSend: () => getMachine()?.roster.requireRight(client.parts.identity, 'send'),
-    exclude: (isExcluded) => view?.refilter(isExcluded),
+    exclude: (isExcluded) => view?.exclude(isExcluded),
     emitFrom: (member, emit) => {
       if (view !== undefined) {
         const refuse = () => client.dropped('not-allowed')

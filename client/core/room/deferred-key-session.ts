@@ -10,30 +10,20 @@ import { isGuest } from '../../../protocol/core/room/key/credentials.ts'
 import type { Continuity, FrameContent, OpenResult } from '../../../protocol/core/room/key/types.ts'
 import { nowMs } from '../base/clock.ts'
 import type { Endpoint } from '../base/types.ts'
+import type { ClientServices } from './client-services.ts'
 import { KeySession } from './key-session.ts'
-import type {
-  ClientServices,
-  KeyMember,
-  KeySessionPort,
-  Membership,
-  Placement,
-  SealOptions,
-} from './key-session-types.ts'
+import type { KeyMember, KeySessionPort, Placement, SealOptions } from './key-session-types.ts'
 
 export class DeferredKeySession {
   readonly #owner: ClientServices
-  readonly #membership: Membership
   readonly #port: KeySessionPort
   #session: KeySession | undefined
   /** Each call receives undefined if the room has closed before the session could start. */
   #queued: ((session: KeySession | undefined) => void)[] = []
-  #isStarting = false
   #isClosed = false
 
-  /** `membership` is first read when we have entered the room. */
-  constructor(owner: ClientServices, membership: Membership, port: KeySessionPort) {
+  constructor(owner: ClientServices, port: KeySessionPort) {
     this.#owner = owner
-    this.#membership = membership
     this.#port = port
   }
 
@@ -69,11 +59,7 @@ export class DeferredKeySession {
     const atMs = nowMs()
     const placement = this.#toPlacement(self, { isReachable: true })
     this.#run((session) => session?.entered(placement, continuity, atMs))
-
-    if (!this.#isStarting) {
-      this.#isStarting = true
-      queueMicrotask(() => this.#start())
-    }
+    queueMicrotask(() => this.#start())
   }
 
   /** We have lost our socket to the room. */
@@ -159,7 +145,7 @@ export class DeferredKeySession {
 
   #start(): void {
     if (!this.#isClosed) {
-      this.#session = new KeySession(this.#owner, this.#membership, this.#port)
+      this.#session ??= new KeySession(this.#owner, this.#port)
       this.#runQueued()
     }
   }

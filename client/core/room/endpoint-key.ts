@@ -7,7 +7,7 @@ export function endpointKey({ connectionId, id }: Pick<Endpoint, 'id' | 'connect
   return `${connectionId} ${id}`
 }
 
-export function parseConnectionId(key: string): string {
-  const [connectionId = ''] = key.split(' ')
-  return connectionId
+export function fromEndpointKey(key: string): Endpoint {
+  const [connectionId, id] = key.split(' ')
+  return { connectionId, id } as Endpoint
 }

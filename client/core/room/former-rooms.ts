@@ -1,20 +1,27 @@
 // Remembers the sequence numbers of the messages that we have sent and received in rooms that we
 // have left. If we join such a room again, its members may not have noticed our absence, so the
 // numbers must continue from where they stopped.
+//
+// The *inbox* holds the numbers of what we have received, and the *handover* those of what we have
+// sent, together with the messages that still have to be delivered.
 
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { RoomInbox } from '../../../protocol/core/room/delivery/inbox.ts'
 import { type Handover, newHandover } from '../../../protocol/core/room/delivery/outbox-state.ts'
+import { oncePer } from '../base/once-per.ts'
 import type { ReceivedMessage } from '../channels/messages.ts'
+import type { ClientServices } from './client-services.ts'
 
 /** Maximum number of rooms whose message sequence numbers are remembered after we leave them. */
 const FORMER_ROOMS_MAX = 16
 
 export interface FormerRoom {
-  /** The numbers of the messages that we have sent, from which our next join continues. */
+  /** Replaced once more when the socket has closed, because more may be confirmed until then. */
   handover: Handover
   readonly inbox: RoomInbox<ReceivedMessage>
 }
+
+export const getFormerRooms = oncePer((_: ClientServices) => new FormerRooms())
 
 export class FormerRooms {
   readonly #rooms = new BoundedMap<string, FormerRoom>(FORMER_ROOMS_MAX, ({ handover }) => {

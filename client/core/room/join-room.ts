@@ -4,11 +4,13 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { JOIN_WITHIN_MS } from '../../../protocol/core/room/client/limits.ts'
 import { newCredentials } from '../../../protocol/core/room/key/credentials.ts'
+import { makeHello } from '../../../protocol/core/session/handshake/hello.ts'
 import type { Fields, JoinOptions, Room } from '../api.ts'
 import { checkJoin } from '../base/check-join.ts'
 import { mergePresence } from '../base/presence.ts'
+import type { EarlyJoin } from '../edge/early-join.ts'
 import type { ActiveRoom, ActiveRoomOptions } from './active-room.ts'
-import { wrongPasswordError } from './room-connection.ts'
+import { wrongPasswordError } from './password-errors.ts'
 import { createRoomHandle } from './room-handle.ts'
 import { RoomView, type ViewServices } from './room-view.ts'
 
@@ -38,39 +40,24 @@ export async function joinRoom(
     throw new WaypostError('aborted', `joining '${name}' was aborted`, { cause: signal.reason })
   }
 
-  const existingView = client.views.get(name)
-  if (existingView === undefined) {
-    // A feature may have joined this room for its own purposes, without a password or the means to
-    // get the room's key. We leave that room, and join afresh below.
-    void client.rooms.get(name)?.leave()
-  }
-
   // `connect().join()` may have begun an *early join* of this room while the core was loading. We
   // take it over, unless this call has a password, because an early join never has one.
-  const { suite, identity, earlyJoins } = client.parts
-  const earlyJoin = earlyJoins?.take(name)
+  const earlyJoin = client.parts.earlyJoins?.take(name)
   if (password !== undefined) {
     earlyJoin?.abandon()
   }
 
-  // The credentials are what we present to the other members to get the room's key. An early join
-  // that is still under way has already sent its own, so we must keep those.
-  const ongoingJoin = earlyJoin?.isOver ? undefined : earlyJoin
-  const credentials = ongoingJoin?.credentials ?? newCredentials(suite, identity.key.preimage)
-  const room = client.rooms.get(name) ?? client.makeRoom(name, { credentials, password, earlyJoin })
+  const existingView = client.views.get(name)
+  const view = existingView ?? startJoining(client, name, { presence, password, earlyJoin })
+  const room = view.active
   if (room.password !== password) {
     throw wrongPasswordError(name)
   }
 
-  // Joining a room again returns another handle to the same view.
   existingView?.updatePresence(presence)
-  const view = existingView ?? new RoomView(room, client, presence)
-  client.views.set(name, view)
 
   const handle = createRoomHandle(view, client)
   client.addHandle(handle)
-  room.view = view
-  room.start(ongoingJoin?.hello)
 
   // The signal ends the handle too, so the caller need not know whether the join has finished.
   const entering = room.wait(signal, timeoutMs ?? JOIN_WITHIN_MS)
@@ -82,4 +69,34 @@ export async function joinRoom(
   })
 
   return handle
+}
+
+interface FirstJoin {
+  readonly presence: Fields
+  readonly password: string | undefined
+  readonly earlyJoin: EarlyJoin | undefined
+}
+
+function startJoining(client: JoiningClient, name: string, join: FirstJoin): RoomView {
+  const { presence, password, earlyJoin } = join
+  const { suite, identity } = client.parts
+
+  // A feature may have joined this room for its own purposes, without a password or the means to
+  // get the room's key. We leave that room, and join afresh.
+  void client.rooms.get(name)?.leave()
+
+  // The credentials are what we present to the other members to get the room's key. An early join
+  // that is still under way has already sent its own, so we must keep those.
+  const ongoingJoin = earlyJoin?.isOver ? undefined : earlyJoin
+  const credentials = ongoingJoin?.credentials ?? newCredentials(suite, identity.key.preimage)
+  const room = client.makeRoom(name, { credentials, password, earlyJoin })
+
+  const view = new RoomView(room, client, presence)
+  client.views.set(name, view)
+
+  // Our first handshake message can travel with the join, unless members must prove a password.
+  const hello = password === undefined ? (ongoingJoin?.hello ?? makeHello(suite)) : undefined
+  room.start(view, hello)
+
+  return view
 }

@@ -2,31 +2,22 @@
 // the key with which members encrypt what they send to the whole room. Each new key begins an
 // *epoch*, and is announced by an *epoch record* in the log that the edge keeps for the room.
 
-import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
-import type { ClientParts } from '../client-parts.ts'
-import type { Links } from '../link/links.ts'
 
-/** What the parts of a room need from their client. */
-export interface ClientServices {
-  readonly parts: ClientParts
-  readonly links: Links
-  dropped(reason: DropReason): void
-}
-
-/**
- * How we present ourselves in a room. If the room has a password, the join sets `passwordKey` and
- * appends a proof of the password to `credentials`, before it connects.
- */
+/** How we present ourselves in a room. */
 export interface Membership {
   /** The room's name. */
   readonly name: string
-  credentials: Uint8Array
-  passwordKey?: Uint8Array
+  /** What the other members check before they give us the key. A guest has none. */
+  readonly credentials: Uint8Array
+  /** Derived from the room's password, if it has one. */
+  readonly passwordKey?: Uint8Array
 }
 
-/** How a key session writes to its room. */
+/** What a key session needs from its room. */
 export interface KeySessionPort {
+  /** Read when we have entered the room, because a password changes it before that. */
+  getMembership(): Membership
   /** Appends an epoch record to the log. The session learns its position from `recordAppended`. */
   append(frame: Uint8Array): void
   /** Appends a frame whose confirmation nobody waits for. */

@@ -40,16 +40,10 @@ import { addressSlot } from '../../../protocol/core/wire/member-address.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { Endpoint } from '../base/types.ts'
-import { endpointKey, parseConnectionId } from './endpoint-key.ts'
+import type { ClientServices } from './client-services.ts'
+import { endpointKey, fromEndpointKey } from './endpoint-key.ts'
 import { FrameOpener } from './frame-opener.ts'
-import type {
-  ClientServices,
-  KeyMember,
-  KeySessionPort,
-  Membership,
-  Placement,
-  SealOptions,
-} from './key-session-types.ts'
+import type { KeyMember, KeySessionPort, Placement, SealOptions } from './key-session-types.ts'
 
 /**
  * The timeout for sending a key request or an answer. The machine has given up on fetching the key
@@ -75,19 +69,15 @@ export class KeySession {
     unreliable: new SerialQueue(),
     presence: new SerialQueue(),
   }
-  /**
-   * To seal a frame, we ask the machine for a key, and it answers later with a `sealWith` effect
-   * that repeats our token. These are the callbacks that wait for such an answer, by token. Calling
-   * one without an argument cancels its frame.
-   */
-  readonly #keyWaiters = new Map<number, (choice?: SealWith) => void>()
+  /** The frames that wait for the machine to choose their key, by the token of their request. */
+  readonly #keyWaiters = new Map<number, (choice: SealWith | undefined) => void>()
   /** Cancels the messages that are still on their way when the room closes. */
   readonly #closing = new AbortController()
   #lastToken = 0
 
-  constructor(owner: ClientServices, membership: Membership, port: KeySessionPort) {
+  constructor(owner: ClientServices, port: KeySessionPort) {
     const { suite, identity, network } = owner.parts
-    const { name, credentials, passwordKey } = membership
+    const { name, credentials, passwordKey } = port.getMembership()
     const tag = roomTag(network, name)
     const selfHash = memberHash({ peer: identity.bytes, session: identity.session, credentials })
     const randomSecret = () => suite.random(SECRET_BYTES)
@@ -196,7 +186,7 @@ export class KeySession {
     const sealed = Promise.withResolvers<Uint8Array | undefined>()
     const cancel = () => {
       this.#runner.dispatch({ kind: 'cancelSeal', token })
-      this.#keyWaiters.get(token)?.()
+      this.#keyWaiters.get(token)?.(undefined)
     }
 
     this.#keyWaiters.set(token, (choice) => {
@@ -235,13 +225,12 @@ export class KeySession {
 
   /** Resolves to true once the member has the message. */
   async #send(to: string, message: KeyMessage): Promise<boolean> {
-    const endpoint = this.#machine.endpointOf(to) ?? ''
-    const link = this.#owner.links.all.get(parseConnectionId(endpoint))
-
-    // Links are looked up by connection id, and a malicious edge may have given the same id to
-    // another peer in another room. We check the peer id too, so that no key goes to that peer.
-    const isLinkToMember = link !== undefined && endpointKey(link) === endpoint
-    if (!isLinkToMember) {
+    // A malicious edge may have given the member's connection id to another peer in another room.
+    // `links.to` checks the peer id too, so that no key goes to that peer.
+    const endpoint = this.#machine.endpointOf(to)
+    const link =
+      endpoint === undefined ? undefined : this.#owner.links.to(fromEndpointKey(endpoint))
+    if (link === undefined) {
       return false
     }
 
@@ -319,7 +308,7 @@ export class KeySession {
     this.#opener.close()
 
     for (const settle of this.#keyWaiters.values()) {
-      settle()
+      settle(undefined)
     }
   }
 }

@@ -6,6 +6,7 @@
 import { type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, PeerState, RoomPeer, Via } from '../api.ts'
+import { nowMs } from '../base/clock.ts'
 import { type Endpoint, isServerUser, toContact } from '../base/types.ts'
 import type { Links } from '../link/links.ts'
 
@@ -16,24 +17,24 @@ export interface TrackedMember {
   /** The member's user and rights when the snapshot was made. */
   access?: Endpoint['access']
   isListed?: boolean
-  /** When we last delivered a message from the member, or 0. */
-  receivedAtMs: number
+  /** When we last delivered a message from the member. */
+  receivedAtMs?: number
 }
 
 /** The membership machine, which knows who has departed. */
-interface Membership {
+interface MembershipMachine {
   has(connectionId: string): boolean
 }
 
 export class MemberList {
   readonly #links: Links
-  readonly #membership: Membership
+  readonly #membership: MembershipMachine
   /** By connection id. The listed ones are in the order of their `join` events. */
   readonly #entries = new Map<string, TrackedMember>()
   /** The cached value of `peers`. */
   #peers: readonly RoomPeer<Fields>[] | undefined
 
-  constructor(links: Links, membership: Membership) {
+  constructor(links: Links, membership: MembershipMachine) {
     this.#links = links
     this.#membership = membership
   }
@@ -55,6 +56,12 @@ export class MemberList {
       .filter((endpoint) => this.has(endpoint.connectionId))
   }
 
+  /** Like `everyone`, but only the member with this connection id. */
+  only(connectionId: string): readonly KnownMember[] {
+    const member = this.get(connectionId)
+    return member !== undefined && this.has(connectionId) ? [member.endpoint] : []
+  }
+
   /** Also returns the entry of a member that has departed, for as long as we keep it. */
   get(connectionId: string): TrackedMember | undefined {
     return this.#entries.get(connectionId)
@@ -70,6 +77,15 @@ export class MemberList {
     const link = this.#links.to(endpoint)
     const isLinked = link !== undefined && (link.isDirectAlive || Boolean(link.confirmedCircuit))
     return endpoint.attendance === 'present' || isLinked
+  }
+
+  /** Of a peer's endpoints, prefers the reachable one from which we have heard most recently. */
+  mostActive(endpoints: readonly KnownMember[]): KnownMember {
+    const reachable = endpoints.filter((endpoint) => this.isReachable(endpoint))
+    const heardAtMs = ({ connectionId }: KnownMember) => this.get(connectionId)?.receivedAtMs ?? 0
+
+    const [latest] = reachable.sort((one, other) => heardAtMs(other) - heardAtMs(one))
+    return latest ?? (endpoints[0] as KnownMember)
   }
 
   /** True if a listed member's path, user or rights differ from its snapshot. */
@@ -90,7 +106,7 @@ export class MemberList {
   /** Adds an entry that is not listed yet. It replaces the one from an earlier visit. */
   add(endpoint: KnownMember): void {
     const peer = this.#createSnapshot(endpoint, 'connected', {})
-    this.#entries.set(endpoint.connectionId, { endpoint, peer, receivedAtMs: 0 })
+    this.#entries.set(endpoint.connectionId, { endpoint, peer })
   }
 
   /** Gives the member a new snapshot, and lists it. */
@@ -110,6 +126,10 @@ export class MemberList {
       this.#entries.set(endpoint.connectionId, member)
       member.isListed = true
     }
+  }
+
+  markReceived(member: TrackedMember): void {
+    member.receivedAtMs = nowMs()
   }
 
   hide(member: TrackedMember): void {

@@ -8,12 +8,11 @@
 // now, before their link (the connection between them) carries anything for this room.
 
 import { concat, lookUpName } from '../../../protocol/core/base/bytes.ts'
-import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { equalMacs } from '../../../protocol/core/crypto/equal-macs.ts'
 import { roomPasswordKey } from '../../../protocol/core/crypto/room-password.ts'
-import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
-import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
+import type { RoomEvent, RoomEventOf } from '../../../protocol/core/room/client/machine.ts'
+import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import {
   type EndpointCredentials,
   hasPasswordProof,
@@ -31,15 +30,14 @@ import {
   PasswordMachine,
   type PasswordSignal,
 } from '../../../protocol/core/room/password/machine.ts'
+import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { requireSubtle } from '../base/platform.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import type { ClientServices, Membership } from './key-session-types.ts'
-import {
-  type ConnectionListener,
-  type RoomConnection,
-  wrongPasswordError,
-} from './room-connection.ts'
+import type { ClientServices } from './client-services.ts'
+import type { Membership } from './key-session-types.ts'
+import { slowPasswordError, wrongPasswordError } from './password-errors.ts'
+import type { EventFilter, RoomConnection } from './room-connection.ts'
 
 interface FilterOwner extends ClientServices {
   readonly streams: { failAll(link: PeerLink): void } | undefined
@@ -52,9 +50,12 @@ interface ProtectedRoom {
   fail(error: unknown): void
 }
 
-/** Adds the password's proof to our credentials, and then starts the connection. */
-export async function joinWithPassword(room: ProtectedRoom, owner: FilterOwner): Promise<void> {
-  const { password, connection, membership } = room
+/** Derives the password's key, and prepares a connection that has not been started yet. */
+export async function protectRoom(
+  room: ProtectedRoom,
+  owner: FilterOwner,
+): Promise<PasswordFilter> {
+  const { password, connection } = room
   if (typeof password !== 'string' || password === '') {
     throw new TypeError('join: password must be a non-empty string')
   }
@@ -62,34 +63,28 @@ export async function joinWithPassword(room: ProtectedRoom, owner: FilterOwner):
   const subtle = requireSubtle('room passwords')
   const key = await roomPasswordKey(subtle, password, connection.network, connection.name)
 
-  if (connection.machine.state === 'ended') {
-    return
-  }
-
-  const { bytes: peer, session } = owner.parts.identity
-  const proof = passwordProof(key, { peer, session, credentials: membership.credentials })
-  membership.credentials = concat([membership.credentials, proof])
-  membership.passwordKey = key
-
-  connection.listener = new PasswordFilter(room, owner, key)
+  const filter = new PasswordFilter(room, owner, key)
+  connection.setFilter(filter)
   connection.dispatch({
-    kind: 'identify',
-    credentials: membership.credentials,
+    kind: 'setCredentials',
+    credentials: filter.membership.credentials,
     audience: deriveAudience(key), // The edge groups the members that share a password by this.
   })
 
-  await connection.start()
+  return filter
 }
 
-class PasswordFilter implements ConnectionListener {
+export class PasswordFilter implements EventFilter {
+  /** Our membership, with the password proof added to its credentials. */
+  readonly membership: Membership
   /** The members whose credentials prove that they know our password. */
-  readonly proven = new WeakSet<KnownMember>()
+  readonly #proven = new WeakSet<KnownMember>()
   /** Members that have our password, but whose connection id belongs to another peer's link. */
   readonly #unlinkable = new WeakSet<KnownMember>()
   readonly #room: ProtectedRoom
   readonly #owner: FilterOwner
   readonly #key: Uint8Array
-  readonly #innerListener: ConnectionListener
+  readonly #keyDerivedAtMs = nowMs()
   readonly #self: EndpointCredentials
   readonly #machine = new PasswordMachine()
   readonly #runner = new MachineRunner<PasswordInput, PasswordEffect>(this.#machine, (effect) =>
@@ -100,56 +95,115 @@ class PasswordFilter implements ConnectionListener {
     this.#room = room
     this.#owner = owner
     this.#key = key
-    this.#innerListener = room.connection.listener
 
     const { bytes: peer, session } = owner.parts.identity
-    this.#self = { peer, session, credentials: room.membership.credentials }
+    const { name, credentials: withoutProof } = room.membership
+    const proof = passwordProof(key, { peer, session, credentials: withoutProof })
+    const credentials = concat([withoutProof, proof])
+
+    this.membership = { name, credentials, passwordKey: key }
+    this.#self = { peer, session, credentials }
   }
 
-  /**
-   * The error for a join that times out. If the edge has already admitted us, the join can only
-   * have been waiting for the members to confirm our password.
-   */
-  get timeoutError(): WaypostError | undefined {
-    const { machine, name } = this.#room.connection
-    if (machine.state !== 'joined') {
-      return undefined
+  isProven(member: KnownMember): boolean {
+    return this.#proven.has(member)
+  }
+
+  /** Returns the error for a join that has timed out, unless the edge is to blame. */
+  explainTimeout(timeoutMs: number): WaypostError | undefined {
+    const { machine, name, problem } = this.#room.connection
+    if (machine.state === 'joined') {
+      return new WaypostError('timeout', `the members of '${name}' did not confirm the password`)
     }
 
-    return new WaypostError('timeout', `the members of '${name}' did not confirm the password`)
+    // The edge is contacted only after the key is derived, which may have left it little time.
+    const hasEdgeHadLittleTime = nowMs() - this.#keyDerivedAtMs < timeoutMs / 2
+    return hasEdgeHadLittleTime && !problem ? slowPasswordError(name) : undefined
   }
 
   /** Returns true if the member's link may be used. If not, it also asks for the link proof. */
-  permitsLink(member: string): boolean {
-    const isPermitted = this.#machine.permitsLink(member)
-    this.#requestLinkProof(member)
+  permitsLink(connectionId: string): boolean {
+    const isPermitted = this.#machine.permitsLink(connectionId)
+    this.#requestLinkProof(connectionId)
     return isPermitted
   }
 
   /** Starts the exchange of link proofs, unless the member has already sent its own. */
-  #requestLinkProof(member: string): void {
-    if (!this.#machine.permitsLink(member)) {
-      this.#runner.dispatch({ kind: 'linkWanted', member })
+  #requestLinkProof(connectionId: string): void {
+    if (!this.#machine.permitsLink(connectionId)) {
+      this.#runner.dispatch({ kind: 'linkWanted', member: connectionId })
     }
   }
 
   // ---- events of the connection -----------------------------------------------------------------
 
-  resumed(resumption: Resumption): void {
-    this.#innerListener.resumed?.(resumption)
+  onEvent(event: RoomEvent): void {
+    switch (event.kind) {
+      case 'entered':
+        return this.#onEntered()
+
+      case 'arrived':
+        if (this.#checkPasswordProof(event.member)) {
+          this.#proven.add(event.member)
+        }
+
+        this.#reportMember(event.member)
+        return this.#passIfProven(event.member, event)
+
+      case 'departed':
+        return this.#onDeparted(event)
+
+      case 'entryChanged':
+        return this.#passIfProven(event.member, event)
+
+      case 'returned':
+      case 'reachChanged':
+        this.#passIfProven(event.member, event)
+        return this.#reportMember(event.member)
+
+      case 'logEntry':
+        return this.#onLogEntry(event)
+
+      case 'received':
+        return this.#onReceived(event)
+
+      case 'interrupted':
+        this.#runner.dispatch({ kind: 'interrupted' })
+        return this.#pass(event)
+
+      case 'ended':
+        this.#runner.stop()
+        return this.#pass(event)
+
+      case 'logResumed':
+      case 'rateLimited':
+      case 'drop':
+        return this.#pass(event)
+    }
   }
 
-  logged(entry: LogEntry): void {
-    const isVisible = !('member' in entry) || this.proven.has(entry.member)
+  #pass(event: RoomEvent): void {
+    this.#room.connection.listener(event)
+  }
+
+  #passIfProven(member: KnownMember, event: RoomEvent): void {
+    if (this.isProven(member)) {
+      this.#pass(event)
+    }
+  }
+
+  #onLogEntry(event: RoomEventOf<'logEntry'>): void {
+    const { entry } = event
+    const isVisible = !('member' in entry) || this.isProven(entry.member)
     if (isVisible) {
-      this.#innerListener.logged?.(entry)
+      this.#pass(event)
     } else if (entry.kind === 'frame') {
-      this.dropped('not-a-member')
+      this.#owner.dropped('not-a-member')
     }
   }
 
   /** The listener is not told yet. The machine first decides whether our password is the room's. */
-  entered(): void {
+  #onEntered(): void {
     const { roster, self } = this.#room.connection.machine
     for (const member of roster.members()) {
       this.#reportMember(member)
@@ -164,25 +218,9 @@ class PasswordFilter implements ConnectionListener {
     this.#runner.dispatch({ kind: 'connected', joinPosition: self?.joinPosition ?? 0 })
   }
 
-  interrupted(): void {
-    this.#runner.dispatch({ kind: 'interrupted' })
-    this.#innerListener.interrupted()
-  }
-
-  arrived(member: KnownMember, hello?: Uint8Array): void {
-    if (this.#checkPasswordProof(member)) {
-      this.proven.add(member)
-    }
-
-    this.#reportMember(member)
-
-    if (this.proven.has(member)) {
-      this.#innerListener.arrived(member, hello)
-    }
-  }
-
-  departed(member: KnownMember, departure: Departure): void {
-    if (this.proven.delete(member)) {
+  #onDeparted(event: RoomEventOf<'departed'>): void {
+    const { member } = event
+    if (this.#proven.delete(member)) {
       // Discard what we have queued for a member that never confirmed the password. It would
       // otherwise be sent as soon as another room uses the link.
       const link = this.#owner.links.to(member)
@@ -191,62 +229,37 @@ class PasswordFilter implements ConnectionListener {
         this.#owner.streams?.failAll(link)
       }
 
-      this.#innerListener.departed(member, departure)
+      this.#pass(event)
     }
 
     this.#runner.dispatch({ kind: 'departed', member: member.connectionId })
   }
 
-  described(member: KnownMember): void {
-    if (this.proven.has(member)) {
-      this.#innerListener.described(member)
-    }
-  }
-
-  reachChanged(member: KnownMember): void {
-    if (this.proven.has(member)) {
-      this.#innerListener.reachChanged(member)
-    }
-
-    this.#reportMember(member)
-  }
-
-  throttled(): void {
-    this.#innerListener.throttled?.()
-  }
-
-  received(as: 'relay' | 'signal' | 'broadcast', from: KnownMember, payload: Uint8Array): void {
-    if (!this.proven.has(from)) {
-      return this.dropped('not-a-member')
+  #onReceived(event: RoomEventOf<'received'>): void {
+    const { frameKind, member: from, payload } = event
+    if (!this.isProven(from)) {
+      return this.#owner.dropped('not-a-member')
     }
 
     // The password machine's own signals are told from a link's signals by their first byte.
-    const signal = as === 'signal' ? lookUpName(PASSWORD_SIGNAL, payload[0] ?? 0) : undefined
+    const [type = 0] = payload
+    const signal = frameKind === 'signal' ? lookUpName(PASSWORD_SIGNAL, type) : undefined
     if (signal === undefined) {
       // A relayed payload may begin a handshake. The request carries our own link proof, which has
       // to reach the member before our answer to that handshake.
-      if (as === 'relay') {
+      if (frameKind === 'relay') {
         this.#requestLinkProof(from.connectionId)
       }
 
-      return this.#innerListener.received(as, from, payload)
+      return this.#pass(event)
     }
 
     const expected = this.#encodeSignal(signal, from, this.#self)
     if (!equalMacs(payload, expected)) {
-      return this.dropped('mac')
+      return this.#owner.dropped('mac')
     }
 
     this.#runner.dispatch({ kind: 'signal', from: from.connectionId, signal })
-  }
-
-  dropped(reason: DropReason): void {
-    this.#innerListener.dropped(reason)
-  }
-
-  ended(...end: Parameters<ConnectionListener['ended']>): void {
-    this.#runner.stop()
-    this.#innerListener.ended(...end)
   }
 
   // ---- proofs, and the password machine ---------------------------------------------------------
@@ -258,7 +271,7 @@ class PasswordFilter implements ConnectionListener {
 
     const expected = passwordProof(this.#key, member)
     if (!equalMacs(expected, readPasswordProof(member.credentials))) {
-      this.dropped('mac')
+      this.#owner.dropped('mac')
       return false
     }
 
@@ -270,7 +283,7 @@ class PasswordFilter implements ConnectionListener {
     const isIdTaken = link !== undefined && !link.isUnverified && link.id !== member.id
     if (isIdTaken) {
       this.#unlinkable.add(member)
-      this.dropped('wrong-peer')
+      this.#owner.dropped('wrong-peer')
       return false
     }
 
@@ -279,16 +292,16 @@ class PasswordFilter implements ConnectionListener {
 
   /** Tells the machine about a member, whether or not it has our password. */
   #reportMember(member: KnownMember): void {
-    // This member has our password, but is not in `proven` because we cannot link to it. Reporting
+    // This member has our password, but is not in `#proven` because we cannot link to it. Reporting
     // it would make the machine count it as a member with a different password.
     if (this.#unlinkable.has(member)) {
       return
     }
 
     this.#runner.dispatch({
-      kind: 'member',
+      kind: 'memberChanged',
       member: member.connectionId,
-      hasOurPassword: this.proven.has(member),
+      hasOurPassword: this.isProven(member),
       joinPosition: member.joinPosition,
       isPresent: member.attendance === 'present',
     })
@@ -298,7 +311,7 @@ class PasswordFilter implements ConnectionListener {
     const { connection } = this.#room
     switch (effect.kind) {
       case 'enter':
-        return this.#innerListener.entered(effect.again)
+        return this.#pass({ kind: 'entered', isRejoin: effect.isRejoin })
 
       case 'refuse':
         return this.#room.fail(wrongPasswordError(connection.name))

@@ -1,20 +1,17 @@
 // The connection to one room: its socket, and the machine that joins, reconnects and tracks the
 // members (protocol/core/room/client/machine.ts).
 //
-// The *roster* is the edge's list of members. The *log* is the sequence in which the edge orders
-// joins, leaves and room-wide messages. A *hello* is our first handshake message. It travels with
-// the join, so that members can answer it a round trip sooner.
+// The room's events go to one listener, unless a *filter* stands in between to hide some members. A
+// *hello* is our first handshake message. It travels with the join, so that members can answer it a
+// round trip sooner.
 
-import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { LogEntry, Resumption } from '../../../protocol/core/room/client/log-reader.ts'
 import {
-  type EndReason,
   type RoomClientEffect,
   type RoomClientInput,
   RoomClientMachine,
+  type RoomEvent,
 } from '../../../protocol/core/room/client/machine.ts'
-import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import type { Hello } from '../../../protocol/core/session/handshake/hello.ts'
 import { HandshakeLoad } from '../../../protocol/core/session/key-exchange/handshake-load.ts'
@@ -25,47 +22,12 @@ import type { Edges } from '../edge/edges.ts'
 import type { Identity } from '../identity/identity.ts'
 import { type Relay, RelayPath } from '../link/relay-path.ts'
 
-export interface ConnectionListener {
-  /**
-   * Marks the roster's members that have proved that they know the password. Undefined in a room
-   * without a password.
-   */
-  readonly proven?: WeakSet<KnownMember>
-  /**
-   * The error to report if the join times out although the edge has admitted us, because the
-   * listener is still checking a password, for example.
-   */
-  readonly timeoutError?: WaypostError | undefined
-  /** Called on each new socket, before the missed entries are replayed. `entered` follows them. */
-  resumed?(resumption: Resumption): void
-  /** Called for each entry of the room's log, in order, whether it is live or replayed. */
-  logged?(entry: LogEntry): void
-  /**
-   * Called before a link to a member carries a frame. Returns false, and asks the member for a
-   * proof, until the member has shown that it knows the room's password now.
-   */
+/** password-filter.ts and ../host/meeting.ts each have one. */
+export interface EventFilter {
+  /** Receives every event, and calls the connection's `listener` with those that may pass. */
+  onEvent(event: RoomEvent): void
+  /** Called before a link to a member carries a frame. The link waits while this is false. */
   permitsLink?(connectionId: string): boolean
-  /** We are in the room, and the roster is complete. `isRejoin` is true after a reconnect. */
-  entered(isRejoin: boolean): void
-  /** We have lost our socket, and are reconnecting. */
-  interrupted(): void
-  /** `hello` is the joining member's first handshake message. */
-  arrived(member: KnownMember, hello?: Uint8Array): void
-  departed(member: KnownMember, departure: Departure): void
-  /** The member's entry in the roster has changed. */
-  described(member: KnownMember): void
-  /** The member has lost its socket, or either of us has reconnected. */
-  reachChanged(member: KnownMember): void
-  /** We exceeded a rate limit, and the room dropped one of our messages. */
-  throttled?(): void
-  /**
-   * `relay` carries a link's encrypted traffic, `signal` its WebRTC negotiation, and `broadcast` an
-   * unreliable message to the whole room.
-   */
-  received(as: 'relay' | 'signal' | 'broadcast', from: KnownMember, payload: Uint8Array): void
-  dropped(reason: DropReason): void
-  /** `cause` is the last failure before the connection ended, if there was one. */
-  ended(reason: EndReason, cause: unknown, edge: URL): void
 }
 
 export interface RoomConnectionOptions {
@@ -92,7 +54,7 @@ const BATCHED_INPUTS: ReadonlySet<RoomClientInput['kind']> = new Set([
   'signal',
   'broadcast',
   'append',
-  'describe',
+  'setMetadata',
 ])
 
 export class RoomConnection implements Relay {
@@ -101,14 +63,11 @@ export class RoomConnection implements Relay {
   readonly machine: RoomClientMachine
   /** Tracks the handshakes of all links that are relayed through this room. */
   readonly load: HandshakeLoad
+  readonly listener: (event: RoomEvent) => void
   readonly #options: RoomConnectionOptions
-  /**
-   * Receives the room's events. Before the connection starts, it may be replaced by a wrapper that
-   * hides some members. password-filter.ts does that, and so can a feature (../host/meeting.ts).
-   */
-  listener: ConnectionListener
   readonly #runner: MachineRunner<RoomClientInput, RoomClientEffect>
   readonly #socket: EdgeSocket
+  #filter: EventFilter | undefined
   /** Our first handshake message. It is cleared once the links have had the chance to use it. */
   #hello: Hello | undefined
   /** True if the edge has passed our hello on to the members, as it does in a small room. */
@@ -120,7 +79,7 @@ export class RoomConnection implements Relay {
   readonly #encrypting = new Set<Promise<unknown>>()
   #isBatchScheduled = false
 
-  constructor(options: RoomConnectionOptions, listener: ConnectionListener) {
+  constructor(options: RoomConnectionOptions, listener: (event: RoomEvent) => void) {
     const { edges, name, identity, metadata, firstJoinWithinMs, dropsLostMembers = false } = options
 
     this.name = name
@@ -151,8 +110,13 @@ export class RoomConnection implements Relay {
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
   }
 
+  /** Call this before `start`, so that no event gets past the filter. */
+  setFilter(filter: EventFilter): void {
+    this.#filter = filter
+  }
+
   permitsLink(connectionId: string): boolean {
-    return this.listener.permitsLink?.(connectionId) ?? true
+    return this.#filter?.permitsLink?.(connectionId) ?? true
   }
 
   /** Returns undefined if the member cannot be reached through this room now. */
@@ -233,53 +197,50 @@ export class RoomConnection implements Relay {
     switch (effect.kind) {
       case 'openSocket':
         return this.#open(effect)
+
       case 'passRenewed':
         return this.#socket.setPass(effect.pass)
-      case 'resumed':
-        return this.listener.resumed?.(effect.resumption)
-      case 'logged':
-        return this.listener.logged?.(effect.entry)
-      case 'entered':
-        return this.#onEntered(effect)
-      case 'interrupted':
-        this.#socket.onLost()
-        return this.listener.interrupted()
-      case 'arrived':
-        return this.listener.arrived(effect.member, effect.hello)
-      case 'departed':
-        return this.listener.departed(effect.member, effect.departure)
-      case 'described':
-        return this.listener.described(effect.member)
-      case 'returned':
-      case 'reachChanged':
-        return this.listener.reachChanged(effect.member)
-      case 'throttled':
-        return this.listener.throttled?.()
-      case 'received':
-        return this.listener.received(effect.as, effect.from, effect.payload)
-      case 'drop':
-        return this.listener.dropped(effect.reason)
-      case 'blocked':
+
+      case 'banned':
         this.#socket.cause = banError(effect.retryAfterMs)
         return
+
+      case 'obtainPass':
+      case 'passRefused':
+      case 'closeSocket':
+      case 'sendText':
+      case 'sendMessage':
+        return this.#socket.perform(effect)
+
+      case 'entered':
+        this.#socket.onAccepted()
+
+        // The listener starts the links' handshakes, which read `sentHello`.
+        this.#wasHelloDelivered = effect.isHelloSent === true
+        this.#emit(effect)
+        return this.#forgetHello()
+
+      case 'interrupted':
+        this.#socket.onLost()
+        return this.#emit(effect)
+
       case 'ended':
         this.#runner.stop()
         this.#socket.stop(effect.reason)
         this.#forgetHello()
+        return this.#emit(effect)
 
-        return this.listener.ended(effect.reason, this.problem, this.edge)
       default:
-        return this.#socket.perform(effect)
+        return this.#emit(effect)
     }
   }
 
-  #onEntered({ again, greeted }: Extract<RoomClientEffect, { kind: 'entered' }>): void {
-    this.#socket.onAccepted()
-
-    // The listener starts the links' handshakes, which read `sentHello`. Only then may we erase it.
-    this.#wasHelloDelivered = greeted
-    this.listener.entered(again)
-    this.#forgetHello()
+  #emit(event: RoomEvent): void {
+    if (this.#filter === undefined) {
+      this.listener(event)
+    } else {
+      this.#filter.onEvent(event)
+    }
   }
 
   /** Erases the hello's secret. Each link that uses it has made its own copy. */
@@ -304,11 +265,4 @@ function banError(retryAfterMs: number): WaypostError {
     retryAfterMs,
     hint,
   })
-}
-
-export function wrongPasswordError(room: string): WaypostError {
-  return new WaypostError(
-    'wrong-password',
-    `the password does not match that of the other members of the room '${room}'`,
-  )
 }

@@ -31,7 +31,7 @@ import type { ClientFeatures, Tracer } from '../extensions.ts'
 import { rejectionError } from '../link/deliveries.ts'
 import { createHandling } from '../link/handling.ts'
 import type { PeerStream } from '../streams/stream.ts'
-import type { ClientServices } from './key-session-types.ts'
+import type { ClientServices } from './client-services.ts'
 import type { MessageDelivery } from './message-delivery.ts'
 import type { HandleSource } from './room-handle.ts'
 import { sendDatagram, setSendDeadline, type TimedOptions } from './sending.ts'
@@ -43,8 +43,8 @@ export interface SenderServices extends ClientServices {
   openStream(endpoint: Endpoint): Promise<PeerStream>
 }
 
-/** What sending needs from the room, besides what its handles see. */
-export interface SendingRoom extends HandleSource {
+/** What sending needs from the room's view (room-view.ts), besides what its handles see. */
+export interface SendingView extends HandleSource {
   readonly state: HandleState
   readonly delivery: MessageDelivery
   readonly presenceVersion: number
@@ -57,14 +57,14 @@ export interface SendingRoom extends HandleSource {
 export class RoomSender implements ChannelOwner {
   /** The name of the room. */
   readonly room: string
-  readonly #room: SendingRoom
+  readonly #view: SendingView
   readonly #client: SenderServices
-  /** The members that get our current presence before any further message of normal priority. */
-  #informed = new WeakSet<KnownMember>()
+  /** The members that have confirmed a message which carried our current presence. */
+  #knowOurPresence = new WeakSet<KnownMember>()
 
-  constructor(room: SendingRoom, client: SenderServices) {
-    this.room = room.name
-    this.#room = room
+  constructor(view: SendingView, client: SenderServices) {
+    this.room = view.name
+    this.#view = view
     this.#client = client
   }
 
@@ -97,7 +97,7 @@ export class RoomSender implements ChannelOwner {
 
   /** Makes our next message to each member carry our presence. */
   resendPresence(): void {
-    this.#informed = new WeakSet()
+    this.#knowOurPresence = new WeakSet()
   }
 
   /**
@@ -110,12 +110,12 @@ export class RoomSender implements ChannelOwner {
     options: OwnerSendOptions & TimedOptions,
     to?: KnownMember,
   ): Promise<Via> {
-    const { delivery, members, presence, presenceVersion, state } = this.#room
+    const { delivery, members, presence, presenceVersion, state } = this.#view
     const recipients = to === undefined ? members.everyone : [to]
-    const informed = this.#informed
+    const knowOurPresence = this.#knowOurPresence
 
     const canRemember = state === 'connected' && (options.priority ?? 'normal') === 'normal'
-    const isKnown = canRemember && recipients.every((member) => informed.has(member))
+    const isKnown = canRemember && recipients.every((member) => knowOurPresence.has(member))
     const bytes = isKnown ? message : withPresence(presenceVersion, presence, message)
 
     const via = await (to !== undefined && options.isUnordered
@@ -124,7 +124,7 @@ export class RoomSender implements ChannelOwner {
 
     if (canRemember) {
       for (const member of recipients) {
-        informed.add(member)
+        knowOurPresence.add(member)
       }
     }
 
@@ -137,7 +137,7 @@ export class RoomSender implements ChannelOwner {
     await Promise.resolve()
     this.#checkOpen()
 
-    const { active, selfAndHost, presence, channels } = this.#room
+    const { active, selfAndHost, presence, channels } = this.#view
     const outcome = Promise.withResolvers<Via>()
     const cancelDeadline = setSendDeadline(active.connection, options, outcome.reject)
 
@@ -162,26 +162,27 @@ export class RoomSender implements ChannelOwner {
   /** Sends without acknowledgements. Returns the route to the first recipient. */
   #sendUnreliable(bytes: Uint8Array, to: To | undefined): Via {
     const { links } = this.#client
-    const endpoints = to === undefined ? this.#room.members.everyone : this.#findEndpoints(to)
+    const endpoints = to === undefined ? this.#view.members.everyone : this.#findEndpoints(to)
 
     if (to === undefined) {
       // Broadcasts are paced according to how many other members are sending too.
-      const otherSenders = this.#room.active.connection.machine.activeSenders(nowMs())
-      this.#room.dispatch({ kind: 'unreliable', data: bytes, otherSenders })
+      const otherSenders = this.#view.active.connection.machine.activeSenders(nowMs())
+      this.#view.dispatch({ kind: 'sendUnreliable', data: bytes, otherSenders })
     } else {
       for (const { connectionId } of endpoints) {
         sendDatagram(links, connectionId, bytes)
       }
     }
 
-    const firstLink = links.all.get(endpoints[0]?.connectionId ?? '')
+    const [first] = endpoints
+    const firstLink = first && links.all.get(first.connectionId)
     return firstLink?.via ?? 'relay'
   }
 
   // ---- finding recipients -----------------------------------------------------------------------
 
   findOwnEndpoint(to: To): Endpoint | undefined {
-    const { endpoint } = this.#room.selfAndHost
+    const { endpoint } = this.#view.selfAndHost
     const isThisTab = parseRecipient(to).connectionId === endpoint.connectionId
     return isThisTab && belongsTo(endpoint, to) ? endpoint : undefined
   }
@@ -189,43 +190,26 @@ export class RoomSender implements ChannelOwner {
   listEveryone(): readonly Endpoint[] | undefined {
     this.#checkOpen()
 
-    const { everyone } = this.#room.members
+    const { everyone } = this.#view.members
 
     // While we are reconnecting, an empty list does not mean that the room is empty.
-    const knowsMembers = everyone.length > 0 || this.#room.state === 'connected'
+    const knowsMembers = everyone.length > 0 || this.#view.state === 'connected'
     return knowsMembers ? everyone : undefined
   }
 
-  /** Returns the peer's reachable endpoint from which we most recently received something. */
   findEndpoint(to: To): Endpoint {
-    const { members } = this.#room
-    const rank = (endpoint: KnownMember) => {
-      const receivedAtMs = members.get(endpoint.connectionId)?.receivedAtMs ?? 0
-
-      // An unreachable endpoint ranks below even one that has never sent anything.
-      return members.isReachable(endpoint) ? receivedAtMs : -1
-    }
-
-    return this.#findEndpoints(to).reduce((best, endpoint) =>
-      rank(endpoint) > rank(best) ? endpoint : best,
-    )
+    return this.#view.members.mostActive(this.#findEndpoints(to))
   }
 
   /** Returns the members that `to` names. Throws if there are none. */
   #findEndpoints(to: To): readonly KnownMember[] {
     this.#checkOpen()
 
-    const { members, selfAndHost } = this.#room
+    const { members, selfAndHost } = this.#view
     const { connectionId } = parseRecipient(to)
 
-    // `to` may name one particular endpoint, by its connection id.
-    const named = members.get(connectionId ?? '')?.endpoint
-    if (named && belongsTo(named, to) && members.has(named.connectionId)) {
-      return [named]
-    }
-
-    // A named endpoint that has left is not replaced by another one of the same peer.
-    const candidates = connectionId === undefined ? members.everyone : []
+    // `to` may name one particular endpoint. If that has left, no other takes its place.
+    const candidates = connectionId === undefined ? members.everyone : members.only(connectionId)
     const found = candidates.filter((endpoint) => belongsTo(endpoint, to))
     if (found.length > 0) {
       return found
@@ -250,7 +234,7 @@ export class RoomSender implements ChannelOwner {
   checkRight(to?: To): void {
     this.#client.features?.extensions.checkKey?.(to)
 
-    const { roster } = this.#room.active.connection.machine
+    const { roster } = this.#view.active.connection.machine
     roster.requireRight(this.#client.parts.identity, 'send')
   }
 
@@ -259,7 +243,7 @@ export class RoomSender implements ChannelOwner {
     // The sender of a room-wide message is not notified when one member rejects it, so we report
     // the loss to our own application.
     if (position?.kind === 'roomWide') {
-      this.#room.reportMissed(endpoint.connectionId)
+      this.#view.reportMissed(endpoint.connectionId)
     }
   }
 
@@ -276,8 +260,8 @@ export class RoomSender implements ChannelOwner {
   }
 
   #checkOpen(): void {
-    if (this.#room.state === 'closed') {
-      throw this.#room.shared.closedError()
+    if (this.#view.state === 'closed') {
+      throw this.#view.shared.closedError()
     }
   }
 }

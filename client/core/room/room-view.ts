@@ -1,20 +1,18 @@
-// The application's side of a room. The edge's *roster* lists who is in the room, and the
-// membership machine (protocol/core/room/membership/machine.ts) turns that into `join`, `update`
-// and `leave` events. This class runs that machine, and lets only members' messages through.
-// room-handle.ts builds the public `Room` on it, and room-sender.ts sends.
+// The application's side of a room: who is in it, and whose messages get through. The edge's
+// *roster* lists the members, and the membership machine (protocol/core/room/membership/machine.ts)
+// turns that into `join`, `update` and `leave` events. This class runs that machine, and keeps the
+// room's other parts informed of the members:
 //
-// active-room.ts calls this class with the events of the room's connection, and ../incoming.ts with
-// the messages that arrive over links. A received message passes through three stages. `admit`
-// holds it until its sender is a member, message-delivery.ts holds it until all earlier messages
-// have been delivered, and `#deliver` hands it to its channel.
+// - room-sender.ts and message-delivery.ts send messages, and message-receiver.ts receives them.
+// - sealed-frames.ts encrypts what goes to everyone through the edge, with the room's key.
+// - room-handle.ts builds the public `Room`.
 //
-// A member is an *endpoint*, such as one browser tab, and a variable called `member` is its
-// connection id. Messages reach it either over our *link* to it, or as *frames* that the edge
-// passes to everyone, encrypted with the room's key. A *guest* has joined only to reach somebody,
-// and has neither presence nor that key.
+// A member is an *endpoint*, such as one browser tab. A *guest* is a member that has joined only to
+// reach somebody, and has neither presence nor the key.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { encodeMessage, hasContent } from '../../../protocol/core/channels/messages.ts'
+import type { RoomEvent, RoomEventOf } from '../../../protocol/core/room/client/machine.ts'
 import {
   type Departure,
   type KnownMember,
@@ -36,22 +34,24 @@ import { type Endpoint, isServerUser } from '../base/types.ts'
 import { Channels } from '../channels/channels.ts'
 import { type Arrival, type ReceivedMessage, reject } from '../channels/messages.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
+import { type FormerRoom, getFormerRooms } from './former-rooms.ts'
 import { MemberList, type TrackedMember } from './member-list.ts'
-import type { MessageDelivery } from './message-delivery.ts'
+import { MessageDelivery } from './message-delivery.ts'
+import { MessageReceiver, type ReceivingRoom, type VersionedPresence } from './message-receiver.ts'
 import { type HandleServices, type HandleSource, ROOM_EVENTS } from './room-handle.ts'
-import { RoomSender, type SenderServices, type SendingRoom } from './room-sender.ts'
-import { openTraffic } from './room-traffic.ts'
-import type { FramesClient, SealedFrames } from './sealed-frames.ts'
+import { RoomSender, type SenderServices, type SendingView } from './room-sender.ts'
+import { type FramesClient, SealedFrames } from './sealed-frames.ts'
 import { SelfAndHost } from './self-and-host.ts'
 import { sendDatagram } from './sending.ts'
 
 export interface ViewServices extends FramesClient, HandleServices, SenderServices {}
 
-export class RoomView implements ApplicationView, HandleSource, SendingRoom {
+export class RoomView implements ApplicationView, HandleSource, ReceivingRoom, SendingView {
   readonly name: string
   /** The room's connection to the edge. */
   readonly active: ActiveRoom
   readonly delivery: MessageDelivery
+  readonly receiver: MessageReceiver
   readonly frames: SealedFrames
   /** Our own entry in the room, and which member is its *host*. */
   readonly selfAndHost: SelfAndHost
@@ -89,6 +89,8 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   #isExcludedByFeature: ((endpoint: Endpoint) => boolean) | undefined
   /** True if messages of an unknown sender were missed while nobody listened for `missed`. */
   #hasUnreportedGap = false
+  /** The message numbers that we store when we close, in case we join this room again. */
+  readonly #former: FormerRoom
 
   constructor(active: ActiveRoom, client: ViewServices, presence: Fields) {
     this.name = active.name
@@ -105,17 +107,20 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
       (member) => this.#presenceOf(member),
     )
 
-    const traffic = openTraffic(active, client, {
+    this.frames = new SealedFrames(active, client, {
       holders: this.#keyHolders,
-      admit: (arrival) => this.admit(arrival),
-      onPresence: (from, version, presence) => this.#receiveSealedPresence(from, version, presence),
-      resealPresence: () => this.dispatch({ kind: 'republish' }),
-      deliver: (message) => this.#deliver(message),
-      missed: (member) => this.reportMissed(member),
+      onOpened: (from, frame) => this.receiver.receiveFrame(from, frame),
+      onUnreadable: (from, label, isForUs) => this.receiver.skipUnreadable(from, label, isForUs),
+      onGap: () => this.receiver.onLogGap(),
+      onAppended: (id) => this.delivery.confirm(id),
+      resealPresence: () => this.dispatch({ kind: 'resealPresence' }),
     })
 
-    this.delivery = traffic.delivery
-    this.frames = traffic.frames
+    const { connectionId } = client.parts.identity
+    const { handover, inbox } = getFormerRooms(client).take(this.name, connectionId)
+    this.#former = { handover, inbox }
+    this.delivery = new MessageDelivery(active.connection, this.frames, client.links, handover)
+    this.receiver = new MessageReceiver(this, client, inbox)
 
     this.#ready.promise.catch(() => {}) // The error is reported to each caller of `join()`.
     this.#setPresence(presence)
@@ -135,13 +140,36 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
   /** Reports a gap that has occurred while nobody listened for `missed`. */
   onListener(): void {
     if (this.#hasUnreportedGap) {
-      this.reportMissed()
+      this.reportGap()
     }
   }
 
   // ---- what the room's connection reports -------------------------------------------------------
 
-  arrived(endpoint: KnownMember): void {
+  onEvent(event: RoomEvent): void {
+    switch (event.kind) {
+      case 'arrived':
+        return this.#onArrived(event.member)
+      case 'departed':
+        return this.#onDeparted(event.member, event.departure)
+      case 'returned':
+      case 'reachChanged':
+        return this.#onReachChanged(event.member)
+      case 'entryChanged':
+        this.#checkForUpdate(event.member.connectionId)
+        return this.#readRosterPresence(event.member)
+      case 'received':
+        return this.#onReceived(event)
+      case 'logResumed':
+        return this.frames.onLogResumed(event.resumption)
+      case 'logEntry':
+        return this.frames.onLogEntry(event.entry)
+      case 'rateLimited':
+        return this.delivery.resend()
+    }
+  }
+
+  #onArrived(endpoint: KnownMember): void {
     this.#client.features?.checkUnapproved(this.name, endpoint)
 
     // Ignore an excluded member, and one without a link. The latter happens if a malicious edge has
@@ -157,11 +185,11 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     }
 
     const isBlocked = links.blocked.has(id)
-    this.delivery.setBlocked(connectionId, isBlocked)
+    this.delivery.setBlocked(endpoint, isBlocked)
 
     // A blocked member shares the room's key, but we neither list it nor expect its messages.
     if (isBlocked) {
-      this.delivery.forget(endpoint, isBlocked)
+      this.receiver.forget(endpoint, { isBlocked })
       return this.#addKeyHolder(endpoint)
     }
 
@@ -173,7 +201,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
 
     // The member may have left and come back before we have emitted all events of its last visit.
     // Those events read its old entry, so the machine must emit them before we replace that.
-    this.dispatch({ kind: 'replacing', member: connectionId })
+    this.dispatch({ kind: 'rejoining', member: connectionId })
     this.members.add(endpoint)
     this.dispatch({
       kind: 'arrived',
@@ -195,7 +223,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     }
   }
 
-  departed(endpoint: KnownMember, departure: Departure): void {
+  #onDeparted(endpoint: KnownMember, departure: Departure): void {
     this.#client.features?.checkUnapproved(this.name, endpoint)
     this.selfAndHost.departed(endpoint)
 
@@ -206,23 +234,23 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
       this.frames.keys.left(endpoint, departure)
     }
 
-    this.delivery.setBlocked(endpoint.connectionId, false)
+    this.delivery.setBlocked(endpoint, false)
     this.#remove(endpoint, departure)
   }
 
   /** Takes a member that has departed, or that is now hidden, out of the application's view. */
   #remove(endpoint: KnownMember, departure: Departure): void {
-    const member = endpoint.connectionId
-    this.delivery.removeMember(member, departure === 'timeout')
+    const { connectionId } = endpoint
+    this.delivery.removeMember(endpoint, departure)
 
-    if (this.members.has(member)) {
+    if (this.members.has(connectionId)) {
       this.channels.endpointLeft(endpoint)
-      this.dispatch({ kind: 'departed', member, hasLeft: departure === 'left' })
+      this.dispatch({ kind: 'departed', member: connectionId, hasLeft: departure === 'left' })
       this.#client.features?.membersChanged()
     }
   }
 
-  reachChanged(endpoint: KnownMember): void {
+  #onReachChanged(endpoint: KnownMember): void {
     if (this.#keyHolders.has(endpoint)) {
       this.selfAndHost.update(endpoint)
       this.frames.keys.update(endpoint)
@@ -231,47 +259,39 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     this.linkChanged(endpoint.connectionId)
   }
 
-  /**
-   * Called when a member has sent us something through the relay. If `join()` is still waiting for
-   * that member's presence, this shows that the member is alive, and extends the wait.
-   */
-  markAlive({ connectionId }: KnownMember): void {
-    if (this.#machine.isAwaited(connectionId)) {
-      this.dispatch({ kind: 'heard', member: connectionId })
+  #onReceived({ frameKind, member, payload }: RoomEventOf<'received'>): void {
+    if (frameKind === 'broadcast') {
+      void this.frames.open('unreliable', member, payload)
     }
-  }
 
-  /** The member's entry in the roster has changed: its user, its rights or its presence. */
-  described(endpoint: KnownMember): void {
-    this.#checkForUpdate(endpoint.connectionId)
-    this.#readRosterPresence(endpoint)
+    // `join()` waits longer for the presence of a member that is busy setting up its link to us.
+    if (frameKind === 'relay' && this.#machine.isAwaited(member.connectionId)) {
+      this.dispatch({ kind: 'signOfLife', member: member.connectionId })
+    }
   }
 
   /**
    * Called when the route to a member has changed. A member also loses its route just before it
    * leaves, and that should not cause an `update` event, so we check only after a microtask.
    */
-  pathChanged(member: string): void {
-    queueMicrotask(() => this.#checkForUpdate(member))
+  pathChanged(connectionId: string): void {
+    queueMicrotask(() => this.#checkForUpdate(connectionId))
   }
 
   /** Emits `update` if the member's path, user or rights differ from what the application sees. */
-  #checkForUpdate(member: string): void {
-    if (this.members.isOutdated(member)) {
-      this.dispatch({ kind: 'detailsChanged', member })
+  #checkForUpdate(connectionId: string): void {
+    if (this.members.isOutdated(connectionId)) {
+      this.dispatch({ kind: 'detailsChanged', member: connectionId })
     }
   }
 
   /** Called when the member's socket or our direct link to it has changed. */
-  linkChanged(member: string): void {
-    const endpoint = this.members.get(member)?.endpoint
+  linkChanged(connectionId: string): void {
+    const endpoint = this.members.get(connectionId)?.endpoint
     if (endpoint !== undefined) {
-      this.dispatch({
-        kind: 'reachChanged',
-        member,
-        isReachable: this.members.isReachable(endpoint),
-      })
-      this.pathChanged(member)
+      const isReachable = this.members.isReachable(endpoint)
+      this.dispatch({ kind: 'reachChanged', member: connectionId, isReachable })
+      this.pathChanged(connectionId)
     }
   }
 
@@ -287,16 +307,18 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
       this.#shutDown(error ?? this.shared.closedError())
     } else if (state === 'connected') {
       this.selfAndHost.entered()
-      this.frames.entered()
+      this.frames.onEntered()
       this.dispatch({ kind: 'entered' })
       this.#runner.dispatch({ kind: 'endOfTurn' }) // Our presence precedes our waiting messages.
       this.delivery.setOnline(true)
+      this.receiver.setOnline(true)
     } else {
       this.selfAndHost.interrupted()
       this.#resign()
       this.frames.keys.interrupted()
       this.dispatch({ kind: 'interrupted' })
       this.delivery.setOnline(false)
+      this.receiver.setOnline(false)
     }
 
     for (const { connectionId } of this.members.everyone) {
@@ -374,10 +396,9 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
         this.members.hide(tracked)
         return this.#announce('leave', tracked.peer)
 
-      case 'silenced':
-        // Nothing more will arrive over the member's link.
+      case 'linkDrained':
         return this.#afterLastFrames(tracked, () =>
-          this.delivery.forget(endpoint, this.#isHidden(endpoint)),
+          this.receiver.forget(endpoint, { isBlocked: this.#isHidden(endpoint) }),
         )
 
       case 'forgotten':
@@ -416,21 +437,19 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     })
   }
 
-  /** Emits `missed`. Without a connection id, we do not know whose messages were lost. */
-  reportMissed(connectionId?: string): void {
-    if (connectionId === undefined) {
-      // A gap can occur before `join()` resolves, when the application cannot have a listener yet.
-      // We then remember it, and `onListener` reports it again.
-      const hasListener = [...this.shared.handles].some(({ listeners }) => listeners.has('missed'))
-      this.#hasUnreportedGap = !hasListener
+  /** Emits `missed` for messages whose sender we do not know. */
+  reportGap(): void {
+    // A gap can occur before `join()` resolves, when the application cannot have a listener yet. We
+    // then remember it, and `onListener` reports it again.
+    const hasListener = [...this.shared.handles].some(({ listeners }) => listeners.has('missed'))
+    this.#hasUnreportedGap = !hasListener
 
-      if (this.state !== 'closed') {
-        this.shared.emit('missed', undefined)
-      }
-
-      return
+    if (this.state !== 'closed') {
+      this.shared.emit('missed', undefined)
     }
+  }
 
+  reportMissed(connectionId: string): void {
     const tracked = this.members.get(connectionId)
 
     // The messages of a member that may not send would have been rejected anyway.
@@ -441,20 +460,22 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
 
   // ---- blocked and excluded members -------------------------------------------------------------
 
-  /**
-   * Hides the endpoints that the application has blocked or a feature has excluded, and shows the
-   * others again.
-   */
-  refilter(isExcludedByFeature = this.#isExcludedByFeature): void {
-    this.#isExcludedByFeature = isExcludedByFeature
+  /** Lets a feature keep certain endpoints out of the room. */
+  exclude(isExcluded: (endpoint: Endpoint) => boolean): void {
+    this.#isExcludedByFeature = isExcluded
+    this.refilter()
+  }
+
+  /** Hides the endpoints that are blocked or excluded now, and shows the others again. */
+  refilter(): void {
     for (const endpoint of this.active.members) {
       if (this.#isExcluded(endpoint)) {
-        this.departed(endpoint, 'revoked')
+        this.#onDeparted(endpoint, 'revoked')
       } else if (this.#isHidden(endpoint)) {
-        this.delivery.setBlocked(endpoint.connectionId, true)
+        this.delivery.setBlocked(endpoint, true)
         this.#remove(endpoint, 'revoked')
       } else if (!this.members.has(endpoint.connectionId)) {
-        this.arrived(endpoint)
+        this.#onArrived(endpoint)
       }
     }
   }
@@ -482,9 +503,9 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     this.shared.emit('presence', this.presence)
   }
 
-  #presenceOf(member: string): Fields {
-    const isSelf = member === this.#client.parts.identity.connectionId
-    return isSelf ? this.presence : (this.members.get(member)?.peer.presence ?? {})
+  #presenceOf(connectionId: string): Fields {
+    const isSelf = connectionId === this.#client.parts.identity.connectionId
+    return isSelf ? this.presence : (this.members.get(connectionId)?.peer.presence ?? {})
   }
 
   #setPresence(changes: Fields): void {
@@ -493,22 +514,22 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     this.sender.resendPresence()
   }
 
-  #sendPresence(member: string, as: 'datagram' | 'message'): void {
+  #sendPresence(connectionId: string, as: 'datagram' | 'message'): void {
     const { presenceVersion: version, presence } = this
     const bytes = encodeMessage(this.name, { kind: 'presence', version, presence })
     if (as === 'datagram') {
-      return sendDatagram(this.#client.links, member, bytes)
+      return sendDatagram(this.#client.links, connectionId, bytes)
     }
 
-    const tracked = this.members.get(member)
+    const tracked = this.members.get(connectionId)
     const settle = (isDelivered: boolean) => {
       // Ignore the result if the member's entry has been removed or replaced by then.
-      if (this.members.get(member) === tracked) {
-        this.dispatch({ kind: 'presenceSettled', member, isDelivered })
+      if (this.members.get(connectionId) === tracked) {
+        this.dispatch({ kind: 'presenceSettled', member: connectionId, isDelivered })
       }
     }
 
-    this.delivery.sendUnordered(bytes, { priority: 'critical' }, member).then(
+    this.delivery.sendUnordered(bytes, { priority: 'critical' }, connectionId).then(
       () => settle(true),
       () => settle(false),
     )
@@ -522,45 +543,17 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     }
   }
 
-  #receiveSealedPresence(from: Endpoint, version: number, presence: object): void {
-    const member = from.connectionId
-    if (this.members.get(member)?.endpoint.id === from.id) {
-      this.dispatch({ kind: 'presence', member, version, presence, source: 'edge' })
+  onPresence(from: Endpoint, update: VersionedPresence, source: 'link' | 'edge'): void {
+    const { version, presence } = update
+    if (this.members.get(from.connectionId)?.endpoint.id === from.id) {
+      this.dispatch({ kind: 'presence', member: from.connectionId, version, presence, source })
     }
   }
 
   // ---- receiving --------------------------------------------------------------------------------
 
-  /** Receives a message from a link. */
-  receive(message: ReceivedMessage): void {
-    const { endpoint, size, handling } = message
-    const arrival: Arrival = {
-      from: endpoint,
-      bytes: size,
-      followsJoin: true,
-      proceed: () => this.delivery.receiveByLink(message),
-      refuse: (reason) => reject(this.#client, message, reason),
-    }
-
-    const update = message.kind === 'presence' ? message : message.senderPresence
-    if (update === undefined) {
-      return this.admit(arrival)
-    }
-
-    // Presence does not wait for its sender's `join` event, because that event waits for it.
-    const proceed = () => {
-      const { version, presence } = update
-      const member = endpoint.connectionId
-      this.dispatch({ kind: 'presence', member, version, presence, source: 'link' })
-
-      if (message.kind === 'presence') {
-        handling.finish()
-      } else {
-        this.admit(arrival)
-      }
-    }
-
-    this.admit({ ...arrival, followsJoin: false, proceed })
+  receiveKeyMessage(from: Endpoint, message: Uint8Array): void {
+    this.frames.keys.receive(from, message)
   }
 
   /**
@@ -596,7 +589,8 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     }
   }
 
-  #deliver(message: ReceivedMessage): void {
+  /** Hands a message whose turn has come to its channel. */
+  deliver(message: ReceivedMessage): void {
     const tracked = this.members.get(message.endpoint.connectionId)
     if (tracked?.endpoint.id !== message.endpoint.id) {
       return reject(this.#client, message, 'not-in-room')
@@ -616,7 +610,7 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
       return message.handling.finish()
     }
 
-    tracked.receivedAtMs = nowMs()
+    this.members.markReceived(tracked)
     this.channels.receive({ ...message, from: tracked.peer })
 
     // A member's last requests can arrive after it has left. Nobody is waiting for the answers, so
@@ -643,12 +637,24 @@ export class RoomView implements ApplicationView, HandleSource, SendingRoom {
     await leaving
   }
 
+  stopSending(error: WaypostError): void {
+    this.delivery.end(error)
+    this.frames.keys.close()
+
+    // Our next join need not repeat what has been confirmed since we began to leave.
+    this.#former.handover = this.delivery.handOver()
+  }
+
   #shutDown(error: WaypostError): void {
     this.selfAndHost.interrupted()
     this.members.clear()
     this.#runner.dispatch({ kind: 'close' })
     queueMicrotask(() => this.#runner.stop())
-    this.delivery.stopReceiving()
+    this.receiver.close()
+
+    this.#former.handover = this.delivery.handOver()
+    getFormerRooms(this.#client).store(this.name, this.#former)
+
     this.#ready.reject(error)
     this.channels.close(error)
     this.#client.features?.membersChanged()

@@ -14,8 +14,8 @@ import type {
   OpenResult,
 } from '../../../protocol/core/room/key/types.ts'
 import type { ActiveRoom } from './active-room.ts'
+import type { ClientServices } from './client-services.ts'
 import { DeferredKeySession } from './deferred-key-session.ts'
-import type { ClientServices } from './key-session-types.ts'
 import type { RoomConnection } from './room-connection.ts'
 
 export interface FramesClient extends ClientServices {
@@ -29,14 +29,14 @@ export interface FramesClient extends ClientServices {
 export interface FramesListener {
   /** The members that may hold the room key. */
   readonly holders: WeakSet<KnownMember>
-  opened(sender: KnownMember, frame: FrameContent): void
+  onOpened(sender: KnownMember, frame: FrameContent): void
   /**
    * A frame of the log has a valid signature, but we have no key for it. `isForUs` is false if it
    * was sealed before its sender saw us join.
    */
-  unreadable(sender: KnownMember, label: FrameLabel, isForUs: boolean): void
+  onUnreadable(sender: KnownMember, label: FrameLabel, isForUs: boolean): void
   /** The log has the frame that was passed to `append` with this id. */
-  appended(id: number): void
+  onAppended(id: number): void
   /** We may have missed messages, and do not know from whom. */
   onGap(): void
   /** Our presence must be sealed again, with a newer key. */
@@ -77,7 +77,8 @@ export class SealedFrames {
     this.#connection = connection
     this.#client = client
     this.#listener = listener
-    this.keys = new DeferredKeySession(client, active.membership, {
+    this.keys = new DeferredKeySession(client, {
+      getMembership: () => active.membership,
       append: (frame) => {
         this.#recordToken = this.#append(frame)
       },
@@ -89,7 +90,7 @@ export class SealedFrames {
 
   // ---- members and the log ----------------------------------------------------------------------
 
-  resumed(resumption: Resumption): void {
+  onLogResumed(resumption: Resumption): void {
     this.#resumption = resumption
     if (resumption.log === 'new' || resumption.hasGap) {
       this.#listener.onGap()
@@ -97,7 +98,7 @@ export class SealedFrames {
   }
 
   /** Called when we have entered the room, also after a reconnect. */
-  entered(): void {
+  onEntered(): void {
     const { self } = this.#connection.machine
     const { log, hasGap } = this.#resumption
     const continuityByLog = { first: 'first', same: 'continued', new: 'restarted' } as const
@@ -109,7 +110,7 @@ export class SealedFrames {
     }
   }
 
-  logged(entry: LogEntry): void {
+  onLogEntry(entry: LogEntry): void {
     switch (entry.kind) {
       case 'frame':
         return this.#openLogged(entry.member, entry.payload, entry.position)
@@ -173,13 +174,13 @@ export class SealedFrames {
     }
 
     if (result.outcome === 'opened') {
-      return this.#listener.opened(sender, result)
+      return this.#listener.onOpened(sender, result)
     }
 
     // The remaining outcomes mean that the frame is authentic, but that we did not get its key.
     if (expectedKind === 'reliable') {
       const isForUs = result.outcome === 'key-unavailable'
-      return this.#listener.unreadable(sender, result, isForUs)
+      return this.#listener.onUnreadable(sender, result, isForUs)
     }
 
     // We could not get the key of a member's presence, perhaps because the member was unreachable
@@ -207,7 +208,7 @@ export class SealedFrames {
 
   // ---- sending ----------------------------------------------------------------------------------
 
-  /** Appends a frame to the log. The listener's `appended` gets `id` when the edge confirms it. */
+  /** Appends a frame to the log. `onAppended` gets the `id` when the edge confirms it. */
   append(id: number, frame: Uint8Array): void {
     this.#appends.set(this.#append(frame), id)
   }
@@ -235,7 +236,7 @@ export class SealedFrames {
     this.#appends.delete(token)
 
     if (id !== undefined) {
-      this.#listener.appended(id)
+      this.#listener.onAppended(id)
     } else if (token === this.#recordToken) {
       this.keys.recordAppended(position)
     }
@@ -253,7 +254,7 @@ export class SealedFrames {
     const content = { kind: 'presence', stream: 0, counter: version, plaintext } as const
     const metadata = await this.keys.seal(content, { signal: sealing.signal })
     if (metadata !== undefined) {
-      this.#connection.dispatch({ kind: 'describe', metadata })
+      this.#connection.dispatch({ kind: 'setMetadata', metadata })
     }
   }
 

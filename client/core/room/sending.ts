@@ -1,29 +1,13 @@
-// Sends a room's message over a link, and limits how long a send may take.
+// Helpers for sending in a room: one sends without waiting for an acknowledgement, and the other
+// limits how long a reliable send may wait for one.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { Lane } from '../../../protocol/core/wire/frames.ts'
-import type { Via } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
 import type { Links } from '../link/links.ts'
 import type { LinkSendOptions } from '../link/send-options.ts'
 import type { RoomConnection } from './room-connection.ts'
 
 export type TimedOptions = LinkSendOptions & { readonly timeoutMs: number }
-
-export function sendOverLink(
-  links: Links,
-  connectionId: string,
-  lane: Lane,
-  bytes: Uint8Array,
-  options: LinkSendOptions,
-): Promise<Via> {
-  const link = links.all.get(connectionId)
-  if (link === undefined) {
-    return Promise.reject(new WaypostError('peer-unreachable', 'the peer has left'))
-  }
-
-  return link.send(lane, bytes, options)
-}
 
 export function sendDatagram(links: Links, connectionId: string, bytes: Uint8Array): void {
   const link = links.all.get(connectionId)

@@ -1,4 +1,4 @@
-// The two durations that docs/guarantees.md promises to applications. Several other timeouts are
+// The durations that docs/guarantees.md promises to applications. Several other timeouts are
 // derived from them.
 
 /**
@@ -9,3 +9,9 @@ export const DEFAULT_TIMEOUT_MS = 30_000
 
 /** How long an unreachable peer stays in a room, marked as reconnecting. */
 export const RECONNECT_GRACE_MS = 30_000
+
+/**
+ * How long `close()` waits for our last messages to be delivered. This allows for a handshake over
+ * a slow relay.
+ */
+export const CLOSE_TIMEOUT_MS = 1_000

@@ -28,16 +28,20 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
     throw new Error('the room is too small')
   }
 
-  const { listener, machine } = getClient(bob).rooms.get(name)!.connection
+  const { connection } = getClient(bob).rooms.get(name)!
+  const { listener, machine } = connection
   const adaAtBob = machine.roster.get(ada.connectionId)!
   const forgeries = () => getClient(bob).drops.of('signature')
   const heard: unknown[] = []
   bobsRoom.channel('votes').on('message', (vote, { from }) => void heard.push([from.id, vote]))
 
   // The edge tells Bob that everything in the log comes from Ada.
-  const { logged } = listener
-  listener.logged = (entry) =>
-    logged?.(entry.kind === 'frame' ? { ...entry, member: adaAtBob } : entry)
+  connection.setFilter({
+    onEvent: (event) =>
+      event.kind === 'logEntry' && event.entry.kind === 'frame'
+        ? listener({ ...event, entry: { ...event.entry, member: adaAtBob } })
+        : listener(event),
+  })
   await evesRoom.channel('votes').send('no')
   await expect.poll(forgeries).toBe(1)
   await adasRoom.channel('votes').send('yes')
@@ -47,7 +51,7 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
   const plaintext = encodeCbor([{ vote: 'no' }], 'presence')
   const { keys } = getClient(eve).views.get(name)!.frames
   adaAtBob.metadata = (await keys.seal({ kind: 'presence', stream: 0, counter: 99, plaintext }))!
-  listener.described(adaAtBob)
+  listener({ kind: 'entryChanged', member: adaAtBob })
   await expect.poll(forgeries).toBe(2)
 
   const adasVote = () => bobsRoom.peers.find(({ id }) => id === ada.id)?.presence.vote

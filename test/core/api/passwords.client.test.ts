@@ -207,7 +207,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const bob = await enter(name, 'Bob')
     const { session, connectionId } = getClient(bob.waypost).parts.identity
     const { connection, members } = getClient(ada).rooms.get(lobby)!
-    connection.listener.arrived({ ...members[0]!, session, connectionId })
+    connection.listener({ kind: 'arrived', member: { ...members[0]!, session, connectionId } })
     expect((await ada.join(name, { password })).peers).toEqual([])
     await drops(ada, 'wrong-peer').toBe(1)
   })
@@ -217,7 +217,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const other = await openRoom(edge.url, [{}])
     const { session, connectionId } = getClient(other.clients[0]!).parts.identity
     const { connection, members } = getClient(clients[0]!).rooms.get(lobby)!
-    connection.listener.arrived({ ...members[0]!, session, connectionId })
+    connection.listener({ kind: 'arrived', member: { ...members[0]!, session, connectionId } })
     expect((await clients[0]!.join(other.name)).peers).toEqual([])
   })
 

@@ -17,7 +17,10 @@ function joinAfter(...members: string[]) {
   for (const [index, member] of members.entries()) {
     const hasOurPassword = member.startsWith('same')
     const isPresent = !member.startsWith('offline')
-    machine.receive({ kind: 'memberChanged', member, hasOurPassword, isPresent, joinPosition: index }, 0)
+    machine.receive(
+      { kind: 'memberChanged', member, hasOurPassword, isPresent, joinPosition: index },
+      0,
+    )
   }
 
   const effects = machine.receive({ kind: 'connected', joinPosition: members.length }, 0)

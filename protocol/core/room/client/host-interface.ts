@@ -106,7 +106,7 @@ export type RoomEvent =
    */
   | { readonly kind: 'entered'; readonly isRejoin: boolean; readonly isHelloSent?: boolean }
   /** We have lost our socket, and are reconnecting. */
-  | { readonly kind: 'interrupted' }
+  | Extract<SocketEffect, { kind: 'interrupted' }>
   | Exclude<LogEvent, { kind: 'arrived' }>
   /** In small rooms, `hello` is the first message of the joining member's handshake. */
   | { readonly kind: 'arrived'; readonly member: KnownMember; readonly hello?: Uint8Array }

@@ -127,7 +127,9 @@ export class LogReader {
     this.log.position = position
 
     const events = this.#applyEntry(frame)
-    return hasGap ? [{ kind: 'logResumed', resumption: { log: 'same', hasGap } }, ...events] : events
+    return hasGap
+      ? [{ kind: 'logResumed', resumption: { log: 'same', hasGap } }, ...events]
+      : events
   }
 
   /** The log has a gap if fewer entries were replayed than its positions have advanced. */

@@ -423,7 +423,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
           this.#recentSenders.record(frame.address, nowMs)
         }
 
-        return this.#emit({ kind: 'received', frameKind: frame.kind, member, payload: frame.payload })
+        return this.#emit({
+          kind: 'received',
+          frameKind: frame.kind,
+          member,
+          payload: frame.payload,
+        })
       }
 
       case 'swept':

@@ -4,29 +4,23 @@ import { expect, it } from 'vitest'
 import type { Endpoint } from '../../../../client/core/base/types.ts'
 import { type ReceivedMessage, readMessage } from '../../../../client/core/channels/messages.ts'
 import { UNACKNOWLEDGED } from '../../../../client/core/link/handling.ts'
-import { FormerRooms } from '../../../../client/core/room/former-rooms.ts'
-import { MessageDelivery } from '../../../../client/core/room/message-delivery.ts'
+import { MessageReceiver } from '../../../../client/core/room/message-receiver.ts'
 import { encodeMessage } from '../../../../protocol/core/channels/messages.ts'
+import { RoomInbox } from '../../../../protocol/core/room/delivery/inbox.ts'
 import { withPosition } from '../../../../protocol/core/room/delivery/messages.ts'
 
 it('drops a datagram that claims a place in the order of reliable messages', () => {
   const events: string[] = []
-  const client = {
-    parts: { identity: { connectionId: 'ada' } },
-    dropped: (reason: string) => events.push(reason),
+  const client = { dropped: (reason: string) => events.push(reason) }
+  const room = {
+    admit: ({ proceed }: { proceed(): void }) => proceed(),
+    deliver: () => events.push('delivered'),
   }
-  const listener = { deliver: () => events.push('delivered') }
-  const delivery = new MessageDelivery(
-    { name: 'lobby' } as never,
-    {} as never,
-    client as never,
-    new FormerRooms(),
-    listener as never,
-  )
+  const receiver = new MessageReceiver(room as never, client as never, new RoomInbox('ada'))
 
   const eve = { id: 'eve', connectionId: 'eve' } as Endpoint
   const receive = (bytes: Uint8Array) =>
-    delivery.receiveByLink(readMessage(eve, bytes, 'direct', UNACKNOWLEDGED) as ReceivedMessage)
+    receiver.receiveByLink(readMessage(eve, bytes, 'direct', UNACKNOWLEDGED) as ReceivedMessage)
   const message = encodeMessage('lobby', {
     kind: 'message',
     channel: 'chat',

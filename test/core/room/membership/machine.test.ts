@@ -137,7 +137,9 @@ describe('joining', () => {
   })
 
   it('waits longer for a member that is slow but answers', () => {
-    const scenario = new Scenario('bob').after(1_000).dispatch({ kind: 'signOfLife', member: 'bob' })
+    const scenario = new Scenario('bob')
+      .after(1_000)
+      .dispatch({ kind: 'signOfLife', member: 'bob' })
     expect(scenario.after(1_000).take()).not.toContain('ready')
   })
 })

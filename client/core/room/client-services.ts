@@ -1,0 +1,14 @@
+// What the parts of a room need from the client that it belongs to (../client.ts).
+
+import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import type { ClientParts } from '../client-parts.ts'
+import type { Links } from '../link/links.ts'
+
+export interface ClientServices {
+  /** The client's identity, cryptography and edges. */
+  readonly parts: ClientParts
+  /** The client's connections to other peers, which all of its rooms share. */
+  readonly links: Links
+  /** Counts a discarded message for `status()`. */
+  dropped(reason: DropReason): void
+}

@@ -1,0 +1,15 @@
+// The errors with which a join fails because of a room's password. They are separate from
+// password-filter.ts, which a page downloads only when it uses a password.
+
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+
+export function wrongPasswordError(room: string): WaypostError {
+  return new WaypostError(
+    'wrong-password',
+    `the password does not match that of the other members of the room '${room}'`,
+  )
+}
+
+export function slowPasswordError(room: string): WaypostError {
+  return new WaypostError('timeout', `preparing the password of '${room}' took too long`)
+}
