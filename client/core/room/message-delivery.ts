@@ -1,5 +1,5 @@
 // Sends our reliable messages in a room, and settles the promise of each `send()`. It runs the
-// *outbox* (protocol/core/room/delivery/outbox.ts), which numbers the messages and chooses their way.
+// *outbox* (protocol/core/room/delivery/outbox.ts), which numbers the messages and routes them.
 //
 // A message to one member goes over the link to it. A message to everyone goes as a *copy* over
 // each link, or as one *frame* in the log that the edge keeps. A frame is first *sealed* (encrypted

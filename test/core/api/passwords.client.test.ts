@@ -299,7 +299,7 @@ it("a member that claims a password cannot lock a feature's room", async () => {
   const name = `waypost/test/${newRoom()}`
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
   const { connection } = getClient(eve).makeRoom(name)
-  connection.dispatch({ kind: 'identify', credentials: new Uint8Array(113), audience: 0 })
+  connection.dispatch({ kind: 'setCredentials', credentials: new Uint8Array(113), audience: 0 })
   await meet(getFeatureHost(eve, 'test'), name).wait()
 
   const meeting = meet(getFeatureHost(ada, 'test'), name)

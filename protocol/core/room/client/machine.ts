@@ -317,7 +317,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   /** Decides at random, so that about `SWEEPERS` members sweep however large the room is. */
   #isOurTurnToSweep(): boolean {
-    const memberCount = this.roster.presentCount + 1
+    const memberCount = this.roster.present + 1
     return this.roster.size > 0 && this.#config.random() * memberCount <= SWEEPERS
   }
 
@@ -624,13 +624,13 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     // A sweep costs nothing extra if it shares a WebSocket message with other frames, so we send it
     // a little early when we are sending anyway.
     const isSending = this.#sendAtMs <= nowMs
-    const everyMemberSweeps = this.roster.presentCount < SWEEPERS
+    const everyMemberSweeps = this.roster.present < SWEEPERS
     if (isSending && everyMemberSweeps && this.#socket.isPingNear(nowMs)) {
       this.#sendUrgently({ kind: 'sweep' })
       this.#socket.onPinged(nowMs)
     }
 
-    const memberCount = this.roster.presentCount + 1
+    const memberCount = this.roster.present + 1
     const limit = this.#sendWindow.available + extraMessages
 
     for (const message of this.outgoing.take(memberCount, nowMs, limit)) {

@@ -117,7 +117,7 @@ export class Roster {
   }
 
   /** Number of members that can be reached now. */
-  get presentCount(): number {
+  get present(): number {
     return this.#present.size
   }
 

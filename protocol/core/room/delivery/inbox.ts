@@ -1,5 +1,5 @@
 // The receiving half of message delivery in a room (README.md), which is run by
-// client/core/room/message-delivery.ts. It merges what arrives over links with what arrives through
+// client/core/room/message-receiver.ts. It merges what arrives over links with what arrives through
 // the room's *log*, the numbered sequence of frames that the edge forwards to all members. It puts
 // each sender's reliable messages in order, drops repeats, and reports losses. It sends nothing.
 //
