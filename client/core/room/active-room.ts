@@ -244,7 +244,7 @@ export class ActiveRoom {
     this.#avoidReconnectingIfReplaced()
   }
 
-  /** If we reconnected to deliver our last messages, the edge would close our successor's socket. */
+  /** If we reconnected, the edge would close the socket of the room that has replaced us. */
   #avoidReconnectingIfReplaced(): void {
     if (this.#leaving?.isReplaced && this.connection.machine.state !== 'joined') {
       this.connection.dispatch({ kind: 'leave' })
