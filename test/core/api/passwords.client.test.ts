@@ -298,8 +298,9 @@ it('a meeting leaves its room only when neither the application nor another meet
 it("a member that claims a password cannot lock a feature's room", async () => {
   const name = `waypost/test/${newRoom()}`
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
-  const { connection } = getClient(eve).makeRoom(name)
-  connection.dispatch({ kind: 'setCredentials', credentials: new Uint8Array(113), audience: 0 })
+  getClient(eve)
+    .makeRoom(name, { credentials: new Uint8Array(113) })
+    .start()
   await meet(getFeatureHost(eve, 'test'), name).wait()
 
   const meeting = meet(getFeatureHost(ada, 'test'), name)
