@@ -11,7 +11,12 @@ export type {
   Logins,
   Presence,
 } from '../protocol/core/base/declarations.ts'
-export { type ErrorCode, type ErrorReason, WaypostError } from '../protocol/core/base/errors.ts'
+export {
+  type ErrorCode,
+  type ErrorReason,
+  hasErrorCode,
+  WaypostError,
+} from '../protocol/core/base/errors.ts'
 export { VERSION as version } from '../protocol/core/base/version.ts'
 export { connect } from './connect.ts'
 export type {
