@@ -106,13 +106,13 @@ export class Unaddressed {
         return UNADDRESSED.write(journal, effect.message.id, effect.message)
 
       case 'erase':
-        return UNADDRESSED.write(journal, effect.id)
+        return UNADDRESSED.delete(journal, effect.id)
 
       case 'lookUp':
         void this.#lookUp(effect.userId)
         return
 
-      case 'addressed':
+      case 'moveToOutbox':
         return this.#moveToOutbox(effect.message, effect.user)
 
       case 'failed':
@@ -134,7 +134,7 @@ export class Unaddressed {
 
   async #lookUp(userId: string): Promise<void> {
     try {
-      const { id, previousIds } = await this.#context.users.find(userId)
+      const { id, previousIds } = await this.#context.userLookups.find(userId)
       const user = { to: id as PeerId, formerIds: previousIds as PeerId[] }
       this.#runner.dispatch({ kind: 'found', userId, user })
     } catch (error) {
@@ -164,7 +164,7 @@ export class Unaddressed {
     const message = { ...fields, ...user, ttlMs: expiresAtMs - host.edge.clock.dateMs() }
     const isInOutbox = this.#outbox.machine.find(message.id) !== undefined
 
-    announce({ kind: 'addressed', id: message.id, to: user.to })
+    announce({ kind: 'recipientFound', id: message.id, to: user.to })
     this.#outbox.add(message, { wasStored: true })
 
     if (copyToSelf && !isInOutbox) {
