@@ -5,7 +5,7 @@ import { unlessThrown } from '../protocol/core/base/unless-thrown.ts'
 /** What the shell passes to the `Page` component of each page. */
 export interface PageProps {
   /** The decoded part of the URL fragment that follows the page's name. */
-  readonly rest: string
+  readonly subpath: string
   /** A page stays mounted while another one is shown. It should not poll during that time. */
   readonly isVisible: boolean
 }
@@ -15,22 +15,22 @@ export type PageName = (typeof PAGE_NAMES)[number]
 
 export interface Route {
   readonly page: PageName
-  readonly rest: string
+  readonly subpath: string
 }
 
 /** Parses a fragment such as `#network` or `#network/name`. Any other opens the playground. */
 export function parseRoute(hash: string): Route {
-  const [, name, rest] = /^#([a-z]+)(?:\/(.*))?$/s.exec(hash) ?? []
+  const [, name, subpath] = /^#([a-z]+)(?:\/(.*))?$/s.exec(hash) ?? []
   const page = PAGE_NAMES.find((known) => known === name)
   if (page !== undefined) {
-    return { page, rest: decodeIfValid(rest ?? '') }
+    return { page, subpath: decodeIfValid(subpath ?? '') }
   }
 
-  return { page: 'try', rest: '' }
+  return { page: 'try', subpath: '' }
 }
 
-export const pageAddress = (page: PageName, rest: string): string =>
-  rest === '' ? `#${page}` : `#${page}/${encodeURIComponent(rest)}`
+export const pageAddress = (page: PageName, subpath: string): string =>
+  subpath === '' ? `#${page}` : `#${page}/${encodeURIComponent(subpath)}`
 
 function decodeIfValid(text: string): string {
   return unlessThrown(() => decodeURIComponent(text)) ?? text

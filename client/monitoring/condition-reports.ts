@@ -7,6 +7,7 @@
 import { encode } from '../../protocol/core/base/codec.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
 import {
+  type Condition,
   ConditionUpdates,
   conditionCodec,
   EMPTY_QUEUES,
@@ -72,28 +73,20 @@ export class ConditionReports {
 
   /** With `repeat`, an abnormal condition is sent even if it has not changed. */
   #check({ repeat }: { repeat: boolean }): void {
-    const { rooms, counts } = this.#source
+    const { rooms } = this.#source
     const room = rooms.find(({ name }) => name === this.#lastRoomName) ?? rooms[0]
     if (room === undefined) {
       return
     }
 
-    const queueDepth = { ...EMPTY_QUEUES }
-    for (const link of this.#source.links.values()) {
-      for (const priority of PRIORITIES) {
-        queueDepth[priority] += link.queueDepth(priority)
-      }
-    }
+    const condition = this.#evaluate()
 
-    const condition = evaluateCondition({
-      delivered: counts.delivered - this.#countsAtPreviousPeriod.delivered,
-      failed: counts.failed - this.#countsAtPreviousPeriod.failed,
-      links: rooms.flatMap(({ links }) => links).filter(({ via }) => via !== undefined),
-      queueDepth,
-    })
-
+    // A room that we have not used before does not know our condition yet.
     const isNewRoom = room.name !== this.#lastRoomName
-    const decision = this.#updates.decide(condition, repeat || isNewRoom, this.#everyMs, nowMs())
+    const decision = this.#updates.decide(condition, nowMs(), {
+      everyMs: this.#everyMs,
+      shouldRepeat: repeat || isNewRoom,
+    })
     if (decision === 'send') {
       this.#lastRoomName = room.name
       room.sendToEdge(encode(conditionCodec, condition))
@@ -103,5 +96,23 @@ export class ConditionReports {
     if (decision === 'wait' || totalDepth(condition.queueDepth) > 0) {
       this.checkSoon()
     }
+  }
+
+  #evaluate(): Condition {
+    const { rooms, counts } = this.#source
+
+    const queueDepth = { ...EMPTY_QUEUES }
+    for (const link of this.#source.links.values()) {
+      for (const priority of PRIORITIES) {
+        queueDepth[priority] += link.queueDepth(priority)
+      }
+    }
+
+    return evaluateCondition({
+      delivered: counts.delivered - this.#countsAtPreviousPeriod.delivered,
+      failed: counts.failed - this.#countsAtPreviousPeriod.failed,
+      links: rooms.flatMap(({ links }) => links).filter(({ via }) => via !== undefined),
+      queueDepth,
+    })
   }
 }

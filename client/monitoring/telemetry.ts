@@ -29,7 +29,7 @@ export class TelemetryCollector {
 
   /** Applies the edge's settings, which the client asks for in each period. */
   configure({ reportEveryMs = 0, traceSample = 0 }: ReportSettings = {}): void {
-    this.#traces.fraction = traceSample
+    this.#traces.setSampleFraction(traceSample)
     this.conditions.start(reportEveryMs)
   }
 

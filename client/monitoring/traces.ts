@@ -17,13 +17,17 @@ import type { SpanOutcome, SpanStart, Tracer } from '../core/internals.ts'
 const sampleRank = (id: Uint8Array) => new DataView(id.buffer, id.byteOffset).getUint32(1) / 2 ** 32
 
 export class Traces implements Tracer {
-  /** The fraction to trace. telemetry.ts sets it from the edge's settings. */
-  fraction = 0
+  #sampleFraction = 0
   #spans: (Omit<ReportedSpan, 'agoMs'> & { readonly atMs: number })[] = []
+
+  /** Sets the fraction of messages and tasks to trace, from 0 to 1. */
+  setSampleFraction(fraction: number): void {
+    this.#sampleFraction = fraction
+  }
 
   /** Returns the function that ends the span, or undefined if it is not in the sample. */
   start(span: SpanStart): ((outcome: SpanOutcome) => void) | undefined {
-    if (sampleRank(span.id) >= this.fraction) {
+    if (sampleRank(span.id) >= this.#sampleFraction) {
       return undefined
     }
 

@@ -13,9 +13,9 @@ import { type AuditLog, AuditPanel } from './audit-panel.tsx'
 import { type Blacklist, BlacklistPanel } from './blacklist/panel.tsx'
 import { TokenPanel } from './token-panel.tsx'
 
-/** `rest` is the part of the URL fragment after the page's name. Here it names the network. */
-export function Page({ rest, isVisible }: PageProps) {
-  const network = parseNetwork(rest)
+/** The subpath names the network, as in `#admin/shop`. */
+export function Page({ subpath, isVisible }: PageProps) {
+  const network = parseNetwork(subpath)
   const isSignedIn = useStore(adminToken) !== undefined
   const [problem, setProblem] = useState('')
 
@@ -29,7 +29,7 @@ export function Page({ rest, isVisible }: PageProps) {
     <div class="page">
       <div class="page-head">
         <h2>Administration</h2>
-        {!hasNoAdminToken && <NetworkForm page="admin" rest={rest} />}
+        {!hasNoAdminToken && <NetworkForm page="admin" subpath={subpath} />}
       </div>
       {hasNoAdminToken ? (
         <NoAdminTokenPanel />

@@ -14,6 +14,6 @@ export interface KnownPeer {
 /** Keyed by peer id. */
 export const knownPeers = new Store<Readonly<Record<string, KnownPeer>>>({})
 
-export function describePeers(peers: Readonly<Record<string, KnownPeer>>): void {
+export function addKnownPeers(peers: Readonly<Record<string, KnownPeer>>): void {
   knownPeers.set({ ...knownPeers.value, ...peers })
 }

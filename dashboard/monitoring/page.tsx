@@ -22,8 +22,9 @@ const POLL_MS_MIN = 1_000
 const INITIAL_POLL_MS = 10_000
 const FULL_REFRESH_POLLS = 4
 
-export function Page({ rest, isVisible }: PageProps) {
-  const network = parseNetwork(rest)
+/** The subpath names the network, as in `#network/shop`. */
+export function Page({ subpath, isVisible }: PageProps) {
+  const network = parseNetwork(subpath)
 
   return (
     <div class="page">
@@ -32,7 +33,7 @@ export function Page({ rest, isVisible }: PageProps) {
       ) : (
         <div class="page-head">
           <h2>Network</h2>
-          <NetworkForm page="network" rest={rest} />
+          <NetworkForm page="network" subpath={subpath} />
         </div>
       )}
       {network && <NetworkPanels key={network} network={network} isActive={isVisible} />}

@@ -18,9 +18,9 @@ const RANGES = ['hour', 'day', 'month', 'year']
  */
 const REFRESH_MS = 60_000
 
-/** `rest` is the part of the URL fragment after the page's name. Here it names the time range. */
-export function Page({ rest, isVisible }: PageProps) {
-  const current = RANGES.includes(rest) ? rest : 'hour'
+/** The subpath names the time range, as in `#operations/day`. */
+export function Page({ subpath, isVisible }: PageProps) {
+  const current = RANGES.includes(subpath) ? subpath : 'hour'
 
   return (
     <div class="page">

@@ -16,7 +16,7 @@ export function Switches({ playground }: Props) {
   return (
     <div class="switches">
       {EXPERIMENTS.map((experiment) => {
-        const isOn = playground.switchedOn.has(experiment)
+        const isOn = playground.isSwitchedOn(experiment)
         // An experiment that cannot be stopped runs once, and so is an ordinary button.
         const isSwitch = experiment.stop !== undefined
         const aria = isSwitch ? { role: 'switch', 'aria-checked': String(isOn) } : {}

@@ -4,8 +4,9 @@
 import { useState } from 'hono/jsx/dom'
 import { plural } from '../format.ts'
 import { Pill } from '../ui/pill.tsx'
-import { findFrames, type Stage, type TappedFrame } from './stage.ts'
+import type { Stage } from './stage.ts'
 import { reachesEdge, Topology } from './topology.tsx'
+import { findFrames, type TappedFrame } from './wiretap.ts'
 
 interface StageProps {
   readonly stage: Stage | undefined
@@ -32,7 +33,7 @@ export function EdgeView({ stage, isTapped }: StageProps & { isTapped: boolean }
             <small>{isTapped ? 'Its traffic, without pings' : 'The server you deploy'}</small>
           )}
         </header>
-        {isTapped && stage ? <Frames frames={stage.frames} /> : <Services stage={stage} />}
+        {isTapped && stage ? <Frames frames={stage.wiretap.frames} /> : <Services stage={stage} />}
       </div>
       <Topology stage={stage} />
     </section>
@@ -44,7 +45,7 @@ function Services({ stage }: StageProps) {
   const peers = reachesEdge(stage?.ada) ? others.length + 1 : 0
   const waitingMail = stage ? stage.ada.waitingMail.size + stage.bob.waitingMail.size : 0
   const notes = stage ? 1 : 0
-  const files = stage?.files.size ?? 0
+  const files = stage?.ada.publishedFiles.size ?? 0
 
   const services = [
     { name: 'Room', purpose: 'Connects people who are online', count: peers, noun: 'peer' },

@@ -6,10 +6,12 @@
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { requestJson } from '../edge/request.ts'
 import { bytes, plural } from '../format.ts'
+import type { Outage } from './devices.ts'
 import { drawPostcard } from './postcard.ts'
-import { findFrames, GUESTS, type Outage, type Stage } from './stage.ts'
+import { GUESTS, type Stage } from './stage.ts'
 import type { Story } from './story.ts'
 import type { Visit } from './visit.ts'
+import { findFrames } from './wiretap.ts'
 
 /** Resolves to a suggestion of what to try next. */
 export type Script = (stage: Stage, story: Story) => Promise<string>
@@ -19,6 +21,8 @@ export interface Experiment {
   readonly explanation: string
   /** What is cut while its switch is on. */
   readonly outage?: Outage
+  /** True if its effect appears in the picture of the edge. */
+  readonly isShownAtEdge?: boolean
   code(visit: Visit): string
   readonly start: Script
   /** Runs when its switch is turned off. Without it, the experiment has a button instead. */
@@ -79,7 +83,7 @@ const { via } = await chat.send('Still there?') // 'direct' or 'relay'`,
 
     await story.step('Sending a message while the connection breaks', async () => {
       const delivery = story.deliver(ada, bob, 'Still there?')
-      stage.cut('direct')
+      stage.devices.cut('direct')
       const { via = 'relay' } = await delivery
 
       return `Ada wrote just as the connection broke, and Bob got it ${PATHS[via]}.`
@@ -115,7 +119,7 @@ notes.on('status', ({ saved }) => show(saved)) // 'device', and later 'edge'`,
 
     await story.step('Waiting for a direct connection', async () => {
       await story.until(() => isDirect(stage))
-      stage.cut('edge')
+      stage.devices.cut('edge')
       await story.until(() => ada.room.state !== 'connected' && bob.room.state !== 'connected')
 
       return 'Neither Ada nor Bob can reach the edge.'
@@ -156,7 +160,7 @@ await waypost.channel('mail').send('The bus leaves at 8:15.', { to: bobId })`,
 
     await story.step('Writing to Bob', async () => {
       await story.until(() => bob.hasMailbox)
-      stage.cut('bob')
+      stage.devices.cut('bob')
       await story.until(() => ada.friend === undefined)
       await story.send(ada, 'The bus leaves at 8:15.')
 
@@ -184,6 +188,7 @@ await waypost.channel('mail').send('The bus leaves at 8:15.', { to: bobId })`,
 
 export const WIRETAP: Experiment = {
   title: 'See what the edge sees',
+  isShownAtEdge: true,
   explanation:
     'The edge sees who talks to whom and how much, but it has no keys to read what they write.',
   code: () => `// Rooms, mail and documents are always encrypted end to end.
@@ -191,9 +196,9 @@ await chat.send('a secret cake')
 await mail.send('a secret cake', { to: bobId })
 notes.doc.getText('notes').insert(0, 'a secret cake')`,
 
-  async start({ ada, frames }, story) {
+  async start({ ada, wiretap }, story) {
     let secret = ''
-    const earlier = new Set(frames)
+    const earlier = new Set(wiretap.frames)
 
     await story.step('Typing a secret, and saving it at the edge', async () => {
       // No frame could contain the words if they were sent letter by letter.
@@ -207,7 +212,7 @@ notes.doc.getText('notes').insert(0, 'a secret cake')`,
         throw new Error('your network blocks WebSockets, so the clients use HTTP requests instead')
       }
 
-      const recent = frames.filter((frame) => !earlier.has(frame))
+      const recent = wiretap.frames.filter((frame) => !earlier.has(frame))
       const leaks = findFrames(recent, secret).length
       return `${plural(recent.length, 'frame')} crossed the sockets, and ${leaks === 0 ? 'none' : leaks} contained those words.`
     })
@@ -228,13 +233,12 @@ const dht = await openDht(waypost)
 const hash = await dht.put(postcard)
 const bytes = await dht.get(hash) // On any other peer, in any room or in none`,
 
-  async start({ ada, bob, files }, story) {
+  async start({ ada, bob }, story) {
     const postcard = drawPostcard(ada.waypost.id)
     let hash = ''
 
     await story.step('Publishing a postcard', async () => {
       hash = await ada.publish(postcard)
-      files.add(hash)
       return 'Ada published a postcard, and got its hash.'
     })
 
@@ -252,6 +256,7 @@ const bytes = await dht.get(hash) // On any other peer, in any room or in none`,
 
 export const ADD_PEERS: Experiment = {
   title: 'Add more peers',
+  isShownAtEdge: true,
   explanation:
     'Everyone who joins a room by its name sees who else is there, and gets connected to them.',
   code: ({ room }) => `import { connect } from 'waypost'
@@ -261,7 +266,7 @@ room.on('join', (peer) => show(peer.presence.name))`,
 
   async start(stage, story) {
     await story.step('Starting more clients', async () => {
-      await stage.addGuests()
+      await stage.guests.invite()
       await story.until(() => countGuests(stage) >= GUESTS.length)
       return `${new Intl.ListFormat('en-GB').format(GUESTS)} joined the room, and said hello.`
     })
@@ -293,7 +298,8 @@ export const SEVERAL_OUTAGES: Experiment = {
 room.on('state', (state) => show(state)) // 'reconnecting', and later 'connected'`,
 
   async start(stage, story) {
-    const { ada, bob, outages } = stage
+    const { ada, bob } = stage
+    const { outages } = stage.devices
     const isOnlyOutage = (outage: Outage) => outages.size === 1 && outages.has(outage)
 
     // The other switches have been turned off again, so the relay works.

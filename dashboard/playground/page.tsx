@@ -6,7 +6,7 @@ import type { PageProps } from '../router.ts'
 import { Explanation, Switches } from './controls.tsx'
 import type { User } from './device/user.ts'
 import { EdgeView } from './edge-view.tsx'
-import { ADD_PEERS, WELCOME, WIRETAP } from './experiments.ts'
+import { type Experiment, WELCOME, WIRETAP } from './experiments.ts'
 import { Playground } from './playground.ts'
 import { VISITOR } from './stage.ts'
 import { UserWindow } from './user-window.tsx'
@@ -23,15 +23,11 @@ export function Page({ isVisible }: PageProps) {
   const isAdaReconnecting = stage?.ada.room.state === 'reconnecting'
   useLayoutEffect(checkHealth, [isAdaReconnecting])
 
-  // A phone cannot show everything at once, so each click on a switch scrolls to its effect. A
-  // switch runs an `experiment`, and begins a new `story`: the list of steps that have happened.
+  // A phone cannot show everything at once, so we scroll to the effect of each click on a switch.
+  // Each click begins a new `story`, which is the list of steps that follow from it.
   useLayoutEffect(() => {
     if (experiment !== WELCOME) {
-      const showsAtEdge = experiment === WIRETAP || experiment === ADD_PEERS
-      const edgeView = '.between'
-      const explanation = '.account'
-      const part = showsAtEdge ? edgeView : explanation
-      document.querySelector(`.playground ${part}`)?.scrollIntoView({ block: 'nearest' })
+      scrollToEffect(experiment)
     }
   }, [story])
 
@@ -55,7 +51,7 @@ export function Page({ isVisible }: PageProps) {
       </div>
       <div class="stage">
         <UserWindow name="Ada" user={stage?.ada} />
-        <EdgeView stage={stage} isTapped={playground.switchedOn.has(WIRETAP)} />
+        <EdgeView stage={stage} isTapped={playground.isSwitchedOn(WIRETAP)} />
         <UserWindow name="Bob" user={stage?.bob} />
         {state.phase === 'stopped' && (
           <div class="stopped" role="alert">
@@ -84,6 +80,14 @@ function SecondTab({ visitor }: { visitor: User }) {
       <UserWindow name={VISITOR} user={visitor} />
     </div>
   )
+}
+
+function scrollToEffect({ isShownAtEdge }: Experiment): void {
+  const edgeView = '.playground .between'
+  const explanation = '.playground .account'
+  document
+    .querySelector(isShownAtEdge ? edgeView : explanation)
+    ?.scrollIntoView({ block: 'nearest' })
 }
 
 function focusSwitches(): void {

@@ -5,8 +5,9 @@
 // to the edge, or all of Bob's. A *story* is one run of an experiment's script, shown step by step.
 
 import { sleep } from '../../protocol/core/base/promises.ts'
-import { describePeers } from '../monitoring/known-peers.ts'
+import { addKnownPeers } from '../monitoring/known-peers.ts'
 import type { User } from './device/user.ts'
+import type { Outage } from './devices.ts'
 import {
   ADD_PEERS,
   EXPERIMENTS,
@@ -15,7 +16,7 @@ import {
   SEVERAL_OUTAGES,
   WELCOME,
 } from './experiments.ts'
-import { type Outage, openVisitor, Stage } from './stage.ts'
+import { openStage, openVisitor, type Stage } from './stage.ts'
 import { Story } from './story.ts'
 import { waitForOtherTabs } from './visit.ts'
 
@@ -30,11 +31,10 @@ type State =
 const RELOAD_MS = 1_000
 
 export class Playground {
-  // Only this class changes these four. The page reads them after each `onChange`.
-  state: State = { phase: 'starting' }
-  experiment = WELCOME
-  story: Story | undefined
-  readonly switchedOn = new Set<Experiment>()
+  #state: State = { phase: 'starting' }
+  #experiment = WELCOME
+  #story: Story | undefined
+  readonly #switchedOn = new Set<Experiment>()
   readonly #onChange: () => void
   /** Aborting it closes the stage. */
   #stageAbort = new AbortController()
@@ -45,6 +45,23 @@ export class Playground {
     this.#onChange = onChange
   }
 
+  get state(): State {
+    return this.#state
+  }
+
+  /** The experiment whose story is shown. */
+  get experiment(): Experiment {
+    return this.#experiment
+  }
+
+  get story(): Story | undefined {
+    return this.#story
+  }
+
+  isSwitchedOn(experiment: Experiment): boolean {
+    return this.#switchedOn.has(experiment)
+  }
+
   async start(): Promise<void> {
     if (!isSecureContext) {
       this.stop('Open this page over HTTPS or on localhost. Mail and documents need a secure page.')
@@ -53,16 +70,16 @@ export class Playground {
 
     this.#stageAbort = new AbortController()
     const { signal } = this.#stageAbort
-    this.state = { phase: 'starting' }
+    this.#state = { phase: 'starting' }
     this.#onChange()
 
     try {
       await this.#visitOtherTab(signal)
-      const stage = await Stage.open(signal, this.#onChange)
+      const stage = await openStage(signal, this.#onChange)
       signal.throwIfAborted()
 
       for (const { name, room, waypost } of [stage.ada, stage.bob]) {
-        describePeers({ [waypost.id]: { name } })
+        addKnownPeers({ [waypost.id]: { name } })
         room.on('state', (state, error) => {
           if (state === 'closed' && error !== undefined && !signal.aborted) {
             this.stop(`${name} was disconnected: ${error.message}`)
@@ -70,7 +87,7 @@ export class Playground {
         })
       }
 
-      this.state = { phase: 'ready', stage }
+      this.#state = { phase: 'ready', stage }
       void this.#play(stage, WELCOME, WELCOME.start)
     } catch (error) {
       if (!signal.aborted) {
@@ -86,7 +103,7 @@ export class Playground {
     const visit = async () => {
       await sleep(RELOAD_MS, visiting.signal)
       const visitor = await openVisitor(visiting.signal, this.#onChange)
-      this.state = { phase: 'visiting', visitor }
+      this.#state = { phase: 'visiting', visitor }
       this.#onChange()
     }
 
@@ -97,7 +114,7 @@ export class Playground {
     })
 
     await waitForOtherTabs(signal).finally(() => visiting.abort())
-    this.state = { phase: 'starting' }
+    this.#state = { phase: 'starting' }
     this.#onChange()
   }
 
@@ -105,23 +122,23 @@ export class Playground {
     this.#storyAbort.abort()
     this.#stageAbort.abort()
 
-    this.state = { phase: 'stopped', reason }
-    this.experiment = WELCOME
-    this.story = undefined
-    this.switchedOn.clear()
+    this.#state = { phase: 'stopped', reason }
+    this.#experiment = WELCOME
+    this.#story = undefined
+    this.#switchedOn.clear()
     this.#onChange()
   }
 
   /** Handles a click on an experiment's switch or button, and plays the story that follows. */
   toggle(experiment: Experiment): void {
-    if (this.state.phase !== 'ready') {
+    if (this.#state.phase !== 'ready') {
       return
     }
 
-    const { stage } = this.state
+    const { stage } = this.#state
     this.#finishPreviousSwitch(stage, experiment)
 
-    if (experiment.stop !== undefined && this.switchedOn.has(experiment)) {
+    if (experiment.stop !== undefined && this.#switchedOn.has(experiment)) {
       this.#stopExperiment(stage, experiment, experiment.stop)
     } else {
       this.#startExperiment(stage, experiment)
@@ -132,13 +149,13 @@ export class Playground {
     const { outage } = experiment
     const isSwitch = experiment.stop !== undefined
     if (isSwitch) {
-      this.switchedOn.add(experiment)
+      this.#switchedOn.add(experiment)
     }
 
     // Normally the script itself starts the outage, and it assumes that everything else works. If
     // there is another outage already, we start this one ourselves and play a general story.
     if (outage !== undefined && hasOtherOutage(stage, outage)) {
-      stage.cut(outage)
+      stage.devices.cut(outage)
       void this.#play(stage, SEVERAL_OUTAGES, SEVERAL_OUTAGES.start)
       return
     }
@@ -163,9 +180,9 @@ export class Playground {
    * then either start its outage ourselves, or turn the switch off again.
    */
   #finishPreviousSwitch(stage: Stage, next: Experiment): void {
-    const previous = this.experiment
-    if (previous.outage !== undefined && this.switchedOn.has(previous)) {
-      stage.cut(previous.outage)
+    const previous = this.#experiment
+    if (previous.outage !== undefined && this.#switchedOn.has(previous)) {
+      stage.devices.cut(previous.outage)
     } else if (previous !== next) {
       this.#switchOffIfIneffective(stage)
     }
@@ -177,7 +194,8 @@ export class Playground {
    */
   #reconnectToEdge(stage: Stage): string | undefined {
     const obstacles = EXPERIMENTS.filter(
-      ({ outage }) => outage !== undefined && outage !== 'direct' && stage.outages.has(outage),
+      ({ outage }) =>
+        outage !== undefined && outage !== 'direct' && stage.devices.outages.has(outage),
     )
     if (obstacles.length === 0) {
       return undefined
@@ -192,12 +210,12 @@ export class Playground {
   }
 
   #switchOff(stage: Stage, experiment: Experiment): void {
-    this.switchedOn.delete(experiment)
+    this.#switchedOn.delete(experiment)
 
     if (experiment.outage !== undefined) {
-      stage.restore(experiment.outage)
+      stage.devices.restore(experiment.outage)
     } else if (experiment === ADD_PEERS) {
-      stage.removeGuests()
+      stage.guests.remove()
     }
   }
 
@@ -207,8 +225,8 @@ export class Playground {
     this.#storyAbort = new AbortController()
 
     const story = new Story(this.#storyAbort.signal, this.#onChange)
-    this.experiment = experiment
-    this.story = story
+    this.#experiment = experiment
+    this.#story = story
 
     await story.play(async () => {
       await story.step('Connecting', async () => {
@@ -220,30 +238,30 @@ export class Playground {
       return script(stage, story)
     })
 
-    if (this.story === story) {
+    if (this.#story === story) {
       this.#switchOffIfIneffective(stage)
     }
   }
 
   /** A story can fail, or be interrupted, before its switch has taken effect. */
   #switchOffIfIneffective(stage: Stage): void {
-    if (!isInEffect(stage, this.experiment)) {
-      this.switchedOn.delete(this.experiment)
+    if (!isInEffect(stage, this.#experiment)) {
+      this.#switchedOn.delete(this.#experiment)
       this.#onChange()
     }
   }
 }
 
-function hasOtherOutage({ outages }: Stage, outage: Outage): boolean {
-  return [...outages].some((other) => other !== outage)
+function hasOtherOutage({ devices }: Stage, outage: Outage): boolean {
+  return [...devices.outages].some((other) => other !== outage)
 }
 
 function isInEffect(stage: Stage, experiment: Experiment): boolean {
   if (experiment === ADD_PEERS) {
-    return stage.hasGuests
+    return stage.guests.areInvited
   }
 
-  return experiment.outage === undefined || stage.outages.has(experiment.outage)
+  return experiment.outage === undefined || stage.devices.outages.has(experiment.outage)
 }
 
 function isConnected({ ada, bob }: Stage): boolean {

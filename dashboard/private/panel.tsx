@@ -5,8 +5,8 @@ import { type PollingProps, usePolling, useResource } from '../edge/resource.ts'
 import { plural } from '../format.ts'
 import { Note, Panel } from '../ui/panel.tsx'
 
-export function PrivatePanel({ everyMs, ...source }: PollingProps) {
-  const routes = useResource<{ hops: number; users: number }>('network/private', source)
+export function PrivatePanel({ everyMs, ...resourceOptions }: PollingProps) {
+  const routes = useResource<{ hops: number; users: number }>('network/private', resourceOptions)
   usePolling(routes, everyMs)
 
   const { value, failure } = routes

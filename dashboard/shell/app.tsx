@@ -38,11 +38,11 @@ export function App() {
       <Header current={current} visited={visited} />
       <main>
         <QuotaNotice />
-        {[...visited].map(([name, rest]) =>
+        {[...visited].map(([name, subpath]) =>
           name === 'try' && isEdgeClosed ? (
             <PlaygroundUnavailable key={name} isVisible={name === current} />
           ) : (
-            <LazyPage key={name} name={name} rest={rest} isVisible={name === current} />
+            <LazyPage key={name} name={name} subpath={subpath} isVisible={name === current} />
           ),
         )}
       </main>
@@ -66,12 +66,15 @@ function useNavigation(access: Access | undefined): Navigation {
     const firstPage = access && isClosed(access) ? '#network' : '#try'
 
     function navigate() {
-      const { page, rest } = parseRoute(location.hash || firstPage)
+      const { page, subpath } = parseRoute(location.hash || firstPage)
       if (page === 'try' && access === undefined) {
         return
       }
 
-      setNavigation(({ visited }) => ({ current: page, visited: new Map(visited).set(page, rest) }))
+      setNavigation(({ visited }) => ({
+        current: page,
+        visited: new Map(visited).set(page, subpath),
+      }))
     }
 
     navigate()

@@ -12,7 +12,7 @@ const IS_CHECKOUT = document.documentElement.hasAttribute('data-checkout')
 
 export interface Navigation {
   readonly current: PageName | undefined
-  /** The pages that have been opened, each with the rest of the address that it last showed. */
+  /** The pages that have been opened, each with the subpath that it last showed. */
   readonly visited: ReadonlyMap<PageName, string>
 }
 

@@ -2,7 +2,7 @@
 // (scripts/demo/tour-server.ts), so they continue while the tour kills the edge.
 
 import { useLayoutEffect, useState } from 'hono/jsx/dom'
-import { describePeers } from '../monitoring/known-peers.ts'
+import { addKnownPeers } from '../monitoring/known-peers.ts'
 import { type Label, Pill } from '../ui/pill.tsx'
 import type { TourState, TourStep } from './state.ts'
 
@@ -26,7 +26,7 @@ export function TourPanel() {
       peer.id,
       { ...peer, isHighlighted: step?.highlighted.includes(peer.name) },
     ])
-    describePeers(Object.fromEntries(described))
+    addKnownPeers(Object.fromEntries(described))
   }, [peers, step])
 
   return (

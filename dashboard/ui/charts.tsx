@@ -69,7 +69,7 @@ function Chart<Point extends Timed>({ spec, points, isSparse }: ChartProps<Point
   const plot = useRef<Plot<Point>>(null)
 
   useLayoutEffect(() => {
-    plot.current = new Plot(container.current as HTMLElement, spec, isSparse)
+    plot.current = new Plot(container.current as HTMLElement, spec, { isSparse })
     return () => plot.current?.dispose()
   }, [spec, isSparse])
 

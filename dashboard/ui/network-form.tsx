@@ -1,19 +1,19 @@
-// The form for choosing a network. The name is stored in the URL fragment, so links and reloads
-// show the same network. `rest` is the part of that fragment after the page's name.
+// The form for choosing a network. The name is stored as the subpath of the page's address, as in
+// `#network/shop`, so links and reloads show the same network.
 
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
 import { type PageName, pageAddress } from '../router.ts'
 import { handleSubmit, Problem, readField, VERBATIM } from './form.tsx'
 
 /** Returns the network named in the URL fragment, or undefined if that name is invalid. */
-export function parseNetwork(rest: string): string | undefined {
-  const network = rest || DEFAULT_NETWORK
+export function parseNetwork(subpath: string): string | undefined {
+  const network = subpath || DEFAULT_NETWORK
   return isNetworkName(network) ? network : undefined
 }
 
-export function NetworkForm({ page, rest }: { page: PageName; rest: string }) {
+export function NetworkForm({ page, subpath }: { page: PageName; subpath: string }) {
   const id = `${page}-network`
-  const isInvalid = parseNetwork(rest) === undefined
+  const isInvalid = parseNetwork(subpath) === undefined
 
   function show(form: HTMLFormElement) {
     location.hash = pageAddress(page, readField(form, 'network'))
@@ -26,7 +26,7 @@ export function NetworkForm({ page, rest }: { page: PageName; rest: string }) {
         <input
           id={id}
           name="network"
-          value={rest || DEFAULT_NETWORK}
+          value={subpath || DEFAULT_NETWORK}
           maxlength={128}
           aria-invalid={isInvalid ? 'true' : 'false'}
           aria-describedby={`${id}-problem`}

@@ -58,7 +58,7 @@ export class Plot<Point extends { readonly atMs: number }> {
   #plot: uPlot | undefined
   #data: uPlot.AlignedData = [[]]
 
-  constructor(container: HTMLElement, spec: ChartSpec<Point>, isSparse: boolean) {
+  constructor(container: HTMLElement, spec: ChartSpec<Point>, { isSparse = false } = {}) {
     this.#container = container
     this.#spec = spec
     this.#isSparse = isSparse

@@ -6,8 +6,14 @@
 import { type Rate, take } from '../../protocol/core/base/token-bucket.ts'
 import { HOUR_MS, MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { sumMetrics } from '../../protocol/core/edge/metrics.ts'
-import { Alerts, type Notice, type RaisedAlert } from '../../protocol/monitoring/alerts.ts'
+import {
+  type Alert,
+  Alerts,
+  type Notice,
+  type RaisedAlert,
+} from '../../protocol/monitoring/alerts.ts'
 import { isOutage, thresholdAlerts } from '../../protocol/monitoring/goals.ts'
+import type { AlertsView } from '../../protocol/monitoring/view.ts'
 import { Alarm } from '../core/alarm.ts'
 import { postJson } from '../core/post-json.ts'
 import type { Backlog } from './backlog.ts'
@@ -32,6 +38,8 @@ export class Alerting {
   readonly #webhookUrl: string | undefined
   readonly #alerts: Alerts
   readonly #alarm: Alarm
+  /** The token bucket of `ALARM_RATE`, stored as the time at which it is full again. */
+  readonly #bucket: { alarmsPaidUntilMs: number }
 
   constructor(
     ctx: DurableObjectState,
@@ -42,17 +50,18 @@ export class Alerting {
     this.#backlog = backlog
     this.#history = history
     this.#webhookUrl = webhookUrl || undefined
-    this.#alerts = new Alerts(backlog.state.alerts)
+    this.#alerts = new Alerts(backlog.addPart<{ alerts: Alert[] }>({ alerts: [] }).alerts)
+    this.#bucket = backlog.addPart({ alarmsPaidUntilMs: 0 })
     this.#alarm = new Alarm(ctx, false)
   }
 
   raise(alerts: readonly RaisedAlert[], nowMs: number): void {
-    for (const alert of alerts) {
-      this.#alerts.raise(alert, nowMs)
-    }
-
     if (alerts.length === 0) {
       return
+    }
+
+    for (const alert of alerts) {
+      this.#alerts.raise(alert, nowMs)
     }
 
     this.#backlog.saveSoon()
@@ -80,7 +89,7 @@ export class Alerting {
   }
 
   /** Returns the alerts as GET /network/metrics shows them, newest first. */
-  view(nowMs: number) {
+  view(nowMs: number): AlertsView {
     const alerts = this.#alerts.all
       .toReversed()
       .map(({ name, text, sinceMs, untilMs, notifiedAtMs }) => {
@@ -95,11 +104,10 @@ export class Alerting {
   async sendDue(): Promise<void> {
     this.#alarm.onFired()
 
-    // Count this alarm against `ALARM_RATE`, whose token bucket is stored as the time at which it
-    // is full again. The alarm has fired already, so it takes a token even if the bucket is empty.
-    const { state } = this.#backlog
+    // The alarm has fired already, so it takes a token even if the bucket is empty.
+    const bucket = this.#bucket
     const tokenRefillMs = 1_000 / ALARM_RATE.perSecond
-    state.alarmsPaidUntilMs = Math.max(state.alarmsPaidUntilMs, Date.now()) + tokenRefillMs
+    bucket.alarmsPaidUntilMs = Math.max(bucket.alarmsPaidUntilMs, Date.now()) + tokenRefillMs
 
     // Check the thresholds again, so that an alert does not end merely because no report has
     // arrived.
@@ -125,7 +133,7 @@ export class Alerting {
     }
 
     // This only asks when a token will be available. `sendDue` takes it when the alarm fires.
-    const token = take(this.#backlog.state.alarmsPaidUntilMs, ALARM_RATE, 1, Date.now())
+    const token = take(this.#bucket.alarmsPaidUntilMs, ALARM_RATE, 1, Date.now())
     const earliestMs = token.ok ? 0 : Date.now() + token.retryAfterMs
     this.#alarm.noLaterThan(Math.max(earliestMs, this.#alerts.wakeAtMs(Date.now())))
   }

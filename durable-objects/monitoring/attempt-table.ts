@@ -36,10 +36,10 @@ export function recordAttempts(
     }
 
     // A pair that works is stored with null, which keeps it out of the table's partial index.
-    const untilMs = Math.round(rarelyWorkingUntilMs(votes, nowMs))
+    const untilMs = rarelyWorkingUntilMs(votes, nowMs)
     const columns = {
       reportedAtMs: nowMs,
-      rarelyWorkingUntilMs: untilMs || null,
+      rarelyWorkingUntilMs: untilMs === undefined ? null : Math.round(untilMs),
       votes,
     }
 

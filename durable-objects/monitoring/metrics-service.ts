@@ -32,6 +32,7 @@ import { buildTopology } from '../../protocol/monitoring/topology.ts'
 import { rangeView } from '../../protocol/monitoring/view.ts'
 import { Tables } from '../core/tables.ts'
 import { Alerting } from './alerting.ts'
+import { Allowances } from './allowances.ts'
 import { pruneAttempts, recordAttempts } from './attempt-table.ts'
 import { Backlog } from './backlog.ts'
 import { HistoryTable, startOfStep } from './history-table.ts'
@@ -62,6 +63,7 @@ export class MetricsService implements SourceService, MetricsApi {
   readonly #env: Settings
   readonly #tables: Tables
   readonly #backlog: Backlog
+  readonly #allowances: Allowances
   readonly #waitingCounts: WaitingCounts
   readonly #sources: SourceTable
   readonly #history: HistoryTable
@@ -71,7 +73,9 @@ export class MetricsService implements SourceService, MetricsApi {
   constructor(ctx: DurableObjectState, env: Settings) {
     this.#env = env
     this.#tables = new Tables(ctx.storage, migrations)
-    this.#backlog = new Backlog(ctx.storage.kv, BUDGET_SCALE.read('BUDGET_SCALE', env.BUDGET_SCALE))
+    const budgetScale = BUDGET_SCALE.read('BUDGET_SCALE', env.BUDGET_SCALE)
+    this.#backlog = new Backlog(ctx.storage.kv)
+    this.#allowances = new Allowances(this.#backlog, budgetScale)
     this.#waitingCounts = new WaitingCounts(this.#backlog)
     this.#sources = new SourceTable(this.#tables, this.#backlog)
     this.#history = new HistoryTable(this.#tables)
@@ -81,7 +85,7 @@ export class MetricsService implements SourceService, MetricsApi {
   report(source: SourceId, state: SourceState, payer?: Payer): void {
     const nowMs = Date.now()
     const rows = 1 + (state.counts ? ROWS_PER_ENTRY : 0)
-    const isPaid = this.#backlog.tryCharge(payer, rows, nowMs)
+    const isPaid = this.#allowances.tryCharge(payer, rows, nowMs)
     if (isPaid) {
       this.#sources.put(source, state, nowMs)
     } else {
@@ -102,11 +106,11 @@ export class MetricsService implements SourceService, MetricsApi {
    */
   reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[] {
     const nowMs = Date.now()
-    const isPaid = this.#backlog.tryCharge(payer, ROWS_PER_ENTRY, nowMs)
+    const isPaid = this.#allowances.tryCharge(payer, ROWS_PER_ENTRY, nowMs)
     this.#addCounts(NO_NETWORK, counts, { isPaid, isFromRoom: false })
 
     const paidAttempts = attempts.filter((attempt) =>
-      this.#backlog.tryCharge(attempt.payer, ROWS_PER_ENTRY, nowMs),
+      this.#allowances.tryCharge(attempt.payer, ROWS_PER_ENTRY, nowMs),
     )
     return recordAttempts(this.#tables, paidAttempts, nowMs)
   }
@@ -170,16 +174,14 @@ export class MetricsService implements SourceService, MetricsApi {
     const { stepMs, points } = RANGES[range]
     const fromMs = startOfStep(Math.min(untilMs, nowMs), stepMs) - (points - 1) * stepMs
     const steps = this.#history.totals(stepMs, fromMs, fromMs + points * stepMs)
-    let peers = 0
 
+    let peers = 0
     for (const network of this.#sources.networks('room')) {
-      // `unlisted` is the number of members that rooms have counted without listing their ids.
-      const { regions: regionByPeer, unlisted } = distinctPeers(this.#readRooms(network, nowMs))
-      peers += regionByPeer.size + unlisted
+      peers += distinctPeers(this.#readRooms(network, nowMs)).count
     }
 
     return {
-      ...rangeView(steps, range, fromMs, reportEveryMs(this.#env), { nowMs, peers }),
+      ...rangeView({ range, fromMs, steps, peers }, reportEveryMs(this.#env), nowMs),
       ...this.#alerting.view(nowMs),
     }
   }

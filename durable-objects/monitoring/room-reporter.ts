@@ -5,18 +5,18 @@
 //
 // The state lives in the attachments of the members' sockets, which need no storage. Each
 // attachment has a JSON note with that member's last report, and the first member's note also holds
-// the state of the room. Other members' notes may still hold older copies of the room's state, so
-// each copy has a version.
+// the state of the room.
 
 import type { Access } from '../../protocol/core/access/access.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
-import { addMetric, type SourceState } from '../../protocol/core/edge/metrics.ts'
+import type { SourceState } from '../../protocol/core/edge/metrics.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import type { RoomEffect } from '../../protocol/core/room/server/host-interface.ts'
 import type { ConnectedMember } from '../../protocol/core/room/server/member.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
 import { type Condition, tryDecodeCondition } from '../../protocol/monitoring/condition.ts'
+import type { RegionName } from '../../protocol/monitoring/room-detail.ts'
 import { RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
 import { encodeNote, type Note } from '../../protocol/monitoring/room-state.ts'
 import { NO_TELEMETRY, tryDecodeTelemetry } from '../../protocol/monitoring/telemetry.ts'
@@ -52,8 +52,6 @@ export class RoomReporter implements RoomObserver {
   readonly #room: ObservedRoom
   readonly #reporter: MetricsReporter
   readonly #monitor: RoomMonitor
-  /** The version of the room's state. It increases with each save. */
-  #stateVersion = 0
   #savedAtMs = 0
   #isSaveScheduled = false
 
@@ -67,7 +65,8 @@ export class RoomReporter implements RoomObserver {
 
     this.#room = room
     this.#reporter = new MetricsReporter(env as MetricsEnv, source, () => this.#buildReport())
-    this.#monitor = new RoomMonitor(this.#reporter.everyMs, source.name.startsWith(GROUP_PREFIX))
+    const isGroup = source.name.startsWith(GROUP_PREFIX)
+    this.#monitor = new RoomMonitor(this.#reporter.everyMs, { isGroup })
 
     for (const member of room.members()) {
       this.#restoreNote(member)
@@ -87,23 +86,7 @@ export class RoomReporter implements RoomObserver {
   /** Reads back what `#saveNotes` stored in the member's socket. */
   #restoreNote(member: ConnectedMember): void {
     const note: Note = JSON.parse(this.#room.noteOf(member) ?? '{}')
-    const { own: lastReport, condition, room, version = 0 } = note
-
-    if (lastReport !== undefined) {
-      this.#monitor.members.set(member.address, lastReport)
-    }
-
-    if (condition !== undefined) {
-      this.#monitor.conditions.set(member.address, condition)
-    }
-
-    // Of all copies of the room's state, only the newest counts.
-    if (version <= this.#stateVersion) {
-      return
-    }
-
-    this.#stateVersion = version
-    Object.assign(this.#monitor.state, room)
+    this.#monitor.restoreNote(member.address, note)
   }
 
   /** Handles a member's condition or periodic report. Returns a reason if it is dropped. */
@@ -123,7 +106,7 @@ export class RoomReporter implements RoomObserver {
       return undefined
     }
 
-    const region = this.#room.regionOf(from) || 'unknown'
+    const region = this.#regionOf(from)
     if (!this.#monitor.receive(from.address, region, report, nowMs, telemetry.outsideLinks)) {
       return 'rate-limited'
     }
@@ -211,13 +194,11 @@ export class RoomReporter implements RoomObserver {
     this.#restoreNote(member)
 
     const wasLost = reason === 'lost' || reason === 'vanished'
-    this.#monitor.removeMember(member, wasLost, nowMs)
+    this.#monitor.removeMember(member, wasLost ? 'lost' : 'left', nowMs)
   }
 
   /** Returns true if the effect changed the counts. */
   #countEffect(effect: RoomEffect): boolean {
-    const { counts } = this.#monitor.state
-
     switch (effect.kind) {
       case 'send':
       case 'sendAll':
@@ -225,19 +206,19 @@ export class RoomReporter implements RoomObserver {
           return false
         }
 
-        addMetric(counts, 'messages')
-        addMetric(counts, 'bytes', effect.frame.length)
+        this.#monitor.count('messages')
+        this.#monitor.count('bytes', effect.frame.length)
         return true
 
       case 'refuseJoin':
-        addMetric(counts, `refused ${effect.code}`)
+        this.#monitor.count(`refused ${effect.code}`)
         return true
 
       case 'drop':
         if (UNDELIVERED_REASONS.has(effect.reason)) {
-          addMetric(counts, 'dropped', effect.times)
+          this.#monitor.count('dropped', effect.times)
         } else {
-          addMetric(counts, `refused ${effect.reason}`)
+          this.#monitor.count(`refused ${effect.reason}`)
         }
         return true
 
@@ -250,12 +231,16 @@ export class RoomReporter implements RoomObserver {
     const members = [...this.#room.members()].map((member) => {
       const { address, peer, joinedAtMs } = member
       const { userId }: Access = JSON.parse(this.#room.leaseOf(member)?.user ?? '{}')
-      return { address, peer, joinedAtMs, userId, region: this.#room.regionOf(member) }
+      return { address, peer, joinedAtMs, userId, region: this.#regionOf(member) }
     })
 
     const report = this.#monitor.report(members, Date.now())
     this.#saveNotes()
     return report
+  }
+
+  #regionOf(member: ConnectedMember): RegionName {
+    return this.#room.regionOf(member) || 'unknown'
   }
 
   #saveSoon(nowMs: number): void {
@@ -264,7 +249,8 @@ export class RoomReporter implements RoomObserver {
     }
 
     if (nowMs - this.#savedAtMs >= SAVE_EVERY_MS) {
-      return this.#saveNotes()
+      this.#saveNotes()
+      return
     }
 
     this.#isSaveScheduled = true
@@ -277,23 +263,13 @@ export class RoomReporter implements RoomObserver {
   /** Saves the state of the room, and the last report of `member`. */
   #saveNotes(member?: ConnectedMember): void {
     const [first] = this.#room.members()
-    const { members, conditions } = this.#monitor
-    const write = (to: ConnectedMember, roomFields?: Note) => {
-      const note = {
-        own: members.get(to.address),
-        condition: conditions.get(to.address),
-        ...roomFields,
-      }
-      this.#room.saveNote(to, encodeNote(note))
-    }
 
     if (member !== undefined && member !== first) {
-      write(member)
+      this.#room.saveNote(member, encodeNote(this.#monitor.createNote(member.address)))
     }
 
     if (first !== undefined) {
-      this.#stateVersion++
-      write(first, { room: this.#monitor.state, version: this.#stateVersion })
+      this.#room.saveNote(first, encodeNote(this.#monitor.createNoteWithRoomState(first.address)))
     }
 
     this.#savedAtMs = Date.now()

@@ -2,7 +2,7 @@
 // and adds up their *gauges*, the numbers that describe each source's current state.
 //
 // Each client may cause only so many row writes a day. A report beyond that allowance is
-// *deferred*: it goes into the *backlog* (backlog.ts), a map that is saved as one row at most once
+// *deferred*: it goes into the *backlog* (backlog.ts), a single row that is saved at most once
 // a minute. Every read merges the table and the backlog, whose report is the newer one.
 //
 // The tables are created by the first write. Until then, `#tables.read()` returns undefined.
@@ -17,7 +17,7 @@ import {
   type SourceState,
 } from '../../protocol/core/edge/metrics.ts'
 import { type Tables, upsert } from '../core/tables.ts'
-import type { Backlog, SourceRow } from './backlog.ts'
+import type { Backlog } from './backlog.ts'
 import { sources } from './schema.ts'
 
 /** Rows are read in pages of this size, so that a large network is never in memory all at once. */
@@ -29,6 +29,13 @@ const PAGE_ROWS = 100
  * requested.
  */
 const SUM_CACHE_PER_SOURCE_MS = 200
+/**
+ * A row holds 2 MB, and a character can take two bytes. If the JSON of the deferred reports exceeds
+ * this length, the oldest are dropped.
+ */
+const DEFERRED_LENGTH_MAX = 900_000
+
+type SourceRow = typeof sources.$inferSelect
 
 /**
  * Cached sums are stored in the backlog as entries of kind `sum`, named after the kind of source
@@ -44,16 +51,21 @@ export function sumCacheLifetimeMs({ sources: count = 0 }: Metrics): number {
 export class SourceTable {
   readonly #tables: Tables
   readonly #backlog: Backlog
+  /** Deferred reports, oldest first. Each one supersedes its source's row in the table. */
+  readonly #deferred: Map<string, SourceRow>
   #upsert: ReturnType<typeof upsert> | undefined
 
   constructor(tables: Tables, backlog: Backlog) {
     this.#tables = tables
     this.#backlog = backlog
+
+    const defaults = { sources: new Map<string, SourceRow>() }
+    this.#deferred = backlog.addPart(defaults, () => this.#dropOldestDeferred()).sources
   }
 
   /** Stores a report, replacing any deferred one. A report without gauges removes its source. */
   put(id: RowId, state: SourceState, nowMs: number): void {
-    const wasDeferred = this.#backlog.state.sources.delete(backlogKey(id))
+    const wasDeferred = this.#deferred.delete(backlogKey(id))
     if (wasDeferred) {
       this.#backlog.saveSoon()
     }
@@ -70,8 +82,7 @@ export class SourceTable {
 
   /** Like `put`, but only updates the backlog, which the caller must save. */
   defer(id: RowId, state: SourceState, nowMs: number): void {
-    const deferred = this.#backlog.state.sources
-    deferred.delete(backlogKey(id))
+    this.#deferred.delete(backlogKey(id))
 
     // A removal needs an entry only if there is a stored row for it to hide.
     const isRemoval = state.gauges === undefined
@@ -79,7 +90,7 @@ export class SourceTable {
       return
     }
 
-    deferred.set(backlogKey(id), toRow(id, state, nowMs))
+    this.#deferred.set(backlogKey(id), toRow(id, state, nowMs))
   }
 
   /** Yields the sources that have not expired. */
@@ -103,9 +114,7 @@ export class SourceTable {
   networks(kind: SourceKind): Set<string> {
     const query = this.#tables.read()?.selectDistinct({ network: sources.network }).from(sources)
     const stored = query?.where(eq(sources.kind, kind)).all() ?? []
-    return new Set(
-      [...stored, ...this.#backlog.state.sources.values()].map(({ network }) => network),
-    )
+    return new Set([...stored, ...this.#deferred.values()].map(({ network }) => network))
   }
 
   /**
@@ -161,6 +170,17 @@ export class SourceTable {
     this.#tables.write().delete(sources).where(isExpired).run()
   }
 
+  /** Keeps as many of the newest deferred reports as fit into the backlog. */
+  #dropOldestDeferred(): void {
+    let length = 0
+    for (const [key, row] of [...this.#deferred].reverse()) {
+      length += key.length + JSON.stringify(row).length
+      if (length > DEFERRED_LENGTH_MAX) {
+        this.#deferred.delete(key)
+      }
+    }
+  }
+
   #findRow(id: RowId) {
     return this.#tables.read()?.select().from(sources).where(whereSource(id)).get()
   }
@@ -171,13 +191,11 @@ export class SourceTable {
     kind: RowKind,
     network: string,
   ): Row[] {
-    return rows.filter(
-      ({ name }) => !this.#backlog.state.sources.has(backlogKey({ kind, network, name })),
-    )
+    return rows.filter(({ name }) => !this.#deferred.has(backlogKey({ kind, network, name })))
   }
 
   #listDeferred(kind: RowKind, network: string, nowMs: number): SourceRow[] {
-    const all = [...this.#backlog.state.sources.values()]
+    const all = [...this.#deferred.values()]
     return all.filter(
       (row) => row.kind === kind && row.network === network && row.expiresAtMs > nowMs,
     )

@@ -22,16 +22,25 @@ export const NO_NETWORK = ''
 /** Writes one network's counts to the history. */
 export type WriteCounts = (network: string, counts: Metrics) => void
 
+interface Waiting {
+  /** The counts that have not been added to the history yet, by network. */
+  readonly counts: Map<string, Metrics>
+  /** When all of them were last added to it. */
+  countsTakenAtMs: number
+}
+
 export class WaitingCounts {
   readonly #backlog: Backlog
+  readonly #waiting: Waiting
 
   constructor(backlog: Backlog) {
     this.#backlog = backlog
+    this.#waiting = backlog.addPart<Waiting>({ counts: new Map(), countsTakenAtMs: 0 })
   }
 
   /** Writes counts whose row is paid for, together with any that wait for the same network. */
   addPaid(network: string, counts: Metrics, write: WriteCounts): void {
-    const hasWaitingCounts = this.#backlog.state.counts.has(network)
+    const hasWaitingCounts = this.#waiting.counts.has(network)
     if (!hasWaitingCounts) {
       write(network, addMetrics({}, counts))
       return
@@ -41,7 +50,7 @@ export class WaitingCounts {
     if (this.#isOverdue()) {
       this.#writeAll(write)
     } else {
-      this.#backlog.state.counts.delete(network)
+      this.#waiting.counts.delete(network)
       write(network, sum)
     }
 
@@ -50,7 +59,7 @@ export class WaitingCounts {
 
   /** Adds counts to the backlog, because their client has no allowance left. */
   addUnpaid(network: string, counts: Metrics, write: WriteCounts): void {
-    const waiting = this.#backlog.state.counts
+    const waiting = this.#waiting.counts
     const hasOwnEntry = waiting.has(network) || waiting.size < WAITING_NETWORKS_MAX
     this.#add(hasOwnEntry ? network : NO_NETWORK, counts)
 
@@ -62,22 +71,21 @@ export class WaitingCounts {
   }
 
   #add(network: string, counts: Metrics): Metrics {
-    const waiting = this.#backlog.state.counts
+    const waiting = this.#waiting.counts
     const sum = addMetrics(waiting.get(network) ?? {}, counts)
     waiting.set(network, sum)
     return sum
   }
 
   #isOverdue(): boolean {
-    return Date.now() - this.#backlog.state.countsTakenAtMs >= COUNTS_WAIT_MS
+    return Date.now() - this.#waiting.countsTakenAtMs >= COUNTS_WAIT_MS
   }
 
   #writeAll(write: WriteCounts): void {
-    const { state } = this.#backlog
-    state.countsTakenAtMs = Date.now()
+    this.#waiting.countsTakenAtMs = Date.now()
 
-    for (const [network, sum] of state.counts) {
-      state.counts.delete(network)
+    for (const [network, sum] of this.#waiting.counts) {
+      this.#waiting.counts.delete(network)
       write(network, sum)
     }
   }

@@ -96,17 +96,17 @@ export function withVote(
 
 /**
  * Returns the time at which the pair's votes will have decayed too far to justify skipping
- * attempts. Returns 0 if they do not justify it now.
+ * attempts. Returns undefined if they do not justify it now.
  */
-export function rarelyWorkingUntilMs(votes: readonly Vote[], nowMs: number): number {
+export function rarelyWorkingUntilMs(votes: readonly Vote[], nowMs: number): number | undefined {
   const weight = decayedWeight(votes, nowMs)
   if (weight < RARELY_WORKING_ATTEMPTS_MIN) {
-    return 0
+    return undefined
   }
 
   const successes = votes.filter(({ opened }) => opened)
   if (decayedWeight(successes, nowMs) >= RARELY_WORKING_BELOW_SHARE * weight) {
-    return 0
+    return undefined
   }
 
   // All weights decay alike, so the success rate stays the same until the total is too small.

@@ -120,9 +120,8 @@ export class ConditionUpdates {
    */
   decide(
     current: Condition,
-    shouldRepeat: boolean,
-    everyMs: number,
     nowMs: number,
+    { everyMs, shouldRepeat = false }: { everyMs: number; shouldRepeat?: boolean },
   ): 'send' | 'wait' | 'unchanged' {
     const needsRepeating = shouldRepeat && hasChanged(NORMAL, current)
     if (!needsRepeating && !hasChanged(this.#lastSent, current)) {

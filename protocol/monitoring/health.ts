@@ -42,9 +42,21 @@ export interface NetworkMetrics {
   readonly minutes: readonly Minute[]
 }
 
-export type HistoryPoint = Record<'atMs' | 'peers' | 'rooms', number> &
-  ReturnType<typeof summarizeTraffic> &
-  ReturnType<typeof summarizeLinks>
+/** One minute of the history chart. */
+export interface HistoryPoint {
+  readonly atMs: number
+  readonly peers: number
+  readonly rooms: number
+  /** The traffic per minute. */
+  readonly messages: number
+  readonly bytes: number
+  readonly refused: number
+  /** The number of links on each path. */
+  readonly direct: number
+  readonly relay: number
+  readonly medianRttMs: number | null
+}
+
 export type NetworkHealth = ReturnType<typeof computeHealth>
 
 export const healthWindowMs = (everyMs: number) =>
@@ -114,7 +126,7 @@ export function computeHealth(network: NetworkMetrics, everyMs: number, nowMs: n
  * that large rooms have counted without listing their ids.
  */
 function countPeers(rooms: Iterable<ReportedRoom>, nowMs: number) {
-  const { regions, statuses, unlisted } = distinctPeers(rooms, nowMs)
+  const { count, regions, statuses, unlisted } = distinctPeers(rooms, nowMs)
 
   const peerStatus = { healthy: 0, degraded: 0, unhealthy: 0, disconnected: 0, unknown: unlisted }
   for (const status of statuses.values()) {
@@ -128,7 +140,7 @@ function countPeers(rooms: Iterable<ReportedRoom>, nowMs: number) {
 
   addMetric(peersByRegion, 'unknown', unlisted)
 
-  return { peers: regions.size + unlisted, peerStatus, peersByRegion, unlisted }
+  return { peers: count, peerStatus, peersByRegion, unlisted }
 }
 
 function summarizeConsensus({ ballots = 0, votes = 0, decisions = 0, decisionMs = 0 }: Metrics) {
@@ -165,14 +177,17 @@ function buildHistory(
   peersPerMember: number,
   everyMs: number,
   nowMs: number,
-) {
+): HistoryPoint[] {
   const sampled = minutes.filter(({ gauges }) => gauges !== null)
   const averagingMs = periodInWholeMinutesMs(everyMs)
+
+  const [first] = sampled
+  if (first === undefined) {
+    return []
+  }
+
   const points: HistoryPoint[] = []
-
-  const firstAtMs = sampled[0]?.atMs ?? Number.POSITIVE_INFINITY
-
-  for (let atMs = firstAtMs; atMs <= nowMs; atMs += MINUTE_MS) {
+  for (let atMs = first.atMs; atMs <= nowMs; atMs += MINUTE_MS) {
     // A minute without gauges uses the latest earlier ones, unless their rooms would have expired.
     const stored = minutesInWindow(sampled, atMs, roomLifetimeMs(everyMs)).at(-1)?.gauges ?? {}
     const isCurrentMinute = atMs + MINUTE_MS > nowMs

@@ -23,9 +23,9 @@ import {
 const NO_TRAFFIC = { delivered: 0, failed: 0, received: 0, sentBytes: 0, receivedBytes: 0 }
 
 /**
- * Returns the region and the status of each peer by its id, and the number of members that rooms
- * counted without listing their ids. The statuses also include the peers that count as disconnected
- * at `nowMs`.
+ * Returns the number of peers, and the region and the status of each by its id. `count` includes
+ * the `unlisted` members, which large rooms have counted without listing their ids. The statuses
+ * also include the peers that count as disconnected at `nowMs`.
  */
 export function distinctPeers(rooms: Iterable<ReportedRoom>, nowMs = 0) {
   const regions = new Map<string, RegionName>()
@@ -53,7 +53,7 @@ export function distinctPeers(rooms: Iterable<ReportedRoom>, nowMs = 0) {
     }
   }
 
-  return { regions, statuses, unlisted }
+  return { count: regions.size + unlisted, regions, statuses, unlisted }
 }
 
 export interface PeerDetail {
@@ -135,14 +135,15 @@ export function findPeerRooms(rooms: Iterable<ReportedRoom>, id: string): string
   return [...rooms].filter(hasPeer).map(({ name }) => name)
 }
 
-/**
- * Returns the status that comes first in `PEER_STATUSES`. `disconnected` comes last there, so any
- * reported status replaces that default.
- */
+/** Returns the status that comes first in `PEER_STATUSES`. */
 function combineStatuses(
-  soFar: PeerStatus = 'disconnected',
+  soFar: PeerStatus | undefined,
   reported: PeerStatus = 'unknown',
 ): PeerStatus {
+  if (soFar === undefined) {
+    return reported
+  }
+
   return PEER_STATUSES.indexOf(soFar) < PEER_STATUSES.indexOf(reported) ? soFar : reported
 }
 

@@ -37,20 +37,32 @@ export function computeMailStats(sum: Metrics, nowMs: number) {
   // `sources` counts the mailboxes in the sum, and `known` the messages that a mailbox already had.
   const { sources: mailboxes = 0, bytes = 0, known = 0 } = sum
 
-  // Mailboxes report only the hour in which their oldest message arrived, so its age is known only
-  // within an hour.
-  const hours = listLabels(sum, 'oldestHour').map(Number)
-  const oldestHour = Math.min(...hours)
-  const ageSince = (hour: number) =>
-    hours.length === 0 ? null : Math.max(0, nowMs - hour * HOUR_MS)
-
-  // The oldest message is at least `oldestAgeMs` old, and at most `oldestAgeMsMax`.
-  const ages = { oldestAgeMs: ageSince(oldestHour + 1), oldestAgeMsMax: ageSince(oldestHour) }
+  const ages = estimateOldestAge(sum, nowMs)
 
   return {
     mailboxes,
     total: { ...countMessages(), bytes, ...ages, known, refused: readCount(sum, 'refused') },
     priorities: byKey(PRIORITIES, countMessages),
     refused: byKey([...MAIL_REFUSALS], (reason) => readCount(sum, 'refused', reason)),
+  }
+}
+
+/**
+ * Returns the lowest and highest possible age of the oldest message. They are an hour apart, because
+ * mailboxes report only the hour in which their oldest message arrived.
+ */
+function estimateOldestAge(
+  sum: Metrics,
+  nowMs: number,
+): { oldestAgeMs: number | null; oldestAgeMsMax: number | null } {
+  const hours = listLabels(sum, 'oldestHour').map(Number)
+  if (hours.length === 0) {
+    return { oldestAgeMs: null, oldestAgeMsMax: null }
+  }
+
+  const sinceHourBeganMs = nowMs - Math.min(...hours) * HOUR_MS
+  return {
+    oldestAgeMs: Math.max(0, sinceHourBeganMs - HOUR_MS),
+    oldestAgeMsMax: Math.max(0, sinceHourBeganMs),
   }
 }

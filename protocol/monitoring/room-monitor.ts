@@ -13,7 +13,6 @@
 import { PRIORITIES } from '../core/base/priority-queue.ts'
 import { FULL, take } from '../core/base/token-bucket.ts'
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/edge/metrics.ts'
-import type { Region } from '../core/edge/regions.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
 import { addClientCounts } from './client-counts.ts'
 import { type ClientReport, CONSENSUS_COUNTS, TRAFFIC_COUNTS } from './client-report.ts'
@@ -21,9 +20,9 @@ import { type Condition, conditionRate, EMPTY_QUEUES, NORMAL, totalDepth } from 
 import { healthWindowMs } from './health.ts'
 import { roomLifetimeMs } from './limits.ts'
 import { groupLinkMetrics, linkMetrics } from './link-metrics.ts'
-import { type MemberLink, mergeLinks } from './merge-links.ts'
+import { mergeLinks } from './merge-links.ts'
 import type { OutsideLink, PeerFacts, RegionName, RoomDetail } from './room-detail.ts'
-import type { MemberCondition, MemberState, RoomState } from './room-state.ts'
+import type { MemberCondition, MemberState, Note, RoomState } from './room-state.ts'
 import type { ReportedOutsideLink } from './telemetry.ts'
 
 /**
@@ -53,23 +52,56 @@ export interface MonitoredMember {
   readonly address: number
   readonly peer: Uint8Array
   readonly joinedAtMs: number
-  readonly region: Region | ''
+  readonly region: RegionName
   readonly userId?: string | undefined
 }
 
 export class RoomMonitor {
   readonly #everyMs: number
   readonly #isGroup: boolean
-  // room-reporter.ts adds to `state.counts`, and restores these three fields after hibernation.
-  readonly state: RoomState = { reportedAtMs: 0, countsSentAtMs: 0, wasComplete: false, counts: {} }
-  /** The latest report of each member, keyed by address. */
-  readonly members = new Map<number, MemberState>()
-  readonly conditions = new Map<number, MemberCondition>()
+  #state: RoomState = { reportedAtMs: 0, countsSentAtMs: 0, wasComplete: false, counts: {} }
+  /** Increases with each note that contains `#state`. */
+  #stateVersion = 0
+  /** The latest report and the latest condition of each member, keyed by address. */
+  readonly #reports = new Map<number, MemberState>()
+  readonly #conditions = new Map<number, MemberCondition>()
 
-  /** `isGroup` is true for the hidden rooms in which the peers of a topic mesh meet. */
-  constructor(everyMs: number, isGroup = false) {
+  constructor(everyMs: number, { isGroup = false } = {}) {
     this.#everyMs = everyMs
     this.#isGroup = isGroup
+  }
+
+  /** Returns what must be remembered about one member while the room hibernates. */
+  createNote(address: number): Note {
+    return { own: this.#reports.get(address), condition: this.#conditions.get(address) }
+  }
+
+  /** Like `createNote`, but the note also holds a new version of the room's own state. */
+  createNoteWithRoomState(address: number): Required<Note> {
+    const { own, condition } = this.createNote(address)
+    this.#stateVersion++
+    return { own, condition, room: this.#state, version: this.#stateVersion }
+  }
+
+  /** Takes back a member's note. Of all copies of the room's state, only the newest counts. */
+  restoreNote(address: number, { own, condition, room, version = 0 }: Note): void {
+    if (own !== undefined) {
+      this.#reports.set(address, own)
+    }
+
+    if (condition !== undefined) {
+      this.#conditions.set(address, condition)
+    }
+
+    if (version > this.#stateVersion) {
+      this.#stateVersion = version
+      this.#state = { ...this.#state, ...room }
+    }
+  }
+
+  /** Counts an event in the room, such as a relayed message. */
+  count(name: string, amount = 1): void {
+    addMetric(this.#state.counts, name, amount)
   }
 
   /** Records a member's report. Returns false if it arrived too soon after the previous one. */
@@ -80,7 +112,7 @@ export class RoomMonitor {
     nowMs: number,
     outsideLinks: readonly ReportedOutsideLink[] = [],
   ): boolean {
-    const previous = this.members.get(address)
+    const previous = this.#reports.get(address)
     const intervalMinMs = this.#everyMs * REPORT_INTERVAL_MIN_PERIODS
     if (previous !== undefined && nowMs - previous.atMs < intervalMinMs) {
       return false
@@ -98,9 +130,9 @@ export class RoomMonitor {
     }
 
     const lastReport = { atMs: nowMs, native, traffic, links }
-    this.members.set(address, this.#isGroup ? { ...lastReport, outsideLinks } : lastReport)
+    this.#reports.set(address, this.#isGroup ? { ...lastReport, outsideLinks } : lastReport)
 
-    addClientCounts(this.state.counts, report, region)
+    addClientCounts(this.#state.counts, report, region)
     return true
   }
 
@@ -110,7 +142,7 @@ export class RoomMonitor {
     condition: Condition,
     nowMs: number,
   ): 'changed' | 'unchanged' | 'rate-limited' {
-    const previous = this.conditions.get(address)
+    const previous = this.#conditions.get(address)
 
     // We allow twice the burst that clients allow themselves, because messages that were sent apart
     // can arrive together.
@@ -127,7 +159,7 @@ export class RoomMonitor {
       queueDepth[priority] = Math.min(condition.queueDepth[priority], QUEUE_DEPTH_MAX)
     }
 
-    this.conditions.set(address, {
+    this.#conditions.set(address, {
       status,
       queueDepth,
       atMs: nowMs,
@@ -142,27 +174,27 @@ export class RoomMonitor {
   }
 
   /**
-   * Records that a member has gone. `wasLost` means that it did not say that it was leaving, in
-   * which case it is listed as disconnected for a while.
+   * Records that a member has gone. One that was `lost`, which means that it did not say that it
+   * was leaving, is listed as disconnected for a while.
    */
   removeMember(
     member: Pick<MonitoredMember, 'address' | 'peer'>,
-    wasLost: boolean,
+    departure: 'left' | 'lost',
     nowMs: number,
   ): void {
-    this.members.delete(member.address)
-    this.conditions.delete(member.address)
+    this.#reports.delete(member.address)
+    this.#conditions.delete(member.address)
 
     const id = peerIdText(member.peer)
-    const lost = (this.state.lost ?? []).filter(
+    const lost = (this.#state.lost ?? []).filter(
       ([other, untilMs]) => other !== id && nowMs < untilMs,
     )
 
-    if (wasLost) {
+    if (departure === 'lost') {
       lost.push([id, nowMs + healthWindowMs(this.#everyMs)])
     }
 
-    this.state.lost = lost.slice(-LOST_PEERS_MAX)
+    this.#state.lost = lost.slice(-LOST_PEERS_MAX)
   }
 
   /**
@@ -170,10 +202,9 @@ export class RoomMonitor {
    * members of a new room have reported. The caller must then report, because it is due only once.
    */
   claimDueReport(memberCount: number, nowMs: number): boolean {
-    const { state } = this
-    // `wasComplete` records that all members had reported before.
-    const haveAllJustReported =
-      !state.wasComplete && memberCount > 1 && this.members.size === memberCount
+    const state = this.#state
+    const isComplete = memberCount > 1 && this.#reports.size === memberCount
+    const haveAllJustReported = isComplete && !state.wasComplete
     const isPeriodOver = memberCount > 0 && nowMs - state.reportedAtMs >= this.#everyMs
     if (!haveAllJustReported && !isPeriodOver) {
       return false
@@ -186,20 +217,14 @@ export class RoomMonitor {
 
   /** Returns the room's report, and resets the counts that it contains. */
   report(members: readonly MonitoredMember[], nowMs: number): SourceState {
-    const { state } = this
+    const state = this.#state
     const detail = this.#buildDetail(members, nowMs)
 
     const linkGauges = this.#isGroup ? groupLinkMetrics(detail) : linkMetrics(detail)
 
     // An empty room has no socket in which to keep its counts, so it must send them now.
     const areCountsDue = members.length === 0 || nowMs - state.countsSentAtMs >= this.#everyMs
-
-    let counts: Metrics | undefined
-    if (areCountsDue) {
-      counts = addMetrics(state.counts, linkGauges)
-      state.counts = {}
-      state.countsSentAtMs = nowMs
-    }
+    const counts = areCountsDue ? addMetrics(this.#takeCounts(nowMs), linkGauges) : undefined
 
     state.reportedAtMs = nowMs
 
@@ -216,15 +241,25 @@ export class RoomMonitor {
     return { gauges, detail, counts, lifetimeMs: roomLifetimeMs(this.#everyMs) }
   }
 
+  #takeCounts(nowMs: number): Metrics {
+    const { counts } = this.#state
+    this.#state.counts = {}
+    this.#state.countsSentAtMs = nowMs
+    return counts
+  }
+
   #buildDetail(members: readonly MonitoredMember[], nowMs: number): RoomDetail {
     const listed = members.slice(0, LISTED_MEMBERS_MAX)
     const detail = {
       size: members.length,
       members: this.#listMembers(listed, nowMs),
       links: mergeLinks(
-        listed.map(({ address }) => ({ address, links: this.#currentLinks(address, nowMs) })),
+        listed.map(({ address }) => ({
+          address,
+          links: this.#currentReport(address, nowMs)?.links ?? [],
+        })),
       ),
-      lost: this.state.lost ?? [],
+      lost: this.#state.lost ?? [],
     }
 
     return this.#isGroup
@@ -236,7 +271,7 @@ export class RoomMonitor {
     let userIdsLength = 0
 
     return listed.map(({ address, peer, region, joinedAtMs, userId }) => {
-      const { native = null, traffic } = this.members.get(address) ?? {}
+      const { native = null, traffic } = this.#reports.get(address) ?? {}
       const condition = this.#currentCondition(address, joinedAtMs, nowMs)
       const facts: PeerFacts = traffic === undefined ? condition : { traffic, ...condition }
 
@@ -245,7 +280,7 @@ export class RoomMonitor {
         facts.userId = userId
       }
 
-      return [peerIdText(peer), region || 'unknown', joinedAtMs, native, facts] as const
+      return [peerIdText(peer), region, joinedAtMs, native, facts] as const
     })
   }
 
@@ -260,15 +295,15 @@ export class RoomMonitor {
    * it has neither joined nor reported for a long time.
    */
   #currentCondition(address: number, joinedAtMs: number, nowMs: number): PeerFacts {
-    const isRecent = (atMs = -Infinity) => nowMs - atMs < roomLifetimeMs(this.#everyMs)
-
-    const condition = this.conditions.get(address)
+    const condition = this.#conditions.get(address)
     if (condition !== undefined && !this.#isStale(condition.atMs, nowMs)) {
       const { status, queueDepth } = condition
       return totalDepth(queueDepth) > 0 ? { status, queueDepth } : { status }
     }
 
-    const isAlive = isRecent(joinedAtMs) || isRecent(this.members.get(address)?.atMs)
+    const reportedAtMs = this.#reports.get(address)?.atMs ?? joinedAtMs
+    const silentForMs = nowMs - Math.max(joinedAtMs, reportedAtMs)
+    const isAlive = silentForMs < roomLifetimeMs(this.#everyMs)
     return isAlive ? { status: 'healthy' } : {}
   }
 
@@ -290,10 +325,10 @@ export class RoomMonitor {
     return gauges
   }
 
-  /** Returns the links of a member's last report, unless that report is stale. */
-  #currentLinks(address: number, nowMs: number): readonly MemberLink[] {
-    const report = this.members.get(address)
-    return report === undefined || this.#isStale(report.atMs, nowMs) ? [] : report.links
+  /** Returns a member's last report, unless it is stale. */
+  #currentReport(address: number, nowMs: number): MemberState | undefined {
+    const report = this.#reports.get(address)
+    return report === undefined || this.#isStale(report.atMs, nowMs) ? undefined : report
   }
 
   /**
@@ -302,12 +337,7 @@ export class RoomMonitor {
    */
   #listOutsideLinks(listed: readonly MonitoredMember[], nowMs: number): OutsideLink[] {
     const links = listed.flatMap(({ address }, member) => {
-      const report = this.members.get(address)
-      if (report === undefined || this.#isStale(report.atMs, nowMs)) {
-        return []
-      }
-
-      const { outsideLinks = [] } = report
+      const outsideLinks = this.#currentReport(address, nowMs)?.outsideLinks ?? []
       return outsideLinks.map(({ peer, direct, roundTripMs = null }): OutsideLink => {
         return { member, peer, path: direct ? 'direct' : 'relay', rttMs: roundTripMs }
       })

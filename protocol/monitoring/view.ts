@@ -14,7 +14,7 @@ import {
   readPercentile,
 } from './metrics.ts'
 
-export interface Alerting {
+export interface AlertsView {
   readonly hasWebhook: boolean
   readonly alerts: {
     name: string
@@ -26,18 +26,23 @@ export interface Alerting {
 }
 
 /** The response of GET /network/metrics. */
-export type DeploymentView = ReturnType<typeof rangeView> & Alerting
+export type DeploymentView = ReturnType<typeof rangeView> & AlertsView
 
-/**
- * Builds the view of one time range, which is divided into equal steps. `steps` maps the start time
- * of each to its counts. `everyMs` is how often clients report, and `peers` how many are in rooms.
- */
+/** The data of one time range, which is divided into equal *steps*, such as minutes. */
+export interface RangeData {
+  readonly range: RangeName
+  readonly fromMs: number
+  /** The counts of each step that has any, keyed by its start time. */
+  readonly steps: ReadonlyMap<number, Metrics>
+  /** How many peers are in rooms now. */
+  readonly peers: number
+}
+
+/** `everyMs` is how often clients report. */
 export function rangeView(
-  steps: Map<number, Metrics>,
-  range: RangeName,
-  fromMs: number,
+  { range, fromMs, steps, peers }: RangeData,
   everyMs: number,
-  { nowMs, peers }: { readonly nowMs: number; readonly peers: number },
+  nowMs: number,
 ) {
   const { stepMs, points: stepCount } = RANGES[range]
   const stepCounts = Array.from({ length: stepCount }, (_, step) => {

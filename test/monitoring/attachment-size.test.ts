@@ -59,7 +59,7 @@ function largestNote(): string {
     counts: Object.fromEntries(names.map((name) => [name, LARGE])),
   }
 
-  const monitor = new RoomMonitor(60_000, true)
+  const monitor = new RoomMonitor(60_000, { isGroup: true })
   const outsideLink = { peer: peerIdText(idOf(1)), direct: false, roundTripMs: 65_534 }
   const outsideLinks = Array.from({ length: REPORT_LINKS_MAX }, () => outsideLink)
   const queueDepth = { critical: LARGE, high: LARGE, normal: LARGE, low: LARGE }
@@ -70,21 +70,17 @@ function largestNote(): string {
   }
 
   for (let address = 100; address < 200; address++) {
-    monitor.removeMember({ address, peer: idOf(address) }, true, NOW_MS)
+    monitor.removeMember({ address, peer: idOf(address) }, 'lost', NOW_MS)
   }
 
-  const { counts } = monitor.state
+  const note = monitor.createNoteWithRoomState(0)
+  const { counts } = note.room
   const refusals = Object.keys(REFUSAL).map((code) => `refused ${code}`)
   for (const name of [...Object.keys(counts), ...refusals, 'messages', 'bytes', 'dropped']) {
     counts[name] = LARGE
   }
 
-  return encodeNote({
-    own: monitor.members.get(0),
-    condition: monitor.conditions.get(0),
-    room: monitor.state,
-    version: LARGE,
-  })
+  return encodeNote({ ...note, version: LARGE })
 }
 
 it('the largest note stays within its part of an attachment', () => {

@@ -27,7 +27,7 @@ const successes = (count: number) => many(count, (i) => attempt(`c${i}`, `d${i}`
 const votesOf = (attempts: readonly Attempt[]) =>
   attempts.reduce((votes, each) => withVote(votes, each, NOW_MS), [] as readonly Vote[])
 const isRarelyWorking = (...attempts: Attempt[][]) =>
-  rarelyWorkingUntilMs(votesOf(attempts.flat()), NOW_MS) > 0
+  rarelyWorkingUntilMs(votesOf(attempts.flat()), NOW_MS) !== undefined
 
 describe('direct connection attempts', () => {
   it('marks a pair of providers as rarely working if fewer than 5% of at least 20 attempts succeeded', () => {
@@ -40,7 +40,9 @@ describe('direct connection attempts', () => {
     expect(rarelyWorkingUntilMs(votesOf(failures(80)), NOW_MS)).toBe(
       NOW_MS + 2 * ATTEMPT_HALF_LIFE_MS,
     )
-    expect(rarelyWorkingUntilMs(votesOf(failures(39)), NOW_MS + ATTEMPT_HALF_LIFE_MS)).toBe(0)
+    expect(
+      rarelyWorkingUntilMs(votesOf(failures(39)), NOW_MS + ATTEMPT_HALF_LIFE_MS),
+    ).toBeUndefined()
   })
 
   it('counts one vote per IP prefix, whether the prefix belongs to the reporter or to the reported peer', () => {

@@ -31,15 +31,17 @@ it.each([
 
 it('a healthy client without a backlog sends nothing, and others repeat their condition', () => {
   const updates = new ConditionUpdates()
-  expect(updates.decide(withBacklog(9), true, EVERY_MS, 0)).toBe('unchanged')
-  expect(updates.decide(withBacklog(10), false, EVERY_MS, 0)).toBe('send')
-  expect(updates.decide(withBacklog(10), true, EVERY_MS, 0)).toBe('send')
+  expect(updates.decide(withBacklog(9), 0, { everyMs: EVERY_MS, shouldRepeat: true })).toBe(
+    'unchanged',
+  )
+  expect(updates.decide(withBacklog(10), 0, { everyMs: EVERY_MS })).toBe('send')
+  expect(updates.decide(withBacklog(10), 0, { everyMs: EVERY_MS, shouldRepeat: true })).toBe('send')
 })
 
 it('sends a backlog when it begins, changes by a quarter and ends', () => {
   const updates = new ConditionUpdates()
   const sent = [500, 450, 370, 360, 0, 0].filter(
-    (depth) => updates.decide(withBacklog(depth), false, EVERY_MS, 0) === 'send',
+    (depth) => updates.decide(withBacklog(depth), 0, { everyMs: EVERY_MS }) === 'send',
   )
   expect(sent).toEqual([500, 370, 0])
 })
@@ -50,7 +52,7 @@ it('a client whose condition flaps sends six updates in each period', () => {
 
   for (let step = 0; step < (10 * EVERY_MS) / 2_000; step++) {
     const condition = step % 2 === 0 ? withBacklog(100) : NORMAL
-    if (updates.decide(condition, false, EVERY_MS, step * 2_000) === 'send') {
+    if (updates.decide(condition, step * 2_000, { everyMs: EVERY_MS }) === 'send') {
       sent++
     }
   }

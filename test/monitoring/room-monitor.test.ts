@@ -25,7 +25,7 @@ const member = (number: number): MonitoredMember => ({
   address: 100 + number,
   peer: idOf(number),
   joinedAtMs: 5,
-  region: number % 2 === 0 ? 'weur' : '',
+  region: number % 2 === 0 ? 'weur' : 'unknown',
 })
 const link = (to: number, direct: boolean, roundTripMs?: number): ReportedLink => ({
   address: 100 + to,
@@ -85,6 +85,24 @@ describe('reports to the metrics service', () => {
     expect(watch.report([], 3 * EVERY_MS).gauges).toBeUndefined()
   })
 
+  it('restores the newest copy of its state after hibernation, whichever note comes first', () => {
+    const { watch, members } = room(2)
+    const saveAfterMessage = (address: number) => {
+      watch.count('messages')
+      return JSON.stringify(watch.createNoteWithRoomState(address))
+    }
+    const notes = [saveAfterMessage(100), saveAfterMessage(101)]
+
+    for (const order of [notes, notes.toReversed()]) {
+      const woken = new RoomMonitor(EVERY_MS)
+      for (const note of order) {
+        woken.restoreNote(100, JSON.parse(note))
+      }
+
+      expect(woken.report(members, EVERY_MS).counts?.messages).toBe(2)
+    }
+  })
+
   it('reports the size of a very large room, but lists only some of its members', () => {
     const { watch, members } = room(LISTED_MEMBERS_MAX + 5)
     const { gauges, detail } = watch.report(members, 1)
@@ -127,7 +145,7 @@ describe('links', () => {
     expect(links(1_000 + 3 * EVERY_MS)).toHaveLength(1)
     expect(links(1_001 + 3 * EVERY_MS)).toEqual([])
     says(0, [link(1, true)], 10 * EVERY_MS)
-    watch.members.delete(100)
+    watch.removeMember(member(0), 'left', 10 * EVERY_MS)
     expect(links(10 * EVERY_MS)).toEqual([])
   })
 })
@@ -167,15 +185,15 @@ describe('the status of peers', () => {
       backloggedPeers: 1,
     })
 
-    watch.removeMember(member(0), false, 2_000)
+    watch.removeMember(member(0), 'left', 2_000)
     expect(computeBacklog(watch.report(members.slice(1), 2_000).gauges ?? {}).depth).toBe(0)
-    expect(watch.conditions.size).toBe(0)
+    expect(watch.createNote(100).condition).toBeUndefined()
   })
 
   it('is disconnected for five periods after a lost connection, unless the peer has returned', () => {
     const lobby = room(1)
-    for (const [number, wasLost] of [true, true, false].entries()) {
-      lobby.watch.removeMember(member(number), wasLost, 0)
+    for (const [number, departure] of (['lost', 'lost', 'left'] as const).entries()) {
+      lobby.watch.removeMember(member(number), departure, 0)
     }
 
     expect(statusesOf(lobby, 1)).toEqual(['healthy', 'disconnected'])
@@ -185,10 +203,10 @@ describe('the status of peers', () => {
   it('takes bounded space however many peers disconnect', () => {
     const { watch } = room(1)
     for (let number = 1; number < 500; number++) {
-      watch.removeMember(member(number), true, 0)
+      watch.removeMember(member(number), 'lost', 0)
     }
 
-    expect(JSON.stringify(watch.state).length).toBeLessThan(2_500)
+    expect(JSON.stringify(watch.createNoteWithRoomState(100).room).length).toBeLessThan(2_500)
   })
 })
 
@@ -203,7 +221,7 @@ it('shows the worse direction of a link, and omits what neither end has measured
 it('joins the two ends of a link between groups, and marks one that only one end claims', () => {
   const idText = (number: number) => peerIdText(idOf(number))
   const groupOf = (number: number, neighbours: number[], roundTripMs: number) => {
-    const monitor = new RoomMonitor(EVERY_MS, true)
+    const monitor = new RoomMonitor(EVERY_MS, { isGroup: true })
     const outside = neighbours.map((each) => ({ peer: idText(each), direct: true, roundTripMs }))
     monitor.receive(100 + number, 'weur', SILENT, 1_000, outside)
     const detail = monitor.report([member(number)], 1_000).detail as RoomDetail
@@ -262,7 +280,7 @@ it('lists a UUID as the user id of every member, but bounds the size that long u
 
 it('a ban can find the room of a member that is reconnecting', () => {
   const { watch, members } = room(2)
-  watch.removeMember(member(0), true, 1_000)
+  watch.removeMember(member(0), 'lost', 1_000)
   const detail = watch.report(members.slice(1), 1_000).detail as RoomDetail
 
   expect(findPeerRooms([{ name: 'lobby', detail } as never], peerIdText(idOf(0)))).toEqual([

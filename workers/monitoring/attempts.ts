@@ -8,21 +8,15 @@
 // the connection id of its client.
 
 import type { AttemptInfo } from '../../protocol/core/edge/bootstrap.ts'
-import { ATTEMPT_REPORTS_MAX } from '../../protocol/core/webrtc/paths/limits.ts'
 import { NAT_TYPES } from '../../protocol/core/webrtc/paths/nat.ts'
-import type { Attempt } from '../../protocol/monitoring/attempts.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import { directAttempts, reportPeriodMs } from './isolate-report.ts'
+import { attemptBuffer } from './attempt-buffer.ts'
+import { reportPeriodMs } from './isolate-report.ts'
 import { getOrigin, makeTicket, verifyTicket } from './tickets.ts'
 
-/**
- * Maximum number of attempts that an isolate buffers until its next report. Further attempts are
- * dropped.
- */
-const BUFFERED_ATTEMPTS_MAX = 256
 /** Maximum size of the request body. Real reports are about 150 bytes. */
 const ATTEMPT_REPORT_BYTES_MAX = 512
 
@@ -79,8 +73,7 @@ export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?:
   }
 
   const ticket = await makeTicket(c, origin, tab)
-  const rarelyWorking = directAttempts.rarelyWorking.get(origin.provider) ?? []
-  return { attempts: { ticket, rarelyWorking: [...rarelyWorking] } }
+  return { attempts: { ticket, rarelyWorking: attemptBuffer.kindsToSkip(origin.provider) } }
 }
 
 async function reportAttempt(c: EdgeContext): Promise<Response> {
@@ -100,21 +93,8 @@ async function reportAttempt(c: EdgeContext): Promise<Response> {
     const payer = await getPayer(c)
     const ownEnd = { ...ownOrigin, nat }
     const peerEnd = { ...peerOrigin, nat: peer.nat }
-    bufferAttempt({ ends: [ownEnd, peerEnd], opened, payer })
+    attemptBuffer.add({ ends: [ownEnd, peerEnd], opened, payer })
   }
 
   return c.body(null, 204)
-}
-
-/** Drops the attempt if the buffer is full, or has too many from the same address prefix. */
-function bufferAttempt(attempt: Attempt): void {
-  const { waiting } = directAttempts
-  const reporterPrefix = ({ ends: [reporter] }: Attempt) => reporter.prefix
-  const fromSamePrefix = waiting.filter(
-    (other) => reporterPrefix(other) === reporterPrefix(attempt),
-  )
-
-  if (waiting.length < BUFFERED_ATTEMPTS_MAX && fromSamePrefix.length < ATTEMPT_REPORTS_MAX) {
-    waiting.push(attempt)
-  }
 }

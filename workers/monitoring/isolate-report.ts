@@ -12,7 +12,6 @@ import { UNATTRIBUTED_PAYER } from '../../protocol/core/edge/budget/limits.ts'
 import { addMetric } from '../../protocol/core/edge/metrics.ts'
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
 import type { RaisedAlert } from '../../protocol/monitoring/alerts.ts'
-import { type Attempt, kindsByProvider } from '../../protocol/monitoring/attempts.ts'
 import { addRoundTrip } from '../../protocol/monitoring/metrics.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
 import { getRequestPayer } from '../core/budget.ts'
@@ -22,6 +21,7 @@ import { logFailure } from '../core/metrics/log.ts'
 import { getFailedRoute } from '../core/metrics/middleware.ts'
 import { wasRefused } from '../core/refusal.ts'
 import { getCfProperties, getRequestRegion } from '../core/region.ts'
+import { attemptBuffer } from './attempt-buffer.ts'
 
 /**
  * Maximum delay before a report is sent. Cloudflare ends `waitUntil` 30 s after the response, so
@@ -35,15 +35,8 @@ export const FLUSH_AFTER_MS = 20_000
  */
 const MONITORING_URL = /^\w+:\/\/[^/]+\/(?:network\/|(?:health|metrics)(?:\?|$))/
 
-export const directAttempts = {
-  /** The attempts that clients have reported. attempts.ts adds them, and a flush removes them. */
-  waiting: [] as Attempt[],
-  /** For each internet provider, the kinds of attempt to skip. Each flush replaces this. */
-  rarelyWorking: kindsByProvider([]),
-}
-
-/** When the next report is due, or 0 if there is nothing to report. */
-let flushAtMs = 0
+/** When the next report is due. Undefined if there is nothing to report. */
+let flushAtMs: number | undefined
 
 /**
  * Raises an alert on behalf of another feature. The alert is lost if the metrics service does not
@@ -86,9 +79,8 @@ function countResponse({ request, response }: Exchange): void {
 }
 
 function scheduleFlush({ request, env, context }: Exchange): void {
-  // `flushAtMs` lies in the past if no report is scheduled. The same is true if the platform has
-  // ended the request that was to send one, so in both cases we schedule a new report.
-  const isFlushPending = Date.now() <= flushAtMs
+  // A report that is overdue will never be sent, because the platform has ended its request.
+  const isFlushPending = flushAtMs !== undefined && Date.now() <= flushAtMs
   if (isFlushPending || MONITORING_URL.test(request.url)) {
     return
   }
@@ -122,19 +114,19 @@ function scheduleFlush({ request, env, context }: Exchange): void {
  * have stored its counts.
  */
 export async function flushMetrics(env: Env, payer?: Payer): Promise<void> {
-  if (flushAtMs === 0) {
+  if (flushAtMs === undefined) {
     return
   }
 
-  flushAtMs = 0
+  flushAtMs = undefined
   const { counts } = unreported
   unreported.counts = {}
 
   // The service answers with the pairs of providers and NAT types that rarely connect directly.
   const pairsToSkip = await metricsService(env)
-    .reportIsolate(counts, directAttempts.waiting.splice(0), payer)
+    .reportIsolate(counts, attemptBuffer.take(), payer)
     .catch(logFailure('reporting metrics'))
-  directAttempts.rarelyWorking = kindsByProvider(pairsToSkip ?? [])
+  attemptBuffer.setPairsToSkip(pairsToSkip ?? [])
 }
 
 /** Returns the interval at which clients and rooms send reports, or 0 if reporting is disabled. */

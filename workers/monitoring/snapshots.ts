@@ -26,14 +26,18 @@ export interface Snapshot {
 export async function takeSnapshot({ c, visibility }: WatchedNetwork): Promise<Snapshot> {
   const network = c.get('network')
   const status = await getNetworkStatus(c, network)
-  const { mail: _mail, history: _history, ...health } = status.health
+  const { mail: _mail, history: _history, ...totals } = status.health
+  const health = { network, ...totals }
 
-  const { peers } =
-    visibility === 'peers' ? await getCachedTopology(c, WATCH_PEERS_MAX) : { peers: [] }
-  const bans = visibility === 'peers' ? await getBlacklist(c, network).listBans() : []
+  if (visibility === 'totals') {
+    return { health, peers: new Map(), bans: new Map() }
+  }
+
+  const { peers } = await getCachedTopology(c, WATCH_PEERS_MAX)
+  const bans = await getBlacklist(c, network).listBans()
 
   return {
-    health: { network, ...health },
+    health,
     peers: new Map(peers.map(({ id, region }) => [id, region])),
     bans: new Map(bans.map((ban) => [ban.id as string, ban])),
   }
@@ -44,7 +48,10 @@ export interface Change {
   readonly data: unknown
 }
 
-/** Returns the events that lead from one snapshot to the next. The first yields only `health`. */
+/**
+ * Returns the events that lead from one snapshot to the next. At the start of a stream there is
+ * nothing to compare with, so the only event is the network's health.
+ */
 export function listChanges(previous: Snapshot | undefined, current: Snapshot): readonly Change[] {
   if (previous === undefined) {
     return [{ event: 'health', data: current.health }]

@@ -30,17 +30,11 @@ export function admitStream(c: EdgeContext): StreamAdmission {
   }
 
   const nowMs = Date.now()
-  let count = 0
+  deleteEndedStreams(nowMs)
 
-  for (const stream of streams) {
-    if (stream.endAtMs <= nowMs) {
-      streams.delete(stream)
-    } else if (stream.address === address) {
-      count++
-    }
-  }
-
-  const retryAfterMs = count >= max ? STREAM_LIFETIME_MS : newSocketWaitMs(c.env, address, nowMs)
+  const openCount = [...streams].filter((stream) => stream.address === address).length
+  const retryAfterMs =
+    openCount >= max ? STREAM_LIFETIME_MS : newSocketWaitMs(c.env, address, nowMs)
   if (retryAfterMs > 0) {
     return { kind: 'refused', retryAfterMs }
   }
@@ -48,4 +42,12 @@ export function admitStream(c: EdgeContext): StreamAdmission {
   const stream = { address, endAtMs: nowMs + STREAM_LIFETIME_MS }
   streams.add(stream)
   return { kind: 'admitted', release: () => streams.delete(stream) }
+}
+
+function deleteEndedStreams(nowMs: number): void {
+  for (const stream of streams) {
+    if (stream.endAtMs <= nowMs) {
+      streams.delete(stream)
+    }
+  }
 }

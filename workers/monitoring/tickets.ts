@@ -39,6 +39,7 @@ export async function getOrigin(c: EdgeContext): Promise<Origin | undefined> {
   return { provider, prefix: toBase64url(hash.subarray(0, PREFIX_BYTES)) }
 }
 
+/** A ticket has the form `provider.prefix.hour.mac`, where `hour` is when it was issued. */
 export async function makeTicket(
   c: EdgeContext,
   { provider, prefix }: Origin,
@@ -56,11 +57,14 @@ export async function verifyTicket(
   ticket: string,
   tab: string,
 ): Promise<Origin | undefined> {
-  const [, provider, prefix = '', hour] = /^(\d+)\.([\w-]+)\.(\d+)\./.exec(ticket) ?? []
+  const match = /^(\d+)\.([\w-]+)\.(\d+)\./.exec(ticket)
+  if (match === null) {
+    return undefined
+  }
 
-  // If the ticket is malformed, its age is NaN, which fails this comparison too.
-  const isFresh = Date.now() / HOUR_MS - Number(hour) < TICKET_VALID_HOURS
-  if (!isFresh) {
+  const [, provider, prefix = '', hour] = match
+  const ageInHours = Date.now() / HOUR_MS - Number(hour)
+  if (ageInHours >= TICKET_VALID_HOURS) {
     return undefined
   }
 

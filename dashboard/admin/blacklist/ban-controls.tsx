@@ -14,6 +14,12 @@ const DURATIONS = {
   Permanent: 0,
 }
 
+/** Takes the value of one of the `DurationOptions`. */
+export function parseBanDuration(value: string | undefined): number | 'permanent' {
+  const ms = Number(value)
+  return ms > 0 ? ms : 'permanent'
+}
+
 /** The value of each option is the duration of a ban in milliseconds, or 0 for no end. */
 export function DurationOptions() {
   return (
@@ -39,7 +45,7 @@ export function BanControls({ network, id, isBanned, onChanged }: BanControlsPro
   const durationSelect = useRef<HTMLSelectElement>(null)
 
   async function toggleBan() {
-    const forMs = Number(durationSelect.current?.value)
+    const forMs = parseBanDuration(durationSelect.current?.value)
     const failure = isBanned ? await unbanPeer(network, id) : await banPeer({ network, id, forMs })
 
     setProblem(failure?.message ?? '')

@@ -8,7 +8,7 @@ import { ConfirmButton, Field, handleSubmit, Problem, readField, VERBATIM } from
 import { Note, Panel } from '../../ui/panel.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 import { sanitize } from '../../untrusted-text.ts'
-import { DurationOptions } from './ban-controls.tsx'
+import { DurationOptions, parseBanDuration } from './ban-controls.tsx'
 import { type Ban, banPeer, unbanPeer } from './requests.ts'
 
 const REASONS: Readonly<Record<Ban['reason'], string>> = {
@@ -122,7 +122,7 @@ function BanFields() {
 function readBan(form: HTMLFormElement) {
   return {
     id: readField(form, 'peer'),
-    forMs: Number(readField(form, 'duration')),
+    forMs: parseBanDuration(readField(form, 'duration')),
     reason: readField(form, 'reason'),
     note: readField(form, 'note'),
   }

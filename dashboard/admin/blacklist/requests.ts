@@ -10,8 +10,7 @@ export type { Ban } from '../../../protocol/admin/blacklist/machine.ts'
 interface BanRequest {
   readonly network: string
   readonly id: string
-  /** Zero makes the ban permanent. */
-  readonly forMs: number
+  readonly forMs: number | 'permanent'
   readonly reason?: string
   readonly note?: string
 }
@@ -21,7 +20,7 @@ export async function banPeer({ network, id, forMs, reason = 'admin', note }: Ba
     network,
     id,
     reason,
-    untilMs: forMs > 0 ? Date.now() + forMs : undefined,
+    untilMs: forMs === 'permanent' ? undefined : Date.now() + forMs,
     note: note || undefined,
   }
 

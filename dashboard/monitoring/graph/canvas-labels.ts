@@ -1,9 +1,8 @@
 // Draws the labels of the network graph onto its canvas.
 
 import { peerLabel } from '../labels.ts'
-import type { Palette } from './palette.ts'
-import { HULL_PADDING, type Point, peerPosition, type Scene } from './scene.ts'
-import { type Emphasis, radiusAt, type View } from './view.ts'
+import { HULL_PADDING, type Point, peerPosition } from './scene.ts'
+import { type Drawing, radiusAt, type View } from './view.ts'
 
 const LABELS_MAX = 100
 /** From this zoom level on, peers without a name are labelled too. */
@@ -16,13 +15,9 @@ const MARGIN_X = 40
 const MARGIN_Y = 20
 
 /** Labels keep the page's font size at every zoom level. */
-export function drawLabels(
-  context: CanvasRenderingContext2D,
-  { topology, positions, hulls }: Scene,
-  view: View,
-  emphasis: Emphasis,
-  palette: Palette,
-): void {
+export function drawLabels({ context, scene, view, emphasis, palette }: Drawing): void {
+  const { topology, positions, hulls } = scene
+
   context.font = palette.font
   context.textAlign = 'center'
   context.lineJoin = 'round'

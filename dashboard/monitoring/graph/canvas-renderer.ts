@@ -4,9 +4,8 @@
 import { peerGroup } from '../labels.ts'
 import type { TopologyLink } from '../responses.ts'
 import { drawLabels } from './canvas-labels.ts'
-import type { Palette } from './palette.ts'
-import { type Hull, type Point, peerPosition, type Scene } from './scene.ts'
-import { type Emphasis, radiusAt, type View } from './view.ts'
+import { type Point, peerPosition } from './scene.ts'
+import { type Drawing, hasEmphasis, radiusAt } from './view.ts'
 
 /** The radius of the glow around a highlighted peer, in multiples of the peer's radius. */
 const HALO_RADII = 3.6
@@ -17,43 +16,35 @@ const FADED_OPACITY = 0.3
 /** How much larger the emphasized (hovered or selected) peer is drawn. */
 const EMPHASIS_SCALE = 1.4
 
-export function draw(
-  context: CanvasRenderingContext2D,
-  scene: Scene,
-  view: View,
-  emphasis: Emphasis,
-  palette: Palette,
-): void {
+export function draw(drawing: Drawing): void {
+  const { context, view, emphasis, palette } = drawing
+
   context.fillStyle = palette.background
   context.fillRect(0, 0, view.width, view.height)
   context.save()
   context.translate(view.x, view.y)
   context.scale(view.scale, view.scale)
 
-  const isFaded = emphasis.peer !== undefined || emphasis.group !== undefined
-  drawHulls(context, scene.hulls, palette)
-  drawLinks(context, scene, view, isFaded ? FADED_OPACITY : 1, palette)
-  drawHalos(context, scene, view, palette)
-  drawPeers(context, scene, view, emphasis, palette)
+  drawHulls(drawing)
+  drawLinks(drawing)
+  drawHalos(drawing)
+  drawPeers(drawing)
 
   if (emphasis.peer !== undefined) {
-    drawEmphasis(context, scene, view, emphasis.peer, palette)
+    drawEmphasis(drawing, emphasis.peer)
   }
 
   context.restore()
-  drawLabels(context, scene, view, emphasis, palette)
+  drawLabels(drawing)
 }
 
-function drawHulls(
-  context: CanvasRenderingContext2D,
-  hulls: readonly Hull[],
-  palette: Palette,
-): void {
+/** A hull is the outline around the members of a room. */
+function drawHulls({ context, scene, palette }: Drawing): void {
   context.fillStyle = palette.hull
   context.strokeStyle = palette.hullLine
   context.lineWidth = 1
 
-  for (const { points } of hulls) {
+  for (const { points } of scene.hulls) {
     context.beginPath()
 
     for (const [x, y] of points) {
@@ -66,13 +57,10 @@ function drawHulls(
   }
 }
 
-function drawLinks(
-  context: CanvasRenderingContext2D,
-  scene: Scene,
-  view: View,
-  opacity: number,
-  palette: Palette,
-): void {
+function drawLinks(drawing: Drawing): void {
+  const { context, scene, view, emphasis, palette } = drawing
+  const opacity = hasEmphasis(emphasis) ? FADED_OPACITY : 1
+
   context.lineCap = 'butt' // Round caps are barely visible, and add a third to the cost.
 
   for (const { path, width, alpha, links } of scene.links) {
@@ -85,7 +73,7 @@ function drawLinks(
     context.setLineDash(isDashed ? [5, 4] : [])
 
     for (let start = 0; start < links.length; start += LINES_PER_STROKE) {
-      strokeLinks(context, links.slice(start, start + LINES_PER_STROKE), scene.positions, view)
+      strokeLinks(drawing, links.slice(start, start + LINES_PER_STROKE))
     }
   }
 
@@ -94,12 +82,9 @@ function drawLinks(
 }
 
 /** Skips lines that are off screen, because they cost as much to draw as visible ones. */
-function strokeLinks(
-  context: CanvasRenderingContext2D,
-  links: readonly TopologyLink[],
-  positions: Float32Array,
-  { x, y, width, height, scale }: View,
-): void {
+function strokeLinks({ context, scene, view }: Drawing, links: readonly TopologyLink[]): void {
+  const { positions } = scene
+  const { x, y, width, height, scale } = view
   const left = -x / scale
   const right = (width - x) / scale
   const top = -y / scale
@@ -148,35 +133,28 @@ function tracePeer(
   context.roundRect(x - width / 2, y - height / 2, width, height, radius / 2)
 }
 
-function drawHalos(
-  context: CanvasRenderingContext2D,
-  { topology, positions }: Scene,
-  { scale }: View,
-  palette: Palette,
-): void {
+function drawHalos({ context, scene, view, palette }: Drawing): void {
+  const { topology, positions } = scene
+  const radius = HALO_RADII * radiusAt(view.scale)
+
   context.fillStyle = palette.halo
 
   for (const [index, peer] of topology.peers.entries()) {
     if (peer.isHighlighted) {
       context.beginPath()
-      context.arc(...peerPosition(positions, index), HALO_RADII * radiusAt(scale), 0, 2 * Math.PI)
+      context.arc(...peerPosition(positions, index), radius, 0, 2 * Math.PI)
       context.fill()
     }
   }
 }
 
-function drawPeers(
-  context: CanvasRenderingContext2D,
-  { positions, peersByGroup }: Scene,
-  { scale }: View,
-  emphasis: Emphasis,
-  palette: Palette,
-): void {
-  const radius = radiusAt(scale)
-  const hasEmphasis = emphasis.peer !== undefined || emphasis.group !== undefined
+function drawPeers({ context, scene, view, emphasis, palette }: Drawing): void {
+  const { positions, peersByGroup } = scene
+  const radius = radiusAt(view.scale)
 
   for (const [group, peers] of peersByGroup) {
-    context.globalAlpha = !hasEmphasis || emphasis.group === group ? 1 : 0.5
+    const isFaded = hasEmphasis(emphasis) && emphasis.group !== group
+    context.globalAlpha = isFaded ? 0.5 : 1
     context.fillStyle = palette.group(group)
     context.beginPath()
 
@@ -191,13 +169,9 @@ function drawPeers(
 }
 
 /** Draws one peer, its links and its neighbours again, on top of the faded graph. */
-function drawEmphasis(
-  context: CanvasRenderingContext2D,
-  { topology, positions, linksByPeer }: Scene,
-  { scale }: View,
-  peer: number,
-  palette: Palette,
-): void {
+function drawEmphasis({ context, scene, view, palette }: Drawing, peer: number): void {
+  const { topology, positions, linksByPeer } = scene
+  const { scale } = view
   const radius = radiusAt(scale)
   const links = linksByPeer[peer] ?? []
 

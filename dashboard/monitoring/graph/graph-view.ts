@@ -1,6 +1,5 @@
 // The interactive graph: a canvas that is redrawn on changes, and can be panned and zoomed by
-// mouse, touch or keyboard. A Web Worker computes the layout, so that the page stays responsive
-// with a thousand peers.
+// mouse, touch or keyboard. layout.ts decides where the peers are.
 
 import { select } from 'd3-selection'
 import {
@@ -13,9 +12,9 @@ import {
 import { watchColorScheme } from '../../ui/canvas-colors.ts'
 import type { Topology } from '../responses.ts'
 import { draw } from './canvas-renderer.ts'
-import type { LayoutTask, LayoutUpdate } from './layout-worker.ts'
+import { Layout } from './layout.ts'
 import { type Palette, readPalette } from './palette.ts'
-import { buildScene, peerPosition, roomHulls, type Scene } from './scene.ts'
+import { peerPosition } from './scene.ts'
 import { type Emphasis, radiusAt } from './view.ts'
 
 type OnSelect = (peer: string | undefined) => void
@@ -24,9 +23,6 @@ const SCALE_MIN = 0.05
 const SCALE_MAX = 8
 const FIT_MARGIN = 52
 const FIT_SCALE_MAX = 1.6
-/** If the canvas changes its shape by more, as when a phone is turned, the layout is redone. */
-const ASPECT_CHANGE_MAX = 0.25
-const HULLS_EVERY_MS = 100
 const HIT_PIXELS = 12
 const KEY_PAN_PIXELS = 60
 const KEY_ZOOM = 1.3
@@ -40,23 +36,14 @@ export class GraphView {
   })
   readonly #onSelect: OnSelect
   readonly #context: CanvasRenderingContext2D
-  readonly #worker = new Worker(new URL('./layout-worker.js', import.meta.url), { type: 'module' })
+  readonly #layout: Layout
   readonly #zoom: ZoomBehavior<HTMLCanvasElement, unknown>
-  readonly #reducedMotion = matchMedia('(prefers-reduced-motion: reduce)')
   #transform: ZoomTransform = zoomIdentity
   #palette: Palette | undefined
-  /** What is drawn. It lags behind `#topology` until the worker has laid that out. */
-  #scene: Scene | undefined
-  #topology: Topology | undefined
   #selectedPeer: string | undefined
   #hoveredPeer: string | undefined
   #emphasizedGroup: string | undefined
-  /** Layouts that belong to an earlier task are ignored. */
-  #latestTaskNumber = 0
-  /** The aspect ratio of the canvas when the layout was last computed. */
-  #layoutAspectRatio = 1
   #animationFrame: number | undefined
-  #hullsUpdatedAtMs = 0
   /** The view fits the whole graph until the visitor pans or zooms. */
   #isFitted = true
 
@@ -76,9 +63,7 @@ export class GraphView {
       .on('zoom', (event) => this.#onZoom(event))
     select(this.#canvas).call(this.#zoom)
 
-    this.#worker.addEventListener('message', ({ data }: MessageEvent<LayoutUpdate>) =>
-      this.#onLayout(data),
-    )
+    this.#layout = new Layout(canvas, (progress) => this.#onMoved(progress))
     this.#canvas.addEventListener('pointermove', (event) => this.#onPointer(this.#peerAt(event)))
     this.#canvas.addEventListener('pointerleave', () => this.#onPointer(undefined))
     this.#canvas.addEventListener('click', (event) => onSelect(this.#peerAt(event)))
@@ -87,24 +72,12 @@ export class GraphView {
   }
 
   show(topology: Topology): void {
-    const previous = this.#topology
-    this.#topology = topology
-
-    if (previous === undefined || layoutKey(previous) !== layoutKey(topology)) {
-      this.#layOut(topology)
-      return
-    }
-
-    // The positions can be reused, unless the worker has yet to lay out the previous topology.
-    const scene = this.#scene
-    if (scene?.topology === previous) {
-      this.#scene = { ...buildScene(topology, scene.positions), hulls: scene.hulls }
-      this.#drawSoon()
-    }
+    this.#layout.setTopology(topology)
+    this.#drawSoon()
   }
 
   dispose(): void {
-    this.#worker.terminate()
+    this.#layout.dispose()
     this.#resizeObserver.disconnect()
     this.#stopWatchingColors()
   }
@@ -133,7 +106,7 @@ export class GraphView {
   fit(): void {
     this.#isFitted = true
 
-    const { positions } = this.#scene ?? {}
+    const positions = this.#layout.scene?.positions
     if (positions === undefined || positions.length === 0) {
       return
     }
@@ -153,59 +126,16 @@ export class GraphView {
     select(this.#canvas).call(this.#zoom.transform, transform)
   }
 
-  // ---- layout and drawing
+  // ---- drawing
 
-  get #aspectRatio(): number {
-    // A hidden canvas has no size, and keeps its last ratio.
-    return this.#canvas.clientWidth / this.#canvas.clientHeight || this.#layoutAspectRatio
-  }
-
-  #layOut({ peers, rooms, links }: Topology): void {
-    this.#latestTaskNumber++
-    this.#layoutAspectRatio = this.#aspectRatio
-
-    const task: LayoutTask = {
-      taskNumber: this.#latestTaskNumber,
-      ids: peers.map(({ id }) => id),
-      rooms: peers.map((peer) => peer.rooms),
-      roomIds: rooms.map(({ name }) => name),
-      links: Uint32Array.from(links.flatMap(({ a, b }) => [a, b])),
-      stretch: this.#layoutAspectRatio,
-      skipAnimation: this.#reducedMotion.matches,
-    }
-
-    this.#worker.postMessage(task)
-  }
-
-  #onLayout({ taskNumber, positions, settled }: LayoutUpdate): void {
-    const topology = this.#topology
-    if (taskNumber !== this.#latestTaskNumber || topology === undefined) {
-      return
-    }
-
-    const scene = this.#scene
-    if (scene?.topology !== topology) {
-      const hulls = this.#computeHulls(topology, positions)
-      this.#scene = { ...buildScene(topology, positions), hulls }
-    } else {
-      // Room outlines are expensive, so they are updated less often while peers are moving.
-      const areHullsDue = settled || performance.now() - this.#hullsUpdatedAtMs > HULLS_EVERY_MS
-      const hulls = areHullsDue ? this.#computeHulls(topology, positions) : scene.hulls
-      this.#scene = { ...scene, positions, hulls }
-    }
-
-    this.#canvas.dataset.settled = String(settled && positions.length > 0)
+  #onMoved({ isSettled }: { isSettled: boolean }): void {
+    this.#canvas.dataset.settled = String(isSettled)
 
     if (this.#isFitted) {
       this.fit()
     }
 
     this.#drawSoon()
-  }
-
-  #computeHulls(topology: Topology, positions: Float32Array): Scene['hulls'] {
-    this.#hullsUpdatedAtMs = performance.now()
-    return roomHulls(topology, positions)
   }
 
   #resize(): void {
@@ -220,11 +150,7 @@ export class GraphView {
 
     // Resizing clears the canvas, so draw immediately to avoid a blank frame.
     this.#draw()
-
-    const change = Math.abs(this.#aspectRatio / this.#layoutAspectRatio - 1)
-    if (this.#topology !== undefined && change > ASPECT_CHANGE_MAX) {
-      this.#layOut(this.#topology)
-    }
+    this.#layout.adaptToCanvas()
   }
 
   #drawSoon(): void {
@@ -237,7 +163,8 @@ export class GraphView {
   #draw(): void {
     const width = this.#canvas.clientWidth
     const height = this.#canvas.clientHeight
-    if (this.#scene === undefined || width === 0) {
+    const { scene } = this.#layout
+    if (scene === undefined || width === 0) {
       return
     }
 
@@ -245,18 +172,18 @@ export class GraphView {
     const { x, y, k: scale } = this.#transform
     const pixelRatio = this.#canvas.width / width
     this.#context.setTransform(pixelRatio, 0, 0, pixelRatio, 0, 0)
-    draw(
-      this.#context,
-      this.#scene,
-      { width, height, x, y, scale },
-      this.#emphasis(),
-      this.#palette,
-    )
+    draw({
+      context: this.#context,
+      scene,
+      view: { width, height, x, y, scale },
+      emphasis: this.#emphasis(),
+      palette: this.#palette,
+    })
   }
 
   #emphasis(): Emphasis {
     const id = this.#hoveredPeer ?? this.#selectedPeer
-    const peers = this.#scene?.topology.peers ?? []
+    const peers = this.#layout.scene?.topology.peers ?? []
     const index = peers.findIndex((peer) => peer.id === id)
 
     return { peer: index === -1 ? undefined : index, group: this.#emphasizedGroup }
@@ -277,11 +204,12 @@ export class GraphView {
 
   /** Returns the id of the peer nearest to the pointer, if it is close enough to be meant. */
   #peerAt(event: MouseEvent): string | undefined {
-    if (this.#scene === undefined) {
+    const { scene } = this.#layout
+    if (scene === undefined) {
       return undefined
     }
 
-    const { topology, positions } = this.#scene
+    const { topology, positions } = scene
     const [x, y] = this.#transform.invert([event.offsetX, event.offsetY])
     const scale = this.#transform.k
 
@@ -361,16 +289,4 @@ function boundingBox(positions: Float32Array) {
     top: Math.min(...ys),
     bottom: Math.max(...ys),
   }
-}
-
-/**
- * Returns a fingerprint of everything that affects the layout. Latencies change constantly, and are
- * left out.
- */
-function layoutKey({ peers, rooms, links }: Topology): string {
-  return JSON.stringify({
-    peers: peers.map((peer) => `${peer.id} ${peer.rooms}`),
-    rooms: rooms.map(({ name }) => name),
-    links: links.map(({ a, b }) => `${a} ${b}`),
-  })
 }

@@ -14,17 +14,17 @@ import {
 } from 'd3-force'
 
 /**
- * A graph to lay out. It refers to peers by their index in `ids`, and the resulting positions are
+ * A graph to lay out. It refers to peers by their index in `peerIds`, and the resulting positions are
  * in the same order.
  */
 export interface LayoutTask {
   /** Repeated in each update, so that the page can ignore the results of older tasks. */
   readonly taskNumber: number
-  /** The peer ids. Peers from the previous task keep their positions. */
-  readonly ids: readonly string[]
-  /** The indexes of each peer's rooms. */
-  readonly rooms: readonly (readonly number[])[]
-  readonly roomIds: readonly string[]
+  /** Peers from the previous task keep their positions. */
+  readonly peerIds: readonly string[]
+  /** Each peer's rooms, as indexes into `roomNames`. */
+  readonly roomsByPeer: readonly (readonly number[])[]
+  readonly roomNames: readonly string[]
   /** A flat list of pairs of peer indexes. */
   readonly links: Uint32Array
   /** The factor by which the layout is widened or narrowed, so that it fills the canvas. */
@@ -38,7 +38,7 @@ export interface LayoutUpdate {
   /** The x and y coordinates of each peer, interleaved. */
   readonly positions: Float32Array
   /** True once the layout has stopped changing. */
-  readonly settled: boolean
+  readonly isSettled: boolean
 }
 
 interface Body extends SimulationNodeDatum {
@@ -52,6 +52,13 @@ type Spring = SimulationLinkDatum<Body> & { readonly isToRoom: boolean }
 
 const LINK_LENGTH = 46
 const ROOM_RADIUS = 30
+const LINK_PULL = 0.35
+const ROOM_PULL = 0.25
+/** A weak force towards the origin keeps unconnected parts of the graph in view. */
+const CENTRE_PULL = 0.04
+const PEER_REPULSION = 34
+const ROOM_REPULSION = 420
+const REPULSION_RANGE = 700
 /** Steps of this angle spread any number of peers evenly around a point. */
 const GOLDEN_ANGLE = 2.4
 /** Limits updates to the frame rate of a screen. */
@@ -62,6 +69,7 @@ const SHOW_EVERY_MS = 16
  */
 const UPDATE_ALPHA = 0.35
 const SETTLED_ALPHA = 0.012
+const ALPHA_DECAY = 0.03
 
 /** The layout of one task while it is being computed. */
 interface Layout {
@@ -80,8 +88,10 @@ function startLayout(task: LayoutTask): void {
   clearTimeout(nextStep)
 
   const isFirstLayout = bodiesByKey.size === 0
-  const rooms = task.roomIds.map((id) => findOrCreateBody({ key: `room ${id}`, isRoom: true }))
-  const peers = task.ids.map((id) => findOrCreateBody({ key: `peer ${id}`, isRoom: false }))
+  const rooms = task.roomNames.map((name) =>
+    findOrCreateBody({ key: `room ${name}`, isRoom: true }),
+  )
+  const peers = task.peerIds.map((id) => findOrCreateBody({ key: `peer ${id}`, isRoom: false }))
   positionNewPeers(task, peers, rooms)
 
   const bodies = [...peers, ...rooms]
@@ -107,7 +117,7 @@ function findOrCreateBody(fresh: Body): Body {
 /** Places new peers beside the room that they join. */
 function positionNewPeers(task: LayoutTask, peers: readonly Body[], rooms: readonly Body[]): void {
   for (const [index, peer] of peers.entries()) {
-    const [first] = task.rooms[index] ?? []
+    const [first] = task.roomsByPeer[index] ?? []
     const room = first === undefined ? undefined : rooms[first]
     const isPlaced = peer.x !== undefined
     if (isPlaced || room?.x === undefined || room.y === undefined) {
@@ -130,7 +140,7 @@ function listSprings(task: LayoutTask, peers: readonly Body[], rooms: readonly B
     }
   }
 
-  for (const [index, memberships] of task.rooms.entries()) {
+  for (const [index, memberships] of task.roomsByPeer.entries()) {
     for (const room of memberships) {
       const source = peers[index]
       const target = rooms[room]
@@ -152,29 +162,28 @@ function createSimulation(
     isToRoom ? ROOM_RADIUS : LINK_LENGTH,
   )
 
-  // A small network has space to spare, so its peers stay further apart.
-  const spacing = peerCount <= 50 ? 22 : 8
   const defaultStrength = springForce.strength()
   springForce.strength((spring, index, all) =>
-    spring.isToRoom ? 0.25 : 0.35 * defaultStrength(spring, index, all),
+    spring.isToRoom ? ROOM_PULL : LINK_PULL * defaultStrength(spring, index, all),
   )
 
-  // Springs attract, all bodies repel each other and must not overlap, and a weak force towards
-  // the origin keeps unconnected parts in view.
+  const repulsion = forceManyBody<Body>()
+    .strength(({ isRoom }) => (isRoom ? -ROOM_REPULSION : -PEER_REPULSION))
+    .distanceMax(REPULSION_RANGE)
+    .theta(1) // Approximates distant bodies more coarsely than by default, which is faster.
+
+  // A small network has space to spare, so its peers stay further apart.
+  const peerRadius = peerCount <= 50 ? 22 : 8
+  const noOverlap = forceCollide<Body>(({ isRoom }) => (isRoom ? 2 : peerRadius)).iterations(1)
+
   return forceSimulation(bodies)
     .force('link', springForce)
-    .force(
-      'push',
-      forceManyBody<Body>()
-        .strength(({ isRoom }) => (isRoom ? -420 : -34))
-        .distanceMax(700)
-        .theta(1),
-    )
-    .force('apart', forceCollide<Body>(({ isRoom }) => (isRoom ? 2 : spacing)).iterations(1))
-    .force('x', forceX<Body>(0).strength(0.04))
-    .force('y', forceY<Body>(0).strength(0.04))
+    .force('push', repulsion)
+    .force('apart', noOverlap)
+    .force('x', forceX<Body>(0).strength(CENTRE_PULL))
+    .force('y', forceY<Body>(0).strength(CENTRE_PULL))
     .alphaMin(SETTLED_ALPHA)
-    .alphaDecay(0.03)
+    .alphaDecay(ALPHA_DECAY)
     .stop()
 }
 
@@ -189,23 +198,23 @@ function step(layout: Layout): void {
     simulation.tick()
   }
 
-  const settled = simulation.alpha() < SETTLED_ALPHA
-  postPositions(layout, settled)
+  const isSettled = simulation.alpha() < SETTLED_ALPHA
+  postPositions(layout, isSettled)
 
-  if (!settled) {
+  if (!isSettled) {
     const elapsedMs = performance.now() - startedAtMs
     nextStep = setTimeout(() => step(layout), Math.max(0, SHOW_EVERY_MS - elapsedMs))
   }
 }
 
-function postPositions({ task, peers }: Layout, settled: boolean): void {
+function postPositions({ task, peers }: Layout, isSettled: boolean): void {
   const positions = new Float32Array(peers.length * 2)
   for (const [index, { x = 0, y = 0 }] of peers.entries()) {
     positions[index * 2] = x * task.stretch
     positions[index * 2 + 1] = y
   }
 
-  const update: LayoutUpdate = { taskNumber: task.taskNumber, positions, settled }
+  const update: LayoutUpdate = { taskNumber: task.taskNumber, positions, isSettled }
 
   // This file is type-checked as part of the page, so it uses the form of `postMessage` that
   // windows and workers share.

@@ -103,22 +103,18 @@ export function roomHulls({ peers, rooms }: Topology, positions: Float32Array): 
     }
   }
 
-  const hulls = positionsByRoom.flatMap((points, room) => {
-    if (points.length === 0) {
-      return []
+  const hulls: Hull[] = []
+  for (const [room, members] of positionsByRoom.entries()) {
+    if (members.length === 0) {
+      continue
     }
 
-    const [x, top] = points.reduce((highest, point) => (point[1] < highest[1] ? point : highest))
-    return [
-      {
-        label: roomLabel(rooms[room]?.name ?? '', ROOM_LABEL_CHARS),
-        points: padHull(polygonHull(points) ?? points),
-        x,
-        top,
-        memberCount: points.length,
-      },
-    ]
-  })
+    const top = Math.min(...members.map(([, y]) => y))
+    const [x = 0] = members.find(([, y]) => y === top) ?? []
+    const label = roomLabel(rooms[room]?.name ?? '', ROOM_LABEL_CHARS)
+    const points = padHull(polygonHull(members) ?? members)
+    hulls.push({ label, points, x, top, memberCount: members.length })
+  }
 
   return hulls.sort((one, other) => other.memberCount - one.memberCount)
 }

@@ -21,8 +21,7 @@ const ABNORMAL_CLOSURE = 1006
 const BLOCKED_CONFIGURATION: RTCConfiguration = { iceTransportPolicy: 'relay', iceServers: [] }
 
 export class Network {
-  /** stage.ts sets this, to record the traffic. */
-  onFrame: ((frame: Frame) => void) | undefined
+  #onFrame: ((frame: Frame) => void) | undefined
   /** The two routes. Aborting one ends all the connections that use it. */
   #toEdge = new AbortController()
   #toPeers = new AbortController()
@@ -31,13 +30,18 @@ export class Network {
     const toEdge = () => this.#toEdge.signal
 
     wrapFetch(toEdge)
-    wrapWebSockets(toEdge, (frame) => this.onFrame?.(frame))
+    wrapWebSockets(toEdge, (frame) => this.#onFrame?.(frame))
     wrapPeerConnections(() => this.#toPeers.signal)
 
     // A client that believes it has a network would report the outage in the edge's metrics.
     Object.defineProperty(navigator, 'onLine', {
       get: () => parent.navigator.onLine && !toEdge().aborted,
     })
+  }
+
+  /** Calls the listener with each frame between this device and the edge. */
+  watchFrames(listener: (frame: Frame) => void): void {
+    this.#onFrame = listener
   }
 
   setReach({ edge, peers }: Reach): void {

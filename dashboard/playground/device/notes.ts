@@ -9,6 +9,12 @@ export interface Run {
   readonly author: string | undefined
 }
 
+interface Edit {
+  readonly index: number
+  readonly removed: string
+  readonly inserted: string
+}
+
 /** Returning visitors have this text already, so rename the document if you change it. */
 const INITIAL_TEXT = `Saturday’s hike
 Meet at the old signpost.
@@ -73,7 +79,8 @@ export class Notes {
   }
 
   insertAtCaret(text: string): void {
-    this.#replace(this.findCaret(this.#author) ?? this.#text.length, 0, text)
+    const index = this.findCaret(this.#author) ?? this.#text.length
+    this.#apply({ index, removed: '', inserted: text })
   }
 
   /** Keeps a text area and the notes equal, until the returned function is called. */
@@ -103,7 +110,7 @@ export class Notes {
     }
 
     field.value = this.text
-    field.oninput = () => this.#applyInput(field)
+    field.oninput = () => this.#apply(findEdit(this.text, field))
     doc.on('beforeAllTransactions', beforeChange)
     this.#text.observe(afterChange)
 
@@ -114,39 +121,12 @@ export class Notes {
     }
   }
 
-  /**
-   * Finds the one edit that turns the notes into the field's value, and applies it. It compares
-   * whole code points, because Yjs cannot store half of an emoji.
-   */
-  #applyInput({ value, selectionEnd }: HTMLTextAreaElement): void {
-    const before = [...this.text]
-    const after = [...value]
-
-    // An edit ends at the caret, which tells us where a repeated letter was typed.
-    const charsAfterCaret = [...value.slice(selectionEnd)].length
-    for (let popped = 0; popped < charsAfterCaret && before.at(-1) === after.at(-1); popped++) {
-      before.pop()
-      after.pop()
-    }
-
-    // With the common end removed, what follows the common beginning is the edit.
-    let start = 0
-    while (start < before.length && before[start] === after[start]) {
-      start++
-    }
-
-    const index = before.slice(0, start).join('').length
-    const removed = before.slice(start).join('')
-    const inserted = after.slice(start).join('')
-    this.#replace(index, removed.length, inserted)
-  }
-
-  #replace(index: number, length: number, text: string): void {
+  #apply({ index, removed, inserted }: Edit): void {
     this.shared.doc.transact(() => {
-      this.#text.delete(index, length)
-      this.#text.insert(index, text, { author: this.#author })
+      this.#text.delete(index, removed.length)
+      this.#text.insert(index, inserted, { author: this.#author })
     })
-    this.moveCaret(index + text.length)
+    this.moveCaret(index + inserted.length)
   }
 
   /** Returns a position that stays behind the same character while the text changes. */
@@ -156,5 +136,33 @@ export class Notes {
 
   #toIndex(position: Y.RelativePosition): number | undefined {
     return Y.createAbsolutePositionFromRelativePosition(position, this.shared.doc)?.index
+  }
+}
+
+/**
+ * Finds the one edit that turns the text into the field's value. It compares whole code points,
+ * because Yjs cannot store half of an emoji.
+ */
+function findEdit(text: string, { value, selectionEnd }: HTMLTextAreaElement): Edit {
+  const before = [...text]
+  const after = [...value]
+
+  // An edit ends at the caret, which tells us where a repeated letter was typed.
+  const charsAfterCaret = [...value.slice(selectionEnd)].length
+  for (let popped = 0; popped < charsAfterCaret && before.at(-1) === after.at(-1); popped++) {
+    before.pop()
+    after.pop()
+  }
+
+  // With the common end removed, what follows the common beginning is the edit.
+  let start = 0
+  while (start < before.length && before[start] === after[start]) {
+    start++
+  }
+
+  return {
+    index: before.slice(0, start).join('').length,
+    removed: before.slice(start).join(''),
+    inserted: after.slice(start).join(''),
   }
 }

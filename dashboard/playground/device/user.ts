@@ -56,6 +56,8 @@ export class User {
   readonly room: Room<Presence>
   readonly notes: Notes
   readonly messages: ChatMessage[] = []
+  /** The hashes of the files that we have put into the DHT. */
+  readonly publishedFiles = new Set<string>()
   /** The ids of our messages that are waiting in the friend's mailbox. */
   readonly waitingMail = new Set<string>()
   readonly #onChange: () => void
@@ -169,7 +171,10 @@ export class User {
   async publish(content: string): Promise<string> {
     const dht = await openDht(this.waypost)
     const bytes = new TextEncoder().encode(content)
-    return dht.put(bytes, { ttlMs: LIFETIME_MS }).finally(() => dht.close())
+    const hash = await dht.put(bytes, { ttlMs: LIFETIME_MS }).finally(() => dht.close())
+
+    this.publishedFiles.add(hash)
+    return hash
   }
 
   /** Fetches an SVG picture from the DHT, and resolves to its size in bytes. */
