@@ -48,8 +48,8 @@ export function computeMailStats(sum: Metrics, nowMs: number) {
 }
 
 /**
- * Returns the lowest and highest possible age of the oldest message. They are an hour apart, because
- * mailboxes report only the hour in which their oldest message arrived.
+ * Returns the lowest and highest possible age of the oldest message. They are an hour apart,
+ * because mailboxes report only the hour in which their oldest message arrived.
  */
 function estimateOldestAge(
   sum: Metrics,

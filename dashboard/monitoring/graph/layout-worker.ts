@@ -14,8 +14,8 @@ import {
 } from 'd3-force'
 
 /**
- * A graph to lay out. It refers to peers by their index in `peerIds`, and the resulting positions are
- * in the same order.
+ * A graph to lay out. It refers to peers by their index in `peerIds`, and the resulting positions
+ * are in the same order.
  */
 export interface LayoutTask {
   /** Repeated in each update, so that the page can ignore the results of older tasks. */
@@ -72,7 +72,7 @@ const SETTLED_ALPHA = 0.012
 const ALPHA_DECAY = 0.03
 
 /** The layout of one task while it is being computed. */
-interface Layout {
+interface RunningLayout {
   readonly task: LayoutTask
   readonly peers: readonly Body[]
   readonly simulation: Simulation<Body, Spring>
@@ -188,7 +188,7 @@ function createSimulation(
 }
 
 /** Runs the simulation for half a frame, posts the positions, and repeats until it has settled. */
-function step(layout: Layout): void {
+function step(layout: RunningLayout): void {
   const { simulation } = layout
   const startedAtMs = performance.now()
   while (
@@ -207,7 +207,7 @@ function step(layout: Layout): void {
   }
 }
 
-function postPositions({ task, peers }: Layout, isSettled: boolean): void {
+function postPositions({ task, peers }: RunningLayout, isSettled: boolean): void {
   const positions = new Float32Array(peers.length * 2)
   for (const [index, { x = 0, y = 0 }] of peers.entries()) {
     positions[index * 2] = x * task.stretch
