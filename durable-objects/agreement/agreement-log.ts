@@ -72,7 +72,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   readonly #name = this.ctx.id.name ?? ''
   readonly #isNetworkWide = this.#name === roomObjectName(networkOfRoom(this.#name), NETWORK_ROOM)
   readonly #limits = fixedLimits(AGREEMENT_LOG_LIMITS, this.env)
-  readonly #alarm = new Alarm(this.ctx, true)
+  readonly #alarm = new Alarm(this.ctx, { mayBePending: true })
   protected readonly sockets = new LeasedSockets<Attachment>(this.ctx, this.env, {
     binding: 'AGREEMENT_LOGS',
     version: 1,

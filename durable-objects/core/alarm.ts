@@ -10,7 +10,7 @@ export class Alarm {
    * Set `mayBePending` to true if the object may have set an alarm before it hibernated. All
    * events then wait until that alarm has been read.
    */
-  constructor(ctx: DurableObjectState, mayBePending: boolean) {
+  constructor(ctx: DurableObjectState, { mayBePending }: { readonly mayBePending: boolean }) {
     this.#storage = ctx.storage
 
     if (!mayBePending) {

@@ -18,9 +18,15 @@ import {
   REFUSAL,
   type RefusalCode,
 } from '../../protocol/core/wire/frame-registry.ts'
-import { type Closure, type SocketSettings, Sockets } from './sockets.ts'
+import { type Closure, type SocketOptions, type SocketSettings, Sockets } from './sockets.ts'
 import type { Upgrade } from './upgrade.ts'
 import { answerClose } from './websocket.ts'
+
+export interface CompatOptions<Saved> extends Pick<SocketOptions<unknown>, 'binding' | 'network'> {
+  readonly limits: SocketLimits
+  /** Called when a socket closes, but only if that socket has a saved value. */
+  readonly onLeave?: (socket: WebSocket, saved: Saved, closure: Closure) => void
+}
 
 export interface CompatState<Saved> {
   /** What the object itself keeps about this socket, such as the client's id or its topics. */
@@ -55,24 +61,16 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   readonly #fanOutBuckets: BucketTable
   readonly #randomBucketNames = new WeakMap<WebSocket, string>()
 
-  /** `onLeave` is called when a socket closes, but only if that socket has a saved value. */
-  constructor(
-    ctx: DurableObjectState,
-    env: SocketSettings,
-    binding: string,
-    limits: SocketLimits,
-    onLeave?: (socket: WebSocket, saved: Saved, closure: Closure) => void,
-    network?: string,
-  ) {
-    const unreadMax = limits.objectUnreadMax
-    const { silenceMs } = limits
+  constructor(ctx: DurableObjectState, env: SocketSettings, options: CompatOptions<Saved>) {
+    const { limits, onLeave, ...address } = options
+    const { objectUnreadMax: unreadMax, silenceMs } = limits
     const onClose = (socket: WebSocket, { saved }: CompatState<Saved>, closure: Closure) => {
       if (saved !== undefined) {
         onLeave?.(socket, saved, closure)
       }
     }
 
-    super(ctx, env, { binding, version: COMPAT_VERSION, unreadMax, silenceMs, onClose }, network)
+    super(ctx, env, { ...address, version: COMPAT_VERSION, unreadMax, silenceMs, onClose })
     this.#limits = limits
     this.#floodBuckets = new BucketTable(limits.socketsMax)
     this.#fanOutBuckets = new BucketTable(limits.socketsMax)
@@ -88,10 +86,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
    */
   accept(upgrade: Upgrade, onOpen?: (socket: WebSocket) => void): Response | undefined {
     if (!this.admits(upgrade.caller)) {
-      // `isAlive` closes the expired and silent sockets, which may make room.
-      for (const socket of this.all.keys()) {
-        this.isAlive(socket)
-      }
+      this.closeDead(this.all.keys())
 
       if (!this.admits(upgrade.caller)) {
         return new Response(null, { status: 503 })
@@ -132,6 +127,15 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
 
   getSaved(socket: WebSocket): Saved | undefined {
     return this.getState(socket)?.saved
+  }
+
+  /** Lists the open sockets that have a saved value, each with that value. */
+  *listSaved(): Iterable<{ readonly socket: WebSocket; readonly saved: Saved }> {
+    for (const [socket, { saved }] of this.all) {
+      if (saved !== undefined) {
+        yield { socket, saved }
+      }
+    }
   }
 
   saveValue(socket: WebSocket, saved: Saved): void {
@@ -228,6 +232,14 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
 
   override maySend(socket: WebSocket, length: number): boolean {
     return this.isAlive(socket) && super.maySend(socket, length)
+  }
+
+  /** Closes those of the sockets whose access has expired, or that have been silent too long. */
+  closeDead(sockets: Iterable<WebSocket>): void {
+    const nowMs = Date.now()
+    for (const socket of sockets) {
+      this.isAlive(socket, nowMs)
+    }
   }
 
   /**

@@ -31,16 +31,14 @@ import { LeasedSockets, type LeaseOptions } from './leased-sockets.ts'
 import type { SocketSettings } from './sockets.ts'
 import type { Upgrade } from './upgrade.ts'
 
-/** A member and its socket. Most of the mutable fields are updated by frame-batcher.ts. */
-export interface Connection {
-  readonly member: ConnectedMember
-  socket: WebSocket
+/** What is on its way to one member. Only frame-batcher.ts changes these fields. */
+interface Outgoing {
   /**
    * Bytes that the member has not yet acknowledged. Hibernation resets the count, but by then the
    * member has either read those bytes or disconnected.
    */
   unreadBytes: number
-  /** Frames waiting to be sent as one message (see frame-batcher.ts). */
+  /** Frames waiting to be sent as one message. */
   queue: Uint8Array[]
   /** True if the next flush includes this connection. */
   isInNextFlush: boolean
@@ -48,6 +46,12 @@ export interface Connection {
   lastEventNumber: number
   /** True if the member's record has changed since it was last saved to the attachment. */
   needsSaving: boolean
+}
+
+/** A member and its socket. */
+export interface Connection extends Outgoing {
+  readonly member: ConnectedMember
+  readonly socket: WebSocket
   /**
    * The buffer of the last saved attachment, kept for reuse. It stays undefined until the
    * attachment first changes.
@@ -189,7 +193,6 @@ export class Connections implements MemberDirectory {
   }
 
   save(connection: Connection): void {
-    connection.needsSaving = false
     connection.record = packMember(connection.member, connection.record)
     this.sockets.save(connection.socket, [connection.record, this.noteOf(connection.member)])
   }

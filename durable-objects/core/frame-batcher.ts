@@ -119,6 +119,11 @@ export class FrameBatcher {
     return skipped
   }
 
+  /** Called when a member reports that it has read this many more bytes. */
+  acknowledge(connection: Connection, bytes: number): void {
+    connection.unreadBytes = Math.max(0, connection.unreadBytes - bytes)
+  }
+
   /**
    * Marks the member's record to be saved at the next flush, so that several changes cost one
    * write.
@@ -242,6 +247,7 @@ export class FrameBatcher {
       }
 
       if (connection.needsSaving) {
+        connection.needsSaving = false
         this.#connections.save(connection)
       }
     }

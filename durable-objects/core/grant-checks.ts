@@ -11,6 +11,7 @@ import type { Grant, GrantStatus } from '../../protocol/core/access/grant.ts'
 import { findQuotaProblem } from '../../protocol/core/edge/budget/quota.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { GrantQuestion } from './feature.ts'
+import { logFailure } from './log-failure.ts'
 import { retryOnce } from './object-calls.ts'
 
 export class GrantChecks {
@@ -71,8 +72,7 @@ export class GrantChecks {
         return 'valid'
       }
 
-      // biome-ignore lint/suspicious/noConsole: the client only learns that the edge is busy
-      console.warn(`a socket's access could not be checked: ${error}`)
+      logFailure("a socket's access could not be checked", error)
       return 'busy'
     }
   }

@@ -54,11 +54,6 @@ export interface Closure {
 
 /** The open sockets of one object, each with a value of type `State`. */
 export class HibernatingSockets<State> {
-  /**
-   * True if stale sockets were closed when the object woke. The close callbacks are not called for
-   * those sockets.
-   */
-  hasClosedStale = false
   protected readonly ctx: DurableObjectState
   readonly #env: object
   readonly #options: HibernationOptions<State>
@@ -72,6 +67,7 @@ export class HibernatingSockets<State> {
   /** True once a restored socket has shown that the sockets are not stale. */
   #areKnownToBeFresh = false
   #isRestored = false
+  #hasClosedStale = false
 
   constructor(ctx: DurableObjectState, env: object, options: HibernationOptions<State>) {
     this.ctx = ctx
@@ -108,6 +104,11 @@ export class HibernatingSockets<State> {
   /** True if every socket has been restored since the object woke. */
   get isRestored(): boolean {
     return this.#isRestored
+  }
+
+  /** True if stale sockets were closed on waking. The close callbacks are not called for those. */
+  get hasClosedStale(): boolean {
+    return this.#hasClosedStale
   }
 
   /**
@@ -345,6 +346,6 @@ export class HibernatingSockets<State> {
       this.sendClose(socket, 'edge-changed')
     }
 
-    this.hasClosedStale = true
+    this.#hasClosedStale = true
   }
 }

@@ -16,6 +16,7 @@ import {
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
 import { type ServiceEnv, serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { EdgeObject } from './edge-object.ts'
+import { logFailure } from './log-failure.ts'
 
 export interface MetricsEnv extends ServiceEnv, ReportSettings {}
 
@@ -98,13 +99,12 @@ export class MetricsReporter {
 
       try {
         await this.#send(this.#read(), this.#payer)
-      } catch {
-        // No caller waits for a report, so the error cannot be returned to anyone. A failing
-        // metrics service is visible in /health and in the routes that read from it.
+      } catch (error) {
         const retryMs = RETRY_DELAYS_MS[failures]
         failures++
 
         if (retryMs === undefined) {
+          logFailure('metrics could not be reported', error)
           break
         }
 

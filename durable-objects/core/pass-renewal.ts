@@ -5,6 +5,7 @@ import { mintPass } from '../../protocol/core/admission/pass.ts'
 import { keyRing, type PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
+import { logFailure } from './log-failure.ts'
 import { suite } from './native-suite.ts'
 
 /**
@@ -23,6 +24,8 @@ export async function renewedPassFrame(
 
     return encode({ kind: 'pass', pass })
   } catch (error) {
+    logFailure('a pass could not be renewed', error)
+
     const code = error instanceof RangeError ? 'misconfigured' : 'internal'
     return encode({ kind: 'refusal', code, refusedType: FRAME.passWanted, retryAfterMs: 0 })
   }

@@ -238,10 +238,9 @@ export class SignalingRoom extends SocketObject<Settings> {
       }
 
       case 'reduceUnread': {
-        // The client has reported how much more of our output it has read.
         const connection = this.#connections.connectionOf(effect.member)
         if (connection !== undefined) {
-          connection.unreadBytes = Math.max(0, connection.unreadBytes - effect.bytes)
+          this.#batcher.acknowledge(connection, effect.bytes)
         }
 
         return

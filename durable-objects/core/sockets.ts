@@ -6,7 +6,8 @@ import type { Grant, GrantStatus } from '../../protocol/core/access/grant.ts'
 import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
-import { FULL, type Rate, take } from '../../protocol/core/base/token-bucket.ts'
+import { RateLimiter } from '../../protocol/core/base/rate-limiter.ts'
+import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import {
   getSocketsPerAddressMax,
   type ProtectionSettings,
@@ -28,6 +29,8 @@ export interface SocketSettings extends ProtectionSettings, TraceSettings {}
 export interface SocketOptions<State> extends HibernationOptions<State> {
   /** The binding of the object's class, through which a revocation reaches it. */
   readonly binding: string
+  /** By default, the network is taken from the prefix of the object's name. */
+  readonly network?: string
   /** Maximum number of bytes that we have sent, but clients have not read. Enforced by `send`. */
   readonly unreadMax?: number
   /** Maximum time that a client may go without pinging. Used by `isSilent` and `sweep`. */
@@ -39,10 +42,10 @@ export interface SocketOptions<State> extends HibernationOptions<State> {
 interface SocketDetails {
   readonly peer: Uint8Array | undefined
   /**
-   * The socket's token buckets, each stored as the time at which it is full again. They start full
-   * after hibernation. That gains a client little, because hibernation takes ten idle seconds.
+   * The socket's rate limits start afresh after hibernation. That gains a client little, because
+   * hibernation takes ten idle seconds.
    */
-  readonly buckets: Map<Rate, number>
+  readonly limiters: Map<Rate, RateLimiter>
 }
 
 /** The close code of a connection that broke. */
@@ -61,17 +64,13 @@ export class Sockets<State> extends HibernatingSockets<State> {
   readonly #unread: UnreadBytes
   #sweptAtMs = 0
 
-  /** By default, the network is taken from the prefix of the object's name. */
-  constructor(
-    ctx: DurableObjectState,
-    env: SocketSettings,
-    options: SocketOptions<State>,
-    network = networkOfRoom(ctx.id.name ?? ''),
-  ) {
+  constructor(ctx: DurableObjectState, env: SocketSettings, options: SocketOptions<State>) {
     super(ctx, env, options)
     this.env = env
     this.#options = options
     this.#unread = new UnreadBytes(ctx, options.unreadMax ?? Infinity)
+
+    const { network = networkOfRoom(ctx.id.name ?? '') } = options
     this.admissions = new Admissions({ ctx, env, network, close: this.closePeer.bind(this) })
 
     const object = { binding: options.binding, name: ctx.id.name ?? '' }
@@ -114,13 +113,15 @@ export class Sockets<State> extends HibernatingSockets<State> {
    * few tokens.
    */
   spend(socket: WebSocket, rate: Rate, cost: number, nowMs = Date.now()): boolean {
-    const { buckets } = this.#getDetails(socket)
-    const result = take(buckets.get(rate) ?? FULL, rate, cost, nowMs)
-    if (result.ok) {
-      buckets.set(rate, result.paidUntilMs)
+    const { limiters } = this.#getDetails(socket)
+
+    let limiter = limiters.get(rate)
+    if (limiter === undefined) {
+      limiter = new RateLimiter()
+      limiters.set(rate, limiter)
     }
 
-    return result.ok
+    return limiter.take(rate, cost, nowMs).ok
   }
 
   /**
@@ -278,7 +279,7 @@ export class Sockets<State> extends HibernatingSockets<State> {
     let details = this.#details.get(socket)
     if (details === undefined) {
       const { peer } = this.tagsOf(socket)
-      details = { peer: peer ? fromBase64url(peer) : undefined, buckets: new Map() }
+      details = { peer: peer ? fromBase64url(peer) : undefined, limiters: new Map() }
       this.#details.set(socket, details)
     }
 

@@ -3,8 +3,8 @@
 // storage calls `markStored`.
 
 export interface StorageListener {
-  stored(): void
-  deleted(): void
+  onWrite(): void
+  onDeleteAll(): void
 }
 
 const listeners = new WeakMap<DurableObjectStorage, StorageListener>()
@@ -17,12 +17,12 @@ export function listenToStorage(storage: DurableObjectStorage, listener: Storage
  * Call this on every write. Once the object is registered for backups, further calls do nothing.
  */
 export function markStored(storage: DurableObjectStorage): void {
-  listeners.get(storage)?.stored()
+  listeners.get(storage)?.onWrite()
 }
 
 /** Use this instead of `storage.deleteAll()`. */
 export function deleteEverything(storage: DurableObjectStorage): Promise<void> {
-  listeners.get(storage)?.deleted()
+  listeners.get(storage)?.onDeleteAll()
   return storage.deleteAll()
 }
 

@@ -6,6 +6,7 @@ import {
   closeReason,
   KEEP_ALIVE_PING,
   KEEP_ALIVE_PONG,
+  NO_FRAME_TYPE,
   REFUSAL,
   type RefusalCode,
 } from '../../protocol/core/wire/frame-registry.ts'
@@ -33,7 +34,7 @@ export function closeWith(
   retryAfterMs = 0,
   detail?: string,
 ): void {
-  sendTo(socket, encode({ kind: 'refusal', code, refusedType: 0, retryAfterMs }))
+  sendTo(socket, encode({ kind: 'refusal', code, refusedType: NO_FRAME_TYPE, retryAfterMs }))
   try {
     socket.close(CLOSE_CODE_BASE + REFUSAL[code], closeReason(code, detail))
   } catch {

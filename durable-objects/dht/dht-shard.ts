@@ -75,7 +75,7 @@ export class DhtShard extends EdgeObject<Settings> {
     this.#config = fixedLimits(SHARD_LIMITS, env)
     this.#address = parseShardName(ctx.id.name)
     this.#store = new SqliteShardStore(ctx.storage)
-    this.#alarm = new Alarm(ctx, this.#store.exists)
+    this.#alarm = new Alarm(ctx, { mayBePending: this.#store.exists })
 
     const { network = '', region = '', prefix = '' } = this.#address ?? {}
     const isReplica = region !== '' // Shards in the first region have no region in their names.

@@ -75,7 +75,7 @@ interface StoredRecord extends SocketRecord {
 export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
   /** `true` tells it that an alarm from before hibernation may still be pending. */
-  readonly #alarm = new Alarm(this.ctx, true)
+  readonly #alarm = new Alarm(this.ctx, { mayBePending: true })
   protected readonly sockets: LeasedSockets<LogClient> = new LeasedSockets(this.ctx, this.env, {
     binding: 'DOCUMENT_LOGS',
     version: 1,

@@ -118,7 +118,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   readonly #tables = mailboxTables(this.ctx.storage)
   readonly #expiry: MailboxExpiry
   readonly #ownerStore = new SqliteOwnerStore(this.#tables, this.ctx.storage.kv)
-  readonly #alarm = new Alarm(this.ctx, this.#tables.read() !== undefined)
+  readonly #alarm = new Alarm(this.ctx, { mayBePending: this.#tables.read() !== undefined })
   readonly #registry = new DeviceRegistry(this.ctx.storage)
   readonly #proofs: ProofVerifier
   readonly #prekeys = new PrekeyDispenser(this.#ownerStore)

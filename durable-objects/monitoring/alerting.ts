@@ -43,7 +43,7 @@ export class Alerting {
     this.#history = history
     this.#webhookUrl = webhookUrl || undefined
     this.#alerts = new Alerts(backlog.state.alerts)
-    this.#alarm = new Alarm(ctx, false)
+    this.#alarm = new Alarm(ctx, { mayBePending: false })
   }
 
   raise(alerts: readonly RaisedAlert[], nowMs: number): void {

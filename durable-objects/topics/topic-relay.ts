@@ -113,7 +113,7 @@ export class TopicRelay extends SocketObject<Settings> {
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
     const { topic, node } = parseRelayObjectName(ctx.id.name ?? '')
-    this.#alarm = new Alarm(ctx, ctx.getWebSockets().length > 0)
+    this.#alarm = new Alarm(ctx, { mayBePending: ctx.getWebSockets().length > 0 })
     this.sockets = new LeasedSockets(ctx, env, {
       binding: 'TOPIC_RELAYS',
       version: 1,

@@ -69,7 +69,12 @@ export async function authenticateRequest(
 ): Promise<Caller | HttpRefusal> {
   const presented = readBearer(c.req.raw)
   if (presented === undefined) {
-    return [401, 'pass-missing', 'this needs a pass; send Authorization: Bearer <pass>', BEARER]
+    return {
+      status: 401,
+      code: 'pass-missing',
+      message: 'this needs a pass; send Authorization: Bearer <pass>',
+      ...BEARER,
+    }
   }
 
   const { pass, token } = splitCredentials(presented)
@@ -88,7 +93,11 @@ export async function authenticateSocket(
 ): Promise<Caller | HttpRefusal> {
   const offered = c.req.header('Sec-WebSocket-Protocol')
   if (!offersWaypost(offered)) {
-    return [400, 'version-mismatch', 'the client speaks another wire version']
+    return {
+      status: 400,
+      code: 'version-mismatch',
+      message: 'the client speaks another wire version',
+    }
   }
 
   const { pass, token } = splitCredentials(offeredPass(offered) ?? '')
@@ -98,7 +107,7 @@ export async function authenticateSocket(
 
   const join = offeredJoin(offered)
   if (join === undefined) {
-    return [400, 'bad-request', 'the upgrade offers no valid join']
+    return { status: 400, code: 'bad-request', message: 'the upgrade offers no valid join' }
   }
 
   // The client's join frame holds its session secret. We replace that with the session id derived
@@ -150,7 +159,7 @@ async function issueFirstPass(
   // The refusal includes a fresh challenge, so that the client can retry without another round
   // trip.
   const { challenge } = await passChallenge(c)
-  return [401, code, PASS_ERROR_MESSAGES[code], { detail: challenge }]
+  return { status: 401, code, message: PASS_ERROR_MESSAGES[code], detail: challenge }
 }
 
 async function authenticate(
@@ -172,8 +181,8 @@ function toPassErrorCode(refusal: AdmissionRefusal): PassErrorCode {
 
 function passRefusal(code: PassErrorCode): HttpRefusal {
   if (code === 'pass-foreign') {
-    return [403, code, PASS_ERROR_MESSAGES[code]]
+    return { status: 403, code, message: PASS_ERROR_MESSAGES[code] }
   }
 
-  return [401, code, PASS_ERROR_MESSAGES[code], BEARER]
+  return { status: 401, code, message: PASS_ERROR_MESSAGES[code], ...BEARER }
 }

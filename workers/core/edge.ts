@@ -18,7 +18,7 @@ import { completeAudit } from './audit.ts'
 import { errorResponse, refuseUnrouted } from './error-responses.ts'
 import type { Authorize, Edge, EdgeContext, EdgeFeature, Env, Exchange, Route } from './feature.ts'
 import { firstRefusal } from './feature-hooks.ts'
-import { getBreakers, isolate } from './metrics/counters.ts'
+import { ensureIsolateStarted, registerObjectClass } from './metrics/counters.ts'
 import { measure, startMeter } from './metrics/middleware.ts'
 import { meterObjects } from './metrics/object-calls.ts'
 import { missingBinding, refuseDisabled, refuseUnlistedNetwork } from './middleware/enabled.ts'
@@ -128,9 +128,8 @@ function contextMiddleware({ features, routes, authorize, findProblem, fetchSelf
   const objects = Object.assign({}, ...features.map((feature) => feature.objects))
   const wrapBindings = meterObjects(objects)
 
-  // This makes each class appear in the metrics before its first call.
   for (const objectClass of Object.values<string>(objects)) {
-    getBreakers(objectClass)
+    registerObjectClass(objectClass)
   }
 
   return (c: EdgeContext, next: Next) => {
@@ -148,7 +147,7 @@ function contextMiddleware({ features, routes, authorize, findProblem, fetchSelf
     // At startup, warm-up.ts sends a fake join through this code so that V8 compiles it. That
     // rehearsal must not set the isolate's start time, or call the application's hook.
     if (!isRehearsal(c)) {
-      isolate() // The first request sets the isolate's start time.
+      ensureIsolateStarted()
       if (authorize !== undefined) {
         c.set('authorize', (request) => authorize(request, env))
       }

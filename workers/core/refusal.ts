@@ -11,6 +11,7 @@ import type { ClientErrorStatusCode, ServerErrorStatusCode } from 'hono/utils/ht
 import {
   CLOSE_CODE_BASE,
   closeReason,
+  NO_FRAME_TYPE,
   REFUSAL,
   type RefusalCode,
 } from '../../protocol/core/wire/frame-registry.ts'
@@ -26,13 +27,12 @@ export interface RefusalOptions {
   readonly detail?: string
 }
 
-/** A refusal that has not been turned into a response yet. Spread it into `refuse`. */
-export type HttpRefusal = readonly [
-  status: ErrorStatus,
-  code: string,
-  message: string,
-  options?: RefusalOptions,
-]
+/** A refusal that has not been turned into a response yet. `refuseWith` does that. */
+export interface HttpRefusal extends RefusalOptions {
+  readonly status: ErrorStatus
+  readonly code: string
+  readonly message: string
+}
 
 /** Maps error codes that exist only over HTTP to their closest equivalents on a socket. */
 const SOCKET_CODES: Readonly<Record<string, RefusalCode>> = {
@@ -71,15 +71,23 @@ export function setSocketRefusal(request: Request, style: SocketRefusal): void {
   socketRefusals.set(request, style)
 }
 
+/** Like `refuseWith`, for a refusal that is written out at the call. */
+export function refuse(
+  c: Context,
+  status: ErrorStatus,
+  code: string,
+  message: string,
+  options?: RefusalOptions,
+): Response {
+  return refuseWith(c, { status, code, message, ...options })
+}
+
 /**
  * Returns the refusal in the form that the caller can read, which is JSON for an HTTP request and a
  * short-lived socket for an upgrade.
  */
-export function refuse(
-  c: Context,
-  ...[status, code, message, options = {}]: HttpRefusal
-): Response {
-  const { retryAfterMs = 0, headers = {}, detail } = options
+export function refuseWith(c: Context, refusal: HttpRefusal): Response {
+  const { status, code, message, retryAfterMs = 0, headers = {}, detail } = refusal
 
   const style = socketRefusals.get(c.req.raw)
   if (isUpgrade(c.req.raw) && style !== 'status') {
@@ -152,7 +160,7 @@ export function refuseUpgrade(
 
   const style = socketRefusals.get(request)
   if (style === undefined) {
-    server.send(encode({ kind: 'refusal', code, refusedType: 0, retryAfterMs }))
+    server.send(encode({ kind: 'refusal', code, refusedType: NO_FRAME_TYPE, retryAfterMs }))
   } else if (typeof style === 'function') {
     server.send(style(detail === undefined ? code : `${code}: ${detail}`))
   }

@@ -4,7 +4,7 @@
 
 import { NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
 import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
-import { PEER_ID_FORM } from '../../protocol/core/identity/peer-id.ts'
+import { PEER_ID_FORM, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 
 /** The key of a property that never exists at run time, and only carries a schema's type. */
 declare const type: unique symbol
@@ -141,7 +141,7 @@ export const roomName = text({
 
 export const peerId = described(
   'A PeerId: the multihash of a public key, in base32',
-  text({ pattern: PEER_ID_FORM.source, $comment: 'a PeerId' }),
+  text({ pattern: PEER_ID_FORM.source, $comment: 'a PeerId' }) as Schema<PeerId>,
 )
 
 export const priority = oneOf(PRIORITIES)

@@ -45,20 +45,9 @@ export class SharedLoads<T> {
    * called more often than a healthy one.
    */
   async get(key: string, maxAgeMs: number, load: () => Promise<Loaded<T>>): Promise<T> {
-    // A new entry is stored before it is loaded, so that concurrent requests wait for this load.
-    let entry = this.#entries.get(key)
-    if (entry === undefined || Math.abs(Date.now() - entry.atMs) >= maxAgeMs) {
-      entry = { atMs: Date.now() }
-      this.#entries.set(key, entry)
-
-      try {
-        const { atMs, value } = await load()
-        entry.atMs = atMs
-        entry.outcome = { value }
-      } catch (error) {
-        entry.outcome = { error }
-      }
-    }
+    const cached = this.#entries.get(key)
+    const isFresh = cached !== undefined && Math.abs(Date.now() - cached.atMs) < maxAgeMs
+    const entry = isFresh ? cached : await this.#load(key, load)
 
     // If another request is loading the value, we poll for its outcome. We cannot await its
     // promise, because the runtime ties each promise to the request that created it.
@@ -79,5 +68,21 @@ export class SharedLoads<T> {
 
   delete(key: string): void {
     this.#entries.delete(key)
+  }
+
+  async #load(key: string, load: () => Promise<Loaded<T>>): Promise<Load<T>> {
+    // The entry is stored before it is loaded, so that concurrent requests wait for this load.
+    const entry: Load<T> = { atMs: Date.now() }
+    this.#entries.set(key, entry)
+
+    try {
+      const { atMs, value } = await load()
+      entry.atMs = atMs
+      entry.outcome = { value }
+    } catch (error) {
+      entry.outcome = { error }
+    }
+
+    return entry
   }
 }

@@ -76,8 +76,7 @@ export const getMediaType = (c: EdgeContext) =>
 
 /**
  * Reads the body of a route that declares one, and refuses the request if the body's type, size or
- * JSON schema does not match. A valid body is stored on the context as `bytes`, and also as `body`
- * if there is a schema.
+ * JSON schema does not match. Handlers read a valid body with `c.get('bytes')` or `getBody`.
  */
 export async function checkBody(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const { body, errors = {}, bytesMax = REQUEST_BYTES_MAX } = route
@@ -107,14 +106,30 @@ export async function checkBody(c: EdgeContext, route: Route): Promise<Response 
     return undefined
   }
 
+  let value: unknown
   try {
-    c.set('body', JSON.parse(new TextDecoder().decode(bytes)))
+    value = JSON.parse(new TextDecoder().decode(bytes))
   } catch {
     return refuse(c, 400, 'malformed', 'the body must be JSON')
   }
 
-  const problem = findProblem(schema, c.get('body'), 'body')
-  return problem === undefined ? undefined : refuse(c, 400, 'malformed', problem)
+  const problem = findProblem(schema, value, 'body')
+  if (problem !== undefined) {
+    return refuse(c, 400, 'malformed', problem)
+  }
+
+  c.set('checkedBody', { schema, value })
+  return undefined
+}
+
+/** Returns the request's JSON body. Throws unless it has been checked against this very schema. */
+export function getBody<Value>(c: EdgeContext, schema: Schema<Value>): Value {
+  const body = c.get('checkedBody')
+  if (body?.schema !== schema) {
+    throw new TypeError('the route does not declare a JSON body with this schema')
+  }
+
+  return body.value as Value
 }
 
 /** Returns the whole body, or a refusal if it is too large, too slow or incomplete. */

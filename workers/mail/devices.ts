@@ -19,7 +19,7 @@ import {
 } from '../../protocol/mail/mailbox/devices.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import { refuse } from '../core/refusal.ts'
+import { refuseWith } from '../core/refusal.ts'
 import { type DeviceStore, issuedAtMs, userRefusal } from '../users/index.ts'
 import type { Bindings } from './admission.ts'
 import type { MailboxStub } from './mailbox-stub.ts'
@@ -105,7 +105,7 @@ export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice |
 
   const admission = await addDevice(c, owner, device)
   if (admission.kind === 'refused') {
-    return refuse(c, ...userRefusal(admission.reason))
+    return refuseWith(c, userRefusal(admission.reason))
   }
 
   const { roster, slot } = admission

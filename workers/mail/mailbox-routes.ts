@@ -19,6 +19,7 @@ import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuseUpgrade } from '../core/refusal.ts'
 import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
+import { getBody } from '../core/validation.ts'
 import { addressedMailbox, deviceMailbox, mailboxQuery, OWNER, SENDER } from './admission.ts'
 import { registerDevice } from './devices.ts'
 import { tagListing } from './list-version.ts'
@@ -157,7 +158,7 @@ async function listDevices(c: EdgeContext): Promise<Response> {
 }
 
 async function setAccess(c: EdgeContext): Promise<Response> {
-  const { keys, strangers } = c.get('body') as s.TypeOf<typeof AccessRulesBody>
+  const { keys, strangers } = getBody(c, AccessRulesBody)
   const device = await registerDevice(c)
   if (device instanceof Response) {
     return device

@@ -29,7 +29,7 @@ import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { addressTag, limitedAddress } from '../core/middleware/client-address.ts'
 import { extraBitsForCaller } from '../core/middleware/rate-limit.ts'
-import { type HttpRefusal, refuse } from '../core/refusal.ts'
+import { type HttpRefusal, refuse, refuseWith } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import {
   addressedMailbox,
@@ -113,18 +113,42 @@ export const prekeyRoutes: Routes = {
 }
 
 const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {
-  malformed: [400, 'malformed', 'the body is not a valid publication of prekeys'],
-  'wrong-owner': [403, 'wrong-key', 'the publication belongs to another mailbox'],
-  'too-early': [410, 'expired', 'the publication is dated in the future; check the clock'],
-  expired: [410, 'expired', 'the publication has expired, or is valid for too long'],
-  signature: [403, 'wrong-signature', 'the publication is not signed by the owner of the mailbox'],
-  root: [403, 'wrong-signature', 'the one-time prekeys do not match the signed root'],
-  path: [
-    403,
-    'wrong-signature',
-    'the Merkle path of a one-time prekey does not lead to the signed root',
-  ],
-  'not-a-key': [400, 'malformed', 'a prekey is not a valid key'],
+  malformed: {
+    status: 400,
+    code: 'malformed',
+    message: 'the body is not a valid publication of prekeys',
+  },
+  'wrong-owner': {
+    status: 403,
+    code: 'wrong-key',
+    message: 'the publication belongs to another mailbox',
+  },
+  'too-early': {
+    status: 410,
+    code: 'expired',
+    message: 'the publication is dated in the future; check the clock',
+  },
+  expired: {
+    status: 410,
+    code: 'expired',
+    message: 'the publication has expired, or is valid for too long',
+  },
+  signature: {
+    status: 403,
+    code: 'wrong-signature',
+    message: 'the publication is not signed by the owner of the mailbox',
+  },
+  root: {
+    status: 403,
+    code: 'wrong-signature',
+    message: 'the one-time prekeys do not match the signed root',
+  },
+  path: {
+    status: 403,
+    code: 'wrong-signature',
+    message: 'the Merkle path of a one-time prekey does not lead to the signed root',
+  },
+  'not-a-key': { status: 400, code: 'malformed', message: 'a prekey is not a valid key' },
 }
 
 async function publishPrekeys(c: EdgeContext): Promise<Response> {
@@ -133,7 +157,7 @@ async function publishPrekeys(c: EdgeContext): Promise<Response> {
 
   const problem = await verifyPublication(context, body, addressedMailbox(c).id, Date.now())
   if (problem !== undefined) {
-    return refuse(c, ...PUBLICATION_ERRORS[problem])
+    return refuseWith(c, PUBLICATION_ERRORS[problem])
   }
 
   const stub = await deviceMailbox(c)

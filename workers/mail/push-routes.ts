@@ -9,6 +9,7 @@ import { pay } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
+import { getBody } from '../core/validation.ts'
 import { deviceMailbox, mailboxQuery, OWNER, refuseUnknownDevice } from './admission.ts'
 
 const ENDPOINT_LENGTH_MAX = 2_048
@@ -17,6 +18,8 @@ const ENDPOINT_LENGTH_MAX = 2_048
 const SUBSCRIPTION_ROWS = 3
 
 const OWNER_ROUTE = { access: OWNER, path: { id: s.peerId }, query: mailboxQuery } as const
+
+const SubscriptionBody = s.object({ endpoint: s.text({ maxLength: ENDPOINT_LENGTH_MAX }) })
 
 export const pushRoutes: Routes = {
   'GET /v1/push': {
@@ -31,10 +34,7 @@ export const pushRoutes: Routes = {
   'PUT /v1/mailboxes/:id/push': {
     ...OWNER_ROUTE,
     summary: 'Subscribe to an empty push when mail arrives while the owner is offline',
-    body: s.json(
-      "The `endpoint` of the browser's `PushSubscription`",
-      s.object({ endpoint: s.text({ maxLength: ENDPOINT_LENGTH_MAX }) }),
-    ),
+    body: s.json("The `endpoint` of the browser's `PushSubscription`", SubscriptionBody),
     bytesMax: 2 * ENDPOINT_LENGTH_MAX,
     responses: {
       204: { description: 'The subscription has replaced any earlier one for this device' },
@@ -75,7 +75,7 @@ async function subscribe(c: EdgeContext): Promise<Response> {
     return refuseDisabled(c)
   }
 
-  const { endpoint } = c.get('body') as { endpoint: string }
+  const { endpoint } = getBody(c, SubscriptionBody)
   const url = URL.parse(endpoint)
   if (url === null || url.href.length > ENDPOINT_LENGTH_MAX || url.username || url.password) {
     const problem = `the body must be { endpoint }, with a URL of at most ${ENDPOINT_LENGTH_MAX} characters`

@@ -15,6 +15,7 @@ import { getPayer } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
+import { getBody } from '../core/validation.ts'
 import { directAttempts, reportPeriodMs } from './isolate-report.ts'
 import { getOrigin, makeTicket, verifyTicket } from './tickets.ts'
 
@@ -84,7 +85,7 @@ export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?:
 }
 
 async function reportAttempt(c: EdgeContext): Promise<Response> {
-  const { nat, opened, peer } = c.get('body') as s.TypeOf<typeof Report>
+  const { nat, opened, peer } = getBody(c, Report)
   const peerOrigin = await verifyTicket(c, peer.ticket, peer.tab)
   if (!peerOrigin) {
     return refuse(

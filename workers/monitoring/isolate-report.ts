@@ -17,7 +17,7 @@ import { addRoundTrip } from '../../protocol/monitoring/metrics.ts'
 import { metricsService } from '../../protocol/monitoring/service.ts'
 import { getRequestPayer } from '../core/budget.ts'
 import type { Env, Exchange } from '../core/feature.ts'
-import { unreported } from '../core/metrics/counters.ts'
+import { getUnreportedCounts, takeUnreportedCounts } from '../core/metrics/counters.ts'
 import { logFailure } from '../core/metrics/log.ts'
 import { getFailedRoute } from '../core/metrics/middleware.ts'
 import { wasRefused } from '../core/refusal.ts'
@@ -63,7 +63,7 @@ export function countExchange(exchange: Exchange): void {
 }
 
 function countResponse({ request, response }: Exchange): void {
-  const { counts } = unreported
+  const counts = getUnreportedCounts()
   const region = getRequestRegion(request) || 'unknown'
   const failedRoute = getFailedRoute(request)
   addMetric(counts, `requests ${region}`)
@@ -127,8 +127,7 @@ export async function flushMetrics(env: Env, payer?: Payer): Promise<void> {
   }
 
   flushAtMs = 0
-  const { counts } = unreported
-  unreported.counts = {}
+  const counts = takeUnreportedCounts()
 
   // The service answers with the pairs of providers and NAT types that rarely connect directly.
   const pairsToSkip = await metricsService(env)

@@ -9,7 +9,6 @@ import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { HOP_RECORD_BYTES } from '../../protocol/private/crypto/hop-record.ts'
 import {
-  type HopApplication,
   type HopDirectoryService,
   LAYERS,
   takeCensus,
@@ -20,6 +19,7 @@ import { paidWrite } from '../core/budget.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import { getClientAddress } from '../core/middleware/client-address.ts'
 import * as s from '../core/schema.ts'
+import { getBody } from '../core/validation.ts'
 
 /**
  * A *record* is one of a hop's signed public keys. A hop has one for the current period, and
@@ -58,6 +58,12 @@ export function getDirectory(c: EdgeContext) {
   return serviceClient<HopDirectoryService>(c.env, 'hops', `${c.get('network')}/`)
 }
 
+const Application = s.object({
+  layer: s.optional(layer),
+  users: s.integer({ minimum: 0, maximum: HOP_USERS_MAX.server }),
+  records: s.list(signedKey, { minItems: 1, maxItems: RECORDS_MAX }),
+})
+
 export const directoryRoutes: Routes = {
   'GET /v1/private/hops': {
     summary: 'List the hops of private routes',
@@ -89,14 +95,7 @@ export const directoryRoutes: Routes = {
     summary: 'Register the caller as a hop, or renew its entry',
     access: { right: 'mail' },
     query: { network: s.networkName },
-    body: s.json(
-      'The hop to register. If `layer` is omitted, the edge chooses one',
-      s.object({
-        layer: s.optional(layer),
-        users: s.integer({ minimum: 0, maximum: HOP_USERS_MAX.server }),
-        records: s.list(signedKey, { minItems: 1, maxItems: RECORDS_MAX }),
-      }),
-    ),
+    body: s.json('The hop to register. If `layer` is omitted, the edge chooses one', Application),
     bytesMax: APPLICATION_BYTES_MAX,
     responses: {
       200: s.json(
@@ -123,7 +122,7 @@ export const directoryRoutes: Routes = {
 }
 
 async function renewHop(c: EdgeContext): Promise<Response> {
-  const application = c.get('body') as HopApplication
+  const application = getBody(c, Application)
 
   // In local development, the platform reports the same made-up location for every caller.
   const isLocal = getClientAddress(c.req.raw) === undefined

@@ -23,6 +23,7 @@ import { getPayer, pay } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
+import { getBody } from '../core/validation.ts'
 import type { MailboxStub } from '../mail/index.ts'
 import { getDirectory, HOP_ENTRY_COST } from './directory-routes.ts'
 
@@ -133,7 +134,7 @@ async function storeForwardedEnvelope(c: EdgeContext): Promise<Response> {
 
 /** Applies the owner's changes to its mailbox, and returns the next page of envelopes. */
 async function syncMailbox(c: EdgeContext): Promise<Response> {
-  const request = c.get('body') as s.TypeOf<typeof SyncRequest>
+  const request = getBody(c, SyncRequest)
   const decodeBytes = (text = '') => fromBase64url(text) ?? new Uint8Array()
   const salt = decodeBytes(request.salt)
   const accessKey = decodeBytes(request.accessKey)

@@ -5,6 +5,7 @@ import { getAttachment, getAttachmentBudget } from '../../protocol/attachments/s
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
+import { getBody } from '../core/validation.ts'
 import { eraseDocumentAttachment } from '../documents/index.ts'
 
 const query = { network: s.networkName }
@@ -33,7 +34,7 @@ export const attachmentRoutes: Routes = {
     bytesMax: 8_192,
     responses: { 200: s.json('One page, which may be empty even if more follow', Page) },
     async handler(c) {
-      const search = c.get('body') as s.TypeOf<typeof Search>
+      const search = getBody(c, Search)
       return c.json(await getAttachmentBudget(c.env).list(c.get('network'), search))
     },
   },
@@ -48,7 +49,7 @@ export const attachmentRoutes: Routes = {
 }
 
 async function erase(c: EdgeContext): Promise<Response> {
-  const { id, document, room } = c.get('body') as s.TypeOf<typeof Address>
+  const { id, document, room } = getBody(c, Address)
 
   // A document lists its attachments, so one of those is erased through the document's object.
   if (document === undefined) {

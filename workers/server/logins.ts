@@ -8,9 +8,10 @@
 // A *login* is a session of the application, identified by the time at which it began. A *visit* is
 // a page's request for a token. protocol/users/logins.ts has the rules.
 
-import { hasEnded, type Visit } from '../../protocol/users/logins.ts'
+import { hasEnded } from '../../protocol/users/logins.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
+import { getBody } from '../core/validation.ts'
 import { getUserShard, revokeAccess } from '../users/index.ts'
 
 const userId = s.text({ maxLength: 512 })
@@ -90,7 +91,7 @@ export const loginRoutes: Routes = {
 }
 
 async function decideVisit(c: EdgeContext): Promise<Response> {
-  const { userId, ...visit } = c.get('body') as Visit & { userId: string }
+  const { userId, ...visit } = getBody(c, VisitBody)
   const outcome = await getUserShard(c, userId).visit(userId, visit)
 
   // The user wants to replace their identity key, usually because a device was stolen. We first
@@ -108,21 +109,21 @@ async function decideVisit(c: EdgeContext): Promise<Response> {
 }
 
 async function checkLogin(c: EdgeContext): Promise<Response> {
-  const { userId, loggedInAtMs } = c.get('body') as s.TypeOf<typeof LoginBody>
+  const { userId, loggedInAtMs } = getBody(c, LoginBody)
   const logins = await getUserShard(c, userId).logins(userId)
 
   return c.json({ hasEnded: hasEnded(logins, loggedInAtMs) })
 }
 
 async function signOut(c: EdgeContext): Promise<Response> {
-  const { userId, loggedInAtMs, nowMs } = c.get('body') as s.TypeOf<typeof SignOutBody>
+  const { userId, loggedInAtMs, nowMs } = getBody(c, SignOutBody)
   await revokeAccess(c, { userId, reason: 'signed-out', beforeMs: nowMs, loggedInAtMs })
 
   return c.json({})
 }
 
 async function signOutEverywhere(c: EdgeContext): Promise<Response> {
-  const body = c.get('body') as s.TypeOf<typeof SignOutEverywhereBody>
+  const body = getBody(c, SignOutEverywhereBody)
   const { userId, loginsUntilMs, nowMs, isByServer } = body
 
   // The logins cannot be ended if the application does not date them. The tokens are revoked
@@ -139,7 +140,7 @@ async function signOutEverywhere(c: EdgeContext): Promise<Response> {
 }
 
 async function revoke(c: EdgeContext): Promise<Response> {
-  const { userId, nowMs } = c.get('body') as s.TypeOf<typeof UserBody>
+  const { userId, nowMs } = getBody(c, UserBody)
 
   // A token that was issued in this very millisecond may still carry the old rights, so we revoke
   // it too.

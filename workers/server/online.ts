@@ -5,6 +5,7 @@ import { roomObjectName } from '../../protocol/core/base/names.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { EdgeContext, Route } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
+import { getBody } from '../core/validation.ts'
 
 const OnlineBody = s.object({ room: s.roomName })
 const OnlineUser = s.object({
@@ -24,7 +25,7 @@ export const onlineRoute: Route = {
 }
 
 async function listOnline(c: EdgeContext): Promise<Response> {
-  const { room } = c.get('body') as s.TypeOf<typeof OnlineBody>
+  const { room } = getBody(c, OnlineBody)
   const members = await c.env.ROOMS.getByName(
     roomObjectName(c.get('network'), room),
   ).listConnected()

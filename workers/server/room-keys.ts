@@ -9,17 +9,14 @@ import { KIB } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import {
-  GROUP_ROLES,
-  type RoomKey,
-  type RoomKeyRequest,
-} from '../../protocol/documents/room-key.ts'
+import { GROUP_ROLES, type RoomKey } from '../../protocol/documents/room-key.ts'
 import type { JobResult } from '../../protocol/server/jobs.ts'
 import { checkAccess } from '../core/access/route-access.ts'
 import { pay } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Route } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
+import { getBody } from '../core/validation.ts'
 import { reportRoomDenial } from '../documents/index.ts'
 import { invalidateCachedUser } from '../users/index.ts'
 import { runJob } from './jobs.ts'
@@ -37,15 +34,14 @@ const COSTS = {
 const hash = s.base64urlBytes(SIZES.hash)
 const keyName = { generation: hash, role: s.oneOf(GROUP_ROLES) }
 
+const KeyRequest = s.object({ denied: s.optional(s.object(keyName)) })
+
 export const roomKeyRoute: Route = {
   summary: "Get the key of a room's document, for the role that the user has in the room",
   access: { right: 'join' },
   path: { room: s.roomName },
   query: { network: s.networkName },
-  body: s.json(
-    'The key that the edge has just denied, if any',
-    s.object({ denied: s.optional(s.object(keyName)) }),
-  ),
+  body: s.json('The key that the edge has just denied, if any', KeyRequest),
   responses: { 200: s.json('The key', s.object({ ...keyName, id: hash, seed: hash })) },
   errors: {
     400: ['bad-name'],
@@ -103,7 +99,7 @@ async function grantKey(c: EdgeContext): Promise<Response> {
  * the user has caused, we charge the user's storage budget and ask again.
  */
 async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']) {
-  const { denied: deniedKey } = c.get('body') as RoomKeyRequest
+  const { denied: deniedKey } = getBody(c, KeyRequest)
   const request = { room, userId: c.get('userId'), role, denied: deniedKey }
 
   const answer = await runJob(c, 'grantRoomKey', { ...request, isPaid: false })

@@ -8,6 +8,7 @@ import { USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
 import { KEYS_LENGTH } from '../../protocol/users/directory.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
+import { getBody } from '../core/validation.ts'
 import { enrolWithoutDevice, isEnrolled } from '../users/index.ts'
 
 const query = { network: s.networkName }
@@ -33,7 +34,7 @@ export const userRoutes: Routes = {
     bytesMax: 2 * KEYS_LENGTH,
     responses: { 200: s.json('The user is in the directory', s.object({})) },
     async handler(c) {
-      const user = c.get('body') as s.TypeOf<typeof NewUser>
+      const user = getBody(c, NewUser)
       await enrolWithoutDevice(c, { ...user, id: user.id as PeerId })
       return c.json({})
     },
@@ -41,7 +42,7 @@ export const userRoutes: Routes = {
 }
 
 async function listUnknown(c: EdgeContext): Promise<Response> {
-  const { userIds } = c.get('body') as s.TypeOf<typeof Users>
+  const { userIds } = getBody(c, Users)
   const areEnrolled = await Promise.all(userIds.map((id) => isEnrolled(c, id)))
   return c.json(userIds.filter((_, index) => !areEnrolled[index]))
 }

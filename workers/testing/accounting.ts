@@ -47,21 +47,18 @@ export function checkLimits(...meters: readonly (keyof Usage)[]): void {
 
 /** The simulated platform's record of one object. The record outlives the object's instances. */
 export class ObjectRecord {
-  // objects.ts and storage.ts write these four fields as they observe the object.
-
-  /** The deployment that the running instance belongs to. Undefined while the object hibernates. */
-  version: number | undefined
   /**
-   * The time of the alarm, or null if there is none. It is undefined if only workerd knows the
-   * time, because the alarm was set before a restart or is being retried.
+   * The time of the object's alarm. It is `unknown` if only workerd knows the time, because the
+   * alarm was set before a restart or is being retried.
    */
-  alarmAtMs: number | null | undefined
+  alarm: number | 'none' | 'unknown' = 'unknown'
   /** The message that the runtime answers without waking the object. */
   ping: string | undefined
   storedBytes = 0
 
-  /** Awake time has been billed up to here. For an idle object, this is when it was last busy. */
-  billedUntilMs = 0
+  #version: number | undefined
+  /** Awake time has been billed up to here. */
+  #billedUntilMs = 0
   /** One entry for each event, timer or socket that keeps the object awake. */
   readonly #holds = new Set<object>()
   readonly label: string
@@ -74,6 +71,21 @@ export class ObjectRecord {
     this.id = id
   }
 
+  /** The deployment that the running instance belongs to. Undefined while the object hibernates. */
+  get version(): number | undefined {
+    return this.#version
+  }
+
+  /** When the alarm is due, or Infinity if we know of none. */
+  get alarmDueAtMs(): number {
+    return typeof this.alarm === 'number' ? this.alarm : Number.POSITIVE_INFINITY
+  }
+
+  /** When an object that is not busy was last busy. */
+  get idleSinceMs(): number {
+    return this.#billedUntilMs
+  }
+
   get isBusy(): boolean {
     return this.#holds.size > 0
   }
@@ -82,7 +94,7 @@ export class ObjectRecord {
   hold(): () => void {
     const hold = {}
     if (!this.isBusy) {
-      this.billedUntilMs = Date.now()
+      this.#billedUntilMs = Date.now()
     }
 
     this.#holds.add(hold)
@@ -97,15 +109,21 @@ export class ObjectRecord {
       return
     }
 
-    count('awakeMs', this.label, Date.now() - this.billedUntilMs)
-    this.billedUntilMs = Date.now()
+    count('awakeMs', this.label, Date.now() - this.#billedUntilMs)
+    this.#billedUntilMs = Date.now()
+  }
+
+  /** Called when a new instance starts, which means that any previous one is gone. */
+  markStarted(version: number): void {
+    this.markStopped()
+    this.#version = version
   }
 
   /** Called when the instance has been destroyed, together with its timers and sockets. */
   markStopped(): void {
     this.billAwakeTime()
     this.#holds.clear()
-    this.version = undefined
+    this.#version = undefined
   }
 }
 

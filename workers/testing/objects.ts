@@ -36,10 +36,6 @@ export const objects = new Map<string, ObjectRecord>()
 export const callsInProgress = new Map<string, Invocation>()
 let lastCallId = 0
 
-/** The two values of a record's `alarmAtMs` that are not times. */
-const NO_ALARM: null = null
-const ALARM_TIME_UNKNOWN = undefined
-
 function getRecord(className: string, binding: string, id: DurableObjectId): ObjectRecord {
   const service = className === 'ServiceObject' ? parseServiceObjectName(id.name ?? '').service : ''
   const label = service ? `${className}#${service}` : className
@@ -170,8 +166,7 @@ export class ObjectHost extends DurableObject {
   constructor(ctx: DurableObjectState, { className, binding, Class, env, version }: ObjectCode) {
     super(ctx, {})
     const record = getRecord(className, binding, ctx.id)
-    record.markStopped() // Any previous instance is gone.
-    record.version = version
+    record.markStarted(version)
     count('wakeUps', record.label)
 
     limitStorage(ctx.storage)
@@ -221,11 +216,11 @@ export class ObjectHost extends DurableObject {
   override async alarm(...args: unknown[]): Promise<void> {
     // After the clock has jumped, `runDueAlarm` runs alarms early, but workerd may still fire its
     // own. If our record shows no alarm, this one has already run or been deleted.
-    if (this.#record.alarmAtMs === NO_ALARM) {
+    if (this.#record.alarm === 'none') {
       return
     }
 
-    this.#record.alarmAtMs = NO_ALARM
+    this.#record.alarm = 'none'
 
     try {
       checkLimits('objectRequests', 'objectGbSeconds')
@@ -233,8 +228,8 @@ export class ObjectHost extends DurableObject {
       await this.#dispatch('alarm', args)
     } catch (error) {
       // Unless the handler has set a new alarm, workerd retries at a time that only it knows.
-      if (this.#record.alarmAtMs === NO_ALARM) {
-        this.#record.alarmAtMs = ALARM_TIME_UNKNOWN
+      if (this.#record.alarm === 'none') {
+        this.#record.alarm = 'unknown'
       }
 
       throw error
@@ -246,13 +241,13 @@ export class ObjectHost extends DurableObject {
    * jump, and would fire later.
    */
   async runDueAlarm(): Promise<void> {
-    if ((this.#record.alarmAtMs ?? Number.POSITIVE_INFINITY) > Date.now()) {
+    if (this.#record.alarmDueAtMs > Date.now()) {
       return
     }
 
     // Deleting workerd's alarm also clears our record, which would make `alarm` skip the handler.
     void this.ctx.storage.deleteAlarm()
-    this.#record.alarmAtMs = ALARM_TIME_UNKNOWN
+    this.#record.alarm = 'unknown'
     await this.alarm()
   }
 

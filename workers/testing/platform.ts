@@ -141,7 +141,7 @@ export class Platform implements Controls, Housekeeping {
     const aheadMs = clock.aheadMs + ms
     do {
       const untilMs = system.now() + aheadMs
-      const alarms = Array.from(objects.values(), ({ alarmAtMs }) => alarmAtMs ?? untilMs)
+      const alarms = Array.from(objects.values(), ({ alarmDueAtMs }) => alarmDueAtMs)
       const atMs = Math.min(untilMs, clock.nextTimerAtMs(), ...alarms)
 
       if (assumePings) {
@@ -278,7 +278,7 @@ export class Platform implements Controls, Housekeeping {
    */
   async #catchUp(): Promise<void> {
     await this.#hibernate((object) => {
-      const hasIdledLongEnough = object.billedUntilMs + HIBERNATE_AFTER_MS <= Date.now()
+      const hasIdledLongEnough = object.idleSinceMs + HIBERNATE_AFTER_MS <= Date.now()
       const isOutdated = this.#outdatedSinceMs(object) <= Date.now()
       return hasIdledLongEnough || isOutdated
     })
@@ -292,7 +292,7 @@ export class Platform implements Controls, Housekeeping {
       }
 
       // Until the clock has jumped, workerd fires alarms on time by itself.
-      const isAlarmDue = (object.alarmAtMs ?? Number.POSITIVE_INFINITY) <= Date.now()
+      const isAlarmDue = object.alarmDueAtMs <= Date.now()
       if (clock.aheadMs > 0 && isAlarmDue) {
         await this.#getStub(object).runDueAlarm()
       }

@@ -43,7 +43,7 @@ export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord
 
   intercept(storage, 'deleteAll', async (deleteAll) => {
     await deleteAll()
-    object.alarmAtMs = null
+    object.alarm = 'none'
     measureSize()
   })
 
@@ -51,21 +51,25 @@ export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord
 }
 
 function meterAlarm(storage: DurableObjectStorage, object: ObjectRecord, bill: Bill): void {
-  // `alarmAtMs` is null if there is no alarm, and undefined if only workerd knows its time.
-  intercept(storage, 'getAlarm', async (get) =>
-    object.alarmAtMs === undefined ? get() : object.alarmAtMs,
-  )
+  intercept(storage, 'getAlarm', async (getAlarm) => {
+    if (object.alarm === 'unknown') {
+      return getAlarm()
+    }
+
+    return object.alarm === 'none' ? null : object.alarm
+  })
+
   intercept(storage, 'setAlarm', (setAlarm, at: number | Date) => {
     checkLimits('rowsWritten')
     bill('rowsWritten', () => 1)
-    object.alarmAtMs = Number(at)
+    object.alarm = Number(at)
 
     // workerd's alarm runs on the real clock, which is `aheadMs` behind the test's.
     return setAlarm(Math.max(1, Number(at) - clock.aheadMs))
   })
 
   intercept(storage, 'deleteAlarm', (deleteAlarm) => {
-    object.alarmAtMs = null
+    object.alarm = 'none'
     return deleteAlarm()
   })
 }

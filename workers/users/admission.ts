@@ -51,7 +51,7 @@ export type UserRefusal = keyof typeof ERRORS
 
 export function userRefusal(code: UserRefusal): HttpRefusal {
   const { status, detail } = ERRORS[code]
-  return [status, code, detail, { detail }]
+  return { status, code, message: detail, detail }
 }
 
 export function getUserShard(c: EdgeContext, key: string) {

@@ -12,7 +12,7 @@ import { entryCost, isFresh } from '../../protocol/users/directory.ts'
 import { mayEndLogin } from '../../protocol/users/logins.ts'
 import { pay } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import { refuse } from '../core/refusal.ts'
+import { refuse, refuseWith } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import {
   callerId,
@@ -81,7 +81,7 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
   // Only a token that is recent, and newer than the last revocation, may remove a device.
   const entry = userId === undefined ? undefined : await getUserShard(c, userId).entry(userId)
   if (userId !== undefined && !isFresh(issuedAtMs(c), Date.now(), entry?.tokensFromMs)) {
-    return refuse(c, ...userRefusal('token-stale'))
+    return refuseWith(c, userRefusal('token-stale'))
   }
 
   const devices = await store?.list(c, identity)

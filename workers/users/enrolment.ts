@@ -24,7 +24,7 @@ import {
 import { hash } from '../core/admission-context.ts'
 import { pay } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import { refuse } from '../core/refusal.ts'
+import { refuse, refuseWith } from '../core/refusal.ts'
 import {
   callerId,
   callerMayReplace,
@@ -37,10 +37,9 @@ import {
 import { findDeviceStore } from './devices.ts'
 import { revokeAccess } from './revocation.ts'
 
-export async function enrolCaller(c: EdgeContext): Promise<Response> {
+export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promise<Response> {
   const userId = c.get('userId')
   const id = callerId(c)
-  const request = c.get('body') as EnrolRequest
 
   if (userId === undefined) {
     await enrolGuest(c, id)
@@ -65,7 +64,7 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
   // with fresh data, so that a stolen device that has just lost access cannot spend the reserve.
   const standing = await getUserShard(c, userId).standing(userId)
   if (isRevoked(applicant, standing)) {
-    return refuse(c, ...userRefusal('token-expired'))
+    return refuseWith(c, userRefusal('token-expired'))
   }
 
   const before = standing.entry
@@ -76,7 +75,7 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
 
   const entry = await writeEntry(c, before, applicant, request)
   if (typeof entry === 'string') {
-    return refuse(c, ...userRefusal(entry))
+    return refuseWith(c, userRefusal(entry))
   }
 
   const isNewIdentity = before?.id !== id
@@ -91,7 +90,7 @@ export async function enrolCaller(c: EdgeContext): Promise<Response> {
 
   const refusal = await findDeviceStore(c)?.add(c, id, request.device)
   if (refusal !== undefined) {
-    return refuse(c, ...userRefusal(refusal))
+    return refuseWith(c, userRefusal(refusal))
   }
 
   return c.json({ user: { userId, id, previousIds: entry.previousIds, note: entry.note } })

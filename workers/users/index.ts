@@ -12,6 +12,7 @@ import { KEYS_LENGTH, NOTE_BYTES_MAX, PREVIOUS_IDS_MAX } from '../../protocol/us
 import { VOUCHER_SETTINGS } from '../../protocol/users/vouchers.ts'
 import type { EdgeFeature, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
+import { getBody } from '../core/validation.ts'
 import { admitUser } from './admission.ts'
 import { Device, listDevices, removeDevice } from './devices.ts'
 import { enrolCaller } from './enrolment.ts'
@@ -36,6 +37,13 @@ const keys = s.optional(
   ),
 )
 const query = { network: s.networkName }
+
+const Enrolment = s.object({
+  device: s.peerId,
+  replaces: s.anyOf(s.only('any'), s.list(s.peerId, { maxItems: PREVIOUS_IDS_MAX })),
+  note,
+  keys,
+})
 
 const routes: Routes = {
   'GET /v1/users': {
@@ -73,15 +81,7 @@ const routes: Routes = {
         s.base64urlBytes(32),
       ),
     },
-    body: s.json(
-      'The device, and what it may replace',
-      s.object({
-        device: s.peerId,
-        replaces: s.anyOf(s.only('any'), s.list(s.peerId, { maxItems: PREVIOUS_IDS_MAX })),
-        note,
-        keys,
-      }),
-    ),
+    body: s.json('The device, and what it may replace', Enrolment),
     bytesMax: 6 * NOTE_BYTES_MAX,
     responses: {
       200: s.json(
@@ -94,7 +94,7 @@ const routes: Routes = {
       403: ['token-stale', 'device-removed', 'not-allowed'],
       409: ['identity-conflict', 'too-many-devices'],
     },
-    handler: enrolCaller,
+    handler: (c) => enrolCaller(c, getBody(c, Enrolment)),
   },
   'GET /v1/devices': {
     summary: "List the devices of the caller's identity",

@@ -18,7 +18,6 @@ import {
   type Ban,
   type BanList,
   type BlacklistEffect,
-  type BlacklistInput,
   BlacklistMachine,
   type BlacklistService,
 } from '../../../protocol/admin/blacklist/machine.ts'
@@ -34,6 +33,8 @@ const EMPTY_LIST: BanList = { version: '', peers: [] }
 const [FIRST_BAN_MS] = BAN_LENGTHS_MS
 /** The storage key of the token bucket that limits how many automatic bans are stored. */
 const BUCKET_KEY = 'bansPaidUntilMs'
+/** The primary key of the only row in the table `published`. */
+const ONLY_ROW_KEY = 1
 
 export class Blacklist implements BlacklistService {
   readonly #tables: Tables
@@ -59,7 +60,18 @@ export class Blacklist implements BlacklistService {
   }
 
   reportOffences({ peer, counts }: OffenceReport, version?: string): BanList | undefined {
-    this.#dispatch({ kind: 'offences', id: peerIdText(peer), counts })
+    const id = peerIdText(peer)
+    const effects = this.#machine.receive({ kind: 'offences', id, counts }, Date.now())
+
+    // Most offences only add to a weight in memory.
+    if (effects.some(({ kind }) => kind === 'store' || kind === 'forget')) {
+      if (this.#takeWriteToken()) {
+        this.#store(id, effects)
+      } else {
+        this.#keepInMemory(id, effects)
+      }
+    }
+
     return this.getListIfChanged(version)
   }
 
@@ -77,14 +89,29 @@ export class Blacklist implements BlacklistService {
     return this.#machine.listBans(Date.now())
   }
 
+  /** An administrator's changes are always stored, whatever the rate limit. */
   ban(peer: Uint8Array, details: AdminBanDetails): Ban | undefined {
-    const effects = this.#dispatch({ kind: 'ban', id: peerIdText(peer), details })
-    return effects.find((effect) => effect.kind === 'banned')?.ban
+    const id = peerIdText(peer)
+    const effects = this.#machine.receive({ kind: 'ban', id, details }, Date.now())
+
+    const ban = effects.find((effect) => effect.kind === 'banned')?.ban
+    if (ban !== undefined) {
+      this.#store(id, effects)
+    }
+
+    return ban
   }
 
   unban(peer: Uint8Array): boolean {
-    const effects = this.#dispatch({ kind: 'unban', id: peerIdText(peer) })
-    return effects.some(({ kind }) => kind === 'unbanned')
+    const id = peerIdText(peer)
+    const effects = this.#machine.receive({ kind: 'unban', id }, Date.now())
+
+    const wasBanned = effects.some(({ kind }) => kind === 'unbanned')
+    if (wasBanned) {
+      this.#store(id, effects)
+    }
+
+    return wasBanned
   }
 
   #readStoredList(): BanList {
@@ -102,28 +129,9 @@ export class Blacklist implements BlacklistService {
     return this.#loadedMachine
   }
 
-  /** Runs the machine, and stores its changes as far as the rate limit allows. */
-  #dispatch(input: BlacklistInput): readonly BlacklistEffect[] {
-    const effects = this.#machine.receive(input, Date.now())
-    const changesStorage = effects.some(({ kind }) => kind === 'store' || kind === 'forget')
-    if (!changesStorage) {
-      return effects
-    }
-
-    // An administrator's change is always stored. An automatic ban is stored only within the limit.
-    const isOverLimit = input.kind === 'offences' && !this.#takeWriteToken()
-    if (isOverLimit) {
-      this.#keepBanInMemory(input.id)
-    } else {
-      this.#store(input.id, effects)
-    }
-
-    this.#updateUnstoredList(effects)
-    return effects
-  }
-
-  #keepBanInMemory(peer: string): void {
+  #keepInMemory(peer: string, effects: readonly BlacklistEffect[]): void {
     this.#unstoredBans.add(peer)
+    this.#updateUnstoredList(effects)
 
     // A pending timer keeps the object from hibernating, which would end the ban early.
     setTimeout(() => {}, FIRST_BAN_MS)
@@ -170,10 +178,11 @@ export class Blacklist implements BlacklistService {
       }
     }
 
-    // The table `published` has a single row, whose key is always 1.
     const storedBans = this.listBans().filter(({ id }) => !this.#unstoredBans.has(id))
-    const row = { one: 1, list: toBanList(storedBans) }
+    const row = { one: ONLY_ROW_KEY, list: toBanList(storedBans) }
     db.insert(published).values(row).onConflictDoUpdate({ target: published.one, set: row }).run()
+
+    this.#updateUnstoredList(effects)
   }
 }
 

@@ -26,6 +26,7 @@ import {
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import type { ConnectedObject, ObjectFeature, PeerAdmission, Refusal } from '../../core/feature.ts'
+import { logFailure } from '../../core/log-failure.ts'
 import { Blacklist } from './blacklist.ts'
 
 /** Shared by all objects of the isolate, so it usually outlasts an object's hibernation. */
@@ -39,6 +40,8 @@ class BlacklistAdmission implements PeerAdmission {
   #enforcedVersion: string | undefined
   /** Number of messages since this object last fetched the list. */
   #messagesSinceFetch = 0
+  /** True if a peer has joined since the last fetch. It may have been banned in the meantime. */
+  #hasUncheckedPeer = false
   /**
    * No fetch starts before this time. The pause is set while a fetch is in progress, and stays set
    * if the fetch fails.
@@ -57,10 +60,7 @@ class BlacklistAdmission implements PeerAdmission {
   admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
     const refusal = this.#findRefusal(peer)
     if (!this.#needsFetch(COPY_FRESH_MS)) {
-      // The peer may have been banned since the copy was made, so we want a new list soon. With
-      // this count, `onPeerActive` treats the object as busy, and fetches the list as soon as the
-      // copy is older than `COPY_FRESH_MS`.
-      this.#messagesSinceFetch = MESSAGES_PER_CHECK
+      this.#hasUncheckedPeer = true
       return refusal
     }
 
@@ -75,12 +75,13 @@ class BlacklistAdmission implements PeerAdmission {
     return refreshed.then(() => this.#findRefusal(peer))
   }
 
-  /** Called for each message. A busy object keeps its copy fresher than a quiet one. */
+  /** Called for each message. An object that is busy, or has a new peer, keeps its copy fresher. */
   onPeerActive(): void {
     this.#messagesSinceFetch++
 
     const isBusy = this.#messagesSinceFetch >= MESSAGES_PER_CHECK
-    if (this.#needsFetch(isBusy ? COPY_FRESH_MS : COPY_QUIET_MS)) {
+    const maxAgeMs = isBusy || this.#hasUncheckedPeer ? COPY_FRESH_MS : COPY_QUIET_MS
+    if (this.#needsFetch(maxAgeMs)) {
       void this.refresh()
     } else if (this.#enforcedVersion !== this.#copy.version) {
       // Another object in this isolate has fetched a new list. We apply that list in a microtask,
@@ -115,17 +116,17 @@ class BlacklistAdmission implements PeerAdmission {
 
       copy.update(list, Date.now())
       this.#messagesSinceFetch = 0
+      this.#hasUncheckedPeer = false
       this.#pausedUntilMs = 0
     } catch (error) {
-      // biome-ignore lint/suspicious/noConsole: nobody waits for this call, so only the platform's log can show the failure
-      console.warn(`the blacklist could not be read: ${error}`)
+      logFailure('the blacklist could not be read', error)
     }
 
     this.#enforce()
   }
 
-  #needsFetch(ageMsMax: number): boolean {
-    return Date.now() >= this.#pausedUntilMs && this.#copy.needsFetch(ageMsMax, Date.now())
+  #needsFetch(maxAgeMs: number): boolean {
+    return Date.now() >= this.#pausedUntilMs && this.#copy.needsFetch(maxAgeMs, Date.now())
   }
 
   /** Closes the sockets of all banned peers, once for each version of the list. */

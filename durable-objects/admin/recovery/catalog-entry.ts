@@ -4,6 +4,7 @@
 import type { CatalogService, StoredObject } from '../../../protocol/admin/recovery/pages.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import { type ServiceEnv, serviceClient } from '../../../protocol/core/edge/service-object.ts'
+import { logFailure } from '../../core/log-failure.ts'
 import { retryOnce } from '../../core/object-calls.ts'
 import { listenToStorage, type StorageListener } from '../../core/storage-events.ts'
 import { hasData, RECOVERY_PREFIX } from './reader.ts'
@@ -19,7 +20,7 @@ const REGISTERED_KEY = `${RECOVERY_PREFIX}listed`
 export class CatalogEntry implements StorageListener {
   readonly #calls = new SerialQueue()
   readonly #ctx: DurableObjectState
-  readonly #callCatalog: (entry: { readonly isDeleted: boolean }) => Promise<void>
+  readonly #callCatalog: (change: 'stored' | 'deleted') => Promise<void>
   #state: 'unregistered' | 'registering' | 'registered'
   /**
    * Counts how often the object's data was erased. A registration compares the count before and
@@ -29,8 +30,8 @@ export class CatalogEntry implements StorageListener {
 
   constructor(ctx: DurableObjectState, env: ServiceEnv, object: StoredObject) {
     this.#ctx = ctx
-    this.#callCatalog = ({ isDeleted }) =>
-      retryOnce(() => serviceClient<CatalogService>(env, 'catalog').recordObject(object, isDeleted))
+    this.#callCatalog = (change) =>
+      retryOnce(() => serviceClient<CatalogService>(env, 'catalog').recordObject(object, change))
 
     const { storage } = ctx
     this.#state = storage.kv.get(REGISTERED_KEY) === undefined ? 'unregistered' : 'registered'
@@ -64,8 +65,7 @@ export class CatalogEntry implements StorageListener {
     return this.#calls.settled()
   }
 
-  /** Called when the object writes to its storage. */
-  stored(): void {
+  onWrite(): void {
     if (this.#state === 'unregistered') {
       this.#register()
     }
@@ -79,7 +79,7 @@ export class CatalogEntry implements StorageListener {
 
     this.#enqueue(async () => {
       try {
-        await this.#callCatalog({ isDeleted: false })
+        await this.#callCatalog('stored')
         if (!wasErasedMeanwhile()) {
           this.#state = 'registered'
           this.#ctx.storage.kv.put(REGISTERED_KEY, true)
@@ -93,13 +93,12 @@ export class CatalogEntry implements StorageListener {
     })
   }
 
-  /** Called when the object's data is erased. */
-  deleted(): void {
+  onDeleteAll(): void {
     this.#deletions++
 
     if (this.#state !== 'unregistered') {
       // If this fails, the object stays in the catalog, and a backup finds it empty.
-      this.#enqueue(() => this.#callCatalog({ isDeleted: true }).catch(logCatalogFailure))
+      this.#enqueue(() => this.#callCatalog('deleted').catch(logCatalogFailure))
     }
 
     this.#state = 'unregistered'
@@ -112,6 +111,5 @@ export class CatalogEntry implements StorageListener {
 }
 
 function logCatalogFailure(error: unknown): void {
-  // biome-ignore lint/suspicious/noConsole: nobody waits for the call, so only the platform's log can show the failure
-  console.warn(`the backup catalog could not be updated: ${error}`)
+  logFailure('the backup catalog could not be updated', error)
 }

@@ -25,8 +25,8 @@ export class BackupCatalog implements CatalogService {
   }
 
   /** Records that an object has data, or that its data was deleted just now. */
-  recordObject(object: StoredObject, isDeleted: boolean): void {
-    const deletion = { deletedAtMs: isDeleted ? Date.now() : null }
+  recordObject(object: StoredObject, change: 'stored' | 'deleted'): void {
+    const deletion = { deletedAtMs: change === 'deleted' ? Date.now() : null }
     const insert = this.#tables
       .write()
       .insert(objects)

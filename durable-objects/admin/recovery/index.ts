@@ -7,8 +7,11 @@
 
 import {
   BACKED_UP_STORES,
+  type Outcome,
   type PageWrite,
+  type RecoveryAnswers,
   type RecoveryRequest,
+  type StorageState,
   storeName,
 } from '../../../protocol/admin/recovery/pages.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
@@ -76,11 +79,7 @@ class Recovery implements ObjectPart {
     this.#entry = entry
   }
 
-  /**
-   * Handles a request from the Worker. `read` resolves to a page as JSON, `write` to its outcome,
-   * and `confirm` to the id of the last restore or 'empty'.
-   */
-  async request(query: RecoveryRequest): Promise<string | undefined> {
+  async request(query: RecoveryRequest): Promise<RecoveryAnswers[keyof RecoveryAnswers]> {
     const { storage } = this.#ctx
     switch (query.kind) {
       case 'read': {
@@ -118,23 +117,18 @@ class Recovery implements ObjectPart {
    * A restart aborts the request that caused it, so the Worker calls this afterwards to learn the
    * outcome. It also registers the object in the catalog again.
    */
-  async #confirm(): Promise<string | undefined> {
+  async #confirm(): Promise<StorageState> {
     const { storage } = this.#ctx
     const isRegistered = await this.#entry.renew()
     if (!isRegistered) {
       throw new Error('the catalog does not answer')
     }
 
-    const lastRestore = storage.kv.get<string>(RESTORE_KEY)
-    if (lastRestore !== undefined) {
-      return lastRestore
-    }
-
-    return hasData(storage) ? undefined : 'empty'
+    return { lastRestore: storage.kv.get<string>(RESTORE_KEY), isEmpty: !hasData(storage) }
   }
 
   /** Returns a page's outcome. After the last page of a restore, the object restarts instead. */
-  #write(write: PageWrite): string | Promise<undefined> {
+  #write(write: PageWrite): Outcome | Promise<undefined> {
     const { storage } = this.#ctx
 
     // The client resends the last page if our response was lost, and the repeated page must not

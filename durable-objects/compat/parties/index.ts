@@ -77,7 +77,7 @@ class PartyGuard extends CompatSockets<never> {
   readonly #removed = new WeakSet<WebSocket>()
 
   constructor(party: Party, binding: string, limits: SocketLimits) {
-    super(party.ctx, party.env, binding, limits, undefined, DEFAULT_NETWORK)
+    super(party.ctx, party.env, { binding, limits, network: DEFAULT_NETWORK })
     this.#party = party
   }
 
@@ -140,26 +140,26 @@ const frameLength = (frame: Frame) => (typeof frame === 'string' ? frame.length 
 /** Patches a class, so that each of its objects installs a guard before it touches a socket. */
 function patchPartyClass(binding: string, { prototype, socketLimits }: PartyClass): void {
   const limits = { ...PARTY_LIMITS, ...socketLimits, silenceMs: PARTY_LIMITS.silenceMs }
-  const getGuard = (party: Party) => guards.get(party) ?? installGuard(party, binding, limits)
+  const ensureGuard = (party: Party) => guards.get(party) ?? installGuard(party, binding, limits)
 
   for (const name of ENTRY_POINTS) {
     const original = Reflect.get(prototype, name)
     Reflect.set(prototype, name, function (this: Party, ...args: unknown[]) {
-      getGuard(this)
+      ensureGuard(this)
       return original.apply(this, args)
     })
   }
 
   prototype.hasSocketsOf = function (userId: string) {
-    return getGuard(this).hasSocketsOf(userId)
+    return ensureGuard(this).hasSocketsOf(userId)
   }
   prototype.recheckSockets = function (user: RevokedUser) {
-    return getGuard(this).recheckSockets(user)
+    return ensureGuard(this).recheckSockets(user)
   }
 
   const { fetch } = prototype
   prototype.fetch = async function (request) {
-    const guard = getGuard(this)
+    const guard = ensureGuard(this)
     const isUpgrade = request.headers.has('Upgrade')
     const isRefused = isUpgrade && !guard.admits(getSocketCaller(request.url))
     return isRefused ? new Response(null, { status: 503 }) : fetch.call(this, request)

@@ -26,6 +26,7 @@ import { Budget } from '../../../protocol/core/edge/budget/budget.ts'
 import { SIGNALING_LIMITS } from '../../../protocol/core/edge/compat/limits.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import { CompatSockets } from '../../core/compat-sockets.ts'
+import { logFailure } from '../../core/log-failure.ts'
 import { Shards } from '../../core/object-calls.ts'
 import { type AcceptResult, SocketObject } from '../../core/socket-object.ts'
 import { ABNORMAL_CLOSURE, type Closure, type SocketSettings } from '../../core/sockets.ts'
@@ -64,13 +65,11 @@ const RESERVATION_COST = { rows: 3, bytes: 0, retentionDays: 1 }
 
 export class PeerjsShard extends SocketObject<Bindings> {
   protected readonly className = 'PeerjsShard'
-  protected readonly sockets = new CompatSockets<Claim>(
-    this.ctx,
-    this.env,
-    'PEERJS_SHARDS',
-    SIGNALING_LIMITS,
-    (_, claim, closure) => this.#onSocketClosed(claim, closure),
-  )
+  protected readonly sockets = new CompatSockets<Claim>(this.ctx, this.env, {
+    binding: 'PEERJS_SHARDS',
+    limits: SIGNALING_LIMITS,
+    onLeave: (_, claim, closure) => this.#onSocketClosed(claim, closure),
+  })
   readonly #socketById = new Map<string, WebSocket>()
   readonly #reservations = new Reservations(this.ctx.storage.kv, (id) => this.#socketById.has(id))
   readonly #shards = new Shards<Shard>(this.ctx, this.env.PEERJS_SHARDS, this)
@@ -85,8 +84,8 @@ export class PeerjsShard extends SocketObject<Bindings> {
     super(ctx, env)
     this.#updateAutoResponse()
 
-    for (const socket of this.sockets.all.keys()) {
-      this.#socketById.set(this.sockets.getSaved(socket)?.id ?? '', socket)
+    for (const { socket, saved } of this.sockets.listSaved()) {
+      this.#socketById.set(saved.id, socket)
     }
   }
 
@@ -128,11 +127,12 @@ export class PeerjsShard extends SocketObject<Bindings> {
     this.#expireOffers()
 
     const fields = this.sockets.readJson(socket, data)
-    if (fields === undefined) {
+    const claim = this.sockets.getSaved(socket)
+    if (fields === undefined || claim === undefined) {
       return undefined
     }
 
-    const signal = toPeerjsSignal(this.sockets.getSaved(socket)?.id ?? '', fields)
+    const signal = toPeerjsSignal(claim.id, fields)
     return signal === undefined ? undefined : this.#forward(signal)
   }
 
@@ -265,8 +265,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     try {
       return await this.#shards.call(peerjsShardIndex(id), call)
     } catch (error) {
-      // biome-ignore lint/suspicious/noConsole: the client learns only that its peer is unavailable
-      console.warn(`a PeerJS shard could not be reached: ${error}`)
+      logFailure('a PeerJS shard could not be reached', error)
       return ifFailed
     }
   }

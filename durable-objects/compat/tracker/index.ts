@@ -57,13 +57,11 @@ interface SocketState {
 
 export class Tracker extends SocketObject<Bindings> {
   protected readonly className = 'Tracker'
-  protected readonly sockets = new CompatSockets<SocketState>(
-    this.ctx,
-    this.env,
-    'TRACKERS',
-    TRACKER_LIMITS,
-    (_, state) => this.#leaveAllSwarms(state),
-  )
+  protected readonly sockets = new CompatSockets<SocketState>(this.ctx, this.env, {
+    binding: 'TRACKERS',
+    limits: TRACKER_LIMITS,
+    onLeave: (_, state) => this.#leaveAllSwarms(state),
+  })
   readonly #socketById = new Map<SocketId, WebSocket>()
   readonly #shardCount = TRACKER_SHARDS.read('TRACKER_SHARDS', this.env.TRACKER_SHARDS)
   readonly #shards = new Shards<Shard>(this.ctx, this.env.TRACKERS, this)
@@ -74,8 +72,8 @@ export class Tracker extends SocketObject<Bindings> {
 
   constructor(ctx: DurableObjectState, env: Bindings) {
     super(ctx, env)
-    for (const socket of this.sockets.all.keys()) {
-      this.#socketById.set(this.sockets.getSaved(socket)?.id ?? '', socket)
+    for (const { socket, saved } of this.sockets.listSaved()) {
+      this.#socketById.set(saved.id, socket)
     }
   }
 

@@ -19,20 +19,18 @@ import type { Upgrade } from '../../core/upgrade.ts'
 export class YWebrtcHub extends SocketObject<SocketSettings> {
   protected readonly className = 'YWebrtcHub'
   readonly #subscribers = new Map<string, Set<WebSocket>>()
-  protected readonly sockets = new CompatSockets<readonly string[]>(
-    this.ctx,
-    this.env,
-    'Y_WEBRTC_HUBS',
-    Y_WEBRTC_LIMITS,
-    (socket, topics) => this.#unsubscribe(socket, topics),
-  )
+  protected readonly sockets = new CompatSockets<readonly string[]>(this.ctx, this.env, {
+    binding: 'Y_WEBRTC_HUBS',
+    limits: Y_WEBRTC_LIMITS,
+    onLeave: (socket, topics) => this.#unsubscribe(socket, topics),
+  })
 
   constructor(ctx: DurableObjectState, env: SocketSettings) {
     super(ctx, env)
     ctx.setWebSocketAutoResponse(new WebSocketRequestResponsePair(Y_WEBRTC_PING, Y_WEBRTC_PONG))
 
-    for (const socket of this.sockets.all.keys()) {
-      this.#addSubscriber(socket, this.sockets.getSaved(socket) ?? [])
+    for (const { socket, saved } of this.sockets.listSaved()) {
+      this.#addSubscriber(socket, saved)
     }
   }
 
@@ -81,12 +79,8 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
       return
     }
 
-    // The subscriber count must not include clients that have silently disconnected. `isAlive`
-    // closes their sockets, which unsubscribes them.
-    const nowMs = Date.now()
-    for (const socket of subscribers) {
-      this.sockets.isAlive(socket, nowMs)
-    }
+    // The subscriber count must not include clients that have silently disconnected.
+    this.sockets.closeDead(subscribers)
 
     const frame = publishFrame(topic, dataJson, subscribers.size)
     for (const socket of subscribers) {

@@ -79,18 +79,16 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   /** A timer that holds back further writes for `WRITE_INTERVAL_MS` after each write. */
   #writeTimer: ReturnType<typeof setTimeout> | null = null
   readonly #awareness = new AwarenessTable<WebSocket>()
-  protected readonly sockets = new CompatSockets<readonly AwarenessClock[]>(
-    this.ctx,
-    this.env,
-    'Y_WEBSOCKET_ROOMS',
-    Y_WEBSOCKET_LIMITS,
-    (socket, clocks) => this.#announceDeparture(socket, clocks),
-  )
+  protected readonly sockets = new CompatSockets<readonly AwarenessClock[]>(this.ctx, this.env, {
+    binding: 'Y_WEBSOCKET_ROOMS',
+    limits: Y_WEBSOCKET_LIMITS,
+    onLeave: (socket, clocks) => this.#announceDeparture(socket, clocks),
+  })
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
-    for (const socket of this.sockets.all.keys()) {
-      this.#awareness.restore(socket, this.sockets.getSaved(socket) ?? [])
+    for (const { socket, saved } of this.sockets.listSaved()) {
+      this.#awareness.restore(socket, saved)
     }
   }
 

@@ -20,8 +20,7 @@ const MERGED_ROW_BYTES_MAX = 4 * KIB
 export class UpdateLog {
   readonly #storage: DurableObjectStorage
   readonly #tables: Tables
-  /** The number of stored updates. Those that were merged into one row count as one. */
-  updateCount = 0
+  #updateCount = 0
   /**
    * The last row, which new changes can be merged into. Nothing is merged into the first update,
    * because that update may be a snapshot, whose memory use is estimated differently.
@@ -52,6 +51,11 @@ export class UpdateLog {
       this.#recordAppended(id, update)
       onUpdate(update)
     }
+  }
+
+  /** The number of stored updates. Those that were merged into one row count as one. */
+  get updateCount(): number {
+    return this.#updateCount
   }
 
   /** Returns how many row writes `append` costs, including those that delete the update later. */
@@ -86,7 +90,7 @@ export class UpdateLog {
   replace(snapshot: Uint8Array): void {
     this.#storage.transactionSync(() => {
       this.#tables.read()?.delete(updates).run()
-      this.updateCount = 0
+      this.#updateCount = 0
       this.#insert(snapshot)
     })
   }
@@ -114,8 +118,8 @@ export class UpdateLog {
   }
 
   #recordAppended(id: number, update: Uint8Array): void {
-    const isMergeable = this.updateCount > 0 && update.length < MERGED_ROW_BYTES_MAX
+    const isMergeable = this.#updateCount > 0 && update.length < MERGED_ROW_BYTES_MAX
     this.#mergeableRow = isMergeable ? { id, update } : undefined
-    this.updateCount++
+    this.#updateCount++
   }
 }

@@ -6,7 +6,7 @@
 import { type ServiceEnv, serviceClient } from '../../core/edge/service-object.ts'
 import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { FETCH_PAUSE_MS } from './limits.ts'
-import type { BanList, BannedPeer, BlacklistService } from './machine.ts'
+import { type BanList, type BannedPeer, type BlacklistService, isInForce } from './machine.ts'
 
 /**
  * Maximum number of blacklists cached per isolate. The cache is cleared when it is full. Most
@@ -14,18 +14,29 @@ import type { BanList, BannedPeer, BlacklistService } from './machine.ts'
  */
 export const COPIES_MAX = 256
 
+/** A refusal with this retry delay tells the client not to come back. */
+const DO_NOT_RETRY = 0
+/** The delay is sent in a 32-bit field, which holds 49 days. */
+const RETRY_AFTER_MS_MAX = 2 ** 32 - 1
+
+/** Like every object name that belongs to a network, the service's starts with `network/`. */
 export const blacklistClient = (env: ServiceEnv, network: string) =>
   serviceClient<BlacklistService>(env, 'blacklist', `${network}/`)
 
 /** A copy of one network's blacklist. No peer counts as banned until the copy is first updated. */
 export class BlacklistCopy {
-  version: string | undefined
+  #version: string | undefined
   #bans = new Map<PeerId, BannedPeer>()
   #fetchedAtMs = Number.NEGATIVE_INFINITY
   #pausedUntilMs = 0
 
-  needsFetch(ageMsMax: number, nowMs: number): boolean {
-    return nowMs - this.#fetchedAtMs >= ageMsMax && nowMs >= this.#pausedUntilMs
+  /** The version of the list that was fetched last. */
+  get version(): string | undefined {
+    return this.#version
+  }
+
+  needsFetch(maxAgeMs: number, nowMs: number): boolean {
+    return nowMs - this.#fetchedAtMs >= maxAgeMs && nowMs >= this.#pausedUntilMs
   }
 
   /** Pauses fetching after a fetch has failed. */
@@ -42,7 +53,7 @@ export class BlacklistCopy {
       return
     }
 
-    this.version = list.version
+    this.#version = list.version
     this.#bans = new Map(list.peers.map((ban) => [ban.id, ban]))
   }
 
@@ -61,12 +72,7 @@ export class BlacklistCopy {
     }
 
     const ban = this.#bans.get(peerIdText(peer))
-    if (ban === undefined) {
-      return undefined
-    }
-
-    const hasEnded = ban.untilMs !== null && nowMs >= ban.untilMs
-    return hasEnded ? undefined : ban
+    return ban !== undefined && isInForce(ban, nowMs) ? ban : undefined
   }
 }
 
@@ -85,15 +91,12 @@ export class BlacklistCache {
   }
 }
 
-/**
- * Returns the retry delay for a refused socket, or 0 for a permanent ban. The delay is capped at 49
- * days to fit a 32-bit field.
- */
+/** Returns how long a banned client should wait. `untilMs` is null for a permanent ban. */
 export function banRetryAfterMs(untilMs: number | null, nowMs: number): number {
   if (untilMs === null) {
-    return 0
+    return DO_NOT_RETRY
   }
 
   const remainingMs = Math.max(1, Math.ceil(untilMs - nowMs))
-  return Math.min(remainingMs, 2 ** 32 - 1)
+  return Math.min(remainingMs, RETRY_AFTER_MS_MAX)
 }

@@ -11,6 +11,7 @@
 //
 // 3. Only peers that have been banned are stored on disk. An offence alone writes nothing.
 
+import { decay } from '../../core/base/decay.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import { BAN_WEIGHT_MIN } from './limits.ts'
@@ -167,7 +168,8 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
   #recordOffences(id: PeerId, counts: OffenceCounts, nowMs: number): readonly BlacklistEffect[] {
     const before = this.#offenders.get(id) ?? newOffender(id, nowMs)
     const offences = addOffenceCounts(before.offences, counts)
-    const weight = decayedWeight(before, nowMs) + offenceWeight(counts)
+    const earlierWeight = decay(before.weight, nowMs - before.weighedAtMs, OFFENCE_HALF_LIFE_MS)
+    const weight = earlierWeight + offenceWeight(counts)
     const updated = { ...before, offences, weight, weighedAtMs: nowMs }
 
     if (weight < BAN_WEIGHT_MIN || activeBan(before, nowMs) !== undefined) {
@@ -315,16 +317,11 @@ function newOffender(id: PeerId, nowMs: number): Offender {
 
 function activeBan(offender: Offender | undefined, nowMs: number): Ban | undefined {
   const ban = offender?.listing
-  if (ban === undefined) {
-    return undefined
-  }
-
-  const hasEnded = ban.untilMs !== null && nowMs >= ban.untilMs
-  return hasEnded ? undefined : ban
+  return ban !== undefined && isInForce(ban, nowMs) ? ban : undefined
 }
 
-function decayedWeight({ weight, weighedAtMs }: Offender, nowMs: number): number {
-  return weight * 2 ** (-Math.max(0, nowMs - weighedAtMs) / OFFENCE_HALF_LIFE_MS)
+export function isInForce({ untilMs }: BannedPeer, nowMs: number): boolean {
+  return untilMs === null || nowMs < untilMs
 }
 
 /** Returns the peer's strikes, minus one for each full day since its last strike. */

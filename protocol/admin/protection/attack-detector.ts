@@ -37,17 +37,26 @@ export interface Pattern {
   readonly route: string
 }
 
+export interface CountedRequest {
+  readonly pattern: Pattern
+  readonly isRefused: boolean
+  /** The address, or range of addresses, that the request came from. */
+  readonly source: string
+}
+
 export interface Attack extends Pattern {
-  readonly sinceMs: number
-  /** When the attack is considered over, or when its block ends. */
-  untilMs: number
-  /** Until it is blocked, matching clients only have to do the hardest proof of work. */
-  isBlocked: boolean
   /**
-   * Set if the attack comes from only a few addresses. Per-address rate limits already stop such an
-   * attack, so other users with the same pattern are not penalized.
+   * What happens to the clients that match the pattern. There is no penalty while the attack comes
+   * from only a few addresses, because their own rate limits stop it.
    */
-  readonly isNarrow?: true
+  readonly penalty: 'none' | 'proof-of-work' | 'block'
+}
+
+interface PenalizedAttack extends Attack {
+  penalty: 'proof-of-work' | 'block'
+  readonly sinceMs: number
+  /** When the penalty ends. */
+  untilMs: number
 }
 
 /** The requests of one pattern in the current window. */
@@ -70,7 +79,7 @@ interface Tally {
 
 export class AttackDetector {
   readonly #tallies = new Map<string, Tally>()
-  readonly #attacks = new Map<string, Attack>()
+  readonly #attacks = new Map<string, PenalizedAttack>()
   #windowEndsAtMs = 0
 
   get hasAttacks(): boolean {
@@ -80,15 +89,9 @@ export class AttackDetector {
   /**
    * Counts a request. Returns an attack if the request's pattern has occurred at least
    * `requestsMin` times in this window, and nearly all of those requests were refused.
-   * `source` is the address, or range of addresses, that the request came from.
    */
-  count(
-    pattern: Pattern,
-    isRefused: boolean,
-    requestsMin: number,
-    nowMs: number,
-    source: string,
-  ): Attack | undefined {
+  count(request: CountedRequest, requestsMin: number, nowMs: number): Attack | undefined {
+    const { pattern, isRefused, source } = request
     if (nowMs >= this.#windowEndsAtMs) {
       this.#startNextWindow(nowMs)
     }
@@ -106,11 +109,9 @@ export class AttackDetector {
       return undefined
     }
 
-    // An attack from a few addresses is returned to the caller, but not remembered. So the other
-    // clients that match its pattern are not penalized.
-    const isNarrow = tally.cappedRefusals < requestsMin * ATTACK_REFUSED_SHARE
-    if (isNarrow) {
-      return { ...pattern, sinceMs: nowMs, untilMs: nowMs, isBlocked: false, isNarrow: true }
+    const isFromFewAddresses = tally.cappedRefusals < requestsMin * ATTACK_REFUSED_SHARE
+    if (isFromFewAddresses) {
+      return { ...pattern, penalty: 'none' }
     }
 
     const attack = this.#activeAttack(key, nowMs) ?? this.#beginAttack(key, pattern, nowMs)
@@ -124,7 +125,7 @@ export class AttackDetector {
   /** Returns how many more milliseconds the pattern is blocked for, or 0 if it is not blocked. */
   blockedForMs(pattern: Pattern, nowMs: number): number {
     const attack = this.#activeAttack(patternKey(pattern), nowMs)
-    return attack?.isBlocked ? attack.untilMs - nowMs : 0
+    return attack?.penalty === 'block' ? attack.untilMs - nowMs : 0
   }
 
   /**
@@ -137,18 +138,23 @@ export class AttackDetector {
     )
   }
 
-  #activeAttack(key: string, nowMs: number): Attack | undefined {
+  #activeAttack(key: string, nowMs: number): PenalizedAttack | undefined {
     const attack = this.#attacks.get(key)
     return attack !== undefined && nowMs < attack.untilMs ? attack : undefined
   }
 
   /** Returns undefined if we already track as many attacks as we can. */
-  #beginAttack(key: string, pattern: Pattern, nowMs: number): Attack | undefined {
+  #beginAttack(key: string, pattern: Pattern, nowMs: number): PenalizedAttack | undefined {
     if (this.#attacks.size >= PATTERNS_MAX && !this.#attacks.has(key)) {
       return undefined
     }
 
-    const attack = { ...pattern, sinceMs: nowMs, untilMs: nowMs, isBlocked: false }
+    const attack: PenalizedAttack = {
+      ...pattern,
+      penalty: 'proof-of-work',
+      sinceMs: nowMs,
+      untilMs: nowMs,
+    }
     this.#attacks.set(key, attack)
     return attack
   }
@@ -209,11 +215,15 @@ function countRefusal(tally: Tally, source: string, perSourceMax: number): void 
 }
 
 /** Prolongs an attack, and blocks it once it has lasted long enough. A block is never extended. */
-function prolong(attack: Attack, nowMs: number): void {
-  if (attack.isBlocked) {
+function prolong(attack: PenalizedAttack, nowMs: number): void {
+  if (attack.penalty === 'block') {
     return
   }
 
-  attack.isBlocked = nowMs - attack.sinceMs >= ATTACK_WORK_PHASE_MS
-  attack.untilMs = nowMs + (attack.isBlocked ? ATTACK_BLOCK_MS : ATTACK_QUIET_MS)
+  if (nowMs - attack.sinceMs >= ATTACK_WORK_PHASE_MS) {
+    attack.penalty = 'block'
+    attack.untilMs = nowMs + ATTACK_BLOCK_MS
+  } else {
+    attack.untilMs = nowMs + ATTACK_QUIET_MS
+  }
 }

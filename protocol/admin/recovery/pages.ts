@@ -72,7 +72,7 @@ export function storeName({ binding, name }: StoredObject): string {
 /** The service that lists all objects that have stored data. */
 export interface CatalogService {
   /** Records that an object has data, or that its data was deleted. */
-  recordObject(object: StoredObject, isDeleted: boolean): void
+  recordObject(object: StoredObject, change: 'stored' | 'deleted'): void
   /**
    * Returns the next page of objects in one network, or in all networks. An empty page marks the
    * end.
@@ -128,8 +128,25 @@ export type RecoveryRequest =
   | { readonly kind: 'rewind'; readonly toMs: number }
   /** Deletes all data. */
   | { readonly kind: 'erase' }
-  /** Returns the id of the last restore, or 'empty'. */
+  /** Asks the restarted object what it now stores. */
   | { readonly kind: 'confirm' }
+
+export interface StorageState {
+  /** The id of the last restore or marker, if there is one. */
+  readonly lastRestore: string | undefined
+  readonly isEmpty: boolean
+}
+
+/** What an object answers to each kind of request, unless it restarts first. */
+export interface RecoveryAnswers {
+  /** A `Page` as JSON. */
+  readonly read: string
+  readonly write: Outcome
+  readonly mark: undefined
+  readonly rewind: undefined
+  readonly erase: undefined
+  readonly confirm: StorageState
+}
 
 /**
  * The results of writing a page. An object holds each page back (`staged`) until the last one

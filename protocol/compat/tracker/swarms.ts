@@ -106,7 +106,7 @@ interface SwarmMember {
 
 /** The members of one swarm, indexed so that announces stay fast in a swarm of any size. */
 class Swarm {
-  seeders = 0
+  #seeders = 0
   /** Sorted by socket, so that offers go round the members in the same order after hibernation. */
   readonly #members: SwarmMember[] = []
   readonly #byPeerId = new Map<string, readonly SwarmMember[]>()
@@ -115,13 +115,17 @@ class Swarm {
     return this.#members.length
   }
 
+  get seeders(): number {
+    return this.#seeders
+  }
+
   set(socket: SocketId, membership: Membership): void {
     const existing = this.#members[this.#indexOf(socket)]
 
     // A socket that keeps its peer id is updated in place. Otherwise, both indexes must change.
     if (existing?.socket === socket && existing.membership.peerId === membership.peerId) {
       if (existing.membership.isSeeder) {
-        this.seeders--
+        this.#seeders--
       }
 
       existing.membership = membership
@@ -135,7 +139,7 @@ class Swarm {
     }
 
     if (membership.isSeeder) {
-      this.seeders++
+      this.#seeders++
     }
   }
 
@@ -150,7 +154,7 @@ class Swarm {
     this.#members.splice(index, 1)
 
     if (isSeeder) {
-      this.seeders--
+      this.#seeders--
     }
 
     const remaining = this.#byPeerId.get(peerId)?.filter((other) => other !== member) ?? []

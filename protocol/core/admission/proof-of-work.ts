@@ -7,6 +7,7 @@
 // This file verifies proofs and sets their difficulty. proof-of-work-solver.ts produces them.
 
 import { utf8 } from '../base/bytes.ts'
+import { decay } from '../base/decay.ts'
 import type { Hash } from '../crypto/suite.ts'
 import type { Challenge } from './challenge.ts'
 import {
@@ -57,8 +58,7 @@ export class PassLoad {
   }
 
   #weightAt(nowMs: number): number {
-    const elapsedMs = Math.max(0, nowMs - this.#atMs)
-    return this.#weight * 2 ** (-elapsedMs / LOAD_HALF_LIFE_MS)
+    return decay(this.#weight, nowMs - this.#atMs, LOAD_HALF_LIFE_MS)
   }
 }
 

@@ -84,7 +84,13 @@ describe('the attack detector', () => {
   ) {
     let isAttack = false
     for (let atMs = fromMs; atMs < untilMs; atMs += 10) {
-      if (detector.count(pattern, (atMs / 10) % servedEvery !== 0, 500, atMs, `${atMs}`)) {
+      if (
+        detector.count(
+          { pattern, isRefused: (atMs / 10) % servedEvery !== 0, source: `${atMs}` },
+          500,
+          atMs,
+        )
+      ) {
         isAttack = true
       }
     }
@@ -124,7 +130,7 @@ describe('the attack detector', () => {
     (addresses, isPriced) => {
       const detector = new AttackDetector()
       const attacks = Array.from({ length: 2_000 }, (_, at) =>
-        detector.count(PATTERN, true, 500, 0, `${at % addresses}`),
+        detector.count({ pattern: PATTERN, isRefused: true, source: `${at % addresses}` }, 500, 0),
       )
       expect([attacks.at(-1) !== undefined, detector.isAttacker('bot', 0)]).toEqual([
         true,
@@ -144,12 +150,16 @@ describe('the attack detector', () => {
   it('detects an attack among 10,000 other request patterns, without false positives', () => {
     const detector = new AttackDetector()
     for (let number = 0; number < 10_000; number++) {
-      expect(detector.count({ ...PATTERN, client: `${number}` }, true, 100, 0, `${number}`)).toBe(
-        undefined,
-      )
+      expect(
+        detector.count(
+          { pattern: { ...PATTERN, client: `${number}` }, isRefused: true, source: `${number}` },
+          100,
+          0,
+        ),
+      ).toBe(undefined)
 
       if (number % 20 === 0) {
-        detector.count(PATTERN, true, 100, 0, `${number}`)
+        detector.count({ pattern: PATTERN, isRefused: true, source: `${number}` }, 100, 0)
       }
     }
 

@@ -184,7 +184,7 @@ describe('a route for peers', () => {
   })
 
   it('applies the rate limit and the blacklist only to peers whom the application allows', async () => {
-    const admit = vi.fn(async () => [403, 'blacklisted', ''] as const)
+    const admit = vi.fn(async () => ({ status: 403, code: 'blacklisted', message: '' }) as const)
     const peer = crypto.getRandomValues(new Uint8Array(32))
     const env = { ...CLOSED, TEST_RATE_LIMIT_LOCAL: 'true', TEST_RATE_PEER_PER_SECOND: 1 }
     const variables = { features: [{ name: 'blacklist', admitPeer: admit }] }
@@ -422,7 +422,10 @@ describe("a route for another library's clients", () => {
 
   it('applies the blacklist and the rate limit to the user', async () => {
     const userId = crypto.randomUUID()
-    const admit = vi.fn(async (_c: unknown, _peer: Uint8Array) => [403, 'blacklisted', ''] as const)
+    const admit = vi.fn(
+      async (_c: unknown, _peer: Uint8Array) =>
+        ({ status: 403, code: 'blacklisted', message: '' }) as const,
+    )
     const env = { ...CLOSED, TEST_RATE_LIMIT_LOCAL: 'true', TEST_RATE_PEER_PER_SECOND: 1 }
     const how = {
       ...(await withToken({ userId })),

@@ -5,6 +5,7 @@ import { exportJWK, generateKeyPair, type JWTPayload, SignJWT } from 'jose'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { EXPIRED } from '../../../protocol/core/access/access.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { Denial } from '../../../workers/core/access/denial.ts'
 import { verifyToken } from '../../../workers/core/access/token.ts'
 import { Unavailable } from '../../../workers/core/refusal.ts'
 import { settings } from '../../../workers/core/settings/settings.ts'
@@ -19,7 +20,10 @@ const OTHER_AUDIENCE = expect.stringContaining('another audience')
 const verify = async (
   token: Promise<string> | string | undefined,
   raw: object = { TOKEN_SECRET },
-) => verifyToken(await token, settings({ PASS_SECRET: TEST_SECRET, ...raw }))
+) => {
+  const result = await verifyToken(await token, settings({ PASS_SECRET: TEST_SECRET, ...raw }))
+  return result instanceof Denial ? result.reason : result
+}
 const signed = (payload: JWTPayload, secret = TOKEN_SECRET, alg = 'HS256') =>
   new SignJWT({ exp, ...payload }).setProtectedHeader({ alg }).sign(utf8(secret))
 

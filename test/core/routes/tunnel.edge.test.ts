@@ -177,11 +177,13 @@ it.each([
     await tunnel.events.cancel()
   } else if (end === 'a goodbye') {
     await tunnel.events.cancel()
-    inbox[1].send(JSON.stringify({ isGoodbye: true }))
+    inbox[1].send(JSON.stringify({ kind: 'goodbye' }))
   } else if (end === 'a lost inbox') {
     inbox[1].close(CLOSE_NORMAL)
   } else {
-    inbox[1].send(JSON.stringify({ socket: 0, text: encodeEvent({ code: end, reason: '' }) }))
+    inbox[1].send(
+      JSON.stringify({ kind: 'events', socket: 0, text: encodeEvent({ code: end, reason: '' }) }),
+    )
   }
 
   expect((await closed).code).toBe(expected)

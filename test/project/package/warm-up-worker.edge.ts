@@ -4,7 +4,7 @@
 import { createEdge } from '../../../workers/core/edge.ts'
 import type { EdgeFeature } from '../../../workers/core/feature.ts'
 import { withCore } from '../../../workers/core/index.ts'
-import { unreported } from '../../../workers/core/metrics/counters.ts'
+import { getUnreportedCounts } from '../../../workers/core/metrics/counters.ts'
 import * as features from '../../../workers/features.ts'
 
 let hookCalls = 0
@@ -29,6 +29,11 @@ export default {
     createEdge(withCore({ observer }))
     await scheduler.wait(1) // A rehearsal does no I/O, so it would finish before any timer.
 
-    return Response.json({ atStartup, inRequest: statuses, hookCalls, counts: unreported.counts })
+    return Response.json({
+      atStartup,
+      inRequest: statuses,
+      hookCalls,
+      counts: getUnreportedCounts(),
+    })
   },
 }

@@ -38,8 +38,8 @@ export async function admitPeer(
   // copy will do. Its age does not matter at all if a Durable Object will check the peer again.
   const isBannedInCopy = copy.findBan(peer, Date.now()) !== undefined
   const mayUseAnyCopy = !isBannedInCopy && isCheckedByObject(c)
-  const ageMsMax = isBannedInCopy ? COPY_FRESH_MS : COPY_QUIET_MS
-  const mustWait = !mayUseAnyCopy && copy.needsFetch(ageMsMax, Date.now())
+  const maxAgeMs = isBannedInCopy ? COPY_FRESH_MS : COPY_QUIET_MS
+  const mustWait = !mayUseAnyCopy && copy.needsFetch(maxAgeMs, Date.now())
   if (mustWait) {
     await refreshList(c, network)
   }
@@ -53,12 +53,12 @@ export async function admitPeer(
   const until = untilMs === null ? 'an administrator removes it' : new Date(untilMs).toISOString()
   const retryAfterMs = banRetryAfterMs(untilMs, Date.now())
 
-  return [
-    403,
-    'blacklisted',
-    `this peer is on the blacklist of this network until ${until}`,
-    { retryAfterMs },
-  ]
+  return {
+    status: 403,
+    code: 'blacklisted',
+    message: `this peer is on the blacklist of this network until ${until}`,
+    retryAfterMs,
+  }
 }
 
 /**

@@ -13,6 +13,7 @@ import { addAuditDetails } from '../../core/audit.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
 import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
+import { getBody } from '../../core/validation.ts'
 import {
   admitPeer,
   getBlacklist,
@@ -116,7 +117,7 @@ async function showBlacklist(c: EdgeContext): Promise<Response> {
 }
 
 async function banPeer(c: EdgeContext): Promise<Response> {
-  const body = c.get('body') as s.TypeOf<typeof NewBan>
+  const body = getBody(c, NewBan)
   const { network = DEFAULT_NETWORK, id, compatUser, ...fields } = body
   const details = { untilMs: null, ...fields }
 

@@ -19,7 +19,7 @@ import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table
 import { RATE_BUCKETS_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isAdminToken } from '../../core/admin-token.ts'
 import type { EdgeContext, Env, Exchange } from '../../core/feature.ts'
-import { limitedAddress } from '../../core/middleware/client-address.ts'
+import { limitedAddress, splitAddress } from '../../core/middleware/client-address.ts'
 import { findPassHolder } from '../../core/middleware/load-shedding.ts'
 import { getSocketRefusalCode, readBearer, refuse } from '../../core/refusal.ts'
 import { getCfProperties } from '../../core/region.ts'
@@ -66,6 +66,11 @@ const FLOOD_SUBJECT = ''
 const ANY_PATTERN = { client: '', route: '' }
 const FLOOD_TEXT =
   'A flood with no common pattern is under way, so only the rate limits can stop it. The Operations page shows the refusals and their regions.'
+const PENALTY_TEXTS = {
+  none: 'So far it comes from few addresses, and their rate limits stop it.',
+  'proof-of-work': 'It must solve the hardest proofs of work. Peers with a pass are exempt.',
+  block: 'It is blocked for 10 minutes. Peers with a pass are exempt.',
+}
 
 /** Shared by all requests of this isolate. */
 const detector = new AttackDetector()
@@ -92,40 +97,28 @@ export function countRequest(exchange: Exchange): void {
   const nowMs = Date.now()
   const isRefused = isCallersFault(response) && !wasOverCap(request)
 
-  // The detector takes into account how many sources the requests come from. A single customer may
-  // control a whole IPv6 /48, so we keep only the first three groups of an IPv6 address.
-  const source = (limitedAddress(request, env) ?? '').split(':', 3).join(':')
-  const attack = detector.count(requestPattern(request), isRefused, requestsMin, nowMs, source)
-  const flood = floodDetector.count(
-    ANY_PATTERN,
-    isRefused,
-    FLOOD_FACTOR * requestsMin,
-    nowMs,
-    source,
-  )
+  // A single customer may control a whole IPv6 /48, so such a range counts as one source.
+  const { range: source } = splitAddress(limitedAddress(request, env) ?? '')
+
+  const counted = { pattern: requestPattern(request), isRefused, source }
+  const attack = detector.count(counted, requestsMin, nowMs)
+
+  const floodMin = FLOOD_FACTOR * requestsMin
+  const flood = floodDetector.count({ ...counted, pattern: ANY_PATTERN }, floodMin, nowMs)
 
   // The requests of an attack also count towards a flood. To avoid two alerts for one cause, we
   // report a flood only if no attack has been seen recently.
   if (attack !== undefined) {
     attackSeenAtMs = nowMs
-    alertOfAttack(exchange, attack, nowMs)
+    alertUnlessRecent(exchange, `${attack.route} ${attack.client}`, describeAttack(attack))
   } else if (flood !== undefined && nowMs - attackSeenAtMs >= ATTACK_ALERT_EVERY_MS) {
-    alertOfFlood(exchange, nowMs)
+    alertUnlessRecent(exchange, FLOOD_SUBJECT, FLOOD_TEXT)
   }
 }
 
-function alertOfAttack(exchange: Exchange, attack: Attack, nowMs: number): void {
-  const subject = `${attack.route} ${attack.client}`
-  if (alertLimits.take(subject, ALERT_RATE, nowMs).ok) {
-    const text = alertText(attack)
+function alertUnlessRecent(exchange: Exchange, subject: string, text: string): void {
+  if (alertLimits.take(subject, ALERT_RATE, Date.now()).ok) {
     raiseAlert(exchange, { name: 'attack', subject, text, forMs: ATTACK_ALERT_MS })
-  }
-}
-
-function alertOfFlood(exchange: Exchange, nowMs: number): void {
-  const subject = FLOOD_SUBJECT
-  if (alertLimits.take(subject, ALERT_RATE, nowMs).ok) {
-    raiseAlert(exchange, { name: 'attack', subject, text: FLOOD_TEXT, forMs: ATTACK_ALERT_MS })
   }
 }
 
@@ -192,8 +185,12 @@ function attackThreshold(request: Request, env: Env): number {
   try {
     const isLimited = limitedAddress(request, env) !== undefined
     return ATTACK_REQUESTS[isLimited ? protectionSettings(env).ATTACK_SENSITIVITY : 'off']
-  } catch {
-    return ATTACK_REQUESTS.off // A setting is invalid, and the error response names it.
+  } catch (error) {
+    if (error instanceof RangeError) {
+      return ATTACK_REQUESTS.off // A setting is invalid, and the error response names it.
+    }
+
+    throw error
   }
 }
 
@@ -223,14 +220,7 @@ function clientFingerprint(request: Request): string {
  * The attacker controls the user agent, so we strip markup and mentions from it and format it as
  * code for chat webhooks.
  */
-function alertText({ route, client, isBlocked, isNarrow }: Attack): string {
-  const penalty = isBlocked
-    ? 'It is blocked for 10 minutes'
-    : 'It must solve the hardest proofs of work'
-  const state = isNarrow
-    ? 'So far it comes from few addresses, and their rate limits stop it'
-    : `${penalty}. Peers with a pass are exempt`
+function describeAttack({ route, client, penalty }: Attack): string {
   const safeFingerprint = client.replace(/[^\w .,;()/?-]/g, '?')
-
-  return `An attack on ${route} comes from \`${safeFingerprint}\`. ${state}.`
+  return `An attack on ${route} comes from \`${safeFingerprint}\`. ${PENALTY_TEXTS[penalty]}`
 }

@@ -69,12 +69,12 @@ export async function admitNewPeer(c: EdgeContext): Promise<HttpRefusal | undefi
 
   requestsOverCap.add(c.req.raw)
   const problem = connections === undefined ? 'cannot count its connections' : 'is full'
-  return [
-    429,
-    'edge-busy',
-    `this network ${problem}; try again later`,
-    { retryAfterMs: RECOUNT_EVERY_MS },
-  ]
+  return {
+    status: 429,
+    code: 'edge-busy',
+    message: `this network ${problem}; try again later`,
+    retryAfterMs: RECOUNT_EVERY_MS,
+  }
 }
 
 /** Returns undefined if the metrics service has not answered recently. */

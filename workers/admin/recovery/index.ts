@@ -11,10 +11,13 @@ import {
   DRILL_NETWORK,
   OBJECT_NAME_LENGTH_MAX,
   OUTCOMES,
+  type Outcome,
   PAGE_BYTES_MAX,
   REWIND_WINDOW_MS,
+  type RecoveryAnswers,
   type RecoveryRequest,
   SEPARATELY_BUDGETED,
+  type StorageState,
   type StoredObject,
   storeName,
 } from '../../../protocol/admin/recovery/pages.ts'
@@ -24,10 +27,19 @@ import type { EdgeContext, EdgeFeature, Namespace, Route } from '../../core/feat
 import { refuse } from '../../core/refusal.ts'
 import * as s from '../../core/schema.ts'
 
-type SendToObject = (query: RecoveryRequest) => Promise<string | undefined>
+type SendToObject = <Query extends RecoveryRequest>(
+  query: Query,
+) => Promise<RecoveryAnswers[Query['kind']]>
+
 type Objects = Namespace<{
-  requestFeature(feature: 'recovery', query: RecoveryRequest): ReturnType<SendToObject>
+  requestFeature<Query extends RecoveryRequest>(
+    feature: 'recovery',
+    query: Query,
+  ): Promise<RecoveryAnswers[Query['kind']]>
 }>
+
+/** A request that replaces the object's storage. */
+type Change = Extract<RecoveryRequest, { kind: 'write' | 'rewind' | 'erase' }>
 
 const objectFields = {
   binding: s.described('The binding of the class in wrangler.toml', s.text()),
@@ -162,7 +174,7 @@ async function listObjects(c: EdgeContext): Promise<Response> {
 
 async function readPage(c: EdgeContext, send: SendToObject): Promise<Response> {
   const page = await send({ kind: 'read', cursor: c.req.query('cursor') })
-  return c.body(page ?? '', 200, { 'Content-Type': 'application/json' })
+  return c.body(page, 200, { 'Content-Type': 'application/json' })
 }
 
 async function writePage(c: EdgeContext, send: SendToObject): Promise<Response> {
@@ -176,7 +188,7 @@ async function writePage(c: EdgeContext, send: SendToObject): Promise<Response> 
     bytes: content,
   }
 
-  const isRestored = (state: string | undefined) => state === restore
+  const isRestored = ({ lastRestore }: StorageState) => lastRestore === restore
   const outcome = await applyChange(send, { kind: 'write', ...write }, isRestored)
 
   // Restored data occupies storage, so we charge it to the budget.
@@ -199,10 +211,11 @@ async function rewind(c: EdgeContext, send: SendToObject): Promise<Response> {
   // marker in the object first. If the marker is gone after the restart, the object has been rolled
   // back.
   const restore = crypto.randomUUID()
+  const isMarkerGone = ({ lastRestore }: StorageState) => lastRestore !== restore
   await send({ kind: 'mark', restore })
 
   try {
-    const outcome = await applyChange(send, { kind: 'rewind', toMs }, (state) => state !== restore)
+    const outcome = await applyChange(send, { kind: 'rewind', toMs }, isMarkerGone)
     return c.json({ outcome })
   } catch (error) {
     const isUnsupported = /does not implement point-in-time/i.test(String(error))
@@ -220,20 +233,22 @@ async function erase(c: EdgeContext, send: SendToObject): Promise<Response> {
     return refuse(c, 400, 'malformed', 'only objects in the network of a drill can be erased')
   }
 
-  const outcome = await applyChange(send, { kind: 'erase' }, (state) => state === 'empty')
+  const isErased = ({ isEmpty, lastRestore }: StorageState) => isEmpty && lastRestore === undefined
+  const outcome = await applyChange(send, { kind: 'erase' }, isErased)
+
   return c.json({ outcome })
 }
 
 /**
  * Sends a change that may restart the object, and resolves to its outcome. A restart makes the call
- * fail, so we then ask the new instance for its state: the id of its last restore, or 'empty'.
- * `wasApplied` tells from that state whether the change was made.
+ * fail, so we then ask the new instance for its state, from which `wasApplied` tells whether the
+ * change was made.
  */
 async function applyChange(
   send: SendToObject,
-  change: RecoveryRequest,
-  wasApplied: (state: string | undefined) => boolean,
-): Promise<string | undefined> {
+  change: Change,
+  wasApplied: (state: StorageState) => boolean,
+): Promise<Outcome | undefined> {
   try {
     return await send(change)
   } catch (error) {

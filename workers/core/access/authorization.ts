@@ -21,6 +21,7 @@ import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import type { EdgeContext } from '../feature.ts'
+import { Denial } from './denial.ts'
 import { getLocalAccess } from './local-requests.ts'
 import { verifyToken } from './token.ts'
 
@@ -68,21 +69,23 @@ export function splitCredentials(credentials: string): {
   return { pass, token: new TextDecoder().decode(bytes) }
 }
 
-/**
- * Resolves to a lease, or to the reason for a refusal. Call it only on a closed edge, and after
- * checking the peer's pass.
- */
+interface LeaseRequest {
+  /** The peer whose pass has been checked. */
+  readonly subject: Uint8Array
+  readonly token: string | undefined
+  readonly right: Right | undefined
+  readonly room: string | undefined
+}
+
+/** Call this only on a closed edge. */
 export async function grantLease(
   c: EdgeContext,
-  subject: Uint8Array,
-  token: string | undefined,
-  right: Right | undefined,
-  room: string | undefined,
-): Promise<Lease | string> {
+  { subject, token, right, room }: LeaseRequest,
+): Promise<Lease | Denial> {
   const peer = peerIdText(subject)
   const need = requiredAccess(c.get('network'), right, room)
   const access = await decideAccess(c, peer, token, need)
-  if (typeof access === 'string') {
+  if (access instanceof Denial) {
     return access
   }
 
@@ -100,14 +103,14 @@ export async function grantLease(
 
 /**
  * Authorizes a request on a closed edge. Resolves to the user's access if that access covers
- * `need`, or to the reason for the refusal if it does not.
+ * `need`, or to a denial if it does not.
  */
 export async function decideAccess(
   c: EdgeContext,
   peer: string,
   token: string | undefined,
   need: AccessNeed,
-): Promise<Access | string> {
+): Promise<Access | Denial> {
   // The application's server in this Worker passes its access directly, and needs no token.
   const localAccess = getLocalAccess(c.req.raw)
   if (localAccess !== undefined) {
@@ -116,12 +119,12 @@ export async function decideAccess(
   }
 
   // First the token is verified, unless an earlier decision about this request has done so.
-  let tokenAccess: Access | string | undefined
+  let tokenAccess: Access | Denial | undefined
   if (needsToken(c)) {
     tokenAccess = c.get('tokenAccess') ?? (await verifyToken(token, c.get('settings')))
   }
 
-  if (typeof tokenAccess === 'string') {
+  if (tokenAccess instanceof Denial) {
     return tokenAccess
   }
 
@@ -133,21 +136,23 @@ export async function decideAccess(
   const question = { peer, network, room, document, token, access: tokenAccess, request: c.req.raw }
   const decision = authorize === undefined ? tokenAccess : await authorize(question)
   if (!decision) {
-    return 'the application refused this user'
+    return new Denial('the application refused this user')
   }
 
   const problem = accessProblem(decision)
   if (problem !== undefined) {
-    return `authorize(): ${problem}`
+    return new Denial(`authorize(): ${problem}`)
   }
 
   const access = applyDecision(tokenAccess, decision)
   if (c.get('settings').TOKENS_REVOKED.has(access.userId)) {
-    return 'the user was revoked'
+    return new Denial('the user was revoked')
   }
 
   c.set('access', access)
-  return findDenial(access, need, Date.now()) ?? access
+
+  const reason = findDenial(access, need, Date.now())
+  return reason === undefined ? access : new Denial(reason)
 }
 
 /**

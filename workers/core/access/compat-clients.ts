@@ -17,6 +17,7 @@ import { hashAddress } from '../middleware/client-address.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
 import type { HttpRefusal } from '../refusal.ts'
 import { accessMode, decideAccess, UNEXPECTED_TOKEN_MESSAGE } from './authorization.ts'
+import { Denial } from './denial.ts'
 
 /** Maximum lifetime of a socket, and so the longest delay before its access is decided again. */
 const SOCKET_LIFETIME_MS = 3_600_000
@@ -36,13 +37,18 @@ export async function admitCompatClient(
   // An application that sends an access token expects the edge to keep strangers out, which an open
   // edge does not do. `hasOwnToken` marks clients that use `?token=` for something else.
   if (isOpenEdge && !hasOwnToken && c.req.query('token')) {
-    return [403, 'not-allowed', UNEXPECTED_TOKEN_MESSAGE, { detail: UNEXPECTED_TOKEN_MESSAGE }]
+    return {
+      status: 403,
+      code: 'not-allowed',
+      message: UNEXPECTED_TOKEN_MESSAGE,
+      detail: UNEXPECTED_TOKEN_MESSAGE,
+    }
   }
 
   const room = compatRoom(c)
   const access = isOpenEdge ? undefined : await decideRoomAccess(c, room)
-  if (typeof access === 'string') {
-    return [403, 'not-allowed', `${access} (room ${room})`]
+  if (access instanceof Denial) {
+    return { status: 403, code: 'not-allowed', message: `${access.reason} (room ${room})` }
   }
 
   const address = await hashAddress(c.req.raw, c.env, 'a compat client')
@@ -57,7 +63,12 @@ export async function admitCompatClient(
 
   const retryAfterMs = userPeer === undefined ? 0 : peerWaitMs(c, userPeer)
   if (retryAfterMs > 0) {
-    return [429, 'rate-limited', 'too many requests from this user', { retryAfterMs }]
+    return {
+      status: 429,
+      code: 'rate-limited',
+      message: 'too many requests from this user',
+      retryAfterMs,
+    }
   }
 
   const peer = userPeer ?? address
@@ -88,30 +99,27 @@ export function compatUserPeer(userId: string): Promise<Uint8Array> {
   return hashText(`waypost/1 compat user ${userId}`)
 }
 
-/**
- * Resolves to the client's access, or to the reason for refusing it. The token is in the query,
- * because these clients cannot set headers.
- */
-async function decideRoomAccess(c: EdgeContext, room: string): Promise<Access | string> {
+/** The token is in the query, because these clients cannot set headers. */
+async function decideRoomAccess(c: EdgeContext, room: string): Promise<Access | Denial> {
   const token = c.req.query('token')
   if (token === undefined && accessMode(c) === 'token') {
-    return 'this edge needs a token; add ?token= to the URL'
+    return new Denial('this edge needs a token; add ?token= to the URL')
   }
 
   if (token !== undefined && token.length > TOKEN_LENGTH_MAX) {
-    return 'the token is too long'
+    return new Denial('the token is too long')
   }
 
   const need = { network: c.get('network'), room, right: 'join' } as const
   const access = await decideAccess(c, NO_PEER_ID, token, need)
-  if (typeof access === 'string') {
+  if (access instanceof Denial) {
     return access
   }
 
   if (isReadOnly(access, { room })) {
-    return 'the user may only read this room'
+    return new Denial('the user may only read this room')
   }
 
   const maySend = access.rights?.includes('send') ?? true
-  return maySend ? access : "the user lacks the right 'send'"
+  return maySend ? access : new Denial("the user lacks the right 'send'")
 }

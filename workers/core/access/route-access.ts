@@ -19,9 +19,10 @@ import { admitPeer, checkGrantedAccess } from '../feature-hooks.ts'
 import { counters } from '../metrics/counters.ts'
 import { NO_LABELS } from '../metrics/prometheus.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
-import { type HttpRefusal, readBearer, refuse } from '../refusal.ts'
+import { type HttpRefusal, readBearer, refuseWith } from '../refusal.ts'
 import { accessMode, grantLease, UNEXPECTED_TOKEN_MESSAGE } from './authorization.ts'
 import { admitCompatClient } from './compat-clients.ts'
+import { Denial } from './denial.ts'
 import { admitServer } from './server-credential.ts'
 import { TOKEN_REVOKED } from './token.ts'
 
@@ -37,7 +38,7 @@ export async function checkAccess(c: EdgeContext, route: Route): Promise<Respons
 
   if (access === 'server') {
     const refusal = await admitServer(c)
-    return refusal && refuse(c, ...refusal)
+    return refusal && refuseWith(c, refusal)
   }
 
   // What remains of the named rules is `admin`, `viewer`, and `viewerIfClosed` on a closed edge.
@@ -51,7 +52,7 @@ export async function checkAccess(c: EdgeContext, route: Route): Promise<Respons
       ? await admitCompatClient(c, access)
       : await admitPassHolder(c, access, route)
 
-  return refusal && refuse(c, ...refusal)
+  return refusal && refuseWith(c, refusal)
 }
 
 /** Runs the three steps for a Waypost client, and returns the first refusal. */
@@ -68,7 +69,12 @@ async function admitPassHolder(
   // rather than leave the application unprotected. The client cannot check this alone, because the
   // edge may lose its TOKEN_SECRET after the client has fetched the edge's access mode.
   if (isOpenEdge && presentsToken(c.req.raw)) {
-    return [403, 'not-allowed', UNEXPECTED_TOKEN_MESSAGE, { detail: UNEXPECTED_TOKEN_MESSAGE }]
+    return {
+      status: 403,
+      code: 'not-allowed',
+      message: UNEXPECTED_TOKEN_MESSAGE,
+      detail: UNEXPECTED_TOKEN_MESSAGE,
+    }
   }
 
   if (anonymous && isOpenEdge) {
@@ -87,10 +93,9 @@ async function admitPassHolder(
   const roomOrDocument = room ?? (await scope?.(c, pass.subject))
   const lease = isOpenEdge
     ? undefined
-    : await grantLease(c, pass.subject, token, right, roomOrDocument)
+    : await grantLease(c, { subject: pass.subject, token, right, room: roomOrDocument })
 
-  // In place of a lease, `grantLease` resolves to a string with the reason for a denial.
-  if (typeof lease === 'string') {
+  if (lease instanceof Denial) {
     return refuseDenied(c, pass.subject, lease, onDenied)
   }
 
@@ -122,12 +127,12 @@ async function admitPassHolder(
 async function refuseDenied(
   c: EdgeContext,
   peer: Uint8Array,
-  reason: string,
+  { reason }: Denial,
   onDenied: Route['onDenied'],
 ): Promise<HttpRefusal> {
   const hasExpired = Object.values(EXPIRED).includes(reason)
   if (hasExpired) {
-    return [403, 'token-expired', reason, { detail: reason }]
+    return { status: 403, code: 'token-expired', message: reason, detail: reason }
   }
 
   // The hook calls Durable Objects, which strangers must not be able to trigger at will. If the
@@ -142,7 +147,7 @@ async function refuseDenied(
     }
   }
 
-  return [403, 'not-allowed', reason, { detail: reason }]
+  return { status: 403, code: 'not-allowed', message: reason, detail: reason }
 }
 
 /** Applies the peer's rate limit, and then the features' own checks, such as the blacklist. */
@@ -150,7 +155,7 @@ async function limitPeer(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal 
   const retryAfterMs = peerWaitMs(c, peer)
   if (retryAfterMs > 0) {
     const message = 'too many requests from this peer; try again later'
-    return [429, 'rate-limited', message, { retryAfterMs }]
+    return { status: 429, code: 'rate-limited', message, retryAfterMs }
   }
 
   return admitPeer(c, peer)

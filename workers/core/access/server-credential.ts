@@ -18,7 +18,11 @@ const CREDENTIAL = /^(\d{1,15})\.([\w-]{43})$/
 /** Resolves to a refusal unless the caller is the application's server. */
 export async function admitServer(c: EdgeContext): Promise<HttpRefusal | undefined> {
   if (accessMode(c) === 'open') {
-    return [403, 'not-allowed', 'an open edge has no users and no server; set its TOKEN_SECRET']
+    return {
+      status: 403,
+      code: 'not-allowed',
+      message: 'an open edge has no users and no server; set its TOKEN_SECRET',
+    }
   }
 
   if (getLocalAccess(c.req.raw) !== undefined) {
@@ -28,12 +32,12 @@ export async function admitServer(c: EdgeContext): Promise<HttpRefusal | undefin
   const signedAtMs = await readSignedTime(c.req.raw, c.env)
   if (signedAtMs === undefined) {
     const message = "only the application's server may do this; give it this edge's TOKEN_SECRET"
-    return [401, 'not-allowed', message, BEARER]
+    return { status: 401, code: 'not-allowed', message, ...BEARER }
   }
 
   if (!isCurrent(signedAtMs)) {
     const message = "the server's credential is not of this time; check the server's clock"
-    return [401, 'not-allowed', message, BEARER]
+    return { status: 401, code: 'not-allowed', message, ...BEARER }
   }
 
   return undefined

@@ -11,20 +11,21 @@ import {
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { Unavailable } from '../refusal.ts'
 import type { Settings } from '../settings/settings.ts'
+import { Denial } from './denial.ts'
 import { findPublicKey } from './public-keys.ts'
 
 export const TOKEN_REVOKED = 'the token was revoked'
 
 /**
- * Resolves to the token's access, or to the reason for its refusal. Rejects with `Unavailable` if
- * the keys cannot be downloaded.
+ * Resolves to the token's access, or to a denial. Rejects with `Unavailable` if the keys cannot be
+ * downloaded.
  */
 export async function verifyToken(
   token: string | undefined,
   settings: Settings,
-): Promise<Access | string> {
+): Promise<Access | Denial> {
   if (token === undefined) {
-    return 'this edge needs a token; pass the `token` option to connect()'
+    return new Denial('this edge needs a token; pass the `token` option to connect()')
   }
 
   const { TOKEN_SECRET, TOKEN_JWKS_URL, TOKEN_AUDIENCE, TOKENS_REVOKED } = settings
@@ -48,11 +49,13 @@ export async function verifyToken(
     const isExemptFromAudience = protectedHeader.alg === 'HS256' && hasDefaultAudience
     const audiences = [aud].flat()
     if (!isExemptFromAudience && !audiences.includes(TOKEN_AUDIENCE)) {
-      return 'the token is for another audience; its `aud` must be the TOKEN_AUDIENCE of this edge'
+      return new Denial(
+        'the token is for another audience; its `aud` must be the TOKEN_AUDIENCE of this edge',
+      )
     }
 
     if (TOKENS_REVOKED.has(userId) || TOKENS_REVOKED.has(jti)) {
-      return TOKEN_REVOKED
+      return new Denial(TOKEN_REVOKED)
     }
 
     return toAccess(payload)
@@ -61,12 +64,12 @@ export async function verifyToken(
       throw error
     }
 
-    return describeFailure(error)
+    return new Denial(describeFailure(error))
   }
 }
 
-/** Returns the access that a verified token grants, or the reason why its claims are invalid. */
-function toAccess(payload: JWTPayload): Access | string {
+/** Returns the access that a verified token grants, or a denial if its claims are invalid. */
+function toAccess(payload: JWTPayload): Access | Denial {
   const { sub: userId, claims, networks, rooms, documents, readOnly, rights } = payload
   const access = {
     userId,
@@ -83,7 +86,7 @@ function toAccess(payload: JWTPayload): Access | string {
   }
 
   const problem = accessProblem(access)
-  return problem === undefined ? (access as Access) : `invalid token: ${problem}`
+  return problem === undefined ? (access as Access) : new Denial(`invalid token: ${problem}`)
 }
 
 function describeFailure(error: unknown): string {

@@ -2,7 +2,7 @@
 // the requests that it handles.
 //
 // The middleware and object-calls.ts update the counters, and GET /metrics serves them. Some events
-// are also added to `unreported`, which the monitoring feature sends to the metrics service.
+// are also counted as *unreported*, until the monitoring feature takes them for its next report.
 
 import { PRIORITIES } from '../../../protocol/core/base/priority-queue.ts'
 import { BreakerTable } from '../../../protocol/core/edge/circuit-breaker/breaker-table.ts'
@@ -48,18 +48,29 @@ const newCounters = () => ({
 
 export const counters: Readonly<ReturnType<typeof newCounters>> = newCounters()
 
-/** Counts that the metrics service has not been sent yet. isolate-report.ts empties them. */
-export const unreported = { counts: {} as Metrics }
+/** Counts that the metrics service has not been sent yet. */
+let unreported: Metrics = {}
+
+export function getUnreportedCounts(): Metrics {
+  return unreported
+}
+
+/** Returns the unreported counts, and starts again from zero. */
+export function takeUnreportedCounts(): Metrics {
+  const counts = unreported
+  unreported = {}
+  return counts
+}
 
 export function countRefusal(code: string, over: 'http' | 'socket'): void {
   counters.refusals.add(`code="${code}",over="${over}"`)
-  addMetric(unreported.counts, `refused ${code}`)
+  addMetric(unreported, `refused ${code}`)
 }
 
 export function countCall(objectClass: string, outcome: ObjectCallOutcome): void {
   counters.calls.add(callLabels(objectClass, outcome))
   if (outcome !== 'succeeded' && outcome !== 'refused') {
-    addMetric(unreported.counts, `failedClass ${objectClass}`)
+    addMetric(unreported, `failedClass ${objectClass}`)
   }
 }
 
@@ -68,22 +79,20 @@ const callLabels = (objectClass: string, outcome: ObjectCallOutcome) =>
 
 const breakers = new Map<string, BreakerTable>()
 
-/**
- * Returns the circuit breakers of a class of Durable Objects. The first call adds the class to the
- * metrics.
- */
-export function getBreakers(objectClass: string): BreakerTable {
-  let table = breakers.get(objectClass)
-  if (table === undefined) {
-    table = new BreakerTable(Math.random)
-    breakers.set(objectClass, table)
+/** Gives a class of Durable Objects its circuit breakers, and makes it appear in the metrics. */
+export function registerObjectClass(objectClass: string): BreakerTable {
+  const table = breakers.get(objectClass) ?? new BreakerTable(Math.random)
+  breakers.set(objectClass, table)
 
-    for (const outcome of CALL_OUTCOMES) {
-      counters.calls.add(callLabels(objectClass, outcome), 0)
-    }
+  for (const outcome of CALL_OUTCOMES) {
+    counters.calls.add(callLabels(objectClass, outcome), 0)
   }
 
   return table
+}
+
+export function getBreakers(objectClass: string): BreakerTable {
+  return breakers.get(objectClass) ?? registerObjectClass(objectClass)
 }
 
 export const objectClasses = () => [...breakers.keys()]
@@ -91,13 +100,13 @@ export const objectClasses = () => [...breakers.keys()]
 /** Forgets all requests and calls that have been counted so far. */
 export function resetCounters(): void {
   Object.assign(counters, newCounters())
-  unreported.counts = {}
+  unreported = {}
 
   const classes = objectClasses()
   breakers.clear()
 
   for (const objectClass of classes) {
-    getBreakers(objectClass)
+    registerObjectClass(objectClass)
   }
 }
 
@@ -117,15 +126,18 @@ export function areObjectsSlow(nowMs: number): boolean {
   return calls >= CLASS_CALLS_MIN && late >= calls * SLOW_SHARE
 }
 
-let name: string | undefined
-let startedAtMs: number | undefined
+interface Isolate {
+  readonly name: string
+  readonly startedAtMs: number
+}
+
+let thisIsolate: Isolate | undefined
 
 /**
- * Returns this isolate's name and start time. Both are set on first use, because a Worker has no
- * clock or randomness during startup.
+ * Names this isolate and records its start time, unless that has been done. It must be called in a
+ * request, because a Worker has no clock or randomness during startup.
  */
-export function isolate(): { readonly name: string; readonly startedAtMs: number } {
-  startedAtMs ??= Date.now()
-  name ??= crypto.randomUUID().slice(0, 8)
-  return { name, startedAtMs }
+export function ensureIsolateStarted(): Isolate {
+  thisIsolate ??= { name: crypto.randomUUID().slice(0, 8), startedAtMs: Date.now() }
+  return thisIsolate
 }

@@ -2,7 +2,7 @@
 // contains the route's pattern, but never headers, addresses or bodies. Anything in an error that
 // looks like a key, a pass or an id is redacted.
 
-import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
+import { RateLimiter } from '../../../protocol/core/base/rate-limiter.ts'
 import {
   LOG_ID_MAX,
   LOG_LINES_BURST,
@@ -25,8 +25,7 @@ export interface LogLine {
 }
 
 const RATE = { perSecond: LOG_LINES_PER_SECOND, burst: LOG_LINES_BURST }
-/** The state of the token bucket that limits the lines, as the time at which it is full again. */
-let bucketFullAtMs = FULL
+const limiter = new RateLimiter()
 /** The number of lines dropped since the last one that was written. The next line reports it. */
 let suppressed = 0
 
@@ -48,14 +47,11 @@ export function logFailure(activity: string): (error: unknown) => undefined {
 }
 
 function write(line: object, failure: LogLine['failure'], nowMs: number): void {
-  const result = take(bucketFullAtMs, RATE, 1, nowMs)
-  if (!result.ok) {
+  if (!limiter.take(RATE, 1, nowMs).ok) {
     suppressed++
     counters.suppressedLogLines.add(NO_LABELS)
     return
   }
-
-  bucketFullAtMs = result.paidUntilMs
 
   // JSON leaves out the fields that are undefined.
   const entry = {

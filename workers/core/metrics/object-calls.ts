@@ -146,7 +146,7 @@ async function meteredCall(
     return answer
   } catch (error) {
     recordCall(call, classifyFailure(error))
-    meter.failure ??= { activity: `${objectClass}.${method}`, error }
+    meter.recordFailure({ activity: `${objectClass}.${method}`, error })
     throw error
   }
 }

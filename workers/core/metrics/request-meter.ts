@@ -1,6 +1,6 @@
 // Tracks the timing, failure and trace spans of one request, and decides which requests are traced.
 
-import { FULL, take } from '../../../protocol/core/base/token-bucket.ts'
+import { RateLimiter } from '../../../protocol/core/base/rate-limiter.ts'
 import { TRACE_SPANS_MAX, TRACED_PER_SECOND } from '../../../protocol/core/edge/trace/limits.ts'
 import type { Span } from '../../../protocol/core/edge/trace/otlp.ts'
 import {
@@ -16,8 +16,7 @@ import type { Settings } from '../settings/settings.ts'
 export type TraceSettings = Pick<Settings, 'TRACE_SAMPLE' | 'TRACE_COLLECTOR' | 'TRACE_HEADERS'>
 
 const TRACING_RATE = { perSecond: TRACED_PER_SECOND, burst: TRACED_PER_SECOND }
-/** The state of the token bucket that limits tracing, as the time at which it is full again. */
-let bucketFullAtMs = FULL
+const tracingLimiter = new RateLimiter()
 
 /**
  * Creates the meter for a request. We trace a random sample of requests, plus the requests that the
@@ -35,16 +34,9 @@ export function createMeter(
 
   const parent = readParentContext(request)
   const isChosen = parent?.sampled === true || Math.random() < TRACE_SAMPLE
-  if (!isChosen) {
+  if (!isChosen || !tracingLimiter.take(TRACING_RATE, 1, nowMs).ok) {
     return new RequestMeter(nowMs)
   }
-
-  const result = take(bucketFullAtMs, TRACING_RATE, 1, nowMs)
-  if (!result.ok) {
-    return new RequestMeter(nowMs)
-  }
-
-  bucketFullAtMs = result.paidUntilMs
 
   const traceId = parent?.traceId ?? newTraceId(randomBytes)
   const trace = { traceId, spanId: newSpanId(randomBytes), sampled: true }
@@ -70,23 +62,43 @@ export interface TracedCall {
 
 type CallSpan = Pick<Span, 'name' | 'beganAtMs' | 'endedAtMs' | 'failed' | 'attributes'>
 
+interface CallFailure {
+  /** The class and the method that were called. */
+  readonly activity: string
+  readonly error: unknown
+}
+
 export class RequestMeter {
   readonly beganAtMs: number
   /** The span of the request, and its parent. Undefined if the request is not traced. */
   readonly trace: TraceContext | undefined
   readonly parentSpanId: string | undefined
-  /** The first call to an object that failed. object-calls.ts sets it. */
-  failure: { readonly activity: string; readonly error: unknown } | undefined
-  /**
-   * Set by load-shedding.ts if it refuses the request. Such refusals are counted but not logged.
-   */
-  wasShed = false
+  #failure: CallFailure | undefined
+  #wasShed = false
   readonly #spans: Span[] = []
 
   constructor(beganAtMs: number, trace?: TraceContext, parentSpanId?: string) {
     this.beganAtMs = beganAtMs
     this.trace = trace
     this.parentSpanId = parentSpanId
+  }
+
+  /** The first call to an object that failed. */
+  get failure(): CallFailure | undefined {
+    return this.#failure
+  }
+
+  recordFailure(failure: CallFailure): void {
+    this.#failure ??= failure
+  }
+
+  /** True if the request was refused because the edge is overloaded, which is not a failure. */
+  get wasShed(): boolean {
+    return this.#wasShed
+  }
+
+  markShed(): void {
+    this.#wasShed = true
   }
 
   /** Returns undefined if the request is not traced, or has too many spans. */

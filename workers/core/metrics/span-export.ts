@@ -7,7 +7,7 @@ import {
   TRACE_EXPORTS_MAX,
 } from '../../../protocol/core/edge/trace/limits.ts'
 import { exportRequest, type Span } from '../../../protocol/core/edge/trace/otlp.ts'
-import { counters, type EXPORT_OUTCOMES, isolate } from './counters.ts'
+import { counters, type EXPORT_OUTCOMES, ensureIsolateStarted } from './counters.ts'
 import type { TraceSettings } from './request-meter.ts'
 
 type ExportOutcome = (typeof EXPORT_OUTCOMES)[number]
@@ -42,7 +42,7 @@ async function postSpans(
   const service = {
     'service.name': 'waypost',
     'service.version': VERSION,
-    'service.instance.id': isolate().name,
+    'service.instance.id': ensureIsolateStarted().name,
   }
 
   try {

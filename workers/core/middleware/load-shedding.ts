@@ -159,7 +159,7 @@ function addInFlight(c: EdgeContext): Response | undefined {
 
   shedder.noteShed('in-flight', nowMs)
   counters.shed.add(`priority="${priority}"`)
-  c.get('meter').wasShed = true
+  c.get('meter').markShed()
 
   return refuse(c, 503, 'overloaded', 'the edge is overloaded; try again later', { retryAfterMs })
 }

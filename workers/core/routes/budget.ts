@@ -5,6 +5,7 @@ import type { BudgetService } from '../../../protocol/core/edge/budget/budget.ts
 import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import type { Route } from '../feature.ts'
 import * as s from '../schema.ts'
+import { getBody } from '../validation.ts'
 
 const Stored = s.object({ storedBytes: s.count })
 
@@ -20,7 +21,7 @@ export const budgetRoute: Route = {
   responses: { 200: s.json('The new total', Stored) },
   async handler(c) {
     const budget = serviceClient<BudgetService>(c.env, 'budget')
-    const actual = c.get('body') as s.TypeOf<typeof Stored>
+    const actual = getBody(c, Stored)
 
     const counted = await budget.status()
     const excess = counted.storedBytes - actual.storedBytes

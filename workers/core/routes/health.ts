@@ -10,7 +10,7 @@ import { findQuotaProblem } from '../../../protocol/core/edge/budget/quota.ts'
 import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { refuseUnlessAdmin } from '../admin-token.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../feature.ts'
-import { isolate } from '../metrics/counters.ts'
+import { ensureIsolateStarted } from '../metrics/counters.ts'
 import { shedder } from '../middleware/load-shedding.ts'
 import { ADMIN_ERRORS } from '../openapi.ts'
 import * as s from '../schema.ts'
@@ -95,7 +95,7 @@ let cached:
   | undefined
 
 async function serveHealth(c: EdgeContext, classes: Classes): Promise<Response> {
-  const { startedAtMs } = isolate()
+  const { startedAtMs } = ensureIsolateStarted()
   const uptimeMs = Date.now() - startedAtMs
 
   if (c.req.header('Authorization') === undefined) {

@@ -12,7 +12,7 @@ import { METRICS_NETWORKS_MAX } from '../../../protocol/core/edge/trace/limits.t
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { admissionContext } from '../admission-context.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
-import { counters, getBreakers, isolate, objectClasses } from '../metrics/counters.ts'
+import { counters, ensureIsolateStarted, getBreakers, objectClasses } from '../metrics/counters.ts'
 import { type Labels, labels, MetricsPage, NO_LABELS } from '../metrics/prometheus.ts'
 import { shedder } from '../middleware/load-shedding.ts'
 import * as s from '../schema.ts'
@@ -45,7 +45,7 @@ export const metricsRoutes: Routes = {
 async function serveMetrics(c: EdgeContext): Promise<Response> {
   const networks = [...new Set(c.req.queries('network') ?? [])]
   const nowMs = Date.now()
-  const { name, startedAtMs } = isolate()
+  const { name, startedAtMs } = ensureIsolateStarted()
   const page = new MetricsPage(labels({ isolate: name }))
 
   const build = labels({ version: VERSION, wire: WIRE_VERSION })

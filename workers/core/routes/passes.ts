@@ -13,7 +13,7 @@ import type { EdgeContext, Routes } from '../feature.ts'
 import { admitNewPeer, admitPeer } from '../feature-hooks.ts'
 import { counters } from '../metrics/counters.ts'
 import { NO_LABELS } from '../metrics/prometheus.ts'
-import { type ErrorStatus, refuse } from '../refusal.ts'
+import { type ErrorStatus, refuse, refuseWith } from '../refusal.ts'
 import * as s from '../schema.ts'
 
 const Pass = s.object(
@@ -102,7 +102,7 @@ async function servePass(c: EdgeContext): Promise<Response> {
   // Other features, such as the blacklist, may still refuse the peer.
   const refusal = (await admitNewPeer(c)) ?? (await admitPeer(c, issued.subject))
   if (refusal !== undefined) {
-    return refuse(c, ...refusal)
+    return refuseWith(c, refusal)
   }
 
   counters.passes.add(NO_LABELS)

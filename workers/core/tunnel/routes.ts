@@ -16,6 +16,7 @@ import type { EdgeContext, Routes } from '../feature.ts'
 import { keyedHash } from '../middleware/client-address.ts'
 import { refuse, wasRefused } from '../refusal.ts'
 import * as s from '../schema.ts'
+import { getBody } from '../validation.ts'
 import { type Inbox, type InboxMessage, Tunnel, type Upgrade } from './tunnel.ts'
 
 /**
@@ -116,7 +117,7 @@ async function addSocket(c: EdgeContext): Promise<Response> {
 
   // This header holds the tunnel's key, which the socket's route must not take for a credential.
   const headers = upgrade.headers.filter(([name]) => name !== 'authorization')
-  return forward(c, { socket: Number(socket), upgrade: { ...upgrade, headers } })
+  return forward(c, { kind: 'open', socket: Number(socket), upgrade: { ...upgrade, headers } })
 }
 
 const refuseMalformed = (c: EdgeContext) =>
@@ -140,7 +141,7 @@ async function fetchUpgrade(c: EdgeContext, { url, headers }: Upgrade): Promise<
  */
 function buildUpgrade(c: EdgeContext): Upgrade | undefined {
   const { raw } = c.req
-  const { path, subprotocols } = c.get('body') as s.TypeOf<typeof TunnelledSocket>
+  const { path, subprotocols } = getBody(c, TunnelledSocket)
   const url = new URL(`${new URL(raw.url).origin}/${path}`)
   if (!url.pathname.startsWith('/v1/')) {
     return undefined
@@ -194,11 +195,11 @@ async function checkKey(c: EdgeContext): Promise<Response | undefined> {
 function postEvents(c: EdgeContext): Promise<Response> {
   const { socket } = parseAuthorization(c)
   if (socket === GOODBYE) {
-    return forward(c, { isGoodbye: true })
+    return forward(c, { kind: 'goodbye' })
   }
 
   const text = new TextDecoder().decode(c.get('bytes'))
-  return forward(c, { socket: Number(socket), text })
+  return forward(c, { kind: 'events', socket: Number(socket), text })
 }
 
 async function forward(c: EdgeContext, message: InboxMessage): Promise<Response> {

@@ -37,9 +37,9 @@ export interface Upgrade {
 
 /** What the routes send through the inbox, as JSON. */
 export type InboxMessage =
-  | { readonly socket: number; readonly upgrade: Upgrade }
-  | { readonly socket: number; readonly text: string }
-  | { readonly isGoodbye: true }
+  | { readonly kind: 'open'; readonly socket: number; readonly upgrade: Upgrade }
+  | { readonly kind: 'events'; readonly socket: number; readonly text: string }
+  | { readonly kind: 'goodbye' }
 
 /** The tunnel's connection to its `TunnelInbox`, and what it needs from the request's context. */
 export interface Inbox {
@@ -120,13 +120,17 @@ export class Tunnel {
 
   #onInboxMessage(message: InboxMessage): void {
     if (this.#state !== 'open') {
-      this.#closeTunnel()
-    } else if ('isGoodbye' in message) {
-      this.#closeTunnel(CLOSE_NORMAL)
-    } else if ('text' in message) {
-      this.#forwardPosted(message.socket, message.text)
-    } else {
-      void this.#openSocket(message.socket, message.upgrade)
+      return this.#closeTunnel()
+    }
+
+    switch (message.kind) {
+      case 'open':
+        void this.#openSocket(message.socket, message.upgrade)
+        return
+      case 'events':
+        return this.#forwardPosted(message.socket, message.text)
+      case 'goodbye':
+        return this.#closeTunnel(CLOSE_NORMAL)
     }
   }
 
