@@ -3,7 +3,6 @@
 // The *backend* acts for the application's server. It publishes these users' keys in the user
 // directory, so that others can write to them and share with them before their first login.
 
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
 import { KEYS_LENGTH } from '../../protocol/users/directory.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
@@ -34,8 +33,7 @@ export const userRoutes: Routes = {
     bytesMax: 2 * KEYS_LENGTH,
     responses: { 200: s.json('The user is in the directory', s.object({})) },
     async handler(c) {
-      const user = getBody(c, NewUser)
-      await enrolWithoutDevice(c, { ...user, id: user.id as PeerId })
+      await enrolWithoutDevice(c, getBody(c, NewUser))
       return c.json({})
     },
   },
