@@ -141,8 +141,10 @@ export const roomName = text({
 
 export const peerId = described(
   'A PeerId: the multihash of a public key, in base32',
-  text({ pattern: PEER_ID_FORM.source, $comment: 'a PeerId' }) as Schema<PeerId>,
+  text({ pattern: PEER_ID_FORM.source, $comment: 'a PeerId' }),
 )
+/** The same schema for request bodies, where a value that matches it is known to be a `PeerId`. */
+export const checkedPeerId = peerId as Schema<PeerId>
 
 export const priority = oneOf(PRIORITIES)
 

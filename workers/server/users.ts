@@ -13,7 +13,7 @@ import { enrolWithoutDevice, isEnrolled } from '../users/index.ts'
 const query = { network: s.networkName }
 const userId = s.text({ maxLength: 512 })
 const Users = s.object({ userIds: s.list(userId, { maxItems: USERS_PER_JOB_MAX }) })
-const NewUser = s.object({ userId, id: s.peerId, keys: s.text({ maxLength: KEYS_LENGTH }) })
+const NewUser = s.object({ userId, id: s.checkedPeerId, keys: s.text({ maxLength: KEYS_LENGTH }) })
 
 export const userRoutes: Routes = {
   'POST /v1/server/users/unknown': {

@@ -39,8 +39,8 @@ const keys = s.optional(
 const query = { network: s.networkName }
 
 const Enrolment = s.object({
-  device: s.peerId,
-  replaces: s.anyOf(s.only('any'), s.list(s.peerId, { maxItems: PREVIOUS_IDS_MAX })),
+  device: s.checkedPeerId,
+  replaces: s.anyOf(s.only('any'), s.list(s.checkedPeerId, { maxItems: PREVIOUS_IDS_MAX })),
   note,
   keys,
 })
