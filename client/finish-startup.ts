@@ -4,6 +4,7 @@
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted } from '../protocol/core/base/promises.ts'
 import type { WaypostClient } from './core/client.ts'
+import type { Edges } from './core/edge/edges.ts'
 import { BLOCKED_PREFIX, setBlocked } from './core/room/blocked-peers.ts'
 
 /** Blocks the peers that this identity has blocked in earlier sessions. */
@@ -12,6 +13,21 @@ async function restoreBlocked(client: WaypostClient): Promise<void> {
   for (const [key] of entries ?? []) {
     setBlocked(client, key.slice(BLOCKED_PREFIX.length), true)
   }
+}
+
+/**
+ * The edge's description lists fallback edges. We fetch it once we are online, which stores that
+ * list on this device for a later outage.
+ */
+function storeFallbackEdges(edges: Edges): void {
+  const fetchIfOnline = () => {
+    if (edges.isOnline && !edges.failover?.isRunning) {
+      edges.current.fetchInfo().catch(() => {}) // The edge's `problem` records the error.
+    }
+  }
+
+  edges.events.add('online', fetchIfOnline)
+  fetchIfOnline()
 }
 
 /**
@@ -24,6 +40,7 @@ export async function finishStartup(
 ): Promise<void> {
   // The identity can end at any time, for example when another tab signs out.
   void client.parts.lifecycle?.ended.then((reason) => client.close(reason))
+  storeFallbackEdges(client.parts.edges)
 
   try {
     const ready = Promise.all([restoreBlocked(client), client.features?.extensions.ready])

@@ -202,7 +202,7 @@ export class RoomConnection implements Relay {
         return this.#socket.setPass(effect.pass)
 
       case 'banned':
-        this.#socket.cause = banError(effect.retryAfterMs)
+        this.#socket.setBan(banError(effect.retryAfterMs))
         return
 
       case 'obtainPass':
