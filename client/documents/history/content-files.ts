@@ -7,6 +7,8 @@ import type { Attachment } from '../../attachments/index.ts'
 
 /** Files are looked for only this deep, which also ends the search in content that has a cycle. */
 const DEPTH_MAX = 4
+/** A stamp's id follows the sender's user id in a key, so a space would let it pose as another. */
+const STAMP_ID_FORM = /^[\w-]{1,64}$/
 
 /**
  * Identifies a message that had to wait for its files, and says when it was written. The sender may
@@ -77,7 +79,8 @@ export function readStamp(content: unknown): QueueStamp | undefined {
   const { id, writtenAtMs } = jsonFields(reference?.queued)
 
   const isTime = typeof writtenAtMs === 'number' && !Number.isNaN(new Date(writtenAtMs).getTime())
-  return typeof id === 'string' && isTime ? { id, writtenAtMs } : undefined
+  const isId = typeof id === 'string' && STAMP_ID_FORM.test(id)
+  return isId && isTime ? { id, writtenAtMs } : undefined
 }
 
 /** Returns a key that is the same for all copies of a file, wherever they are stored. */

@@ -35,8 +35,9 @@ export class FileCopies {
   readonly #host: FeatureHost
   readonly #document: SharedDocument
   readonly #store: HistoryStore
-  /** Both maps are keyed by `fileKey`. */
+  /** Keyed by `fileKey`. */
   readonly #copies
+  /** Keyed by the address too, so that a forged reference cannot hold up the genuine one. */
   readonly #pausedUntilMs = new Map<string, number>()
 
   constructor(host: FeatureHost, document: SharedDocument, store: HistoryStore) {
@@ -74,7 +75,8 @@ export class FileCopies {
 
   /** Runs one step. If the edge refuses it, that must not hold up the other files. */
   async #attempt(file: Attachment, step: () => Promise<void>): Promise<void> {
-    if (nowMs() < (this.#pausedUntilMs.get(fileKey(file)) ?? 0)) {
+    const pauseKey = `${file.document} ${file.id} ${fileKey(file)}`
+    if (nowMs() < (this.#pausedUntilMs.get(pauseKey) ?? 0)) {
       return
     }
 
@@ -85,7 +87,7 @@ export class FileCopies {
         throw error
       }
 
-      this.#pausedUntilMs.set(fileKey(file), nowMs() + REFUSAL_PAUSE_MS)
+      this.#pausedUntilMs.set(pauseKey, nowMs() + REFUSAL_PAUSE_MS)
       this.#host.report.failure('keeping files')(error)
     }
   }

@@ -84,7 +84,9 @@ export class HostElection implements Machine<ElectionInput, ElectedHost> {
       }
     }
 
-    if (oldest === undefined || oldest.term === this.#host?.term) {
+    // After a restart, the edge relies on what members claim, so a hostile one can reuse a term.
+    const isSame = oldest?.member === this.#host?.member && oldest?.term === this.#host?.term
+    if (oldest === undefined || isSame) {
       return []
     }
 

@@ -45,6 +45,15 @@ it('starts a new term for the same host after a restart', () => {
   expect(election.receive({ kind: 'entered' })).toMatchObject([{ member: 'ada', term: 50 }])
 })
 
+it('replaces a departed host even if its successor has obtained the same term', () => {
+  const { election, report } = electionAmong({ ada: 10 })
+  election.receive({ kind: 'interrupted' })
+  report('ada', 0)
+  report('eve', 10)
+
+  expect(election.receive({ kind: 'entered' })).toMatchObject([{ member: 'eve', term: 10 }])
+})
+
 it('skips a member that has resigned its current term, even if the edge still lists it', () => {
   const { election, report } = electionAmong({ ada: 10, bob: 20 })
   const resign = (term: number) => election.receive({ kind: 'resignation', member: 'ada', term })
