@@ -19,11 +19,13 @@ function endpointOf(number: number): Endpoint {
 const bob = endpointOf(1)
 
 class Room {
+  readonly sent: unknown[] = []
   #lastRequest = 0
   readonly channels = new Channels<Contact>({
     room: 'lobby',
     send: async (bytes) => {
       const message = decodeMessage(bytes)
+      this.sent.push(message)
       if (message?.kind === 'request') {
         this.#lastRequest = message.requestNumber
       }
@@ -46,6 +48,11 @@ class Room {
     }
 
     throw new Error('no message was refused')
+  }
+
+  receiveRequest(from: Endpoint, requestNumber: number): void {
+    const content = { channel: 'chat', id: new Uint8Array(16), value: 'hello', isCompressed: false }
+    this.#receive(from, { kind: 'request', ...content, requestNumber }, 5)
   }
 
   receiveReply(from: Endpoint, reply: string): void {
@@ -86,6 +93,38 @@ class Room {
   }
 }
 
+const ISSUES = [{ message: 'nothing is valid' }]
+const NOTHING_IS_VALID = { '~standard': { validate: () => ({ issues: ISSUES }) } }
+
+function captureLog() {
+  const log = vi.spyOn(console, 'error').mockImplementation(() => {})
+  onTestFinished(() => log.mockRestore())
+  return log
+}
+
+describe('what was acknowledged before its channel was opened, and then fails the schema', () => {
+  it('is answered with a failure if it is a request', async () => {
+    const room = new Room()
+    room.receiveRequest(bob, 7)
+
+    room.channels.open('chat', { schema: NOTHING_IS_VALID })
+    expect(await room.drain()).toBe(0)
+    expect(room.sent).toMatchObject([{ kind: 'reply', requestNumber: 7, hasFailed: true }])
+  })
+
+  it('is logged if it is a message, once for each channel', async () => {
+    const log = captureLog()
+    const room = new Room()
+    room.fill(bob)
+
+    room.channels.open('chat', { schema: NOTHING_IS_VALID })
+    expect(await room.drain()).toBe(0)
+    expect(log.mock.calls).toMatchObject([
+      [{ code: 'declined', message: expect.stringContaining("'chat'"), cause: ISSUES }],
+    ])
+  })
+})
+
 describe('the quota of messages that wait for a listener', () => {
   it('is released for each peer and in total when the messages are delivered', async () => {
     const room = new Room()
@@ -101,8 +140,8 @@ describe('the quota of messages that wait for a listener', () => {
     const room = new Room()
     const capacity = room.fill(bob)
 
-    const validate = () => ({ issues: [{ message: 'nothing is valid' }] })
-    room.channels.open('chat', { schema: { '~standard': { validate } } })
+    captureLog()
+    room.channels.open('chat', { schema: NOTHING_IS_VALID })
     expect(await room.drain()).toBe(0)
 
     expect(room.fill(bob, () => 'other')).toBe(capacity)

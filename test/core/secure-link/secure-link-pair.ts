@@ -10,6 +10,7 @@ export interface End {
   link: SecureLink
   readonly frames: string[]
   readonly drops: string[]
+  readonly failures: unknown[]
   up: number
   /** The relay path through the room that both ends have joined. */
   path: Path | undefined
@@ -22,7 +23,7 @@ const suite = await openSuite()
 export async function securePair(): Promise<[End, End]> {
   const opened = await Promise.all([newIdentity(suite), newIdentity(suite)])
   const ends = opened.map(
-    ({ identity }) => ({ identity, frames: [], drops: [], up: 0 }) as unknown as End,
+    ({ identity }) => ({ identity, frames: [], drops: [], failures: [], up: 0 }) as unknown as End,
   )
   const [first, second] = ends as [End, End]
   for (const [end, other] of [
@@ -37,6 +38,7 @@ export async function securePair(): Promise<[End, End]> {
         peer: other.identity.bytes,
         wins: end === first,
         admits: () => true,
+        onFailure: (error) => end.failures.push(error),
       },
       {
         frame: (_, bytes) => end.frames.push(new TextDecoder().decode(bytes)),

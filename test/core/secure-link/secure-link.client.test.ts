@@ -42,6 +42,17 @@ describe('link encryption', () => {
     await expect.poll(() => [alice.frames, bob.frames]).toEqual([['yes'], ['hello']])
   })
 
+  it('reports an error that a path throws while sending', async () => {
+    const { alice } = await connected()
+    const error = new Error('the path is faulty')
+    vi.spyOn(alice.path as Path, 'send').mockImplementation(() => {
+      throw error
+    })
+
+    alice.link.transmit('relay', 'control', [frame('hello')])
+    await expect.poll(() => alice.failures).toEqual([error])
+  })
+
   it('limits the records that wait for decryption, and continues after a flood', async () => {
     const { alice, bob } = await connected()
     const rubbish = new Uint8Array(24)
