@@ -64,10 +64,10 @@ export class Loader {
           () => bytes,
         )
       },
-      moved: (peer, isOutgoing, bytes) => {
+      countStreamData: (peer, direction, bytes) => {
         if (this.#isShapingNeeded()) {
           this.load().then(
-            ({ traffic }) => traffic.moved(peer, isOutgoing, bytes),
+            ({ traffic }) => traffic.countStreamData(peer, direction, bytes),
             ignoreLoadFailure,
           )
         }

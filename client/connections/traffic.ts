@@ -252,8 +252,8 @@ export class Traffic implements StreamShaper {
     })
   }
 
-  /** Counts stream data that the peer has acknowledged (`isOurs`) or sent to us. */
-  moved(endpoint: Endpoint, isOurs: boolean, bytes: number): void {
+  countStreamData(endpoint: Endpoint, direction: 'sent' | 'received', bytes: number): void {
+    const isOurs = direction === 'sent'
     this.#runner.dispatch({ kind: 'moved', peer: toEndpointKey(endpoint), isOurs, bytes })
   }
 

@@ -17,7 +17,7 @@ import {
   parseRecipient,
 } from './base/types.ts'
 import { type ChannelOwner, NO_ROOM, type OwnerSendOptions } from './channels/messages.ts'
-import { ROUTER_OPTIONS } from './extensions.ts'
+import { type MessageRouter, ROUTER_OPTIONS } from './extensions.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import type { ActiveRoom } from './room/active-room.ts'
 import type { SenderServices } from './room/room-sender.ts'
@@ -61,7 +61,7 @@ export class ClientSender implements ChannelOwner {
     }
 
     // Only ordinary messages come with an `id`. Requests and replies always use a link.
-    const router = this.#client.features?.extensions.messageRouter
+    const router = this.#router
     if (router && id && options.reliable !== false) {
       return router.send({ to, channel, id, data: bytes, options })
     }
@@ -79,8 +79,7 @@ export class ClientSender implements ChannelOwner {
       throwUnreachable(to, this.#client.hasFeature('mail') ? undefined : OFFLINE_HINT)
     }
 
-    // A link has several independent queues, called lanes. The application's messages share the
-    // lane `messages`. Replies have their own, so that they never wait behind those.
+    // Replies have their own queue (or *lane*) in the link, so that they never wait behind messages.
     const lane = options.isUnordered ? 'replies' : 'messages'
     const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS
     return link.send(lane, bytes, { ...options, timeoutMs })
@@ -131,6 +130,26 @@ export class ClientSender implements ChannelOwner {
   #findPeerOfUser(user: To): Endpoint['id'] | undefined {
     const links = [...this.#client.links.all.values()]
     return links.findLast((link) => link.isVisible && belongsTo(link, user))?.id
+  }
+
+  onListen(event: string): void {
+    if (event === 'receipt') {
+      this.#client.requireFeature('mail', "the event 'receipt'")
+    }
+
+    this.#router?.listenerAdded(event)
+  }
+
+  isSelf(to: To): boolean {
+    return this.#router?.isSelf(to) === true
+  }
+
+  get sendListeners(): ChannelOwner['sendListeners'] {
+    return this.#client.features?.sendListeners
+  }
+
+  get #router(): MessageRouter | undefined {
+    return this.#client.features?.extensions.messageRouter
   }
 
   get isClosed(): boolean {

@@ -28,8 +28,8 @@ import { type FeatureName, missingFeatureError } from './base/missing-feature.ts
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
 import type { Endpoint } from './base/types.ts'
 import { Channels } from './channels/channels.ts'
+import type { ClientStreams, StreamHandler } from './channels/client-streams.ts'
 import { loadStreams } from './channels/named-channel.ts'
-import type { StreamHandler, Streams } from './channels/stream-router.ts'
 import type { ClientParts } from './client-parts.ts'
 import { ClientSender } from './client-sender.ts'
 import { foreignIdentityError } from './edge/socket-error.ts'
@@ -78,13 +78,13 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   /** The features that receive streams, by the streams' label. */
   readonly streamHandlers = new Map<string, StreamHandler>()
   /** Undefined until either side opens the first stream. */
-  streams: Streams | undefined
+  streams: ClientStreams | undefined
   /** host/feature-registry.ts sets this when the first feature opens. */
   features: ClientFeatures | undefined
   /** host/report-source.ts sets this when the reports start. */
   monitor: Monitor | undefined
   /** host/report-source.ts sets this if the reports have loaded the code for traces. */
-  declare roomTracer: Tracer | undefined
+  roomTracer: Tracer | undefined
   /** Numbers our presence updates and unreliable frames, across all rooms and joins. */
   updateCounter = 0
   /** The application's side of each room that it has joined, by name. */
@@ -112,22 +112,16 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       await setup.openUsers(this.api)
       this.features?.checkUsers()
     })
-    this.channels.onListen = (event) => {
-      if (event === 'receipt') {
-        this.requireFeature('mail', "the event 'receipt'")
-      }
-    }
 
     this.#stopWatching = [
-      watchNetwork(() => this.#notifyConnections('networkChanged')),
-      watchPageHide(() => {
-        for (const { connection } of this.allRooms) {
-          connection.dispatch({ kind: 'pageHidden' })
-        }
+      watchNetwork(() => {
+        this.#notifyRooms('networkChanged')
+        this.links.networkChanged()
       }),
+      watchPageHide(() => this.#notifyRooms('pageHidden')),
     ]
 
-    parts.edges.events.add('moved', () => this.#notifyConnections('moved'))
+    parts.edges.events.add('moved', () => this.#notifyRooms('moved'))
     parts.edges.events.add('online', this.#scheduleStatusEvent)
     parts.edges.events.add('wrongUser', () => this.close(foreignIdentityError()))
 
@@ -299,7 +293,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       throw new WaypostError('closed', 'this Waypost is closed')
     }
 
-    this.streams ??= new code.Streams(this)
+    this.streams ??= new code.ClientStreams(this)
     return this.streams
   })
 
@@ -342,13 +336,9 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
    * `moved` means that the client has switched edges. The client then rejoins its rooms at the new
    * edge, but keeps its direct connections.
    */
-  #notifyConnections(kind: 'networkChanged' | 'moved'): void {
+  #notifyRooms(kind: 'networkChanged' | 'pageHidden' | 'moved'): void {
     for (const { connection } of this.allRooms) {
       connection.dispatch({ kind })
-    }
-
-    if (kind === 'networkChanged') {
-      this.links.networkChanged()
     }
   }
 

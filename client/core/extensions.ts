@@ -8,6 +8,7 @@ import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import type { Contact, Fields, MailOptions, MailReceipt, Room, To, Via } from './api.ts'
 import type { Endpoint, FeatureStatus, PeerId } from './base/types.ts'
+import type { SendListener } from './channels/messages.ts'
 import type { SignOutHooks } from './identity/identity.ts'
 import type { Handling } from './link/handling.ts'
 import type { PeerLink } from './link/peer-link.ts'
@@ -199,11 +200,8 @@ export interface StreamShaper {
    * all of them at once.
    */
   turn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined
-  /**
-   * Called when the endpoint acknowledges stream data that we sent (`isOutgoing`), or sends stream
-   * data to us.
-   */
-  moved(endpoint: Endpoint, isOutgoing: boolean, bytes: number): void
+  /** Data counts as `sent` when the endpoint has acknowledged it. */
+  countStreamData(endpoint: Endpoint, direction: 'sent' | 'received', bytes: number): void
 }
 
 // ---- all features together ----------------------------------------------------------------------
@@ -212,6 +210,8 @@ export interface StreamShaper {
 export interface ClientFeatures {
   readonly extensions: Extensions
   readonly status: FeatureStatus
+  /** The features that follow what the application sends on the client's own channels. */
+  readonly sendListeners: Iterable<SendListener>
   /** Passes a message to the feature that it is addressed to. */
   receive(from: Endpoint, message: Uint8Array): void
   /**

@@ -5,16 +5,12 @@
 // `handling` has the callbacks that acknowledge or refuse a message to its sender.
 
 import { hasContent } from '../../protocol/core/channels/messages.ts'
-import { lacks } from '../../protocol/core/room/client/roster.ts'
-import {
-  DENIED,
-  SERVICE_FEATURE,
-  SERVICE_ROOM_KEY,
-} from '../../protocol/core/wire/frame-registry.ts'
+import { SERVICE_FEATURE, SERVICE_ROOM_KEY } from '../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Via } from './api.ts'
 import type { Endpoint } from './base/types.ts'
 import type { Channels } from './channels/channels.ts'
 import {
+  mayUseClientChannels,
   NO_ROOM,
   type ReceivedMessage,
   readMessage,
@@ -99,8 +95,7 @@ export function checkMessage(
     return
   }
 
-  // Sending outside a room needs the right `mail`.
-  if (isForClientChannel(message) && lacks(from, DENIED.mail)) {
+  if (isForClientChannel(message) && !mayUseClientChannels(from)) {
     reject(client, message, 'not-allowed')
     return
   }

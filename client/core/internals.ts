@@ -55,6 +55,7 @@ export { distinctRecipients, sendToEach } from './channels/recipients.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
 export { describeRecipient, parseRecipient, belongsTo, toContact } from './base/types.ts'
+export { sendAbortedError } from './link/deliveries.ts'
 export { type Handling, UNACKNOWLEDGED } from './link/handling.ts'
 
 // The details of talking to an edge.

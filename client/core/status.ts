@@ -4,7 +4,7 @@ import type { DropCounts } from '../../protocol/core/base/drops.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import type { Status } from './api.ts'
 import type { ClientReport, LinkStatus } from './base/types.ts'
-import type { Streams } from './channels/stream-router.ts'
+import type { ClientStreams } from './channels/client-streams.ts'
 import type { ClientParts } from './client-parts.ts'
 import type { ClientFeatures } from './extensions.ts'
 import type { Links } from './link/links.ts'
@@ -15,7 +15,7 @@ interface StatusSource {
   readonly parts: ClientParts
   readonly links: Links
   readonly rooms: ReadonlyMap<string, ActiveRoom>
-  readonly streams: Streams | undefined
+  readonly streams: ClientStreams | undefined
   readonly features: ClientFeatures | undefined
   readonly drops: DropCounts
   readonly unsent: number

@@ -22,7 +22,12 @@ import {
   RoutingMachine,
 } from '../../protocol/mail/routing.ts'
 import { type Endpoint, MachineRunner, type Via } from '../core/index.ts'
-import { getAccount, parseRecipient, type RoutedMessage } from '../core/internals.ts'
+import {
+  getAccount,
+  parseRecipient,
+  type RoutedMessage,
+  sendAbortedError,
+} from '../core/internals.ts'
 import type { Deliveries, TabContext } from './deliveries.ts'
 import { findUser } from './find-user.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
@@ -196,9 +201,7 @@ export class Calls {
     this.#calls.set(id, call)
 
     const abort = () => {
-      const problem = 'send was aborted; the message may still arrive'
-      const error = new WaypostError('aborted', problem, { cause: options.signal?.reason })
-      this.dispatch({ kind: 'aborted', id, error })
+      this.dispatch({ kind: 'aborted', id, error: sendAbortedError(options.signal) })
     }
     options.signal?.addEventListener('abort', abort, { signal: call.ended.signal })
 

@@ -112,6 +112,8 @@ it('counts only the application’s messages as failed once their recipient has 
 
   expect(await failuresOn('service')).toBe(0)
   expect(await failuresOn('messages')).toBe(1)
-  link.hasLeft = false // This is the state of a peer that has lost its connection.
+
+  // Pretend that the peer has only lost its connection.
+  link.departed({ name: 'another room' } as never, link, 'timeout')
   expect(await failuresOn('service')).toBe(1)
 })

@@ -79,7 +79,7 @@ export class EncryptedLink {
   dispatch(input: LinkInput): void {
     this.#host.dispatch(input)
     if (input.kind === 'send' && this.machine.path === undefined) {
-      this.secure.want()
+      this.secure.requestKeys()
     }
   }
 
@@ -113,8 +113,8 @@ export class EncryptedLink {
       this.secure.addPath(path)
     }
 
-    if (routes.size > 0 && !this.machine.idle) {
-      this.secure.want()
+    if (routes.size > 0 && !this.machine.isIdle) {
+      this.secure.requestKeys()
     }
   }
 
@@ -203,7 +203,7 @@ export class EncryptedLink {
         return this.#world.trace(this.#name, `path ${effect.path}`)
 
       case 'unanswered':
-        return this.secure.unanswered()
+        return this.secure.onUnanswered()
 
       case 'drop':
         return this.#dropped(effect.reason)

@@ -127,7 +127,7 @@ export class RoomsOfTwo {
           suite: this.#suite,
           identity,
           peer: peer.identity.id,
-          wins: person === this.people[0],
+          winsTies: person === this.people[0],
           admits: () => true,
         },
       },

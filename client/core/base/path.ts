@@ -54,21 +54,20 @@ export function bothEnds<End>(
 }
 
 /**
- * A direct path has three channels. Each is mapped to a *lane*, which is a sequence of records with
- * its own keys and record numbers. A relay path has a single lane for all three, and that lane is
- * unordered, because the edge may drop what it relays.
+ * Each of a direct path's three channels has its own keys and record numbers. A relay path has a
+ * single channel, which is unordered, because the edge may drop what it relays.
  */
-const LANES: Readonly<Record<PathChannel, Omit<RecordChannel, 'path'>>> = {
-  control: { lane: 0, ordered: true },
-  bulk: { lane: 1, ordered: true },
-  gossip: { lane: 2, ordered: false },
+const DIRECT_CHANNELS: Readonly<Record<PathChannel, Omit<RecordChannel, 'path'>>> = {
+  control: { index: 0, ordered: true },
+  bulk: { index: 1, ordered: true },
+  gossip: { index: 2, ordered: false },
 }
 
 /** Returns the record layer's channel for one of a path's channels. */
 export function selectChannel({ via }: Path, pathNumber: number, name: PathChannel): RecordChannel {
   if (via === 'relay') {
-    return { path: pathNumber, lane: 0, ordered: false }
+    return { path: pathNumber, index: 0, ordered: false }
   }
 
-  return { path: pathNumber, ...LANES[name] }
+  return { path: pathNumber, ...DIRECT_CHANNELS[name] }
 }

@@ -59,13 +59,6 @@ const WAITING_BYTES_MAX = 64 * MIB
  */
 const CHANNEL_OVERHEAD_BYTES = 8_192
 
-export type SendListener = (
-  channel: string,
-  message: unknown,
-  to: To | undefined,
-  sending: Promise<Receipt> & { readonly id: string },
-) => void
-
 export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
   readonly byName = new Map<string, NamedChannel<From>>()
@@ -89,16 +82,13 @@ export class Channels<From extends Contact> {
    * window.
    */
   readonly #busy = new Set<Handling>()
+  /**
+   * The names of the channels that compress what they send. A channel never stops doing so, because
+   * an uncompressed message could then overtake one that is being compressed.
+   */
+  readonly #compressing = new Set<string>()
   /** Number of the application's reliable messages whose `send()` has not settled. */
   unsent = 0
-
-  // The client sets these hooks, so that features such as mail can follow its channels.
-  /** Called when the application adds a listener to any channel. */
-  declare onListen?: (event: string) => void
-  /** Called for each recipient of a reliable `send()`, before its arguments have been checked. */
-  declare onSend?: SendListener
-  /** True for a recipient that `send()` skips in a list, because it is the sender. */
-  declare isSelf?: (to: To) => boolean
 
   constructor(owner: ChannelOwner) {
     this.#owner = owner
@@ -136,10 +126,13 @@ export class Channels<From extends Contact> {
       this.#chargedTo.delete(name)
     }
 
+    if (compress) {
+      this.#compressing.add(name)
+    }
+
     const channel = this.#getChannel(name)
-    channel.compresses ||= compress
     if (schema !== undefined && !handle?.signal.aborted) {
-      channel.setSchema(name, schema, handle)
+      channel.setSchema(schema, handle)
     }
 
     return (handle ? channel.getView(handle) : channel.api) as RoomChannel<Message, Reply, From>
@@ -167,11 +160,11 @@ export class Channels<From extends Contact> {
       },
     }
 
-    const channel = new NamedChannel<From>(calls, {
+    const channel = new NamedChannel<From>(name, calls, {
       reply: (message, results) => this.#requests.reply(message, results),
       reserve: (from, bytes) => this.#reserve(from, bytes),
       busy: this.#busy,
-      onListen: (event) => this.onListen?.(event),
+      onListen: (event) => this.#owner.onListen?.(event),
       isClosed: () => this.#owner.isClosed === true,
       reject: (message, reason) => this.#reject(message, reason),
     })
@@ -303,7 +296,7 @@ export class Channels<From extends Contact> {
       return { ...receipt, to }
     }
 
-    return sendToEach(list, sendToListed, this.isSelf)
+    return sendToEach(list, sendToListed, (to) => this.#owner.isSelf?.(to) === true)
   }
 
   /**
@@ -350,7 +343,9 @@ export class Channels<From extends Contact> {
 
     const result = Object.assign(send(), { id: encodedId })
     if (isReliable) {
-      this.onSend?.(channel, message, options?.to, result)
+      for (const listener of this.#owner.sendListeners ?? []) {
+        listener(channel, message, options?.to, result)
+      }
     }
 
     return result
@@ -396,12 +391,13 @@ export class Channels<From extends Contact> {
     options: OwnerSendOptions,
     id?: Uint8Array,
   ): Promise<Via> {
-    const channel = this.#getChannel(name)
-    return channel.compresses
-      ? loadCompression().then((code) =>
-          code.sendCompressed(this.#owner, channel, bytes, options, id, name),
-        )
-      : this.#owner.send(bytes, options, id, name)
+    if (!this.#compressing.has(name)) {
+      return this.#owner.send(bytes, options, id, name)
+    }
+
+    return loadCompression().then(({ sendCompressed }) =>
+      sendCompressed(this.#owner, this.#getChannel(name), bytes, options, id, name),
+    )
   }
 }
 

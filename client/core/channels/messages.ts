@@ -10,8 +10,9 @@ import {
   type MessageBody,
   type MessageHeader,
 } from '../../../protocol/core/channels/messages.ts'
-import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Contact, Peer, SendOptions, To, Via } from '../api.ts'
+import { lacks } from '../../../protocol/core/room/client/roster.ts'
+import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Contact, Peer, Receipt, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { Tracer } from '../extensions.ts'
 import type { Handling } from '../link/handling.ts'
@@ -25,6 +26,14 @@ export interface OwnerSendOptions extends SendOptions {
   /** If true, the message does not wait for earlier room-wide messages or for a slow listener. */
   readonly isUnordered?: boolean
 }
+
+/** Called for each recipient of a reliable `send()`, before its arguments have been checked. */
+export type SendListener = (
+  channel: string,
+  message: unknown,
+  to: To | undefined,
+  sending: Promise<Receipt> & { readonly id: string },
+) => void
 
 export interface ChannelOwner {
   /** The first value of every message: the room's name, or `NO_ROOM`. */
@@ -45,6 +54,11 @@ export interface ChannelOwner {
    * them still has them after a restart.
    */
   readonly isClosed?: boolean
+  readonly sendListeners?: Iterable<SendListener> | undefined
+  /** Called when the application adds a listener to any channel. */
+  onListen?(event: string): void
+  /** True for a recipient that `send()` skips in a list, because it is the sender. */
+  isSelf?(to: To): boolean
   /**
    * Sends to one peer, or to everyone in the room if `options.to` is missing. Resolves with the
    * route that the message took. Only a plain message has `id` and `channel`, which allow it to be
@@ -137,6 +151,11 @@ export function readMessage(
 ): ReceivedMessage | undefined {
   const message = decodeMessage(bytes)
   return message && { ...message, endpoint, via, size: bytes.length, handling }
+}
+
+/** Messages and streams on the client's own channels, outside any room, need the right `mail`. */
+export function mayUseClientChannels(from: Endpoint): boolean {
+  return !lacks(from, DENIED.mail)
 }
 
 /** Returns no values if the bytes are malformed. */

@@ -7,9 +7,10 @@
 //
 // `receive` adds a message to `#waiting` and starts `#validate`. `#deliverMessages` then passes
 // validated messages from the front of that queue to the listeners. If there is no listener,
-// `#buffer` takes them out of the window and charges them to a memory limit instead.
+// `#buffer` acknowledges them, and charges them to a memory limit instead of the window.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import {
   type ContentMessage,
@@ -20,7 +21,7 @@ import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ChannelEvents, RoomChannel, Schema, SendOptions, To } from '../api.ts'
 import type { OpenHandle } from '../base/handles.ts'
 import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
-import { isThenable, Listeners, report } from '../base/listeners.ts'
+import { FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
 import type { Handling } from '../link/handling.ts'
 import type { ChannelMessage } from './messages.ts'
 import { reportDeclined } from './requests.ts'
@@ -52,15 +53,10 @@ interface ChannelPort<From> {
   reject(message: ReceivedContent<From>, reason: Rejection): void
 }
 
-/** The `schema` of a message before validation. It differs from `undefined`, meaning no schema. */
-const NOT_VALIDATED: null = null
-
 interface WaitingMessage<From> {
   readonly message: ReceivedContent<From>
-  /** The schema that is validating the message, or has validated it. */
-  schema: Schema<unknown> | undefined | typeof NOT_VALIDATED
-  /** The result of validation. Undefined while an asynchronous schema is still running. */
-  validation?: Validation | undefined
+  /** The latest validation, once one has begun. It has no `result` while its schema is running. */
+  validation?: { readonly schema: Schema<unknown> | undefined; result?: Validation }
   /**
    * How many bytes the message counts against the buffer limits. Undefined until it has to wait for
    * a listener.
@@ -73,12 +69,8 @@ export type ChannelHandle = Pick<OpenHandle, 'signal' | 'guard' | 'addCleanup'>
 
 export class NamedChannel<From> {
   readonly api: RoomChannel<unknown, unknown, From>
+  readonly #name: string
   #schema: Schema<unknown> | undefined
-  /**
-   * True if outgoing messages are compressed. `Channels.open` sets this. It stays set, because an
-   * uncompressed message could otherwise overtake one that is being compressed.
-   */
-  compresses: boolean | undefined
   /** The open handles that have asked for the schema. */
   readonly #schemaUsers = new Set<ChannelHandle>()
   /** The results of `getView`. */
@@ -90,8 +82,7 @@ export class NamedChannel<From> {
     'file',
     'receipt',
   ])
-  /** waiting-streams.ts sets this when the first stream or file arrives. */
-  streams: { deliver(): void } | undefined
+  #onListenerAdded: (() => void) | undefined
   /**
    * In order of arrival: messages that wait for a listener, for their schema, or for an earlier
    * message.
@@ -106,8 +97,10 @@ export class NamedChannel<From> {
    * which must do nothing.
    */
   #isDelivering = false
+  #hasLoggedInvalid = false
 
-  constructor(calls: ChannelCalls<From>, port: ChannelPort<From>) {
+  constructor(name: string, calls: ChannelCalls<From>, port: ChannelPort<From>) {
+    this.#name = name
     this.#port = port
     this.api = {
       ...allowEmptyRequests(calls),
@@ -125,7 +118,7 @@ export class NamedChannel<From> {
         // Deliver in a microtask, because the caller of `on()` may not be ready until the call has
         // returned.
         queueMicrotask(() => {
-          this.streams?.deliver()
+          this.#onListenerAdded?.()
           this.#deliverMessages()
         })
 
@@ -134,16 +127,21 @@ export class NamedChannel<From> {
     }
   }
 
+  /** Calls `callback` shortly after each new listener has been added. There is only one callback. */
+  watchListeners(callback: () => void): void {
+    this.#onListenerAdded = callback
+  }
+
   /**
    * Sets the schema on behalf of one handle of the room. Each message is validated only once, so
    * this throws if another open handle has asked for a different schema. A handle may replace its
    * own schema, because React components create a new one in each render.
    */
-  setSchema(name: string, schema: Schema<unknown>, handle: ChannelHandle | undefined): void {
+  setSchema(schema: Schema<unknown>, handle: ChannelHandle | undefined): void {
     const isUsedByOthers = [...this.#schemaUsers].some((other) => other !== handle)
     if (schema !== this.#schema && isUsedByOthers) {
       throw new TypeError(
-        `the channel '${name}' is already open with another \`schema\`; pass the same one each time`,
+        `the channel '${this.#name}' is already open with another \`schema\`; pass the same one each time`,
       )
     }
 
@@ -180,7 +178,7 @@ export class NamedChannel<From> {
   // ---- receiving --------------------------------------------------------------------------------
 
   receive(message: ReceivedContent<From>): void {
-    const waiting = { message, schema: NOT_VALIDATED }
+    const waiting = { message }
     this.#waiting.add(waiting)
 
     // The message will have to wait for a listener. We give its transport a callback with which it
@@ -202,28 +200,17 @@ export class NamedChannel<From> {
   /** Decompresses the message if necessary, and runs the schema. Either may be asynchronous. */
   #validate(waiting: WaitingMessage<From>): void {
     const schema = this.#schema
-    const onValidated = (validation: Validation) => {
-      // The channel has got another schema meanwhile, and that one is validating the message.
-      if (waiting.schema !== schema) {
-        return
+    const validation: WaitingMessage<From>['validation'] = { schema }
+    waiting.validation = validation
+
+    const onValidated = (result: Validation) => {
+      // The channel may have got another schema meanwhile, and begun to validate the message again.
+      if (waiting.validation === validation) {
+        validation.result = result
+        this.#applyResult(waiting, result)
+        this.#deliverMessages()
       }
-
-      waiting.validation = validation
-
-      // A message that was buffered earlier is being validated again for a new schema. It
-      // has already left the flow control window, so it must not be added again.
-      const isBuffered = waiting.bufferedBytes !== undefined
-      if (validation.issues !== undefined) {
-        this.#reject(waiting, 'invalid')
-      } else if (!isBuffered) {
-        this.#inWindow.add(waiting)
-      }
-
-      this.#deliverMessages()
     }
-
-    waiting.schema = schema
-    waiting.validation = undefined
 
     const { message } = waiting
     const check = (value: unknown) => validate(schema, value)
@@ -237,6 +224,40 @@ export class NamedChannel<From> {
       void result.then(onValidated)
     } else {
       onValidated(result)
+    }
+  }
+
+  #applyResult(waiting: WaitingMessage<From>, { issues }: Validation): void {
+    const isBuffered = waiting.bufferedBytes !== undefined
+    if (issues === undefined) {
+      if (!isBuffered) {
+        this.#inWindow.add(waiting)
+      }
+
+      return
+    }
+
+    if (isBuffered) {
+      this.#reportInvalid(waiting.message, issues)
+    }
+
+    this.#reject(waiting, 'invalid')
+  }
+
+  /**
+   * A buffered message was acknowledged before the channel had this schema, so refusing it no longer
+   * reaches its sender. A request can still fail through its reply. For other messages we alert our
+   * own developer, but only once, so that a peer cannot flood the console.
+   */
+  #reportInvalid(message: ReceivedContent<From>, issues: unknown): void {
+    if (message.kind === 'request') {
+      this.#port.reply(message, [FAILED])
+    } else if (!this.#hasLoggedInvalid) {
+      this.#hasLoggedInvalid = true
+
+      const problem = `a message that arrived before the channel '${this.#name}' was opened does not match its schema`
+      const onlyLogs = true
+      report(new WaypostError('declined', problem, { cause: issues }), onlyLogs)
     }
   }
 
@@ -290,12 +311,13 @@ export class NamedChannel<From> {
       }
 
       // The application may have opened the channel with its schema only after the message arrived.
-      if (waiting.schema !== this.#schema) {
+      if (waiting.validation === undefined || waiting.validation.schema !== this.#schema) {
         this.#validate(waiting)
       }
 
       // An asynchronous schema is still running, and later messages must not overtake this one.
-      if (waiting.validation === undefined) {
+      const result = waiting.validation?.result
+      if (result === undefined) {
         break
       }
 
@@ -305,7 +327,7 @@ export class NamedChannel<From> {
       }
 
       this.#remove(waiting)
-      this.#deliver(waiting.message, waiting.validation.value)
+      this.#deliver(waiting.message, result.value)
     }
 
     if (!this.listeners.has('message')) {

@@ -120,7 +120,8 @@ export class Requests {
     }
 
     if (hasFailed) {
-      const problem = 'request: the listener of the peer threw an error'
+      const problem =
+        'request: the listener of the peer threw an error, or its schema refused the request'
       request.reject(new WaypostError('declined', problem))
     } else {
       request.resolve(value)

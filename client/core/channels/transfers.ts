@@ -14,6 +14,7 @@ import type { ByteStream, IncomingFile, StreamOptions, To } from '../api.ts'
 import { checkChoice, checkOptions } from '../base/options.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { CallLimits } from '../base/within.ts'
+import { abortedError } from '../streams/reset-codes.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import { type ChannelOwner, NO_ROOM } from './messages.ts'
 
@@ -65,16 +66,12 @@ export async function openStream(
   }
 
   const endpoint = findRecipient(owner, options.to)
-  const stream = await openWithHeader(owner, endpoint, [channel], options)
+  const stream = await openWithHeader(owner, endpoint, { channel }, options)
   // The share is the part of the bandwidth that the stream draws on.
   stream.share = options.share ?? 'bulk'
   await stream.untilAccepted()
 
   return stream
-}
-
-export function abortedError(signal: AbortSignal | undefined): WaypostError {
-  return new WaypostError('aborted', 'the transfer was aborted', { cause: signal?.reason })
 }
 
 export function checkSignal(signal: AbortSignal | undefined): void {
@@ -107,17 +104,18 @@ export function findRecipient(owner: TransferOwner, to: To): Endpoint {
   }
 }
 
-/** Opens a stream and writes its header, which consists of the room's name and these values. */
+/** Opens a stream and writes its header, which has an `offer` if the stream carries a file. */
 export async function openWithHeader(
   owner: TransferOwner,
   endpoint: Endpoint,
-  header: readonly unknown[],
+  { channel, offer }: { readonly channel: string; readonly offer?: object },
   limits: Pick<CallLimits, 'timeoutMs' | 'signal'>,
 ): Promise<PeerStream> {
   owner.checkRight(endpoint)
   checkSignal(limits.signal)
 
-  const bytes = encodeCbor([owner.room, ...header], 'file')
+  const header = offer === undefined ? [owner.room, channel] : [owner.room, channel, offer]
+  const bytes = encodeCbor(header, 'file')
   if (LENGTH_BYTES + bytes.length > HEADER_BYTES_MAX) {
     throw new WaypostError('too-large', "the file's name and metadata are too long", {
       hint: `Together with the names of the room and the channel, they must fit into ${HEADER_BYTES_MAX} bytes.`,
@@ -125,8 +123,7 @@ export async function openWithHeader(
   }
 
   const stream = await owner.openStream(endpoint)
-  stream.room = owner.room
-  stream.hasWriteTimeout = true
+  stream.assign(owner.room, offer === undefined ? 'channel' : 'file')
   stream.limit(limits)
 
   const length = Uint8Array.of(bytes.length >> 8, bytes.length & 0xff)
@@ -171,45 +168,19 @@ export async function receiveStream(
     }
   }
 
-  stream.readable = remainingBytes(reader)
+  stream.continueAfter(reader)
 
   const [room, channel, offer] = decodeCbor(bytes.subarray(LENGTH_BYTES))
   if (typeof room !== 'string' || typeof channel !== 'string') {
     throw new RangeError('the header names no room and channel')
   }
 
-  stream.room = room
-
-  // A file transfer has timeouts of its own.
-  const isPlainStream = offer === undefined
-  stream.hasWriteTimeout = isPlainStream
-  if (isPlainStream) {
+  if (offer === undefined) {
+    stream.assign(room, 'channel')
     return { room, channel, stream }
   }
 
+  stream.assign(room, 'file')
   const fileFields = await readOffer(offer)
   return { room, channel, stream, ...fileFields }
-}
-
-/**
- * Returns a new stream of the bytes after the header, because `new Response()` refuses a stream
- * that has been read from.
- */
-function remainingBytes(
-  reader: ReadableStreamDefaultReader<Uint8Array<ArrayBuffer>>,
-): ByteStream['readable'] {
-  return new ReadableStream(
-    {
-      pull: async (controller) => {
-        const chunk = await reader.read()
-        if (chunk.done) {
-          controller.close()
-        } else {
-          controller.enqueue(chunk.value)
-        }
-      },
-      cancel: (reason) => reader.cancel(reason),
-    },
-    { highWaterMark: 0 },
-  )
 }

@@ -3,6 +3,7 @@
 
 import type { ChannelEvents, Contact } from '../api.ts'
 import type { Listeners } from '../base/listeners.ts'
+import { oncePer } from '../base/once-per.ts'
 import type { IncomingStream } from './transfers.ts'
 
 /** How many streams and files may wait for a channel's first listener. Further ones are refused. */
@@ -16,9 +17,10 @@ export interface StreamChannels<From> {
 
 interface StreamChannel<From> {
   readonly listeners: Listeners<ChannelEvents<unknown, unknown, From>>
-  /** `passToChannel` creates this. The channel calls `deliver` when it gets a listener. */
-  streams: { deliver(): void } | undefined
+  watchListeners(callback: () => void): void
 }
+
+const getWaitingStreams = oncePer((channel: StreamChannel<never>) => new WaitingStreams(channel))
 
 /** Passes a stream to the channel that it names. The sender's rights must have been checked. */
 export function passToChannel<From extends Contact>(
@@ -36,8 +38,7 @@ export function passToChannel<From extends Contact>(
     return incoming.stream.refuse('too-many-waiting')
   }
 
-  channel.streams ??= new WaitingStreams(channel.listeners)
-  const waiting = channel.streams as WaitingStreams<From>
+  const waiting = getWaitingStreams(channel as StreamChannel<never>) as WaitingStreams<From>
   waiting.receive(incoming, from)
 }
 
@@ -45,8 +46,9 @@ class WaitingStreams<From> {
   readonly #listeners: Listeners<ChannelEvents<unknown, unknown, From>>
   readonly #streams: { readonly incoming: IncomingStream; readonly from: From }[] = []
 
-  constructor(listeners: Listeners<ChannelEvents<unknown, unknown, From>>) {
-    this.#listeners = listeners
+  constructor(channel: StreamChannel<From>) {
+    this.#listeners = channel.listeners
+    channel.watchListeners(() => this.#deliver())
   }
 
   /**
@@ -55,7 +57,7 @@ class WaitingStreams<From> {
    */
   receive(incoming: IncomingStream, from: From): void {
     // Discard cancelled streams first, so that they do not count against the limit.
-    this.deliver()
+    this.#deliver()
 
     const hasListener = this.#listeners.has(incoming.file ? 'file' : 'stream')
     if (!hasListener && this.#streams.length >= WAITING_STREAMS_MAX) {
@@ -64,14 +66,14 @@ class WaitingStreams<From> {
 
     incoming.stream.accept()
     this.#streams.push({ incoming, from })
-    this.deliver()
+    this.#deliver()
   }
 
   /**
    * Delivers waiting streams and file offers, and discards those that their senders have cancelled
    * in the meantime.
    */
-  deliver(): void {
+  #deliver(): void {
     for (const waiting of this.#streams.splice(0)) {
       const { incoming, from } = waiting
       const { stream, file } = incoming

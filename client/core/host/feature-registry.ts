@@ -16,7 +16,7 @@ import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Via } from '../api.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { Endpoint, FeatureStatus, PeerId } from '../base/types.ts'
-import type { SendListener } from '../channels/channels.ts'
+import type { SendListener } from '../channels/messages.ts'
 import { getClient, type WaypostClient } from '../client.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
 import type { ClientFeatures, Extensions } from '../extensions.ts'
@@ -82,12 +82,6 @@ export function watchSends(host: FeatureHost, listener: SendListener): () => voi
   const { sendListeners } = getRegistry(client)
 
   sendListeners.add(listener)
-  client.channels.onSend = (...call) => {
-    for (const sendListener of sendListeners) {
-      sendListener(...call)
-    }
-  }
-
   return () => sendListeners.delete(listener)
 }
 
@@ -270,12 +264,7 @@ class FeatureRegistry implements ClientFeatures {
       parts.notDirect = undefined
     }
 
-    const router = extensions.messageRouter
-    if (router !== undefined) {
-      router.install(createRouterPort(this.#client))
-      this.#client.channels.onListen = (event) => router.listenerAdded(event)
-      this.#client.channels.isSelf = (to) => router.isSelf(to)
-    }
+    extensions.messageRouter?.install(createRouterPort(this.#client))
   }
 
   // ---- calls from the client --------------------------------------------------------------------

@@ -94,16 +94,8 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
       getRegistry(client).linkHandlers.push(handler)
     },
     connect: (endpoint) => links.to(endpoint)?.connect(),
-    reveal: (endpoint) => {
-      // `to` also checks the peer id, whereas `reveal` goes by the connection id alone.
-      if (links.to(endpoint) !== undefined) {
-        links.reveal(endpoint)
-      }
-    },
-    holdWhile: (needs) => {
-      links.holders.add(needs)
-      return () => links.holders.delete(needs)
-    },
+    reveal: (endpoint) => links.to(endpoint)?.reveal(),
+    holdWhile: (needs) => links.holdWhile(needs),
     close: (endpoint) => {
       const link = links.to(endpoint)
       if (link !== undefined && !toLinkView(link, client).isUsed) {

@@ -39,12 +39,8 @@ const LINK_FAILURE_CODES = ['timeout', 'peer-unreachable']
 
 /** Starts measuring the link's reliability and bandwidth, unless that has already been done. */
 export function attachMeter(link: PeerLink, client: WaypostClient): void {
-  if (link.meter !== undefined) {
-    return
-  }
-
   const meter = new LinkMeter()
-  link.meter = {
+  link.measureWith({
     read: () => meter.qualityOn(link.via),
     track(bytes, sending) {
       meter.onSent(bytes, nowMs())
@@ -59,13 +55,13 @@ export function attachMeter(link: PeerLink, client: WaypostClient): void {
         },
       )
     },
-  }
+  })
 }
 
 /** Jitter and loss come from pings, so they are known only for a direct connection. */
 export function measureLinkQuality(link: PeerLink | undefined): LinkQuality {
   const { jitterMs, loss } = link?.via === 'direct' ? link.status : {}
-  return { jitterMs, loss, ...link?.meter?.read() }
+  return { jitterMs, loss, ...link?.quality }
 }
 
 /**

@@ -3,7 +3,7 @@
 
 import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
-import { Streams } from '../channels/stream-router.ts'
+import { ClientStreams } from '../channels/client-streams.ts'
 import { getClient } from '../client.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { getFeatureName, linkTo, streamLabel, unreachableError } from './feature-registry.ts'
@@ -27,6 +27,6 @@ export function openStream(
     throw unreachableError(to)
   }
 
-  client.streams ??= new Streams(client)
+  client.streams ??= new ClientStreams(client)
   return Object.assign(client.streams.open(streamLabel(feature), link), { share })
 }

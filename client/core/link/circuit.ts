@@ -32,11 +32,11 @@ export class Circuit implements Relay {
   // handshake message in advance, and has no list of members and their rights.
   readonly name = 'waypost/circuit'
   readonly network: string
+  readonly isCircuit = true
   readonly sentHello = undefined
   readonly machine = { roster: { access: new Map() } }
 
-  /** The link calls this when its messages do not get through. `confirm` sets it. */
-  declare unanswered: () => void
+  #onStall: (() => void) | undefined
   readonly #links: Links
   readonly #forward: Forward
   readonly #onChange: (link: PeerLink) => void
@@ -70,13 +70,12 @@ export class Circuit implements Relay {
     this.#onChange = onChange
     this.#path = new RelayPath(this, { address: 0, session: identity.session }, member)
 
-    // `arrived` finds or creates the link, and marks its peer id as verified, because the edge
-    // vouches for the members of a room. The third peer could lie, so we restore the earlier mark.
-    const wasUnverified = links.all.get(connectionId)?.isUnverified ?? true
-    const isApplicationRoom = false
-    this.#link = links.arrived(this, member, isApplicationRoom)
-    this.#link.isUnverified = wasUnverified
+    this.#link = links.arrived(this, member)
     this.#link.limitWindow(WINDOW_BYTES)
+  }
+
+  get onStall(): (() => void) | undefined {
+    return this.#onStall
   }
 
   pathTo(): RelayPath {
@@ -105,8 +104,7 @@ export class Circuit implements Relay {
    * resent something several times without getting it through.
    */
   confirm(onStall: () => void): void {
-    this.unanswered = onStall
-    this.#link.confirmedCircuit = this
+    this.#onStall = onStall
     this.#onChange(this.#link)
   }
 
@@ -120,7 +118,7 @@ export class Circuit implements Relay {
     // 7 s to notice, during which the next circuit would seem broken too. Reporting our messages as
     // unanswered makes it start a new handshake as soon as it has a path again.
     if (isCutOff && !this.#link.isDirectAlive) {
-      this.#link.secure.unanswered()
+      this.#link.ensureSecure().onUnanswered()
     }
 
     this.#link.limitWindow(Number.POSITIVE_INFINITY)
@@ -129,10 +127,7 @@ export class Circuit implements Relay {
       this.#links.departed(this, this.#link)
     }
 
-    if (this.#link.confirmedCircuit === this) {
-      this.#link.confirmedCircuit = undefined
-    }
-
+    this.#onStall = undefined
     this.#onChange(this.#link)
   }
 }

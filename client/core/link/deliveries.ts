@@ -2,15 +2,12 @@
 // link machine reports its outcome.
 //
 // A *link* is the connection to one remote client. Each message has a *token*, the number by which
-// the machine refers to it. It travels in a *lane*, and the application's lane is `messages`.
+// the machine refers to it.
 
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import type { LinkVia } from '../base/types.ts'
-
-/** The message was acknowledged, and has taken this path. */
-type Delivered = { readonly via: LinkVia }
 
 type DeliveryFailure = 'timeout' | 'abandoned' | Rejection
 
@@ -37,11 +34,13 @@ export interface DeliveryCounts {
 export class Deliveries {
   readonly #counts: DeliveryCounts
   readonly #pending = new Map<number, Delivery>()
+  readonly #hasPeerLeft: () => boolean
   #lastToken = 0
   #isClosing = false
 
-  constructor(counts: DeliveryCounts) {
+  constructor(counts: DeliveryCounts, hasPeerLeft: () => boolean) {
     this.#counts = counts
+    this.#hasPeerLeft = hasPeerLeft
   }
 
   /**
@@ -59,7 +58,7 @@ export class Deliveries {
       const abort = () => {
         this.#pending.delete(token)
         cancel(token)
-        reject(new WaypostError('aborted', 'send was aborted; the message may still arrive'))
+        reject(sendAbortedError(signal))
       }
 
       signal?.addEventListener('abort', abort, { once: true })
@@ -69,37 +68,32 @@ export class Deliveries {
     })
   }
 
-  /**
-   * Counts the outcome of a message, and settles its promise.
-   *
-   * When a peer closes its page, some of the client's internal messages to it, such as presence and
-   * the greetings of features, usually remain unacknowledged. The peer no longer needs them, so if
-   * it `hasLeft`, only the application's messages count as failed.
-   */
-  settle(token: number, outcome: Delivered | DeliveryFailure, hasLeft = false): void {
-    const delivery = this.#pending.get(token)
-    const isDelivered = typeof outcome === 'object'
-    const isOfApplication = delivery?.lane === 'messages'
-    const wasNeeded = !hasLeft || isOfApplication
+  /** Called when the peer has acknowledged a message. */
+  resolve(token: number, via: LinkVia): void {
+    this.#counts.delivered++
+    this.#take(token)?.resolve(via)
+  }
 
-    if (isDelivered) {
-      this.#counts.delivered++
-    } else if (wasNeeded && !this.#isClosing) {
+  reject(token: number, failure: DeliveryFailure): void {
+    const delivery = this.#take(token)
+
+    // A peer that closes its page usually leaves some internal messages unacknowledged, such as
+    // presence. It no longer needs them, so only the application's messages count as failed then.
+    const wasNeeded = delivery?.lane === 'messages' || !this.#hasPeerLeft()
+    if (wasNeeded && !this.#isClosing) {
       this.#counts.failed++
     }
 
-    if (delivery === undefined) {
-      return // The sender has aborted the call.
-    }
+    delivery?.reject(this.#toError(failure))
+  }
 
+  /** Stops tracking a message. Returns undefined if its sender has aborted the call. */
+  #take(token: number): Delivery | undefined {
+    const delivery = this.#pending.get(token)
     this.#pending.delete(token)
-    delivery.stopListening()
+    delivery?.stopListening()
 
-    if (isDelivered) {
-      delivery.resolve(outcome.via)
-    } else {
-      delivery.reject(this.#toError(outcome))
-    }
+    return delivery
   }
 
   /** Marks the client as closing, so that later delivery failures are reported as `closed`. */
@@ -151,6 +145,11 @@ const REJECTIONS: Record<Rejection, { code: ErrorCode; message: string; hint?: s
       'the peer rejected the message, because too many messages are waiting for a listener there',
   },
   unwanted: { code: 'declined', message: 'the peer rejected the message' },
+}
+
+export function sendAbortedError(signal: AbortSignal | undefined): WaypostError {
+  const problem = 'send was aborted; the message may still arrive'
+  return new WaypostError('aborted', problem, { cause: signal?.reason })
 }
 
 export function rejectionError(cause: Rejection): WaypostError {

@@ -7,35 +7,17 @@
 // id of the task that established it.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { lazy } from '../../../protocol/core/base/promises.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Identity } from '../../../protocol/core/identity/keys.ts'
 import { Initiator } from '../../../protocol/core/session/handshake/initiator.ts'
 import { Responder } from '../../../protocol/core/session/handshake/responder.ts'
-import {
-  eraseSession,
-  type Role,
-  type Session,
-} from '../../../protocol/core/session/handshake/session.ts'
+import { eraseSession, type Session } from '../../../protocol/core/session/handshake/session.ts'
 import type {
   KeyExchangeEffect,
   TaskResult,
 } from '../../../protocol/core/session/key-exchange/types.ts'
-import { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import type { Path } from '../base/path.ts'
-import { LaterKeys, type Task } from './later-keys.ts'
-
-/** The keys that a completed handshake produced. */
-export interface LiveSession {
-  readonly id: number
-  readonly role: Role
-  /** Encrypts and decrypts with these keys. */
-  readonly layer: RecordLayer
-  /** When the handshake was completed. */
-  readonly sinceMs: number
-  /** Creates the keys for additional paths and key updates when they are first needed. */
-  getLaterKeys(): Promise<LaterKeys>
-}
+import { LiveSession, type Task } from './live-session.ts'
 
 export interface HandshakeOptions {
   readonly suite: Suite
@@ -44,6 +26,8 @@ export interface HandshakeOptions {
   readonly peer: Uint8Array
   /** Returns false if too many handshakes were answered recently. */
   readonly admits: () => boolean
+  /** Called with an error that no peer should be able to cause, such as a failure of WebCrypto. */
+  readonly onFailure?: (error: unknown) => void
 }
 
 type BeginEffect = Extract<KeyExchangeEffect, { kind: 'begin' }>
@@ -57,7 +41,7 @@ export class HandshakeTasks {
    * far.
    */
   readonly #tasks = new Map<number, Promise<Task | undefined>>()
-  readonly #sessions = new Map<number, LiveSession & { close(): void }>()
+  readonly #sessions = new Map<number, LiveSession>()
 
   constructor(
     options: HandshakeOptions,
@@ -75,8 +59,7 @@ export class HandshakeTasks {
 
   /** Starts a task. If that fails, the machine gets the result `impossible`. */
   begin(effect: BeginEffect, path: Path): void {
-    // The failure is reported to the machine below, which tries again later.
-    const task = this.#createTask(effect, path).catch(() => undefined)
+    const task = this.#createTask(effect, path).catch((error) => this.#reportError(error))
     this.#tasks.set(effect.task, task)
 
     void task.then((begun) => {
@@ -99,8 +82,8 @@ export class HandshakeTasks {
     const copy = bytes.slice() // The bytes may be a view of a buffer that will be reused.
     const received = pending.then(async (task) => {
       if (task !== undefined && this.#tasks.has(id)) {
-        const result = await task.receive(copy).catch((): TaskResult => ({ kind: 'impossible' }))
-        this.#report(id, result)
+        const result = await task.receive(copy).catch((error) => this.#reportError(error))
+        this.#report(id, result ?? { kind: 'impossible' })
       }
 
       return task
@@ -145,6 +128,10 @@ export class HandshakeTasks {
     }
   }
 
+  #reportError(error: unknown): undefined {
+    this.#options.onFailure?.(error)
+  }
+
   /** Resolves to undefined if the task cannot be started. */
   async #createTask(effect: BeginEffect, path: Path): Promise<Task | undefined> {
     const { task } = effect
@@ -153,12 +140,12 @@ export class HandshakeTasks {
       return effect.as === 'dial' ? this.#initiate(task, path) : this.#respond(task, path)
     }
 
-    const keys = await this.#sessions.get(effect.session)?.getLaterKeys()
+    const session = this.#sessions.get(effect.session)
     if (effect.as === 'accept') {
-      return keys?.accept(path)
+      return session?.accept(path)
     }
 
-    return keys?.join(path, (bytes) => this.#report(task, { kind: 'send', bytes }))
+    return session?.join(path, (bytes) => this.#report(task, { kind: 'send', bytes }))
   }
 
   async #initiate(id: number, path: Path): Promise<Task> {
@@ -220,24 +207,7 @@ export class HandshakeTasks {
   }
 
   #storeSession(id: number, session: Session, reply: Uint8Array | undefined): TaskResult {
-    const { suite } = this.#options
-    const { role } = session
-    const layer = new RecordLayer(suite, session)
-    const sinceMs = this.#nowMs()
-    const getLaterKeys = lazy(async () => new LaterKeys(suite, layer, session, sinceMs))
-
-    // Once `LaterKeys` exists, it owns the session's secrets and must erase them.
-    const erase = () => eraseSession(session)
-    const close = () => {
-      layer.close()
-      if (getLaterKeys.promise === undefined) {
-        erase()
-      } else {
-        void getLaterKeys.promise.then((keys) => keys.close(), erase)
-      }
-    }
-
-    this.#sessions.set(id, { id, role, layer, sinceMs, getLaterKeys, close })
-    return { kind: 'established', role, reply }
+    this.#sessions.set(id, new LiveSession(id, this.#options.suite, session, this.#nowMs()))
+    return { kind: 'established', role: session.role, reply }
   }
 }

@@ -10,7 +10,7 @@
 //   path         one route to the endpoint: through a room or a circuit, or a direct connection
 //   circuit      a route through a third peer, which the link treats like a room
 //   hidden room  a room that only features are in; its name is reserved
-//   lane         an ordered sequence of messages; the application's lane is `messages`
+//   lane         one of the link's independently ordered queues of messages
 //   signal       a message that negotiates the direct connection, and travels through a room
 
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
@@ -25,6 +25,7 @@ import {
   LinkMachine,
   type ReadPosition,
 } from '../../../protocol/core/link/machine.ts'
+import type { Departure } from '../../../protocol/core/room/client/machine.ts'
 import {
   DATAGRAMS_HELD_MAX,
   DATAGRAMS_HELD_MS,
@@ -40,24 +41,24 @@ import type { Negotiation } from '../webrtc/negotiation.ts'
 import { Deliveries, type DeliveryCounts, rejectionError } from './deliveries.ts'
 import { createHandling, type Handling, UNACKNOWLEDGED } from './handling.ts'
 import type { Relay, RelayPath } from './relay-path.ts'
-import type { SecureLink, SecureLinkListener } from './secure-link.ts'
+import { SecureLink, type SecureLinkListener, type SecureLinkOptions } from './secure-link.ts'
 import type { LinkSendOptions, PeerLinkSettings } from './send-options.ts'
 
 /** The bit mask of denied rights that denies everything. */
 export const ALL_DENIED = 255
 
-export interface PeerLinkOptions {
+/**
+ * A new link to an endpoint must have a higher epoch number than any earlier link to it. A counter
+ * in memory is enough, because after a reload we are a different endpoint ourselves.
+ */
+let lastEpoch = 0
+
+export interface PeerLinkOptions extends SecureLinkOptions {
   readonly endpoint: Endpoint
-  /**
-   * True on exactly one side. It decides whose handshake and whose offer wins if both sides start
-   * at once.
-   */
-  readonly isFirst: boolean
   readonly counts: DeliveryCounts
   readonly settings: PeerLinkSettings
   /** The position up to which an earlier link to this endpoint had received messages. */
   readonly resumeAt: ReadPosition | undefined
-  makeSecure(listener: SecureLinkListener): SecureLink
   /** Loads the code for direct connections. Resolves to undefined if that fails. */
   loadDirect(): Promise<DirectConnections | undefined>
   /** The reason why this client never connects directly, if that is the case. */
@@ -83,39 +84,23 @@ export interface LinkListener {
   dropped(reason: DropReason): void
 }
 
-// Fields that are assigned before they are read use `declare`, which keeps their declarations out
-// of the script that every page downloads.
+/** Measures a link's reliability and bandwidth from the messages that it sends. */
+interface Meter {
+  track(bytes: number, sending: Promise<LinkVia>): void
+  read(): LinkQuality
+}
+
 export class PeerLink implements Endpoint, ConnectableLink {
-  declare readonly id: PeerId
-  declare readonly connectionId: string
+  readonly id: PeerId
+  readonly connectionId: string
   readonly settings: PeerLinkSettings
-
-  // Other classes record what they learn about the endpoint in the next five fields.
-
-  /**
-   * True once the application is in a room with the endpoint. Until then, only features use the
-   * link. `Links.reveal` sets this.
-   */
-  isVisible = false
-  /** True while only circuits vouch for the endpoint's id. `Links` and `Circuit` set this. */
-  declare isUnverified: boolean
-  /** `ActiveRoom` sets this at each departure: true unless a lost connection was the cause. */
-  hasLeft = false
-  /** The circuit through which the endpoint is known to answer. `Circuit.confirm` sets this. */
-  declare confirmedCircuit: { unanswered(): void } | undefined
-  /**
-   * Measures reliability and bandwidth. `attachMeter` sets this when the features load, so that its
-   * code is not in the core.
-   */
-  declare meter:
-    | { track(bytes: number, sending: Promise<LinkVia>): void; read(): LinkQuality }
-    | undefined
-
-  // Only this class changes the remaining fields.
-
-  isClosed = false
-  /** When we last sent a datagram. */
-  datagramAtMs = 0
+  #isVisible = false
+  #isUnverified = true
+  #isClosed = false
+  /** How the endpoint last departed from one of our rooms. */
+  #departure: Departure | undefined
+  #datagramAtMs = 0
+  #meter: Meter | undefined
   /** The rights that apply while the endpoint is in none of the application's rooms. */
   #accessOutsideRooms: Endpoint['access']
   /** The rights that the endpoint had when it left its last room, including hidden rooms. */
@@ -145,18 +130,18 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.#listener = listener
 
     const { resumeAt, settings } = options
-    this.#machine = new LinkMachine(newEpoch(), { needsVerdicts: true, resumeAt, settings })
+    this.#machine = new LinkMachine(++lastEpoch, { needsVerdicts: true, resumeAt, settings })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    this.#deliveries = new Deliveries(options.counts)
+    this.#deliveries = new Deliveries(options.counts, () => this.hasLeft)
   }
 
   /**
-   * The link's encryption. It is created on first use, because most links in a large room never
-   * carry anything.
+   * Returns the link's encryption. It is created on first use, because most links in a large room
+   * never carry anything.
    */
-  get secure(): SecureLink {
+  ensureSecure(): SecureLink {
     if (this.#secure === undefined) {
-      this.#secure = this.#options.makeSecure(this.#createSecureListener())
+      this.#secure = new SecureLink(this.#options, this.#createSecureListener())
 
       for (const path of this.#rooms.values()) {
         if (path !== undefined) {
@@ -164,12 +149,61 @@ export class PeerLink implements Endpoint, ConnectableLink {
         }
       }
 
-      if (this.isClosed) {
+      if (this.#isClosed) {
         this.#secure.close()
       }
     }
 
     return this.#secure
+  }
+
+  // ---- what we know about the endpoint ----------------------------------------------------------
+
+  /** True once the application shares a room with the endpoint. Before, only features use it. */
+  get isVisible(): boolean {
+    return this.#isVisible
+  }
+
+  /** True while we know the endpoint's id only from circuits, whose third peer could lie. */
+  get isUnverified(): boolean {
+    return this.#isUnverified
+  }
+
+  /** True if the endpoint is in none of our rooms, and has not merely lost its connection. */
+  get hasLeft(): boolean {
+    return this.#departure !== undefined && this.#departure !== 'timeout' && !this.isInRoom
+  }
+
+  /** The circuit through which the endpoint is known to answer, if there is one. */
+  get confirmedCircuit(): Relay | undefined {
+    return [...this.#rooms.keys()].findLast(({ onStall }) => onStall !== undefined)
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed
+  }
+
+  /** When we last sent a datagram. */
+  get datagramAtMs(): number {
+    return this.#datagramAtMs
+  }
+
+  /** Undefined until `measureWith` has been called. */
+  get quality(): LinkQuality | undefined {
+    return this.#meter?.read()
+  }
+
+  /** Starts measuring the link, unless that has already been done. */
+  measureWith(meter: Meter): void {
+    this.#meter ??= meter
+  }
+
+  /** Lets the application use the link from now on. */
+  reveal(): void {
+    if (!this.#isVisible) {
+      this.#isVisible = true
+      this.#listener.pathChanged(this)
+    }
   }
 
   // ---- rooms and paths --------------------------------------------------------------------------
@@ -197,7 +231,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   get isDirectAlive(): boolean {
-    return this.#machine.isDirectAlive && !this.isClosed
+    return this.#machine.isDirectAlive && !this.#isClosed
   }
 
   /** True while a received message has been neither accepted nor rejected. */
@@ -271,6 +305,11 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   arrived(room: Relay): void {
+    // The edge vouches for the members of a room.
+    if (!room.isCircuit) {
+      this.#isUnverified = false
+    }
+
     if (!this.#rooms.has(room)) {
       this.#rooms.set(room, undefined)
     }
@@ -278,7 +317,15 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.roomChanged()
   }
 
-  departed(room: Relay, { access }: Endpoint): void {
+  /** `departure` is undefined if the endpoint stays, and it is we who no longer use the room. */
+  departed(room: Relay, { access }: Endpoint, departure?: Departure): void {
+    this.#departure = departure ?? this.#departure
+
+    // The edge has removed the member. A direct connection would outlive that, so we close it.
+    if (departure === 'revoked') {
+      this.closeDirect()
+    }
+
     const path = this.#rooms.get(room)
     this.#rooms.delete(room)
 
@@ -333,8 +380,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
 
     // Messages may have been waiting for a path, and now need a handshake.
-    if (!this.#machine.idle) {
-      this.secure.want()
+    if (!this.#machine.isIdle) {
+      this.ensureSecure().requestKeys()
     }
 
     this.#negotiation?.dispatch({ kind: 'reachable' })
@@ -346,7 +393,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     if (path === undefined) {
       this.#listener.dropped('unknown-peer')
     } else {
-      this.secure.receive(path, 'control', payload)
+      this.ensureSecure().receive(path, 'control', payload)
     }
   }
 
@@ -357,7 +404,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * queued.
    */
   async send(lane: Lane, bytes: Uint8Array, options: LinkSendOptions = {}): Promise<LinkVia> {
-    if (this.isClosed) {
+    if (this.#isClosed) {
       throw rejectionError('not-in-room')
     }
 
@@ -375,7 +422,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     if (lane !== 'service') {
       this.connect()
     } else if (!this.isReachable) {
-      this.secure.want()
+      this.ensureSecure().requestKeys()
     }
 
     const deadlineMs = nowMs() + timeoutMs
@@ -386,7 +433,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     const cancel = (token: number) => this.#runner.dispatch({ kind: 'cancel', token })
 
     const sending = this.#deliveries.begin(lane, signal, start, cancel)
-    this.meter?.track(bytes.length, sending)
+    this.#meter?.track(bytes.length, sending)
     return sending
   }
 
@@ -394,7 +441,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * Sends an unreliable message. Before the link has keys, the latest few are held for a moment.
    */
   sendDatagram(data: Uint8Array): void {
-    this.datagramAtMs = nowMs()
+    this.#datagramAtMs = nowMs()
 
     if (this.isReachable) {
       return this.#runner.dispatch({ kind: 'datagram', data })
@@ -404,7 +451,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       return
     }
 
-    this.secure.want()
+    this.ensureSecure().requestKeys()
 
     if (this.#heldDatagrams.length === DATAGRAMS_HELD_MAX) {
       this.#heldDatagrams.shift()
@@ -431,9 +478,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.wake()
   }
 
-  /** See `LinkMachine.windowBytesMax`. */
+  /** Limits the unacknowledged bytes of each lane. */
   limitWindow(bytes: number): void {
-    this.#machine.windowBytesMax = bytes
+    this.#machine.limitWindow(bytes)
   }
 
   /** Sends whatever is due, and recomputes the link's timer. */
@@ -448,7 +495,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   close(): void {
-    this.isClosed = true
+    this.#isClosed = true
     this.#deliveries.close()
     this.abandon()
     this.#connectAlarm?.cancel()
@@ -470,10 +517,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
       direct: this.#negotiation?.status ?? beforeNegotiation,
       roundTripMs: { direct: machine.roundTripMs('direct'), relay: machine.roundTripMs('relay') },
       ...this.#negotiation?.health.quality,
-      ...this.meter?.read(),
+      ...this.quality,
       waitingMessages: machine.waitingMessages,
       unacknowledgedBytes: machine.bytesInFlight,
-      isOfFeature: !this.isVisible,
+      isOfFeature: !this.#isVisible,
     }
   }
 
@@ -490,7 +537,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
           this.#options.counts.sentBytes += length
         }
 
-        return this.secure.transmit(effect.path, effect.channel, effect.frame)
+        return this.ensureSecure().transmit(effect.path, effect.channel, effect.frame)
 
       case 'deliver':
         return this.#deliver(effect)
@@ -499,25 +546,21 @@ export class PeerLink implements Endpoint, ConnectableLink {
         return this.#listener.receive(this, effect.data, effect.via, UNACKNOWLEDGED)
 
       case 'rejected':
-        return this.#deliveries.settle(effect.token, effect.reason)
+        return this.#deliveries.reject(effect.token, effect.reason)
 
       case 'directChanged':
         return this.#listener.directChanged(this)
 
-      case 'settled': {
-        const outcome = effect.outcome === 'acknowledged' ? { via: effect.via } : effect.outcome
-        const hasLeftAllRooms = this.hasLeft && !this.isInRoom
-        return this.#deliveries.settle(effect.token, outcome, hasLeftAllRooms)
-      }
+      case 'settled':
+        return effect.outcome === 'acknowledged'
+          ? this.#deliveries.resolve(effect.token, effect.via)
+          : this.#deliveries.reject(effect.token, effect.outcome)
 
       case 'pathChanged':
         return this.#listener.pathChanged(this)
 
       case 'unanswered':
-        // Nothing gets through, so the two sides may have different keys, and we normally start a
-        // new handshake. If we depend on a circuit, we tell the circuit instead. It is then
-        // replaced, which would interrupt a handshake, so it starts one itself when it closes.
-        return (this.confirmedCircuit ?? this.secure).unanswered()
+        return this.#onUnanswered()
 
       case 'directSilent':
         // The direct connection has gone silent, perhaps because we have lost our network. The
@@ -532,6 +575,19 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
       case 'drop':
         return this.dropped(effect.reason)
+    }
+  }
+
+  /**
+   * Nothing gets through, so the two sides may have different keys, and we start a new handshake.
+   * If we depend on a circuit, we have that replaced first, which would interrupt a handshake.
+   */
+  #onUnanswered(): void {
+    const replaceCircuit = this.confirmedCircuit?.onStall
+    if (replaceCircuit === undefined) {
+      this.ensureSecure().onUnanswered()
+    } else {
+      replaceCircuit()
     }
   }
 
@@ -582,7 +638,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
    */
   connect(): void {
     if (!this.isReachable) {
-      this.secure.want()
+      this.ensureSecure().requestKeys()
     }
 
     const hasStarted = this.#negotiation?.isIdle === false
@@ -633,8 +689,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
     const direct = await this.#options.loadDirect()
     this.#loadingNegotiation = undefined // After a failed download, the next message tries again.
 
-    if (!this.isClosed) {
-      this.#negotiation = direct?.negotiate(this, this.#options.isFirst)
+    if (!this.#isClosed) {
+      this.#negotiation = direct?.negotiate(this, this.#options.winsTies)
     }
   }
 
@@ -650,14 +706,4 @@ export class PeerLink implements Endpoint, ConnectableLink {
   dropped(reason: DropReason): void {
     this.#listener.dropped(reason)
   }
-}
-
-let lastEpoch = 0
-
-/**
- * A new link to an endpoint must have a higher epoch number than any earlier link to it. A counter
- * in memory is enough, because after a reload we are a different endpoint ourselves.
- */
-function newEpoch(): number {
-  return ++lastEpoch
 }

@@ -18,6 +18,9 @@ import { bothEnds, type Path } from '../base/path.ts'
 export interface Relay {
   readonly name: string
   readonly network: string
+  readonly isCircuit?: boolean
+  /** A circuit has this once the peer has answered through it. Call it if nothing gets through. */
+  readonly onStall?: (() => void) | undefined
   /**
    * The first message of a handshake, if we attached it to our request to join the room, so that
    * all members have it already.

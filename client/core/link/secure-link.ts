@@ -10,9 +10,9 @@
 //   path     one route to the endpoint: through a room, or a direct connection
 //   session  the keys that one handshake has produced
 //
-// A path is first *attached* to a session, and can then decrypt. Once it is *open*, it also sends.
+// A path begins without keys, and holds back the records that arrive on it. Once it is *attached*
+// to a session, it decrypts them. Once it is *open*, it also sends. A new session starts it over.
 
-import { WireError } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { PathChannel } from '../../../protocol/core/link/machine.ts'
@@ -23,14 +23,13 @@ import {
   OPENING_BYTES_MAX,
   OPENING_OVERHEAD_BYTES,
   RECORD_BODY_BYTES_MAX,
-  REKEY_BYTES,
-  REKEY_MS,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
 import { KeyExchangeMachine } from '../../../protocol/core/session/key-exchange/machine.ts'
 import type {
   KeyExchangeEffect,
   KeyExchangeInput,
 } from '../../../protocol/core/session/key-exchange/types.ts'
+import type { RekeyResult } from '../../../protocol/core/session/records/key-update.ts'
 import { RECORD_FRONT_BYTES } from '../../../protocol/core/session/records/layout.ts'
 import type { OpenedRecord } from '../../../protocol/core/session/records/receiver.ts'
 import type {
@@ -41,16 +40,16 @@ import {
   type RecordSink,
   RecordWriter,
 } from '../../../protocol/core/session/records/record-writer.ts'
-import { splitFrames } from '../../../protocol/core/wire/batch.ts'
+import { trySplitFrames } from '../../../protocol/core/wire/batch.ts'
 import { type Alarm, REAL_TIME, type Time } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { type Path, selectChannel } from '../base/path.ts'
-import { type HandshakeOptions, HandshakeTasks, type LiveSession } from './handshake-tasks.ts'
-import type { RekeyRecord } from './later-keys.ts'
+import { type HandshakeOptions, HandshakeTasks } from './handshake-tasks.ts'
+import type { LiveSession } from './live-session.ts'
 
 export interface SecureLinkOptions extends HandshakeOptions {
   /** True on exactly one side, whose handshake wins if both sides start one at the same time. */
-  readonly wins: boolean
+  readonly winsTies: boolean
   /** Simulations pass in a virtual clock. */
   readonly time?: Time
 }
@@ -63,7 +62,7 @@ export interface SecureLinkListener {
    */
   pathUp(via: PathName, roundTripMs?: number): void
   pathDown(via: PathName): void
-  dropped(reason: DropReason | 'stale' | 'over-window'): void
+  dropped(reason: DropReason): void
 }
 
 /**
@@ -103,6 +102,7 @@ interface HeldRecord {
 
 export class SecureLink {
   readonly #listener: SecureLinkListener
+  readonly #onFailure: (error: unknown) => void
   readonly #time: Time
   readonly #machine: KeyExchangeMachine
   readonly #runner: MachineRunner<KeyExchangeInput, KeyExchangeEffect>
@@ -120,8 +120,9 @@ export class SecureLink {
 
   constructor(options: SecureLinkOptions, listener: SecureLinkListener) {
     this.#listener = listener
+    this.#onFailure = (error) => options.onFailure?.(error)
     this.#time = options.time ?? REAL_TIME
-    this.#machine = new KeyExchangeMachine({ wins: options.wins })
+    this.#machine = new KeyExchangeMachine(options)
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect), this.#time)
     this.#tasks = new HandshakeTasks(options, this.#time.nowMs, (task, result) => {
       this.#runner.dispatch({ kind: 'result', task, result })
@@ -156,12 +157,12 @@ export class SecureLink {
   }
 
   /** Starts a handshake, unless the link already has keys. */
-  want(): void {
+  requestKeys(): void {
     this.#runner.dispatch({ kind: 'wanted' })
   }
 
   /** Called when the peer has acknowledged nothing for a long time. */
-  unanswered(): void {
+  onUnanswered(): void {
     this.#runner.dispatch({ kind: 'unanswered' })
   }
 
@@ -211,15 +212,7 @@ export class SecureLink {
   // ---- effects of the key exchange --------------------------------------------------------------
 
   #perform(effect: KeyExchangeEffect): void {
-    // The path may have been removed since the machine emitted this effect.
-    const state = 'path' in effect ? this.#findPath(effect.path) : undefined
     switch (effect.kind) {
-      case 'begin':
-        if (state !== undefined) {
-          this.#tasks.begin(effect, state.path)
-        }
-        return
-
       case 'feed':
         return this.#tasks.feed(effect.task, effect.bytes)
 
@@ -228,46 +221,50 @@ export class SecureLink {
         queueMicrotask(() => this.#retryHeld())
         return this.#tasks.end(effect.task)
 
-      case 'transmit':
-        return state?.path.send('control', copyWithHeadroom(effect.bytes))
-
       case 'retire':
         this.#eraseAlarm?.cancel()
         this.#eraseAlarm = undefined
         return this.#tasks.retire(effect.session)
 
-      case 'attach': {
-        const session = this.#tasks.session(effect.session)
-        if (state === undefined || session === undefined) {
-          return
-        }
-
-        state.attached = { session, pathNumber: effect.pathNumber }
-        return state.receivedOn.clear()
-      }
-
-      case 'open':
-        if (state !== undefined) {
-          this.#startSending(state, effect)
-        }
-        return
-
-      case 'detach':
-        if (state !== undefined) {
-          this.#detach(state)
-        }
-        return
-
-      case 'giveUp':
-        return state?.path.giveUp()
-
       case 'drop':
         return this.#listener.dropped(effect.reason)
+
+      default: {
+        // The path may have been removed since the machine emitted this effect.
+        const state = [...this.#paths.values()].find(({ id }) => id === effect.path)
+        if (state !== undefined) {
+          this.#performOnPath(state, effect)
+        }
+      }
     }
   }
 
-  #findPath(id: number): PathState | undefined {
-    return [...this.#paths.values()].find((state) => state.id === id)
+  #performOnPath(state: PathState, effect: Extract<KeyExchangeEffect, { path: number }>): void {
+    switch (effect.kind) {
+      case 'begin':
+        return this.#tasks.begin(effect, state.path)
+
+      case 'transmit':
+        return state.path.send('control', copyWithHeadroom(effect.bytes))
+
+      case 'attach': {
+        const session = this.#tasks.session(effect.session)
+        if (session !== undefined) {
+          state.attached = { session, pathNumber: effect.pathNumber }
+          state.receivedOn.clear()
+        }
+        return
+      }
+
+      case 'open':
+        return this.#startSending(state, effect)
+
+      case 'detach':
+        return this.#detach(state)
+
+      case 'giveUp':
+        return state.path.giveUp()
+    }
   }
 
   /** Starts sending on the path. The listener hears only of the first open path of each kind. */
@@ -297,7 +294,7 @@ export class SecureLink {
   #detach(state: PathState): void {
     const { attached, isOpen, writers, path } = state
     if (attached !== undefined) {
-      attached.session.layer.closePath(attached.pathNumber)
+      attached.session.records.closePath(attached.pathNumber)
       state.isReused = true
     }
 
@@ -347,9 +344,10 @@ export class SecureLink {
     const sink: RecordSink = {
       send: (record) => path.send(name, record),
       expect: (next) => path.expect?.(next),
+      onFailure: this.#onFailure,
     }
     const to = selectChannel(path, attached.pathNumber, name)
-    const writer = new RecordWriter(attached.session.layer, to, bytesMax, sink, this.#time.nowMs)
+    const writer = new RecordWriter(attached.session.records, to, bytesMax, sink, this.#time.nowMs)
     writers.set(name, writer)
 
     return writer
@@ -363,30 +361,36 @@ export class SecureLink {
       return
     }
 
-    const isDue = nowMs - session.sinceMs >= REKEY_MS || session.layer.bytes >= REKEY_BYTES
-    if (!isDue) {
+    if (session.updater.isDue(nowMs)) {
+      this.#rekeyOfferedAtMs = nowMs
+      this.#sendRekey(state, session, session.updater.offerIfDue(nowMs)).catch(this.#onFailure)
+    }
+  }
+
+  /** Sends the next record of a key update, if this step of the update produces one. */
+  async #sendRekey(
+    state: PathState,
+    session: LiveSession,
+    step: Promise<RekeyResult>,
+  ): Promise<void> {
+    const result = await step
+    if (result.kind === 'drop') {
+      return this.#listener.dropped(result.reason)
+    }
+
+    // The path may lose its keys while we wait, both above and below.
+    const { attached, path } = state
+    if (result.kind !== 'send' || attached?.session !== session) {
       return
     }
 
-    this.#rekeyOfferedAtMs = nowMs
-    this.#rekey(state, session)
-  }
+    const channel = selectChannel(path, attached.pathNumber, 'control')
+    const sealing = session.records.seal(channel, result.type, result.body, this.#time.nowMs())
+    await Promise.allSettled([sealing])
 
-  /**
-   * Sends the next message of a key update. If that fails, for example because the session has
-   * ended, it counts as a drop, and we retry when we next send data.
-   */
-  #rekey(state: PathState, session: LiveSession, received?: RekeyRecord): void {
-    const exchange = session
-      .getLaterKeys()
-      .then((keys) => keys.rekey(state, session.layer, received, this.#time))
-    void exchange
-      .catch(() => 'stale' as const)
-      .then((reason) => {
-        if (reason !== undefined) {
-          this.#listener.dropped(reason)
-        }
-      })
+    if (state.attached === attached) {
+      path.send('control', await sealing)
+    }
   }
 
   // ---- decrypting -------------------------------------------------------------------------------
@@ -398,7 +402,7 @@ export class SecureLink {
     }
 
     const from = selectChannel(path, attached.pathNumber, channel)
-    void this.#decrypt(attached.session.layer, from, bytes)?.then((opened) => {
+    void this.#decrypt(attached.session.records, from, bytes)?.then((opened) => {
       // The path has lost these keys while the record was being decrypted.
       if (state.attached !== attached) {
         return this.#listener.dropped('stale')
@@ -467,23 +471,22 @@ export class SecureLink {
 
     // All other records belong to a key update.
     if (type !== 'data') {
-      return this.#rekey(state, session, { type, body: body.slice() })
+      const step = session.updater.receive(type, body, this.#time.nowMs())
+      this.#sendRekey(state, session, step).catch(this.#onFailure)
+      return
     }
 
     if (body.length === 0) {
       return // An empty record only confirms the keys.
     }
 
-    try {
-      for (const frame of splitFrames(body)) {
-        this.#listener.frame(state.path.via, frame)
-      }
-    } catch (error) {
-      if (!(error instanceof WireError)) {
-        throw error
-      }
+    const frames = trySplitFrames(body)
+    if (frames === undefined) {
+      return this.#listener.dropped('malformed')
+    }
 
-      this.#listener.dropped('malformed')
+    for (const frame of frames) {
+      this.#listener.frame(state.path.via, frame)
     }
   }
 

@@ -377,17 +377,7 @@ export class ActiveRoom {
 
   #onDeparted(member: KnownMember, departure: Departure): void {
     const { links } = this.#owner
-    const link = links.all.get(member.connectionId)
-    if (link !== undefined) {
-      link.hasLeft = departure !== 'timeout'
-    }
-
-    // The edge has removed the member. A direct connection would outlive that, so we close it.
-    if (departure === 'revoked') {
-      link?.closeDirect()
-    }
-
-    links.departed(this.connection, member)
+    links.departed(this.connection, member, departure)
     this.view?.departed(member, departure)
   }
 

@@ -4,6 +4,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import type { Via } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
+import { sendAbortedError } from '../link/deliveries.ts'
 import type { Links } from '../link/links.ts'
 import type { LinkSendOptions } from '../link/send-options.ts'
 import type { RoomConnection } from './room-connection.ts'
@@ -40,13 +41,13 @@ export function setSendDeadline(
   const { timeoutMs, signal } = options
 
   return setDeadline(options, (reason) => {
+    if (reason === 'aborted') {
+      return giveUp(sendAbortedError(signal))
+    }
+
     const isJoined = connection.machine.state === 'joined'
     const explanation = isJoined ? '' : ', because the room is reconnecting'
-    const message =
-      reason === 'timeout'
-        ? `nobody confirmed the message within ${timeoutMs} ms${explanation}; it may still arrive`
-        : 'send was aborted; the message may still arrive'
-
-    giveUp(new WaypostError(reason, message, { cause: signal?.reason }))
+    const problem = `nobody confirmed the message within ${timeoutMs} ms${explanation}`
+    giveUp(new WaypostError('timeout', `${problem}; it may still arrive`))
   })
 }

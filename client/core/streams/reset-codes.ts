@@ -13,6 +13,10 @@ export function resetError(problem: string, options?: { readonly cause?: unknown
   })
 }
 
+export function abortedError(signal: AbortSignal | undefined): WaypostError {
+  return new WaypostError('aborted', 'the transfer was aborted', { cause: signal?.reason })
+}
+
 /**
  * Converts the reason for an abort or cancel into a reset code. The reason can be any value, but
  * only numbers can be sent to the peer.

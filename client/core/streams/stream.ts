@@ -16,10 +16,18 @@ import { STREAM_PENDING_BYTES_MAX } from '../../../protocol/core/streams/limits.
 import type { StreamsInput } from '../../../protocol/core/streams/machine.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import { checkOptions } from '../base/options.ts'
-import type { Endpoint, WaypostStream } from '../base/types.ts'
+import type { WaypostStream } from '../base/types.ts'
 import type { CallLimits } from '../base/within.ts'
 import { ByteQueue } from './byte-queue.ts'
-import { CODE_MAX, isResetCode, resetError, TIMED_OUT, toResetCode } from './reset-codes.ts'
+import type { Remote } from './remote.ts'
+import {
+  abortedError,
+  CODE_MAX,
+  isResetCode,
+  resetError,
+  TIMED_OUT,
+  toResetCode,
+} from './reset-codes.ts'
 
 /**
  * Maximum number of written bytes in the queue. The queue holds two messages, so the second is
@@ -27,28 +35,9 @@ import { CODE_MAX, isResetCode, resetError, TIMED_OUT, toResetCode } from './res
  */
 const WRITE_AHEAD_BYTES = 128 * 1024
 
-/**
- * The endpoint at the other end of a stream. These functions keep working after the stream, and
- * even its link, have ended.
- */
-export interface Remote {
-  /**
-   * True if the endpoint has left on purpose or was removed. False if it has only lost its
-   * connection, however long ago.
-   */
-  hasLeft(): boolean
-  /**
-   * Resolves to true when the endpoint has acknowledged a message, and to false when the link has
-   * given up.
-   */
-  probe(): Promise<boolean>
-  /** Returns all endpoints of the same peer that are in one of our rooms, with the newest last. */
-  siblings(): readonly Endpoint[]
-}
-
 /** What a stream needs from the `LinkStreams` that it belongs to. */
 export interface StreamPort {
-  readonly remote: Remote
+  readonly remote: Pick<Remote, 'hasLeft' | 'probe' | 'siblings'>
   dispatch(input: StreamsInput): void
   /** True if the stream has so much unsent data that a writer must wait. */
   isFull(stream: number): boolean
@@ -63,29 +52,23 @@ export interface StreamPort {
   release(stream: PeerStream): void
 }
 
+/**
+ * Only the writes of a `channel` stream time out, because features and file transfers have their
+ * own deadlines. Only a `file` stream never changes what it has written, so that needs no copy.
+ */
+type Purpose = 'feature' | 'channel' | 'file'
+
 export class PeerStream implements WaypostStream {
   readonly id: number
   readonly peer: PeerId
   readonly label: string
   readonly writable: WritableStream<Uint8Array>
-
-  // channels/transfers.ts and channels/files/upload.ts set these five fields while they set up the
-  // stream.
-
-  /** Replaced once the stream's header has been read, so that it yields only the rest. */
-  readable: ReadableStream<Uint8Array<ArrayBuffer>>
   /** The part of the bandwidth that the stream draws on. */
   share: Share = 'bulk'
-  /** The room that the stream belongs to. The stream ends when that room is closed. */
-  room: string | undefined
-  /**
-   * True if writes and closes are subject to the timeout. Features that use streams have deadlines
-   * of their own.
-   */
-  hasWriteTimeout = false
-  /** True if the writer never changes an array that it has written, so none has to be copied. */
-  ownsChunks = false
 
+  #readable: ReadableStream<Uint8Array<ArrayBuffer>>
+  #purpose: Purpose = 'feature'
+  #room: string | undefined
   /** Undefined unless the application has chosen a timeout. */
   #timeoutMs: number | undefined
   /**
@@ -115,7 +98,7 @@ export class PeerStream implements WaypostStream {
     this.peer = peer
     this.label = label
     this.#port = port
-    this.readable = new ReadableStream<Uint8Array<ArrayBuffer>>(
+    this.#readable = new ReadableStream<Uint8Array<ArrayBuffer>>(
       {
         start: (controller) => {
           this.#readController = controller
@@ -141,6 +124,42 @@ export class PeerStream implements WaypostStream {
     )
   }
 
+  get readable(): ReadableStream<Uint8Array<ArrayBuffer>> {
+    return this.#readable
+  }
+
+  /** The room that the stream belongs to. The stream ends when that room is closed. */
+  get room(): string | undefined {
+    return this.#room
+  }
+
+  /** Marks this as a stream of the application's channels. */
+  assign(room: string, purpose: 'channel' | 'file'): void {
+    this.#room = room
+    this.#purpose = purpose
+  }
+
+  /**
+   * Replaces `readable` with a new stream of the bytes that `reader` has not read yet, because
+   * `new Response()` refuses a stream that has been read from.
+   */
+  continueAfter(reader: ReadableStreamDefaultReader<Uint8Array<ArrayBuffer>>): void {
+    this.#readable = new ReadableStream(
+      {
+        pull: async (controller) => {
+          const chunk = await reader.read()
+          if (chunk.done) {
+            controller.close()
+          } else {
+            controller.enqueue(chunk.value)
+          }
+        },
+        cancel: (reason) => reader.cancel(reason),
+      },
+      { highWaterMark: 0 },
+    )
+  }
+
   get timeoutMs(): number {
     return this.#timeoutMs ?? DEFAULT_TIMEOUT_MS
   }
@@ -155,7 +174,7 @@ export class PeerStream implements WaypostStream {
     return this.#receiving === 'failed'
   }
 
-  get remote(): Remote {
+  get remote(): StreamPort['remote'] {
     return this.#port.remote
   }
 
@@ -174,12 +193,7 @@ export class PeerStream implements WaypostStream {
       return
     }
 
-    const abort = () => {
-      const error = new WaypostError('aborted', 'the transfer was aborted', {
-        cause: signal.reason,
-      })
-      this.#discard(error, 0)
-    }
+    const abort = () => this.#discard(abortedError(signal), 0)
 
     if (signal.aborted) {
       return abort()
@@ -417,7 +431,7 @@ export class PeerStream implements WaypostStream {
     // The application may reuse its array once this write has resolved. A write resolves when at
     // most `STREAM_PENDING_BYTES_MAX` are still unsent, so only that many bytes at the end have to
     // be copied. The rest is passed to the machine as a view.
-    const tailBytes = this.ownsChunks ? 0 : STREAM_PENDING_BYTES_MAX
+    const tailBytes = this.#purpose === 'file' ? 0 : STREAM_PENDING_BYTES_MAX
     const tailStart = Math.max(0, bytes.length - tailBytes)
     if (tailStart > 0) {
       this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.subarray(0, tailStart) })
@@ -447,7 +461,7 @@ export class PeerStream implements WaypostStream {
   #waitForPeer(problem: string): Promise<void> {
     this.#pendingWrite = Promise.withResolvers()
     const { promise } = this.#pendingWrite
-    return this.hasWriteTimeout ? this.watch(promise, problem) : promise
+    return this.#purpose === 'channel' ? this.watch(promise, problem) : promise
   }
 
   #abort(code: number): void {

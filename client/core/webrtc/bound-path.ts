@@ -22,7 +22,7 @@ import type { DirectPath } from './direct-path.ts'
 export interface BindingLink {
   /** True if the link has a session, and a path that uses it. */
   readonly isReachable: boolean
-  readonly secure: {
+  ensureSecure(): {
     addPath(path: Path): void
     removePath(path: Path): void
     receive(path: Path, channel: PathChannel, bytes: Uint8Array): void
@@ -93,7 +93,7 @@ export class BoundPath {
       giveUp: () => this.dispatch({ kind: 'abandoned' }),
     }
 
-    this.#link.secure.addPath(this.#path)
+    this.#link.ensureSecure().addPath(this.#path)
   }
 
   #removePath(): void {
@@ -101,7 +101,7 @@ export class BoundPath {
     this.#path = undefined
 
     if (path !== undefined) {
-      this.#link.secure.removePath(path)
+      this.#link.ensureSecure().removePath(path)
     }
   }
 
@@ -121,7 +121,7 @@ export class BoundPath {
     if (this.#path === undefined) {
       this.#link.dropped('stale')
     } else {
-      this.#link.secure.receive(this.#path, channel, bytes)
+      this.#link.ensureSecure().receive(this.#path, channel, bytes)
     }
   }
 }

@@ -109,9 +109,7 @@ export class DirectConnections {
           }
         },
       },
-      this.#servers,
-      this.#network,
-      this.#connector,
+      { servers: this.#servers, network: this.#network, connector: this.#connector },
     )
 
     this.#negotiations.set(link, negotiation)

@@ -42,6 +42,13 @@ interface NegotiationOptions extends Pick<NegotiationConfig, 'polite' | 'decline
   readonly beforeConnecting: () => void
 }
 
+/** What all direct connections of a client share. */
+interface SharedParts {
+  readonly servers: IceServers
+  readonly network: LocalNetwork
+  readonly connector: Connector
+}
+
 export class Negotiation {
   /** Tells the link whether the direct connection is healthy enough to carry messages. */
   readonly health: PathHealth
@@ -53,17 +60,14 @@ export class Negotiation {
   readonly #network: LocalNetwork
   readonly #profiles: ProfileExchange
   readonly #connector: Connector
-  /** The current connection. */
-  #path: DirectPath | undefined
+  #connection: DirectPath | undefined
   /** The same connection, wrapped in the exchange of binding messages that gives it its keys. */
   #boundPath: BoundPath | undefined
 
   constructor(
     link: NegotiationLink,
     config: NegotiationOptions,
-    servers: IceServers,
-    network: LocalNetwork,
-    connector: Connector,
+    { servers, network, connector }: SharedParts,
   ) {
     this.health = new PathHealth(() => this.#pathPrices(), link.settings, config)
     this.#connector = connector
@@ -106,7 +110,7 @@ export class Negotiation {
     if (state.kind === 'open') {
       return {
         state: 'open',
-        ...(this.#path?.usesTurn && { turnServer: this.#profiles.turnServer ?? 'any' }),
+        ...(this.#connection?.usesTurn && { turnServer: this.#profiles.turnServer ?? 'any' }),
         ...(this.health.isRelayBetter && { reason: 'relay-better' }),
       }
     }
@@ -118,7 +122,7 @@ export class Negotiation {
 
   /** True if a connection exists or is being made. */
   get isConnecting(): boolean {
-    return this.#path !== undefined
+    return this.#connection !== undefined
   }
 
   /**
@@ -208,28 +212,28 @@ export class Negotiation {
   }
 
   #perform(effect: NegotiationEffect): void {
-    const path = this.#path
+    const connection = this.#connection
     switch (effect.kind) {
       case 'create':
         return this.#createConnection(effect.connection)
 
       case 'makeOffer':
-        return path?.makeOffer(effect.round, effect.restart)
+        return connection?.makeOffer(effect.round, effect.restart)
 
       case 'acceptOffer':
-        return path?.acceptOffer(effect.round, effect.sdp)
+        return connection?.acceptOffer(effect.round, effect.sdp)
 
       case 'acceptAnswer':
-        return path?.acceptAnswer(effect.sdp)
+        return connection?.acceptAnswer(effect.sdp)
 
       case 'addCandidates':
-        return path?.addCandidates(effect.candidates)
+        return connection?.addCandidates(effect.candidates)
 
       case 'destroy':
         this.#boundPath?.close()
         this.#boundPath = undefined
-        path?.close()
-        this.#path = undefined
+        connection?.close()
+        this.#connection = undefined
         return
 
       case 'signal': {
@@ -243,14 +247,14 @@ export class Negotiation {
       }
 
       case 'opened':
-        this.#profiles.endAttempt(true)
-        return this.#boundPath?.dispatch({ kind: 'opened', ends: path?.readEnds() })
+        this.#profiles.endAttempt('opened')
+        return this.#boundPath?.dispatch({ kind: 'opened', ends: connection?.readEnds() })
 
       case 'failed':
         // The machine itself tries again later. We record the failure for the statistics only if
         // its reason says something about the two networks.
         if (effect.reason === 'no-path' || effect.reason === 'ice-failed') {
-          this.#profiles.endAttempt(false)
+          this.#profiles.endAttempt('failed')
         }
         return
 
@@ -267,7 +271,7 @@ export class Negotiation {
     const { centsMax, turnCents } = this.#servers.prices
     const mayRelay = this.#link.isVisible && RELAY_CENTS <= centsMax
     return {
-      direct: this.#path?.usesTurn ? turnCents : 0,
+      direct: this.#connection?.usesTurn ? turnCents : 0,
       relay: mayRelay ? RELAY_CENTS : Number.POSITIVE_INFINITY,
     }
   }
@@ -278,7 +282,7 @@ export class Negotiation {
    * messages in the meantime.
    */
   #switchTurnServer(): void {
-    if (!this.#path?.usesTurn) {
+    if (!this.#connection?.usesTurn) {
       return
     }
 
@@ -286,26 +290,26 @@ export class Negotiation {
     this.dispatch({ kind: 'connect' })
   }
 
-  #createConnection(connection: number): void {
+  #createConnection(id: number): void {
     this.#config.beforeConnecting()
 
     try {
-      this.#path = this.#connector.create(connection, this.#servers, {
+      this.#connection = this.#connector.create(id, this.#servers, {
         endpoint: this.#link,
         input: (input) => this.dispatch(input),
         turnServer: () => this.#profiles.turnServer,
         onTurnUsed: () => this.#profiles.sendTurnScores(),
         skipIfUnlikely: () => this.#profiles.skipIfUnlikely(),
         negotiated: () =>
-          this.#boundPath?.dispatch({ kind: 'described', ends: this.#path?.readEnds() }),
+          this.#boundPath?.dispatch({ kind: 'described', ends: this.#connection?.readEnds() }),
         received: (channel, bytes) => this.#boundPath?.receive(channel, bytes),
       })
 
-      this.#boundPath = new BoundPath(this.#link, this.#path)
+      this.#boundPath = new BoundPath(this.#link, this.#connection)
     } catch {
       // The browser refused to create the connection, because the page has too many connections or
       // an ICE server is invalid.
-      this.#runner.dispatch({ kind: 'broken', connection })
+      this.#runner.dispatch({ kind: 'broken', connection: id })
     }
   }
 }

@@ -102,8 +102,8 @@ export class ProfileExchange {
     })
   }
 
-  /** Called when an attempt has ended. `hasOpened` is true if it has succeeded. */
-  endAttempt(hasOpened: boolean): void {
+  endAttempt(outcome: 'opened' | 'failed'): void {
+    const hasOpened = outcome === 'opened'
     this.#hasFirstAttemptOpened ??= hasOpened
     this.#hasEverOpened ||= hasOpened
 

@@ -41,7 +41,7 @@ export type ContentMessage = PlainMessage | Request
 export interface Reply {
   readonly kind: 'reply'
   readonly requestNumber: number
-  /** True if the listener threw an error, or returned something that cannot be sent. */
+  /** True if the request was invalid, or its listener threw or returned what cannot be sent. */
   readonly hasFailed: boolean
   readonly value?: unknown
 }

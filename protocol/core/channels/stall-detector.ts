@@ -38,6 +38,8 @@ export class StallDetector implements Machine<StallInput, StallEffect> {
   #progressAtMs = 0
   /** How long the peer could have made progress, and did not. */
   #idleMs = 0
+  /** The value of `#idleMs` at which we send the next probe. */
+  #nextProbeMs = PROBE_EVERY_MS
   #isProbing = false
   #wakeAtMs: number | undefined
 
@@ -71,36 +73,40 @@ export class StallDetector implements Machine<StallInput, StallEffect> {
     }
   }
 
-  get #deadlineMs(): number {
-    return this.#progressAtMs + (this.#strictTimeoutMs ?? Number.POSITIVE_INFINITY)
-  }
-
   #scheduleTick(nowMs: number): void {
-    this.#wakeAtMs = Math.min(nowMs + TICK_MS, this.#deadlineMs)
+    const deadlineMs = this.#progressAtMs + (this.#strictTimeoutMs ?? Number.POSITIVE_INFINITY)
+    this.#wakeAtMs = Math.min(nowMs + TICK_MS, deadlineMs)
   }
 
   #checkProgress(progressAtMs: number, nowMs: number): StallEffect[] {
     if (progressAtMs > this.#progressAtMs) {
       this.#progressAtMs = progressAtMs
-      this.#idleMs = 0
+      this.#resetIdleTime()
     }
 
-    if (this.#strictTimeoutMs !== undefined && nowMs >= this.#deadlineMs) {
-      return [{ kind: 'stalled', forMs: this.#strictTimeoutMs }]
+    const timeoutMs = this.#strictTimeoutMs
+    if (timeoutMs !== undefined && nowMs >= this.#progressAtMs + timeoutMs) {
+      return [{ kind: 'stalled', forMs: timeoutMs }]
     }
 
     this.#scheduleTick(nowMs)
+    return timeoutMs === undefined ? this.#countIdleTick() : []
+  }
 
-    // A strict timeout needs no probes, and the idle time stands still while one is unanswered.
-    const isStrict = this.#strictTimeoutMs !== undefined
-    if (isStrict || this.#isProbing) {
+  /** Only the default timeout counts idle time, and sends probes. */
+  #countIdleTick(): StallEffect[] {
+    if (this.#isProbing) {
       return []
     }
 
     this.#idleMs += TICK_MS
-    this.#isProbing = this.#idleMs % PROBE_EVERY_MS === 0
+    if (this.#idleMs < this.#nextProbeMs) {
+      return []
+    }
 
-    return this.#isProbing ? [{ kind: 'probe' }] : []
+    this.#isProbing = true
+    this.#nextProbeMs += PROBE_EVERY_MS
+    return [{ kind: 'probe' }]
   }
 
   #handleProbeResult(isAnswered: boolean): StallEffect[] {
@@ -108,10 +114,15 @@ export class StallDetector implements Machine<StallInput, StallEffect> {
 
     // The peer is unreachable, so this is an outage, and the count begins again.
     if (!isAnswered) {
-      this.#idleMs = 0
+      this.#resetIdleTime()
       return []
     }
 
     return this.#idleMs >= DEFAULT_TIMEOUT_MS ? [{ kind: 'stalled', forMs: this.#idleMs }] : []
+  }
+
+  #resetIdleTime(): void {
+    this.#idleMs = 0
+    this.#nextProbeMs = PROBE_EVERY_MS
   }
 }

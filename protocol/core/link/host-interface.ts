@@ -15,8 +15,9 @@ import type { Acknowledgement } from './receiver.ts'
 import type { Gate } from './sender.ts'
 
 /**
- * A direct path has one channel for datagrams (`gossip`), and two ordered channels so that large
- * data (`bulk`) does not delay small messages (`control`).
+ * The WebRTC data channels of a direct path, which have nothing to do with the application's named
+ * channels. `gossip` is unreliable, and carries datagrams. Streams use `bulk`, so that they do not
+ * delay everything else, which uses `control`.
  */
 export type PathChannel = 'control' | 'bulk' | 'gossip'
 

@@ -20,6 +20,7 @@
 // 4. Memory is bounded by the window, the largest message, and the host's queue limit.
 // 5. A `wake` input at `wakeAtMs` always changes the state, so the machine cannot spin.
 
+import { earliest } from '../base/deadlines.ts'
 import type { Machine } from '../base/machine-interface.ts'
 import type { Priority, PrioritySettings } from '../base/priority-queue.ts'
 import type { PathName } from '../base/traffic.ts'
@@ -46,6 +47,7 @@ import { SendingLane } from './sender.ts'
 
 export type { LinkEffect, LinkInput, PathChannel, ReadPosition, Ticket } from './host-interface.ts'
 
+/** The data channel that each lane uses on a direct path. */
 const CHANNEL_BY_LANE = {
   replies: 'control',
   messages: 'control',
@@ -54,11 +56,8 @@ const CHANNEL_BY_LANE = {
 } as const
 
 export class LinkMachine implements Machine<LinkInput, LinkEffect> {
-  /**
-   * An extra limit on each lane's unacknowledged bytes, which applies in addition to the receiver's
-   * window. The host lowers it when the relay has small buffers.
-   */
-  windowBytesMax = Number.POSITIVE_INFINITY
+  /** See `limitWindow`. */
+  #windowBytesMax = Number.POSITIVE_INFINITY
   readonly #epoch: number
   /**
    * True if the current input has delivered a message to the host. The host usually accepts or
@@ -130,8 +129,8 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     return LANES.reduce((sum, lane) => sum + (this.#sendingLanes[lane]?.bytesInFlight ?? 0), 0)
   }
 
-  /** True if no message is queued or unacknowledged, in which case the host may delete the link. */
-  get idle(): boolean {
+  /** True if no message is queued or unacknowledged. */
+  get isIdle(): boolean {
     return this.waitingMessages === 0 && this.bytesInFlight === 0
   }
 
@@ -143,8 +142,15 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       times.push(this.#incoming.ackDueAtMs(lane))
     }
 
-    const due = times.filter((time) => time !== undefined)
-    return due.length === 0 ? undefined : Math.min(...due)
+    return earliest(times)
+  }
+
+  /**
+   * Limits each lane's unacknowledged bytes, in addition to the receiver's window. The host does
+   * this when the relay has small buffers.
+   */
+  limitWindow(bytes: number): void {
+    this.#windowBytesMax = bytes
   }
 
   receive(input: LinkInput, nowMs: number): readonly LinkEffect[] {
@@ -361,7 +367,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
     // Round-trip times on the streams lane are ignored, because they mostly consist of time spent
     // behind other stream data.
-    if (roundTrip !== undefined && CHANNEL_BY_LANE[frame.lane] === 'control') {
+    if (roundTrip !== undefined && frame.lane !== 'streams') {
       this.#recordRoundTrip(roundTrip.via, roundTrip.ms)
     }
 
@@ -433,7 +439,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   /** Resends what may have been lost, and then sends as many new fragments as the window allows. */
   #sendFragments(sending: SendingLane, nowMs: number): void {
-    const { windowBytesMax } = this
+    const windowBytesMax = this.#windowBytesMax
 
     // When the direct path goes silent, the other lanes move to the relay at once. The `streams`
     // lane stays longer, because moving would make it resend a whole window of data.

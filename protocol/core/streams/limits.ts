@@ -23,6 +23,12 @@ export const STREAM_PENDING_BYTES_MAX = 64 * KIB
 export const STREAMS_MAX = 8_192
 
 /**
+ * Maximum number of queued refusals. Further refusals are discarded. Only a peer that opens streams
+ * and acknowledges nothing reaches this limit.
+ */
+export const STREAM_REFUSALS_MAX = 1_024
+
+/**
  * Maximum total growth of all stream windows on a link. Once this limit is reached, no window grows
  * until another stream ends.
  */

@@ -22,7 +22,7 @@
 import { unlessMalformed } from '../base/basic-codecs.ts'
 import type { DropReason } from '../base/drops.ts'
 import type { Machine } from '../base/machine-interface.ts'
-import { decodeStreams, type StreamFrame, type StreamRefusal } from './frames.ts'
+import { decodeStreams, type StreamFrame } from './frames.ts'
 import type {
   StreamFailure,
   StreamsEffect,
@@ -36,15 +36,6 @@ import { StreamTable } from './stream-table.ts'
 import { UnsettledMessages } from './unsettled-messages.ts'
 
 export type { StreamFailure, StreamsEffect, StreamsInput } from './host-interface.ts'
-
-/**
- * Maximum number of queued refusals. Further refusals are discarded. Only a peer that opens streams
- * and acknowledges nothing reaches this limit.
- */
-export const STREAM_REFUSALS_MAX = 1_024
-
-/** The code of a `reset` or `stop` frame that the application did not ask for. */
-const UNSPECIFIED_CODE = 0
 
 /**
  * In place of the receiver's instance number, this addresses whichever instance gets the message.
@@ -114,11 +105,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       return Number.NEGATIVE_INFINITY
     }
 
-    // If the stream has frames queued or in flight, it may be waiting behind our other streams, so
-    // any acknowledgement on the lane counts as its progress.
-    const isInOurQueue =
-      stream.canSend || stream.dueOpenLabel !== undefined || stream.unsettledMessages > 0
-    const sentAtMs = isInOurQueue ? this.#unsettled.settledAtMs : stream.settledAtMs
+    const sentAtMs = this.#unsettled.progressAtMs(stream)
 
     // If it is waiting for data, an `accept` or a `confirm`, that may be queued behind the peer's
     // other streams. Any full-sized message from the peer then counts as its progress too.
@@ -172,69 +159,33 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   ): void {
     switch (input.kind) {
       case 'open':
-        stream.dueOpenLabel = input.label
-        return this.#builder.queueControl(stream)
-
-      case 'write':
-        if (stream.sending !== 'open') {
-          return
-        }
-
-        stream.write(input.bytes)
-        return this.#builder.queueData(stream)
-
-      case 'end':
-        if (stream.sending !== 'open') {
-          return
-        }
-
-        stream.sending = 'ending'
-        return this.#builder.queueData(stream)
-
-      case 'reset':
-        if (stream.sending === 'done') {
-          return
-        }
-
-        // Once the `end` frame has been sent, the peer keeps the data, so no `reset` frame is sent.
-        this.#abortSending(stream, stream.sending === 'unconfirmed' ? undefined : input.code)
-        this.#builder.queueControl(stream)
-        return this.#forgetIfFinished(stream)
-
-      case 'stop':
-        // The peer must be notified unless we have already confirmed all of its data.
-        if (stream.receiving === 'open' || stream.isConfirmDue) {
-          stream.dueStopCode = input.code
-        }
-
-        stream.abortReceiving()
-        this.#builder.queueControl(stream)
-        return this.#forgetIfFinished(stream)
-
+        stream.open(input.label)
+        break
       case 'accept':
-        stream.isAccepted = true
-        stream.isAcceptDue = true
-        return this.#builder.queueControl(stream)
-
-      case 'refuse':
-        this.#forget(stream)
-        return this.#refuse(stream.id, input.reason)
-
+        stream.accept()
+        break
+      case 'write':
+        stream.write(input.bytes)
+        break
+      case 'end':
+        stream.end()
+        break
+      case 'reset':
+        stream.reset(input.code)
+        break
       case 'read':
         stream.onRead(input.bytes)
-        if (stream.needsWindowUpdate) {
-          stream.isWindowDue = true
-          this.#builder.queueControl(stream)
-        }
-
-        return this.#forgetIfFinished(stream)
+        break
+      case 'stop':
+        stream.stop(input.code)
+        break
+      case 'refuse':
+        this.#forget(stream)
+        return this.#builder.queueRefusal(stream.id, input.reason)
     }
-  }
 
-  /** Stops sending. With a `code`, the peer is notified with a `reset` frame. */
-  #abortSending(stream: Stream, code: number | undefined): void {
-    stream.abortSending()
-    stream.dueResetCode = code
+    this.#builder.queue(stream)
+    this.#forgetIfFinished(stream)
   }
 
   // ---- messages from the peer -------------------------------------------------------------------
@@ -305,11 +256,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         return this.#receiveData(stream, frame.bytes)
 
       case 'end':
-        stream.receiving = 'done'
-        stream.isWindowDue = false
-        stream.isConfirmDue = true
-        this.#builder.queueControl(stream)
-
+        stream.onEndReceived()
+        this.#builder.queue(stream)
         return this.#emit({ kind: 'ended', stream: stream.id })
 
       case 'accept':
@@ -317,7 +265,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
           return this.#drop('unexpected')
         }
 
-        stream.isAccepted = true
+        stream.onAccepted()
         return this.#emit({ kind: 'accepted', stream: stream.id })
 
       case 'confirm':
@@ -325,17 +273,17 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
           return this.#drop('unexpected')
         }
 
-        stream.sending = 'done'
+        stream.closeSending()
         this.#emit({ kind: 'acknowledged', stream: stream.id })
         return this.#forgetIfFinished(stream)
 
       case 'reset':
-        stream.abortReceiving()
+        stream.closeReceiving()
         this.#fail(stream.id, 'receiving', { why: 'reset', code: frame.code })
         return this.#forgetIfFinished(stream)
 
       case 'stop':
-        this.#abortSending(stream, undefined)
+        stream.closeSending()
         this.#fail(stream.id, 'sending', { why: 'stop', code: frame.code })
         return this.#forgetIfFinished(stream)
 
@@ -349,7 +297,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
       case 'window':
         stream.addCredit(frame.moreBytes)
-        return this.#builder.queueData(stream)
+        return this.#builder.queue(stream)
     }
   }
 
@@ -366,7 +314,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
       case 'too-many':
         this.#drop('over-window')
-        return this.#refuse(id, 'too-many')
+        return this.#builder.queueRefusal(id, 'too-many')
     }
   }
 
@@ -374,10 +322,8 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     if (view.length > stream.peerCreditBytes) {
       // The peer has exceeded the window, so we end this stream. Other streams are not affected.
       this.#drop('over-window')
-      this.#abortSending(stream, stream.sending === 'done' ? undefined : UNSPECIFIED_CODE)
-      stream.abortReceiving()
-      stream.dueStopCode = UNSPECIFIED_CODE
-      this.#builder.queueControl(stream)
+      stream.abort()
+      this.#builder.queue(stream)
 
       return this.#fail(stream.id, 'both', { why: 'over-window' })
     }
@@ -386,13 +332,6 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
     if (view.length > 0) {
       this.#emit({ kind: 'data', stream: stream.id, bytes: view.slice() })
-    }
-  }
-
-  #refuse(id: number, reason: StreamRefusal): void {
-    const { refusals } = this.#builder
-    if (refusals.length < STREAM_REFUSALS_MAX) {
-      refusals.push({ id, reason })
     }
   }
 
@@ -422,16 +361,16 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     this.#unsettled.clear()
     this.#failAllAsLost()
 
-    const overFrame: StreamFrame = {
-      kind: 'over',
-      instance: this.#peerInstance ?? ANY_INSTANCE,
-      mineBelow: this.#streams.nextLocalId,
-      yoursBelow: this.#streams.nextRemoteId,
+    // On an unused link there is nothing to report.
+    if (this.#streams.hasHadStreams || this.#peerInstance !== undefined) {
+      this.#builder.queueOver({
+        kind: 'over',
+        instance: this.#peerInstance ?? ANY_INSTANCE,
+        mineBelow: this.#streams.nextLocalId,
+        yoursBelow: this.#streams.nextRemoteId,
+      })
     }
 
-    // On an unused link there is nothing to report.
-    const wasUsed = this.#streams.hasHadStreams || this.#peerInstance !== undefined
-    this.#builder.overFrame = wasUsed ? overFrame : undefined
     this.#isPeerActive = false
   }
 
@@ -440,7 +379,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       this.#failAsLost(stream)
     }
 
-    this.#builder.clear()
+    this.#builder.clearRefusals()
   }
 
   #failAsLost(stream: Stream): void {
@@ -459,7 +398,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       return
     }
 
-    stream.abortSending()
+    stream.closeSending()
     stream.releaseWindow()
     this.#builder.forget(stream)
   }

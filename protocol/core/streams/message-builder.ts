@@ -16,7 +16,7 @@ import {
   writeStreamFrame,
   writeStreamsHeader,
 } from './frames.ts'
-import { STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
+import { STREAM_REFUSALS_MAX, STREAMS_MESSAGE_BYTES_MAX } from './limits.ts'
 import type { Stream } from './stream.ts'
 
 /** Maximum length of a stream's label in UTF-8 bytes, limited by its one-byte length field. */
@@ -31,11 +31,6 @@ const REFUSE_BYTES = 6
 const CONTROL_BYTES_MAX = 6 + STREAM_LABEL_BYTES_MAX + 27 + 10
 /** The most data that a stream sends in one turn. */
 const TURN_BYTES = STREAMS_MESSAGE_BYTES_MAX - HEADER_BYTES - DATA_HEADER_BYTES
-/**
- * Forgotten streams are purged from the queues once there are at least this many, and they make up
- * half of the entries.
- */
-const PURGE_THRESHOLD = 1_024
 /** The initial buffer size for a message with little data. The buffer grows if needed. */
 const SMALL_BUFFER_BYTES = 256
 
@@ -64,75 +59,57 @@ interface Draft extends Omit<BuiltMessage, 'message'> {
   readonly maybeEnded: Stream[]
 }
 
+interface Turn {
+  readonly stream: Stream
+  bytesLeft: number
+}
+
 export class MessageBuilder {
-  /** The `refuse` frames that wait to be sent. */
-  readonly refusals = new Queue<{ readonly id: number; readonly reason: StreamRefusal }>()
-  /**
-   * An `over` frame, which tells the peer that we have abandoned all streams. machine.ts sets it,
-   * and the next message takes it.
-   */
-  overFrame: StreamFrame | undefined
-  /** The streams that have control frames to send. */
-  readonly #controlQueue = new Queue<Stream>()
+  readonly #refusals = new Queue<StreamFrame>()
+  #overFrame: StreamFrame | undefined
+  /** The streams that have control frames to send, in order. */
+  readonly #controlQueue = new Set<Stream>()
   /** The streams that have data to send, in the order of their turns. */
-  readonly #dataQueue = new Queue<Stream>()
-  /** The number of streams that have ended in the queues since the last purge. */
-  #forgottenCount = 0
+  readonly #dataQueue = new Set<Stream>()
+  /** The turn that the last message had no room to finish. */
+  #unfinishedTurn: Turn | undefined
 
-  /** Schedules the stream's pending control frames. */
-  queueControl(stream: Stream): void {
-    if (stream.isControlQueued || !stream.hasControlFrames) {
-      return
+  /** Schedules whatever the stream has to send. If it is already queued, it keeps its place. */
+  queue(stream: Stream): void {
+    if (stream.hasControlFrames) {
+      this.#controlQueue.add(stream)
     }
 
-    stream.isControlQueued = true
-    this.#controlQueue.push(stream)
-  }
-
-  /** Schedules the stream for a turn, if it has data to send. */
-  queueData(stream: Stream): void {
-    if (stream.isDataQueued || !stream.canSend) {
-      return
+    if (stream.canSend) {
+      this.#dataQueue.add(stream)
     }
-
-    stream.isDataQueued = true
-    this.#dataQueue.push(stream)
   }
 
-  /**
-   * Marks an ended stream. Its queue entries are skipped, and purged once there are many of them.
-   */
+  queueRefusal(stream: number, reason: StreamRefusal): void {
+    if (this.#refusals.length < STREAM_REFUSALS_MAX) {
+      this.#refusals.push({ kind: 'refuse', stream, reason })
+    }
+  }
+
+  /** Begins the next message with this `over` frame, which says that all streams are abandoned. */
+  queueOver(frame: StreamFrame): void {
+    this.#overFrame = frame
+  }
+
   forget(stream: Stream): void {
-    stream.isForgotten = true
-
-    if (!stream.isControlQueued && !stream.isDataQueued) {
-      return
-    }
-
-    this.#forgottenCount++
-    const queuedCount = this.#controlQueue.length + this.#dataQueue.length
-    const isWorthPurging =
-      this.#forgottenCount >= PURGE_THRESHOLD && this.#forgottenCount * 2 >= queuedCount
-    if (!isWorthPurging) {
-      return
-    }
-
-    this.#forgottenCount = 0
-    this.#controlQueue.retain(({ isForgotten }) => !isForgotten)
-    this.#dataQueue.retain(({ isForgotten }) => !isForgotten)
+    this.#controlQueue.delete(stream)
+    this.#dataQueue.delete(stream)
   }
 
-  clear(): void {
-    this.refusals.clear()
-    this.#controlQueue.clear()
-    this.#dataQueue.clear()
-    this.#forgottenCount = 0
+  clearRefusals(): void {
+    this.#refusals.clear()
   }
 
   /** Returns the next message from one instance to another, if there is anything to send. */
   next(from: number, to: number, options: BuildOptions): BuiltMessage | undefined {
-    const head = this.#dataQueue.at(0)
-    const isCoalescing = options.mayCoalesce && this.#hasOnlySmallWrite()
+    const [head] = this.#dataQueue
+    const isAlone = head !== undefined && this.#dataQueue.size === 1
+    const isCoalescing = options.mayCoalesce && isAlone && hasSmallWrite(head)
 
     // A message that will be large gets its whole buffer at once, so that it is not copied.
     const isLarge = !isCoalescing && head !== undefined && head.pendingBytes > TURN_BYTES / 2
@@ -140,9 +117,9 @@ export class MessageBuilder {
     const draft: Draft = { writer, senders: [], drained: [], maybeEnded: [] }
 
     writeStreamsHeader(from, to, writer)
-    if (this.overFrame !== undefined) {
-      writeStreamFrame(this.overFrame, writer)
-      this.overFrame = undefined
+    if (this.#overFrame !== undefined) {
+      writeStreamFrame(this.#overFrame, writer)
+      this.#overFrame = undefined
     }
 
     this.#writeRefusals(draft)
@@ -160,12 +137,12 @@ export class MessageBuilder {
 
   #writeRefusals({ writer }: Draft): void {
     while (freeBytes(writer) >= REFUSE_BYTES) {
-      const refusal = this.refusals.shift()
+      const refusal = this.#refusals.shift()
       if (refusal === undefined) {
         return
       }
 
-      writeStreamFrame({ kind: 'refuse', stream: refusal.id, reason: refusal.reason }, writer)
+      writeStreamFrame(refusal, writer)
     }
   }
 
@@ -174,111 +151,57 @@ export class MessageBuilder {
    * stream's `open` frame must come first.
    */
   #writeControlFrames({ writer, senders, maybeEnded }: Draft): boolean {
-    while (this.#controlQueue.length > 0) {
+    for (const stream of this.#controlQueue) {
       if (freeBytes(writer) < CONTROL_BYTES_MAX) {
         return false
       }
 
-      const stream = this.#controlQueue.shift() as Stream
-      stream.isControlQueued = false
-
-      if (stream.isForgotten) {
-        continue
-      }
-
-      if (stream.dueOpenLabel !== undefined) {
+      if (stream.isOpening) {
         senders.push(stream)
       }
 
-      this.#writeDueFrames(stream, writer)
+      for (const frame of stream.takeControlFrames()) {
+        writeStreamFrame(frame, writer)
+      }
+
+      this.#controlQueue.delete(stream)
       maybeEnded.push(stream)
     }
 
     return true
   }
 
-  /** Writes the stream's pending control frames, and marks them as sent. */
-  #writeDueFrames(stream: Stream, writer: Writer): void {
-    const { id, dueOpenLabel, dueResetCode, dueStopCode } = stream
-    if (dueOpenLabel !== undefined) {
-      writeStreamFrame({ kind: 'open', stream: id, label: dueOpenLabel }, writer)
-    }
-
-    if (stream.isAcceptDue) {
-      writeStreamFrame({ kind: 'accept', stream: id }, writer)
-    }
-
-    if (stream.isConfirmDue && stream.mayConfirm) {
-      writeStreamFrame({ kind: 'confirm', stream: id }, writer)
-      stream.isConfirmDue = false
-    }
-
-    if (dueResetCode !== undefined) {
-      writeStreamFrame({ kind: 'reset', stream: id, code: dueResetCode }, writer)
-    }
-
-    if (dueStopCode !== undefined) {
-      writeStreamFrame({ kind: 'stop', stream: id, code: dueStopCode }, writer)
-    }
-
-    if (stream.isWindowDue) {
-      writeStreamFrame({ kind: 'window', stream: id, moreBytes: stream.grantCredit() }, writer)
-    }
-
-    stream.dueOpenLabel = undefined
-    stream.dueResetCode = undefined
-    stream.dueStopCode = undefined
-    stream.isWindowDue = false
-    stream.isAcceptDue = false
-  }
-
-  /** True if a single stream has data, and would not fill a message with it. */
-  #hasOnlySmallWrite(): boolean {
-    const head = this.#dataQueue.at(0)
-    if (head === undefined || this.#dataQueue.length > 1) {
-      return false
-    }
-
-    return head.pendingBytes < TURN_BYTES && !head.isFull && !head.canSendEnd
-  }
-
-  /** Gives the streams their turns until the message is full. One with more data queues again. */
+  /** Gives the streams their turns until the message is full. */
   #writeTurns(draft: Draft): void {
-    while (this.#dataQueue.length > 0) {
-      const stream = this.#dataQueue.at(0) as Stream
-      const isTurnOver = stream.isForgotten || this.#writeTurn(stream, draft)
-      if (!isTurnOver) {
+    for (const stream of this.#dataQueue) {
+      const unfinished = this.#unfinishedTurn
+      const turn = unfinished?.stream === stream ? unfinished : { stream, bytesLeft: TURN_BYTES }
+      this.#unfinishedTurn = turn
+
+      if (this.#writeTurn(turn, draft) === 'messageFull') {
         return
       }
 
-      this.#dataQueue.shift()
-      stream.isDataQueued = false
-      stream.turnBytesLeft = 0
-
-      if (!stream.isForgotten) {
-        this.queueData(stream)
-      }
+      // A stream with more data goes to the back of the queue, where this loop reaches it again.
+      this.#unfinishedTurn = undefined
+      this.#dataQueue.delete(stream)
+      this.queue(stream)
     }
   }
 
-  /** Returns false if the message is full, in which case the turn continues in the next message. */
-  #writeTurn(stream: Stream, { writer, senders, drained }: Draft): boolean {
-    const isNewTurn = stream.turnBytesLeft === 0
-    if (isNewTurn) {
-      stream.turnBytesLeft = TURN_BYTES
-    }
-
+  #writeTurn(turn: Turn, { writer, senders, drained }: Draft): 'turnOver' | 'messageFull' {
+    const { stream } = turn
     const space = freeBytes(writer) - DATA_HEADER_BYTES
     if (space <= 0) {
-      return false
+      return 'messageFull'
     }
 
-    const bytes = Math.min(stream.sendableBytes, stream.turnBytesLeft, space)
+    const bytes = Math.min(stream.sendableBytes, turn.bytesLeft, space)
     if (bytes > 0) {
       const wasFull = stream.isFull
       writeDataHeader(stream.id, bytes, writer)
       stream.moveDataTo(writer, bytes)
-      stream.turnBytesLeft -= bytes
+      turn.bytesLeft -= bytes
       senders.push(stream)
 
       if (wasFull && !stream.isFull) {
@@ -288,19 +211,24 @@ export class MessageBuilder {
 
     if (stream.canSendEnd) {
       if (freeBytes(writer) < END_BYTES) {
-        return false
+        return 'messageFull'
       }
 
       writeStreamFrame({ kind: 'end', stream: stream.id }, writer)
-      stream.sending = 'unconfirmed'
+      stream.onEndSent()
       senders.push(stream)
 
-      return true
+      return 'turnOver'
     }
 
-    const isTurnOver = stream.sendableBytes === 0 || stream.turnBytesLeft === 0
-    return isTurnOver
+    const isTurnOver = stream.sendableBytes === 0 || turn.bytesLeft === 0
+    return isTurnOver ? 'turnOver' : 'messageFull'
   }
+}
+
+/** True if the stream's data would not fill a message, and more may follow. */
+function hasSmallWrite(stream: Stream): boolean {
+  return stream.pendingBytes < TURN_BYTES && !stream.isFull && !stream.canSendEnd
 }
 
 function freeBytes(writer: Writer): number {

@@ -40,10 +40,8 @@ export class StreamTable {
   }
 
   get hasHadStreams(): boolean {
-    const hasUsedEvenNumber = this.wasUsed(0)
-    const hasUsedOddNumber = this.wasUsed(1)
-
-    return hasUsedEvenNumber || hasUsedOddNumber
+    const firstLocalId = 1 - this.#firstRemoteId
+    return this.#nextLocalId > firstLocalId || this.#nextRemoteId > this.#firstRemoteId
   }
 
   get(id: number): Stream | undefined {

@@ -1,14 +1,19 @@
-// One side's state of a single stream: its queued data, its flow-control windows, and its pending
-// control frames. machine.ts updates the public fields as calls and frames arrive, and
-// message-builder.ts as it sends frames.
+// One side's state of a single stream: its queued data, its flow-control windows, and the control
+// frames that are due to be sent. A sender may send only as many bytes as the receiver has granted,
+// which are its *credit*.
 //
-// The streams of a link take *turns* at sending (message-builder.ts). A sender may send only as
-// many bytes as the receiver has granted, which are its *credit*.
+// The two halves end separately. Receiving goes from `open` to `done`, and sending through these:
+//
+//   open         the application may write
+//   ending       it has finished writing, but some data is still queued
+//   unconfirmed  our `end` frame has been sent, and the peer has not confirmed it yet
+//   done         the peer has confirmed it, or either side has aborted
 
 import type { Writer } from '../base/bytes.ts'
 import { Queue } from '../base/queue.ts'
 import { KIB } from '../base/units.ts'
 import { LINK_WINDOW_BYTES } from '../link/limits.ts'
+import type { StreamFrame } from './frames.ts'
 import { STREAM_PENDING_BYTES_MAX } from './limits.ts'
 
 /**
@@ -32,6 +37,20 @@ const STREAM_WINDOW_GROWTH = 8
 const WRITE_OVERHEAD_BYTES = 64
 const CREDIT_BYTES_MAX = 2 ** 32 - 1
 
+/** The code of a `reset` or `stop` frame that the application did not ask for. */
+const UNSPECIFIED_CODE = 0
+
+type SendingState = 'open' | 'ending' | 'unconfirmed' | 'done'
+
+/** The control frames that must still be sent, with their contents. */
+interface DueFrames {
+  open?: { readonly label: string }
+  accept?: true
+  reset?: { readonly code: number }
+  stop?: { readonly code: number }
+  window?: true
+}
+
 /** The number of bytes by which a link's stream windows can still grow in total. */
 export interface GrowthPool {
   bytes: number
@@ -41,36 +60,12 @@ export class Stream {
   readonly id: number
   /** True if this side opened the stream. */
   readonly isLocal: boolean
-  /**
-   * `ending` means that the application has finished writing, but some data is still queued.
-   * `unconfirmed` means that the `end` frame was sent, and the peer has not confirmed it yet.
-   */
-  sending: 'open' | 'ending' | 'unconfirmed' | 'done' = 'open'
-  receiving: 'open' | 'done' = 'open'
-  /** True once the side that did not open the stream has accepted it. */
-  isAccepted = false
-  /** How many unacknowledged messages contain this stream's `open`, `data` or `end` frames. */
-  unsettledMessages = 0
-  /** When the link last acknowledged such a message. */
-  settledAtMs = Number.NEGATIVE_INFINITY
-
-  // The control frames that must still be sent. The first three are undefined unless they are due.
-  dueOpenLabel: string | undefined
-  dueResetCode: number | undefined
-  dueStopCode: number | undefined
-  isWindowDue = false
-  isAcceptDue = false
-  /** The `confirm` frame is held back until the stream has been accepted. */
-  isConfirmDue = false
-
-  /** True while the stream is queued to send control frames. */
-  isControlQueued = false
-  /** True while the stream is queued to send data. */
-  isDataQueued = false
-  /** True if the stream has ended. Queues skip it. */
-  isForgotten = false
-  /** How many bytes are left in the stream's current turn. */
-  turnBytesLeft = 0
+  #sending: SendingState = 'open'
+  #receiving: 'open' | 'done' = 'open'
+  #isAccepted = false
+  #due: DueFrames = {}
+  /** True from the peer's `end` until we have confirmed it, which waits for our `accept`. */
+  #owesConfirm = false
 
   /** The application's writes that have not been sent in full. */
   readonly #pendingWrites = new Queue<Uint8Array>()
@@ -90,6 +85,41 @@ export class Stream {
     this.id = id
     this.isLocal = opener === 'local'
     this.#growthPool = pool
+  }
+
+  get sending(): SendingState {
+    return this.#sending
+  }
+
+  get receiving(): 'open' | 'done' {
+    return this.#receiving
+  }
+
+  // ---- opening ----------------------------------------------------------------------------------
+
+  /** True once the side that did not open the stream has accepted it. */
+  get isAccepted(): boolean {
+    return this.#isAccepted
+  }
+
+  /** True until our `open` frame has been sent. */
+  get isOpening(): boolean {
+    return this.#due.open !== undefined
+  }
+
+  open(label: string): void {
+    this.#due.open = { label }
+  }
+
+  /** Accepts the peer's stream. */
+  accept(): void {
+    this.#isAccepted = true
+    this.#due.accept = true
+  }
+
+  /** Records that the peer has accepted our stream. */
+  onAccepted(): void {
+    this.#isAccepted = true
   }
 
   // ---- sending ----------------------------------------------------------------------------------
@@ -116,16 +146,36 @@ export class Stream {
   }
 
   get canSendEnd(): boolean {
-    return this.sending === 'ending' && this.#pendingBytes === 0
+    return this.#sending === 'ending' && this.#pendingBytes === 0
   }
 
   write(chunk: Uint8Array): void {
-    if (chunk.length === 0) {
+    if (this.#sending !== 'open' || chunk.length === 0) {
       return
     }
 
     this.#pendingWrites.push(chunk)
     this.#pendingBytes += chunk.length
+  }
+
+  /** Finishes writing. The `end` frame follows the queued data. */
+  end(): void {
+    if (this.#sending === 'open') {
+      this.#sending = 'ending'
+    }
+  }
+
+  onEndSent(): void {
+    this.#sending = 'unconfirmed'
+  }
+
+  /** Aborts sending. Once our `end` has been sent, the peer keeps the data and is not notified. */
+  reset(code: number): void {
+    if (this.#sending === 'open' || this.#sending === 'ending') {
+      this.#due.reset = { code }
+    }
+
+    this.closeSending()
   }
 
   addCredit(moreBytes: number): void {
@@ -154,9 +204,9 @@ export class Stream {
     }
   }
 
-  /** Stops sending and discards the queued data, without an `end` frame. */
-  abortSending(): void {
-    this.sending = 'done'
+  /** Stops sending and discards any queued data, without notifying the peer. */
+  closeSending(): void {
+    this.#sending = 'done'
     this.#pendingWrites.clear()
     this.#pendingBytes = 0
     this.#firstWriteOffset = 0
@@ -182,15 +232,39 @@ export class Stream {
   /** Records that the application has read data. */
   onRead(bytes: number): void {
     this.#unreadBytes = Math.max(0, this.#unreadBytes - bytes)
+
+    // We normally update the window when half of it is free. A peer that is already blocked gets an
+    // update after every read, so that it can tell a slow reader from one that has stopped.
+    const isPeerBlocked = this.#peerCreditBytes === 0
+    if (this.#receiving === 'open' && (this.#isWindowHalfFree || isPeerBlocked)) {
+      this.#due.window = true
+    }
   }
 
-  /**
-   * True if a read should be followed by a window update. Normally that is when half the window is
-   * free. A peer that is already blocked gets an update after every read, so that it can
-   * distinguish a slow reader from one that has stopped.
-   */
-  get needsWindowUpdate(): boolean {
-    return this.receiving === 'open' && (this.#isWindowHalfFree || this.#peerCreditBytes === 0)
+  /** Records that the peer has finished writing. */
+  onEndReceived(): void {
+    this.#receiving = 'done'
+    this.#owesConfirm = true
+    delete this.#due.window
+  }
+
+  /** Stops reading. The peer is notified unless we have already confirmed all of its data. */
+  stop(code: number): void {
+    if (this.#receiving === 'open' || this.#owesConfirm) {
+      this.#due.stop = { code }
+    }
+
+    this.closeReceiving()
+  }
+
+  /** Aborts both halves, because the peer has sent more than its credit. */
+  abort(): void {
+    if (this.#sending !== 'done') {
+      this.#due.reset = { code: UNSPECIFIED_CODE }
+    }
+
+    this.closeSending()
+    this.stop(UNSPECIFIED_CODE)
   }
 
   /** True if at least half of the window is free to be granted again. */
@@ -199,7 +273,7 @@ export class Stream {
   }
 
   /** Gives the peer more credit, and returns how much. Grows the window if the reader keeps up. */
-  grantCredit(): number {
+  #grantCredit(): number {
     const grown = Math.min(STREAM_WINDOW_BYTES_MAX, this.#windowBytes * STREAM_WINDOW_GROWTH)
     const growth = this.#isWindowHalfFree
       ? Math.min(grown - this.#windowBytes, this.#growthPool.bytes)
@@ -212,12 +286,12 @@ export class Stream {
     return moreBytes
   }
 
-  /** Stops receiving, and drops unread data. */
-  abortReceiving(): void {
-    this.receiving = 'done'
+  /** Stops receiving and drops unread data, without notifying the peer. */
+  closeReceiving(): void {
+    this.#receiving = 'done'
     this.#unreadBytes = 0
-    this.isWindowDue = false
-    this.isConfirmDue = false
+    this.#owesConfirm = false
+    delete this.#due.window
   }
 
   /** Returns the window's growth to the pool that all streams share. */
@@ -234,24 +308,52 @@ export class Stream {
   // ---- control frames ---------------------------------------------------------------------------
 
   /** We confirm the peer's `end` only on a stream that we have opened or accepted. */
-  get mayConfirm(): boolean {
-    return this.isLocal || this.isAccepted
+  get #isConfirmDue(): boolean {
+    return this.#owesConfirm && (this.isLocal || this.#isAccepted)
   }
 
   get hasControlFrames(): boolean {
-    return (
-      this.dueOpenLabel !== undefined ||
-      this.dueResetCode !== undefined ||
-      this.dueStopCode !== undefined ||
-      this.isWindowDue ||
-      this.isAcceptDue ||
-      (this.isConfirmDue && this.mayConfirm)
-    )
+    return Object.keys(this.#due).length > 0 || this.#isConfirmDue
+  }
+
+  /** Returns the control frames that are due, and counts them as sent. */
+  takeControlFrames(): StreamFrame[] {
+    const stream = this.id
+    const { open, accept, reset, stop, window } = this.#due
+    const frames: StreamFrame[] = []
+    this.#due = {}
+
+    if (open) {
+      frames.push({ kind: 'open', stream, ...open })
+    }
+
+    if (accept) {
+      frames.push({ kind: 'accept', stream })
+    }
+
+    if (this.#isConfirmDue) {
+      frames.push({ kind: 'confirm', stream })
+      this.#owesConfirm = false
+    }
+
+    if (reset) {
+      frames.push({ kind: 'reset', stream, ...reset })
+    }
+
+    if (stop) {
+      frames.push({ kind: 'stop', stream, ...stop })
+    }
+
+    if (window) {
+      frames.push({ kind: 'window', stream, moreBytes: this.#grantCredit() })
+    }
+
+    return frames
   }
 
   /** True if both directions have ended and nothing is left to send. */
   get isFinished(): boolean {
-    const hasEnded = this.sending === 'done' && this.receiving === 'done'
-    return hasEnded && this.#unreadBytes === 0 && !this.hasControlFrames && !this.isConfirmDue
+    const hasEnded = this.#sending === 'done' && this.#receiving === 'done'
+    return hasEnded && this.#unreadBytes === 0 && !this.hasControlFrames && !this.#owesConfirm
   }
 }

@@ -7,13 +7,22 @@ import type { Stream } from './stream.ts'
 
 interface UnsettledMessage {
   readonly bytes: number
-  /** The streams that have an `open`, `data` or `end` frame among this message's frames. */
-  readonly senders: readonly Stream[]
+  /** One entry for each `open`, `data` or `end` frame in this message. */
+  readonly senders: readonly Progress[]
 }
+
+/** What has become of the messages that contain one stream's frames. */
+interface Progress {
+  unsettledCount: number
+  settledAtMs: number
+}
+
+const NEVER_SETTLED = Number.NEGATIVE_INFINITY
 
 export class UnsettledMessages {
   /** When the peer last acknowledged any message. */
-  settledAtMs = Number.NEGATIVE_INFINITY
+  #settledAtMs = NEVER_SETTLED
+  readonly #progress = new WeakMap<Stream, Progress>()
   readonly #byToken = new Map<number, UnsettledMessage>()
   #bytes = 0
   #lastToken = 0
@@ -33,14 +42,31 @@ export class UnsettledMessages {
     )
   }
 
+  /**
+   * Returns when the peer last acknowledged the stream's frames. While the stream has frames queued
+   * or in flight, it may be waiting behind other streams, so any acknowledgement counts.
+   */
+  progressAtMs(stream: Stream): number {
+    const { unsettledCount, settledAtMs } = this.#ensureProgress(stream)
+    const isWaiting = stream.canSend || stream.isOpening || unsettledCount > 0
+    return isWaiting ? this.#settledAtMs : settledAtMs
+  }
+
+  #ensureProgress(stream: Stream): Progress {
+    const progress = this.#progress.get(stream) ?? { unsettledCount: 0, settledAtMs: NEVER_SETTLED }
+    this.#progress.set(stream, progress)
+    return progress
+  }
+
   /** Records a message, and returns the token with which the link will report it as settled. */
-  add(bytes: number, senders: readonly Stream[]): number {
+  add(bytes: number, streams: readonly Stream[]): number {
+    const senders = streams.map((stream) => this.#ensureProgress(stream))
     const token = ++this.#lastToken
     this.#byToken.set(token, { bytes, senders })
     this.#bytes += bytes
 
-    for (const stream of senders) {
-      stream.unsettledMessages++
+    for (const progress of senders) {
+      progress.unsettledCount++
     }
 
     return token
@@ -54,11 +80,11 @@ export class UnsettledMessages {
 
     this.#byToken.delete(token)
     this.#bytes -= message.bytes
-    this.settledAtMs = nowMs
+    this.#settledAtMs = nowMs
 
-    for (const stream of message.senders) {
-      stream.unsettledMessages--
-      stream.settledAtMs = nowMs
+    for (const progress of message.senders) {
+      progress.unsettledCount--
+      progress.settledAtMs = nowMs
     }
   }
 

@@ -25,7 +25,7 @@ describe('a message', () => {
       Array(3).fill('acknowledged'),
     )
     expect(dataFrames(world)).toBe(3)
-    expect(world.a.machine.idle).toBe(true)
+    expect(world.a.machine.isIdle).toBe(true)
   })
 
   it('waits for a path', () => {
@@ -174,7 +174,7 @@ describe('timeouts', () => {
     world.after(5_000)
     expect(world.a.outcomes.get(next)).toBe('acknowledged')
     expect(world.b.texts('messages').at(-1)).toBe('next')
-    expect(world.a.machine.idle).toBe(true)
+    expect(world.a.machine.isIdle).toBe(true)
   })
 
   it('no timer is set when there is nothing to do', () => {
@@ -398,7 +398,7 @@ describe('a relay with little capacity', () => {
     world.sends(world.a, 'large', { bytes: 4 * MIB })
     world.breaks('relay')
     const before = dataFrames(world)
-    world.a.machine.windowBytesMax = 2 * (FRAGMENT_BYTES_MAX + LINK_OVERHEAD_BYTES)
+    world.a.machine.limitWindow(2 * (FRAGMENT_BYTES_MAX + LINK_OVERHEAD_BYTES))
     world.opens('relay')
 
     for (let roundTrips = 1; roundTrips <= 25; roundTrips++) {

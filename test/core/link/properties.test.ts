@@ -244,7 +244,7 @@ describe('two links', () => {
             }
           }
 
-          expect([a.machine.idle, b.machine.idle]).toEqual([true, true])
+          expect([a.machine.isIdle, b.machine.isIdle]).toEqual([true, true])
           story.expectReleased()
         },
       ),

@@ -113,7 +113,7 @@ export class LinkPair {
         suite,
         identity,
         peer: peer.identity.id,
-        wins: party === this.a,
+        winsTies: party === this.a,
         admits: () => party.admits(),
         time: simulatedTime(this.#world, party.name, (error) => {
           throw error
@@ -234,7 +234,7 @@ export class LinkPair {
   /** Completes a handshake in an honest room, with party `a` as the initiator. */
   async meet(): Promise<void> {
     this.room()
-    this.a.link.want()
+    this.a.link.requestKeys()
     await this.settles()
   }
 

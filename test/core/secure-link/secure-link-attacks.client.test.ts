@@ -42,7 +42,7 @@ async function reloaded(): Promise<LinkPair> {
   two.reloads(two.a)
   const lives = [3, HONEST.lives[1]] as const
   two.room({ ...HONEST, lives }, { ...HONEST, lives })
-  two.a.link.want()
+  two.a.link.requestKeys()
   await two.settles()
   expect(two.of('m3').length).toBe(2)
   expect(await two.talk()).toBe(true)
@@ -63,8 +63,8 @@ describe('a dishonest room', () => {
   ])('blocks the handshake by lying %s, but only until it stops lying', async (_, toA, toB) => {
     two = await LinkPair.of(suite)
     two.room(toA, toB)
-    two.a.link.want()
-    two.b.link.want()
+    two.a.link.requestKeys()
+    two.b.link.requestKeys()
     await two.after(60_000)
     expect([two.a.up.size, two.b.up.size]).toEqual([0, 0])
     expect([...two.a.drops, ...two.b.drops]).toContain('unopened')
@@ -129,7 +129,7 @@ describe('an attacker on a direct connection', () => {
     }
 
     await two.settles()
-    two.a.link.unanswered()
+    two.a.link.onUnanswered()
     await two.after(2_000)
     expect(await two.talk('direct')).toBe(true)
     two.interceptor = (carried) => [carried]
@@ -212,7 +212,7 @@ describe('a room that replays or reorders messages', () => {
     two.reloads(two.a)
     const lives = [3, 2] as const
     two.room({ ...HONEST, lives }, { ...HONEST, lives })
-    two.a.link.want()
+    two.a.link.requestKeys()
     await two.settles()
     expect(await two.talk()).toBe(true)
     expect(two.of('m1').length).toBe(2)
@@ -262,7 +262,7 @@ describe('a room that replays or reorders messages', () => {
 async function greeted(heard: readonly Uint8Array[] = [hello.m1]): Promise<void> {
   two.hello = hello
   two.room()
-  two.a.link.want()
+  two.a.link.requestKeys()
 
   for (const bytes of heard) {
     gives(bytes)
@@ -339,7 +339,7 @@ describe('an impostor', () => {
     expect(two.of('m3')).toEqual([])
     two.reloads(two.b)
     two.room()
-    two.a.link.want()
+    two.a.link.requestKeys()
     await two.after(10_000)
     expect(await two.talk()).toBe(true)
   })
@@ -353,7 +353,7 @@ describe('an impostor', () => {
     expect(two.b.up.size).toBe(0)
     two.reloads(two.a)
     two.room()
-    two.a.link.want()
+    two.a.link.requestKeys()
     await two.after(10_000)
     expect(await two.talk()).toBe(true)
   })
@@ -368,11 +368,11 @@ describe('a relay that drops the last handshake message, and is then replaced', 
   ])('delays the next relay by %i s if the link %s', async (seconds, _, renews) => {
     await met()
     two.interceptor = (carried) => (carried.kind === 'm3' ? [] : [carried])
-    two.b.link.unanswered()
+    two.b.link.onUnanswered()
     await two.after(100)
 
     if (renews) {
-      two.b.link.unanswered()
+      two.b.link.onUnanswered()
     }
 
     two.interceptor = (carried) => [carried]

@@ -161,7 +161,7 @@ describe('a flipped bit', () => {
     async (kind) => {
       two = await LinkPair.of(suite)
       two.room()
-      two.a.link.want()
+      two.a.link.requestKeys()
       await spoils(kind)
       expect(await two.talk()).toBe(true)
 

@@ -36,7 +36,7 @@ export async function securePair(): Promise<[End, End]> {
         suite,
         identity: { id: end.identity.bytes, key: end.identity.key },
         peer: other.identity.bytes,
-        wins: end === first,
+        winsTies: end === first,
         admits: () => true,
         onFailure: (error) => end.failures.push(error),
       },

@@ -28,7 +28,7 @@ async function connected(): Promise<{ alice: End; bob: End }> {
   open.push(...ends)
   const [alice, bob] = ends
   meet(ends)
-  alice.link.want()
+  alice.link.requestKeys()
   await expect.poll(() => [alice.up, bob.up]).toEqual([1, 1])
 
   return { alice, bob }
@@ -97,7 +97,7 @@ describe('link encryption', () => {
     alice.other = stranger
     stranger.other = alice
     meet([alice, stranger])
-    alice.link.want()
+    alice.link.requestKeys()
     await expect.poll(() => alice.drops).toContain('wrong-peer')
     expect([alice.up, stranger.up]).toEqual([0, 0])
   })

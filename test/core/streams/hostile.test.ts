@@ -11,16 +11,13 @@ import {
   writeStreamsHeader,
 } from '../../../protocol/core/streams/frames.ts'
 import {
+  STREAM_REFUSALS_MAX,
   STREAMS_GROWTH_BYTES_MAX,
   STREAMS_MAX,
   STREAMS_MESSAGE_BYTES_MAX,
   STREAMS_UNSETTLED_MESSAGES_MAX,
 } from '../../../protocol/core/streams/limits.ts'
-import {
-  STREAM_REFUSALS_MAX,
-  type StreamsEffect,
-  StreamsMachine,
-} from '../../../protocol/core/streams/machine.ts'
+import { type StreamsEffect, StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import { STREAM_WINDOW_BYTES_MIN } from '../../../protocol/core/streams/stream.ts'
 import { cases } from '../../support/cases.ts'
 import { fieldOf } from '../../support/released.ts'

@@ -4,16 +4,23 @@
 import { encodeCbor } from '../../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
 import type { ByteStream, Transfer } from '../../api.ts'
-import { TIMED_OUT } from '../../streams/reset-codes.ts'
+import { abortedError, TIMED_OUT } from '../../streams/reset-codes.ts'
 import type { PeerStream } from '../../streams/stream.ts'
-import { abortedError } from '../transfers.ts'
 import { explainReset, waitForStep } from './transfer-steps.ts'
+
+interface DownloadPlan {
+  readonly size: number
+  /** The position from which we want the file. */
+  readonly offset: number
+  readonly options: Transfer
+  onEnd(outcome: 'complete' | 'failed'): void
+}
 
 export class Download {
   readonly room: string | undefined
   readonly #size: number
   readonly #options: Transfer
-  readonly #onEnd: (isComplete: boolean) => void
+  readonly #onEnd: DownloadPlan['onEnd']
   /** Includes the offset at which the download began. */
   #receivedBytes: number
   #stream: PeerStream
@@ -29,13 +36,7 @@ export class Download {
   #error: unknown
   readonly #onAbort = () => this.#fail(abortedError(this.#options.signal))
 
-  constructor(
-    stream: PeerStream,
-    size: number,
-    offset: number,
-    options: Transfer,
-    onEnd: (isComplete: boolean) => void,
-  ) {
+  constructor(stream: PeerStream, { size, offset, options, onEnd }: DownloadPlan) {
     this.room = stream.room
     this.#size = size
     this.#receivedBytes = offset
@@ -100,7 +101,7 @@ export class Download {
       this.#options.onProgress?.(done ? 1 : this.#receivedBytes / size)
 
       if (done) {
-        this.#end({ isComplete: true })
+        this.#end('complete')
       }
 
       return value
@@ -169,17 +170,17 @@ export class Download {
     this.close(error as WaypostError)
     this.#stream.reset()
     this.#nextStream?.reset()
-    this.#end({ isComplete: false })
+    this.#end('failed')
   }
 
-  #end({ isComplete }: { isComplete: boolean }): void {
+  #end(outcome: 'complete' | 'failed'): void {
     // The sender has resumed just as the last bytes arrived. Tell it that nothing is missing.
-    if (isComplete && this.#nextStream !== undefined) {
+    if (outcome === 'complete' && this.#nextStream !== undefined) {
       sendOffset(this.#nextStream, this.#size)
     }
 
     this.#options.signal?.removeEventListener('abort', this.#onAbort)
-    this.#onEnd(isComplete)
+    this.#onEnd(outcome)
   }
 }
 

@@ -99,13 +99,14 @@ export class Downloads {
     }
 
     const start = (options: Transfer, offset: number) => {
-      const download = new Download(stream, size, offset, options, (isComplete) => {
+      const onEnd = (outcome: 'complete' | 'failed') => {
         this.#active.delete(transferKey)
-        if (isComplete) {
+        if (outcome === 'complete') {
           this.#finished.set(transferKey, true)
         }
-      })
+      }
 
+      const download = new Download(stream, { size, offset, options, onEnd })
       this.#active.set(transferKey, download)
       return download
     }

@@ -110,12 +110,12 @@ async function prepareUploads(
 
   return async (endpoint: Endpoint): Promise<FileResult> => {
     const recipient = { ...toContact(endpoint), connectionId: endpoint.connectionId }
-    const upload = new Upload(call, endpoint, (fraction) => {
+    const upload = new Upload(call, (fraction) => {
       fractions.set(endpoint, fraction)
       onProgress?.(average([...fractions.values()]))
     })
 
-    const error = await upload.run().catch((error: unknown) => {
+    const error = await upload.run(endpoint).catch((error: unknown) => {
       fractions.delete(endpoint)
 
       // The failure of one recipient becomes its result. Anything else fails the whole call.

@@ -45,33 +45,35 @@ export interface SendFileCall {
   readonly knownEndpoints: Set<string>
 }
 
+/** A stream whose offer the receiver has accepted. */
+interface AcceptedOffer {
+  readonly endpoint: Endpoint
+  readonly stream: PeerStream
+  /** The position from which the receiver wants the file. */
+  readonly offset: number
+}
+
 /** Sends the file to one recipient, over as many streams as that takes. */
 export class Upload {
   readonly #call: SendFileCall
   readonly #onProgress: (fraction: number) => void
-  #endpoint: Endpoint
-  /** The stream of the latest offer that was accepted. Unset until then. */
-  #stream!: PeerStream
   /** When we last began a write. During an outage, the caller's timeout counts from then. */
   #progressAtMs = 0
 
-  constructor(call: SendFileCall, endpoint: Endpoint, onProgress: (fraction: number) => void) {
+  constructor(call: SendFileCall, onProgress: (fraction: number) => void) {
     this.#call = call
-    this.#endpoint = endpoint
     this.#onProgress = onProgress
   }
 
   /** Resolves when the receiver has confirmed the whole file. */
-  async run(): Promise<undefined> {
-    const { owner, options } = this.#call
-    const endpoint = findRecipient(owner, this.#endpoint)
-    let offset = await this.#offer(endpoint, { isResumed: false, timeoutMs: options.timeoutMs })
+  async run(recipient: Endpoint): Promise<undefined> {
+    let accepted = await this.#offer(findRecipient(this.#call.owner, recipient), 'first')
 
     for (;;) {
       try {
-        return await this.#send(offset)
+        return await this.#send(accepted)
       } catch (error) {
-        abortStream(this.#stream, error)
+        abortStream(accepted.stream, error)
 
         const isOutage = (error as WaypostError).code === 'peer-unreachable'
         if (!isOutage) {
@@ -79,30 +81,26 @@ export class Upload {
         }
       }
 
-      offset = await this.#resume()
+      accepted = await this.#resume(accepted)
     }
   }
 
-  /** Resolves to the offset from which the endpoint wants the file. */
+  /** After an outage, an offer goes to the `sameEndpoint` as before, or to a `reloadedPage`. */
   async #offer(
     endpoint: Endpoint,
-    { isResumed, timeoutMs }: { isResumed: boolean; timeoutMs: number | undefined },
-  ): Promise<number> {
+    kind: 'first' | 'sameEndpoint' | 'reloadedPage',
+    timeoutMs = this.#call.options.timeoutMs,
+  ): Promise<AcceptedOffer> {
     const { owner, channel, offer, options, knownEndpoints } = this.#call
+    const isResumed = kind === 'sameEndpoint'
     const limits = { signal: options.signal, timeoutMs: options.offerTimeoutMs ?? timeoutMs }
-    const header = [channel, { ...offer, isResumed }]
+    const header = { channel, offer: { ...offer, isResumed } }
 
     const stream = await openWithHeader(owner, endpoint, header, limits)
 
-    // The stream needs no write timeout of its own, because `waitForStep` detects stalls. It need
-    // not copy our chunks either, because we never change them after writing.
-    stream.hasWriteTimeout = false
-    stream.ownsChunks = true
-
-    // Note which endpoints the peer has at the time of the first offer. These are its other tabs,
-    // and `#resume` must not mistake one of them for the receiver's reloaded page.
-    const isFirstOffer = this.#stream === undefined
-    if (isFirstOffer) {
+    // The endpoints that the peer has now are its other tabs, and `#resume` must not mistake one of
+    // them for the receiver's reloaded page.
+    if (kind === 'first') {
       for (const { connectionId } of stream.remote.siblings()) {
         knownEndpoints.add(connectionId)
       }
@@ -114,10 +112,8 @@ export class Upload {
       const offset = await (isResumed
         ? waitForStep(answer, () => stream, 'receiver', timeoutMs)
         : stream.watch(answer, 'the receiver did not answer the offer of the file'))
-      this.#endpoint = endpoint
-      this.#stream = stream
 
-      return offset
+      return { endpoint, stream, offset }
     } catch (error) {
       abortStream(stream, error)
 
@@ -134,11 +130,11 @@ export class Upload {
   }
 
   /** Writes the file from `offset` on, and waits for the confirmation of its last byte. */
-  async #send(offset: number): Promise<undefined> {
+  async #send({ stream, offset }: AcceptedOffer): Promise<undefined> {
     const { file, options } = this.#call
-    const writer = this.#stream.writable.getWriter()
+    const writer = stream.writable.getWriter()
     const wait = (step: Promise<unknown>) =>
-      waitForStep(step, () => this.#stream, 'receiver', options.timeoutMs)
+      waitForStep(step, () => stream, 'receiver', options.timeoutMs)
 
     for (let position = offset; position < file.size; position += PART_BYTES) {
       const part = await readPart(file, position)
@@ -160,9 +156,9 @@ export class Upload {
   }
 
   /** Waits until the receiver, or its reloaded page, has answered a new offer. */
-  async #resume(): Promise<number> {
+  async #resume(lost: AcceptedOffer): Promise<AcceptedOffer> {
     const { options, knownEndpoints } = this.#call
-    const { remote } = this.#stream
+    const { remote } = lost.stream
     const isReloadedPage = (other: Endpoint) =>
       !knownEndpoints.has(other.connectionId) && this.#isInRoom(other)
 
@@ -176,8 +172,8 @@ export class Upload {
       const remainingMs = this.#requireRemainingMs()
       sinceLeftMs = remote.hasLeft() ? sinceLeftMs + TICK_MS : 0
 
-      const isBack = this.#isInRoom(this.#endpoint)
-      const endpoint = isBack ? this.#endpoint : remote.siblings().findLast(isReloadedPage)
+      const isBack = this.#isInRoom(lost.endpoint)
+      const endpoint = isBack ? lost.endpoint : remote.siblings().findLast(isReloadedPage)
       if (endpoint === undefined) {
         continue
       }
@@ -186,7 +182,7 @@ export class Upload {
       knownEndpoints.add(endpoint.connectionId)
 
       try {
-        return await this.#offer(endpoint, { isResumed: isBack, timeoutMs: remainingMs })
+        return await this.#offer(endpoint, isBack ? 'sameEndpoint' : 'reloadedPage', remainingMs)
       } catch (error) {
         const { code, cause } = error as WaypostError
 

@@ -11,10 +11,10 @@
 // the peer's messages to their tasks.
 
 import { equalBytes } from '../../base/bytes.ts'
+import { hasPassed } from '../../base/deadlines.ts'
 import type { Role } from '../handshake/session.ts'
 import {
   HANDSHAKE_RESEND_MS,
-  hasPassed,
   isResendDue,
   type PathKeys,
   type PathKeysOwner,

@@ -20,12 +20,13 @@
 // 4. A message cannot tear down a working session or path unless its sender has proved that it
 //    holds the peer's keys.
 
+import { earliest, hasPassed } from '../../base/deadlines.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import { DAY_MS } from '../../base/units.ts'
 import type { MessageType } from '../handshake/header.ts'
 import type { Role } from '../handshake/session.ts'
 import { type Handshake, Handshakes, type HandshakesOwner } from './handshakes.ts'
-import { hasPassed, PathKeys, type SessionState } from './path-keys.ts'
+import { PathKeys, type SessionState } from './path-keys.ts'
 import type { KeyExchangeEffect, KeyExchangeInput, TaskResult } from './types.ts'
 
 /** Peers repeat the handshake after this time, which limits how long a stolen session is useful. */
@@ -44,15 +45,12 @@ const PATH_JOIN_WAIT_MS = 3_000
 const NEW_SESSION_PAUSE_MS = 30_000
 
 interface KeyExchangeConfig {
-  /**
-   * True on exactly one side, which wins the tie-break: when both peers dial at once, that side's
-   * handshake continues.
-   */
-  readonly wins: boolean
+  /** True on exactly one side, whose handshake continues when both peers dial at once. */
+  readonly winsTies: boolean
 }
 
 export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchangeEffect> {
-  readonly #config: KeyExchangeConfig
+  readonly #winsTies: boolean
   readonly #paths: PathKeys
   readonly #handshakes: Handshakes
   #session: SessionState | undefined
@@ -67,8 +65,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   #lastTaskId = 0
   #effects: KeyExchangeEffect[] = []
 
-  constructor(config: KeyExchangeConfig) {
-    this.#config = config
+  constructor({ winsTies }: KeyExchangeConfig) {
+    this.#winsTies = winsTies
 
     const owner: HandshakesOwner = {
       newTask: () => ++this.#lastTaskId,
@@ -80,7 +78,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
 
     this.#paths = new PathKeys(owner)
-    this.#handshakes = new Handshakes(config.wins, this.#paths, owner)
+    this.#handshakes = new Handshakes(winsTies, this.#paths, owner)
   }
 
   /**
@@ -103,8 +101,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       times.push(this.#sessionExpiresAtMs)
     }
 
-    const deadlines = times.filter((time) => time !== undefined)
-    return deadlines.length === 0 ? undefined : Math.min(...deadlines)
+    return earliest(times)
   }
 
   receive(input: KeyExchangeInput, nowMs: number): readonly KeyExchangeEffect[] {
@@ -161,7 +158,7 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     // Each peer sends an M1 when it joins a room, and may never continue that handshake. Both peers
     // could then be answering such a handshake and wait for each other. The tie-break winner
     // therefore starts its own handshake, unless it is already answering one on this path.
-    const waitsForPeer = this.#config.wins
+    const waitsForPeer = this.#winsTies
       ? this.#handshakes.isAnsweringOn(newestRelay.id)
       : this.#handshakes.isAnswering
     if (waitsForPeer) {

@@ -7,6 +7,7 @@
 // handshake or a join. The host runs it, and reports its result (types.ts).
 
 import { backoffMs } from '../../base/backoff.ts'
+import { hasPassed } from '../../base/deadlines.ts'
 import type { PathName } from '../../base/traffic.ts'
 import type { Role } from '../handshake/session.ts'
 import type { HandshakeLoad } from './handshake-load.ts'
@@ -380,10 +381,6 @@ export function isResendDue(
   nowMs: number,
 ): pending is ResendingTask {
   return hasPassed(pending?.dueAtMs, nowMs)
-}
-
-export function hasPassed(deadlineMs: number | undefined, nowMs: number): boolean {
-  return deadlineMs !== undefined && nowMs >= deadlineMs
 }
 
 function isRelay(path: PathState): boolean {

@@ -20,12 +20,12 @@ import { RecordSender } from './sender.ts'
 export interface RecordChannel {
   readonly path: number
   /** Numbers the channels within one path. */
-  readonly lane: number
+  readonly index: number
   readonly ordered: boolean
 }
 
 const PATH_MAX = 0xffff
-const LANE_MAX = 0xff
+const INDEX_MAX = 0xff
 
 /** The traffic secrets of a new generation. The record layer takes ownership of them. */
 export interface TrafficSecrets {
@@ -180,11 +180,11 @@ function isInRange(value: number, max: number): boolean {
   return Number.isInteger(value) && value >= 0 && value <= max
 }
 
-/** Returns the number from which a channel's keys are derived: `path 2 ‖ lane 1`. */
-function channelNumber({ path, lane }: RecordChannel): number {
-  if (!isInRange(path, PATH_MAX) || !isInRange(lane, LANE_MAX)) {
-    throw new RangeError(`path ${path} or lane ${lane} is out of range`)
+/** Returns the number from which a channel's keys are derived: `path 2 ‖ index 1`. */
+function channelNumber({ path, index }: RecordChannel): number {
+  if (!isInRange(path, PATH_MAX) || !isInRange(index, INDEX_MAX)) {
+    throw new RangeError(`path ${path} or index ${index} is out of range`)
   }
 
-  return path * 256 + lane
+  return path * 256 + index
 }

@@ -1,5 +1,5 @@
 // Encrypts the frames of one channel. Frames that arrive while a record is being encrypted are
-// batched into the next record, so the cost per frame falls as traffic rises.
+// batched into the next *record* (encrypted message), so the cost per frame falls as traffic rises.
 
 import { NO_BYTES } from '../../base/units.ts'
 import { type Pieces, packMessage } from '../../wire/batch.ts'
@@ -22,6 +22,8 @@ export interface RecordSink {
   send(record: Uint8Array): void
   /** Called when the encryption of a record begins. */
   expect?(record: Promise<unknown>): void
+  /** Called if encrypting or sending has failed. The writer has closed itself by then. */
+  onFailure(error: unknown): void
 }
 
 export class RecordWriter {
@@ -90,11 +92,16 @@ export class RecordWriter {
           this.#sink.send(record)
         }
       }
-    } catch {
-      // Normally the link or the path has closed, which makes `seal` reject. Whatever the cause,
-      // this record is lost, and an ordered channel cannot continue after a gap. The link resends
+    } catch (error) {
+      // Closing a path closes its writers, and makes the `seal` in progress reject as expected.
+      if (this.#isClosed) {
+        return
+      }
+
+      // The record is lost, and an ordered channel cannot continue after a gap. The link resends
       // the unacknowledged frames once it has another path or new keys.
       this.close()
+      this.#sink.onFailure(error)
     } finally {
       this.#isWriting = false
       this.#releaseBuffer()

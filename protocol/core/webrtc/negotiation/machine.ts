@@ -14,12 +14,11 @@
 // 4. A failed restart closes an open connection only if that connection was silent or disconnected.
 // 5. No attempt begins while signals cannot reach the peer.
 
+import { earliest, hasPassed } from '../../base/deadlines.ts'
 import { type Machine, randomU32 } from '../../base/machine-interface.ts'
 import { FULL, take } from '../../base/token-bucket.ts'
-import { NEVER } from '../../base/units.ts'
 import type { FrameOf, SignalFrame } from '../../wire/frames.ts'
-import { type Connection, markWorking, newConnection, offerResendAtMs } from './connection.ts'
-import { OutgoingSignals, SIGNAL_RESEND_MS } from './outgoing-signals.ts'
+import { OutgoingSignals } from './outgoing-signals.ts'
 import {
   ATTEMPT_RETRY_MAX_MS,
   ATTEMPT_TIMEOUT_MS,
@@ -42,6 +41,23 @@ import type {
   NegotiationState,
 } from './types.ts'
 
+/** What we know about one RTCPeerConnection. */
+interface Connection {
+  readonly id: number
+  readonly signals: OutgoingSignals
+  /** True once we have received an offer or an answer from the peer. */
+  hasPeerDescription: boolean
+  isOpen: boolean
+  /** True if the connection is open but the link receives nothing on it. */
+  isSilent: boolean
+  /** True if the connection is open but ICE reports it as disconnected. */
+  isDisconnected: boolean
+  /** When the attempt or the ICE restart fails. Undefined while neither is in progress. */
+  deadlineMs: number | undefined
+  /** ICE restarts at this time, unless the connection recovers. */
+  restartAtMs: number | undefined
+}
+
 /** The inputs that report an event of one particular connection. */
 type ConnectionInput = Extract<NegotiationInput, { connection: number }>
 
@@ -54,7 +70,6 @@ const OFFER_RATE = { perSecond: OFFERS_PER_SECOND, burst: OFFERS_BURST }
 
 export class NegotiationMachine implements Machine<NegotiationInput, NegotiationEffect> {
   readonly #config: NegotiationConfig
-  readonly #signals = new OutgoingSignals((frame) => this.#emit({ kind: 'signal', frame }))
   #connection: Connection | undefined
   #stateWithoutConnection: NegotiationState = { kind: 'idle' }
   /** True if an attempt is due, but waits until signals can reach the peer. */
@@ -92,10 +107,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
         : undefined
     }
 
-    const { deadlineMs, restartAtMs, candidatesDueAtMs } = connection
-    const times = [deadlineMs, restartAtMs, candidatesDueAtMs, offerResendAtMs(connection)]
-    const deadlines = times.filter((time) => time !== undefined)
-    return deadlines.length === 0 ? undefined : Math.min(...deadlines)
+    const { deadlineMs, restartAtMs, signals } = connection
+    return earliest([deadlineMs, restartAtMs, signals.candidatesDueAtMs, signals.resendAtMs])
   }
 
   receive(input: NegotiationInput, nowMs: number): readonly NegotiationEffect[] {
@@ -141,7 +154,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
         if (this.#isPostponed) {
           this.#beginAttempt(nowMs)
         } else if (connection !== undefined) {
-          this.#signals.resendAll(connection, nowMs)
+          connection.signals.resendAll(nowMs)
         }
         return
 
@@ -171,10 +184,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     switch (input.kind) {
       case 'described':
         return input.as === 'offer'
-          ? this.#signals.sendOffer(connection, input, nowMs)
-          : this.#signals.sendAnswer(connection, input, nowMs)
+          ? connection.signals.sendOffer(input, nowMs)
+          : connection.signals.sendAnswer(input, nowMs)
       case 'candidate':
-        return this.#signals.onLocalCandidate(connection, input.candidate, nowMs)
+        return connection.signals.addCandidate(input.candidate, nowMs)
       case 'iceState':
         return this.#onIceState(connection, input.state, nowMs)
       case 'channelsOpen':
@@ -208,11 +221,24 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     // A connection's id is never 0.
     const id = randomU32(this.#config.random) || 1
     const connection = this.#createConnection(id, nowMs)
-    this.#makeOffer(connection, { restart: false }, nowMs)
+    this.#makeOffer(connection, { restart: false })
   }
 
   #createConnection(id: number, nowMs: number): Connection {
-    const connection = newConnection(id, nowMs + ATTEMPT_TIMEOUT_MS)
+    const connection: Connection = {
+      id,
+      signals: new OutgoingSignals(id, {
+        send: (frame) => this.#emit({ kind: 'signal', frame }),
+        isNegotiating: () => connection.deadlineMs !== undefined,
+      }),
+      hasPeerDescription: false,
+      isOpen: false,
+      isSilent: false,
+      isDisconnected: false,
+      deadlineMs: nowMs + ATTEMPT_TIMEOUT_MS,
+      restartAtMs: undefined,
+    }
+
     this.#connection = connection
     this.#isPostponed = false
     this.#emit({ kind: 'create', connection: id })
@@ -220,24 +246,21 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     return connection
   }
 
-  #makeOffer(connection: Connection, { restart }: { restart: boolean }, nowMs: number): void {
-    connection.round++
-    connection.pendingOffer = { frame: undefined, resendAtMs: nowMs + SIGNAL_RESEND_MS }
-    connection.candidates = []
-    connection.candidatesSent = 0
-    this.#emit({ kind: 'makeOffer', connection: connection.id, round: connection.round, restart })
+  #makeOffer({ id, signals }: Connection, { restart }: { restart: boolean }): void {
+    signals.beginOffer()
+    this.#emit({ kind: 'makeOffer', connection: id, round: signals.round, restart })
   }
 
   #restartIce(connection: Connection, nowMs: number): void {
     connection.restartAtMs = undefined
 
-    const isRestarting = connection.pendingOffer !== undefined
+    const isRestarting = connection.signals.isOffering
     if (isRestarting) {
       return
     }
 
     connection.deadlineMs = nowMs + RESTART_TIMEOUT_MS
-    this.#makeOffer(connection, { restart: true }, nowMs)
+    this.#makeOffer(connection, { restart: true })
   }
 
   #onNetworkChanged(nowMs: number): void {
@@ -289,7 +312,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     connection.isDisconnected = true
     const waitMs = state === 'failed' ? 0 : ICE_RESTART_AFTER_MS
     const restartAtMs = nowMs + waitMs + this.#politeDelayMs()
-    connection.restartAtMs = Math.min(connection.restartAtMs ?? NEVER, restartAtMs)
+    connection.restartAtMs = earliest([connection.restartAtMs, restartAtMs])
   }
 
   #politeDelayMs(): number {
@@ -359,19 +382,19 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       // The restart has failed, but the old path still works. The browser lets the next offer
       // replace the one that the peer has not answered.
       connection.deadlineMs = undefined
-      connection.pendingOffer = undefined
+      connection.signals.endOffer()
     }
 
-    if (hasPassed(connection.candidatesDueAtMs, nowMs)) {
-      this.#signals.sendCandidates(connection, nowMs)
+    if (hasPassed(connection.signals.candidatesDueAtMs, nowMs)) {
+      connection.signals.sendCandidates(nowMs)
     }
 
     if (hasPassed(connection.restartAtMs, nowMs)) {
       this.#restartIce(connection, nowMs)
     }
 
-    if (hasPassed(offerResendAtMs(connection), nowMs)) {
-      this.#signals.resendAll(connection, nowMs)
+    if (hasPassed(connection.signals.resendAtMs, nowMs)) {
+      connection.signals.resendAll(nowMs)
     }
   }
 
@@ -390,11 +413,11 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
     switch (frame.kind) {
       case 'answer':
-        if (connection.pendingOffer === undefined || connection.round !== frame.round) {
+        if (!connection.signals.isOffering || connection.signals.round !== frame.round) {
           return this.#dropStale()
         }
 
-        connection.pendingOffer = undefined
+        connection.signals.endOffer()
         connection.hasPeerDescription = true
         return this.#emit({ kind: 'acceptAnswer', connection: connection.id, sdp: frame.sdp })
 
@@ -426,7 +449,8 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     // An offer that replaces an existing connection is never declined.
     const reason = connection === undefined ? this.#config.declineReason() : undefined
     if (reason !== undefined) {
-      return this.#signals.send({ kind: 'decline', connection: offer.connection, reason })
+      const frame = { kind: 'decline', connection: offer.connection, reason } as const
+      return this.#emit({ kind: 'signal', frame })
     }
 
     // Both peers started a connection. The polite one gives up its own.
@@ -453,31 +477,19 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
    * an offer that was sent at the same time as ours.
    */
   #onFurtherOffer(connection: Connection, offer: FrameOf<'offer'>, nowMs: number): void {
-    if (connection.lastAnswer?.round === offer.round) {
-      // The peer did not receive our answer, and must receive it before any newer offer from us.
-      if (connection.lastAnswer.frame !== undefined) {
-        this.#signals.send(connection.lastAnswer.frame)
-      }
-
-      // Our candidates were probably lost with the answer, so we send them all again.
-      if (connection.pendingOffer === undefined) {
-        connection.candidatesSent = 0
-      }
-
-      return this.#signals.sendCandidates(connection, nowMs)
+    const { signals } = connection
+    if (signals.hasAnswered(offer.round)) {
+      return signals.resendAnswer(nowMs)
     }
 
     // An offer with the current round number is outdated, unless we are offering in that round too.
     // Then the offers have crossed, and the impolite peer ignores the other's.
-    const isOffering = connection.pendingOffer !== undefined
-    const isOutdated = isOffering ? offer.round < connection.round : offer.round <= connection.round
+    const { isOffering, round } = signals
+    const isOutdated = isOffering ? offer.round < round : offer.round <= round
     const doesOurOfferWin = isOffering && !this.#config.polite
     if (isOutdated || doesOurOfferWin) {
       return this.#dropStale()
     }
-
-    // If we were offering too, the browser rolls back our offer when it accepts the peer's.
-    connection.pendingOffer = undefined
 
     // An offer on an open connection is an ICE restart, which needs a deadline of its own.
     if (connection.isOpen) {
@@ -491,11 +503,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     const { round, sdp } = offer
 
     connection.hasPeerDescription = true
-    connection.round = round
-    connection.lastAnswer = { round, frame: undefined }
-    connection.candidates = []
-    connection.candidatesSent = 0
-
+    connection.signals.beginAnswer(round)
     this.#emit({ kind: 'acceptOffer', connection: connection.id, round, sdp })
   }
 
@@ -508,6 +516,13 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 }
 
-function hasPassed(deadlineMs: number | undefined, nowMs: number): boolean {
-  return deadlineMs !== undefined && nowMs >= deadlineMs
+/** Cancels a planned ICE restart. One whose offer is still unanswered keeps its deadline. */
+function markWorking(connection: Connection): void {
+  connection.isSilent = false
+  connection.isDisconnected = false
+  connection.restartAtMs = undefined
+
+  if (!connection.signals.isOffering) {
+    connection.deadlineMs = undefined
+  }
 }

@@ -1,13 +1,12 @@
-// Sends our offers, answers and ICE candidates to the peer, for the negotiation in machine.ts.
-// These *signals* travel through the room and can be lost, so we keep them and repeat them. A
-// *round* is one offer and its answer.
+// Sends the offers, answers and ICE candidates of one connection to the peer. These *signals*
+// travel through the room and can be lost, so we keep them and repeat them.
 //
-// This class has no state of its own. It records what has been sent, and when to repeat it, in the
-// `Connection` that machine.ts passes in.
+// A *round* is one offer and its answer. The first round opens the connection, and each ICE restart
+// begins another. The browser creates our *description* (the offer or the answer) some time after
+// the round has begun, and our candidates must not be sent before it.
 
-import { NEVER } from '../../base/units.ts'
-import type { SignalFrame } from '../../wire/frames.ts'
-import { type Connection, isNegotiating } from './connection.ts'
+import { earliest } from '../../base/deadlines.ts'
+import type { FrameOf, SignalFrame } from '../../wire/frames.ts'
 import type { Description } from './types.ts'
 
 /**
@@ -22,97 +21,165 @@ export const SIGNAL_RESEND_MS = 3_000
  */
 const CANDIDATE_GATHER_MS = 20
 
+interface SignalsOwner {
+  send(frame: SignalFrame): void
+  /** True during the first attempt and during an ICE restart. */
+  isNegotiating(): boolean
+}
+
 export class OutgoingSignals {
-  readonly send: (frame: SignalFrame) => void
+  readonly #connection: number
+  readonly #owner: SignalsOwner
+  #round = 0
+  /** Our offer in this round, until it is answered. It is empty until the browser has created it. */
+  #pendingOffer: { readonly frame?: FrameOf<'offer'>; resendAtMs?: number } | undefined
+  /** The last round in which we answered. `frame` is missing until the browser has created it. */
+  #lastAnswer: { readonly round: number; frame?: FrameOf<'answer'> } | undefined
+  /** Our candidates of this round. */
+  #candidates: string[] = []
+  #sentCount = 0
+  #candidatesDueAtMs: number | undefined
 
-  constructor(send: (frame: SignalFrame) => void) {
-    this.send = send
+  constructor(connection: number, owner: SignalsOwner) {
+    this.#connection = connection
+    this.#owner = owner
   }
 
-  sendOffer(connection: Connection, { round, sdp }: Description, nowMs: number): void {
+  get round(): number {
+    return this.#round
+  }
+
+  /** True from the start of our offer until the peer has answered it. */
+  get isOffering(): boolean {
+    return this.#pendingOffer !== undefined
+  }
+
+  /** When to call `sendCandidates`. */
+  get candidatesDueAtMs(): number | undefined {
+    return this.#candidatesDueAtMs
+  }
+
+  /** When to call `resendAll`, because our offer is still unanswered. */
+  get resendAtMs(): number | undefined {
+    return this.#pendingOffer?.resendAtMs
+  }
+
+  hasAnswered(round: number): boolean {
+    return this.#lastAnswer?.round === round
+  }
+
+  beginOffer(): void {
+    this.#beginRound(this.#round + 1)
+    this.#pendingOffer = {}
+  }
+
+  /** Stops waiting for an answer to our offer. */
+  endOffer(): void {
+    this.#pendingOffer = undefined
+  }
+
+  /** If we were offering too, the browser rolls back our offer when it accepts the peer's. */
+  beginAnswer(round: number): void {
+    this.#beginRound(round)
+    this.#pendingOffer = undefined
+    this.#lastAnswer = { round }
+  }
+
+  #beginRound(round: number): void {
+    this.#round = round
+    this.#candidates = []
+    this.#sentCount = 0
+  }
+
+  sendOffer({ round, sdp }: Description, nowMs: number): void {
     // We may have abandoned this offer while the browser was creating it.
-    if (connection.pendingOffer === undefined || connection.round !== round) {
+    if (!this.isOffering || this.#round !== round) {
       return
     }
 
-    const frame = { kind: 'offer', connection: connection.id, round, sdp } as const
-    connection.pendingOffer = { frame, resendAtMs: nowMs + SIGNAL_RESEND_MS }
-    this.send(frame)
-    this.sendCandidates(connection, nowMs)
+    const frame = { kind: 'offer', connection: this.#connection, round, sdp } as const
+    this.#pendingOffer = { frame, resendAtMs: nowMs + SIGNAL_RESEND_MS }
+    this.#owner.send(frame)
+    this.sendCandidates(nowMs)
   }
 
-  sendAnswer(connection: Connection, { round, sdp }: Description, nowMs: number): void {
+  sendAnswer({ round, sdp }: Description, nowMs: number): void {
     // A newer offer may have arrived while the browser was creating this answer.
-    if (connection.lastAnswer?.round !== round) {
+    if (!this.hasAnswered(round)) {
       return
     }
 
-    const frame = { kind: 'answer', connection: connection.id, round, sdp } as const
-    connection.lastAnswer.frame = frame
-    this.send(frame)
-    this.sendCandidates(connection, nowMs)
+    const frame = { kind: 'answer', connection: this.#connection, round, sdp } as const
+    this.#lastAnswer = { round, frame }
+    this.#owner.send(frame)
+    this.sendCandidates(nowMs)
   }
 
-  onLocalCandidate(connection: Connection, candidate: string, nowMs: number): void {
-    const isFirstReflexive = isReflexive(candidate) && !connection.candidates.some(isReflexive)
-    const isUrgent = connection.candidates.length === 0 || isFirstReflexive
+  /** The peer has repeated its offer, and must receive our answer before any newer offer of ours. */
+  resendAnswer(nowMs: number): void {
+    if (this.#lastAnswer?.frame !== undefined) {
+      this.#owner.send(this.#lastAnswer.frame)
+    }
+
+    // Our candidates were probably lost with the answer, so we send them all again.
+    if (!this.isOffering) {
+      this.#sentCount = 0
+    }
+
+    this.sendCandidates(nowMs)
+  }
+
+  addCandidate(candidate: string, nowMs: number): void {
+    const isFirstReflexive = isReflexive(candidate) && !this.#candidates.some(isReflexive)
+    const isUrgent = this.#candidates.length === 0 || isFirstReflexive
     const waitMs = isUrgent ? 0 : CANDIDATE_GATHER_MS
 
-    connection.candidates.push(candidate)
-    connection.candidatesDueAtMs = Math.min(connection.candidatesDueAtMs ?? NEVER, nowMs + waitMs)
+    this.#candidates.push(candidate)
+    this.#candidatesDueAtMs = earliest([this.#candidatesDueAtMs, nowMs + waitMs])
   }
 
-  /**
-   * Sends our ICE candidates, but only after the offer or answer that they belong to. Candidates
-   * are not acknowledged, so all are repeated until the connection opens.
-   */
-  sendCandidates(connection: Connection, nowMs: number): void {
-    connection.candidatesDueAtMs = undefined
+  /** Candidates are not acknowledged, so all are repeated until the connection opens. */
+  sendCandidates(nowMs: number): void {
+    this.#candidatesDueAtMs = undefined
 
-    // An offer or answer has no `frame` until the browser has created it.
-    const description = connection.pendingOffer ?? connection.lastAnswer
+    const description = this.#pendingOffer ?? this.#lastAnswer
     const isBeingCreated = description !== undefined && description.frame === undefined
     if (isBeingCreated) {
       return
     }
 
     // Without new candidates we repeat the old ones, but only while ICE is trying to connect.
-    const hasSentAll = connection.candidatesSent === connection.candidates.length
-    if (hasSentAll) {
-      if (!isNegotiating(connection)) {
-        return
-      }
-      connection.candidatesSent = 0
-    }
-
-    if (connection.candidates.length === 0) {
+    const isNegotiating = this.#owner.isNegotiating()
+    const unsent = this.#candidates.slice(this.#sentCount)
+    const candidates = unsent.length === 0 && isNegotiating ? [...this.#candidates] : unsent
+    if (candidates.length === 0) {
       return
     }
 
-    const candidates = connection.candidates.slice(connection.candidatesSent)
-    this.send({ kind: 'candidates', connection: connection.id, candidates })
-    connection.candidatesSent = connection.candidates.length
+    this.#owner.send({ kind: 'candidates', connection: this.#connection, candidates })
+    this.#sentCount = this.#candidates.length
 
-    if (isNegotiating(connection)) {
-      connection.candidatesDueAtMs = nowMs + SIGNAL_RESEND_MS
+    if (isNegotiating) {
+      this.#candidatesDueAtMs = nowMs + SIGNAL_RESEND_MS
     }
   }
 
   /** Repeats everything that the peer may have missed. */
-  resendAll(connection: Connection, nowMs: number): void {
-    const { pendingOffer, lastAnswer, round } = connection
-    if (pendingOffer?.frame !== undefined) {
-      pendingOffer.resendAtMs = nowMs + SIGNAL_RESEND_MS
-      this.send(pendingOffer.frame)
-    } else if (!isNegotiating(connection)) {
-      // The connection is open, and no restart is in progress.
+  resendAll(nowMs: number): void {
+    const offer = this.#pendingOffer
+    const answer = this.#lastAnswer?.frame
+
+    if (offer?.frame !== undefined) {
+      offer.resendAtMs = nowMs + SIGNAL_RESEND_MS
+      this.#owner.send(offer.frame)
+    } else if (!this.#owner.isNegotiating()) {
       return
-    } else if (lastAnswer?.round === round && lastAnswer.frame !== undefined) {
-      this.send(lastAnswer.frame)
+    } else if (answer?.round === this.#round) {
+      this.#owner.send(answer)
     }
 
-    connection.candidatesSent = 0
-    this.sendCandidates(connection, nowMs)
+    this.#sentCount = 0
+    this.sendCandidates(nowMs)
   }
 }
 

@@ -1,4 +1,4 @@
-// Chooses between a working WebRTC path and the relay, by round-trip time, packet loss and price.
+// Chooses between a working direct path and the relay, by round-trip time, packet loss and price.
 // To compare the paths, a link pings both at the same moment, so that a busy page delays both
 // equally. Pings on the relay cost money, so a link sends none while it is nearly idle, or while
 // WebRTC is so fast that the relay cannot be better. See README.md.

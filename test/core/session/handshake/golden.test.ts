@@ -109,8 +109,8 @@ describe('golden bytes', () => {
       new KeyUpdater(suite, bobs, met.bobs, NOW),
     ]
     const [control, gossip] = [
-      { path: 0, lane: 0, ordered: true },
-      { path: 3, lane: 2, ordered: false },
+      { path: 0, index: 0, ordered: true },
+      { path: 3, index: 2, ordered: false },
     ]
     const records: Uint8Array[] = []
 

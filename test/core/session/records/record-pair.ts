@@ -10,9 +10,9 @@ import {
   RecordLayer,
 } from '../../../../protocol/core/session/records/record-layer.ts'
 
-export const CONTROL: RecordChannel = { path: 0, lane: 0, ordered: true }
-export const BULK: RecordChannel = { path: 0, lane: 1, ordered: true }
-export const GOSSIP: RecordChannel = { path: 0, lane: 2, ordered: false }
+export const CONTROL: RecordChannel = { path: 0, index: 0, ordered: true }
+export const BULK: RecordChannel = { path: 0, index: 1, ordered: true }
+export const GOSSIP: RecordChannel = { path: 0, index: 2, ordered: false }
 
 const secret = (filling: number) => new Uint8Array(32).fill(filling)
 

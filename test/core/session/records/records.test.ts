@@ -341,9 +341,9 @@ describe('closing and misuse', () => {
     expect(() => new RecordLayer(suite, session)).toThrow('taken')
   })
 
-  it('encryption throws if the path or lane of a channel is out of range', async () => {
+  it('encryption throws if the path or index of a channel is out of range', async () => {
     const { alice } = ends(suite)
-    expect(() => alice.seal('x', { path: 65_536, lane: 0, ordered: true })).toThrow(RangeError)
-    expect(() => alice.seal('x', { path: 0, lane: -1, ordered: true })).toThrow(RangeError)
+    expect(() => alice.seal('x', { path: 65_536, index: 0, ordered: true })).toThrow(RangeError)
+    expect(() => alice.seal('x', { path: 0, index: -1, ordered: true })).toThrow(RangeError)
   })
 })

@@ -150,9 +150,9 @@ describe('the messages of a key update', () => {
   })
 })
 
-it('the highest path and lane can be used, and a new link has no keys to expire', async () => {
+it('the highest path and index can be used, and a new link has no keys to expire', async () => {
   const { alice, bob } = ends(suite)
-  const channel = { path: 0xffff, lane: 0xff, ordered: true }
+  const channel = { path: 0xffff, index: 0xff, ordered: true }
   expect(bob.layer.wakeAtMs).toBeUndefined()
   expect(await bob.open(await alice.seal('last', channel), channel)).toBe('last')
 })

@@ -1,0 +1,206 @@
+// The byte streams of one client, grouped by *link*, the connection to one endpoint (such as a
+// browser tab) of a peer. Loaded when either side opens the first stream.
+//
+// Each stream has a label, which says whether it belongs to the application's channels or to a
+// feature. The optional `streamShaper` limits the bandwidth of all of them.
+
+import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { ENDED_LINKS_MAX } from '../../../protocol/core/link/limits.ts'
+import type { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
+import type { Endpoint, WaypostStream } from '../base/types.ts'
+import type { ClientParts } from '../client-parts.ts'
+import type { ClientFeatures, StreamShaper } from '../extensions.ts'
+import type { PeerLink } from '../link/peer-link.ts'
+import { LinkStreams, type StreamsListener } from '../streams/link-streams.ts'
+import { Remote } from '../streams/remote.ts'
+import type { PeerStream } from '../streams/stream.ts'
+import { Downloads } from './files/receive.ts'
+import { routeStream, type StreamReceivers } from './stream-router.ts'
+import { notConnectedError } from './transfers.ts'
+
+/** How long `close()` waits for peers to be notified that their streams have ended. */
+const FLUSH_TIMEOUT_MS = 1_000
+
+/** The label of streams that belong to channels. Each feature has a label of its own. */
+const CHANNEL_STREAM = 'waypost/channel'
+
+export type StreamHandler = (stream: WaypostStream, from: Endpoint) => void
+
+export interface StreamsOwner extends StreamReceivers {
+  readonly parts: ClientParts
+  /** The receivers of streams by label. Streams with other labels are refused. */
+  readonly streamHandlers: Map<string, StreamHandler>
+  readonly features: ClientFeatures | undefined
+}
+
+export class ClientStreams {
+  readonly #owner: StreamsOwner
+  readonly #streamsByLink = new Map<PeerLink, LinkStreams>()
+  /**
+   * When a link ends, its streams fail, but we keep the state machine that numbered them. An
+   * endpoint that was merely offline may believe that these streams are still open. If it returns,
+   * we need the old stream numbers to tell it which streams are lost.
+   */
+  readonly #endedMachines = new BoundedMap<string, StreamsMachine>(ENDED_LINKS_MAX)
+  readonly #downloads: Downloads
+
+  constructor(owner: StreamsOwner) {
+    this.#owner = owner
+    const { isPersistent, storage, failures } = owner.parts
+    const onFailure = failures.reporter('storing an incomplete file')
+    this.#downloads = new Downloads(isPersistent && storage ? { storage, onFailure } : undefined)
+  }
+
+  openForChannel(endpoint: Endpoint): PeerStream {
+    const link = this.#owner.links.to(endpoint)
+    if (link === undefined) {
+      throw notConnectedError()
+    }
+
+    return this.open(CHANNEL_STREAM, link)
+  }
+
+  open(label: string, link: PeerLink): PeerStream {
+    link.connect()
+    return this.#ensureStreams(link).open(label)
+  }
+
+  /** Receives a message of the streams protocol. */
+  receive(link: PeerLink, message: Uint8Array): void {
+    // The link may have ended while this module was loading. An empty message is a probe, which the
+    // link has already acknowledged.
+    if (link.isClosed || message.length === 0) {
+      return
+    }
+
+    this.#shaper?.countStreamData(link, 'received', message.length)
+    this.#ensureStreams(link).receive(message)
+  }
+
+  count(link: PeerLink): number {
+    return this.#streamsByLink.get(link)?.size ?? 0
+  }
+
+  // ---- changes of links, and closing ------------------------------------------------------------
+
+  /** Fails the streams of a link that stays open, but has dropped some of their data. */
+  failAll(link: PeerLink): void {
+    this.#streamsByLink.get(link)?.failAll()
+  }
+
+  /** Fails the link's streams. */
+  linkEnded(link: PeerLink): void {
+    const machine = this.#streamsByLink.get(link)?.detach()
+    this.#streamsByLink.delete(link)
+
+    // Only the application's streams need this, and it uses only visible links.
+    if (machine !== undefined && link.isVisible) {
+      this.#endedMachines.set(machineKey(link), machine)
+    }
+  }
+
+  /** When an endpoint returns with a new link, notifies it of the streams that it has lost. */
+  linkChanged(link: PeerLink): void {
+    const isNewLink = !link.isClosed && !this.#streamsByLink.has(link)
+    if (isNewLink && link.isVisible && this.#endedMachines.has(machineKey(link))) {
+      this.#startStreams(link)
+    }
+  }
+
+  /** Ends the streams of a room. Resolves when all reachable peers have been notified. */
+  async closeRoom(room: string): Promise<void> {
+    this.#downloads.close(new WaypostError('closed', `the room '${room}' is closed`), room)
+
+    const notifications = [...this.#streamsByLink].map(([link, streams]) => {
+      const notified = streams.closeRoom(room)
+      return link.isReachable ? notified : undefined
+    })
+    await Promise.all(notifications)
+  }
+
+  /**
+   * Ends all streams. Resolves when the peers have been notified, or after a second. Call it before
+   * the links close.
+   */
+  async close(): Promise<void> {
+    this.#downloads.close(new WaypostError('closed', 'this Waypost is closed'))
+
+    const reachable = [...this.#streamsByLink].filter(([link]) => link.isReachable)
+    const notifications = reachable.map(([, streams]) => streams.shutDown())
+    await withDeadline(Promise.all(notifications), FLUSH_TIMEOUT_MS, () => {})
+
+    for (const streams of this.#streamsByLink.values()) {
+      streams.close()
+    }
+
+    this.#streamsByLink.clear()
+  }
+
+  #ensureStreams(link: PeerLink): LinkStreams {
+    return this.#streamsByLink.get(link) ?? this.#startStreams(link)
+  }
+
+  /**
+   * Sets up a link for streams. If the endpoint had an earlier link, this continues its numbering,
+   * and notifies the endpoint of the streams that it has lost.
+   */
+  #startStreams(link: PeerLink): LinkStreams {
+    const machine = this.#endedMachines.get(machineKey(link))
+    this.#endedMachines.delete(machineKey(link))
+
+    // Both ends compare the same two ids, so exactly one of them uses the even stream numbers.
+    const even = this.#owner.parts.identity.connectionId < link.connectionId
+    const streams = new LinkStreams({ peer: link.id, even, machine }, this.#createListener(link))
+    this.#streamsByLink.set(link, streams)
+
+    if (machine !== undefined) {
+      streams.failAll() // The old link could no longer send this notification.
+    }
+
+    return streams
+  }
+
+  #createListener(link: PeerLink): StreamsListener {
+    return {
+      send: async (message) => {
+        const { length } = message
+
+        // One lost message would corrupt every stream on the link, so these messages never time
+        // out. Each stream has its own timeout instead.
+        await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
+        this.#shaper?.countStreamData(link, 'sent', length)
+      },
+      requestTurn: (share, bytes) => this.#shaper?.turn(link, share, bytes),
+      remote: new Remote(link, this.#owner.links),
+      isReachable: () => link.isReachable,
+      onStream: (stream) => this.#receiveStream(stream, link),
+      dropped: (reason) => this.#owner.dropped(reason),
+    }
+  }
+
+  get #shaper(): StreamShaper | undefined {
+    return this.#owner.features?.extensions.streamShaper
+  }
+
+  /** Passes a stream that the peer has opened to the channels, or to the feature with its label. */
+  #receiveStream(stream: PeerStream, from: PeerLink): void {
+    if (stream.label === CHANNEL_STREAM) {
+      void routeStream(this.#owner, this.#downloads, stream, from)
+      return
+    }
+
+    const handler = this.#owner.streamHandlers.get(stream.label)
+    if (handler === undefined) {
+      return stream.refuse('unwanted')
+    }
+
+    stream.accept()
+    handler(stream, from)
+  }
+}
+
+function machineKey({ id, connectionId }: PeerLink): string {
+  return id + connectionId
+}
