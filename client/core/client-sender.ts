@@ -133,11 +133,11 @@ export class ClientSender implements ChannelOwner {
   }
 
   onListen(event: string): void {
-    if (event === 'receipt') {
+    if (this.#router !== undefined) {
+      this.#router.listenerAdded(event)
+    } else if (event === 'receipt') {
       this.#client.requireFeature('mail', "the event 'receipt'")
     }
-
-    this.#router?.listenerAdded(event)
   }
 
   isSelf(to: To): boolean {

@@ -25,7 +25,7 @@ import {
   LinkMachine,
   type ReadPosition,
 } from '../../../protocol/core/link/machine.ts'
-import type { Departure } from '../../../protocol/core/room/client/machine.ts'
+import type { Departure } from '../../../protocol/core/room/client/roster.ts'
 import {
   DATAGRAMS_HELD_MAX,
   DATAGRAMS_HELD_MS,

@@ -378,7 +378,7 @@ export class SecureLink {
       return this.#listener.dropped(result.reason)
     }
 
-    // The path may lose its keys while we wait, both above and below.
+    // The path may have lost its keys, or moved to another session, while we waited.
     const { attached, path } = state
     if (result.kind !== 'send' || attached?.session !== session) {
       return
@@ -386,8 +386,9 @@ export class SecureLink {
 
     const channel = selectChannel(path, attached.pathNumber, 'control')
     const sealing = session.records.seal(channel, result.type, result.body, this.#time.nowMs())
-    await Promise.allSettled([sealing])
 
+    // If that happens during encryption, `sealing` may reject, and we no longer need the record.
+    await Promise.allSettled([sealing])
     if (state.attached === attached) {
       path.send('control', await sealing)
     }

@@ -34,7 +34,7 @@ function compareSessions(of: string, alices: Session, bobs: Session, findings: F
   findings.same(`${of} gives both peers the same link id`, alices.link, bobs.link)
 }
 
-const CONTROL = { path: 0, lane: 0, ordered: true } as const
+const CONTROL = { path: 0, index: 0, ordered: true } as const
 
 /**
  * Sends a record in each direction, updates the keys, and sends again. This consumes the sessions'

@@ -17,7 +17,7 @@ export class MachineDriver {
   readonly #begun: Extract<KeyExchangeEffect, { kind: 'begin' }>[] = []
 
   constructor(wins = true) {
-    this.machine = new KeyExchangeMachine({ wins })
+    this.machine = new KeyExchangeMachine({ winsTies: wins })
   }
 
   dispatch(input: KeyExchangeInput): string[] {

@@ -139,7 +139,7 @@ class Run {
   #lastPath = 0
 
   constructor(wins: boolean) {
-    this.machine = new KeyExchangeMachine({ wins })
+    this.machine = new KeyExchangeMachine({ winsTies: wins })
   }
 
   dispatch(input: KeyExchangeInput): void {
