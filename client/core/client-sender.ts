@@ -79,7 +79,7 @@ export class ClientSender implements ChannelOwner {
       throwUnreachable(to, this.#client.hasFeature('mail') ? undefined : OFFLINE_HINT)
     }
 
-    // Replies have their own queue (or *lane*) in the link, so that they never wait behind messages.
+    // Replies have their own queue (or *lane*) in the link, so they never wait behind messages.
     const lane = options.isUnordered ? 'replies' : 'messages'
     const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS
     return link.send(lane, bytes, { ...options, timeoutMs })

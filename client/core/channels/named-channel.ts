@@ -127,7 +127,7 @@ export class NamedChannel<From> {
     }
   }
 
-  /** Calls `callback` shortly after each new listener has been added. There is only one callback. */
+  /** Calls `callback` shortly after each new listener. It replaces any earlier callback. */
   watchListeners(callback: () => void): void {
     this.#onListenerAdded = callback
   }
@@ -245,9 +245,9 @@ export class NamedChannel<From> {
   }
 
   /**
-   * A buffered message was acknowledged before the channel had this schema, so refusing it no longer
-   * reaches its sender. A request can still fail through its reply. For other messages we alert our
-   * own developer, but only once, so that a peer cannot flood the console.
+   * A buffered message has been acknowledged, so refusing it no longer reaches its sender. A
+   * request can still fail through its reply. For other messages we alert our own developer, but
+   * only once, so that a peer cannot flood the console.
    */
   #reportInvalid(message: ReceivedContent<From>, issues: unknown): void {
     if (message.kind === 'request') {
@@ -255,7 +255,7 @@ export class NamedChannel<From> {
     } else if (!this.#hasLoggedInvalid) {
       this.#hasLoggedInvalid = true
 
-      const problem = `a message that arrived before the channel '${this.#name}' was opened does not match its schema`
+      const problem = `an acknowledged message does not match the schema of '${this.#name}'`
       const onlyLogs = true
       report(new WaypostError('declined', problem, { cause: issues }), onlyLogs)
     }

@@ -121,7 +121,7 @@ export class Requests {
 
     if (hasFailed) {
       const problem =
-        'request: the listener of the peer threw an error, or its schema refused the request'
+        "request: the peer's listener threw an error, or its schema did not match"
       request.reject(new WaypostError('declined', problem))
     } else {
       request.resolve(value)

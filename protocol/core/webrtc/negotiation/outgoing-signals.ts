@@ -31,7 +31,7 @@ export class OutgoingSignals {
   readonly #connection: number
   readonly #owner: SignalsOwner
   #round = 0
-  /** Our offer in this round, until it is answered. It is empty until the browser has created it. */
+  /** Our unanswered offer in this round. It is empty until the browser has created it. */
   #pendingOffer: { readonly frame?: FrameOf<'offer'>; resendAtMs?: number } | undefined
   /** The last round in which we answered. `frame` is missing until the browser has created it. */
   #lastAnswer: { readonly round: number; frame?: FrameOf<'answer'> } | undefined
@@ -115,7 +115,7 @@ export class OutgoingSignals {
     this.sendCandidates(nowMs)
   }
 
-  /** The peer has repeated its offer, and must receive our answer before any newer offer of ours. */
+  /** The peer has repeated its offer, and must get our answer before any newer offer of ours. */
   resendAnswer(nowMs: number): void {
     if (this.#lastAnswer?.frame !== undefined) {
       this.#owner.send(this.#lastAnswer.frame)
