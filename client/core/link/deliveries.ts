@@ -138,6 +138,7 @@ const REJECTIONS: Record<Rejection, { code: ErrorCode; message: string; hint?: s
   invalid: {
     code: 'declined',
     message: "the peer rejected the message, because it does not match the channel's schema",
+    hint: 'The peer may use a different version of your app.',
   },
   overloaded: {
     code: 'declined',
