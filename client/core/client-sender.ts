@@ -140,12 +140,10 @@ export class ClientSender implements ChannelOwner {
     }
   }
 
-  isSelf(to: To): boolean {
-    return this.#router?.isSelf(to) === true
-  }
+  readonly isSelf = (to: To) => this.#router?.isSelf(to)
 
-  get sendListeners(): ChannelOwner['sendListeners'] {
-    return this.#client.features?.sendListeners
+  get onSend(): ChannelOwner['onSend'] {
+    return this.#client.features?.onSend
   }
 
   get #router(): MessageRouter | undefined {

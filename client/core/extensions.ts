@@ -210,8 +210,8 @@ export interface StreamShaper {
 export interface ClientFeatures {
   readonly extensions: Extensions
   readonly status: FeatureStatus
-  /** The features that follow what the application sends on the client's own channels. */
-  readonly sendListeners: Iterable<SendListener>
+  /** Tells features what the application sends on the client's own channels. */
+  readonly onSend: SendListener
   /** Passes a message to the feature that it is addressed to. */
   receive(from: Endpoint, message: Uint8Array): void
   /**

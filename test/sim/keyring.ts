@@ -119,7 +119,7 @@ export function createEncryptedLink(
     {
       world,
       name,
-      keys: { suite, identity, peer, winsTies: client.id < id, admits: () => true },
+      keys: { suite, identity, peer, winsTies: client.id < id, admits: () => true, onFailure: (error) => { throw error } },
     },
     {
       ...listener,

@@ -129,6 +129,7 @@ export class RoomsOfTwo {
           peer: peer.identity.id,
           winsTies: person === this.people[0],
           admits: () => true,
+          onFailure: (error) => { throw error },
         },
       },
       {

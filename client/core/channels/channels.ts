@@ -16,10 +16,7 @@ import {
   MESSAGE_ID_BYTES,
   type MessageFlags,
   messageId,
-  PREFIX_BYTES_MAX,
 } from '../../../protocol/core/channels/messages.ts'
-import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
-import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ChannelOptions, Contact, Receipt, RoomChannel, SendOptions, To, Via } from '../api.ts'
 import { wallClockMs } from '../base/clock.ts'
@@ -29,6 +26,7 @@ import type { Handling } from '../link/handling.ts'
 import {
   type ChannelMessage,
   type ChannelOwner,
+  checkSize,
   NO_ROOM,
   type OwnerSendOptions,
   reject,
@@ -296,7 +294,7 @@ export class Channels<From extends Contact> {
       return { ...receipt, to }
     }
 
-    return sendToEach(list, sendToListed, (to) => this.#owner.isSelf?.(to) === true)
+    return sendToEach(list, sendToListed, this.#owner.isSelf)
   }
 
   /**
@@ -343,9 +341,7 @@ export class Channels<From extends Contact> {
 
     const result = Object.assign(send(), { id: encodedId })
     if (isReliable) {
-      for (const listener of this.#owner.sendListeners ?? []) {
-        listener(channel, message, options?.to, result)
-      }
+      this.#owner.onSend?.(channel, message, options?.to, result)
     }
 
     return result
@@ -395,22 +391,13 @@ export class Channels<From extends Contact> {
       return this.#owner.send(bytes, options, id, name)
     }
 
-    return loadCompression().then(({ sendCompressed }) =>
-      sendCompressed(this.#owner, this.#getChannel(name), bytes, options, id, name),
+    return loadCompression().then((code) =>
+      code.sendCompressed(this.#owner, this.#getChannel(name), bytes, options, id, name),
     )
   }
 }
 
 type AddressedOptions<Recipients> = SendOptions & { readonly to?: Recipients }
-
-function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptions): void {
-  const reliableMax = LINK_MESSAGE_BYTES_MAX - PREFIX_BYTES_MAX
-  const max = reliable === false ? DATAGRAM_BYTES_MAX : reliableMax
-  if (length > max) {
-    const problem = `${what}: the message has ${length} bytes; ${max} are allowed`
-    throw new WaypostError('too-large', problem)
-  }
-}
 
 function newMessageId(flags: MessageFlags): Uint8Array {
   const randomBytes = crypto.getRandomValues(new Uint8Array(MESSAGE_ID_BYTES))

@@ -9,7 +9,11 @@ import {
   decodeMessage,
   type MessageBody,
   type MessageHeader,
+  PREFIX_BYTES_MAX,
 } from '../../../protocol/core/channels/messages.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
+import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Peer, Receipt, SendOptions, To, Via } from '../api.ts'
@@ -54,11 +58,11 @@ export interface ChannelOwner {
    * them still has them after a restart.
    */
   readonly isClosed?: boolean
-  readonly sendListeners?: Iterable<SendListener> | undefined
+  readonly onSend?: SendListener | undefined
   /** Called when the application adds a listener to any channel. */
   onListen?(event: string): void
   /** True for a recipient that `send()` skips in a list, because it is the sender. */
-  isSelf?(to: To): boolean
+  readonly isSelf?: (to: To) => boolean | undefined
   /**
    * Sends to one peer, or to everyone in the room if `options.to` is missing. Resolves with the
    * route that the message took. Only a plain message has `id` and `channel`, which allow it to be
@@ -156,6 +160,16 @@ export function readMessage(
 /** Messages and streams on the client's own channels, outside any room, need the right `mail`. */
 export function mayUseClientChannels(from: Endpoint): boolean {
   return !lacks(from, DENIED.mail)
+}
+
+/** Throws `too-large` if an encoded message cannot be sent. `what` names the call. */
+export function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptions): void {
+  const reliableMax = LINK_MESSAGE_BYTES_MAX - PREFIX_BYTES_MAX
+  const max = reliable === false ? DATAGRAM_BYTES_MAX : reliableMax
+  if (length > max) {
+    const problem = `${what}: the message has ${length} bytes; ${max} are allowed`
+    throw new WaypostError('too-large', problem)
+  }
 }
 
 /** Returns no values if the bytes are malformed. */

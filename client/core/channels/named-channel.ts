@@ -255,7 +255,7 @@ export class NamedChannel<From> {
     } else if (!this.#hasLoggedInvalid) {
       this.#hasLoggedInvalid = true
 
-      const problem = `an acknowledged message does not match the schema of '${this.#name}'`
+      const problem = `a message does not match the schema of the channel '${this.#name}'`
       const onlyLogs = true
       report(new WaypostError('declined', problem, { cause: issues }), onlyLogs)
     }

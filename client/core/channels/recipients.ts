@@ -44,7 +44,7 @@ export function distinctRecipients(to: To | readonly To[]): To[] {
 export async function sendToEach<Result>(
   list: readonly To[],
   send: (to: To) => Promise<Result>,
-  isSelf?: (to: To) => boolean,
+  isSelf?: (to: To) => boolean | undefined,
 ): Promise<Result[]> {
   const listed = distinctRecipients(list)
   const others = listed.filter((to) => !isSelf?.(to))

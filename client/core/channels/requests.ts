@@ -8,16 +8,15 @@ import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import {
   type Cancel,
   encodeMessage,
-  PREFIX_BYTES_MAX,
   type Reply as ReplyMessage,
   type Request,
 } from '../../../protocol/core/channels/messages.ts'
-import { LINK_MESSAGE_BYTES_MAX, LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
+import { LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import type { CallOptions } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
 import { cancellations, FAILED, report } from '../base/listeners.ts'
 import type { Endpoint } from '../base/types.ts'
-import type { ChannelMessage, ChannelOwner, ReceivedMessage } from './messages.ts'
+import { type ChannelMessage, type ChannelOwner, checkSize, type ReceivedMessage } from './messages.ts'
 
 /**
  * Reports an error that a request's listener has thrown. Throwing is a normal way to decline a
@@ -121,7 +120,7 @@ export class Requests {
 
     if (hasFailed) {
       const problem =
-        "request: the peer's listener threw an error, or its schema did not match"
+        'request: the listener or the schema of the peer failed'
       request.reject(new WaypostError('declined', problem))
     } else {
       request.resolve(value)
@@ -200,10 +199,7 @@ export class Requests {
    */
   #send(to: Endpoint, body: ReplyMessage | Cancel): void {
     const bytes = encodeMessage(this.#owner.room, body)
-    if (bytes.length > LINK_MESSAGE_BYTES_MAX - PREFIX_BYTES_MAX) {
-      const problem = `the reply has ${bytes.length} bytes, which is more than a message can hold`
-      throw new WaypostError('too-large', problem)
-    }
+    checkSize('reply', bytes, {})
 
     // If the peer is gone, the request has already ended on its side.
     this.#owner

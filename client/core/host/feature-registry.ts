@@ -269,6 +269,12 @@ class FeatureRegistry implements ClientFeatures {
 
   // ---- calls from the client --------------------------------------------------------------------
 
+  readonly onSend: SendListener = (...call) => {
+    for (const listener of this.sendListeners) {
+      listener(...call)
+    }
+  }
+
   /** Holds a message from an endpoint that the application cannot see yet. */
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
     if (this.#closing.signal.aborted) {

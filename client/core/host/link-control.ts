@@ -95,7 +95,10 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
     },
     connect: (endpoint) => links.to(endpoint)?.connect(),
     reveal: (endpoint) => links.to(endpoint)?.reveal(),
-    holdWhile: (needs) => links.holdWhile(needs),
+    holdWhile: (needs) => {
+      links.holders.add(needs)
+      return () => links.holders.delete(needs)
+    },
     close: (endpoint) => {
       const link = links.to(endpoint)
       if (link !== undefined && !toLinkView(link, client).isUsed) {

@@ -27,7 +27,7 @@ export interface HandshakeOptions {
   /** Returns false if too many handshakes were answered recently. */
   readonly admits: () => boolean
   /** Called with an error that no peer should be able to cause, such as a failure of WebCrypto. */
-  readonly onFailure?: (error: unknown) => void
+  readonly onFailure: (error: unknown) => undefined
 }
 
 type BeginEffect = Extract<KeyExchangeEffect, { kind: 'begin' }>
@@ -59,7 +59,7 @@ export class HandshakeTasks {
 
   /** Starts a task. If that fails, the machine gets the result `impossible`. */
   begin(effect: BeginEffect, path: Path): void {
-    const task = this.#createTask(effect, path).catch((error) => this.#reportError(error))
+    const task = this.#createTask(effect, path).catch(this.#options.onFailure)
     this.#tasks.set(effect.task, task)
 
     void task.then((begun) => {
@@ -82,7 +82,7 @@ export class HandshakeTasks {
     const copy = bytes.slice() // The bytes may be a view of a buffer that will be reused.
     const received = pending.then(async (task) => {
       if (task !== undefined && this.#tasks.has(id)) {
-        const result = await task.receive(copy).catch((error) => this.#reportError(error))
+        const result = await task.receive(copy).catch(this.#options.onFailure)
         this.#report(id, result ?? { kind: 'impossible' })
       }
 
@@ -107,11 +107,11 @@ export class HandshakeTasks {
   }
 
   close(): void {
-    for (const id of [...this.#tasks.keys()]) {
+    for (const id of this.#tasks.keys()) {
       this.end(id)
     }
 
-    for (const id of [...this.#sessions.keys()]) {
+    for (const id of this.#sessions.keys()) {
       this.retire(id)
     }
   }
@@ -126,10 +126,6 @@ export class HandshakeTasks {
     } else if (result.kind === 'established') {
       this.retire(id)
     }
-  }
-
-  #reportError(error: unknown): undefined {
-    this.#options.onFailure?.(error)
   }
 
   /** Resolves to undefined if the task cannot be started. */

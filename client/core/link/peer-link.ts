@@ -94,12 +94,18 @@ export class PeerLink implements Endpoint, ConnectableLink {
   readonly id: PeerId
   readonly connectionId: string
   readonly settings: PeerLinkSettings
-  #isVisible = false
-  #isUnverified = true
-  #isClosed = false
-  /** How the endpoint last departed from one of our rooms. */
-  #departure: Departure | undefined
-  #datagramAtMs = 0
+
+  // Only this class changes these four fields.
+  /** True once the application shares a room with the endpoint. Before, only features use it. */
+  isVisible = false
+  /** True while we know the endpoint's id only from circuits, whose third peer could lie. */
+  isUnverified = true
+  isClosed = false
+  /** When we last sent a datagram. */
+  datagramAtMs = 0
+
+  /** True unless the endpoint's last departure from a room was due to a lost connection. */
+  #wasDepartureFinal = false
   #meter: Meter | undefined
   /** The rights that apply while the endpoint is in none of the application's rooms. */
   #accessOutsideRooms: Endpoint['access']
@@ -149,7 +155,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         }
       }
 
-      if (this.#isClosed) {
+      if (this.isClosed) {
         this.#secure.close()
       }
     }
@@ -159,33 +165,14 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   // ---- what we know about the endpoint ----------------------------------------------------------
 
-  /** True once the application shares a room with the endpoint. Before, only features use it. */
-  get isVisible(): boolean {
-    return this.#isVisible
-  }
-
-  /** True while we know the endpoint's id only from circuits, whose third peer could lie. */
-  get isUnverified(): boolean {
-    return this.#isUnverified
-  }
-
   /** True if the endpoint is in none of our rooms, and has not merely lost its connection. */
   get hasLeft(): boolean {
-    return this.#departure !== undefined && this.#departure !== 'timeout' && !this.isInRoom
+    return this.#wasDepartureFinal && !this.isInRoom
   }
 
   /** The circuit through which the endpoint is known to answer, if there is one. */
   get confirmedCircuit(): Relay | undefined {
-    return [...this.#rooms.keys()].findLast(({ onStall }) => onStall !== undefined)
-  }
-
-  get isClosed(): boolean {
-    return this.#isClosed
-  }
-
-  /** When we last sent a datagram. */
-  get datagramAtMs(): number {
-    return this.#datagramAtMs
+    return [...this.#rooms.keys()].findLast((room) => room.onStall)
   }
 
   /** Undefined until `measureWith` has been called. */
@@ -200,8 +187,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   /** Lets the application use the link from now on. */
   reveal(): void {
-    if (!this.#isVisible) {
-      this.#isVisible = true
+    if (!this.isVisible) {
+      this.isVisible = true
       this.#listener.pathChanged(this)
     }
   }
@@ -231,7 +218,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   get isDirectAlive(): boolean {
-    return this.#machine.isDirectAlive && !this.#isClosed
+    return this.#machine.isDirectAlive && !this.isClosed
   }
 
   /** True while a received message has been neither accepted nor rejected. */
@@ -255,8 +242,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return [...this.#rooms.keys()].some(({ name }) => !isReservedName(name))
   }
 
+  /** True if a room or a circuit can reach the endpoint. */
   get canSignal(): boolean {
-    return this.#firstRelayPath !== undefined
+    return [...this.#rooms.values()].some((path) => path !== undefined)
   }
 
   /**
@@ -264,18 +252,12 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * endpoint, even before the handshake.
    */
   get via(): LinkVia | undefined {
-    const { path } = this.#machine
-    if (path !== undefined) {
-      return path
-    }
-
-    return this.#firstRelayPath === undefined ? undefined : 'relay'
+    return this.#machine.path ?? (this.canSignal ? 'relay' : undefined)
   }
 
   get roundTripMs(): number | undefined {
-    return this.#machine.path === undefined
-      ? undefined
-      : this.#machine.roundTripMs(this.#machine.path)
+    const { path } = this.#machine
+    return path && this.#machine.roundTripMs(path)
   }
 
   /** True if a direct connection exists or is being made. */
@@ -291,10 +273,6 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return this.#machine.queueDepth(priority)
   }
 
-  get #firstRelayPath(): RelayPath | undefined {
-    return [...this.#rooms.values()].find((path) => path !== undefined)
-  }
-
   /**
    * Returns false while a room with a password is waiting for the endpoint to prove that it knows
    * it. All rooms share the link, so each of them must permit its use. Frames are dropped until
@@ -307,7 +285,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   arrived(room: Relay): void {
     // The edge vouches for the members of a room.
     if (!room.isCircuit) {
-      this.#isUnverified = false
+      this.isUnverified = false
     }
 
     if (!this.#rooms.has(room)) {
@@ -319,7 +297,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   /** `departure` is undefined if the endpoint stays, and it is we who no longer use the room. */
   departed(room: Relay, { access }: Endpoint, departure?: Departure): void {
-    this.#departure = departure ?? this.#departure
+    if (departure !== undefined) {
+      this.#wasDepartureFinal = departure !== 'timeout'
+    }
 
     // The edge has removed the member. A direct connection would outlive that, so we close it.
     if (departure === 'revoked') {
@@ -404,7 +384,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * queued.
    */
   async send(lane: Lane, bytes: Uint8Array, options: LinkSendOptions = {}): Promise<LinkVia> {
-    if (this.#isClosed) {
+    if (this.isClosed) {
       throw rejectionError('not-in-room')
     }
 
@@ -441,13 +421,13 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * Sends an unreliable message. Before the link has keys, the latest few are held for a moment.
    */
   sendDatagram(data: Uint8Array): void {
-    this.#datagramAtMs = nowMs()
+    this.datagramAtMs = nowMs()
 
     if (this.isReachable) {
       return this.#runner.dispatch({ kind: 'datagram', data })
     }
 
-    if (this.#firstRelayPath === undefined) {
+    if (!this.canSignal) {
       return
     }
 
@@ -495,7 +475,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   close(): void {
-    this.#isClosed = true
+    this.isClosed = true
     this.#deliveries.close()
     this.abandon()
     this.#connectAlarm?.cancel()
@@ -520,7 +500,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       ...this.quality,
       waitingMessages: machine.waitingMessages,
       unacknowledgedBytes: machine.bytesInFlight,
-      isOfFeature: !this.#isVisible,
+      isOfFeature: !this.isVisible,
     }
   }
 
@@ -689,7 +669,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     const direct = await this.#options.loadDirect()
     this.#loadingNegotiation = undefined // After a failed download, the next message tries again.
 
-    if (!this.#isClosed) {
+    if (!this.isClosed) {
       this.#negotiation = direct?.negotiate(this, this.#options.winsTies)
     }
   }

@@ -120,7 +120,7 @@ export class SecureLink {
 
   constructor(options: SecureLinkOptions, listener: SecureLinkListener) {
     this.#listener = listener
-    this.#onFailure = (error) => options.onFailure?.(error)
+    this.#onFailure = options.onFailure
     this.#time = options.time ?? REAL_TIME
     this.#machine = new KeyExchangeMachine(options)
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect), this.#time)
@@ -313,14 +313,7 @@ export class SecureLink {
 
   /** Returns the newest open path of this kind. */
   #findOpenPath(via: PathName): PathState | undefined {
-    let newest: PathState | undefined
-    for (const state of this.#paths.values()) {
-      if (state.isOpen && state.path.via === via) {
-        newest = state
-      }
-    }
-
-    return newest
+    return [...this.#paths.values()].findLast(({ isOpen, path }) => isOpen && path.via === via)
   }
 
   // ---- encrypting -------------------------------------------------------------------------------

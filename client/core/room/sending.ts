@@ -47,7 +47,7 @@ export function setSendDeadline(
 
     const isJoined = connection.machine.state === 'joined'
     const explanation = isJoined ? '' : ', because the room is reconnecting'
-    const problem = `nobody confirmed the message within ${timeoutMs} ms${explanation}`
-    giveUp(new WaypostError('timeout', `${problem}; it may still arrive`))
+    const problem = `nobody confirmed the message within ${timeoutMs} ms${explanation}; it may still arrive`
+    giveUp(new WaypostError(reason, problem))
   })
 }

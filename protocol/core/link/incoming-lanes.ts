@@ -27,6 +27,11 @@ const ACK_SPACING_MS = 10
  * sending one costs as much as sending a small message.
  */
 const STREAMS_ACK_SPACING_MS = 40
+/**
+ * An acknowledgement is sent immediately once this number of bytes has arrived since the previous
+ * one, so that a fast sender does not stall on a full window.
+ */
+const ACK_AFTER_BYTES = LINK_WINDOW_BYTES / 2
 
 export const LANES = Object.keys(LANE) as readonly Lane[]
 
@@ -167,11 +172,11 @@ export class IncomingLanes {
     }
 
     const isEarly = nowMs - this.#acknowledgedAtMs[lane] < ackSpacingMs(lane)
-    if (isEarly && !state.isAckUrgent) {
+    if (isEarly && state.unacknowledgedBytes < ACK_AFTER_BYTES) {
       return
     }
 
-    state.onAckSent()
+    state.unacknowledgedBytes = 0
     this.#pendingAcks.delete(lane)
     this.#acknowledgedAtMs[lane] = nowMs
 

@@ -110,7 +110,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   get waitingMessages(): number {
-    return LANES.reduce((sum, lane) => sum + (this.#sendingLanes[lane]?.waitingMessages ?? 0), 0)
+    return this.#sumOverLanes((sending) => sending.waitingMessages)
   }
 
   /**
@@ -118,15 +118,17 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
    * because a running transfer always keeps its queue full.
    */
   queueDepth(priority: Priority): number {
-    const lanes = LANES.filter((lane) => lane !== 'streams')
-    return lanes.reduce(
-      (sum, lane) => sum + (this.#sendingLanes[lane]?.queueDepth(priority) ?? 0),
-      0,
+    return this.#sumOverLanes((sending) =>
+      sending.lane === 'streams' ? 0 : sending.queueDepth(priority),
     )
   }
 
   get bytesInFlight(): number {
-    return LANES.reduce((sum, lane) => sum + (this.#sendingLanes[lane]?.bytesInFlight ?? 0), 0)
+    return this.#sumOverLanes((sending) => sending.bytesInFlight)
+  }
+
+  #sumOverLanes(count: (sending: SendingLane) => number): number {
+    return Object.values(this.#sendingLanes).reduce((sum, sending) => sum + count(sending), 0)
   }
 
   /** True if no message is queued or unacknowledged. */

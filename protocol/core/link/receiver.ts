@@ -61,7 +61,8 @@ export interface Acknowledgement {
 }
 
 export class ReceivingLane {
-  #unacknowledgedBytes = 0
+  /** Bytes accepted since the last acknowledgement. incoming-lanes.ts resets it as it sends one. */
+  unacknowledgedBytes = 0
   readonly #unread: UnreadBytes
   /** The sequence number of the next fragment in order. */
   #nextSeq: number
@@ -111,18 +112,6 @@ export class ReceivingLane {
     }
   }
 
-  /**
-   * True once half a window has arrived since the last acknowledgement. The next one must then be
-   * sent at once, so that a fast sender does not stall on a full window.
-   */
-  get isAckUrgent(): boolean {
-    return this.#unacknowledgedBytes >= LINK_WINDOW_BYTES / 2
-  }
-
-  onAckSent(): void {
-    this.#unacknowledgedBytes = 0
-  }
-
   get awaitsVerdict(): boolean {
     return this.#awaitingVerdict.size > 0
   }
@@ -161,7 +150,7 @@ export class ReceivingLane {
 
     this.#reorderBuffer.set(frame.seq, { ...frame, fragment: copyIfSmall(frame.fragment) })
     this.#reorderBytes += windowCost(frame.fragment)
-    this.#unacknowledgedBytes += frame.fragment.length
+    this.unacknowledgedBytes += frame.fragment.length
 
     return this.#reassemble()
   }

@@ -457,16 +457,8 @@ export class SendingLane {
 
   /** Gives up on a message without reporting an outcome. */
   cancel(token: number): void {
-    for (const { message } of this.inFlight) {
-      if (message.token === token) {
-        message.isGivenUp = true
-      }
-    }
-
-    for (const message of this.#queue) {
-      if (message.token === token) {
-        message.isGivenUp = true
-      }
+    for (const message of this.#unsettledMessages()) {
+      message.isGivenUp = message.token === token
     }
 
     this.#dropGivenUp()
@@ -489,14 +481,8 @@ export class SendingLane {
    * partly queued.
    */
   #unsettledMessages(): OutgoingMessage[] {
-    const messages = new Set<OutgoingMessage>()
-    for (const { message } of this.inFlight) {
-      messages.add(message)
-    }
-
-    for (const message of this.#queue) {
-      messages.add(message)
-    }
+    const inFlight = [...this.inFlight].map(({ message }) => message)
+    const messages = new Set([...inFlight, ...this.#queue])
 
     return [...messages].filter((message) => !message.isGivenUp)
   }

@@ -115,6 +115,7 @@ export class LinkPair {
         peer: peer.identity.id,
         winsTies: party === this.a,
         admits: () => party.admits(),
+        onFailure: (error) => { throw error },
         time: simulatedTime(this.#world, party.name, (error) => {
           throw error
         }),

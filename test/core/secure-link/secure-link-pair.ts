@@ -38,7 +38,7 @@ export async function securePair(): Promise<[End, End]> {
         peer: other.identity.bytes,
         winsTies: end === first,
         admits: () => true,
-        onFailure: (error) => end.failures.push(error),
+        onFailure: (error) => void end.failures.push(error),
       },
       {
         frame: (_, bytes) => end.frames.push(new TextDecoder().decode(bytes)),

@@ -56,15 +56,16 @@ export async function encodeBinding(hash: Hash, binding: Binding): Promise<Uint8
     return withTypeAndLength(TYPE.relay, digest)
   }
 
-  for (const fingerprint of [binding.initiator, binding.responder]) {
-    if (fingerprint.length !== FINGERPRINT_BYTES) {
-      throw new RangeError(
-        `a fingerprint has ${FINGERPRINT_BYTES} bytes, not ${fingerprint.length}`,
-      )
-    }
-  }
+  checkField(binding.initiator.length === FINGERPRINT_BYTES, 'fingerprint')
+  checkField(binding.responder.length === FINGERPRINT_BYTES, 'fingerprint')
 
   return withTypeAndLength(TYPE.dtls, concat([binding.initiator, binding.responder]))
+}
+
+function checkField(isValid: boolean, field: string): void {
+  if (!isValid) {
+    throw new RangeError(`invalid ${field}`)
+  }
 }
 
 function withTypeAndLength(type: number, value: Uint8Array): Uint8Array {
@@ -77,22 +78,13 @@ function encodeRelayBinding({ network, room, initiator, responder }: RelayBindin
 
   for (const text of [network, room]) {
     const bytes = utf8(text)
-    if (bytes.length > TEXT_BYTES_MAX) {
-      throw new RangeError('the network or room name is too long')
-    }
-
+    checkField(bytes.length <= TEXT_BYTES_MAX, 'name')
     writer.u16(bytes.length).bytes(bytes)
   }
 
   for (const { address, session } of [initiator, responder]) {
-    if (!Number.isInteger(address) || address < 0 || address > ADDRESS_MAX) {
-      throw new RangeError(`${address} is not a member address`)
-    }
-
-    if (session.length !== SESSION_BYTES) {
-      throw new RangeError(`a session id must have ${SESSION_BYTES} bytes`)
-    }
-
+    checkField(Number.isInteger(address) && address >= 0 && address <= ADDRESS_MAX, 'address')
+    checkField(session.length === SESSION_BYTES, 'session')
     writer.u32(address).bytes(session)
   }
 

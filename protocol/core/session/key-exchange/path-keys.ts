@@ -137,9 +137,8 @@ export class PathKeys {
     // Joins that are still being verified belong to the old session. Their path numbers must not be
     // used in the new one.
     for (const task of this.#incomingJoins.keys()) {
-      this.#owner.emit({ kind: 'end', task })
+      this.#endIncomingJoin(task)
     }
-    this.#incomingJoins.clear()
 
     for (const path of this.#paths.values()) {
       this.#endJoin(path)
