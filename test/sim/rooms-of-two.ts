@@ -129,7 +129,9 @@ export class RoomsOfTwo {
           peer: peer.identity.id,
           winsTies: person === this.people[0],
           admits: () => true,
-          onFailure: (error) => { throw error },
+          onFailure: (error) => {
+            throw error
+          },
         },
       },
       {

@@ -7,6 +7,7 @@
 import { BoundedMap } from '../../../protocol/core/base/bounded-map.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { CLOSE_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { ENDED_LINKS_MAX } from '../../../protocol/core/link/limits.ts'
 import type { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import type { Endpoint, WaypostStream } from '../base/types.ts'
@@ -19,9 +20,6 @@ import type { PeerStream } from '../streams/stream.ts'
 import { Downloads } from './files/receive.ts'
 import { routeStream, type StreamReceivers } from './stream-router.ts'
 import { notConnectedError } from './transfers.ts'
-
-/** How long `close()` waits for peers to be notified that their streams have ended. */
-const FLUSH_TIMEOUT_MS = 1_000
 
 /** The label of streams that belong to channels. Each feature has a label of its own. */
 const CHANNEL_STREAM = 'waypost/channel'
@@ -129,7 +127,7 @@ export class ClientStreams {
 
     const reachable = [...this.#streamsByLink].filter(([link]) => link.isReachable)
     const notifications = reachable.map(([, streams]) => streams.shutDown())
-    await withDeadline(Promise.all(notifications), FLUSH_TIMEOUT_MS, () => {})
+    await withDeadline(Promise.all(notifications), CLOSE_TIMEOUT_MS, () => {})
 
     for (const streams of this.#streamsByLink.values()) {
       streams.close()

@@ -5,16 +5,16 @@
 import { unlessMalformed } from '../../../protocol/core/base/basic-codecs.ts'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   decodeMessage,
   type MessageBody,
   type MessageHeader,
   PREFIX_BYTES_MAX,
 } from '../../../protocol/core/channels/messages.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
-import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
+import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Peer, Receipt, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/types.ts'

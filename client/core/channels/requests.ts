@@ -16,7 +16,12 @@ import type { CallOptions } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
 import { cancellations, FAILED, report } from '../base/listeners.ts'
 import type { Endpoint } from '../base/types.ts'
-import { type ChannelMessage, type ChannelOwner, checkSize, type ReceivedMessage } from './messages.ts'
+import {
+  type ChannelMessage,
+  type ChannelOwner,
+  checkSize,
+  type ReceivedMessage,
+} from './messages.ts'
 
 /**
  * Reports an error that a request's listener has thrown. Throwing is a normal way to decline a
@@ -119,8 +124,7 @@ export class Requests {
     }
 
     if (hasFailed) {
-      const problem =
-        'request: the listener or the schema of the peer failed'
+      const problem = 'request: the listener or the schema of the peer failed'
       request.reject(new WaypostError('declined', problem))
     } else {
       request.resolve(value)

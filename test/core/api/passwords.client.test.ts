@@ -207,7 +207,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const bob = await enter(name, 'Bob')
     const { session, connectionId } = getClient(bob.waypost).parts.identity
     const { connection, members } = getClient(ada).rooms.get(lobby)!
-    connection.listener.arrived({ ...members[0]!, session, connectionId })
+    connection.listener({ kind: 'arrived', member: { ...members[0]!, session, connectionId } })
     expect((await ada.join(name, { password })).peers).toEqual([])
     await drops(ada, 'wrong-peer').toBe(1)
   })
@@ -217,7 +217,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const other = await openRoom(edge.url, [{}])
     const { session, connectionId } = getClient(other.clients[0]!).parts.identity
     const { connection, members } = getClient(clients[0]!).rooms.get(lobby)!
-    connection.listener.arrived({ ...members[0]!, session, connectionId })
+    connection.listener({ kind: 'arrived', member: { ...members[0]!, session, connectionId } })
     expect((await clients[0]!.join(other.name)).peers).toEqual([])
   })
 
@@ -298,8 +298,9 @@ it('a meeting leaves its room only when neither the application nor another meet
 it("a member that claims a password cannot lock a feature's room", async () => {
   const name = `waypost/test/${newRoom()}`
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
-  const { connection } = getClient(eve).makeRoom(name)
-  connection.dispatch({ kind: 'identify', credentials: new Uint8Array(113), audience: 0 })
+  getClient(eve)
+    .makeRoom(name, { credentials: new Uint8Array(113) })
+    .start()
   await meet(getFeatureHost(eve, 'test'), name).wait()
 
   const meeting = meet(getFeatureHost(ada, 'test'), name)

@@ -115,7 +115,9 @@ export class LinkPair {
         peer: peer.identity.id,
         winsTies: party === this.a,
         admits: () => party.admits(),
-        onFailure: (error) => { throw error },
+        onFailure: (error) => {
+          throw error
+        },
         time: simulatedTime(this.#world, party.name, (error) => {
           throw error
         }),

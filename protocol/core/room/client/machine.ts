@@ -56,6 +56,8 @@ export type {
   RoomClientConfig,
   RoomClientEffect,
   RoomClientInput,
+  RoomEvent,
+  RoomEventOf,
 } from './host-interface.ts'
 
 /** Upper bound on the retry delay that a refusal may specify. */
@@ -211,11 +213,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         }
         return
 
-      case 'identify':
-        return this.#joinBuilder.identify(input.credentials, input.audience)
+      case 'setCredentials':
+        return this.#joinBuilder.setCredentials(input.credentials, input.audience)
 
-      case 'describe':
-        this.#joinBuilder.metadata = input.metadata
+      case 'setMetadata':
+        this.#joinBuilder.setMetadata(input.metadata)
         if (this.state === 'joined') {
           this.#sendMetadata()
         }
@@ -412,8 +414,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'relay':
       case 'signal':
       case 'broadcast': {
-        const from = this.roster.at(frame.address)
-        if (from === undefined) {
+        const member = this.roster.at(frame.address)
+        if (member === undefined) {
           return this.#emit({ kind: 'drop', reason: 'unknown-peer' })
         }
 
@@ -421,7 +423,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
           this.#recentSenders.record(frame.address, nowMs)
         }
 
-        return this.#emit({ kind: 'received', as: frame.kind, from, payload: frame.payload })
+        return this.#emit({
+          kind: 'received',
+          frameKind: frame.kind,
+          member,
+          payload: frame.payload,
+        })
       }
 
       case 'swept':
@@ -454,7 +461,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
    * event can come seconds later.
    */
   #handleBan(retryAfterMs: number, nowMs: number): void {
-    this.#emit({ kind: 'blocked', retryAfterMs })
+    this.#emit({ kind: 'banned', retryAfterMs })
 
     const { socket } = this.#socket
     if (socket !== undefined) {
@@ -509,12 +516,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       { perSecond: welcome.bytesPerSecond, burst: welcome.bytesBurst },
     )
 
-    const hasEnteredBefore = this.log.id !== 0
+    const isRejoin = this.log.id !== 0
     const knownBefore = this.roster.size
     this.#emitEvents(this.#logReader.enter(welcome, frames, nowMs))
 
     this.#reportAwaitedMembers(knownBefore)
-    this.#emit({ kind: 'entered', again: hasEnteredBefore, greeted: welcome.greeted })
+    this.#emit({ kind: 'entered', isRejoin, isHelloSent: welcome.greeted })
     this.#startGracePeriods(nowMs)
 
     // Our metadata may have changed while the socket was connecting.
@@ -601,7 +608,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       this.#sendMetadata()
     }
 
-    this.#emit({ kind: 'throttled' })
+    this.#emit({ kind: 'rateLimited' })
   }
 
   /**
