@@ -165,5 +165,5 @@ export class ClientSender implements ChannelOwner {
 
 function throwUnreachable(to: To, hint?: string): never {
   const problem = `${describeRecipient(to)} is in no room with this client`
-  throw new WaypostError('peer-unreachable', problem, hint === undefined ? {} : { hint })
+  throw new WaypostError('peer-unreachable', problem, { hint })
 }

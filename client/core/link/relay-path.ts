@@ -58,12 +58,10 @@ export class RelayPath implements Path {
    * True if neither end has changed its address in the room. A changed address requires a new path.
    */
   isSameAs(path: RelayPath | undefined): boolean {
-    if (path === undefined) {
-      return false
-    }
-
     return (
-      path.#ours.address === this.#ours.address && path.#theirs.address === this.#theirs.address
+      path !== undefined &&
+      path.#ours.address === this.#ours.address &&
+      path.#theirs.address === this.#theirs.address
     )
   }
 

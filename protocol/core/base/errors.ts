@@ -135,7 +135,7 @@ export class WaypostError extends Error {
       cause?: unknown
       reason?: ErrorReason | undefined
       retryAfterMs?: number
-      hint?: string
+      hint?: string | undefined
     } = {},
   ) {
     // A `FeatureCode` or an `IdentityCode` has no default hint, so the caller must pass one.

@@ -99,7 +99,7 @@ export interface SettledMessage {
 export interface AckResult {
   readonly settled: SettledMessage[]
   /** The measured round trip, and its path. */
-  readonly roundTrip?: { readonly ms: number; readonly via: PathName }
+  readonly roundTrip?: { readonly ms: number; readonly via: PathName } | undefined
   readonly drop?: DropReason
 }
 
@@ -251,7 +251,7 @@ export class SendingLane {
       this.#handleProgress(next, nowMs)
     }
 
-    return roundTrip === undefined ? { settled } : { settled, roundTrip }
+    return { settled, roundTrip }
   }
 
   /**

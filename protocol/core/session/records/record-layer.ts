@@ -183,7 +183,7 @@ function isInRange(value: number, max: number): boolean {
 /** Returns the number from which a channel's keys are derived: `path 2 ‖ index 1`. */
 function channelNumber({ path, index }: RecordChannel): number {
   if (!isInRange(path, PATH_MAX) || !isInRange(index, INDEX_MAX)) {
-    throw new RangeError(`path ${path} or index ${index} is out of range`)
+    throw new RangeError('invalid channel')
   }
 
   return path * 256 + index
