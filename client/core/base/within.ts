@@ -3,7 +3,8 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
-import { setDeadline } from './deadline.ts'
+import { nowMs } from './clock.ts'
+import { type DeadlineOptions, setDeadline } from './deadline.ts'
 
 export interface CallLimits {
   /**
@@ -58,7 +59,7 @@ export async function within<Result>(
 
   const workController = new AbortController()
   const endedEarly = Promise.withResolvers<never>()
-  const cancelDeadline = setDeadline(deadline, (reason) => {
+  const cancelDeadline = setProgressDeadline(deadline, (reason) => {
     const error = toError(reason)
     endedEarly.reject(error)
     workController.abort(error)
@@ -69,4 +70,24 @@ export async function within<Result>(
   } finally {
     cancelDeadline()
   }
+}
+
+/** Like `setDeadline`, but with `progressAtMs`, the timeout counts from the latest progress. */
+export function setProgressDeadline(
+  { timeoutMs, signal, progressAtMs }: DeadlineOptions & Pick<CallLimits, 'progressAtMs'>,
+  giveUp: (reason: 'timeout' | 'aborted') => void,
+): () => void {
+  const onDeadline = (reason: 'timeout' | 'aborted') => {
+    const mayExtend = reason === 'timeout' && progressAtMs !== undefined
+    const remainingMs = mayExtend ? progressAtMs() + timeoutMs - nowMs() : 0
+
+    if (remainingMs > 0) {
+      cancel = setDeadline({ timeoutMs: remainingMs, signal }, onDeadline)
+    } else {
+      giveUp(reason)
+    }
+  }
+
+  let cancel = setDeadline({ timeoutMs, signal }, onDeadline)
+  return () => cancel()
 }
