@@ -17,7 +17,7 @@ import {
   parseRecipient,
 } from './base/types.ts'
 import { type ChannelOwner, NO_ROOM, type OwnerSendOptions } from './channels/messages.ts'
-import { ROUTER_OPTIONS } from './extensions.ts'
+import { type MessageRouter, ROUTER_OPTIONS } from './extensions.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import type { ActiveRoom } from './room/active-room.ts'
 import type { SenderServices } from './room/room-sender.ts'
@@ -61,7 +61,7 @@ export class ClientSender implements ChannelOwner {
     }
 
     // Only ordinary messages come with an `id`. Requests and replies always use a link.
-    const router = this.#client.features?.extensions.messageRouter
+    const router = this.#router
     if (router && id && options.reliable !== false) {
       return router.send({ to, channel, id, data: bytes, options })
     }
@@ -79,8 +79,7 @@ export class ClientSender implements ChannelOwner {
       throwUnreachable(to, this.#client.hasFeature('mail') ? undefined : OFFLINE_HINT)
     }
 
-    // A link has several independent queues, called lanes. The application's messages share the
-    // lane `messages`. Replies have their own, so that they never wait behind those.
+    // Replies have their own queue (or *lane*) in the link, so they never wait behind messages.
     const lane = options.isUnordered ? 'replies' : 'messages'
     const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS
     return link.send(lane, bytes, { ...options, timeoutMs })
@@ -133,6 +132,24 @@ export class ClientSender implements ChannelOwner {
     return links.findLast((link) => link.isVisible && belongsTo(link, user))?.id
   }
 
+  onListen(event: string): void {
+    if (this.#router !== undefined) {
+      this.#router.listenerAdded(event)
+    } else if (event === 'receipt') {
+      this.#client.requireFeature('mail', "the event 'receipt'")
+    }
+  }
+
+  readonly isSelf = (to: To) => this.#router?.isSelf(to)
+
+  get onSend(): ChannelOwner['onSend'] {
+    return this.#client.features?.onSend
+  }
+
+  get #router(): MessageRouter | undefined {
+    return this.#client.features?.extensions.messageRouter
+  }
+
   get isClosed(): boolean {
     return this.#client.isClosed
   }
@@ -148,5 +165,5 @@ export class ClientSender implements ChannelOwner {
 
 function throwUnreachable(to: To, hint?: string): never {
   const problem = `${describeRecipient(to)} is in no room with this client`
-  throw new WaypostError('peer-unreachable', problem, hint === undefined ? {} : { hint })
+  throw new WaypostError('peer-unreachable', problem, { hint })
 }

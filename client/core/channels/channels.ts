@@ -16,10 +16,7 @@ import {
   MESSAGE_ID_BYTES,
   type MessageFlags,
   messageId,
-  PREFIX_BYTES_MAX,
 } from '../../../protocol/core/channels/messages.ts'
-import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
-import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ChannelOptions, Contact, Receipt, RoomChannel, SendOptions, To, Via } from '../api.ts'
 import { wallClockMs } from '../base/clock.ts'
@@ -29,6 +26,7 @@ import type { Handling } from '../link/handling.ts'
 import {
   type ChannelMessage,
   type ChannelOwner,
+  checkSize,
   NO_ROOM,
   type OwnerSendOptions,
   reject,
@@ -59,13 +57,6 @@ const WAITING_BYTES_MAX = 64 * MIB
  */
 const CHANNEL_OVERHEAD_BYTES = 8_192
 
-export type SendListener = (
-  channel: string,
-  message: unknown,
-  to: To | undefined,
-  sending: Promise<Receipt> & { readonly id: string },
-) => void
-
 export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
   readonly byName = new Map<string, NamedChannel<From>>()
@@ -89,16 +80,13 @@ export class Channels<From extends Contact> {
    * window.
    */
   readonly #busy = new Set<Handling>()
+  /**
+   * The names of the channels that compress what they send. A channel never stops doing so, because
+   * an uncompressed message could then overtake one that is being compressed.
+   */
+  readonly #compressing = new Set<string>()
   /** Number of the application's reliable messages whose `send()` has not settled. */
   unsent = 0
-
-  // The client sets these hooks, so that features such as mail can follow its channels.
-  /** Called when the application adds a listener to any channel. */
-  declare onListen?: (event: string) => void
-  /** Called for each recipient of a reliable `send()`, before its arguments have been checked. */
-  declare onSend?: SendListener
-  /** True for a recipient that `send()` skips in a list, because it is the sender. */
-  declare isSelf?: (to: To) => boolean
 
   constructor(owner: ChannelOwner) {
     this.#owner = owner
@@ -136,10 +124,13 @@ export class Channels<From extends Contact> {
       this.#chargedTo.delete(name)
     }
 
+    if (compress) {
+      this.#compressing.add(name)
+    }
+
     const channel = this.#getChannel(name)
-    channel.compresses ||= compress
     if (schema !== undefined && !handle?.signal.aborted) {
-      channel.setSchema(name, schema, handle)
+      channel.setSchema(schema, handle)
     }
 
     return (handle ? channel.getView(handle) : channel.api) as RoomChannel<Message, Reply, From>
@@ -167,11 +158,11 @@ export class Channels<From extends Contact> {
       },
     }
 
-    const channel = new NamedChannel<From>(calls, {
+    const channel = new NamedChannel<From>(name, calls, {
       reply: (message, results) => this.#requests.reply(message, results),
       reserve: (from, bytes) => this.#reserve(from, bytes),
       busy: this.#busy,
-      onListen: (event) => this.onListen?.(event),
+      onListen: (event) => this.#owner.onListen?.(event),
       isClosed: () => this.#owner.isClosed === true,
       reject: (message, reason) => this.#reject(message, reason),
     })
@@ -303,7 +294,7 @@ export class Channels<From extends Contact> {
       return { ...receipt, to }
     }
 
-    return sendToEach(list, sendToListed, this.isSelf)
+    return sendToEach(list, sendToListed, this.#owner.isSelf)
   }
 
   /**
@@ -350,7 +341,7 @@ export class Channels<From extends Contact> {
 
     const result = Object.assign(send(), { id: encodedId })
     if (isReliable) {
-      this.onSend?.(channel, message, options?.to, result)
+      this.#owner.onSend?.(channel, message, options?.to, result)
     }
 
     return result
@@ -396,25 +387,17 @@ export class Channels<From extends Contact> {
     options: OwnerSendOptions,
     id?: Uint8Array,
   ): Promise<Via> {
-    const channel = this.#getChannel(name)
-    return channel.compresses
-      ? loadCompression().then((code) =>
-          code.sendCompressed(this.#owner, channel, bytes, options, id, name),
-        )
-      : this.#owner.send(bytes, options, id, name)
+    if (!this.#compressing.has(name)) {
+      return this.#owner.send(bytes, options, id, name)
+    }
+
+    return loadCompression().then((code) =>
+      code.sendCompressed(this.#owner, this.#getChannel(name), bytes, options, id, name),
+    )
   }
 }
 
 type AddressedOptions<Recipients> = SendOptions & { readonly to?: Recipients }
-
-function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptions): void {
-  const reliableMax = LINK_MESSAGE_BYTES_MAX - PREFIX_BYTES_MAX
-  const max = reliable === false ? DATAGRAM_BYTES_MAX : reliableMax
-  if (length > max) {
-    const problem = `${what}: the message has ${length} bytes; ${max} are allowed`
-    throw new WaypostError('too-large', problem)
-  }
-}
 
 function newMessageId(flags: MessageFlags): Uint8Array {
   const randomBytes = crypto.getRandomValues(new Uint8Array(MESSAGE_ID_BYTES))

@@ -92,12 +92,7 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
     },
     onChange: (handler) => getRegistry(client).onLinkChange(handler),
     connect: (endpoint) => links.to(endpoint)?.connect(),
-    reveal: (endpoint) => {
-      // `to` also checks the peer id, whereas `reveal` goes by the connection id alone.
-      if (links.to(endpoint) !== undefined) {
-        links.reveal(endpoint)
-      }
-    },
+    reveal: (endpoint) => links.to(endpoint)?.reveal(),
     holdWhile: (needs) => {
       links.holders.add(needs)
       return () => links.holders.delete(needs)

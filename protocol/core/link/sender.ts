@@ -99,7 +99,7 @@ export interface SettledMessage {
 export interface AckResult {
   readonly settled: SettledMessage[]
   /** The measured round trip, and its path. */
-  readonly roundTrip?: { readonly ms: number; readonly via: PathName }
+  readonly roundTrip?: { readonly ms: number; readonly via: PathName } | undefined
   readonly drop?: DropReason
 }
 
@@ -251,7 +251,7 @@ export class SendingLane {
       this.#handleProgress(next, nowMs)
     }
 
-    return roundTrip === undefined ? { settled } : { settled, roundTrip }
+    return { settled, roundTrip }
   }
 
   /**
@@ -457,16 +457,8 @@ export class SendingLane {
 
   /** Gives up on a message without reporting an outcome. */
   cancel(token: number): void {
-    for (const { message } of this.inFlight) {
-      if (message.token === token) {
-        message.isGivenUp = true
-      }
-    }
-
-    for (const message of this.#queue) {
-      if (message.token === token) {
-        message.isGivenUp = true
-      }
+    for (const message of this.#unsettledMessages()) {
+      message.isGivenUp = message.token === token
     }
 
     this.#dropGivenUp()
@@ -489,14 +481,8 @@ export class SendingLane {
    * partly queued.
    */
   #unsettledMessages(): OutgoingMessage[] {
-    const messages = new Set<OutgoingMessage>()
-    for (const { message } of this.inFlight) {
-      messages.add(message)
-    }
-
-    for (const message of this.#queue) {
-      messages.add(message)
-    }
+    const inFlight = [...this.inFlight].map(({ message }) => message)
+    const messages = new Set([...inFlight, ...this.#queue])
 
     return [...messages].filter((message) => !message.isGivenUp)
   }
