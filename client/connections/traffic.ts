@@ -255,9 +255,9 @@ export class Traffic implements StreamShaper {
   }
 
   /** Counts stream data of ours that the peer has acknowledged, or data that it has sent us. */
-  moved(endpoint: Endpoint, isOutgoing: boolean, bytes: number): void {
+  countStreamData(endpoint: Endpoint, direction: 'sent' | 'received', bytes: number): void {
     const peer = toEndpointKey(endpoint)
-    if (isOutgoing) {
+    if (direction === 'sent') {
       this.#runner.dispatch({ kind: 'streamDataAcknowledged', peer, bytes })
     } else {
       this.#runner.dispatch({ kind: 'streamDataReceived', peer })

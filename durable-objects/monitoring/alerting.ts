@@ -52,7 +52,7 @@ export class Alerting {
     this.#webhookUrl = webhookUrl || undefined
     this.#alerts = new Alerts(backlog.addPart<{ alerts: Alert[] }>({ alerts: [] }).alerts)
     this.#bucket = backlog.addPart({ alarmsPaidUntilMs: 0 })
-    this.#alarm = new Alarm(ctx, false)
+    this.#alarm = new Alarm(ctx, { mayBePending: false })
   }
 
   raise(alerts: readonly RaisedAlert[], nowMs: number): void {

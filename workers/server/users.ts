@@ -3,17 +3,17 @@
 // The *backend* acts for the application's server. It publishes these users' keys in the user
 // directory, so that others can write to them and share with them before their first login.
 
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
 import { KEYS_LENGTH } from '../../protocol/users/directory.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
+import { getBody } from '../core/validation.ts'
 import { enrolWithoutDevice, isEnrolled } from '../users/index.ts'
 
 const query = { network: s.networkName }
 const userId = s.text({ maxLength: 512 })
 const Users = s.object({ userIds: s.list(userId, { maxItems: USERS_PER_JOB_MAX }) })
-const NewUser = s.object({ userId, id: s.peerId, keys: s.text({ maxLength: KEYS_LENGTH }) })
+const NewUser = s.object({ userId, id: s.checkedPeerId, keys: s.text({ maxLength: KEYS_LENGTH }) })
 
 export const userRoutes: Routes = {
   'POST /v1/server/users/unknown': {
@@ -33,15 +33,14 @@ export const userRoutes: Routes = {
     bytesMax: 2 * KEYS_LENGTH,
     responses: { 200: s.json('The user is in the directory', s.object({})) },
     async handler(c) {
-      const user = c.get('body') as s.TypeOf<typeof NewUser>
-      await enrolWithoutDevice(c, { ...user, id: user.id as PeerId })
+      await enrolWithoutDevice(c, getBody(c, NewUser))
       return c.json({})
     },
   },
 }
 
 async function listUnknown(c: EdgeContext): Promise<Response> {
-  const { userIds } = c.get('body') as s.TypeOf<typeof Users>
+  const { userIds } = getBody(c, Users)
   const areEnrolled = await Promise.all(userIds.map((id) => isEnrolled(c, id)))
   return c.json(userIds.filter((_, index) => !areEnrolled[index]))
 }

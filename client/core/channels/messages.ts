@@ -5,13 +5,18 @@
 import { unlessMalformed } from '../../../protocol/core/base/basic-codecs.ts'
 import { decodeCbor } from '../../../protocol/core/base/cbor.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import {
   decodeMessage,
   type MessageBody,
   type MessageHeader,
+  PREFIX_BYTES_MAX,
 } from '../../../protocol/core/channels/messages.ts'
-import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Contact, Peer, SendOptions, To, Via } from '../api.ts'
+import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
+import { lacks } from '../../../protocol/core/room/client/roster.ts'
+import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
+import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Contact, Peer, Receipt, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { Tracer } from '../extensions.ts'
 import type { Handling } from '../link/handling.ts'
@@ -25,6 +30,14 @@ export interface OwnerSendOptions extends SendOptions {
   /** If true, the message does not wait for earlier room-wide messages or for a slow listener. */
   readonly isUnordered?: boolean
 }
+
+/** Called for each recipient of a reliable `send()`, before its arguments have been checked. */
+export type SendListener = (
+  channel: string,
+  message: unknown,
+  to: To | undefined,
+  sending: Promise<Receipt> & { readonly id: string },
+) => void
 
 export interface ChannelOwner {
   /** The first value of every message: the room's name, or `NO_ROOM`. */
@@ -45,6 +58,11 @@ export interface ChannelOwner {
    * them still has them after a restart.
    */
   readonly isClosed?: boolean
+  readonly onSend?: SendListener | undefined
+  /** Called when the application adds a listener to any channel. */
+  onListen?(event: string): void
+  /** True for a recipient that `send()` skips in a list, because it is the sender. */
+  readonly isSelf?: (to: To) => boolean | undefined
   /**
    * Sends to one peer, or to everyone in the room if `options.to` is missing. Resolves with the
    * route that the message took. Only a plain message has `id` and `channel`, which allow it to be
@@ -137,6 +155,21 @@ export function readMessage(
 ): ReceivedMessage | undefined {
   const message = decodeMessage(bytes)
   return message && { ...message, endpoint, via, size: bytes.length, handling }
+}
+
+/** Messages and streams on the client's own channels, outside any room, need the right `mail`. */
+export function mayUseClientChannels(from: Endpoint): boolean {
+  return !lacks(from, DENIED.mail)
+}
+
+/** Throws `too-large` if an encoded message cannot be sent. `what` names the call. */
+export function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptions): void {
+  const reliableMax = LINK_MESSAGE_BYTES_MAX - PREFIX_BYTES_MAX
+  const max = reliable === false ? DATAGRAM_BYTES_MAX : reliableMax
+  if (length > max) {
+    const problem = `${what}: the message has ${length} bytes; ${max} are allowed`
+    throw new WaypostError('too-large', problem)
+  }
 }
 
 /** Returns no values if the bytes are malformed. */

@@ -354,18 +354,7 @@ export class ActiveRoom {
   }
 
   #onDeparted({ member, departure }: RoomEventOf<'departed'>): void {
-    const { links } = this.#owner
-    const link = links.all.get(member.connectionId)
-    if (link !== undefined) {
-      link.hasLeft = departure !== 'timeout'
-    }
-
-    // The edge has removed the member. A direct connection would outlive that, so we close it.
-    if (departure === 'revoked') {
-      link?.closeDirect()
-    }
-
-    links.departed(this.connection, member)
+    this.#owner.links.departed(this.connection, member, departure)
   }
 
   #onReceived({ frameKind, member, payload }: RoomEventOf<'received'>): void {
