@@ -73,20 +73,20 @@ async function openAsUser(
   // Find out who is logged in.
   const lastUser = new LastUser(auth, directory)
   const request = sentRequest ?? sendFirstRequest(auth, givenOptions, await lastUser.get())
-  const { session, firstGrant } = await logIn(auth, lastUser, request, options.signal)
+  const { userId, firstGrant } = await logIn(lastUser, request, options.signal)
   if (secret !== undefined && firstGrant !== undefined) {
     checkServerHasNoSecret(firstGrant)
   }
 
-  session.hasServerSecret = secret === undefined
-  const { userId } = session
+  const hasServerSecret = secret === undefined
+  const session = new LoginSession({ auth, userId, hasServerSecret, grant: firstGrant })
   const name = await toIdentityName(userId)
 
   // A device that does not have the identity yet derives it from a secret. That comes from the
   // server, unless the page passes its own.
   const isReplacing = options.replace?.identity === true
   const replacement = isReplacing
-    ? await session.beginReplacement({ wantsSecret: secret === undefined })
+    ? await session.beginReplacement({ wantsSecret: hasServerSecret })
     : undefined
   const identitySecret =
     secret === undefined
@@ -195,11 +195,10 @@ function checkLoginOptions({ auth, secret, identity, token }: ConnectOptions): v
 
 /** Waits for the handler's first answer. `firstGrant` is undefined after an offline start. */
 async function logIn(
-  auth: Auth,
   lastUser: LastUser,
   { lastUserId, ...request }: FirstRequest,
   signal: AbortSignal | undefined,
-): Promise<{ session: LoginSession; firstGrant?: LoginGrant }> {
+): Promise<{ userId: string; firstGrant?: LoginGrant }> {
   try {
     const answer = await awaitAnswer(request)
 
@@ -213,7 +212,7 @@ async function logIn(
       throw signedOutError()
     }
 
-    return { session: new LoginSession(auth, answer.userId, answer), firstGrant: answer }
+    return { userId: answer.userId, firstGrant: answer }
   } catch (error) {
     if (signal?.aborted) {
       throw new WaypostError('aborted', 'connect was aborted', { cause: signal.reason })
@@ -224,7 +223,7 @@ async function logIn(
     }
 
     // The handler is unreachable, so we start offline as this device's last user.
-    return { session: new LoginSession(auth, lastUserId) }
+    return { userId: lastUserId }
   }
 }
 

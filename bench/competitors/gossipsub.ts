@@ -69,7 +69,7 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
   function dispatch(node: number, input: GossipInput): void {
     const { machine, alarm } = nodes[node] as (typeof nodes)[0]
     for (const effect of machine.receive(input, wheel.nowMs)) {
-      if (effect.kind === 'check') {
+      if (effect.kind === 'checkKey' || effect.kind === 'checkMessage') {
         dispatch(node, { kind: 'checked', check: effect, verdict: 'valid' })
       }
 

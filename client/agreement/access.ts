@@ -3,11 +3,11 @@
 //
 // Keys that begin with `waypost/` are reserved for features. The application never sees their
 // proposals or decisions, and a member abstains on such a key unless a feature has claimed it.
-// A *vertex* is a signed proposal, and a *certificate* holds the votes that decided one.
+// A *certificate* holds the votes that decided a proposal.
 
 import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
 import type { Decision, Proposal } from './api.ts'
-import { toDecision, toProposal } from './decisions.ts'
+import { toDecision, toPublicProposal } from './decisions.ts'
 import type { RunningMember } from './member.ts'
 import type { Proposals } from './proposals.ts'
 import { endpointsWithSendRight, type Scope } from './scope.ts'
@@ -68,14 +68,14 @@ export class Claims {
 
     const { ledger, decisions } = this.#member.machine
     for (const certificate of decisions) {
-      if (certificate.vertex.key === key) {
+      if (certificate.proposal.key === key) {
         claimant.onDecision(toDecision(ledger.founding, decisions, certificate))
       }
     }
 
-    for (const vertex of ledger.open.values()) {
-      if (vertex.key === key && this.#member.isVoting) {
-        claimant.requestApproval(toProposal(vertex))
+    for (const proposal of ledger.open.values()) {
+      if (proposal.key === key && this.#member.isVoting) {
+        claimant.requestApproval(toPublicProposal(proposal))
       }
     }
   }
@@ -120,7 +120,7 @@ export function createAccess(
     requireSend: () => scope.requireSend?.(),
     isVoting: () => member.isVoting,
     isOpen: (id) => ledger.open.has(id),
-    approve: (id) => member.dispatch({ kind: 'approved', vertex: id }),
+    approve: (id) => member.dispatch({ kind: 'approved', proposal: id }),
     propose: (key, value, signal) =>
       proposals.propose({ key, value }, { signal, timeoutMs: Infinity }),
     claim: (key, signal, claimant) => claims.add(key, signal, claimant),

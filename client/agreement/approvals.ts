@@ -1,12 +1,12 @@
 // Answers the question whether this client votes for a proposal in an agreement. Most proposals are
 // put to the `approve` functions of the application's open handles, and the answer is passed to the
-// member (member.ts), which does the voting. A *vertex* is the signed form of a proposal.
+// member (member.ts), which does the voting.
 
 import { isHousekeepingKey } from '../../protocol/agreement/ledger.ts'
-import type { Vertex } from '../../protocol/agreement/types.ts'
+import type { SignedProposal } from '../../protocol/agreement/types.ts'
 import { Listeners, type OpenHandle, oncePerMicrotask } from '../core/index.ts'
 import type { AgreementOptions } from './api.ts'
-import { toProposal } from './decisions.ts'
+import { toPublicProposal } from './decisions.ts'
 import { isPrivilegedKey } from './keys.ts'
 import type { RunningMember } from './member.ts'
 
@@ -20,10 +20,10 @@ export class ApprovalRequests {
     'agreement',
     ['approve'],
   )
-  /** Controls the `signal` that `approve` got for each proposal, keyed by vertex id. */
+  /** Controls the `signal` that `approve` got for each proposal, keyed by its id. */
   readonly #requests = new Map<string, AbortController>()
   /** The proposals that the application has neither approved nor refused yet. */
-  readonly #unanswered = new Set<Vertex>()
+  readonly #unanswered = new Set<SignedProposal>()
   /**
    * Who answers the proposals of other members. Nobody does until the first handle has opened. Once
    * any handle has had an `approve` function, the default never applies again.
@@ -36,32 +36,32 @@ export class ApprovalRequests {
   }
 
   /** Finds out whether we approve a proposal, and passes the answer to the member. */
-  async request(vertex: Vertex): Promise<void> {
+  async request(proposal: SignedProposal): Promise<void> {
     this.abortObsolete()
 
-    if (this.#isApprovedAutomatically(vertex)) {
-      return this.#member.dispatch({ kind: 'approved', vertex: vertex.id })
+    if (this.#isApprovedAutomatically(proposal)) {
+      return this.#member.dispatch({ kind: 'approved', proposal: proposal.id })
     }
 
-    if (this.#requests.has(vertex.id)) {
+    if (this.#requests.has(proposal.id)) {
       return
     }
 
     const request = new AbortController()
-    this.#requests.set(vertex.id, request)
-    this.#unanswered.add(vertex)
-    request.signal.addEventListener('abort', () => this.#unanswered.delete(vertex))
+    this.#requests.set(proposal.id, request)
+    this.#unanswered.add(proposal)
+    request.signal.addEventListener('abort', () => this.#unanswered.delete(proposal))
 
-    const answers = await Promise.all(this.#collectAnswers(vertex, request.signal))
+    const answers = await Promise.all(this.#collectAnswers(proposal, request.signal))
     const isAbstaining = answers.length === 0
     if (request.signal.aborted || isAbstaining) {
       return
     }
 
-    this.#unanswered.delete(vertex)
+    this.#unanswered.delete(proposal)
 
     const isApproved = answers.every((answer) => answer === true)
-    this.#member.dispatch({ kind: isApproved ? 'approved' : 'refused', vertex: vertex.id })
+    this.#member.dispatch({ kind: isApproved ? 'approved' : 'refused', proposal: proposal.id })
   }
 
   /**
@@ -87,10 +87,10 @@ export class ApprovalRequests {
 
   /** Starts the unanswered requests over, because the set of `approve` functions has changed. */
   readonly #restartRequests = oncePerMicrotask(() => {
-    for (const vertex of [...this.#unanswered]) {
-      this.#requests.get(vertex.id)?.abort()
-      this.#requests.delete(vertex.id)
-      void this.request(vertex)
+    for (const proposal of [...this.#unanswered]) {
+      this.#requests.get(proposal.id)?.abort()
+      this.#requests.delete(proposal.id)
+      void this.request(proposal)
     }
   })
 
@@ -118,7 +118,7 @@ export class ApprovalRequests {
    * which only the edge proposes. In a room, the edge's proposals get no such trust, because the
    * edge could be posing as a member.
    */
-  #isApprovedAutomatically({ proposer, key }: Vertex): boolean {
+  #isApprovedAutomatically({ proposer, key }: SignedProposal): boolean {
     const { self, ledger } = this.#member.machine
     const isNetworkMemberList = ledger.isNetworkWide && key === 'members'
 
@@ -126,13 +126,13 @@ export class ApprovalRequests {
   }
 
   /** Returns each answer, or a promise of it. The list is empty if nobody is there to answer. */
-  #collectAnswers(vertex: Vertex, signal: AbortSignal): readonly unknown[] {
+  #collectAnswers(proposal: SignedProposal, signal: AbortSignal): readonly unknown[] {
     // By default, we approve only ordinary values. Otherwise a single member could ban the others,
     // or make itself the only validator.
     if (this.#answeredBy === 'default') {
-      return [!isPrivilegedKey(vertex.key, this.#member.machine.ledger)]
+      return [!isPrivilegedKey(proposal.key, this.#member.machine.ledger)]
     }
 
-    return this.#approvers.emit('approve', { ...toProposal(vertex), signal } as never)
+    return this.#approvers.emit('approve', { ...toPublicProposal(proposal), signal } as never)
   }
 }

@@ -1,13 +1,13 @@
-// Converts an agreement's internal records into the objects that the application sees. A *vertex*
-// is the signed form of a proposal, and a *certificate* holds the votes that decided one.
+// Converts an agreement's internal records into the objects that the application sees.
+// A *certificate* holds the votes that decided a proposal.
 
 import { copyValue, encodeProof } from '../../protocol/agreement/crypto/wire.ts'
-import type { Certificate, Vertex } from '../../protocol/agreement/types.ts'
+import type { Certificate, SignedProposal } from '../../protocol/agreement/types.ts'
 import type { Decision, Proposal } from './api.ts'
 
-export function toProposal(vertex: Vertex): Proposal {
-  const { id, key, proposer, timeMs } = vertex
-  return { id, key, value: copyValue(vertex), proposer, time: new Date(timeMs) }
+export function toPublicProposal(proposal: SignedProposal): Proposal {
+  const { id, key, proposer, timeMs } = proposal
+  return { id, key, value: copyValue(proposal), proposer, time: new Date(timeMs) }
 }
 
 /**
@@ -15,17 +15,17 @@ export function toProposal(vertex: Vertex): Proposal {
  * certificate, ordered by number.
  */
 export function toDecision(
-  founding: Vertex,
+  founding: SignedProposal,
   history: readonly Certificate[],
   certificate: Certificate,
 ): Decision {
-  const { number, vertex } = certificate
+  const { number, proposal } = certificate
 
   const proofSince = (id: string) => {
     const memberChanges = history.filter(
-      (earlier) => earlier.number < number && earlier.vertex.key === 'members',
+      (earlier) => earlier.number < number && earlier.proposal.key === 'members',
     )
-    const index = memberChanges.findIndex((change) => change.vertex.id === id)
+    const index = memberChanges.findIndex((change) => change.proposal.id === id)
     if (index < 0 && id !== founding.id) {
       throw new RangeError(
         'proofSince: expected the id of the agreement, or of an earlier `members` decision',
@@ -35,12 +35,12 @@ export function toDecision(
     // A verifier trusts only the *anchor*, which is the member list with the given id. The proof
     // has one certificate for each later change of members, so that the verifier can follow who was
     // entitled to vote.
-    const anchor = memberChanges[index]?.vertex ?? founding
+    const anchor = memberChanges[index]?.proposal ?? founding
     return encodeProof(anchor, [...memberChanges.slice(index + 1), certificate])
   }
 
   return {
-    ...toProposal(vertex),
+    ...toPublicProposal(proposal),
     number,
     proofSince,
     get proof() {

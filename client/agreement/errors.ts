@@ -2,7 +2,7 @@
 
 import type { Objection } from '../../protocol/agreement/ledger.ts'
 import type { MemberMachine } from '../../protocol/agreement/member/machine.ts'
-import type { Vertex } from '../../protocol/agreement/types.ts'
+import type { SignedProposal } from '../../protocol/agreement/types.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 
 /** How many peers an error message lists by their ids. */
@@ -39,7 +39,7 @@ export function objectionError(objection: Objection | undefined, key: string): E
 }
 
 /** Too many members have refused our proposal. The error's `tally` shows how they answered. */
-export function rejectedError(machine: MemberMachine, proposal: Vertex): WaypostError {
+export function rejectedError(machine: MemberMachine, proposal: SignedProposal): WaypostError {
   const tally = machine.countAnswers(proposal)
   const count = `${tally.no.length} of ${machine.ledger.epoch.validators.length} members`
   const problem = `the proposal for '${proposal.key}' was rejected by ${count}`
@@ -47,7 +47,7 @@ export function rejectedError(machine: MemberMachine, proposal: Vertex): Waypost
   return Object.assign(new WaypostError('rejected', problem, { hint: 'See `tally`.' }), { tally })
 }
 
-export function voteTimeoutError(machine: MemberMachine, proposal: Vertex): WaypostError {
+export function voteTimeoutError(machine: MemberMachine, proposal: SignedProposal): WaypostError {
   const tally = machine.countAnswers(proposal)
   const unanswered =
     tally.missing.length > 0 ? `, with no answer from ${formatPeers(tally.missing)}` : ''

@@ -1,10 +1,10 @@
-// Creates and checks the *founding vertex*, the signed record with which an agreement begins. Its
+// Creates and checks the *founding proposal*, the signed record with which an agreement begins. Its
 // value lists the edge's id and then the first members. open-agreement.ts signs one if the edge has
 // no agreement for the room yet, and otherwise checks the one that the edge presents.
 
-import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
+import { signProposal } from '../../protocol/agreement/crypto/signatures.ts'
 import { Epoch } from '../../protocol/agreement/ledger.ts'
-import type { Vertex } from '../../protocol/agreement/types.ts'
+import type { SignedProposal } from '../../protocol/agreement/types.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { FeatureHost } from '../core/index.ts'
 import type { AgreementOptions } from './api.ts'
@@ -14,8 +14,8 @@ export function signFounding(
   { suite, self }: FeatureHost,
   { roomHash, edgeId }: { readonly roomHash: string; readonly edgeId: string },
   membership: ResolvedMembership,
-): Promise<Vertex> {
-  return signVertex(suite.hash, self.key, {
+): Promise<SignedProposal> {
+  return signProposal(suite.hash, self.key, {
     ...membership,
     agreement: roomHash, // The agreement has no id yet.
     timeMs: Date.now(),
@@ -29,11 +29,11 @@ export function signFounding(
  * Resolves to true if the agreement's first members and validators (the members who vote) are the
  * ones in the options, or if the options name none. Checking only the current members would not be
  * enough: a stranger could found the agreement as its only validator, add the expected members
- * later, and still forge proofs that start from the founding vertex.
+ * later, and still forge proofs that start from the founding proposal.
  */
 export async function hasFirstMembers(
   { waypost }: FeatureHost,
-  founding: Vertex,
+  founding: SignedProposal,
   { members, validators }: AgreementOptions,
 ): Promise<boolean> {
   if (members === undefined) {
@@ -47,8 +47,8 @@ export async function hasFirstMembers(
   )
 }
 
-/** True if the vertex's proposer is the edge that its value names. */
-export function isFoundedByEdge({ proposer, value }: Vertex): boolean {
+/** True if the proposal's proposer is the edge that its value names. */
+export function isFoundedByEdge({ proposer, value }: SignedProposal): boolean {
   const [edgeId] = value as string[]
   return proposer === edgeId
 }

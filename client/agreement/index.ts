@@ -23,7 +23,7 @@ import {
 import { getLinks, openSuite, requireSubtle } from '../core/internals.ts'
 import { accessByHandle } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
-import { toProposal } from './decisions.ts'
+import { toPublicProposal } from './decisions.ts'
 import { checkMembership, checkValidatorCount } from './members.ts'
 import { OpenAgreement } from './open-agreement.ts'
 import { networkScope, roomScope } from './scope.ts'
@@ -132,7 +132,7 @@ export async function verifyDecision<Value = unknown>(
   }
 
   return {
-    ...toProposal(certificate.vertex),
+    ...toPublicProposal(certificate.proposal),
     number: certificate.number,
   } as VerifiedDecision<Value>
 }

@@ -4,7 +4,7 @@
 // must finish before the next begins: a vote may be sent only once it is stored. They therefore run
 // as tasks in one queue, and not in a `MachineRunner`, which does not wait for its effects.
 //
-// A *vertex* is a signed proposal, and a *certificate* holds the votes that decided one. The
+// A *certificate* holds the votes that decided a proposal. The
 // *ledger* tracks the decisions so far, and the *validators*, which are the members who vote.
 //
 // Several tabs and devices can share one identity, but only one of them may sign its votes. The
@@ -23,8 +23,8 @@ import {
   EDGE,
   EVERYONE,
   type Message,
+  type SignedProposal,
   VALIDATORS,
-  type Vertex,
 } from '../../protocol/agreement/types.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { type Alarm, type Endpoint, type FeatureHost, nowMs, setAlarm } from '../core/index.ts'
@@ -88,8 +88,8 @@ export class RunningMember {
   /** The number of the last decision on which we have voted. */
   #lastVotedNumber = 0
 
-  /** `founding` is the vertex that started the agreement. */
-  constructor(host: FeatureHost, founding: Vertex, owner: MemberOwner) {
+  /** `founding` is the proposal that started the agreement. */
+  constructor(host: FeatureHost, founding: SignedProposal, owner: MemberOwner) {
     this.#host = host
     this.#owner = owner
     this.#store = new MemberStore(host, founding.id)
@@ -262,10 +262,10 @@ export class RunningMember {
         return this.#store.saveRecord(effect.record)
 
       case 'saveRefusal':
-        return this.#store.saveRefusal(effect.vertex.id)
+        return this.#store.saveRefusal(effect.proposal.id)
 
       case 'requestApproval':
-        return this.#requestApproval(effect.vertex)
+        return this.#requestApproval(effect.proposal)
 
       case 'decided':
         return this.#applyDecision(effect.certificate)
@@ -275,12 +275,12 @@ export class RunningMember {
     }
   }
 
-  async #requestApproval(vertex: Vertex): Promise<void> {
+  async #requestApproval(proposal: SignedProposal): Promise<void> {
     // The application is not asked again about a proposal that it refused before a reload.
-    if (await this.#store.hasRefused(vertex.id)) {
-      this.dispatch({ kind: 'refused', vertex: vertex.id })
+    if (await this.#store.hasRefused(proposal.id)) {
+      this.dispatch({ kind: 'refused', proposal: proposal.id })
     } else {
-      this.#owner.report({ kind: 'requestApproval', vertex })
+      this.#owner.report({ kind: 'requestApproval', proposal })
     }
   }
 

@@ -9,7 +9,7 @@
 
 import { isSignedFor, roomHash } from '../../protocol/agreement/crypto/signatures.ts'
 import {
-  decodeVertex,
+  decodeProposal,
   EDGE_FRAME,
   encodeMessage,
   idBytes,
@@ -18,7 +18,7 @@ import {
 } from '../../protocol/agreement/crypto/wire.ts'
 import { AGREEMENT_PING_MS } from '../../protocol/agreement/limits.ts'
 import { agreementObjectName, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
-import { EDGE, type Vertex } from '../../protocol/agreement/types.ts'
+import { EDGE, type SignedProposal } from '../../protocol/agreement/types.ts'
 import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -39,7 +39,7 @@ import { getLinks, lockLostError } from '../core/internals.ts'
 import { type AgreementAccess, Claims, createAccess } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision } from './api.ts'
 import { ApprovalRequests } from './approvals.ts'
-import { toDecision, toProposal } from './decisions.ts'
+import { toDecision, toPublicProposal } from './decisions.ts'
 import { conflictingOffersError, fullError, haltedError, openTimeoutError } from './errors.ts'
 import {
   hasFirstMembers,
@@ -201,7 +201,7 @@ export class OpenAgreement {
       return this.#sendFounding(hashedRoom, welcome.edge)
     }
 
-    const founding = await decodeVertex(suite.hash, welcome.founding).catch(ignoreMalformed)
+    const founding = await decodeProposal(suite.hash, welcome.founding).catch(ignoreMalformed)
     const hasExpectedId = expectedId === undefined || founding?.id === expectedId
 
     if (founding && hasExpectedId && (await this.#isValidFounding(founding, hashedRoom))) {
@@ -232,12 +232,12 @@ export class OpenAgreement {
     const { members = [this.#host.self.id], validators } = this.#options
     const endpoints = this.#scope.endpoints()
     const membership = await resolveMembership(this.#host, { members, validators }, endpoints)
-    const vertex = await signFounding(this.#host, { roomHash: hashedRoom, edgeId }, membership)
+    const proposal = await signFounding(this.#host, { roomHash: hashedRoom, edgeId }, membership)
 
-    this.#socket.send(encodeMessage({ kind: 'proposal', vertex }))
+    this.#socket.send(encodeMessage({ kind: 'proposal', proposal }))
   }
 
-  async #isValidFounding(founding: Vertex, hashedRoom: string): Promise<boolean> {
+  async #isValidFounding(founding: SignedProposal, hashedRoom: string): Promise<boolean> {
     return (
       founding.key === 'founding' &&
       (await hasFirstMembers(this.#host, founding, this.#options)) &&
@@ -306,7 +306,7 @@ export class OpenAgreement {
 
   // ---- the member machine -----------------------------------------------------------------------
 
-  #createParts(founding: Vertex): Parts {
+  #createParts(founding: SignedProposal): Parts {
     const prefix = idBytes(founding.id)
     const member = new RunningMember(this.#host, founding, {
       endpoints: () => this.#scope.endpoints(),
@@ -344,20 +344,22 @@ export class OpenAgreement {
     const { ledger, decisions } = member.machine
     switch (report.kind) {
       case 'requestApproval':
-        if (isFeatureKey(report.vertex.key)) {
-          return claims.findClaimant(report.vertex.key)?.requestApproval(toProposal(report.vertex))
+        if (isFeatureKey(report.proposal.key)) {
+          return claims
+            .findClaimant(report.proposal.key)
+            ?.requestApproval(toPublicProposal(report.proposal))
         }
 
-        void approvals.request(report.vertex)
+        void approvals.request(report.proposal)
         return
 
       // Too many members have refused our proposal.
       case 'withdraw':
-        proposals.withdraw(report.vertex).catch((error) => this.#resource.end(error))
+        proposals.withdraw(report.proposal).catch((error) => this.#resource.end(error))
         return
 
       case 'proposalLost':
-        return proposals.rejectCall(report.vertex, report.objection)
+        return proposals.rejectCall(report.proposal, report.objection)
 
       // The edge says which decision is being voted on, and whether its storage is full.
       case 'head':

@@ -1,11 +1,11 @@
 // Signs and submits this client's proposals in an agreement, and settles each call once the members
-// have decided or refused its proposal. A *vertex* is the signed form of a proposal.
+// have decided or refused its proposal.
 
-import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
+import { signProposal } from '../../protocol/agreement/crypto/signatures.ts'
 import type { Draft } from '../../protocol/agreement/crypto/wire.ts'
 import { type Objection, withdrawalKey } from '../../protocol/agreement/ledger.ts'
 import { OPEN_PROPOSALS_MAX } from '../../protocol/agreement/limits.ts'
-import type { Vertex } from '../../protocol/agreement/types.ts'
+import type { SignedProposal } from '../../protocol/agreement/types.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type CallOptions, type FeatureHost, nowMs, within } from '../core/index.ts'
 import type { Decision } from './api.ts'
@@ -20,10 +20,10 @@ export type ProposalContent = Pick<Draft, 'key' | 'value'> & Partial<Draft>
 export class Proposals {
   readonly #host: FeatureHost
   readonly #member: RunningMember
-  /** Pending `propose` calls, keyed by vertex id. */
+  /** Pending `propose` calls, keyed by proposal id. */
   readonly #pendingCalls = new Map<string, PromiseWithResolvers<Decision>>()
   /** Our proposals whose withdrawal we have already proposed. */
-  readonly #withdrawn = new WeakSet<Vertex>()
+  readonly #withdrawn = new WeakSet<SignedProposal>()
   /** The number of `propose` calls in progress, including those that are still signing. */
   #callsInProgress = 0
   readonly #closing = new AbortController()
@@ -52,54 +52,54 @@ export class Proposals {
     this.#callsInProgress++
 
     try {
-      const vertex = await this.#sign(content)
-      const objection = ledger.objection(vertex)
+      const proposal = await this.#sign(content)
+      const objection = ledger.objection(proposal)
       this.#closing.signal.throwIfAborted()
 
       if (objection !== undefined) {
         throw objectionError(objection, key)
       }
 
-      return await this.#submit(vertex, callOptions)
+      return await this.#submit(proposal, callOptions)
     } finally {
       this.#callsInProgress--
     }
   }
 
-  async #submit(vertex: Vertex, callOptions: CallOptions): Promise<Decision> {
+  async #submit(proposal: SignedProposal, callOptions: CallOptions): Promise<Decision> {
     const call = Promise.withResolvers<Decision>()
-    this.#pendingCalls.set(vertex.id, call)
+    this.#pendingCalls.set(proposal.id, call)
 
     const proposedAtMs = nowMs()
-    const timeoutError = () => voteTimeoutError(this.#member.machine, vertex)
+    const timeoutError = () => voteTimeoutError(this.#member.machine, proposal)
     const limits = { ...callOptions, closed: this.#closing.signal, timeoutError }
 
     try {
-      const decision = await within(`deciding '${vertex.key}'`, limits, () => {
-        this.#member.dispatch({ kind: 'propose', vertex })
+      const decision = await within(`deciding '${proposal.key}'`, limits, () => {
+        this.#member.dispatch({ kind: 'propose', proposal })
         return call.promise
       })
 
       getConsensusCounts(this.#host).countDecision(nowMs() - proposedAtMs)
       return decision
     } finally {
-      this.#pendingCalls.delete(vertex.id)
+      this.#pendingCalls.delete(proposal.id)
     }
   }
 
   /** Proposes to close one of our proposals for good, because too many members have refused it. */
-  async withdraw(vertex: Vertex): Promise<void> {
-    const key = withdrawalKey(vertex)
+  async withdraw(proposal: SignedProposal): Promise<void> {
+    const key = withdrawalKey(proposal)
 
     // More refusals may arrive while we are signing.
-    if (this.#withdrawn.has(vertex)) {
+    if (this.#withdrawn.has(proposal)) {
       return
     }
 
-    this.#withdrawn.add(vertex)
+    this.#withdrawn.add(proposal)
 
     const withdrawal = await this.#sign({ key, value: null })
-    this.#member.dispatch({ kind: 'propose', vertex: withdrawal })
+    this.#member.dispatch({ kind: 'propose', proposal: withdrawal })
   }
 
   resolveCall(decision: Decision): void {
@@ -107,12 +107,12 @@ export class Proposals {
   }
 
   /** Rejects the call that waits for a proposal which can no longer be decided. */
-  rejectCall(vertex: Vertex, objection: Objection | undefined): void {
-    const call = this.#pendingCalls.get(vertex.id)
+  rejectCall(proposal: SignedProposal, objection: Objection | undefined): void {
+    const call = this.#pendingCalls.get(proposal.id)
     call?.reject(
       objection === 'withdrawn'
-        ? rejectedError(this.#member.machine, vertex)
-        : objectionError(objection, vertex.key),
+        ? rejectedError(this.#member.machine, proposal)
+        : objectionError(objection, proposal.key),
     )
   }
 
@@ -120,12 +120,12 @@ export class Proposals {
     this.#closing.abort(error)
   }
 
-  #sign(content: ProposalContent): Promise<Vertex> {
-    // A proposal names its agreement by the id of the first vertex, and states the number of the
+  #sign(content: ProposalContent): Promise<SignedProposal> {
+    // A proposal names its agreement by the id of the first proposal, and states the number of the
     // newest decision that its proposer has seen.
     const { founding, number: decisionInProgress } = this.#member.machine.ledger
     const seen = decisionInProgress - 1
     const draft = { agreement: founding.id, timeMs: Date.now(), seen, ...content }
-    return signVertex(this.#host.suite.hash, this.#host.self.key, draft)
+    return signProposal(this.#host.suite.hash, this.#host.self.key, draft)
   }
 }

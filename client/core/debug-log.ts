@@ -8,7 +8,7 @@
 // such as `token()`, has thrown.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { ClientReport } from './base/types.ts'
+import type { ClientReport } from './base/status-report.ts'
 import type { WaypostClient } from './client.ts'
 
 const POLL_MS = 1_000

@@ -45,7 +45,8 @@ export type {
 // A feature's host, and the types that it takes and returns.
 export { getFeatureHost } from './host/feature-registry.ts'
 export type { FeatureHost } from './host/feature-host.ts'
-export type { Endpoint, FeatureStatus, WaypostStream } from './base/types.ts'
+export type { FeatureStatus } from './base/status-report.ts'
+export type { Endpoint, WaypostStream } from './base/types.ts'
 
 // Peers: streams to them, and the rooms in which to find them.
 export { perPeer } from './host/per-peer.ts'

@@ -36,7 +36,7 @@ export {
   runBeforeClient,
 } from './host/early-storage.ts'
 export { mergePresence } from './base/presence.ts'
-export { Shared } from './base/handles.ts'
+export { delayClose, SharedState } from './base/handles.ts'
 export { awaitCode } from './base/lazy-code.ts'
 
 // Identities, and what the tabs of one identity share.

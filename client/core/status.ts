@@ -3,7 +3,7 @@
 import type { DropCounts } from '../../protocol/core/base/drops.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import type { Status } from './api.ts'
-import type { ClientReport, LinkStatus } from './base/types.ts'
+import type { ClientReport, LinkStatus } from './base/status-report.ts'
 import type { ClientStreams } from './channels/client-streams.ts'
 import type { ClientParts } from './client-parts.ts'
 import type { ClientFeatures } from './extensions.ts'

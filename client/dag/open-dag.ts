@@ -7,7 +7,7 @@
 // A *vertex* is one signed change. A *batch* is the set of vertices that one decision makes final,
 // and a *checkpoint* is the state that results from it.
 
-import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
+import { signProposal } from '../../protocol/agreement/crypto/signatures.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import * as t from '../../protocol/core/base/codec.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -222,7 +222,7 @@ export class OpenDag {
       key: 'dag',
     }
 
-    const signed = await signVertex(suite.hash, self.key, { ...draft, value: content })
+    const signed = await signProposal(suite.hash, self.key, { ...draft, value: content })
     const vertex = wire.fromSigned(signed) as wire.Vertex
 
     const members = this.#agreement.members()

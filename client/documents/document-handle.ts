@@ -8,7 +8,8 @@
 // after that call is lost, and is reported as an uncaught error.
 
 import type { Transaction } from 'yjs'
-import { type OpenHandle, oncePer, type Resource, type Room } from '../core/index.ts'
+import type { OpenHandle, Resource, Room } from '../core/index.ts'
+import { delayClose } from '../core/internals.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
 import {
   type ClientDocument,
@@ -94,20 +95,6 @@ export function connectHandles(
   }
 }
 
-/** Makes the room's `close()` wait for the promises in the returned list. */
-const getClosingDocuments = /* @__PURE__ */ oncePer((room: Room) => {
-  const closingDocuments: Promise<void>[] = []
-
-  const leave = room.close
-  const close = async () => {
-    await leave()
-    await Promise.all(closingDocuments)
-  }
-  Object.assign(room, { close, [Symbol.asyncDispose]: close })
-
-  return closingDocuments
-})
-
 /**
  * Closes the handle when the application closes the room, and throws if the room is closed already.
  * If the room fails instead, an editor may still be attached, so the document keeps saving.
@@ -119,10 +106,9 @@ export function closeWithRoom(handle: SharedDocument, room: Room): void {
     throw room.signal.reason
   }
 
-  const closingDocuments = getClosingDocuments(room)
   const onRoomClosed = () => {
     if (room.error === undefined) {
-      closingDocuments.push(release())
+      delayClose(room, release())
     }
   }
   room.signal.addEventListener('abort', onRoomClosed)

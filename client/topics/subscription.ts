@@ -220,7 +220,8 @@ export class Subscription {
       case 'conduct':
         return this.#neighbours.report(effect.neighbour, effect.conduct)
 
-      case 'check':
+      case 'checkKey':
+      case 'checkMessage':
         void this.#checks.run(() => this.#check(effect))
         return
 
@@ -271,14 +272,13 @@ export class Subscription {
    * seen is not verified, because the machine discards it anyway.
    */
   async #check(check: Check): Promise<void> {
-    const { publisherKey, message } = check
     let checked: CheckResult = { verdict: 'valid' }
 
     try {
-      if (message === undefined) {
-        checked = await this.#codec.checkPublisherKey(publisherKey)
-      } else if (!this.#gossip.hasSeen(message.id)) {
-        checked = await this.#codec.checkMessage(publisherKey, message)
+      if (check.kind === 'checkKey') {
+        checked = await this.#codec.checkPublisherKey(check.publisherKey)
+      } else if (!this.#gossip.hasSeen(check.message.id)) {
+        checked = await this.#codec.checkMessage(check.publisherKey, check.message)
       }
     } catch {
       // The body does not decode, or the schema threw. The machine counts that as a dropped

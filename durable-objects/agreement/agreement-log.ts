@@ -1,5 +1,5 @@
 // The Durable Object of one *agreement*: a log of decisions that a group of peers, its *members*,
-// make by voting. A proposal for a decision is called a *vertex*, and the first one *founds* the
+// make by voting. Each decision begins as a proposal, and the first proposal *founds* the
 // agreement. stored-log.ts verifies and stores the log. This class passes the peers' frames to it
 // one at a time, and sends its output through outbox.ts.
 //
@@ -23,7 +23,7 @@ import {
   type Caller,
   NETWORK_ROOM,
 } from '../../protocol/agreement/settings.ts'
-import type { Vertex } from '../../protocol/agreement/types.ts'
+import type { SignedProposal } from '../../protocol/agreement/types.ts'
 import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -120,7 +120,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
       this.#closeSurplusSockets(caller.peer)
 
-      if (!this.sockets.admits(upgrade.caller)) {
+      if (!this.sockets.tryAdmit(upgrade.caller)) {
         return BUSY
       }
 
@@ -233,7 +233,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       budget: this.#budget,
       bytesMax: this.#limits.AGREEMENT_BYTES_MAX,
       broadcast: (frame) => this.#broadcasts.push(frame),
-      onDecision: (vertex) => this.#applyBan(vertex),
+      onDecision: (proposal) => this.#applyBan(proposal),
     })
 
     if (this.#isNetworkWide && this.#log.ledger === undefined) {
@@ -285,7 +285,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
     }
   }
 
-  /** Until the agreement is founded, the only valid frame is a founding vertex. */
+  /** Until the agreement is founded, the only valid frame is a founding proposal. */
   async #receiveFounding(
     log: StoredLog,
     socket: WebSocket,
@@ -309,7 +309,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   // ---- sockets ----------------------------------------------------------------------------------
 
   /**
-   * Greets a client with the edge's id, and with the founding vertex if there is one. `pass` is
+   * Greets a client with the edge's id, and with the founding proposal if there is one. `pass` is
    * empty unless the Worker has just issued the peer a new pass, which proves its peer id.
    */
   #welcome(socket: WebSocket, { edge, ledger }: StoredLog, pass: string): void {
@@ -345,7 +345,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   // ---- bans -------------------------------------------------------------------------------------
 
   /** If the decision is a ban, disconnects the banned peers and queues the ban for the room. */
-  #applyBan({ key, value }: Vertex): void {
+  #applyBan({ key, value }: SignedProposal): void {
     if (!key.startsWith('ban/')) {
       return
     }

@@ -4,10 +4,10 @@
 // with the edge's key. The platform holds back outgoing messages until earlier writes are on disk,
 // so any decision that a client receives has been stored.
 //
-// A *vertex* is a signed proposal to set a key to a value, and is *open* while it awaits a
-// decision. A *certificate* holds the votes that decided a vertex. The *ledger* is the state that
-// the decisions have produced. The *founding* vertex comes first, and names the edge and the first
-// members.
+// A *proposal* is a signed request to set a key to a value, and is *open* while it awaits a
+// decision. A *certificate* holds the votes that decided a proposal. The *ledger* is the state that
+// the decisions have produced. The *founding* proposal comes first, and names the edge and the
+// first members.
 //
 // An agreement belongs to a room, whose peers found it, or to a whole network. The edge founds a
 // network's agreement itself, and proposes its members.
@@ -18,7 +18,7 @@ import {
   isSignedFor,
   roomHash,
   signBallot,
-  signVertex,
+  signProposal,
 } from '../../protocol/agreement/crypto/signatures.ts'
 import {
   decodeMessage,
@@ -39,7 +39,13 @@ import {
   type OfferRecord,
 } from '../../protocol/agreement/log/machine.ts'
 import type { Caller } from '../../protocol/agreement/settings.ts'
-import type { Ballot, Certificate, Message, Vertex, Vote } from '../../protocol/agreement/types.ts'
+import type {
+  Ballot,
+  Certificate,
+  Message,
+  SignedProposal,
+  Vote,
+} from '../../protocol/agreement/types.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { SIZES, type SigningKey } from '../../protocol/core/crypto/suite.ts'
 import type { Budget, Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -58,7 +64,7 @@ export interface LogOwner {
   readonly bytesMax: number
   readonly budget: Budget
   broadcast(frame: Uint8Array): void
-  onDecision(vertex: Vertex): void
+  onDecision(proposal: SignedProposal): void
 }
 
 /** The number of the decision in progress, and the total size of all earlier decisions. */
@@ -125,8 +131,8 @@ export class StoredLog {
   // ---- founding, and the members of a network ---------------------------------------------------
 
   /**
-   * Founds the agreement with the first founding vertex that any peer sends. Resolves to false
-   * unless the bytes are a valid founding vertex signed by that peer.
+   * Founds the agreement with the first founding proposal that any peer sends. Resolves to false
+   * unless the bytes are a valid founding proposal signed by that peer.
    */
   async tryFound(peer: string, bytes: Uint8Array, payer?: Payer): Promise<boolean> {
     const message = await decodeMessage(suite.hash, bytes).catch(ignoreMalformed)
@@ -134,21 +140,21 @@ export class StoredLog {
       return false
     }
 
-    const { vertex } = message
-    // The value of a founding vertex begins with the id of the edge that it is meant for.
-    const isFoundingByPeer = vertex.key === 'founding' && vertex.proposer === peer
-    const isForThisEdge = isFoundingByPeer && (vertex.value as string[])[0] === this.edge
+    const { proposal } = message
+    // The value of a founding proposal begins with the id of the edge that it is meant for.
+    const isFoundingByPeer = proposal.key === 'founding' && proposal.proposer === peer
+    const isForThisEdge = isFoundingByPeer && (proposal.value as string[])[0] === this.edge
     if (!isForThisEdge) {
       return false
     }
 
     const room = await roomHash(suite.hash, this.#owner.name)
-    if (!(await isSignedFor(suite, room, vertex))) {
+    if (!(await isSignedFor(suite, room, proposal))) {
       return false
     }
 
     await this.#owner.budget.pay(payer, costOfFounding(bytes.length))
-    this.#owner.kv.put('founding', vertex)
+    this.#owner.kv.put('founding', proposal)
     await this.#load()
 
     return true
@@ -169,7 +175,7 @@ export class StoredLog {
       value: [this.edge, this.edge],
     }
 
-    this.#owner.kv.put('founding', await signVertex(suite.hash, this.#key, draft))
+    this.#owner.kv.put('founding', await signProposal(suite.hash, this.#key, draft))
     await this.#load()
   }
 
@@ -181,8 +187,8 @@ export class StoredLog {
     const { founding, number, open } = this.#foundedMachine.ledger
     const value = sortPeers(members)
 
-    const isSameList = (vertex: Vertex) =>
-      vertex.key === 'members' && String(vertex.value) === String(value)
+    const isSameList = (proposal: SignedProposal) =>
+      proposal.key === 'members' && String(proposal.value) === String(value)
     if ([...open.values()].some(isSameList)) {
       return
     }
@@ -201,13 +207,13 @@ export class StoredLog {
       value,
     }
 
-    const vertex = await signVertex(suite.hash, this.#key, { ...draft, devices })
+    const proposal = await signProposal(suite.hash, this.#key, { ...draft, devices })
 
     // There are no members yet who could vote on the first list, so the edge decides it alone.
     const hasVoters = number > 1
     const message: Message = hasVoters
-      ? { kind: 'proposal', vertex }
-      : await this.#certify(number, vertex)
+      ? { kind: 'proposal', proposal }
+      : await this.#certify(number, proposal)
     await this.#dispatch(this.edge, message)
   }
 
@@ -215,10 +221,10 @@ export class StoredLog {
    * Certifies a decision with the edge's signature alone. Such a certificate is valid only in a
    * network's agreement, where the edge is the sole founding member.
    */
-  async #certify(number: number, vertex: Vertex): Promise<Certificate> {
-    const ballot = { phase: 'commit', number, round: 0, vertex: vertex.id } as const
+  async #certify(number: number, proposal: SignedProposal): Promise<Certificate> {
+    const ballot = { phase: 'commit', number, round: 0, proposal: proposal.id } as const
     const vote = await this.#signVote(ballot, new Epoch(this.#foundedMachine.ledger.founding))
-    return { ...vote, kind: 'certificate', vertex, votes: [vote] }
+    return { ...vote, kind: 'certificate', proposal, votes: [vote] }
   }
 
   // ---- messages from peers ----------------------------------------------------------------------
@@ -247,7 +253,7 @@ export class StoredLog {
     }
 
     // Only its proposer may submit a proposal.
-    if (message.kind === 'proposal' && message.vertex.proposer !== from) {
+    if (message.kind === 'proposal' && message.proposal.proposer !== from) {
       return { kind: 'handled' }
     }
 
@@ -306,8 +312,8 @@ export class StoredLog {
 
     const certify = async (number: number) => {
       const stored = kv.get(`decision/${number}`) as Uint8Array
-      const { vertex } = (await decodeMessage(suite.hash, stored)) as Certificate
-      return encodeMessage(await this.#certify(number, vertex)).slice()
+      const { proposal } = (await decodeMessage(suite.hash, stored)) as Certificate
+      return encodeMessage(await this.#certify(number, proposal)).slice()
     }
 
     const { messages, isComplete } = await this.#checkpointIndex.readPage(first, last, certify)
@@ -326,29 +332,17 @@ export class StoredLog {
   /** Restores the machine from storage, unless the agreement has not been founded yet. */
   async #load(): Promise<void> {
     const { kv } = this.#owner
-    const founding = kv.get<Vertex>('founding')
+    const founding = kv.get<SignedProposal>('founding')
     if (founding === undefined) {
       return
     }
 
-    // The ledger keeps its entries, the newest decision for each key, in our storage.
-    const entries: LedgerEntries = {
-      get: (key) => kv.get<LedgerEntry>(`entry/${key}`),
-      set: (key, entry) => {
-        if (this.ledger?.isNetworkWide) {
-          const replacedNumber = entries.get(key)?.number ?? 0
-          this.#checkpointIndex.replace(replacedNumber, entry.number)
-        }
-
-        kv.put(`entry/${key}`, entry)
-      },
-    }
-
-    // An *epoch* is a member list, together with the vertex that set it.
-    const epoch = new Epoch(kv.get<Vertex>('epoch') ?? founding)
-    const open = [...kv.list<Vertex>({ prefix: 'open/' })]
-      .map(([, vertex]) => vertex)
+    // An *epoch* is a member list, together with the proposal that set it.
+    const epoch = new Epoch(kv.get<SignedProposal>('epoch') ?? founding)
+    const open = [...kv.list<SignedProposal>({ prefix: 'open/' })]
+      .map(([, proposal]) => proposal)
       .sort((a, b) => a.timeMs - b.timeMs)
+    const entries = this.#createEntryStore()
     const ledger = new Ledger(founding, { entries, number: this.#head.number, epoch, open })
 
     const offerRecord = kv.get<OfferRecord>('offer')
@@ -360,11 +354,28 @@ export class StoredLog {
       this.#owner.broadcast(encodeBatch([this.#encodeHead()]))
     }
 
-    // Before the restart, the edge may have *offered* a vertex for the members to vote on. The
+    // Before the restart, the edge may have *offered* a proposal for the members to vote on. The
     // offer is stored without its signature, so we sign its ballot again and repeat it.
     if (offerRecord?.ballot.number === ledger.number) {
       await this.#dispatch(this.edge, await this.#signVote(offerRecord.ballot))
     }
+  }
+
+  /** The ledger keeps its entries, the newest decision for each key, in our storage. */
+  #createEntryStore(): LedgerEntries {
+    const { kv } = this.#owner
+    const get = (key: string) => kv.get<LedgerEntry>(`entry/${key}`)
+
+    const set = (key: string, entry: LedgerEntry) => {
+      if (this.ledger?.isNetworkWide) {
+        const replacedNumber = get(key)?.number ?? 0
+        this.#checkpointIndex.replace(replacedNumber, entry.number)
+      }
+
+      kv.put(`entry/${key}`, entry)
+    }
+
+    return { get, set }
   }
 
   async #dispatch(from: string, message: Message): Promise<readonly LogEffect[]> {
@@ -392,9 +403,9 @@ export class StoredLog {
       case 'broadcast':
         return this.#owner.broadcast(encodeBatch([encodeMessage(effect.message)]))
       case 'storeProposal':
-        return kv.put(`open/${effect.vertex.id}`, effect.vertex)
+        return kv.put(`open/${effect.proposal.id}`, effect.proposal)
       case 'deleteProposal':
-        kv.delete(`open/${effect.vertex.id}`)
+        kv.delete(`open/${effect.proposal.id}`)
         return
       case 'storeOffer':
         return kv.put('offer', effect.record)
@@ -405,20 +416,20 @@ export class StoredLog {
 
   #storeDecision(certificate: Certificate): void {
     const { kv } = this.#owner
-    const { number, vertex } = certificate
+    const { number, proposal } = certificate
     const bytes = encodeMessage(certificate).slice()
     kv.put(`decision/${number}`, bytes)
     kv.put('head', { number: number + 1, bytes: this.#head.bytes + bytes.length })
 
-    if (vertex.key === 'members') {
-      kv.put('epoch', vertex)
+    if (proposal.key === 'members') {
+      kv.put('epoch', proposal)
     }
 
     if (this.#isFull) {
       this.#owner.broadcast(encodeBatch([this.#encodeHead()]))
     }
 
-    this.#owner.onDecision(vertex)
+    this.#owner.onDecision(proposal)
   }
 
   /** A *ballot* is what a vote signs, and `epoch` is the member list under which it counts. */

@@ -115,7 +115,7 @@ export class HibernatingSockets<State> {
    * False if the sockets were admitted by a Worker whose settings differ from this object's. In
    * that case, the object must not renew the clients' passes, which prove their peer ids.
    */
-  get matchOwnSettings(): boolean {
+  get wereAdmittedUnderOwnSettings(): boolean {
     return this.#fingerprint === admissionFingerprint(this.#env)
   }
 

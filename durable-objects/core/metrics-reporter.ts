@@ -3,8 +3,8 @@
 //
 // Waiting for more changes takes a timer, which keeps the object awake, and one second of that
 // costs about as much as one report. So a few changes in a row are each sent immediately. This
-// works like a token bucket: each reported change adds a second to a delay that runs down in real
-// time, and the next report waits only for the part of that delay that exceeds an allowance.
+// works like a token bucket: each reported change postpones the next report by a second, and a
+// source that has been quiet has up to two seconds of credit.
 
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import {
@@ -22,11 +22,8 @@ export interface MetricsEnv extends ServiceEnv, ReportSettings {}
 
 /** The delay that each reported change adds before the next report. */
 const DELAY_PER_CHANGE_MS = 1_000
-/**
- * An allowance that is subtracted from the accumulated delay, so that three consecutive reports
- * need no timer.
- */
-const DELAY_ALLOWANCE_MS = 2_000
+/** With this much credit, three consecutive reports need no timer. */
+const CREDIT_MAX_MS = 2_000
 /**
  * A change reaches the service within this time, or within the reporting period if that is shorter.
  */
@@ -45,8 +42,8 @@ export class MetricsReporter {
   #unreportedChanges = 0
   /** The account of whoever caused the latest change. The next report is charged to it. */
   #payer: Payer
-  /** When the accumulated delay ends. A report may be sent `DELAY_ALLOWANCE_MS` before that. */
-  #delayedUntilMs = 0
+  /** The earliest time of the next report. If it lies in the past, the difference is credit. */
+  #nextReportAtMs = 0
   #isSending = false
 
   /** `read` is called for each report, and returns the state at that moment. */
@@ -88,7 +85,7 @@ export class MetricsReporter {
 
     let failures = 0
     while (this.#unreportedChanges > 0) {
-      const waitMs = this.#delayedUntilMs - DELAY_ALLOWANCE_MS - Date.now()
+      const waitMs = this.#nextReportAtMs - Date.now()
 
       // Awaiting even when there is no delay lets the event that caused the change finish first.
       const delay = waitMs > 0 ? scheduler.wait(Math.min(waitMs, this.everyMs)) : undefined
@@ -110,19 +107,19 @@ export class MetricsReporter {
 
         // Counting the failure as a change makes the loop send the report again.
         this.#unreportedChanges++
-        this.#delayedUntilMs = Date.now() + DELAY_ALLOWANCE_MS + retryMs
+        this.#nextReportAtMs = Date.now() + retryMs
       }
     }
 
     this.#isSending = false
   }
 
-  /** Adds the delay for the changes in this report to what is left of the earlier delays. */
+  /** Charges the changes in this report to the credit, and postpones the next one by the rest. */
   #delayNextReport(): void {
     const nowMs = Date.now()
-    const remainingMs = Math.min(Math.max(this.#delayedUntilMs - nowMs, 0), DELAY_ALLOWANCE_MS)
-    const addedMs = Math.min(this.#unreportedChanges * DELAY_PER_CHANGE_MS, DELAY_MAX_MS)
+    const creditMs = Math.min(Math.max(nowMs - this.#nextReportAtMs, 0), CREDIT_MAX_MS)
+    const delayMs = Math.min(this.#unreportedChanges * DELAY_PER_CHANGE_MS, DELAY_MAX_MS)
 
-    this.#delayedUntilMs = nowMs + remainingMs + addedMs
+    this.#nextReportAtMs = nowMs + delayMs - creditMs
   }
 }

@@ -89,7 +89,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       return BAD_REQUEST
     }
 
-    if (!this.sockets.admits(upgrade.caller)) {
+    if (!this.sockets.tryAdmit(upgrade.caller)) {
       return BUSY
     }
 
@@ -304,7 +304,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   /** Renews a member's pass. The member may leave while the pass is being signed. */
   async #renewPass(member: ConnectedMember): Promise<void> {
     // The Worker that admitted these sockets may have had other settings than this object has now.
-    if (!this.sockets.matchOwnSettings) {
+    if (!this.sockets.wereAdmittedUnderOwnSettings) {
       return
     }
 

@@ -1,6 +1,10 @@
 // Enforces limits and bans on the WebSockets of one Durable Object. Every object that clients
-// connect to keeps its sockets here (decision 2). The base class accepts, finds and closes them.
-// leased-sockets.ts extends this class for Waypost's clients, and compat-sockets.ts for others.
+// connect to keeps its sockets here (decision 2), in one of this class's two subclasses:
+//
+//   HibernatingSockets   accepts, finds and closes sockets
+//     Sockets            adds limits and bans
+//       LeasedSockets    adds keep-alives and leases, for Waypost's own clients
+//       CompatSockets    adapts them to third-party clients
 
 import type { Grant, GrantStatus } from '../../protocol/core/access/grant.ts'
 import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
@@ -80,10 +84,10 @@ export class Sockets<State> extends HibernatingSockets<State> {
   // ---- limits on the number of sockets
 
   /**
-   * Call this before `add`, in the same task. It returns false if the caller's address has too many
-   * sockets or unread bytes.
+   * Prepares for a new socket, which `add` must accept in the same task. Returns false if the
+   * caller's address has too many sockets or unread bytes.
    */
-  admits({ fingerprint, address, peer }: SocketCaller): boolean {
+  tryAdmit({ fingerprint, address, peer }: SocketCaller): boolean {
     // The fingerprint identifies the access settings under which the Worker admitted this caller.
     // If a deployment has changed them, this closes the sockets that were admitted before.
     this.adoptFingerprint(fingerprint)
@@ -163,14 +167,14 @@ export class Sockets<State> extends HibernatingSockets<State> {
 
   /** Sends a frame, or returns false if the socket is closed or too many bytes are unread. */
   send(socket: WebSocket, frame: Uint8Array | string): boolean {
-    return this.maySend(socket, frame.length) && sendTo(socket, frame)
+    return this.tryChargeSend(socket, frame.length) && sendTo(socket, frame)
   }
 
   /**
    * Counts a frame that the caller is about to send. If the client has left too much unread, this
    * closes its socket instead, and returns false.
    */
-  maySend(socket: WebSocket, length: number): boolean {
+  tryChargeSend(socket: WebSocket, length: number): boolean {
     if (!this.isTracked(socket)) {
       return false
     }

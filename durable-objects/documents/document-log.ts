@@ -74,7 +74,6 @@ interface StoredRecord extends SocketRecord {
 
 export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
-  /** `true` tells it that an alarm from before hibernation may still be pending. */
   readonly #alarm = new Alarm(this.ctx, { mayBePending: true })
   protected readonly sockets: LeasedSockets<LogClient> = new LeasedSockets(this.ctx, this.env, {
     binding: 'DOCUMENT_LOGS',
@@ -87,7 +86,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
   })
   readonly #budget = new Budget(this.env, Date.now)
   readonly #attachments = new AttachmentList(this.ctx, this.env)
-  readonly #shares = new ShareList(this.ctx, this.#budget, (frame) => this.#sendToPresent(frame))
+  readonly #shares = new ShareList(this.ctx, this.#budget, (frame) => this.#sendLiveFrame(frame))
   readonly #idleExpiry = new IdleExpiry(this.ctx, this.env, this.#alarm, this.#budget)
   #server = this.#createServer()
 
@@ -131,7 +130,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const { sockets } = this
     sockets.sweep()
 
-    if (!sockets.admits(upgrade.caller)) {
+    if (!sockets.tryAdmit(upgrade.caller)) {
       return BUSY
     }
 
@@ -350,11 +349,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
     this.#shares.delete(document, sender)
   }
 
-  /** A socket is *present* once it has caught up with the log for the first time. */
-  #sendToPresent(frame: Uint8Array): void {
+  #sendLiveFrame(frame: Uint8Array): void {
     this.sockets.closeExpired()
     for (const client of this.sockets.all.values()) {
-      if (client.record.isPresent) {
+      if (client.record.getsLiveFrames) {
         client.send(frame)
       }
     }
@@ -393,7 +391,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   /** Deletes the whole object if it has expired, or sets the alarm for its expiry. */
   async #deleteIfIdle(): Promise<void> {
-    const isInUse = [...this.sockets.all.values()].some(({ record }) => record.isPresent)
+    const isInUse = [...this.sockets.all.values()].some(({ record }) => record.getsLiveFrames)
     if (this.#idleExpiry.isDisabled || isInUse) {
       this.#idleExpiry.postpone()
     }

@@ -47,8 +47,8 @@ export class LiveRelay {
     }
 
     // The address is the number by which the other sockets know this one.
-    const { address, isPresent } = client.record
-    if (!isPresent) {
+    const { address, getsLiveFrames } = client.record
+    if (!getsLiveFrames) {
       return
     }
 
@@ -71,26 +71,26 @@ export class LiveRelay {
    * their presence. The new socket knows none of them, so we add their `Sender` to it again.
    */
   beginPresence(client: LogClient): void {
-    client.record.isPresent = true
+    client.record.getsLiveFrames = true
     this.#introduced.clear()
 
-    const otherCount = [...this.#clients].filter(({ record }) => record.isPresent).length - 1
+    const otherCount = [...this.#clients].filter(({ record }) => record.getsLiveFrames).length - 1
     client.send(documentFrame('joined', otherCount, encodeSender(client.sender())))
     this.#broadcast(documentFrame('joined', otherCount), client)
   }
 
   endPresence({ record }: LogClient): void {
-    if (!record.isPresent) {
+    if (!record.getsLiveFrames) {
       return
     }
 
-    record.isPresent = false
+    record.getsLiveFrames = false
     this.#broadcast(documentFrame('left', record.address))
   }
 
   #broadcast(frame: Uint8Array, except?: LogClient): void {
     for (const client of this.#clients) {
-      if (client.record.isPresent && client !== except) {
+      if (client.record.getsLiveFrames && client !== except) {
         client.send(frame)
       }
     }

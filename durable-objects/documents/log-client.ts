@@ -18,15 +18,12 @@ export interface SocketRecord {
   readonly id: Uint8Array
   /** The socket's slot in the roster, once it has sent a valid request to read the log. */
   slot?: number | undefined
-  /** True while the socket has read the whole log. New entries are pushed to such sockets. */
-  isCurrent?: boolean
-  /**
-   * True once the socket has read the whole log for the first time. From then on, we relay the
-   * other sockets' live frames to it.
-   */
-  isPresent?: boolean
-  /** True if this socket has uploaded the first entry, and so may be restoring lost data. */
-  hasCreated?: boolean
+  /** Set when the socket has read the whole log, and cleared whenever it must read again. */
+  getsNewEntries?: boolean
+  /** Set when the socket has first read the whole log, and cleared only if it loses access. */
+  getsLiveFrames?: boolean
+  /** Such a socket may be restoring a document that the edge has lost. */
+  hasUploadedFirstEntry?: boolean
 }
 
 /**

@@ -94,7 +94,7 @@ export class LogFeed {
   /** Sends a frame to the sockets that have read the whole log. */
   push(frame: Uint8Array): void {
     for (const client of this.#options.clients) {
-      if (client.record.isCurrent) {
+      if (client.record.getsNewEntries) {
         client.send(frame)
       }
     }
@@ -104,11 +104,11 @@ export class LogFeed {
   announceChange(): void {
     const frame = pageFrame(this.#buildPage({}))
     for (const client of this.#options.clients) {
-      if (!client.record.isCurrent) {
+      if (!client.record.getsNewEntries) {
         continue
       }
 
-      client.record.isCurrent = false
+      client.record.getsNewEntries = false
       client.save()
       client.send(frame)
     }
@@ -119,7 +119,7 @@ export class LogFeed {
     this.#options.live.endPresence(client)
 
     client.record.slot = undefined
-    client.record.isCurrent = false
+    client.record.getsNewEntries = false
     client.save()
 
     const reason = Uint8Array.of(DENIALS.indexOf(denial))

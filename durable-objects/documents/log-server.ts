@@ -130,7 +130,7 @@ export class LogServer {
       return
     }
 
-    if (!client.record.isPresent) {
+    if (!client.record.getsLiveFrames) {
       return
     }
 
@@ -218,9 +218,9 @@ export class LogServer {
     const page = this.#feed.nextPage(request, slot)
     const isMember = this.#access.maySeeContent(slot)
     const hasReadEverything = isMember && page.isLast
-    const isFirstCatchUp = hasReadEverything && !record.isPresent
+    const isFirstCatchUp = hasReadEverything && !record.getsLiveFrames
     record.slot = slot.number
-    record.isCurrent = hasReadEverything
+    record.getsNewEntries = hasReadEverything
 
     if (isFirstCatchUp) {
       this.#options.onFirstCatchUp?.(client)

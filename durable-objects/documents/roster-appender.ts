@@ -100,7 +100,7 @@ export class RosterAppender {
     // A removal lists which of the removed member's edits stay valid, so its author must have read
     // the whole log. If it has not, we pause other writers so that it can catch up.
     const isAuthorBehind =
-      author !== undefined && (author.unreadSeq <= log.head.seq || !client.record.isCurrent)
+      author !== undefined && (author.unreadSeq <= log.head.seq || !client.record.getsNewEntries)
     if (kind === 'remove' && isAuthorBehind) {
       this.#options.pauses.pauseForRemoval(this.#options.nowMs())
       return 'stale'
@@ -123,7 +123,7 @@ export class RosterAppender {
     }
 
     if (kind === 'create') {
-      client.record.hasCreated = true
+      client.record.hasUploadedFirstEntry = true
       client.save()
     }
 
@@ -190,7 +190,7 @@ export class RosterAppender {
 
     // A socket that has uploaded the first entry may be restoring a document that the edge has
     // lost. Its old entries must be accepted, whoever signed them.
-    if (signer === undefined || client.record.hasCreated) {
+    if (signer === undefined || client.record.hasUploadedFirstEntry) {
       return true
     }
 

@@ -172,7 +172,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
     await this.#createIfMissing(upgrade.caller.payer)
 
-    if (!this.sockets.admits(upgrade.caller)) {
+    if (!this.sockets.tryAdmit(upgrade.caller)) {
       return BUSY
     }
 
@@ -548,7 +548,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   async #renewPass(socket: WebSocket): Promise<void> {
-    if (this.#mailbox !== undefined && this.sockets.matchOwnSettings) {
+    if (this.#mailbox !== undefined && this.sockets.wereAdmittedUnderOwnSettings) {
       sendTo(socket, await renewedPassFrame(this.env, this.#mailbox.network, this.#mailbox.id))
     }
   }

@@ -72,7 +72,7 @@ interface RelayStub {
   relay(call: RelayCall): Promise<Tally>
 }
 
-type VerifyEffect = Extract<RelayEffect<WebSocket>, { kind: 'verify' }>
+type VerifyEffect = Extract<RelayEffect<WebSocket>, { kind: 'verifyKey' | 'verifyMessage' }>
 
 const TREE_KEY = 'tree'
 
@@ -156,7 +156,7 @@ export class TopicRelay extends SocketObject<Settings> {
     this.#sweep()
 
     // A redirect takes precedence over a refusal, because another object may have room.
-    const hasRoom = this.sockets.admits(caller)
+    const hasRoom = this.sockets.tryAdmit(caller)
     const redirect = this.#machine.redirectFor(joining, nowMs)
     if (redirect !== undefined) {
       this.#dispatch({ kind: 'wake' })
@@ -253,9 +253,9 @@ export class TopicRelay extends SocketObject<Settings> {
       const lease = this.sockets.leaseOf(socket)
       const maySend = ((lease?.denied ?? 0) & DENIED.send) === 0
       const verify = this.#dispatch({ kind: 'frame', socket, frame, maySend })
-      if (verify?.message !== undefined) {
+      if (verify?.kind === 'verifyMessage') {
         await this.#verifyMessage(socket, verify.publisherKey, verify.message)
-      } else if (verify !== undefined) {
+      } else if (verify?.kind === 'verifyKey') {
         await this.#verifyKey(socket, verify.publisherKey, lease)
       }
     }
@@ -271,7 +271,7 @@ export class TopicRelay extends SocketObject<Settings> {
       return this.sockets.close(socket, 'malformed')
     }
 
-    this.#dispatch({ kind: 'verified', socket, publisherKey, message })
+    this.#dispatch({ kind: 'messageVerified', socket, publisherKey, message })
   }
 
   /** Verifies a publisher key for the machine. A forgery closes the socket. */
@@ -288,7 +288,7 @@ export class TopicRelay extends SocketObject<Settings> {
     const acceptedKey =
       lease === undefined ? publisherKey : await this.#endorse(socket, publisherKey, lease)
     if (acceptedKey !== undefined) {
-      this.#dispatch({ kind: 'verified', socket, publisherKey: acceptedKey })
+      this.#dispatch({ kind: 'keyVerified', socket, publisherKey: acceptedKey })
     }
   }
 
@@ -329,15 +329,15 @@ export class TopicRelay extends SocketObject<Settings> {
   // ---- running the machine ----------------------------------------------------------------------
 
   /**
-   * Runs the machine and performs its effects, except for a `verify` effect, which is returned to
-   * the caller.
+   * Runs the machine and performs its effects, except for a verification, which is returned to the
+   * caller.
    */
   #dispatch(input: RelayInput<WebSocket>): VerifyEffect | undefined {
     const nowMs = Date.now()
     let verify: VerifyEffect | undefined
 
     for (const effect of this.#machine.receive(input, nowMs)) {
-      if (effect.kind === 'verify') {
+      if (effect.kind === 'verifyKey' || effect.kind === 'verifyMessage') {
         verify = effect
       } else {
         this.#perform(effect)

@@ -1,18 +1,18 @@
 // Tracks an agreement's decisions and open proposals, and enforces the rules on who may propose
-// what. The edge and every peer each have a ledger. A *vertex* is a signed proposal of a value for
+// what. The edge and every peer each have a ledger. A *proposal* is a signed value for
 // a key, and *validators* are the members who propose and vote. Decisions are numbered, and each
-// vertex says in `seen` which was the newest that its proposer knew. The *founding* vertex starts
-// the agreement. Its value lists the id of the edge, and then the first members.
+// proposal says in `seen` which was the newest that its proposer knew. The *founding* proposal
+// starts the agreement. Its value lists the id of the edge, and then the first members.
 //
 // Two kinds of decision are housekeeping. Only the member named in the key may propose them, and
 // all members approve them automatically.
 // - `device/<member>` moves the member's vote to another of its devices, starting with the next
 //   decision.
-// - `withdrawn/<member>/<vertex>` closes one of the member's proposals for good.
+// - `withdrawn/<member>/<proposal>` closes one of the member's proposals for good.
 
 import { isPeerId } from '../core/identity/peer-id.ts'
 import { OPEN_PROPOSALS_MAX } from './limits.ts'
-import type { Vertex } from './types.ts'
+import type { SignedProposal } from './types.ts'
 
 /**
  * A member votes from one device at a time. This name stands for the device that generated the
@@ -23,7 +23,7 @@ export const ORIGINAL_DEVICE = 'A'.repeat(22)
 
 /** A period with a fixed set of members, which lasts from one `members` decision to the next. */
 export class Epoch {
-  /** The id of the vertex that began the epoch. */
+  /** The id of the proposal that began the epoch. */
   readonly id: string
   /** Sorted by peer id. */
   readonly members: readonly string[]
@@ -40,7 +40,7 @@ export class Epoch {
   readonly devices: ReadonlyMap<string, string>
   readonly #members: ReadonlySet<string>
 
-  constructor({ id, key, value, validators = [], devices = [], seen }: Vertex) {
+  constructor({ id, key, value, validators = [], devices = [], seen }: SignedProposal) {
     this.id = id
     this.seen = seen
     // A founding list begins with the id of the edge.
@@ -74,7 +74,8 @@ export const isRuleKey = (key: string): boolean =>
 export const isHousekeepingKey = (key: string): boolean =>
   key.startsWith('device/') || key.startsWith('withdrawn/')
 
-export const withdrawalKey = ({ proposer, id }: Vertex): string => `withdrawn/${proposer}/${id}`
+export const withdrawalKey = ({ proposer, id }: SignedProposal): string =>
+  `withdrawn/${proposer}/${id}`
 
 /** The newest decision for a key. The value is included only if the rules depend on it. */
 export interface LedgerEntry {
@@ -87,7 +88,7 @@ export interface LedgerEntries {
   set(key: string, entry: LedgerEntry): unknown
 }
 
-/** The reason why the rules do not allow a vertex to be decided. */
+/** The reason why the rules do not allow a proposal to be decided. */
 export type Objection =
   /** The key, or a validator's device, has changed since the proposer last looked. */
   | 'conflict'
@@ -106,29 +107,29 @@ export interface StoredLedger {
   readonly entries?: LedgerEntries
   readonly number?: number
   readonly epoch?: Epoch
-  readonly open?: readonly Vertex[]
+  readonly open?: readonly SignedProposal[]
 }
 
 export interface AddResult {
   readonly isAdded: boolean
   /** The proposal that was dropped to keep its proposer within the limit. */
-  readonly evicted?: Vertex
+  readonly evicted?: SignedProposal
 }
 
 export class Ledger {
-  readonly founding: Vertex
+  readonly founding: SignedProposal
   /** The id of the key with which the edge signs in this agreement. */
   readonly edge: string
   readonly #entries: LedgerEntries
-  readonly #open: Map<string, Vertex>
+  readonly #open: Map<string, SignedProposal>
   #epoch: Epoch
   #number: number
 
-  constructor(founding: Vertex, { entries, number, epoch, open = [] }: StoredLedger = {}) {
+  constructor(founding: SignedProposal, { entries, number, epoch, open = [] }: StoredLedger = {}) {
     this.founding = founding
     this.edge = (founding.value as string[])[0] as string
     this.#entries = entries ?? new Map()
-    this.#open = new Map(open.map((vertex) => [vertex.id, vertex]))
+    this.#open = new Map(open.map((proposal) => [proposal.id, proposal]))
     this.#epoch = epoch ?? new Epoch(founding)
     this.#number = number ?? 1
   }
@@ -138,13 +139,13 @@ export class Ledger {
     return this.#epoch
   }
 
-  /** The number of the decision in progress. The founding vertex is decision 0. */
+  /** The number of the decision in progress. The founding proposal is decision 0. */
   get number(): number {
     return this.#number
   }
 
   /** The proposals that await a decision, keyed by id in order of arrival. */
-  get open(): ReadonlyMap<string, Vertex> {
+  get open(): ReadonlyMap<string, SignedProposal> {
     return this.#open
   }
 
@@ -185,10 +186,10 @@ export class Ledger {
     return this.epoch.devices.get(peer)
   }
 
-  /** Returns the reason why the vertex may not be decided now, or undefined if it may. */
-  objection(vertex: Vertex): Objection | undefined {
-    const { proposer, key, value, seen } = vertex
-    if (this.#entries.get(withdrawalKey(vertex)) !== undefined) {
+  /** Returns the reason why the proposal may not be decided now, or undefined if it may. */
+  objection(proposal: SignedProposal): Objection | undefined {
+    const { proposer, key, value, seen } = proposal
+    if (this.#entries.get(withdrawalKey(proposal)) !== undefined) {
       return 'withdrawn'
     }
 
@@ -209,7 +210,7 @@ export class Ledger {
       return 'restricted'
     }
 
-    if (key === 'members' && this.#movesVotes(vertex)) {
+    if (key === 'members' && this.#movesVotes(proposal)) {
       return 'conflict'
     }
 
@@ -231,12 +232,12 @@ export class Ledger {
    * Adds an open proposal, unless we have it already or the rules forbid it. If the proposer is
    * then over its limit, it loses its oldest proposal, but never the one with `protectedId`.
    */
-  add(vertex: Vertex, protectedId?: string): AddResult {
-    if (this.#open.has(vertex.id) || this.objection(vertex) !== undefined) {
+  add(proposal: SignedProposal, protectedId?: string): AddResult {
+    if (this.#open.has(proposal.id) || this.objection(proposal) !== undefined) {
       return { isAdded: false }
     }
 
-    this.#open.set(vertex.id, vertex)
+    this.#open.set(proposal.id, proposal)
 
     // With so few proposals in total, no proposer can be over its limit.
     if (this.#open.size <= OPEN_PROPOSALS_MAX) {
@@ -246,18 +247,19 @@ export class Ledger {
     // Housekeeping is counted separately, so that a withdrawal does not evict a live proposal.
     const byProposer = [...this.#open.values()].filter(
       ({ proposer, key }) =>
-        proposer === vertex.proposer && isHousekeepingKey(key) === isHousekeepingKey(vertex.key),
+        proposer === proposal.proposer &&
+        isHousekeepingKey(key) === isHousekeepingKey(proposal.key),
     )
     if (byProposer.length <= OPEN_PROPOSALS_MAX) {
       return { isAdded: true }
     }
 
-    const [oldest = vertex] = byProposer
+    const [oldest = proposal] = byProposer
       .filter(({ id }) => id !== protectedId)
       .sort((a, b) => a.timeMs - b.timeMs)
     this.#open.delete(oldest.id)
 
-    return { isAdded: oldest !== vertex, evicted: oldest }
+    return { isAdded: oldest !== proposal, evicted: oldest }
   }
 
   /** Moves on to a later decision, because a checkpoint has left out those in between. */
@@ -266,18 +268,19 @@ export class Ledger {
   }
 
   /**
-   * Makes the vertex the next decision. Returns the other open vertices that the rules now forbid.
+   * Makes the proposal the next decision. Returns the other open proposals that the rules now
+   * forbid.
    */
-  append(vertex: Vertex): readonly Vertex[] {
+  append(proposal: SignedProposal): readonly SignedProposal[] {
     const number = this.#number++
-    const value = isRuleKey(vertex.key) ? vertex.value : undefined
-    this.#entries.set(vertex.key, { number, value })
+    const value = isRuleKey(proposal.key) ? proposal.value : undefined
+    this.#entries.set(proposal.key, { number, value })
 
-    if (vertex.key === 'members') {
-      this.#epoch = new Epoch(vertex)
+    if (proposal.key === 'members') {
+      this.#epoch = new Epoch(proposal)
     }
 
-    this.#open.delete(vertex.id)
+    this.#open.delete(proposal.id)
 
     const forbidden = [...this.#open.values()].filter(
       (other) => this.objection(other) !== undefined,
@@ -311,7 +314,7 @@ export class Ledger {
    * does not count, and the move overrides the list. Otherwise one member could veto every list by
    * moving its vote.
    */
-  #movesVotes(list: Vertex): boolean {
+  #movesVotes(list: SignedProposal): boolean {
     for (const [peer, device] of new Epoch(list).devices) {
       const current = this.votingDevice(peer)
       const isMoved = current !== undefined && current !== device

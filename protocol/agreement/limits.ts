@@ -1,10 +1,10 @@
 // The limits and timeouts of agreements. An agreement is a log of decisions on which a room's
-// members vote. A *vertex* is a signed proposal, and a *validator* is a member who may vote.
+// members vote. A *validator* is a member who may vote.
 
 import { KIB, MIB } from '../core/base/units.ts'
 
 /**
- * Maximum number of members. The member list must fit into one vertex's value, at 32 bytes per
+ * Maximum number of members. The member list must fit into one proposal's value, at 32 bytes per
  * member. A longer list throws a RangeError.
  */
 export const MEMBERS_MAX = 500

@@ -3,11 +3,11 @@
 // that runs them verifies all signatures before passing a message in, and signs ballots at their
 // request.
 
-/** A signed proposal. */
-export interface Vertex {
+/** A value that a member proposes for a key. */
+export interface SignedProposal {
   /** The hash of `bytes`, as base64url. */
   readonly id: string
-  /** The id of the agreement. A founding vertex has a hash of the room's name instead. */
+  /** The id of the agreement. A founding proposal has a hash of the room's name instead. */
   readonly agreement: string
   readonly proposer: string
   /** The time on the proposer's clock. No decision depends on it. */
@@ -25,11 +25,11 @@ export interface Vertex {
   readonly validators?: readonly string[]
   /** In a list of members, the device that votes for each validator. See `Ledger.votingDevice`. */
   readonly devices?: readonly string[]
-  /** The whole encoded vertex, including the signature. */
+  /** The whole encoded proposal, including the signature. */
   readonly bytes: Uint8Array
 }
 
-/** The steps of a vote. A leader offers a vertex, and the validators then vote on it twice. */
+/** The steps of a vote. A leader offers a proposal, and the validators then vote on it twice. */
 export type Phase = 'offer' | 'prepare' | 'commit'
 
 /** The signed part of a vote. */
@@ -39,8 +39,8 @@ export interface Ballot {
   readonly number: number
   /** The attempt at this decision. Each round has another leader, and the edge leads round 0. */
   readonly round: number
-  /** The id of the vertex. */
-  readonly vertex: string
+  /** The id of the proposal. */
+  readonly proposal: string
 }
 
 export interface Signed {
@@ -57,9 +57,9 @@ export interface Vote extends Ballot, Signed {
  * Signatures on one ballot. An offer is signed by the leader, a quorum of `prepare` votes forms a
  * lock, and `commit` votes from over two thirds of the validators make a decision final.
  */
-export interface Certificate extends Omit<Ballot, 'vertex'> {
+export interface Certificate extends Omit<Ballot, 'proposal'> {
   readonly kind: 'certificate'
-  readonly vertex: Vertex
+  readonly proposal: SignedProposal
   readonly votes: readonly Signed[]
 }
 
@@ -78,7 +78,7 @@ export type Message =
   | Vote
   | Certificate
   | Status
-  | { readonly kind: 'proposal'; readonly vertex: Vertex }
+  | { readonly kind: 'proposal'; readonly proposal: SignedProposal }
   /**
    * Requests everything from this decision number onwards. With `takesCheckpoint`, the edge may
    * leave out decisions that later ones have replaced.
@@ -93,7 +93,7 @@ export type Message =
    * Tells a proposer whether the sender approves its proposal. It travels over a link, so the edge
    * cannot forge it.
    */
-  | { readonly kind: 'answer'; readonly vertex: string; readonly isApproved: boolean }
+  | { readonly kind: 'answer'; readonly proposal: string; readonly isApproved: boolean }
 
 /** Destinations other than peer ids. `VALIDATORS` and `EVERYONE` include the sender. */
 export const EDGE = 'edge'

@@ -1,12 +1,12 @@
 // Counts the approvals and the votes of validators on behalf of whoever leads a round, which is
 // either the edge or a validator.
 //
-// An *approval* is an unsigned statement that a validator would vote for a proposal (a *vertex*).
+// An *approval* is an unsigned statement that a validator would vote for a proposal.
 // *Votes* are signed, and a quorum of them forms a certificate. A round has three *phases*: the
-// leader offers a vertex, and the validators then vote on it twice.
+// leader offers a proposal, and the validators then vote on it twice.
 
 import type { Epoch, Ledger } from './ledger.ts'
-import type { Certificate, Phase, Vertex, Vote } from './types.ts'
+import type { Certificate, Phase, SignedProposal, Vote } from './types.ts'
 
 /**
  * Counts which open proposals each member approves. The leader of a round uses the counts to choose
@@ -14,16 +14,16 @@ import type { Certificate, Phase, Vertex, Vote } from './types.ts'
  */
 export class Approvals {
   readonly #byMember = new Map<string, ReadonlySet<string>>()
-  /** How many members approve each vertex, by its id. */
+  /** How many members approve each proposal, by its id. */
   readonly #counts = new Map<string, number>()
 
   /** Replaces all approvals of the member. */
-  set(member: string, vertices: readonly string[]): void {
+  set(member: string, proposals: readonly string[]): void {
     for (const id of this.#byMember.get(member) ?? []) {
       this.#adjustCount(id, -1)
     }
 
-    const approved = new Set(vertices)
+    const approved = new Set(proposals)
     for (const id of approved) {
       this.#adjustCount(id, 1)
     }
@@ -31,8 +31,8 @@ export class Approvals {
     this.#byMember.set(member, approved)
   }
 
-  /** Returns the open vertices that over two thirds of the validators approve. */
-  candidates({ open, epoch }: Ledger): readonly Vertex[] {
+  /** Returns the open proposals that over two thirds of the validators approve. */
+  candidates({ open, epoch }: Ledger): readonly SignedProposal[] {
     if (this.#byMember.size < epoch.quorum) {
       return []
     }
@@ -55,7 +55,7 @@ export class Tally {
   readonly #votes = new Map<Phase, Map<string, Vote>>()
 
   /** Adds a vote. Returns a certificate if this vote completes a quorum. */
-  add(vote: Vote, vertex: Vertex, epoch: Epoch): Certificate | undefined {
+  add(vote: Vote, proposal: SignedProposal, epoch: Epoch): Certificate | undefined {
     const { phase, number, round } = vote
     const bySigner = this.#votes.get(phase) ?? new Map<string, Vote>()
     if (bySigner.has(vote.signer)) {
@@ -72,11 +72,11 @@ export class Tally {
     }
 
     // The count must match exactly, so that further votes do not produce the certificate again.
-    const votes = [...bySigner.values()].filter((counted) => counted.vertex === vertex.id)
+    const votes = [...bySigner.values()].filter((counted) => counted.proposal === proposal.id)
     if (votes.length !== needed) {
       return undefined
     }
 
-    return { kind: 'certificate', phase, number, round, vertex, votes }
+    return { kind: 'certificate', phase, number, round, proposal, votes }
   }
 }

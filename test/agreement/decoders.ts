@@ -3,7 +3,7 @@
 
 import {
   decodeMessage,
-  decodeVertex,
+  decodeProposal,
   EDGE_FRAME,
   PROOF,
 } from '../../protocol/agreement/crypto/wire.ts'
@@ -13,7 +13,7 @@ import { type Decoders, ofCodec } from '../support/decoder.ts'
 
 export const decoders: Decoders = {
   'protocol/agreement/crypto/wire.ts': {
-    decodeVertex: (bytes) => decodeVertex(pureHash, bytes),
+    decodeProposal: (bytes) => decodeProposal(pureHash, bytes),
     decodeMessage: (bytes) => decodeMessage(pureHash, bytes),
     proof: (bytes) => tryDecode(PROOF, bytes),
     edgeFrame: ofCodec(EDGE_FRAME),

@@ -4,7 +4,7 @@
 import { expect, it, onTestFinished } from 'vitest'
 import type { FeatureSocket } from '../../client/core/edge/feature-socket.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
-import { roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
+import { roomHash, signProposal } from '../../protocol/agreement/crypto/signatures.ts'
 import { EDGE_FRAME, encodeMessage, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { Epoch } from '../../protocol/agreement/ledger.ts'
 import {
@@ -17,7 +17,7 @@ import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
 import { roomObjectName } from '../../protocol/core/base/names.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { certify, realId, realVertex } from './signed-history.ts'
+import { certify, realId, realProposal } from './signed-history.ts'
 
 const SOCKETS = 400
 const SLOWLY = { timeout: 60_000 }
@@ -39,9 +39,9 @@ async function largestCertificate(
     value: [edgeKey, ...members],
   }
 
-  const founding = await signVertex(suite.hash, self.key, draft)
+  const founding = await signProposal(suite.hash, self.key, draft)
   const epoch = new Epoch(founding)
-  const vertex = await realVertex(founding.id, {
+  const proposal = await realProposal(founding.id, {
     proposer: '0',
     key: 'colour',
     value: 'red',
@@ -50,7 +50,7 @@ async function largestCertificate(
 
   const header = { phase: 'commit', number: 1, round: 0 } as const
   const certificate = encodeMessage(
-    await certify(epoch, header, vertex, members.slice(0, epoch.quorum)),
+    await certify(epoch, header, proposal, members.slice(0, epoch.quorum)),
   )
 
   return { founding, certificate }
@@ -110,7 +110,7 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
 
   const { founding, certificate } = await largestCertificate(founder, seen.edgeKey)
   expect(SOCKETS * certificate.length).toBeGreaterThan(AGREEMENT_UNREAD_BYTES_MAX)
-  sockets[0]?.send(encodeMessage({ kind: 'proposal', vertex: founding }))
+  sockets[0]?.send(encodeMessage({ kind: 'proposal', proposal: founding }))
   sockets[0]?.send(certificate)
 
   await expect

@@ -20,7 +20,7 @@ import {
   certify,
   realFounding,
   realId,
-  realVertex,
+  realProposal,
   simulatedProofs,
   verdictOn,
   withChangedBit,
@@ -35,14 +35,14 @@ const [ada, bob, cy, eve] = (await Promise.all(['ada', 'bob', 'cy', 'eve'].map(r
   string,
   string,
 ]
-const vertex = await realVertex(founding.id, {
+const proposal = await realProposal(founding.id, {
   proposer: 'ada',
   seen: 0,
   key: 'colour',
   value: 'red',
 })
 const COMMIT = { phase: 'commit', number: 1, round: 0 } as const
-const valid = await certify(epoch, COMMIT, vertex, [ada, bob, cy])
+const valid = await certify(epoch, COMMIT, proposal, [ada, bob, cy])
 
 it('keeps the independent verifier within 120 lines of text and free of imports', () => {
   const source = readFileSync(new URL('second-verifier.ts', import.meta.url), 'utf8')
@@ -75,8 +75,8 @@ it('rejects a proof with a flipped bit in the decision number, the phase, the ro
     0,
     1,
     ...Array.from({ length: 11 }, (_, at) => header + at),
-    header + 11 + vertex.bytes.length,
-    header + 12 + vertex.bytes.length,
+    header + 11 + proposal.bytes.length,
+    header + 12 + proposal.bytes.length,
   ]
 
   for (const bit of bytes.flatMap((byte) =>
@@ -87,21 +87,21 @@ it('rejects a proof with a flipped bit in the decision number, the phase, the ro
 })
 
 it.each([
-  ['too few signers', () => certify(epoch, COMMIT, vertex, [ada, bob])],
-  ['one signer twice', () => certify(epoch, COMMIT, vertex, [ada, bob, bob])],
-  ['a signer that is not a member', () => certify(epoch, COMMIT, vertex, [ada, bob, eve])],
+  ['too few signers', () => certify(epoch, COMMIT, proposal, [ada, bob])],
+  ['one signer twice', () => certify(epoch, COMMIT, proposal, [ada, bob, bob])],
+  ['a signer that is not a member', () => certify(epoch, COMMIT, proposal, [ada, bob, eve])],
   [
     'a lock in place of a commit',
-    () => certify(epoch, { ...COMMIT, phase: 'prepare' }, vertex, [ada, bob, cy]),
+    () => certify(epoch, { ...COMMIT, phase: 'prepare' }, proposal, [ada, bob, cy]),
   ],
   [
     'votes of another epoch',
-    () => certify(new Epoch({ ...founding, id: vertex.id }), COMMIT, vertex, [ada, bob, cy]),
+    () => certify(new Epoch({ ...founding, id: proposal.id }), COMMIT, proposal, [ada, bob, cy]),
   ],
   [
-    'a vertex of another agreement',
+    'a proposal of another agreement',
     async () =>
-      certify(epoch, COMMIT, await realVertex(vertex.id, { ...vertex, proposer: 'ada' }), [
+      certify(epoch, COMMIT, await realProposal(proposal.id, { ...proposal, proposer: 'ada' }), [
         ada,
         bob,
         cy,
@@ -120,14 +120,14 @@ it('refuses to decode a certificate with more votes than an agreement can have v
 
 it('requires a proof to start at the expected founding decision and to contain a certificate', async () => {
   expect(await verdictOn(encodeProof(founding, [valid]), founding.id)).toBe('valid')
-  expect(await verdictOn(encodeProof(founding, [valid]), vertex.id)).toBe('invalid')
+  expect(await verdictOn(encodeProof(founding, [valid]), proposal.id)).toBe('invalid')
   expect(await verdictOn(encodeProof(founding, []), founding.id)).toBe('invalid')
   expect(await verdictOn(encodeProof(founding, [valid, valid]), founding.id)).toBe('invalid')
 })
 
 it('counts only the votes of validators', async () => {
   const listed = await realFounding(['ada', 'bob', 'cy', 'eve'], ['ada', 'bob'])
-  const decided = await realVertex(listed.id, { ...vertex, proposer: 'ada' })
+  const decided = await realProposal(listed.id, { ...proposal, proposer: 'ada' })
   const verdictWith = async (signers: string[]) => {
     const certificate = await certify(new Epoch(listed), COMMIT, decided, signers)
     return verdictOn(encodeProof(listed, [certificate]), listed.id)
@@ -146,16 +146,16 @@ it('refuses to decode a list with too many voters, or with a validator that is n
 })
 
 it('round-trips every kind of message, and never throws for truncated or modified bytes', async () => {
-  const offer = await certify(epoch, { ...COMMIT, phase: 'offer' }, vertex, [ada])
+  const offer = await certify(epoch, { ...COMMIT, phase: 'offer' }, proposal, [ada])
   const messages: Message[] = [
-    { kind: 'proposal', vertex },
-    { kind: 'vote', ...COMMIT, vertex: vertex.id, ...(valid.votes[0] as Signed) },
+    { kind: 'proposal', proposal },
+    { kind: 'vote', ...COMMIT, proposal: proposal.id, ...(valid.votes[0] as Signed) },
     offer,
-    { kind: 'status', number: 1, round: 2, approved: [vertex.id] },
+    { kind: 'status', number: 1, round: 2, approved: [proposal.id] },
     { kind: 'sync', number: 3, takesCheckpoint: false },
     { kind: 'sync', number: 3, takesCheckpoint: true },
     { kind: 'head', number: 3, isFull: true },
-    { kind: 'answer', vertex: vertex.id, isApproved: false },
+    { kind: 'answer', proposal: proposal.id, isApproved: false },
   ]
 
   const [ledger, random] = [new Ledger(founding), new Random(1)]
@@ -187,6 +187,6 @@ it("still requires approval of a proposal in a room, even if the edge claims the
   const approvals = new ApprovalRequests(member as never)
   approvals.addHandle({ addCleanup: (cleanup) => cleanup }, () => false)
   await Promise.resolve()
-  await approvals.request({ ...vertex, proposer: bob })
-  expect(given).toEqual([{ kind: 'refused', vertex: vertex.id }])
+  await approvals.request({ ...proposal, proposer: bob })
+  expect(given).toEqual([{ kind: 'refused', proposal: proposal.id }])
 })

@@ -11,7 +11,7 @@ import {
   EDGE,
   type Message,
   type Phase,
-  type Vertex,
+  type SignedProposal,
 } from '../../protocol/agreement/types.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { Random } from '../sim/random.ts'
@@ -21,7 +21,7 @@ const [ada, bob, cy, eve] = [1, 2, 3, 4].map((byte) =>
   peerIdText(new Uint8Array(32).fill(byte)),
 ) as string[] as [string, string, string, string]
 let count = 0
-const vertexOf = (proposer: string, key: string, value: unknown, seen = 0): Vertex => ({
+const proposalOf = (proposer: string, key: string, value: unknown, seen = 0): SignedProposal => ({
   id: `${++count}`,
   agreement: '',
   proposer,
@@ -31,64 +31,64 @@ const vertexOf = (proposer: string, key: string, value: unknown, seen = 0): Vert
   value,
   bytes: new Uint8Array(),
 })
-const newLedger = () => new Ledger(vertexOf(ada, 'founding', ['edge', ada, bob, cy]))
+const newLedger = () => new Ledger(proposalOf(ada, 'founding', ['edge', ada, bob, cy]))
 
 it('closes the open proposals for a key once a competing proposal is decided', () => {
   const ledger = newLedger()
   const [red, blue, other] = [
-    vertexOf(ada, 'colour', 'red'),
-    vertexOf(bob, 'colour', 'blue'),
-    vertexOf(bob, 'size', 1),
+    proposalOf(ada, 'colour', 'red'),
+    proposalOf(bob, 'colour', 'blue'),
+    proposalOf(bob, 'size', 1),
   ]
 
-  for (const vertex of [red, blue, other]) {
-    ledger.add(vertex)
+  for (const proposal of [red, blue, other]) {
+    ledger.add(proposal)
   }
 
   expect(ledger.append(red)).toEqual([blue])
   expect([...ledger.open.values()]).toEqual([other])
   expect(ledger.objection(red)).toBe('conflict')
-  expect(ledger.objection(vertexOf(bob, 'colour', 'blue', 1))).toBeUndefined()
-  expect(ledger.objection(vertexOf(bob, 'colour', 'blue', 2))).toBe('unknown-past')
+  expect(ledger.objection(proposalOf(bob, 'colour', 'blue', 1))).toBeUndefined()
+  expect(ledger.objection(proposalOf(bob, 'colour', 'blue', 2))).toBe('unknown-past')
 })
 
 it('lets only the owner and moderators propose bans, roles and members once a room has an owner', () => {
   const ledger = newLedger()
   const objections = (peer: string) =>
     [
-      vertexOf(peer, `ban/${eve}`, true),
-      vertexOf(peer, `role/${eve}`, 'guest'),
-      vertexOf(peer, 'members', [ada]),
+      proposalOf(peer, `ban/${eve}`, true),
+      proposalOf(peer, `role/${eve}`, 'guest'),
+      proposalOf(peer, 'members', [ada]),
     ].map((each) => ledger.objection(each))
 
   expect(new Set(objections(cy))).toEqual(new Set([undefined]))
-  ledger.append(vertexOf(ada, 'owner', ada))
-  ledger.append(vertexOf(ada, `role/${bob}`, 'moderator'))
+  ledger.append(proposalOf(ada, 'owner', ada))
+  ledger.append(proposalOf(ada, `role/${bob}`, 'moderator'))
   expect(new Set([...objections(ada), ...objections(bob)])).toEqual(new Set([undefined]))
   expect(new Set(objections(cy))).toEqual(new Set(['restricted']))
-  expect(ledger.objection(vertexOf(cy, 'owner', cy, 2))).toBeUndefined()
-  expect(ledger.objection(vertexOf(eve, 'owner', eve, 2))).toBe('not-a-validator')
+  expect(ledger.objection(proposalOf(cy, 'owner', cy, 2))).toBeUndefined()
+  expect(ledger.objection(proposalOf(eve, 'owner', eve, 2))).toBe('not-a-validator')
 })
 
 it("drops a member's oldest open proposal when the member makes a ninth, unless that proposal is already being voted on", () => {
   const ledger = newLedger()
-  const vertices = Array.from({ length: 10 }, (_, at) => vertexOf(ada, `key ${at}`, at)) as [
-    Vertex,
-    Vertex,
-    Vertex,
+  const proposals = Array.from({ length: 10 }, (_, at) => proposalOf(ada, `key ${at}`, at)) as [
+    SignedProposal,
+    SignedProposal,
+    SignedProposal,
   ]
 
-  const replaced = vertices.map((vertex) => ledger.add(vertex, vertices[0].id).evicted)
-  expect(replaced.filter(Boolean)).toEqual([vertices[1], vertices[2]])
+  const replaced = proposals.map((proposal) => ledger.add(proposal, proposals[0].id).evicted)
+  expect(replaced.filter(Boolean)).toEqual([proposals[1], proposals[2]])
 })
 
 it("lets only the edge propose a network's members, and change at most a tenth of them at once", () => {
-  const ledger = new Ledger(vertexOf('edge', 'founding', ['edge', 'edge']))
+  const ledger = new Ledger(proposalOf('edge', 'founding', ['edge', 'edge']))
   const peers = Array.from({ length: 30 }, (_, at) => `${at}`)
-  ledger.append(vertexOf('edge', 'members', peers.slice(0, 20)))
-  expect(ledger.objection(vertexOf('edge', 'members', peers.slice(1, 21), 1))).toBeUndefined()
-  expect(ledger.objection(vertexOf('edge', 'members', peers.slice(1, 22), 1))).toBe('restricted')
-  expect(ledger.objection(vertexOf('1', 'members', peers.slice(0, 21), 1))).toBe('restricted')
+  ledger.append(proposalOf('edge', 'members', peers.slice(0, 20)))
+  expect(ledger.objection(proposalOf('edge', 'members', peers.slice(1, 21), 1))).toBeUndefined()
+  expect(ledger.objection(proposalOf('edge', 'members', peers.slice(1, 22), 1))).toBe('restricted')
+  expect(ledger.objection(proposalOf('1', 'members', peers.slice(0, 21), 1))).toBe('restricted')
 })
 
 it('picks long-connected peers as network members, at most one per user and four per address block', () => {
@@ -126,7 +126,7 @@ it('matches room names against the patterns in AGREEMENT_ROOMS, and never matche
 function certificateOf(
   phase: Phase,
   round: number,
-  vertex: Vertex,
+  proposal: SignedProposal,
   signer = EDGE_KEY,
 ): Certificate {
   return {
@@ -134,8 +134,8 @@ function certificateOf(
     phase,
     number: 1,
     round,
-    vertex,
-    votes: [voteOf(signer, { phase, number: 1, round, vertex: vertex.id })],
+    proposal,
+    votes: [voteOf(signer, { phase, number: 1, round, proposal: proposal.id })],
   }
 }
 
@@ -147,18 +147,21 @@ function isolatedMember(members = 4) {
   world.observe = (_, effect) => effects.push(effect)
   const dispatch = (message: Certificate) => {
     world.dispatch(peer, { kind: 'message', from: EDGE, message })
-    world.dispatch(peer, { kind: 'approved', vertex: message.vertex.id })
+    world.dispatch(peer, { kind: 'approved', proposal: message.proposal.id })
   }
   const votes = () =>
     effects.flatMap((effect) =>
-      effect.kind === 'vote' ? [`${effect.ballot.phase} ${effect.ballot.vertex}`] : [],
+      effect.kind === 'vote' ? [`${effect.ballot.phase} ${effect.ballot.proposal}`] : [],
     )
-  const [first, second] = [world.vertex('peer 1', 0, 'key', 1), world.vertex('peer 1', 0, 'key', 2)]
+  const [first, second] = [
+    world.proposal('peer 1', 0, 'key', 1),
+    world.proposal('peer 1', 0, 'key', 2),
+  ]
 
   return { world, peer, effects, dispatch, votes, first, second }
 }
 
-it('prepares only one vertex per round even after a reload, and reports conflicting offers', () => {
+it('prepares only one proposal per round even after a reload, and reports conflicting offers', () => {
   const { world, peer, effects, dispatch, votes, first, second } = isolatedMember()
   dispatch(certificateOf('offer', 0, first))
   expect(effects.map(({ kind }) => kind)).toEqual(['requestApproval', 'saveRecord', 'vote'])
@@ -169,13 +172,13 @@ it('prepares only one vertex per round even after a reload, and reports conflict
   expect(effects.filter(({ kind }) => kind === 'conflictingOffers')).toHaveLength(1)
 })
 
-it('remembers a lock across a reload, and refuses a different vertex from a later leader', () => {
+it('remembers a lock across a reload, and refuses a different proposal from a later leader', () => {
   const { world, peer, dispatch, votes, first, second } = isolatedMember()
   dispatch(certificateOf('prepare', 0, first))
   world.reload(peer)
   const members = (world.founding.value as string[]).slice(1)
 
-  for (const [round, vertex] of [
+  for (const [round, proposal] of [
     [1, second],
     [2, first],
   ] as const) {
@@ -187,7 +190,7 @@ it('remembers a lock across a reload, and refuses a different vertex from a late
       })
     }
 
-    dispatch(certificateOf('offer', round, vertex, members[(1 + round) % 4]))
+    dispatch(certificateOf('offer', round, proposal, members[(1 + round) % 4]))
   }
 
   expect(votes()).toEqual([`commit ${first.id}`, `prepare ${first.id}`])
@@ -203,11 +206,14 @@ it.each([5, 64])(
 
     for (const key of ['unpopular', 'popular']) {
       world.queue.runs(30_000)
-      world.dispatch(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, key, 1) })
+      world.dispatch(proposer, {
+        kind: 'propose',
+        proposal: world.proposal(proposer.id, 0, key, 1),
+      })
     }
 
     world.queue.runs(1_500)
-    expect(world.decisions.map(({ vertex }) => vertex.key)).toEqual(['popular'])
+    expect(world.decisions.map(({ proposal }) => proposal.key)).toEqual(['popular'])
   },
 )
 
@@ -216,10 +222,10 @@ it('delays other proposals by only one timeout when hostile members falsely appr
   const [proposer] = world.honest as [Peer]
   world.approves = (peer, { key }) => key !== 'false' || world.honest.indexOf(peer) < 25
   const times = ['false', 'second', 'third'].map((key) => {
-    const [vertex, beganAtMs] = [world.vertex(proposer.id, 0, key, 1), world.queue.nowMs]
-    world.dispatch(proposer, { kind: 'propose', vertex })
+    const [proposal, beganAtMs] = [world.proposal(proposer.id, 0, key, 1), world.queue.nowMs]
+    world.dispatch(proposer, { kind: 'propose', proposal })
     world.queue.runUntil(
-      () => world.decisions.at(-1)?.vertex === vertex,
+      () => world.decisions.at(-1)?.proposal === proposal,
       key === 'false' ? 1_000 : 60_000,
     )
     const [bait] = proposer.machine?.ledger.open.keys() ?? []
@@ -239,7 +245,7 @@ it('delays other proposals by only one timeout when hostile members falsely appr
     return tookMs
   })
 
-  expect(world.decisions.map(({ vertex }) => vertex.key)).toEqual(['second', 'third'])
+  expect(world.decisions.map(({ proposal }) => proposal.key)).toEqual(['second', 'third'])
   expect(times[1]).toBeGreaterThan(3_000)
   expect(times[2]).toBeLessThan(1_500)
 })
@@ -248,7 +254,7 @@ it('fetches a decision that the edge hides from one of the members that have it'
   const world = new World({ members: 20, hostile: 0 }, new Random(1))
   const [proposer, victim] = world.peers as [Peer, Peer]
   world.moveTo(victim, 1)
-  world.dispatch(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, 'key', 1) })
+  world.dispatch(proposer, { kind: 'propose', proposal: world.proposal(proposer.id, 0, 'key', 1) })
   world.queue.runs(2_000)
 
   const certificates: Message[] = []
@@ -269,19 +275,19 @@ it('decides with the validators alone, whatever the other members do', () => {
 
   // The other members try to take over, and to drive the validators into a later round.
   for (const { id } of world.peers.filter((peer) => !validators.includes(peer.id))) {
-    const vertex = world.vertex(id, 0, 'members', [id])
+    const proposal = world.proposal(id, 0, 'members', [id])
     for (const to of [EDGE, ...validators]) {
-      world.send(id, to, { kind: 'proposal', vertex })
-      world.send(id, to, { kind: 'status', number: 1, round: 9, approved: [vertex.id] })
+      world.send(id, to, { kind: 'proposal', proposal })
+      world.send(id, to, { kind: 'status', number: 1, round: 9, approved: [proposal.id] })
     }
   }
 
   const proposer = world.byId.get(validators[0] as string) as Peer
-  world.dispatch(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, 'key', 1) })
+  world.dispatch(proposer, { kind: 'propose', proposal: world.proposal(proposer.id, 0, 'key', 1) })
   world.queue.runs(1_500)
 
   expect(world.decisions).toMatchObject([
-    { round: 0, vertex: { key: 'key' }, votes: { length: 5 } },
+    { round: 0, proposal: { key: 'key' }, votes: { length: 5 } },
   ])
   expect(world.peers.filter(({ machine }) => machine?.decisions.length !== 1)).toEqual([])
   expect(voters).toEqual(new Set(validators))
@@ -300,10 +306,10 @@ it('signs for only one of two conflicting offers when a member has two devices w
 it("moves a vote only at its member's request, and never through a new list of members", () => {
   const ledger = newLedger()
   const phone = `${'p'.repeat(21)}A`
-  expect(ledger.objection(vertexOf(ada, `device/${bob}`, phone))).toBe('restricted')
-  expect(ledger.objection(vertexOf(bob, `device/${bob}`, 'not a device'))).toBe('invalid')
-  ledger.append(vertexOf(bob, `device/${bob}`, phone))
-  const listOf = (devices: string[]) => ({ ...vertexOf(ada, 'members', [bob, eve], 1), devices })
+  expect(ledger.objection(proposalOf(ada, `device/${bob}`, phone))).toBe('restricted')
+  expect(ledger.objection(proposalOf(bob, `device/${bob}`, 'not a device'))).toBe('invalid')
+  ledger.append(proposalOf(bob, `device/${bob}`, phone))
+  const listOf = (devices: string[]) => ({ ...proposalOf(ada, 'members', [bob, eve], 1), devices })
   expect(ledger.objection(listOf([ORIGINAL_DEVICE, phone]))).toBe('conflict')
   expect(ledger.objection(listOf([phone, phone]))).toBeUndefined()
   ledger.append(listOf([phone, phone]))
@@ -316,30 +322,30 @@ it("moves a vote only at its member's request, and never through a new list of m
 
 it('lets only the proposer withdraw a proposal, which then stays closed even under new members', () => {
   const ledger = newLedger()
-  const proposals = Array.from({ length: 8 }, (_, at) => vertexOf(ada, `key ${at}`, at))
-  const target = proposals[7] as Vertex
+  const proposals = Array.from({ length: 8 }, (_, at) => proposalOf(ada, `key ${at}`, at))
+  const target = proposals[7] as SignedProposal
 
-  for (const vertex of proposals) {
-    ledger.add(vertex)
+  for (const proposal of proposals) {
+    ledger.add(proposal)
   }
 
-  expect(ledger.objection(vertexOf(bob, withdrawalKey(target), null))).toBe('restricted')
-  const withdrawal = vertexOf(ada, withdrawalKey(target), null)
+  expect(ledger.objection(proposalOf(bob, withdrawalKey(target), null))).toBe('restricted')
+  const withdrawal = proposalOf(ada, withdrawalKey(target), null)
   expect(ledger.add(withdrawal)).toEqual({ isAdded: true })
   expect(ledger.append(withdrawal)).toEqual([target])
-  ledger.append(vertexOf(ada, 'members', [ada], 1))
+  ledger.append(proposalOf(ada, 'members', [ada], 1))
   expect(ledger.objection(target)).toBe('withdrawn')
 })
 
 it('counts refusals only from members, and once for each member', () => {
   const { world, peer, effects } = isolatedMember()
-  const vertex = world.vertex(peer.id, 0, 'key', 1)
-  world.dispatch(peer, { kind: 'propose', vertex })
+  const proposal = world.proposal(peer.id, 0, 'key', 1)
+  world.dispatch(peer, { kind: 'propose', proposal })
   const refuse = (from: string) => {
     world.dispatch(peer, {
       kind: 'message',
       from,
-      message: { kind: 'answer', vertex: vertex.id, isApproved: false },
+      message: { kind: 'answer', proposal: proposal.id, isApproved: false },
     })
 
     return effects.some(({ kind }) => kind === 'withdraw')
@@ -359,16 +365,16 @@ it.each([4, 64])(
   (members) => {
     const world = new World({ members, hostile: 0 }, new Random(1))
     const [proposer] = world.peers as [Peer]
-    const vertex = world.vertex(proposer.id, 0, 'key', 1)
+    const proposal = world.proposal(proposer.id, 0, 'key', 1)
     world.withdraws = true
     world.approves = (peer) => world.peers.indexOf(peer) < members / 2
-    world.dispatch(proposer, { kind: 'propose', vertex })
+    world.dispatch(proposer, { kind: 'propose', proposal })
     world.moveTo(proposer, 1)
     world.queue.runs(2_000)
     world.reload(proposer)
     world.moveTo(proposer, 0)
     world.queue.runs(20_000)
-    expect(world.decisions.map(({ vertex }) => vertex.key)).toEqual([withdrawalKey(vertex)])
+    expect(world.decisions.map(({ proposal }) => proposal.key)).toEqual([withdrawalKey(proposal)])
     expect(world.peers.filter(({ machine }) => machine?.ledger.open.size)).toEqual([])
   },
 )
@@ -377,22 +383,25 @@ it('does not let a member veto a pending list of members by moving its vote', ()
   const ledger = newLedger()
   const [phone, tablet] = [`${'p'.repeat(21)}A`, `${'t'.repeat(21)}A`]
   const list = {
-    ...vertexOf(ada, 'members', [ada, bob]),
+    ...proposalOf(ada, 'members', [ada, bob]),
     devices: [ORIGINAL_DEVICE, ORIGINAL_DEVICE],
   }
   ledger.add(list)
-  expect(ledger.append(vertexOf(bob, `device/${bob}`, phone))).toEqual([])
+  expect(ledger.append(proposalOf(bob, `device/${bob}`, phone))).toEqual([])
   ledger.append(list)
   expect([ada, bob].map((peer) => ledger.votingDevice(peer))).toEqual([ORIGINAL_DEVICE, phone])
 
   // A member that is removed and listed again starts with the device in the list.
-  ledger.append(vertexOf(ada, 'members', [ada], 2))
-  ledger.append({ ...vertexOf(ada, 'members', [ada, bob], 3), devices: [ORIGINAL_DEVICE, tablet] })
+  ledger.append(proposalOf(ada, 'members', [ada], 2))
+  ledger.append({
+    ...proposalOf(ada, 'members', [ada, bob], 3),
+    devices: [ORIGINAL_DEVICE, tablet],
+  })
   expect(ledger.votingDevice(bob)).toBe(tablet)
 })
 
 it('does not let a member use housekeeping to get other keys or values decided without approval', () => {
   const ledger = newLedger()
-  expect(ledger.objection(vertexOf(bob, `device/${bob}/winner`, ORIGINAL_DEVICE))).toBe('invalid')
-  expect(ledger.objection(vertexOf(bob, `withdrawn/${bob}/1`, 'text'))).toBe('invalid')
+  expect(ledger.objection(proposalOf(bob, `device/${bob}/winner`, ORIGINAL_DEVICE))).toBe('invalid')
+  expect(ledger.objection(proposalOf(bob, `withdrawn/${bob}/1`, 'text'))).toBe('invalid')
 })

@@ -42,7 +42,7 @@ function cursorOn(bytes: Buffer) {
   }
 }
 
-async function parseVertex(bytes: Buffer) {
+async function parseProposal(bytes: Buffer) {
   const { take, counted, isDone } = cursorOn(bytes)
   need(take(1)[0] === 1)
 
@@ -60,7 +60,7 @@ async function parseVertex(bytes: Buffer) {
 }
 
 /** Returns the hex ids of the members that vote in the epoch. */
-function validatorsOf(epoch: Awaited<ReturnType<typeof parseVertex>>): string[] {
+function validatorsOf(epoch: Awaited<ReturnType<typeof parseProposal>>): string[] {
   const members = epoch.value.subarray(epoch.key === 'founding' ? 32 : 0)
   const ids = epoch.validators.length > 0 ? epoch.validators : members
   return ids.toString('hex').match(/.{64}/g) ?? []
@@ -81,7 +81,7 @@ async function isSigned(key: Buffer, signature: Buffer, message: Buffer): Promis
 
 async function check(proof: Buffer, id: string): Promise<Verified | undefined> {
   const { take, counted, isDone } = cursorOn(proof)
-  let epoch = await parseVertex(counted(2))
+  let epoch = await parseProposal(counted(2))
   need(epoch.id.toString('base64url') === id)
 
   const agreement = epoch.key === 'founding' ? epoch.id : epoch.agreement
@@ -91,8 +91,10 @@ async function check(proof: Buffer, id: string): Promise<Verified | undefined> {
     need(epoch.key === 'members' || (epoch.key === 'founding' && last === undefined))
     const header = take(4 + 1 + 4)
     const number = header.readUInt32BE(0)
-    const vertex = await parseVertex(counted(2))
-    need(header[4] === COMMIT && number > (last?.number ?? 0) && vertex.agreement.equals(agreement))
+    const proposal = await parseProposal(counted(2))
+    need(
+      header[4] === COMMIT && number > (last?.number ?? 0) && proposal.agreement.equals(agreement),
+    )
 
     const signers = validatorsOf(epoch)
     const count = take(2).readUInt16BE()
@@ -103,12 +105,12 @@ async function check(proof: Buffer, id: string): Promise<Verified | undefined> {
       const [key, signature] = [take(KEY), take(SIGNATURE)]
       const signer = (await peerIdOf(key)).toString('hex')
       need(signer > previous && signers.includes(signer))
-      need(await isSigned(key, signature, Buffer.concat([epoch.id, header, vertex.id])))
+      need(await isSigned(key, signature, Buffer.concat([epoch.id, header, proposal.id])))
       previous = signer
     }
 
-    last = { number, key: vertex.key, value: vertex.value }
-    epoch = vertex
+    last = { number, key: proposal.key, value: proposal.value }
+    epoch = proposal
   }
 
   return last

@@ -4,10 +4,10 @@
 import { toDecision } from '../../client/agreement/decisions.ts'
 import { verifyDecision } from '../../client/agreement/index.ts'
 import { openSuite } from '../../client/core/identity/identity.ts'
-import { signBallot, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
+import { signBallot, signProposal } from '../../protocol/agreement/crypto/signatures.ts'
 import { encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { Epoch } from '../../protocol/agreement/ledger.ts'
-import type { Ballot, Certificate, Vertex } from '../../protocol/agreement/types.ts'
+import type { Ballot, Certificate, SignedProposal } from '../../protocol/agreement/types.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { SigningKey } from '../../protocol/core/crypto/suite.ts'
@@ -33,33 +33,33 @@ export async function realId(name: string): Promise<string> {
 }
 
 /**
- * Creates a vertex with a real signature. `proposer` and any list of members are given as names
+ * Creates a proposal with a real signature. `proposer` and any list of members are given as names
  * rather than peer ids.
  */
-export async function realVertex(
+export async function realProposal(
   agreement: string,
-  vertex: Pick<Vertex, 'proposer' | 'key' | 'value' | 'seen' | 'validators'>,
-): Promise<Vertex> {
-  let { value } = vertex
-  if (vertex.key === 'members' || vertex.key === 'founding') {
+  proposal: Pick<SignedProposal, 'proposer' | 'key' | 'value' | 'seen' | 'validators'>,
+): Promise<SignedProposal> {
+  let { value } = proposal
+  if (proposal.key === 'members' || proposal.key === 'founding') {
     const peers = await Promise.all((value as string[]).map(realId))
-    value = [...peers.splice(0, vertex.key === 'founding' ? 1 : 0), ...sortPeers(peers)]
+    value = [...peers.splice(0, proposal.key === 'founding' ? 1 : 0), ...sortPeers(peers)]
   }
 
-  return signVertex(suite.hash, keys.get(await realId(vertex.proposer)) as SigningKey, {
-    ...vertex,
+  return signProposal(suite.hash, keys.get(await realId(proposal.proposer)) as SigningKey, {
+    ...proposal,
     agreement,
     timeMs: 0,
     value,
-    validators: sortPeers(await Promise.all((vertex.validators ?? []).map(realId))),
+    validators: sortPeers(await Promise.all((proposal.validators ?? []).map(realId))),
   })
 }
 
 export const realFounding = (
   members: readonly string[],
   validators: readonly string[] = [],
-): Promise<Vertex> =>
-  realVertex('A'.repeat(43), {
+): Promise<SignedProposal> =>
+  realProposal('A'.repeat(43), {
     proposer: members[0] as string,
     seen: 0,
     key: 'founding',
@@ -69,20 +69,20 @@ export const realFounding = (
 
 export async function certify(
   epoch: Epoch,
-  header: Omit<Ballot, 'vertex'>,
-  vertex: Vertex,
+  header: Omit<Ballot, 'proposal'>,
+  proposal: SignedProposal,
   signers: readonly string[],
 ): Promise<Certificate> {
   const sign = (signer: string) =>
-    signBallot(keys.get(signer) as SigningKey, vertex.agreement, epoch, {
+    signBallot(keys.get(signer) as SigningKey, proposal.agreement, epoch, {
       ...header,
-      vertex: vertex.id,
+      proposal: proposal.id,
     })
 
   const votes = await Promise.all(
     signers.map(async (signer) => ({ signer, signature: await sign(signer) })),
   )
-  return { ...header, kind: 'certificate', vertex, votes }
+  return { ...header, kind: 'certificate', proposal, votes }
 }
 
 /**
@@ -94,12 +94,12 @@ async function proofsOf(world: World): Promise<{ id: string; proof: Uint8Array }
   let epoch = new Epoch(founding)
 
   for (const decision of world.decisions) {
-    const vertex = await realVertex(founding.id, decision.vertex)
+    const proposal = await realProposal(founding.id, decision.proposal)
     const signers = await Promise.all(decision.votes.map(({ signer }) => realId(signer)))
-    all.push(await certify(epoch, decision, vertex, signers))
+    all.push(await certify(epoch, decision, proposal, signers))
 
-    if (vertex.key === 'members') {
-      epoch = new Epoch(vertex)
+    if (proposal.key === 'members') {
+      epoch = new Epoch(proposal)
     }
   }
 

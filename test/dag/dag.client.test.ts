@@ -5,7 +5,7 @@ import { getAgreementAccess } from '../../client/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import { getFeatureHost } from '../../client/core/index.ts'
 import { verifyVertex } from '../../client/dag/index.ts'
-import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
+import { signProposal } from '../../protocol/agreement/crypto/signatures.ts'
 import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { encode } from '../../protocol/core/base/codec.ts'
@@ -67,7 +67,7 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
   const scope = deriveScope(agreements[3].id, 'seats')
   const sign = (seat: string, agreement = scope) => {
     const value = encode(CONTENT, { parents: [], value: encodeCbor([seat], 'value') })
-    return signVertex(host.suite.hash, host.self.key, {
+    return signProposal(host.suite.hash, host.self.key, {
       agreement,
       seen: 0,
       timeMs: 0,

@@ -107,9 +107,9 @@ class Device {
 
   observeAgreement(effect: MemberEffect): void {
     if (effect.kind === 'requestApproval') {
-      this.#dispatch({ kind: 'proposed', proposal: effect.vertex })
+      this.#dispatch({ kind: 'proposed', proposal: effect.proposal })
     } else if (effect.kind === 'decided') {
-      this.#dispatch({ kind: 'decided', proposal: effect.certificate.vertex })
+      this.#dispatch({ kind: 'decided', proposal: effect.certificate.proposal })
     }
   }
 
@@ -135,13 +135,13 @@ class Device {
     if (effect.kind === 'send') {
       this.#send(effect.to as Device, effect.message)
     } else if (effect.kind === 'approve') {
-      this.enqueueForAgreement({ kind: 'approved', vertex: effect.id })
+      this.enqueueForAgreement({ kind: 'approved', proposal: effect.id })
     } else if (effect.kind === 'checkpoint') {
       this.final.push(...(effect.batch?.vertices ?? []).map(({ id }) => id))
     } else if (effect.kind === 'propose') {
       const seen = this.#member.ledger.number - 1
-      const vertex = this.#world.agreement.vertex(this.id, seen, 'dag', effect.summary)
-      this.enqueueForAgreement({ kind: 'propose', vertex })
+      const proposal = this.#world.agreement.proposal(this.id, seen, 'dag', effect.summary)
+      this.enqueueForAgreement({ kind: 'propose', proposal })
     }
   }
 

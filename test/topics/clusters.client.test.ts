@@ -3,7 +3,7 @@
 
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { configure } from '../../client/connections/index.ts'
-import type { FeatureStatus } from '../../client/core/base/types.ts'
+import type { FeatureStatus } from '../../client/core/base/status-report.ts'
 import { connect } from '../../client/node.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { LocalEdge } from '../support/local-edge.ts'

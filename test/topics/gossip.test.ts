@@ -27,14 +27,18 @@ function subscriber(verdict: Verdict = 'valid') {
     for (const effect of machine.receive(input, clock.nowMs)) {
       effects.push(effect)
 
-      if (effect.kind !== 'check') {
+      if (effect.kind === 'checkKey') {
+        dispatch({ kind: 'checked', check: effect, verdict: 'valid' })
+      }
+
+      if (effect.kind !== 'checkMessage') {
         continue
       }
 
       dispatch({
         kind: 'checked',
         check: effect,
-        verdict: isForged(effect.message) ? 'forged' : effect.message ? verdict : 'valid',
+        verdict: isForged(effect.message) ? 'forged' : verdict,
       })
     }
   }
@@ -162,7 +166,7 @@ it("applies a flooding neighbour's rate limit both to verifying its messages and
   const { receive, next, of, sent } = subscriber()
   const frames = Array.from({ length: 1_000 }, () => next())
   receive('a', ...frames)
-  expect(of('check')).toHaveLength(MESH_RATE.burst)
+  expect([...of('checkKey'), ...of('checkMessage')]).toHaveLength(MESH_RATE.burst)
 
   for (let i = 0; i < 1_000; i++) {
     receive('c', { kind: 'want', ids: [frames[0]?.message.id ?? ''] })
@@ -242,7 +246,7 @@ it("charges requested messages to the neighbour's rate limit before verifying th
 
   wait(300)
   receive('a', ...frames)
-  expect(of('check').length).toBeLessThanOrEqual(MESH_RATE.burst)
+  expect([...of('checkKey'), ...of('checkMessage')].length).toBeLessThanOrEqual(MESH_RATE.burst)
 })
 
 it.each([
@@ -298,7 +302,7 @@ it('accepts a late publisher key during an outage, but only from the neighbour w
   receive('a', { kind: 'unrelayed', message: toyMessage(publisherKey, clock.nowMs) })
   wait(GOSSIP_DEFAULTS.promiseMs + 1_000)
   receive('c', { kind: 'publisherKey', publisherKey })
-  expect(of('check')).toEqual([])
+  expect([...of('checkKey'), ...of('checkMessage')]).toEqual([])
   receive('a', { kind: 'publisherKey', publisherKey })
   expect(of('deliver')).toHaveLength(1)
 })

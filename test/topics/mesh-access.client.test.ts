@@ -2,7 +2,7 @@
 // only subscribers that the edge has admitted.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import type { FeatureStatus } from '../../client/core/base/types.ts'
+import type { FeatureStatus } from '../../client/core/base/status-report.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { connect } from '../../client/node.ts'
 import type { Access } from '../../client/server/index.ts'

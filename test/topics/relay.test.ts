@@ -39,8 +39,12 @@ function relayOf(sockets: number) {
         closed.set(effect.socket, effect.code)
       }
 
-      if (effect.kind === 'verify') {
-        dispatch({ ...effect, kind: 'verified' })
+      if (effect.kind === 'verifyKey') {
+        dispatch({ ...effect, kind: 'keyVerified' })
+      }
+
+      if (effect.kind === 'verifyMessage') {
+        dispatch({ ...effect, kind: 'messageVerified' })
       }
     }
   }

@@ -94,8 +94,10 @@ class BusyTopic {
 
   #toRelay(input: RelayInput<number>): void {
     for (const effect of this.#relay.receive(input, this.nowMs)) {
-      if (effect.kind === 'verify') {
-        this.#toRelay({ ...effect, kind: 'verified' })
+      if (effect.kind === 'verifyKey') {
+        this.#toRelay({ ...effect, kind: 'keyVerified' })
+      } else if (effect.kind === 'verifyMessage') {
+        this.#toRelay({ ...effect, kind: 'messageVerified' })
       } else if (effect.kind === 'write') {
         for (const socket of effect.sockets) {
           this.#toSubscriber(socket, { kind: 'frames', from: RELAY, frames: effect.frames })
@@ -111,7 +113,7 @@ class BusyTopic {
           this.receivedByRelay++
           this.#toRelay({ kind: 'frame', socket, frame, maySend: true })
         }
-      } else if (effect.kind === 'check') {
+      } else if (effect.kind === 'checkKey' || effect.kind === 'checkMessage') {
         this.#toSubscriber(socket, { kind: 'checked', check: effect, verdict: 'valid' })
       } else if (effect.kind === 'refused') {
         this.refusedChats++

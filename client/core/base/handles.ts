@@ -1,11 +1,14 @@
 // The life cycle of everything that an application opens: rooms, topics, documents, agreements and
 // so on.
 //
-// A client has one instance of each such resource per name, and a `Shared` holds its state. Each
+// A client has one instance of each such resource per name, and a `SharedState` holds its state. Each
 // `join` or `open…` call adds an `OpenHandle` to it. The handle owns what its caller has added
 // (listeners and pending calls), and closing it removes only those. Closing the last handle
 // releases the resource. Rooms use these classes directly, and features use them through
 // `openHandle` (host/open-handle.ts).
+//
+// A resource starts as `connecting`, may move between `connected` and `reconnecting`, and ends as
+// `closed`. A handle has the state of its resource, unless it has been closed earlier.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -23,8 +26,19 @@ export type HandleWithEvents<Events> = Omit<Handle, 'on'> & { readonly on: On<Ev
 
 type AsyncMethod = (...args: unknown[]) => Promise<unknown>
 
+/** What each handle's `close()` waits for besides its own work, by the handle's signal. */
+const closeDelays = new WeakMap<AbortSignal, Promise<unknown>>()
+
+/**
+ * Makes the handle's `close()` wait for this work too, such as the closing of a room's document.
+ * Call it at the latest when the handle's signal aborts.
+ */
+export function delayClose({ signal }: Pick<Handle, 'signal'>, work: Promise<unknown>): void {
+  closeDelays.set(signal, Promise.all([closeDelays.get(signal), work]))
+}
+
 /** The state of one resource, which all of its handles share. */
-export class Shared<Events extends HandleEvents> {
+export class SharedState<Events extends HandleEvents> {
   state: HandleState = 'connecting'
   error: WaypostError | undefined
   /** The handles on which `close()` has not been called. */
@@ -39,7 +53,7 @@ export class Shared<Events extends HandleEvents> {
 
   constructor(
     title: string,
-    events: Shared<Events>['events'],
+    events: SharedState<Events>['events'],
     release: (error?: WaypostError) => unknown,
   ) {
     this.title = title
@@ -102,16 +116,16 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
    * emit the events that were waiting for a listener.
    */
   onListener = () => {}
-  readonly #shared: Shared<Events>
+  readonly #shared: SharedState<Events>
   readonly #cleanups = new Set<() => void>()
   /** The calls in progress. The controller aborts a call, and the promise is its result. */
   readonly #pending = new Map<AbortController, Promise<unknown>>()
   /** The object that the application holds. Before `expose`, it has only these two fields. */
   #api: Pick<Handle, 'state' | 'error'>
   /** Set on closing. Resolves when the pending calls have settled or been aborted. */
-  #finished: Promise<unknown> | undefined
+  #pendingCallsEnded: Promise<unknown> | undefined
 
-  constructor(shared: Shared<Events>) {
+  constructor(shared: SharedState<Events>) {
     this.#shared = shared
     this.#api = { state: shared.state, error: shared.error }
     this.listeners = new Listeners('handle', shared.events)
@@ -221,7 +235,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     }
 
     const pendingCalls = Promise.allSettled(this.#pending.values())
-    this.#finished = withDeadline(pendingCalls, FINISH_TIMEOUT_MS, () => {
+    this.#pendingCallsEnded = withDeadline(pendingCalls, FINISH_TIMEOUT_MS, () => {
       for (const call of this.#pending.keys()) {
         call.abort(this.signal.reason)
       }
@@ -238,6 +252,6 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     }
 
     this.setState('closed', error)
-    await Promise.all([shared.released, this.#finished])
+    await Promise.all([shared.released, this.#pendingCallsEnded, closeDelays.get(this.signal)])
   }
 }

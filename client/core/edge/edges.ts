@@ -8,7 +8,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sharePending } from '../../../protocol/core/base/promises.ts'
 import { Listeners } from '../base/listeners.ts'
-import type { EdgeStatus } from '../base/types.ts'
+import type { EdgeStatus } from '../base/status-report.ts'
 import { Edge, type EdgeClient, loadRequests } from './edge.ts'
 import type { SocketOutcome } from './socket-error.ts'
 

@@ -38,10 +38,19 @@ export function signedOutError(cause?: WaypostError): WaypostError {
   })
 }
 
+interface SessionOptions {
+  readonly auth: Auth
+  readonly userId: string
+  /** True if the application's server derives the user's keys. */
+  readonly hasServerSecret: boolean
+  /** Undefined if the client starts offline. */
+  readonly grant: LoginGrant | undefined
+}
+
 export class LoginSession implements Login, TokenProvider {
   readonly userId: string
-  /** True if the application's server derives the user's keys. client/login.ts sets it. */
-  hasServerSecret = false
+  readonly hasServerSecret: boolean
+  /** True once `signOut` has begun, unless it has failed. */
   isSigningOut = false
   /** The handler's last grant, without its secrets. It is undefined after an offline start. */
   grant: LoginGrant | undefined
@@ -60,9 +69,10 @@ export class LoginSession implements Login, TokenProvider {
   /** Why the last request for a token failed. Cleared by the next grant. */
   #failure: WaypostError | undefined
 
-  constructor(auth: Auth, userId: string, grant?: LoginGrant) {
+  constructor({ auth, userId, hasServerSecret, grant }: SessionOptions) {
     this.#auth = auth
     this.userId = userId
+    this.hasServerSecret = hasServerSecret
 
     if (grant !== undefined) {
       this.#storeGrant(grant)
@@ -189,7 +199,7 @@ export class LoginSession implements Login, TokenProvider {
     this.isSigningOut = true
 
     try {
-      const isLoggedIn = await this.#checkBeforeSignOut()
+      const isLoggedIn = await this.#checkLoginCanEnd()
       await leave()
 
       if (!isLoggedIn) {
@@ -201,7 +211,7 @@ export class LoginSession implements Login, TokenProvider {
       await this.request({ action: 'sign-out' }).catch(ignoreIfSignedOut)
 
       // Make sure that the login has really ended.
-      if ((await this.#currentGrant()) !== undefined) {
+      if ((await this.#requestGrantIfLoggedIn()) !== undefined) {
         throw changingLoginError()
       }
     } catch (error) {
@@ -211,9 +221,9 @@ export class LoginSession implements Login, TokenProvider {
   }
 
   /** Resolves to true if the user is logged in. Rejects if we could not end that login. */
-  async #checkBeforeSignOut(): Promise<boolean> {
+  async #checkLoginCanEnd(): Promise<boolean> {
     const knownLoggedInAtMs = this.grant?.loggedInAtMs
-    const grant = await this.#currentGrant()
+    const grant = await this.#requestGrantIfLoggedIn()
     if (grant === undefined) {
       return false
     }
@@ -229,7 +239,8 @@ export class LoginSession implements Login, TokenProvider {
     // A login is identified by the time at which it began. A handler that wrongly names a new time
     // in each answer makes it impossible to end one. A single change of the time may just be a new
     // login in another tab, so we ask once more, and blame the handler only if it changes again.
-    const latest = grant.loggedInAtMs === knownLoggedInAtMs ? grant : await this.#currentGrant()
+    const latest =
+      grant.loggedInAtMs === knownLoggedInAtMs ? grant : await this.#requestGrantIfLoggedIn()
     if (latest !== undefined && latest.loggedInAtMs !== grant.loggedInAtMs) {
       throw changingLoginError()
     }
@@ -238,7 +249,7 @@ export class LoginSession implements Login, TokenProvider {
   }
 
   /** Resolves to undefined if this user is not logged in. */
-  #currentGrant(): Promise<LoginGrant | undefined> {
+  #requestGrantIfLoggedIn(): Promise<LoginGrant | undefined> {
     return this.request({ action: 'connect' }).catch(ignoreIfSignedOut)
   }
 

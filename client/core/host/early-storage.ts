@@ -87,11 +87,15 @@ export async function openEarlyStorage(
   }
 }
 
-/** Returns undefined if the storage has failed or a row is damaged, and rethrows anything else. */
+/** True if the storage has failed, or one of its rows is damaged. */
+function isStorageFailure(error: unknown): boolean {
+  const hasFailureCode = error instanceof WaypostError && STORAGE_FAILURE_CODES.includes(error.code)
+  return hasFailureCode || error instanceof WireError
+}
+
+/** Returns undefined for a failure of the storage, and rethrows any other error. */
 export function ignoreStorageFailure(error: unknown): undefined {
-  const hasStorageFailed =
-    error instanceof WaypostError && STORAGE_FAILURE_CODES.includes(error.code)
-  if (hasStorageFailed || error instanceof WireError) {
+  if (isStorageFailure(error)) {
     return undefined
   }
 
@@ -218,8 +222,11 @@ async function willStartAs(
 
     return hasAccess && !isKeyOutdated && !signal?.aborted
   } catch (error) {
-    ignoreStorageFailure(error) // Rethrows any other error.
-    return false
+    if (isStorageFailure(error)) {
+      return false
+    }
+
+    throw error
   }
 }
 

@@ -6,7 +6,7 @@
 
 import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import type { Waypost } from '../api.ts'
-import type { EdgeStatus } from '../base/types.ts'
+import type { EdgeStatus } from '../base/status-report.ts'
 import { getClient } from '../client.ts'
 import type { Edge } from '../edge/edge.ts'
 import type { EdgeChooser, Edges } from '../edge/edges.ts'

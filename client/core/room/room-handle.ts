@@ -3,7 +3,7 @@
 
 import type { Fields, Handle, Room, RoomEvents, RoomPeer } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
-import { OpenHandle, type Shared } from '../base/handles.ts'
+import { OpenHandle, type SharedState } from '../base/handles.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { Channels } from '../channels/channels.ts'
 import type { ClientFeatures } from '../extensions.ts'
@@ -33,7 +33,7 @@ export interface HandleServices {
 /** The state that all handles of a room share. */
 export interface HandleSource {
   readonly name: string
-  readonly shared: Shared<RoomEvents<Fields>>
+  readonly shared: SharedState<RoomEvents<Fields>>
   readonly active: ActiveRoom
   readonly members: MemberList
   readonly unapproved: Room['unapproved']
@@ -72,7 +72,8 @@ export function createRoomHandle(view: HandleSource, client: HandleServices): Ro
       return view.selfAndHost.self(view.presence)
     },
     get host() {
-      return view.selfAndHost.host
+      // `join()` resolves only after we have entered the room, and entering elects a host.
+      return view.selfAndHost.host!
     },
     now: () => view.active.connection.machine.edgeTimeMs(nowMs()),
     get presence() {

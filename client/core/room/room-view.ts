@@ -27,7 +27,7 @@ import {
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, HandleState, Room, RoomEvents, RoomPeer } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
-import { Shared } from '../base/handles.ts'
+import { SharedState } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import { mergePresence } from '../base/presence.ts'
 import { type Endpoint, isServerUser } from '../base/types.ts'
@@ -57,7 +57,7 @@ export class RoomView implements ApplicationView, HandleSource, ReceivingRoom, S
   readonly selfAndHost: SelfAndHost
   readonly members: MemberList
   /** The state and the events that all `Room` objects (*handles*) of this room share. */
-  readonly shared: Shared<RoomEvents<Fields>>
+  readonly shared: SharedState<RoomEvents<Fields>>
   readonly channels: Channels<RoomPeer<Fields>>
   readonly sender: RoomSender
 
@@ -100,12 +100,10 @@ export class RoomView implements ApplicationView, HandleSource, ReceivingRoom, S
     this.sender = new RoomSender(this, client)
     this.channels = new Channels(this.sender)
 
-    this.selfAndHost = new SelfAndHost(
-      active.connection,
-      client.parts.identity,
-      (host) => this.#announceHost(host),
-      (member) => this.#presenceOf(member),
-    )
+    this.selfAndHost = new SelfAndHost(active.connection, client.parts.identity, {
+      onHost: (host) => this.#announceHost(host),
+      presenceOf: (member) => this.#presenceOf(member),
+    })
 
     this.frames = new SealedFrames(active, client, {
       holders: this.#keyHolders,
@@ -126,7 +124,7 @@ export class RoomView implements ApplicationView, HandleSource, ReceivingRoom, S
     this.#setPresence(presence)
 
     const title = `the room '${this.name}'`
-    this.shared = new Shared<RoomEvents<Fields>>(title, ROOM_EVENTS, () => this.close())
+    this.shared = new SharedState<RoomEvents<Fields>>(title, ROOM_EVENTS, () => this.close())
   }
 
   /**

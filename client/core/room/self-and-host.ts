@@ -18,28 +18,26 @@ const NOT_CONNECTED = 0
 type Host = Room<Fields>['host']
 type Self = Room<Fields>['self']
 
+interface HostCallbacks {
+  onHost(host: Host): void
+  presenceOf(member: string): Fields
+}
+
 export class SelfAndHost {
-  /** Until we have entered the room, which is before `join()` resolves, this is a placeholder. */
-  host = {} as Host
+  /** Undefined until we have entered the room for the first time. */
+  host: Host | undefined
   /** Our own term, from the last time that we entered the room. */
   term = NOT_CONNECTED
   readonly #connection: RoomConnection
   readonly #identity: Identity
-  readonly #onHost: (host: Host) => void
-  readonly #presenceOf: (member: string) => Fields
+  readonly #callbacks: HostCallbacks
   readonly #election = new HostElection()
   #self: Self | undefined
 
-  constructor(
-    connection: RoomConnection,
-    identity: Identity,
-    onHost: (host: Host) => void,
-    presenceOf: (member: string) => Fields,
-  ) {
+  constructor(connection: RoomConnection, identity: Identity, callbacks: HostCallbacks) {
     this.#connection = connection
     this.#identity = identity
-    this.#onHost = onHost
-    this.#presenceOf = presenceOf
+    this.#callbacks = callbacks
   }
 
   get endpoint(): Endpoint {
@@ -99,22 +97,22 @@ export class SelfAndHost {
   interrupted(): void {
     this.#dispatch({ kind: 'interrupted' })
 
-    if (this.host.isSelf) {
+    if (this.host?.isSelf) {
       this.#publish({ ...this.host, isSelf: false })
     }
   }
 
   /** The presence is read on demand, because a host that moves is not a new host. */
   #publish(fields: Omit<RoomHost, 'presence'>): void {
-    const presenceOf = this.#presenceOf
+    const callbacks = this.#callbacks
     this.host = {
       ...fields,
       get presence() {
-        return presenceOf(fields.connectionId)
+        return callbacks.presenceOf(fields.connectionId)
       },
     } as Host
 
-    this.#onHost(this.host)
+    callbacks.onHost(this.host)
   }
 
   /** Feeds the election, and publishes the new host if it has chosen one. */

@@ -9,7 +9,7 @@ import { FEATURE_LINKS_MAX } from '../../../protocol/core/webrtc/negotiation/lim
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import { nowMs } from '../base/clock.ts'
-import type { TurnStatus } from '../base/types.ts'
+import type { TurnStatus } from '../base/status-report.ts'
 import type { Connector, DirectExtensions } from './direct-path.ts'
 import { IceServers, type IceSource } from './ice-servers.ts'
 import { LocalNetwork } from './local-network.ts'

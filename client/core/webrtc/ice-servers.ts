@@ -24,7 +24,7 @@ import { leaseClockMs } from '../base/clock.ts'
 import { setLeaseAlarm } from '../base/lease-alarm.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import { watchNetwork } from '../base/page-events.ts'
-import type { TurnStatus } from '../base/types.ts'
+import type { TurnStatus } from '../base/status-report.ts'
 import { fetchFromEdge } from '../edge/edge-fetch.ts'
 import type { Edges } from '../edge/edges.ts'
 

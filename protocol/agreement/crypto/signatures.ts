@@ -1,12 +1,12 @@
 // Signs and verifies the messages of an *agreement*, in which members vote on a numbered sequence
 // of decisions. The state machines receive only messages that have passed these checks.
 //
-// A *vertex* is a signed proposal, and the *founding* vertex creates the agreement. In each round,
+// Proposals are signed, and the *founding* proposal creates the agreement. In each round,
 // a leader puts one proposal to the vote with an *offer*. A *ballot* is what a vote signs, and a
-// *certificate* is a vertex with a quorum of votes, or with the leader's signature for an offer.
+// *certificate* is a proposal with a quorum of votes, or with the leader's signature for an offer.
 //
 // An *epoch* is a period with a fixed list of voting members, the *validators*. The *ledger* holds
-// what has been decided. A *proof* is a chain of certificates that leads from a trusted vertex,
+// what has been decided. A *proof* is a chain of certificates that leads from a trusted proposal,
 // through each change of members, to one decision.
 
 import { tryDecode } from '../../core/base/basic-codecs.ts'
@@ -14,15 +14,15 @@ import { concat, utf8 } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
 import { type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { Epoch, type Ledger } from '../ledger.ts'
-import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
+import type { Ballot, Certificate, Message, Signed, SignedProposal } from '../types.ts'
 import {
   type Draft,
-  decodeVertex,
+  decodeProposal,
   encodeBallot,
   encodeDraft,
   identifyCertificate,
   identifyMessage,
-  identifyVertex,
+  identifyProposal,
   isSorted,
   KEY_AND_SIGNATURE_BYTES,
   MESSAGE,
@@ -31,13 +31,13 @@ import {
 
 export type Crypto = Pick<Suite, 'hash' | 'signatures'>
 
-const VERTEX_CONTEXT = utf8('waypost/1 vertex')
+const PROPOSAL_CONTEXT = utf8('waypost/1 vertex')
 const VOTE_CONTEXT = utf8('waypost/1 vote')
 const PASSWORD_TAG_BYTES = 16
 
 /**
- * A founding vertex carries this hash in place of an agreement id, so that it cannot be replayed in
- * another room.
+ * A founding proposal carries this hash in place of an agreement id, so that it cannot be replayed
+ * in another room.
  */
 export async function roomHash(hash: Hash, objectName: string): Promise<string> {
   return toBase64url(await hash.sha256(utf8(`waypost/1 agreement ${objectName}`)))
@@ -52,23 +52,27 @@ export async function passwordTag(hash: Hash, passwordKey: Uint8Array): Promise<
   return toBase64url(mac.subarray(0, PASSWORD_TAG_BYTES))
 }
 
-export async function signVertex(hash: Hash, key: SigningKey, draft: Draft): Promise<Vertex> {
+export async function signProposal(
+  hash: Hash,
+  key: SigningKey,
+  draft: Draft,
+): Promise<SignedProposal> {
   const body = encodeDraft(draft)
-  const signature = await key.sign(VERTEX_CONTEXT, body)
+  const signature = await key.sign(PROPOSAL_CONTEXT, body)
 
-  return decodeVertex(hash, concat([body, key.publicKey, signature]))
+  return decodeProposal(hash, concat([body, key.publicKey, signature]))
 }
 
-/** Resolves to true if the vertex names this agreement, and its proposer's signature is valid. */
+/** Resolves to true if the proposal names this agreement, and its proposer's signature is valid. */
 export async function isSignedFor(
   crypto: Crypto,
   agreement: string,
-  vertex: Vertex,
+  proposal: SignedProposal,
 ): Promise<boolean> {
-  const body = vertex.bytes.subarray(0, -KEY_AND_SIGNATURE_BYTES)
-  const keyAndSignature = vertex.bytes.subarray(-KEY_AND_SIGNATURE_BYTES)
+  const body = proposal.bytes.subarray(0, -KEY_AND_SIGNATURE_BYTES)
+  const keyAndSignature = proposal.bytes.subarray(-KEY_AND_SIGNATURE_BYTES)
 
-  return vertex.agreement === agreement && verify(crypto, keyAndSignature, VERTEX_CONTEXT, body)
+  return proposal.agreement === agreement && verify(crypto, keyAndSignature, PROPOSAL_CONTEXT, body)
 }
 
 function verify(
@@ -136,11 +140,11 @@ async function areValidatorVotes(
 
 /** The signers must be in ascending order, which ensures that none of them is counted twice. */
 async function hasQuorum(crypto: Crypto, epoch: Epoch, certificate: Certificate): Promise<boolean> {
-  const { vertex, votes } = certificate
+  const { proposal, votes } = certificate
   return (
     votes.length === epoch.quorum &&
     isSorted(votes.map(({ signer }) => signer)) &&
-    areValidatorVotes(crypto, epoch, { ...certificate, vertex: vertex.id }, votes)
+    areValidatorVotes(crypto, epoch, { ...certificate, proposal: proposal.id }, votes)
   )
 }
 
@@ -153,7 +157,7 @@ async function isAuthentic(
   // Two peers may try to found the agreement at once. The loser's founding proposal does not name
   // our agreement, but it is no forgery, so we let it through. The ledger rejects it.
   if (message.kind === 'proposal') {
-    return message.vertex.key === 'founding' || isSignedFor(crypto, founding.id, message.vertex)
+    return message.proposal.key === 'founding' || isSignedFor(crypto, founding.id, message.proposal)
   }
 
   if (message.kind === 'vote') {
@@ -171,12 +175,12 @@ async function isAuthentic(
 
   // An offer needs only one valid signature here. The machine checks that its signer leads the
   // round.
-  const { vertex, votes } = message
-  const bytes = ballotBytes(founding.id, epoch, { ...message, vertex: vertex.id })
+  const { proposal, votes } = message
+  const bytes = ballotBytes(founding.id, epoch, { ...message, proposal: proposal.id })
   return (
     votes.length === 1 &&
     (await areSignaturesValid(crypto, bytes, votes)) &&
-    isSignedFor(crypto, founding.id, vertex)
+    isSignedFor(crypto, founding.id, proposal)
   )
 }
 
@@ -213,7 +217,7 @@ export async function checkMessage(
 }
 
 /**
- * Resolves to the proof's last certificate if the proof starts at the trusted vertex and every
+ * Resolves to the proof's last certificate if the proof starts at the trusted proposal and every
  * certificate is valid, and otherwise to undefined.
  */
 export async function checkProof(
@@ -226,34 +230,34 @@ export async function checkProof(
     return undefined
   }
 
-  let previousVertex = await identifyVertex(crypto.hash, parsed.anchor)
-  if (previousVertex.id !== trustedId) {
+  let previousProposal = await identifyProposal(crypto.hash, parsed.anchor)
+  if (previousProposal.id !== trustedId) {
     return undefined
   }
 
-  // The id of an agreement is the id of its founding vertex, which all later vertices name.
-  const agreement = previousVertex.key === 'founding' ? trustedId : previousVertex.agreement
+  // The id of an agreement is the id of its founding proposal, which all later proposals name.
+  const agreement = previousProposal.key === 'founding' ? trustedId : previousProposal.agreement
   let lastCertificate: Certificate | undefined
 
-  // Each certificate must be signed by the members that the previous vertex lists.
+  // Each certificate must be signed by the members that the previous proposal lists.
   for (const certificate of parsed.certificates) {
-    // Only a `members` decision lists members, or the founding vertex at the start of the chain.
-    const isFoundingAnchor = previousVertex.key === 'founding' && lastCertificate === undefined
-    if (previousVertex.key !== 'members' && !isFoundingAnchor) {
+    // Only a `members` decision lists members, or the founding proposal at the start of the chain.
+    const isFoundingAnchor = previousProposal.key === 'founding' && lastCertificate === undefined
+    if (previousProposal.key !== 'members' && !isFoundingAnchor) {
       return undefined
     }
 
     const next = await identifyCertificate(crypto.hash, certificate)
     const isLaterDecision =
       next.phase === 'commit' &&
-      next.vertex.agreement === agreement &&
+      next.proposal.agreement === agreement &&
       next.number > (lastCertificate?.number ?? 0)
-    if (!isLaterDecision || !(await hasQuorum(crypto, new Epoch(previousVertex), next))) {
+    if (!isLaterDecision || !(await hasQuorum(crypto, new Epoch(previousProposal), next))) {
       return undefined
     }
 
     lastCertificate = next
-    previousVertex = next.vertex
+    previousProposal = next.proposal
   }
 
   return lastCertificate

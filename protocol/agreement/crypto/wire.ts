@@ -1,13 +1,13 @@
-// Encodes and decodes vertices, messages and proofs. README.md describes their layouts. Nothing
+// Encodes and decodes proposals, messages and proofs. README.md describes their layouts. Nothing
 // here verifies a signature.
 //
 // Decoding has two steps. The codecs parse the bytes synchronously, and reject malformed input. The
-// `identify` functions then add the ids of vertices and signers, which are hashes and can only be
+// `identify` functions then add the ids of proposals and signers, which are hashes and can only be
 // computed asynchronously.
 //
-// A *vertex* is a signed proposal of a value for a key. The keys `members` and `founding` hold
+// A *proposal* is a signed value for a key. The keys `members` and `founding` hold
 // lists of peer ids, and all other keys hold CBOR. The *validators* are the members who vote. A
-// *ballot* is what a vote signs, and a *certificate* is a vertex with enough votes. An *epoch* is
+// *ballot* is what a vote signs, and a *certificate* is a proposal with enough votes. An *epoch* is
 // the time between two changes of the members.
 
 import { WireError } from '../../core/base/bytes.ts'
@@ -27,10 +27,10 @@ import {
   VALIDATORS_MAX,
   VALUE_BYTES_MAX,
 } from '../limits.ts'
-import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
+import type { Ballot, Certificate, Message, Signed, SignedProposal } from '../types.ts'
 
 const VERSION = 1
-/** The size of the public key and the signature with which vertices and votes end. */
+/** The size of the public key and the signature with which proposals and votes end. */
 export const KEY_AND_SIGNATURE_BYTES = SIZES.signaturePublicKey + SIZES.signature
 /**
  * The most proposals that one `status` message can approve. Each validator may have a full set of
@@ -95,8 +95,8 @@ function decodeValue(key: string, bytes: Uint8Array): unknown {
   return isRuleKey(key) ? values[0] : bytes
 }
 
-/** Returns the decoded value of a vertex, as a copy that the application may modify. */
-export function copyValue({ key, value }: Vertex): unknown {
+/** Returns the decoded value of a proposal, as a copy that the application may modify. */
+export function copyValue({ key, value }: SignedProposal): unknown {
   if (isMemberListKey(key)) {
     return [...(value as string[])]
   }
@@ -104,9 +104,9 @@ export function copyValue({ key, value }: Vertex): unknown {
   return isRuleKey(key) ? value : decodeCbor(value as Uint8Array)[0]
 }
 
-/** A vertex before it is signed. */
+/** A proposal before it is signed. */
 export type Draft = Pick<
-  Vertex,
+  SignedProposal,
   'agreement' | 'timeMs' | 'seen' | 'key' | 'value' | 'validators' | 'devices'
 >
 
@@ -122,29 +122,29 @@ const DRAFT_FIELDS = t.record({
   devices: t.sized(t.list(t.base64url(SESSION_BYTES), { max: VALIDATORS_MAX })),
 })
 const DRAFT = t.prefixed(VERSION, DRAFT_FIELDS)
-const VERTEX = t.mapped(t.sized(t.rest), parseVertex, ({ bytes }) => bytes)
+const PROPOSAL = t.mapped(t.sized(t.rest), parseProposal, ({ bytes }) => bytes)
 const SIGNATURE_FIELD = { signature: t.bytes(KEY_AND_SIGNATURE_BYTES) }
 const HEADER = {
   number: t.u32,
   phase: t.oneOf('offer', 'prepare', 'commit'),
   round: t.u32,
 }
-const BALLOT = t.record({ scope: ID, ...HEADER, vertex: ID })
+const BALLOT = t.record({ scope: ID, ...HEADER, proposal: ID })
 const CERTIFICATE = t.record({
   ...HEADER,
-  vertex: VERTEX,
+  proposal: PROPOSAL,
   votes: t.list(t.record(SIGNATURE_FIELD), { count: t.u16, max: VALIDATORS_MAX }),
 })
-export const PROOF = t.record({ anchor: VERTEX, certificates: t.list(CERTIFICATE) })
+export const PROOF = t.record({ anchor: PROPOSAL, certificates: t.list(CERTIFICATE) })
 /** ../types.ts describes each kind of message. */
 export const MESSAGE = t.union({
-  proposal: { vertex: VERTEX },
-  vote: { ...HEADER, vertex: ID, ...SIGNATURE_FIELD },
+  proposal: { proposal: PROPOSAL },
+  vote: { ...HEADER, proposal: ID, ...SIGNATURE_FIELD },
   certificate: CERTIFICATE,
   status: { number: t.u32, round: t.u32, approved: t.list(ID, { max: APPROVALS_MAX }) },
   sync: { number: t.u32, takesCheckpoint: t.flag },
   head: { number: t.u32, isFull: t.flag },
-  answer: { vertex: ID, isApproved: t.flag },
+  answer: { proposal: ID, isApproved: t.flag },
 })
 
 /** The type byte of a `sync` message, which is the index of `sync` in `MESSAGE`. */
@@ -153,7 +153,7 @@ const SYNC_TYPE = 4
 /** Recognizes a `sync` message without decoding it. */
 export const isSync = (bytes: Uint8Array): boolean => bytes[0] === SYNC_TYPE
 
-/** Returns the part of a vertex that its proposer signs. */
+/** Returns the part of a proposal that its proposer signs. */
 export function encodeDraft(draft: Draft): Uint8Array {
   const value = encodeValue(draft.key, draft.value)
   const validators = (draft.validators ?? []) as PeerId[]
@@ -170,11 +170,11 @@ export function encodeMessage(message: Message): Uint8Array {
 }
 
 /**
- * `anchor` is the vertex that began an epoch. `certificates` cover each later change of members,
+ * `anchor` is the proposal that began an epoch. `certificates` cover each later change of members,
  * followed by the decision itself.
  */
 export function encodeProof(
-  anchor: Vertex,
+  anchor: SignedProposal,
   certificates: readonly Certificate[],
 ): Uint8Array<ArrayBuffer> {
   return t.encode(PROOF, { anchor, certificates: certificates.map(withSortedVotes) }).slice()
@@ -185,8 +185,8 @@ function withSortedVotes(certificate: Certificate): Certificate {
   return { ...certificate, votes }
 }
 
-/** Parses a copy of the bytes, because a vertex outlives the frame in which it arrived. */
-function parseVertex(source: Uint8Array): Omit<Vertex, 'id' | 'proposer'> {
+/** Parses a copy of the bytes, because a proposal outlives the frame in which it arrived. */
+function parseProposal(source: Uint8Array): Omit<SignedProposal, 'id' | 'proposer'> {
   const bytes = source.slice()
   const draft = t.decode(DRAFT, bytes.subarray(0, -KEY_AND_SIGNATURE_BYTES))
   const value = decodeValue(draft.key, draft.value)
@@ -211,9 +211,9 @@ function checkValidators(validators: readonly string[], members: readonly string
   }
 }
 
-/** Rejects with a WireError if the bytes are not a valid vertex. */
-export async function decodeVertex(hash: Hash, bytes: Uint8Array): Promise<Vertex> {
-  return identifyVertex(hash, parseVertex(bytes))
+/** Rejects with a WireError if the bytes are not a valid proposal. */
+export async function decodeProposal(hash: Hash, bytes: Uint8Array): Promise<SignedProposal> {
+  return identifyProposal(hash, parseProposal(bytes))
 }
 
 /** Rejects with a WireError if the bytes are not a valid message. */
@@ -235,7 +235,7 @@ export async function identifyMessage(
   message: t.Infer<typeof MESSAGE>,
 ): Promise<Message> {
   if (message.kind === 'proposal') {
-    return { ...message, vertex: await identifyVertex(hash, message.vertex) }
+    return { ...message, proposal: await identifyProposal(hash, message.proposal) }
   }
 
   if (message.kind === 'vote') {
@@ -252,12 +252,15 @@ export async function identifyCertificate(
   const votes = await Promise.all(
     parsed.votes.map(({ signature }) => identifySigner(hash, signature)),
   )
-  const vertex = await identifyVertex(hash, parsed.vertex)
+  const proposal = await identifyProposal(hash, parsed.proposal)
 
-  return { ...parsed, kind: 'certificate', vertex, votes }
+  return { ...parsed, kind: 'certificate', proposal, votes }
 }
 
-export async function identifyVertex(hash: Hash, parsed: t.Infer<typeof VERTEX>): Promise<Vertex> {
+export async function identifyProposal(
+  hash: Hash,
+  parsed: t.Infer<typeof PROPOSAL>,
+): Promise<SignedProposal> {
   const { signer } = await identifySigner(hash, parsed.bytes.subarray(-KEY_AND_SIGNATURE_BYTES))
   const digest = await hash.sha256(parsed.bytes)
 

@@ -1,7 +1,7 @@
 // The edge's role in an agreement. It orders proposals, offers one for each decision number, and
 // aggregates votes into certificates. The edge has no vote, and safety does not depend on it.
 //
-// A decision takes three steps. The edge *offers* a proposal (a *vertex*) that a quorum of
+// A decision takes three steps. The edge *offers* a proposal that a quorum of
 // validators, the members who vote, approves. Their `prepare` votes then form a *lock*, and their
 // `commit` votes make the decision final. Each attempt at a decision is a *round*. The edge leads
 // only round 0. If that fails, validators lead further rounds without it.
@@ -11,7 +11,7 @@
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Ledger } from '../ledger.ts'
-import type { Ballot, Certificate, Message, Status, Vertex, Vote } from '../types.ts'
+import type { Ballot, Certificate, Message, SignedProposal, Status, Vote } from '../types.ts'
 import { Approvals, Tally } from '../vote-counts.ts'
 
 /**
@@ -22,7 +22,7 @@ export interface OfferRecord {
   readonly ballot: Ballot
   /**
    * Earlier offers that failed. If the edge forgot them after a restart, it could keep offering the
-   * same failing vertices forever.
+   * same failing proposals forever.
    */
   readonly failed: readonly string[]
 }
@@ -35,7 +35,7 @@ export interface LogInput {
 
 export type LogEffect =
   | { readonly kind: 'broadcast'; readonly message: Message }
-  | { readonly kind: 'storeProposal' | 'deleteProposal'; readonly vertex: Vertex }
+  | { readonly kind: 'storeProposal' | 'deleteProposal'; readonly proposal: SignedProposal }
   | { readonly kind: 'storeDecision'; readonly certificate: Certificate }
   | { readonly kind: 'storeOffer'; readonly record: OfferRecord }
   /** Sign the ballot, and feed the vote back in as a message. */
@@ -45,7 +45,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   readonly wakeAtMs = undefined
   readonly ledger: Ledger
   #effects: LogEffect[] = []
-  /** Set once we have chosen the vertex to offer for the current decision. */
+  /** Set once we have chosen the proposal to offer for the current decision. */
   #offerRecord: OfferRecord | undefined
   // Members resend their approvals and votes after the edge restarts, so neither has to be
   // persisted.
@@ -55,22 +55,22 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   #signedOffer: Certificate | undefined
   #lock: Certificate | undefined
   /**
-   * The vertices whose offers failed. Malicious members may have approved them without intending to
-   * vote for them. The edge therefore does not retry them, although a validator that leads a later
-   * round may.
+   * The proposals whose offers failed. Malicious members may have approved them without intending
+   * to vote for them. The edge therefore does not retry them, although a validator that leads a
+   * later round may.
    */
-  readonly #failedVertices: Set<string>
+  readonly #failedProposals: Set<string>
 
   constructor(ledger: Ledger, stored: OfferRecord | undefined) {
     this.ledger = ledger
-    this.#failedVertices = new Set(stored?.failed?.filter((id) => ledger.open.has(id)))
+    this.#failedProposals = new Set(stored?.failed?.filter((id) => ledger.open.has(id)))
     this.#offerRecord = stored?.ballot.number === ledger.number ? stored : undefined
   }
 
   /** The messages that a peer needs in order to vote on the current decision. */
   get messagesInProgress(): readonly Message[] {
     const proposals = [...this.ledger.open.values()].map(
-      (vertex) => ({ kind: 'proposal', vertex }) as const,
+      (proposal) => ({ kind: 'proposal', proposal }) as const,
     )
     return [...proposals, this.#signedOffer, this.#lock].filter((message) => message !== undefined)
   }
@@ -84,7 +84,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
 
   #handle(from: string, message: Message): void {
     if (message.kind === 'proposal') {
-      return this.#addProposal(message.vertex)
+      return this.#addProposal(message.proposal)
     }
 
     const isCurrent = 'number' in message && message.number === this.ledger.number
@@ -101,10 +101,10 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     }
   }
 
-  #addProposal(vertex: Vertex): void {
+  #addProposal(proposal: SignedProposal): void {
     // A proposer that is over its limit loses its oldest proposal, but never the one on offer.
-    const offeredId = this.#offerRecord?.ballot.vertex
-    const { isAdded, evicted } = this.ledger.add(vertex, offeredId)
+    const offeredId = this.#offerRecord?.ballot.proposal
+    const { isAdded, evicted } = this.ledger.add(proposal, offeredId)
     if (!isAdded) {
       return
     }
@@ -114,8 +114,8 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     }
 
     this.#effects.push(
-      { kind: 'storeProposal', vertex },
-      { kind: 'broadcast', message: { kind: 'proposal', vertex } },
+      { kind: 'storeProposal', proposal },
+      { kind: 'broadcast', message: { kind: 'proposal', proposal } },
     )
     this.#makeOffer()
   }
@@ -125,31 +125,33 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     this.#makeOffer()
   }
 
-  /** Offers the oldest vertex with enough approvals, unless this decision has an offer already. */
+  /**
+   * Offers the oldest proposal with enough approvals, unless this decision has an offer already.
+   */
   #makeOffer(): void {
     if (this.#offerRecord !== undefined) {
       return
     }
 
-    const vertex = this.#approvals
+    const proposal = this.#approvals
       .candidates(this.ledger)
-      .find(({ id }) => !this.#failedVertices.has(id))
-    if (vertex === undefined) {
+      .find(({ id }) => !this.#failedProposals.has(id))
+    if (proposal === undefined) {
       return
     }
 
     const { number } = this.ledger
-    const ballot = { phase: 'offer', number, round: 0, vertex: vertex.id } as const
-    this.#offerRecord = { ballot, failed: [...this.#failedVertices] }
+    const ballot = { phase: 'offer', number, round: 0, proposal: proposal.id } as const
+    this.#offerRecord = { ballot, failed: [...this.#failedProposals] }
     this.#tally = new Tally()
     this.#effects.push({ kind: 'storeOffer', record: this.#offerRecord }, { kind: 'vote', ballot })
   }
 
   #countVote(vote: Vote): void {
     const { open, edge, epoch } = this.ledger
-    const vertex = open.get(vote.vertex)
+    const proposal = open.get(vote.proposal)
     const offered = this.#offerRecord?.ballot
-    if (vertex === undefined || vertex.id !== offered?.vertex) {
+    if (proposal === undefined || proposal.id !== offered?.proposal) {
       return
     }
 
@@ -160,7 +162,7 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
       return
     }
 
-    const certificate = this.#tally.add(vote, vertex, epoch)
+    const certificate = this.#tally.add(vote, proposal, epoch)
     if (certificate === undefined) {
       return
     }
@@ -179,18 +181,18 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
   }
 
   #decide(certificate: Certificate): void {
-    // If the validators have decided another vertex in a later round, our offer has failed.
-    const offeredId = this.#offerRecord?.ballot.vertex
-    if (offeredId !== undefined && offeredId !== certificate.vertex.id) {
-      this.#failedVertices.add(offeredId)
+    // If the validators have decided another proposal in a later round, our offer has failed.
+    const offeredId = this.#offerRecord?.ballot.proposal
+    if (offeredId !== undefined && offeredId !== certificate.proposal.id) {
+      this.#failedProposals.add(offeredId)
     }
 
     // A decision, such as a ban, can make other open proposals illegal.
-    const forbidden = this.ledger.append(certificate.vertex)
+    const forbidden = this.ledger.append(certificate.proposal)
     this.#effects.push({ kind: 'storeDecision', certificate })
 
-    for (const vertex of [certificate.vertex, ...forbidden]) {
-      this.#deleteProposal(vertex)
+    for (const proposal of [certificate.proposal, ...forbidden]) {
+      this.#deleteProposal(proposal)
     }
 
     this.#effects.push({ kind: 'broadcast', message: certificate })
@@ -202,8 +204,8 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     this.#tally = new Tally()
   }
 
-  #deleteProposal(vertex: Vertex): void {
-    this.#failedVertices.delete(vertex.id)
-    this.#effects.push({ kind: 'deleteProposal', vertex })
+  #deleteProposal(proposal: SignedProposal): void {
+    this.#failedProposals.delete(proposal.id)
+    this.#effects.push({ kind: 'deleteProposal', proposal })
   }
 }

@@ -2,7 +2,7 @@
 // (machine.ts). The edge could hide a decision from some members, so each member regularly tells a
 // few others how far it has got. We call that *gossip*.
 //
-// For each decision, the edge also signs an *offer*, which names the proposal (`vertex`) to vote
+// For each decision, the edge also signs an *offer*, which names the proposal to vote
 // on. An honest edge offers the same proposal to all members, so two different offers with its
 // signature prove that it misbehaves. Members therefore compare their offers when a vote does not
 // go smoothly.
@@ -53,7 +53,7 @@ export class EdgeWatch {
 
     if (known === undefined) {
       this.#remember(offer)
-    } else if (known.vertex.id !== offer.vertex.id && !this.#hasAccused) {
+    } else if (known.proposal.id !== offer.proposal.id && !this.#hasAccused) {
       this.#accuse(from, known, offer)
     }
   }
@@ -77,7 +77,7 @@ export class EdgeWatch {
     // The edge may have offered the winning proposal to other members. Sharing the offer that we
     // received lets them prove that the edge made conflicting offers.
     const offer = this.#currentOffer
-    if (offer !== undefined && offer.vertex.id !== decision.vertex.id) {
+    if (offer !== undefined && offer.proposal.id !== decision.proposal.id) {
       this.#send(VALIDATORS, offer)
     }
 

@@ -3,10 +3,10 @@
 // edge, and falls back on direct links to the validators when decisions stall. The voting rules
 // are in two-phase.ts, catch-up.ts fetches missed decisions, and edge-watch.ts checks the edge.
 //
-// A *vertex* is a signed proposal. An *answer* says whether a member's application approves it, and
+// An *answer* says whether a member's application approves a proposal, and
 // goes to the proposer. A *status* lists all approvals of a member, and goes to whoever may lead
-// the vote. That leader then *offers* one approved vertex to be voted on. Each new leader begins a
-// *round*. The *ledger* holds the open proposals, and the current members (its `epoch`).
+// the vote. That leader then *offers* one approved proposal to be voted on. Each new leader begins
+// a *round*. The *ledger* holds the open proposals, and the current members (its `epoch`).
 //
 // Refusals are not binding, because a malicious member can refuse and then vote, and a later list
 // of members can approve. A proposer that has collected enough refusals therefore proposes to
@@ -16,7 +16,7 @@ import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { type Ledger, withdrawalKey } from '../ledger.ts'
 import { LEADER_TIMEOUT_MAX_MS, LEADER_TIMEOUT_MS } from '../limits.ts'
-import { type Certificate, EDGE, type Message, VALIDATORS, type Vertex } from '../types.ts'
+import { type Certificate, EDGE, type Message, type SignedProposal, VALIDATORS } from '../types.ts'
 import { CatchUp } from './catch-up.ts'
 import { EdgeWatch } from './edge-watch.ts'
 import { TwoPhase } from './two-phase.ts'
@@ -30,6 +30,14 @@ const EDGE_GRACE_MS = 1_000
 /** Each timeout without progress makes the next one this many times longer. */
 const TIMEOUT_GROWTH = 1.25
 
+/** What a tab starts with when it becomes responsible for voting. */
+interface VotingRole {
+  /** The persisted voting state. */
+  readonly record: VotingRecord
+  /** The name under which this device holds the member's vote, or last held it. */
+  readonly device: string
+}
+
 export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter {
   readonly self: string
   readonly ledger: Ledger
@@ -42,17 +50,13 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    */
   readonly decisions: Certificate[] = []
   readonly #effects: MemberEffect[] = []
-  /**
-   * The persisted voting state. Undefined while another tab of this peer is responsible for voting.
-   */
-  #votingRecord: VotingRecord | undefined
-  /** The name under which this device holds the member's vote, or last held it. */
-  #votingDevice: string | undefined
+  /** Undefined while another tab of this peer is responsible for voting. */
+  #votingRole: VotingRole | undefined
   /** The vote on the current decision. Undefined if this tab takes no part in it. */
   #voting: TwoPhase | undefined
   /** The members' answers to each of our proposals, and our own answer to each open proposal. */
-  readonly #receivedAnswers = new WeakMap<Vertex, Map<string, boolean>>()
-  readonly #ownAnswers = new WeakMap<Vertex, boolean>()
+  readonly #receivedAnswers = new WeakMap<SignedProposal, Map<string, boolean>>()
+  readonly #ownAnswers = new WeakMap<SignedProposal, boolean>()
   readonly #edgeWatch: EdgeWatch
   readonly #catchUp: CatchUp
   #isEdgeConnected = false
@@ -90,8 +94,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * Returns the members who approved one of our proposals, who refused it, and who have not
    * answered.
    */
-  countAnswers(vertex: Vertex): Record<'yes' | 'no' | 'missing', string[]> {
-    const answers = this.#receivedAnswers.get(vertex)
+  countAnswers(proposal: SignedProposal): Record<'yes' | 'no' | 'missing', string[]> {
+    const answers = this.#receivedAnswers.get(proposal)
     const validatorsWith = (answer: boolean | undefined) =>
       this.ledger.epoch.validators.filter((peer) => answers?.get(peer) === answer)
 
@@ -120,15 +124,14 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
         return this.#receiveMessage(input.from, input.message, nowMs)
 
       case 'propose':
-        return this.#propose(input.vertex, nowMs)
+        return this.#propose(input.proposal, nowMs)
 
       case 'approved':
       case 'refused':
-        return this.#recordOwnAnswer(input.vertex, input.kind, nowMs)
+        return this.#recordOwnAnswer(input.proposal, input.kind, nowMs)
 
       case 'startVoting':
-        this.#votingRecord = input.record
-        this.#votingDevice = input.device
+        this.#votingRole = { record: input.record, device: input.device }
         this.#beginDecision(nowMs)
         return this.#catchUp.syncWithEdge()
 
@@ -154,22 +157,31 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   // ---- proposals and answers --------------------------------------------------------------------
 
-  #propose(vertex: Vertex, nowMs: number): void {
-    const objection = this.ledger.objection(vertex)
+  #propose(proposal: SignedProposal, nowMs: number): void {
+    const objection = this.ledger.objection(proposal)
     if (objection !== undefined) {
-      return this.emit({ kind: 'proposalLost', vertex, objection })
+      return this.emit({ kind: 'proposalLost', proposal, objection })
     }
 
-    this.#send(EDGE, { kind: 'proposal', vertex })
+    this.#send(EDGE, { kind: 'proposal', proposal })
     if (this.#isStalled) {
-      this.#shareProposal(vertex)
+      this.#shareProposal(proposal)
     }
 
-    this.#addProposal(vertex, nowMs)
+    this.#addProposal(proposal, nowMs)
   }
 
-  #addProposal(vertex: Vertex, nowMs: number): void {
-    const { isAdded, evicted } = this.ledger.add(vertex)
+  #receiveProposal(from: string, proposal: SignedProposal, nowMs: number): void {
+    // Proposals normally reach us through the edge. One that comes directly shows a stall.
+    if (from === proposal.proposer && this.ledger.epoch.isValidator(from)) {
+      this.#markStalled()
+    }
+
+    this.#addProposal(proposal, nowMs)
+  }
+
+  #addProposal(proposal: SignedProposal, nowMs: number): void {
+    const { isAdded, evicted } = this.ledger.add(proposal)
     if (evicted !== undefined) {
       this.approved.delete(evicted.id)
     }
@@ -179,28 +191,28 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
 
     if (this.#voting !== undefined) {
-      this.emit({ kind: 'requestApproval', vertex })
+      this.emit({ kind: 'requestApproval', proposal })
     }
 
-    if (vertex.proposer === this.self) {
+    if (proposal.proposer === this.self) {
       this.#expectProgress(nowMs)
     }
   }
 
   /** Handles the application's answer to a proposal. */
   #recordOwnAnswer(id: string, answer: 'approved' | 'refused', nowMs: number): void {
-    const vertex = this.ledger.open.get(id)
-    if (vertex === undefined) {
+    const proposal = this.ledger.open.get(id)
+    if (proposal === undefined) {
       return
     }
 
     const isApproved = answer === 'approved'
-    this.#ownAnswers.set(vertex, isApproved)
-    this.#sendAnswer(vertex)
+    this.#ownAnswers.set(proposal, isApproved)
+    this.#sendAnswer(proposal)
     this.#expectProgress(nowMs)
 
     if (!isApproved) {
-      return this.emit({ kind: 'saveRefusal', vertex })
+      return this.emit({ kind: 'saveRefusal', proposal })
     }
 
     this.approved.add(id)
@@ -210,43 +222,43 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
   }
 
-  #sendAnswer(vertex: Vertex): void {
-    const isApproved = this.#ownAnswers.get(vertex)
+  #sendAnswer(proposal: SignedProposal): void {
+    const isApproved = this.#ownAnswers.get(proposal)
     if (isApproved === undefined || this.#voting === undefined) {
       return
     }
 
-    this.#send(vertex.proposer, { kind: 'answer', vertex: vertex.id, isApproved })
+    this.#send(proposal.proposer, { kind: 'answer', proposal: proposal.id, isApproved })
   }
 
   /** Records a validator's answer to our proposal, and withdraws the proposal if it cannot win. */
   #receiveAnswer(from: string, id: string, isApproved: boolean): void {
     const { open, epoch } = this.ledger
-    const vertex = open.get(id)
-    if (vertex?.proposer !== this.self || !epoch.isValidator(from)) {
+    const proposal = open.get(id)
+    if (proposal?.proposer !== this.self || !epoch.isValidator(from)) {
       return
     }
 
-    const answers = this.#receivedAnswers.get(vertex) ?? new Map<string, boolean>()
+    const answers = this.#receivedAnswers.get(proposal) ?? new Map<string, boolean>()
     answers.set(from, isApproved)
-    this.#receivedAnswers.set(vertex, answers)
+    this.#receivedAnswers.set(proposal, answers)
 
     if (isApproved) {
       return
     }
 
-    const possibleVotes = epoch.validators.length - this.countAnswers(vertex).no.length
-    const isWithdrawing = this.#ownProposals().some(({ key }) => key === withdrawalKey(vertex))
+    const possibleVotes = epoch.validators.length - this.countAnswers(proposal).no.length
+    const isWithdrawing = this.#ownProposals().some(({ key }) => key === withdrawalKey(proposal))
     if (possibleVotes < epoch.quorum && !isWithdrawing) {
-      this.emit({ kind: 'withdraw', vertex })
+      this.emit({ kind: 'withdraw', proposal })
     }
   }
 
-  #shareProposal(vertex: Vertex): void {
-    this.#send(VALIDATORS, { kind: 'proposal', vertex })
+  #shareProposal(proposal: SignedProposal): void {
+    this.#send(VALIDATORS, { kind: 'proposal', proposal })
   }
 
-  #ownProposals(): readonly Vertex[] {
+  #ownProposals(): readonly SignedProposal[] {
     return [...this.ledger.open.values()].filter(({ proposer }) => proposer === this.self)
   }
 
@@ -259,17 +271,11 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     }
 
     if (message.kind === 'answer') {
-      return this.#receiveAnswer(from, message.vertex, message.isApproved)
+      return this.#receiveAnswer(from, message.proposal, message.isApproved)
     }
 
     if (message.kind === 'proposal') {
-      const isFromProposer = from === message.vertex.proposer
-      // Proposals normally reach us through the edge. One that comes directly shows a stall.
-      if (isFromProposer && ledger.epoch.isValidator(from)) {
-        this.#markStalled()
-      }
-
-      return this.#addProposal(message.vertex, nowMs)
+      return this.#receiveProposal(from, message.proposal, nowMs)
     }
 
     const isOffer = message.kind === 'certificate' && message.phase === 'offer'
@@ -292,7 +298,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
     // An offer contains its proposal, which we may have missed.
     if (isOffer) {
-      this.#addProposal(message.vertex, nowMs)
+      this.#addProposal(message.proposal, nowMs)
     }
 
     // A status has no signature, so we check here that it comes from a validator.
@@ -346,16 +352,16 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const { ledger } = this
     this.#edgeWatch.finishDecision(certificate)
 
-    const forbidden = ledger.append(certificate.vertex)
+    const forbidden = ledger.append(certificate.proposal)
     this.decisions.push(certificate)
     this.#catchUp.forgetPeersNotAhead()
 
     this.emit({ kind: 'decided', certificate })
-    this.approved.delete(certificate.vertex.id)
+    this.approved.delete(certificate.proposal.id)
 
-    for (const vertex of forbidden) {
-      this.approved.delete(vertex.id)
-      this.emit({ kind: 'proposalLost', vertex, objection: ledger.objection(vertex) })
+    for (const proposal of forbidden) {
+      this.approved.delete(proposal.id)
+      this.emit({ kind: 'proposalLost', proposal, objection: ledger.objection(proposal) })
     }
 
     this.#beginDecision(nowMs)
@@ -378,22 +384,22 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #beginDecision(nowMs: number): void {
     const { number, open } = this.ledger
     const wasVoting = this.#voting !== undefined
-    const stored = this.#votingRecord
+    const role = this.#votingRole
     this.#voting = undefined
 
     const mayVote =
-      stored !== undefined &&
-      stored.number <= number &&
-      this.ledger.votingDevice(this.self) === this.#votingDevice
+      role !== undefined &&
+      role.record.number <= number &&
+      this.ledger.votingDevice(this.self) === role.device
 
     if (mayVote) {
-      const record = stored.number === number ? stored : { number, round: 0 }
+      const record = role.record.number === number ? role.record : { number, round: 0 }
       this.#voting = new TwoPhase(this, record)
 
       // Proposals that arrived while we were not voting have not been put to the application.
       if (!wasVoting) {
-        for (const vertex of open.values()) {
-          this.emit({ kind: 'requestApproval', vertex })
+        for (const proposal of open.values()) {
+          this.emit({ kind: 'requestApproval', proposal })
         }
       }
     }
@@ -438,8 +444,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   /** Returns true if we expect a decision, so that its absence should cause a timeout. */
   #expectsDecision(): boolean {
-    const hasAnswered = [...this.ledger.open.values()].some((vertex) =>
-      this.#ownAnswers.has(vertex),
+    const hasAnswered = [...this.ledger.open.values()].some((proposal) =>
+      this.#ownAnswers.has(proposal),
     )
     return (
       hasAnswered || this.#voting?.hasSomethingToDecide === true || this.#ownProposals().length > 0
@@ -462,8 +468,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#timeoutCount++
     this.#voting?.requestNextLeader()
 
-    for (const vertex of this.ledger.open.values()) {
-      this.#sendAnswer(vertex)
+    for (const proposal of this.ledger.open.values()) {
+      this.#sendAnswer(proposal)
     }
 
     this.#edgeWatch.shareOffer()
@@ -472,8 +478,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     // Proposals are large and rarely lost, so we resend them only on timeouts 1, 2, 4, 8 and so on.
     const isResendDue = Number.isInteger(Math.log2(this.#timeoutCount))
     if (isResendDue) {
-      for (const vertex of this.#ownProposals()) {
-        this.#shareProposal(vertex)
+      for (const proposal of this.#ownProposals()) {
+        this.#shareProposal(proposal)
       }
     }
 
@@ -506,8 +512,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
     // The edge is on the same decision as we are. It may have restarted or missed messages, so we
     // send our proposals, approvals and votes again.
-    for (const vertex of this.#ownProposals()) {
-      this.#send(EDGE, { kind: 'proposal', vertex })
+    for (const proposal of this.#ownProposals()) {
+      this.#send(EDGE, { kind: 'proposal', proposal })
     }
 
     if (this.approved.size > 0) {

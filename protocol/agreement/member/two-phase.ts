@@ -1,16 +1,16 @@
 // The voting protocol for one decision, which the member machine (machine.ts) runs. Like
 // HotStuff-2, it has two phases. Each attempt at the decision is a *round*. The edge leads round 0,
-// and the voting members (*validators*) lead later rounds in turn. The leader *offers* one proposal
-// (a *vertex*). A quorum of `prepare` votes for it is a *lock*, and a quorum of `commit` votes is
+// and the voting members (*validators*) lead later rounds in turn. The leader *offers* one
+// proposal. A quorum of `prepare` votes for it is a *lock*, and a quorum of `commit` votes is
 // the decision.
 //
-// 1. A member prepares at most one vertex per round, and never goes back to an earlier round.
-// 2. A member commits a vertex only if that vertex is locked in the member's current round, and
+// 1. A member prepares at most one proposal per round, and never goes back to an earlier round.
+// 2. A member commits a proposal only if that proposal is locked in the member's current round, and
 //    persists the lock first.
-// 3. Once a member holds a lock, it prepares only the vertex in its newest lock.
+// 3. Once a member holds a lock, it prepares only the proposal in its newest lock.
 //
 // Any two quorums share an honest member, so once a quorum has committed, no later round can lock a
-// different vertex.
+// different proposal.
 
 import { NEVER } from '../../core/base/units.ts'
 import {
@@ -19,9 +19,9 @@ import {
   EVERYONE,
   type Message,
   type Phase,
+  type SignedProposal,
   type Status,
   VALIDATORS,
-  type Vertex,
   type Vote,
 } from '../types.ts'
 import { Approvals, Tally } from '../vote-counts.ts'
@@ -42,8 +42,8 @@ export interface Progress {
 type Role =
   | { readonly kind: 'following' }
   | { readonly kind: 'awaitingLocks'; readonly untilMs: number }
-  | { readonly kind: 'choosingVertex' }
-  | { readonly kind: 'countingVotes'; readonly vertex: Vertex; readonly tally: Tally }
+  | { readonly kind: 'choosingProposal' }
+  | { readonly kind: 'countingVotes'; readonly proposal: SignedProposal; readonly tally: Tally }
 
 export class TwoPhase {
   readonly #voter: Voter
@@ -51,7 +51,7 @@ export class TwoPhase {
   #round: number
   #requestedRound: number
   #role: Role = { kind: 'following' }
-  /** The id of the vertex that we have prepared in this round. */
+  /** The id of the proposal that we have prepared in this round. */
   #preparedId: string | undefined
   #lock: Certificate | undefined
   /** The newest round to whose leader we have sent our lock. */
@@ -82,7 +82,7 @@ export class TwoPhase {
     return this.#requestedRound
   }
 
-  /** True if a vertex is ready to be decided, whether or not this member approves it. */
+  /** True if a proposal is ready to be decided, whether or not this member approves it. */
   get hasSomethingToDecide(): boolean {
     return this.#lock !== undefined || this.#candidates().length > 0
   }
@@ -111,10 +111,10 @@ export class TwoPhase {
   /** Takes any protocol steps that have become possible. */
   advance(nowMs: number): void {
     if (nowMs >= this.wakeAtMs) {
-      this.#role = { kind: 'choosingVertex' }
+      this.#role = { kind: 'choosingProposal' }
     }
 
-    if (this.#role.kind === 'choosingVertex') {
+    if (this.#role.kind === 'choosingProposal') {
       this.#makeOffer()
     }
 
@@ -127,9 +127,10 @@ export class TwoPhase {
       return
     }
 
-    // Rule 3: if we hold a lock, we prepare only its vertex, whatever our application has answered.
-    const { id } = this.#offer.vertex
-    const lockedId = this.#lock?.vertex.id
+    // Rule 3: if we hold a lock, we prepare only its proposal, whatever our application has
+    // answered.
+    const { id } = this.#offer.proposal
+    const lockedId = this.#lock?.proposal.id
     const mayPrepare = lockedId === undefined ? this.#voter.approved.has(id) : lockedId === id
     if (!mayPrepare) {
       return
@@ -158,7 +159,7 @@ export class TwoPhase {
     }
 
     if (this.#lock !== undefined) {
-      this.#vote('commit', this.#lock.vertex.id)
+      this.#vote('commit', this.#lock.proposal.id)
     }
   }
 
@@ -197,7 +198,7 @@ export class TwoPhase {
 
     this.#enterRound(lock.round, nowMs)
     this.#save()
-    this.#vote('commit', lock.vertex.id)
+    this.#vote('commit', lock.proposal.id)
   }
 
   /**
@@ -258,25 +259,25 @@ export class TwoPhase {
   }
 
   /**
-   * Offers a vertex, if there is one. Without a lock, we pick a candidate at random, so that
+   * Offers a proposal, if there is one. Without a lock, we pick a candidate at random, so that
    * members who approve a proposal but never vote for it cannot block other proposals.
    */
   #makeOffer(): void {
     const candidates = this.#candidates()
-    const vertex =
-      this.#lock?.vertex ?? candidates[Math.floor(this.#voter.random() * candidates.length)]
-    if (vertex === undefined) {
+    const proposal =
+      this.#lock?.proposal ?? candidates[Math.floor(this.#voter.random() * candidates.length)]
+    if (proposal === undefined) {
       return
     }
 
-    this.#role = { kind: 'countingVotes', vertex, tally: new Tally() }
+    this.#role = { kind: 'countingVotes', proposal, tally: new Tally() }
 
-    // Members with an older lock need ours before they may prepare this vertex.
+    // Members with an older lock need ours before they may prepare this proposal.
     if (this.#lock !== undefined) {
       this.#voter.emit({ kind: 'send', to: VALIDATORS, message: this.#lock })
     }
 
-    this.#vote('offer', vertex.id)
+    this.#vote('offer', proposal.id)
   }
 
   /** Counts a vote for our own offer, and announces the certificate once there are enough. */
@@ -285,8 +286,8 @@ export class TwoPhase {
       return
     }
 
-    const { tally, vertex } = this.#role
-    if (vote.round !== this.#round || vote.vertex !== vertex.id) {
+    const { tally, proposal } = this.#role
+    if (vote.round !== this.#round || vote.proposal !== proposal.id) {
       return
     }
 
@@ -295,14 +296,14 @@ export class TwoPhase {
       return
     }
 
-    const certificate = tally.add(vote, vertex, this.#voter.ledger.epoch)
+    const certificate = tally.add(vote, proposal, this.#voter.ledger.epoch)
     if (certificate !== undefined) {
       const to = vote.phase === 'commit' ? EVERYONE : VALIDATORS
       this.#voter.emit({ kind: 'send', to, message: certificate })
     }
   }
 
-  #candidates(): readonly Vertex[] {
+  #candidates(): readonly SignedProposal[] {
     return this.#statuses?.approvals.candidates(this.#voter.ledger) ?? []
   }
 
@@ -313,8 +314,8 @@ export class TwoPhase {
       : (validators[(this.#decisionNumber + round) % validators.length] as string)
   }
 
-  #vote(phase: Phase, vertex: string): void {
-    const ballot = { phase, number: this.#decisionNumber, round: this.#round, vertex }
+  #vote(phase: Phase, proposal: string): void {
+    const ballot = { phase, number: this.#decisionNumber, round: this.#round, proposal }
     this.#voter.emit({ kind: 'vote', to: this.#findLeader(this.#round), ballot })
   }
 

@@ -1,14 +1,14 @@
 // The inputs and effects of the member machine (machine.ts), which runs one peer's side of an
-// agreement. A *vertex* is a signed proposal. The *host* is the client code that feeds the machine
+// agreement. The *host* is the client code that feeds the machine
 // its inputs and carries out its effects.
 //
-// Each decision takes one or more *rounds*. In a round, a leader *offers* one vertex, and the
+// Each decision takes one or more *rounds*. In a round, a leader *offers* one proposal, and the
 // validators vote on it twice: first to *prepare* it, and then to commit it. A *certificate* holds
 // the signatures of one such step.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Ledger, Objection } from '../ledger.ts'
-import type { Ballot, Certificate, Message, Vertex } from '../types.ts'
+import type { Ballot, Certificate, Message, SignedProposal } from '../types.ts'
 
 /**
  * A member's voting state. It is persisted across reloads, so that the member never signs
@@ -18,11 +18,11 @@ export interface VotingRecord {
   /** The number of the decision that this record is about. */
   readonly number: number
   readonly round: number
-  /** The id of the vertex that the member has voted to prepare in this round. */
+  /** The id of the proposal that the member has voted to prepare in this round. */
   readonly voted?: string | undefined
   /**
    * The newest certificate of `prepare` votes that the member has seen. While it holds one, the
-   * member prepares no other vertex.
+   * member prepares no other proposal.
    */
   readonly lock?: Certificate | undefined
 }
@@ -30,9 +30,9 @@ export interface VotingRecord {
 export type MemberInput =
   /** A verified message. `from` is a peer id or `EDGE`. */
   | { readonly kind: 'message'; readonly from: string; readonly message: Message }
-  | { readonly kind: 'propose'; readonly vertex: Vertex }
-  /** The application's answer to `requestApproval`. `vertex` is the proposal's id. */
-  | { readonly kind: 'approved' | 'refused'; readonly vertex: string }
+  | { readonly kind: 'propose'; readonly proposal: SignedProposal }
+  /** The application's answer to `requestApproval`. `proposal` is an id. */
+  | { readonly kind: 'approved' | 'refused'; readonly proposal: string }
   /**
    * Lets this tab vote whenever the member's vote is on `device`. Before this input, the tab only
    * follows the decisions.
@@ -50,14 +50,14 @@ export type MemberEffect =
   /** Store the record, and wait for the write to finish before running the next effect. */
   | { readonly kind: 'saveRecord'; readonly record: VotingRecord }
   /** Request the application's approval, and dispatch `approved` or `refused`. */
-  | { readonly kind: 'requestApproval'; readonly vertex: Vertex }
+  | { readonly kind: 'requestApproval'; readonly proposal: SignedProposal }
   /** Remember the refusal, so that the application is not asked again after a reload. */
-  | { readonly kind: 'saveRefusal'; readonly vertex: Vertex }
+  | { readonly kind: 'saveRefusal'; readonly proposal: SignedProposal }
   /**
    * So many members have refused our proposal that the rest are not a quorum. Propose its
    * withdrawal.
    */
-  | { readonly kind: 'withdraw'; readonly vertex: Vertex }
+  | { readonly kind: 'withdraw'; readonly proposal: SignedProposal }
   /**
    * A decision is final. The host must store its certificate, because a member that has voted on
    * the next decision can no longer vote on this one.
@@ -66,7 +66,7 @@ export type MemberEffect =
   /** The proposal can no longer be decided, and `objection` says why. */
   | {
       readonly kind: 'proposalLost'
-      readonly vertex: Vertex
+      readonly proposal: SignedProposal
       readonly objection: Objection | undefined
     }
   /** The edge signed two different offers for the same number and round. */
@@ -79,7 +79,7 @@ export type Send = (to: string, message: Message) => void
 export interface Voter {
   readonly self: string
   readonly ledger: Ledger
-  /** The open vertices that the application approved. */
+  /** The open proposals that the application approved. */
   readonly approved: ReadonlySet<string>
   readonly random: Random
   emit(effect: MemberEffect): void

@@ -29,13 +29,17 @@ const COLUMN_STEP = 1
 /** The step in which the owners send the averaged segments back to their row. */
 const SEGMENTS_STEP = 2
 
+/** A peer that has just joined sends its parts too, but asks the owners to skip them. */
+const SKIP_PART = 0
+const COUNT_PART = 1
+
 type StepNumber = typeof PARTS_STEP | typeof COLUMN_STEP | typeof SEGMENTS_STEP
 
 interface Received {
   readonly values: Vector
   /**
-   * Which members' values are included, as a bit mask over the sender's row. A part has 1 if it
-   * should be counted, and 0 otherwise.
+   * For a part, `COUNT_PART` or `SKIP_PART`. For a mean, the members whose parts it includes, as a
+   * bit mask over the sender's row.
    */
   readonly counted: number
 }
@@ -55,6 +59,8 @@ export class Butterfly implements Exchange {
   readonly #row: readonly string[]
   /** Our index in the row. */
   readonly #position: number
+  /** A row may have one extra member, which owns no segment and only waits for the results. */
+  readonly #isOwner: boolean
   /** The segment of the owner at index `i` runs from `bounds[i]` to `bounds[i + 1]`. */
   readonly #bounds: readonly number[]
   readonly #steps: Readonly<Record<StepNumber, Step>>
@@ -83,8 +89,9 @@ export class Butterfly implements Exchange {
       rows.length === 1 ? rows[0]! : Array.from({ length: columns }, () => ({ uplinkKbps: 0 }))
     this.#bounds = segmentBounds(owners, setup.values.length)
 
-    // A row may have one extra member, which owns no segment and only waits for the results.
     const isOwner = this.#position < columns
+    this.#isOwner = isOwner
+
     const column = isOwner && rows.length > 1 ? grid.map((row) => row[this.#position]!) : []
     this.#steps = {
       [PARTS_STEP]: { senders: isOwner ? this.#row : [], received: new Map() },
@@ -93,12 +100,18 @@ export class Butterfly implements Exchange {
     }
     this.#step = isOwner ? PARTS_STEP : SEGMENTS_STEP
 
-    // A peer that has just joined sends its parts too, but marks them as not to be counted.
-    const counted = setup.contributes ? 1 : 0
-    for (let owner = 0; owner < columns; owner++) {
-      const data = encodeValues(this.#segment(setup.values, owner), setup.compress)
+    this.#sendParts()
+  }
+
+  #sendParts(): void {
+    const { values, compress, contributes } = this.#setup
+    const owners = this.#steps[SEGMENTS_STEP].senders
+    const counted = contributes ? COUNT_PART : SKIP_PART
+
+    for (const [position, owner] of owners.entries()) {
+      const data = encodeValues(this.#segment(values, position), compress)
       this.#sentParts.push(data)
-      this.#send([this.#row[owner]!], { step: PARTS_STEP, counted, data })
+      this.#send([owner], { step: PARTS_STEP, counted, data })
     }
   }
 
@@ -109,7 +122,7 @@ export class Butterfly implements Exchange {
   get wakeAtMs(): number {
     const { halfDeliveredAtMs } = this.#steps[this.#step]
     const { group, compress } = this.#setup
-    const waitFactor = this.#stepsBegun
+    const waitFactor = this.#waitFactor
 
     if (halfDeliveredAtMs === undefined || compress === UNCOMPRESSED) {
       return stallsAtMs(this.#context, this.#beganAtMs, group.timeMs, waitFactor)
@@ -121,9 +134,9 @@ export class Butterfly implements Exchange {
 
   /**
    * Each step waits longer than the previous one, because its senders may themselves have waited
-   * until the previous step's deadline. This count, which includes the current step, is the factor.
+   * until the previous step's deadline. So the factor is the number of steps that have begun.
    */
-  get #stepsBegun(): number {
+  get #waitFactor(): number {
     if (this.#step === SEGMENTS_STEP) {
       return this.#hasColumn ? 3 : 2
     }
@@ -201,9 +214,8 @@ export class Butterfly implements Exchange {
    * if we need its segment and it has already failed to send us its part.
    */
   #isAwaited(peer: string): boolean {
-    const parts = this.#steps[PARTS_STEP]
-    const isOwner = parts.senders.length > 0
-    const isSilent = this.#step === SEGMENTS_STEP && isOwner && !parts.received.has(peer)
+    const hasSentPart = this.#steps[PARTS_STEP].received.has(peer)
+    const isSilent = this.#step === SEGMENTS_STEP && this.#isOwner && !hasSentPart
     return this.#context.peers.has(peer) && !isSilent
   }
 
@@ -214,7 +226,7 @@ export class Butterfly implements Exchange {
 
     for (const [position, peer] of senders.entries()) {
       const part = received.get(peer)
-      if (part?.counted) {
+      if (part !== undefined && part.counted !== SKIP_PART) {
         parts.push(part.values)
         this.#countedMask |= 1 << position
       }
@@ -287,20 +299,23 @@ export class Butterfly implements Exchange {
         mean.set(segment.values, this.#bounds[owner])
       }
 
-      const includesOurPart = ((segment?.counted ?? 0) & (1 << this.#position)) !== 0
-      if (compress === UNCOMPRESSED || includesOurPart) {
-        continue
-      }
-
-      // The owner did not count our part, so we carry it over to the next round.
-      const unsent = this.#segment(values, owner)
-      const sent = decodeValues(this.#sentParts[owner]!, unsent.length, compress)
-      if (sent !== undefined) {
-        add(unsent, sent)
+      const includesOurPart = segment !== undefined && hasBit(segment.counted, this.#position)
+      if (compress !== UNCOMPRESSED && !includesOurPart) {
+        this.#carryOverPart(owner)
       }
     }
 
     return mean
+  }
+
+  /** Adds a part that its owner did not count to our values for the next round. */
+  #carryOverPart(owner: number): void {
+    const { compress, values } = this.#setup
+    const unsent = this.#segment(values, owner)
+    const sent = decodeValues(this.#sentParts[owner]!, unsent.length, compress)
+    if (sent !== undefined) {
+      add(unsent, sent)
+    }
   }
 
   #send(to: readonly string[], values: StepValues): void {
@@ -316,6 +331,10 @@ export class Butterfly implements Exchange {
   #segment(values: Vector, owner: number): Vector {
     return values.subarray(this.#bounds[owner], this.#bounds[owner + 1])
   }
+}
+
+function hasBit(bits: number, index: number): boolean {
+  return (bits & (1 << index)) !== 0
 }
 
 function bitCount(bits: number): number {

@@ -9,8 +9,8 @@
 
 import { sha256 } from '@noble/hashes/sha2.js'
 import { type Crypto, isSignedFor } from '../../agreement/crypto/signatures.ts'
-import { copyValue, decodeVertex, ignoreMalformed } from '../../agreement/crypto/wire.ts'
-import type { Vertex as Signed } from '../../agreement/types.ts'
+import { copyValue, decodeProposal, ignoreMalformed } from '../../agreement/crypto/wire.ts'
+import type { SignedProposal } from '../../agreement/types.ts'
 import { utf8 } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
@@ -28,7 +28,9 @@ export const CONTENT = t.record({
   value: t.rest,
 })
 
-export interface Vertex extends t.Infer<typeof CONTENT>, Pick<Signed, 'seen' | 'timeMs' | 'bytes'> {
+export interface Vertex
+  extends t.Infer<typeof CONTENT>,
+    Pick<SignedProposal, 'seen' | 'timeMs' | 'bytes'> {
   /** The number of the author's newest checkpoint (`seen`), a dot, and the hash of `bytes`. */
   readonly id: string
   readonly author: string
@@ -101,7 +103,7 @@ export const decodeValue = <Value>(codec: t.Codec<Value>, value: unknown): Value
   value instanceof Uint8Array ? t.tryDecode(codec, value) : undefined
 
 /** Returns undefined if the content is malformed. */
-export function fromSigned(signed: Signed): Vertex | undefined {
+export function fromSigned(signed: SignedProposal): Vertex | undefined {
   const { id, proposer, seen, timeMs, bytes } = signed
   const content = decodeValue(CONTENT, copyValue(signed))
   return content && { ...content, id: `${seen}.${id}`, author: proposer, seen, timeMs, bytes }
@@ -117,7 +119,7 @@ export async function checkVertex(
   bytes: Uint8Array,
   known?: ReadonlyMap<string, Vertex>,
 ): Promise<Vertex | undefined> {
-  const signed = await decodeVertex(crypto.hash, bytes).catch(ignoreMalformed)
+  const signed = await decodeProposal(crypto.hash, bytes).catch(ignoreMalformed)
   const vertex = signed && fromSigned(signed)
   if (signed === undefined || vertex === undefined) {
     return undefined

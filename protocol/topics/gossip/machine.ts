@@ -4,7 +4,7 @@
 //
 // The *relay* is the Durable Object that distributes the topic, and *neighbours* are the
 // subscribers to which we have direct links. A message is verified with its publisher's key, which
-// travels separately. The host does the cryptography: we emit `check`, and it answers with
+// travels separately. The host does the cryptography: we emit a `Check`, and it answers with
 // `checked`.
 //
 // This file follows a message from the relay to the application. neighbour-frames.ts handles what
@@ -45,7 +45,7 @@ import { Prober } from './prober.ts'
 import { PublisherKeys } from './publisher-keys.ts'
 import { References } from './references.ts'
 import { MessageStore } from './store.ts'
-import { type Check, type GossipEffect, type GossipInput, RELAY } from './types.ts'
+import { type GossipEffect, type GossipInput, type MessageCheck, RELAY } from './types.ts'
 import { Wants } from './wants.ts'
 
 /**
@@ -328,7 +328,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   /** Acts on the host's verdict: caches a valid key, or delivers and propagates a valid message. */
   #onChecked(input: Extract<GossipInput, { kind: 'checked' }>, nowMs: number): void {
     const { check, verdict, value } = input
-    const { from, publisherKey, message } = check
+    const { from, publisherKey } = check
 
     if (verdict === 'forged') {
       this.#emit({ kind: 'drop', reason: 'signature' })
@@ -338,8 +338,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       return
     }
 
-    // A check without a message was for the publisher key itself.
-    if (message === undefined) {
+    if (check.kind === 'checkKey') {
       if (verdict === 'valid') {
         this.#publisherKeys.add(publisherKey)
       } else {
@@ -348,6 +347,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       return
     }
 
+    const { message } = check
     if (!this.#admit(from, publisherKey, message, nowMs)) {
       return
     }
@@ -371,7 +371,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       this.#emit({ kind: 'deliver', publisherKey, message, from, value })
     }
 
-    this.#propagate(check, message, nowMs)
+    this.#propagate(check, nowMs)
   }
 
   /** Returns true if a message is new, within its key's lifetime, and within the rate limit. */
@@ -409,8 +409,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   /** Offers a valid message to the relay and the neighbours that may lack it. */
-  #propagate(check: Check, message: TopicMessage, nowMs: number): void {
-    const { from, publisherKey, isUnrelayed = false } = check
+  #propagate(check: MessageCheck, nowMs: number): void {
+    const { from, publisherKey, message, isUnrelayed } = check
     const { id } = message
     const isFromPublisher = this.#neighbours.get(from)?.peer === publisherKey.peer
 

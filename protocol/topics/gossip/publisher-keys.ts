@@ -82,7 +82,7 @@ export class PublisherKeys {
       this.#getWaiting(publisherKey.session, nowMs).requestedAtMs = nowMs
     }
 
-    this.#emit({ kind: 'check', from, publisherKey })
+    this.#emit({ kind: 'checkKey', from, publisherKey })
   }
 
   /** Caches a verified key, and has the messages checked that were waiting for it. */
@@ -91,7 +91,7 @@ export class PublisherKeys {
     this.#wants.markFound(publisherKey.session)
 
     for (const arrival of this.#release(publisherKey.session)) {
-      this.#emit({ kind: 'check', publisherKey, ...arrival })
+      this.#emit({ kind: 'checkMessage', publisherKey, ...arrival })
     }
   }
 
@@ -110,7 +110,7 @@ export class PublisherKeys {
     const { session } = message
     const publisherKey = this.#verifiedKeys.get(session)
     if (publisherKey !== undefined) {
-      return this.#emit({ kind: 'check', publisherKey, ...arrival })
+      return this.#emit({ kind: 'checkMessage', publisherKey, ...arrival })
     }
 
     const waiting = this.#getWaiting(session, nowMs)

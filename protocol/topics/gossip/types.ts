@@ -12,15 +12,24 @@ import type { PublisherKey, TopicMessage } from '../message.ts'
  */
 export const RELAY = 'the relay'
 
-/** Asks the host to verify `message`, or the publisher key itself if there is no message. */
-export interface Check {
-  readonly kind: 'check'
+/** Asks the host to verify a publisher key. */
+interface KeyCheck {
+  readonly kind: 'checkKey'
   readonly from: string
   readonly publisherKey: PublisherKey
-  readonly message?: TopicMessage
-  /** True if the relay might not distribute this message, so that we should forward it. */
-  readonly isUnrelayed?: boolean
 }
+
+/** Asks the host to verify a message with its publisher's key, and to decode it. */
+export interface MessageCheck {
+  readonly kind: 'checkMessage'
+  readonly from: string
+  readonly publisherKey: PublisherKey
+  readonly message: TopicMessage
+  /** True if the relay might not distribute this message, so that we should forward it. */
+  readonly isUnrelayed: boolean
+}
+
+export type Check = KeyCheck | MessageCheck
 
 /**
  * A `forged` message or key has a wrong signature, and counts against the neighbour that sent it.
@@ -56,7 +65,7 @@ export type GossipInput =
   /** The application has stopped waiting for this message to be sent. */
   | { readonly kind: 'cancel'; readonly id: string }
   /**
-   * The result of a `check`. The host must dispatch results in the order in which the checks were
+   * The result of a `Check`. The host must dispatch results in the order in which the checks were
    * requested. `value` is the decoded message, which the machine passes on in the `deliver` effect.
    */
   | {

@@ -53,6 +53,14 @@ import type {
 type FrameInput<Socket> = Extract<RelayInput<Socket>, { kind: 'frame' }>
 type JoinInput<Socket> = Extract<RelayInput<Socket>, { kind: 'join' }>
 
+/**
+ * How the object notices its own crash (rule 6).
+ * - `off`: a crash would lose nothing.
+ * - `armed`: a crash could lose messages, so the stored row marks the object as active.
+ * - `tripped`: the object has started with such a row but without sockets, and has had no input.
+ */
+type CrashDetector = 'off' | 'armed' | 'tripped'
+
 export interface RelayOptions<Socket> {
   readonly node: string
   readonly nowMs: number
@@ -75,10 +83,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   readonly #log = new ReplayLog()
   readonly #savedLog: SavedLog<Socket>
   readonly #calls: OutgoingCalls
-  /** Stored in the row, so that the object can detect its own crash (rule 6). */
-  #isActive: boolean
-  /** True from a start that looks like a crash until the first input. */
-  #hasCrashed: boolean
+  #crashDetector: CrashDetector = 'off'
   /**
    * True if the last input triggered a message verification. The host already sets the alarm at
    * that point, so that the alarm is stored before the publisher receives its acknowledgement.
@@ -118,8 +123,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       emit: (to, call) => this.#effects.push({ kind: 'call', to, call }),
     })
 
-    this.#isActive = stored?.isActive ?? false
-    this.#hasCrashed = this.#isActive && this.subscribers.size === 0
+    if (stored?.isActive) {
+      this.#crashDetector = this.subscribers.size === 0 ? 'tripped' : 'armed'
+    }
+
     this.#updateCompleteness(nowMs)
   }
 
@@ -132,7 +139,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const isNeededByOthers = hasMessages && this.tree.nextHops(undefined, []).length > 0
     const hasUnfinishedCalls = this.#calls.hasOpenCalls || this.#calls.hasLossNotices
 
-    return this.#isActive && (isNeededByOthers || hasUnfinishedCalls)
+    return this.#crashDetector !== 'off' && (isNeededByOthers || hasUnfinishedCalls)
   }
 
   get subscribers(): ReadonlyMap<Socket, Subscriber> {
@@ -151,13 +158,16 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   receive(input: RelayInput<Socket>, nowMs: number): readonly RelayEffect<Socket>[] {
     const wasEmpty = this.tree.isEmpty
 
-    // If the first input is `leave`, the object still had a socket, and was woken by its closing.
-    // So it was hibernating, and did not crash.
-    if (this.#hasCrashed && input.kind !== 'leave') {
-      this.#reportLoss(undefined, nowMs)
+    if (this.#crashDetector === 'tripped') {
+      this.#crashDetector = 'armed'
+
+      // If the first input is `leave`, the object still had a socket, and was woken by its closing.
+      // So it was hibernating, and did not crash.
+      if (input.kind !== 'leave') {
+        this.#reportLoss(undefined, nowMs)
+      }
     }
 
-    this.#hasCrashed = false
     this.#handle(input, nowMs)
 
     if (this.#shouldFlush(input, nowMs)) {
@@ -173,9 +183,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#persist(nowMs)
 
     const effects = this.#effects
-    this.#isVerifying = effects.some(
-      (effect) => effect.kind === 'verify' && effect.message !== undefined,
-    )
+    this.#isVerifying = effects.some(({ kind }) => kind === 'verifyMessage')
     this.#effects = []
 
     return effects
@@ -192,10 +200,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       case 'frame':
         return this.#onFrame(input, nowMs)
 
-      case 'verified':
-        if (input.message === undefined) {
-          return this.#acceptKey(input.socket, input.publisherKey)
-        }
+      case 'keyVerified':
+        return this.#acceptKey(input.socket, input.publisherKey)
+
+      case 'messageVerified':
         return this.#enqueueVerified(input.message, input.publisherKey, nowMs)
 
       case 'call':
@@ -217,11 +225,13 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     }
 
     // An active object stays so until it has neither subscribers nor anything left to send.
-    const isForwarding = this.#isActive && (hasMessages || this.#calls.hasOpenCalls)
-    this.#isActive = this.subscribers.size > 0 || this.#calls.hasLossNotices || isForwarding
+    const wasActive = this.#crashDetector === 'armed'
+    const isForwarding = wasActive && (hasMessages || this.#calls.hasOpenCalls)
+    const isActive = this.subscribers.size > 0 || this.#calls.hasLossNotices || isForwarding
+    this.#crashDetector = isActive ? 'armed' : 'off'
 
     // The row comes first among the effects, so that it is stored before anything is sent.
-    const store = this.tree.updateRow({ isActive: this.#isActive })
+    const store = this.tree.updateRow({ isActive })
     if (store !== undefined) {
       this.#effects.unshift(store)
     }
@@ -378,7 +388,8 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
           return this.#subscribers.write(socket, [decision.frame])
         }
 
-        this.#effects.push({ kind: 'verify', socket, publisherKey: decision.publisherKey, message })
+        const { publisherKey } = decision
+        this.#effects.push({ kind: 'verifyMessage', socket, publisherKey, message })
         return
       }
 
@@ -421,7 +432,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     if (this.#publisherKeys.isVerified(publisherKey)) {
       this.#acceptKey(socket, publisherKey)
     } else {
-      this.#effects.push({ kind: 'verify', socket, publisherKey })
+      this.#effects.push({ kind: 'verifyKey', socket, publisherKey })
     }
   }
 
@@ -500,8 +511,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
     for (const message of call.messages) {
       // A duplicate means that the caller timed out and retried. The caller will not retry again,
-      // so this object marks itself as active in order to detect its own crash.
-      this.#isActive ||= this.#log.has(message.id)
+      // so this object must detect its own crash.
+      if (this.#log.has(message.id)) {
+        this.#crashDetector = 'armed'
+      }
+
       this.#admission.chargeForwarded(message, nowMs)
 
       // A call always carries the keys of its messages.

@@ -102,10 +102,15 @@ export interface QueuedMessage {
   readonly call: Pick<RelayCall, 'from' | 'regions'> | undefined
 }
 
-interface Verification<Socket> {
+/** A publisher key, and the socket that has sent it. */
+interface SubmittedKey<Socket> {
   readonly socket: Socket
   readonly publisherKey: PublisherKey
-  readonly message?: TopicMessage | undefined
+}
+
+/** A message, with the socket that has sent it and the key that should have signed it. */
+interface SubmittedMessage<Socket> extends SubmittedKey<Socket> {
+  readonly message: TopicMessage
 }
 
 export type RelayInput<Socket> =
@@ -126,10 +131,11 @@ export type RelayInput<Socket> =
       readonly maySend: boolean
     }
   /**
-   * The result of a `verify` effect. The host must hold back that socket's later frames until it
-   * has dispatched this input.
+   * The results of `verifyKey` and `verifyMessage`. The host must hold back that socket's later
+   * frames until it has dispatched the result.
    */
-  | ({ readonly kind: 'verified' } & Verification<Socket>)
+  | ({ readonly kind: 'keyVerified' } & SubmittedKey<Socket>)
+  | ({ readonly kind: 'messageVerified' } & SubmittedMessage<Socket>)
   /** Another object of this topic has called us. */
   | { readonly kind: 'call'; readonly call: RelayCall }
   /** The result of a `call` effect. `tally` is undefined if both the call and its retry failed. */
@@ -147,11 +153,9 @@ export type RelayEffect<Socket> =
       readonly sockets: readonly Socket[]
       readonly frames: readonly TopicFrame[]
     }
-  /**
-   * Verify `message`, or the publisher key if there is no message. Close the socket if the
-   * signature is invalid.
-   */
-  | ({ readonly kind: 'verify' } & Verification<Socket>)
+  /** Verify the signature of a key or of a message, and close the socket if it is invalid. */
+  | ({ readonly kind: 'verifyKey' } & SubmittedKey<Socket>)
+  | ({ readonly kind: 'verifyMessage' } & SubmittedMessage<Socket>)
   /**
    * Assign the subscriber to two of the `count` groups, and send it their names. A *group* is a
    * hidden room in which subscribers find peers to link to.

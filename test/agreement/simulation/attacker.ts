@@ -7,14 +7,14 @@ import {
   type Certificate,
   EDGE,
   type Message,
+  type SignedProposal,
   type Status,
-  type Vertex,
   type Vote,
 } from '../../../protocol/agreement/types.ts'
 import { type Adversary, EDGE_KEY, type Peer, voteOf, type World } from './world.ts'
 
 /**
- * `split`: the edge offers two vertices, and hostile members back both. `withhold`: a leader
+ * `split`: the edge offers two proposals, and hostile members back both. `withhold`: a leader
  * collects a certificate and hides it, or shows it to a few. `censor`: the edge drops everything.
  * `disagree` and `silent`: only the members are hostile.
  */
@@ -26,8 +26,8 @@ interface Attack {
   readonly number: number
   readonly tactic: Tactic
   readonly members: readonly string[]
-  readonly vertices: readonly [Vertex, Vertex]
-  /** The honest members that the attacker wants to decide on the first vertex. */
+  readonly proposals: readonly [SignedProposal, SignedProposal]
+  /** The honest members that the attacker wants to decide on the first proposal. */
   readonly targets: ReadonlySet<string>
   /** The rounds in which the attacker is the leader. */
   readonly led: Set<number>
@@ -40,7 +40,7 @@ interface Attack {
 }
 
 export class Attacker implements Adversary {
-  /** Decision numbers for which the signed votes are enough to certify two vertices. */
+  /** Decision numbers for which the signed votes are enough to certify two proposals. */
   readonly forks = new Set<number>()
   readonly #world: World
   /** The first epoch. Later epochs have the same size. */
@@ -56,14 +56,14 @@ export class Attacker implements Adversary {
   }
 
   /**
-   * Starts an attack on a decision. Both vertices have the same key, so only one of them may become
-   * final.
+   * Starts an attack on a decision. Both proposals have the same key, so only one of them may
+   * become final.
    */
   begin(
     number: number,
     tactic: Tactic,
     members: readonly string[],
-    vertices: readonly [Vertex, Vertex],
+    proposals: readonly [SignedProposal, SignedProposal],
   ): void {
     const world = this.#world
     const honest = members.filter((id) => world.byId.get(id)?.machine)
@@ -72,7 +72,7 @@ export class Attacker implements Adversary {
       number,
       tactic,
       members,
-      vertices,
+      proposals,
       targets,
       led: new Set<number>(),
       asked: new Map(),
@@ -108,9 +108,9 @@ export class Attacker implements Adversary {
   }
 
   signed(vote: Vote): void {
-    const { number, phase, round, vertex, signer } = vote
+    const { number, phase, round, proposal, signer } = vote
     const byBallot = this.#votes[number] ?? new Map<string, Vote[]>()
-    const key = `${phase}${round}${vertex}`
+    const key = `${phase}${round}${proposal}`
     const votes = byBallot.get(key) ?? []
     if (phase === 'offer' || votes.some((each) => each.signer === signer)) {
       return
@@ -123,8 +123,8 @@ export class Attacker implements Adversary {
     }
 
     if (phase === 'commit') {
-      this.#certified[number] ??= vertex
-      if (this.#certified[number] !== vertex) {
+      this.#certified[number] ??= proposal
+      if (this.#certified[number] !== proposal) {
         this.forks.add(number)
       }
     }
@@ -160,13 +160,13 @@ export class Attacker implements Adversary {
       return
     }
 
-    const { number, vertices } = attack
+    const { number, proposals } = attack
     if (message.kind === 'proposal' && from === EDGE) {
       world.send(to.id, EDGE, {
         kind: 'status',
         number,
         round: 0,
-        approved: [...vertices, message.vertex].map(({ id }) => id),
+        approved: [...proposals, message.proposal].map(({ id }) => id),
       })
     } else if (message.kind === 'status' && message.number === number) {
       this.#echo(attack, to, from, message)
@@ -181,7 +181,11 @@ export class Attacker implements Adversary {
       }
 
       const { round } = message
-      world.send(to.id, from, voteOf(to.id, { number, phase, round, vertex: message.vertex.id }))
+      world.send(
+        to.id,
+        from,
+        voteOf(to.id, { number, phase, round, proposal: message.proposal.id }),
+      )
     }
   }
 
@@ -212,18 +216,23 @@ export class Attacker implements Adversary {
   }
 
   #lead(attack: Attack, round: number, signer: string): void {
-    const { number, vertices, targets, members, tactic } = attack
+    const { number, proposals, targets, members, tactic } = attack
     attack.led.add(round)
 
-    const certified = vertices.findIndex(({ id }) => id === this.#certified[number])
+    const certified = proposals.findIndex(({ id }) => id === this.#certified[number])
     for (const to of members) {
       const isSecond = certified >= 0 ? certified === 0 : tactic === 'split' && !targets.has(to)
-      this.#offer(to, signer, { phase: 'offer', number, round, vertex: vertices[isSecond ? 1 : 0] })
+      this.#offer(to, signer, {
+        phase: 'offer',
+        number,
+        round,
+        proposal: proposals[isSecond ? 1 : 0],
+      })
     }
   }
 
   #offer(to: string, signer: string, offer: Omit<Certificate, 'kind' | 'votes'>): void {
-    const votes = [voteOf(signer, { ...offer, vertex: offer.vertex.id })]
+    const votes = [voteOf(signer, { ...offer, proposal: offer.proposal.id })]
     this.#world.send(signer === EDGE_KEY ? EDGE : signer, to, {
       kind: 'certificate',
       ...offer,
@@ -235,13 +244,13 @@ export class Attacker implements Adversary {
    * Adds the hostile votes to form a certificate, and sends it to a fraction of the peers,
    * sometimes late.
    */
-  #certify({ vertices, isOver, tactic }: Attack, honest: readonly Vote[], share: number): void {
+  #certify({ proposals, isOver, tactic }: Attack, honest: readonly Vote[], share: number): void {
     const world = this.#world
     const ballot = honest[0] as Ballot
     const { phase, number, round } = ballot
-    const vertex = vertices.find(({ id }) => id === ballot.vertex)
+    const proposal = proposals.find(({ id }) => id === ballot.proposal)
     const missing = this.#missing
-    if (vertex === undefined || honest.length < missing) {
+    if (proposal === undefined || honest.length < missing) {
       return
     }
 
@@ -249,7 +258,7 @@ export class Attacker implements Adversary {
       ...world.hostile.map(({ id }) => voteOf(id, ballot)),
       ...honest.slice(0, missing),
     ]
-    const certificate: Certificate = { kind: 'certificate', phase, number, round, vertex, votes }
+    const certificate: Certificate = { kind: 'certificate', phase, number, round, proposal, votes }
     const from = world.hostile[0]?.id ?? EDGE
 
     if (isOver) {
@@ -257,7 +266,7 @@ export class Attacker implements Adversary {
     }
 
     // After two conflicting offers, each lock is sent only to the members that were offered its
-    // vertex.
+    // proposal.
     const isForSide =
       tactic === 'split' && phase === 'prepare' && !isOver && world.random.chance(0.7)
     const peers = isForSide ? honest.map(({ signer }) => signer) : world.honest.map(({ id }) => id)

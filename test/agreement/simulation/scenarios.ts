@@ -2,7 +2,7 @@
 // faults.
 
 import type { MemberMachine } from '../../../protocol/agreement/member/machine.ts'
-import { EDGE, type Vertex } from '../../../protocol/agreement/types.ts'
+import { EDGE, type SignedProposal } from '../../../protocol/agreement/types.ts'
 import { Random } from '../../sim/random.ts'
 import { Attacker, TACTICS, type Tactic } from './attacker.ts'
 import { type Peer, World, type WorldOptions } from './world.ts'
@@ -27,7 +27,7 @@ const HISTORY = 40
 
 const newCounts = () => ({
   decided: 0,
-  /** Decision numbers with certificates for two vertices, whether or not any peer saw both. */
+  /** Decision numbers with certificates for two proposals, whether or not any peer saw both. */
   forks: 0,
   /** Decisions that were still open five minutes after the attack had ended. */
   undecided: 0,
@@ -82,7 +82,7 @@ export function attacked(setup: Setup): Counts & { p50: number; p99: number } {
 
     counts.forks += attacker.forks.size
     counts.ledByMembers += world.decisions.filter(({ round }) => round > 0).length
-    counts.epochs += world.decisions.filter(({ vertex }) => vertex.key === 'members').length
+    counts.epochs += world.decisions.filter(({ proposal }) => proposal.key === 'members').length
     setup.ended?.(world)
   }
 
@@ -111,7 +111,7 @@ function propose(
   world: World,
   key: string,
   makeValue: (members: readonly string[]) => unknown,
-): Vertex | undefined {
+): SignedProposal | undefined {
   const seen = world.decisions.length
   const able = world.honest.filter(
     ({ id, machine }) =>
@@ -122,10 +122,15 @@ function propose(
   }
 
   const peer = world.random.pick(able)
-  const vertex = world.vertex(peer.id, seen, key, makeValue(machineOf(peer).ledger.epoch.members))
-  world.dispatch(peer, { kind: 'propose', vertex })
+  const proposal = world.proposal(
+    peer.id,
+    seen,
+    key,
+    makeValue(machineOf(peer).ledger.epoch.members),
+  )
+  world.dispatch(peer, { kind: 'propose', proposal })
 
-  return vertex
+  return proposal
 }
 
 function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Counts): boolean {
@@ -134,21 +139,22 @@ function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Count
   // Most peers learn the last decision before the next proposal.
   queue.runs(random.pick([50, 300, 300]))
   const number = world.decisions.length + 1
-  const listed = world.decisions.findLast(({ vertex }) => vertex.key === 'members')?.vertex.value
+  const listed = world.decisions.findLast(({ proposal }) => proposal.key === 'members')?.proposal
+    .value
   const members = (listed ?? (world.founding.value as string[]).slice(1)) as string[]
   const hasFaults = setup.hasFaults !== false
   const key = hasFaults && random.chance(0.05) ? 'members' : `key ${random.below(3)}`
   const makeValue = () => (key === 'members' ? swapOne(world, members) : random.below(1_000))
   const own = () => {
-    const vertex = world.vertex(
+    const proposal = world.proposal(
       world.hostile[0]?.id ?? (members[0] as string),
       number - 1,
       key,
       makeValue(),
     )
 
-    world.send(vertex.proposer, EDGE, { kind: 'proposal', vertex })
-    return vertex
+    world.send(proposal.proposer, EDGE, { kind: 'proposal', proposal })
+    return proposal
   }
 
   const first = propose(world, key, makeValue) ?? own()

@@ -25,8 +25,8 @@ import {
   EDGE,
   EVERYONE,
   type Message,
+  type SignedProposal,
   VALIDATORS,
-  type Vertex,
   type Vote,
 } from '../../../protocol/agreement/types.ts'
 import { NEVER, NO_BYTES } from '../../../protocol/core/base/units.ts'
@@ -103,11 +103,11 @@ export class World {
   readonly byId: ReadonlyMap<string, Peer>
   readonly honest: readonly Peer[]
   readonly hostile: readonly Peer[]
-  readonly founding: Vertex
+  readonly founding: SignedProposal
   /** The first certificate that an honest peer saw for each decision number. */
   readonly decisions: Certificate[] = []
   adversary: Adversary | undefined
-  approves: (peer: Peer, vertex: Vertex) => boolean = () => true
+  approves: (peer: Peer, proposal: SignedProposal) => boolean = () => true
   /** Whether proposers withdraw a proposal that too many members have refused. */
   withdraws = false
   observe: (peer: Peer, effect: MemberEffect) => void = () => {}
@@ -120,7 +120,7 @@ export class World {
   readonly #stored: Certificate[] = []
   /** The first epoch, which all peers share to save memory. */
   readonly #firstEpoch: Epoch
-  #vertices = 0
+  #proposals = 0
 
   constructor(options: WorldOptions, random: Random) {
     this.random = random
@@ -144,7 +144,7 @@ export class World {
 
     const members = random.sample(idsOf(this.peers.slice(0, -1)), options.members)
     this.founding = {
-      ...this.vertex(members[0] as string, 0, 'founding', [EDGE_KEY, ...members]),
+      ...this.proposal(members[0] as string, 0, 'founding', [EDGE_KEY, ...members]),
       validators: members.slice(0, options.validators ?? 0),
     }
     this.#firstEpoch = new Epoch(this.founding)
@@ -155,8 +155,8 @@ export class World {
     }
   }
 
-  vertex(proposer: string, seen: number, key: string, value: unknown): Vertex {
-    const id = interned(`vertex ${this.#vertices++}`)
+  proposal(proposer: string, seen: number, key: string, value: unknown): SignedProposal {
+    const id = interned(`proposal ${this.#proposals++}`)
     return {
       id,
       agreement: '',
@@ -259,20 +259,20 @@ export class World {
       this.decisions[effect.certificate.number - 1] ??= effect.certificate
     } else if (effect.kind === 'requestApproval' && !this.leavesApprovals) {
       const kind =
-        isHousekeepingKey(effect.vertex.key) || this.approves(peer, effect.vertex)
+        isHousekeepingKey(effect.proposal.key) || this.approves(peer, effect.proposal)
           ? 'approved'
           : 'refused'
-      this.queue.after(1, () => this.dispatch(peer, { kind, vertex: effect.vertex.id }))
+      this.queue.after(1, () => this.dispatch(peer, { kind, proposal: effect.proposal.id }))
     } else if (effect.kind === 'withdraw') {
-      const vertex = this.vertex(
+      const proposal = this.proposal(
         peer.id,
         machine.ledger.number - 1,
-        withdrawalKey(effect.vertex),
+        withdrawalKey(effect.proposal),
         null,
       )
 
       if (this.withdraws) {
-        this.queue.after(0, () => this.dispatch(peer, { kind: 'propose', vertex }))
+        this.queue.after(0, () => this.dispatch(peer, { kind: 'propose', proposal }))
       }
     } else if (effect.kind === 'vote') {
       const vote = voteOf(peer.id, effect.ballot)
@@ -331,6 +331,6 @@ export class World {
   }
 }
 
-export function voteOf(signer: string, { phase, number, round, vertex }: Ballot): Vote {
-  return { kind: 'vote', phase, number, round, vertex, signer, signature: NO_BYTES }
+export function voteOf(signer: string, { phase, number, round, proposal }: Ballot): Vote {
+  return { kind: 'vote', phase, number, round, proposal, signer, signature: NO_BYTES }
 }

@@ -1,7 +1,7 @@
 // A simulated user who sends mail, and records the messages and receipts that arrive.
 
 import type { MailOptions, MailReceipt, To } from '../../../client/core/api.ts'
-import type { ClientReport } from '../../../client/core/base/types.ts'
+import type { ClientReport } from '../../../client/core/base/status-report.ts'
 import { type Device, SECOND, type TabOptions } from './team.ts'
 
 /** Opens a tab, and gives it the time to open its mailbox and to read what waits there. */

@@ -262,7 +262,10 @@ export class SimPeer implements RelayClient {
         }
         return this.send(effect.to, effect.frames)
 
-      case 'check':
+      case 'checkKey':
+        return this.dispatch({ kind: 'checked', check: effect, verdict: 'valid' })
+
+      case 'checkMessage':
         return this.dispatch({
           kind: 'checked',
           check: effect,

@@ -220,9 +220,11 @@ export class RelayObject {
     switch (effect.kind) {
       case 'write':
         return this.write(effect.sockets, effect.frames)
-      case 'verify':
+      case 'verifyKey':
+        return this.dispatch({ ...effect, kind: 'keyVerified' })
+      case 'verifyMessage':
         if (!isForged(effect.message)) {
-          return this.dispatch({ ...effect, kind: 'verified' })
+          return this.dispatch({ ...effect, kind: 'messageVerified' })
         }
         return this.reset(effect.socket)
       case 'sendGroups':

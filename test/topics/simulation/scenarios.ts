@@ -170,7 +170,7 @@ function attack(attacker: SimPeer, isForged: boolean): void {
   // for that key.
   attacker.dispatch({
     kind: 'checked',
-    check: { kind: 'check', from: RELAY, publisherKey },
+    check: { kind: 'checkKey', from: RELAY, publisherKey },
     verdict: 'valid',
   })
 

@@ -19,7 +19,6 @@ import {
   TUNNEL_EVENT_LENGTH_MAX,
   TUNNEL_HEARTBEAT_MS,
   TUNNEL_SOCKETS_MAX,
-  TUNNELS_BUFFERED_MAX,
   type TunnelEvent,
 } from '../../../protocol/core/edge/tunnel/events.ts'
 import {
@@ -28,6 +27,7 @@ import {
   CLOSE_REVOKED,
   KEEP_ALIVE_PING,
 } from '../../../protocol/core/wire/frame-registry.ts'
+import { BufferUsage } from './buffer-usage.ts'
 
 /** The request that the client's WebSocket would have made. */
 export interface Upgrade {
@@ -76,12 +76,11 @@ const GOODBYE_WAIT_MS = 1_000
 /** A server-sent comment, which clients ignore. */
 const HEARTBEAT = ':\n\n'
 
-/**
- * The number of buffered characters for each tunnel in this isolate. Tunnels are ordered by the
- * time at which they started buffering.
- */
-const bufferedByTunnel = new Map<Tunnel, number>()
-let bufferedTotal = 0
+/** The number of the socket with which a tunnel is opened. */
+const FIRST_SOCKET = 0
+
+/** All tunnels of this isolate share it. */
+const bufferUsage = new BufferUsage<Tunnel>()
 
 export class Tunnel {
   /**
@@ -92,7 +91,7 @@ export class Tunnel {
     { pull: (controller) => this.#pull(controller), cancel: () => this.#onClientGone() },
     { highWaterMark: 0 },
   )
-  /** The client refers to each socket by a number of its choice. The first one is 0. */
+  /** The client refers to each socket by a number of its choice. */
   readonly #sockets = new Map<number, CarriedSocket>()
   readonly #inbox: Inbox | undefined
   readonly #acceptsSocketsUntilMs = Date.now() + TUNNEL_ADMISSION_PERIOD_MS
@@ -107,15 +106,19 @@ export class Tunnel {
   /** A refused socket has no inbox, because its tunnel only delivers the reason for the refusal. */
   constructor(first: WebSocket, inbox?: Inbox) {
     this.#inbox = inbox
-    inbox?.socket.addEventListener('message', ({ data }) =>
-      this.#onInboxMessage(JSON.parse(`${data}`)),
-    )
-    inbox?.socket.addEventListener('close', () => this.#closeTunnel())
-    inbox?.socket.addEventListener('error', () => this.#closeTunnel())
-    inbox?.socket.accept()
+    if (inbox !== undefined) {
+      this.#listenToInbox(inbox)
+    }
 
-    this.#reserveNumber(0)
-    this.#attach(0, first)
+    this.#reserveNumber(FIRST_SOCKET)
+    this.#attach(FIRST_SOCKET, first)
+  }
+
+  #listenToInbox({ socket }: Inbox): void {
+    socket.addEventListener('message', ({ data }) => this.#onInboxMessage(JSON.parse(`${data}`)))
+    socket.addEventListener('close', () => this.#closeTunnel())
+    socket.addEventListener('error', () => this.#closeTunnel())
+    socket.accept()
   }
 
   #onInboxMessage(message: InboxMessage): void {
@@ -231,7 +234,7 @@ export class Tunnel {
       return this.#closeSocket(socketNumber)
     }
 
-    this.#updateBufferedTotal()
+    this.#enforceBufferLimit()
   }
 
   /** Queues an event for the client. */
@@ -243,7 +246,7 @@ export class Tunnel {
     const text = `data: ${encodeEvent(event)}\n`
     this.#unread.push(text)
     this.#unreadLength += text.length
-    this.#updateBufferedTotal()
+    this.#enforceBufferLimit()
     this.#wakeReader()
   }
 
@@ -277,7 +280,7 @@ export class Tunnel {
     }
 
     this.#unreadLength -= text.length
-    this.#updateBufferedTotal()
+    this.#enforceBufferLimit()
     controller.enqueue(utf8(text))
   }
 
@@ -310,7 +313,7 @@ export class Tunnel {
     this.#sockets.clear()
     closeIfOpen(this.#inbox?.socket, CLOSE_NORMAL)
 
-    this.#updateBufferedTotal()
+    this.#enforceBufferLimit()
     this.#wakeReader()
   }
 
@@ -318,22 +321,17 @@ export class Tunnel {
    * Updates the buffer accounting. If the isolate has buffered too much, evicts the tunnels that
    * have been behind the longest.
    */
-  #updateBufferedTotal(): void {
+  #enforceBufferLimit(): void {
     let buffered = this.#unreadLength
     for (const { postedLines } of this.#sockets.values()) {
       buffered += postedLines.bufferedLength
     }
 
-    bufferedTotal += buffered - (bufferedByTunnel.get(this) ?? 0)
+    bufferUsage.set(this, buffered)
 
-    if (buffered === 0) {
-      bufferedByTunnel.delete(this)
-    } else {
-      bufferedByTunnel.set(this, buffered)
-    }
-
-    if (bufferedTotal > TUNNELS_BUFFERED_MAX) {
-      const longestBehind = bufferedByTunnel.keys().next().value as Tunnel
+    // Evicting a tunnel calls this method again, which evicts the next if that was not enough.
+    const longestBehind = bufferUsage.findHolderToEvict()
+    if (longestBehind !== undefined) {
       longestBehind.#evict()
     }
   }
@@ -379,7 +377,7 @@ export class Tunnel {
       postedLines.clear()
     }
 
-    this.#updateBufferedTotal()
+    this.#enforceBufferLimit()
   }
 }
 

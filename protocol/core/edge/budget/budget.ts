@@ -4,20 +4,17 @@
 //
 // A *payer* is the account that is charged: an IP address, or a user who has logged in.
 //
-// To reduce calls to the ledger, each isolate holds an allowance for each payer: the amount that it
-// has drawn but not yet spent. Allowances exist only in memory, and an isolate can end at any time.
-// The allowances of an isolate that ends are wasted, but no budget is ever exceeded. To keep the
-// waste small, a payer's first draw covers only the current write. Each later draw also requests an
-// advance. The advance is half of what the payer has spent in this isolate so far, up to
-// `ADVANCE_MAX`.
+// To reduce calls to the ledger, each isolate holds an *allowance* for each payer: the amount that
+// it has drawn but not yet spent (allowance.ts). Everything is drawn before it is spent, so no
+// budget is ever exceeded.
 
 import { SerialQueue } from '../../base/promises.ts'
 import { type ServiceEnv, serviceClient } from '../service-object.ts'
-import { ADVANCE_MAX, REFUSAL_CACHE_MS } from './limits.ts'
+import { Allowance } from './allowance.ts'
+import { REFUSAL_CACHE_MS } from './limits.ts'
 import {
   type Amount,
   type Cost,
-  covers,
   type Draw,
   hasReserve,
   NOTHING,
@@ -52,32 +49,11 @@ export interface BudgetService {
   status(): BudgetStatus
 }
 
-interface Allowance {
-  /** What this isolate has drawn for the payer, but not spent yet. */
-  unspent: Amount
-  spent: Amount
-  /** The ledger's last refusal, which also applies to any payment that lacks at least as much. */
-  refusal?: { readonly missing: Amount; readonly exhausted: string; readonly untilMs: number }
-}
-
 /**
  * Allowances are shared by all requests and objects in this isolate, so they often survive an
  * object's hibernation.
  */
 const isolateState = { day: 0, allowances: new Map<string, Allowance>() }
-
-/** Subtracts `b` from `a`, but never goes below zero. */
-function minus(a: Amount, b: Amount): Amount {
-  return { rows: Math.max(0, a.rows - b.rows), bytes: Math.max(0, a.bytes - b.bytes) }
-}
-
-/** Returns how much to hold in advance for a payer that has spent this much in this isolate. */
-function targetAllowance(spent: Amount): Amount {
-  return {
-    rows: Math.min(ADVANCE_MAX.rows, Math.floor(spent.rows / 2)),
-    bytes: Math.min(ADVANCE_MAX.bytes, Math.floor(spent.bytes / 2)),
-  }
-}
 
 /**
  * Pays for the writes of one request or one object.
@@ -169,9 +145,7 @@ export class Budget {
       return
     }
 
-    const allowance = this.#getAllowance(payer, cost)
-    allowance.unspent = plus(allowance.unspent, cost)
-    allowance.spent = minus(allowance.spent, cost)
+    this.#getAllowance(payer, cost).refund(cost)
   }
 
   /**
@@ -193,40 +167,30 @@ export class Budget {
    */
   #payFromAllowance(payer: number, cost: Cost): Promise<void> | undefined {
     const allowance = this.#getAllowance(payer, cost)
-    const { unspent, spent, refusal } = allowance
-    const missing = minus(cost, unspent)
 
     // If the ledger has just refused this amount or a smaller one, there is no point in asking.
-    const isRecentlyRefused = refusal !== undefined && refusal.untilMs > this.#nowMs()
-    if (isRecentlyRefused && covers(missing, refusal.missing)) {
+    const refusal = allowance.findRefusal(cost, this.#nowMs())
+    if (refusal !== undefined) {
       throw quotaError(refusal.exhausted)
     }
 
-    // Deduct the cost before awaiting the draw, so that other requests in this isolate cannot spend
-    // the same allowance in the meantime.
-    allowance.unspent = minus(unspent, cost)
-    allowance.spent = plus(spent, cost)
-
-    if (covers(unspent, cost)) {
+    const shortfall = allowance.spend(cost)
+    if (shortfall === undefined) {
       return undefined
     }
 
-    // Ask for the missing amount, plus an advance that tops up the allowance for later writes.
-    const advance = minus(targetAllowance(spent), allowance.unspent)
+    const { missing, advance } = shortfall
     return this.#service.draw(payer, { ...cost, ...missing }, advance).then((draw) => {
       if ('advance' in draw) {
-        allowance.unspent = plus(allowance.unspent, draw.advance)
-        return
+        return allowance.addAdvance(draw.advance)
       }
 
-      // The ledger has refused, so we undo the deduction.
-      allowance.unspent = plus(allowance.unspent, minus(cost, missing))
-      allowance.spent = minus(allowance.spent, cost)
+      allowance.cancel(cost, shortfall)
 
-      // We cache the refusal, unless the payer may use its reserve, which is the extra budget for
-      // recovering from a theft. A reserve can be refilled at any moment.
+      // We remember the refusal, unless the payer may use its reserve, which is the extra budget
+      // for recovering from a theft. A reserve can be refilled at any moment.
       if (!hasReserve(payer)) {
-        allowance.refusal = { ...draw, missing, untilMs: this.#nowMs() + REFUSAL_CACHE_MS }
+        allowance.rememberRefusal({ ...draw, missing, untilMs: this.#nowMs() + REFUSAL_CACHE_MS })
       }
 
       throw quotaError(draw.exhausted)
@@ -242,7 +206,7 @@ export class Budget {
     }
 
     const key = `${payer}/${retentionDays}`
-    const allowance = isolateState.allowances.get(key) ?? { unspent: NOTHING, spent: NOTHING }
+    const allowance = isolateState.allowances.get(key) ?? new Allowance()
     isolateState.allowances.set(key, allowance)
 
     return allowance

@@ -11,6 +11,10 @@
 // with its own order. This class decides when a message is due for the log, and log-writer.ts
 // takes it from there.
 //
+// A room-wide message is numbered and *retained* (`#distribute`). Its send is *settled* when the
+// caller is told the outcome, usually at the first acknowledgement. The message is *released* once
+// no member can need it any more, which may be much later.
+//
 // Invariants
 // 1. A room-wide send is settled at most once. It succeeds only if the log or a member has the
 //    message, or if we are the only member of the room.
@@ -91,9 +95,9 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
    * How many of those sends go through the log instead of as copies, and so wait for the edge's
    * confirmation.
    */
-  #unconfirmedCount = 0
+  #awaitingEdgeCount = 0
   /** Sends that are deferred because we were disconnected and knew no member to send to. */
-  #deferredSends: SendRequest[] = []
+  #offlineSends: SendRequest[] = []
   /**
    * For each member with unacknowledged copies, when we stop waiting for its next acknowledgement
    * and send those messages to the log too.
@@ -169,8 +173,8 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#sendTo(input.member, input)
 
       case 'cancel':
-        this.#deferredSends = this.#deferredSends.filter(({ token }) => token !== input.token)
-        return this.#forgetSend(input.token)
+        this.#offlineSends = this.#offlineSends.filter(({ token }) => token !== input.token)
+        return this.#stopAwaiting(input.token)
 
       case 'memberAdded':
         return this.#addMember(input.member, input.membershipId)
@@ -257,7 +261,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
   }
 
-  #removeTimedOut(): void {
+  #removeTimedOutMembers(): void {
     for (const id of this.#timedOutMembers) {
       this.#removeMember(id)
     }
@@ -272,14 +276,14 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       return
     }
 
-    this.#removeTimedOut()
+    this.#removeTimedOutMembers()
 
     // Frames that reached the edge before we lost the socket have been confirmed by the replay of
     // the log. We append again any that remain unconfirmed.
     this.#logWriter.restartAll()
     this.#inheritedFirstNumbers.clear()
 
-    for (const send of this.#deferredSends.splice(0)) {
+    for (const send of this.#offlineSends.splice(0)) {
       this.#sendAll(send)
     }
   }
@@ -288,17 +292,17 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   #sendAll(send: SendRequest): void {
     const { token } = send
-    this.#removeTimedOut()
+    this.#removeTimedOutMembers()
 
     // While we are offline, we cannot know that the room is empty. Later sends queue behind a
     // deferred one, so that they keep their order.
     const isAlone = this.#members.size === 0
-    const mustDefer = !this.#isOnline && (isAlone || this.#deferredSends.length > 0)
+    const mustDefer = !this.#isOnline && (isAlone || this.#offlineSends.length > 0)
 
-    if (this.#unconfirmedCount + this.#deferredSends.length >= UNCONFIRMED_MAX) {
+    if (this.#awaitingEdgeCount + this.#offlineSends.length >= UNCONFIRMED_MAX) {
       this.#effects.push({ kind: 'settled', token, outcome: 'queue-full' })
     } else if (mustDefer) {
-      this.#deferredSends.push(send)
+      this.#offlineSends.push(send)
     } else if (isAlone) {
       this.#effects.push({ kind: 'settled', token, outcome: 'empty' })
     } else {
@@ -338,7 +342,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     if (isCopied) {
       this.#sendCopies(message, members)
     } else {
-      this.#unconfirmedCount++
+      this.#awaitingEdgeCount++
       stream.dueThrough = message.number
 
       // The frame could overtake an addressed message that is still on its way. Its recipient
@@ -496,6 +500,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     this.#releaseIfAnswered(message)
   }
 
+  /** An answer shows that the link is moving, so the member gets more time for the next one. */
   #recordAnswer(member: OutboxMember, { stream, serial }: LinkMessage): void {
     // A link preserves order, so every earlier message has either arrived or never will.
     const state = memberStream(member, stream)
@@ -601,12 +606,12 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       this.#effects.push({ kind: 'settled', token, outcome })
     }
 
-    this.#forgetSend(token)
+    this.#stopAwaiting(token)
   }
 
-  #forgetSend(token: number): void {
+  #stopAwaiting(token: number): void {
     if (this.#unsettled.get(token)?.isCopied === false) {
-      this.#unconfirmedCount--
+      this.#awaitingEdgeCount--
     }
 
     this.#unsettled.delete(token)

@@ -3,8 +3,12 @@
 //
 // There is no leader. When an epoch is due, the members take turns in the order of their *slots*,
 // small numbers that the edge assigns. The member whose turn it is appends a *record* with the new
-// key's id to the room's log, and the first record wins. The others then fetch its key. An epoch
-// becomes current only through such a record, or as the answer to a newcomer's request.
+// key's id to the room's log, and the first record wins. The others then fetch its key.
+//
+// So an epoch becomes current in one of three ways, each with a field that is set while we wait:
+// - `#pendingEpoch`: we have started it, and our record comes back from the log as the winner.
+// - `#announcement`: another member's record has won, and we fetch its key.
+// - `#newcomerFetch`: we have just joined, and ask the earlier members for the current key.
 //
 // Nothing here can make a key acceptable to send under. key-store.ts alone decides that, so a
 // hostile record can delay us but cannot expose our messages.
@@ -93,16 +97,16 @@ export class Epochs {
   #newcomerFetch: Fetch | undefined
   #announcement: Announcement | undefined
   /** The position of the last record that won. */
-  #lastWinnerPosition: LogPosition | undefined
+  #lastWinningRecordAt: LogPosition | undefined
   /** How many announced keys in a row were missing or useless. */
   #failedAnnouncements = 0
   /** The limits that apply to the records of all members together. */
-  readonly #sharedLimits = new RateLimits()
+  readonly #roomWideLimits = new RateLimits()
   #pendingEpoch: PendingEpoch | undefined
   /** When it is our turn to start the epoch that is due. */
   #ownTurn: { readonly atMs: number; readonly isUrgent: boolean } | undefined
-  /** When we first noticed that another member keeps using a different epoch. */
-  #disagreedAtMs = NEVER
+  /** When we noticed that the room is *split*: another member keeps using a different epoch. */
+  #splitNoticedAtMs = NEVER
   /** Set by `excludeOutsiders`, until no outsider holds the current key. */
   #mustExcludeOutsiders = false
   #wakeAtMs = NEVER
@@ -171,7 +175,7 @@ export class Epochs {
     const isOtherEpoch = current !== undefined && !epoch.chain.key(current.chain.newest.id)
     const hasHadTimeToSwitch = nowMs > epoch.sinceMs + DISAGREEMENT_PATIENCES * patienceMs
     if (isOtherEpoch && hasHadTimeToSwitch) {
-      this.#disagreedAtMs = Math.min(this.#disagreedAtMs, nowMs)
+      this.#splitNoticedAtMs = Math.min(this.#splitNoticedAtMs, nowMs)
     }
   }
 
@@ -208,12 +212,12 @@ export class Epochs {
 
     // A winning record normally cancels our own turn to start an epoch. Once several announced keys
     // have failed to come, we keep our turn, so that records cannot postpone it for ever.
-    if (!this.#haveAnnouncementsFailed) {
+    if (!this.#hasTooManyFailedAnnouncements) {
       this.#ownTurn = undefined
     }
 
     const isBeforeOurJoin = isAfter(self.joinedAt, record.seen)
-    this.#lastWinnerPosition = position
+    this.#lastWinningRecordAt = position
     this.#announcement = { record, announcer, isBeforeOurJoin, awaitedSinceMs, isOverdue: false }
 
     // We may have the key already. As a newcomer, we may even have received it as the current one.
@@ -236,8 +240,8 @@ export class Epochs {
 
     // Our record has lost if another one won after we created ours. If we are stuck, we use our
     // epoch even then.
-    if (this.#isStuck(nowMs) || !this.#isSuperseded(pending.seen)) {
-      this.#lastWinnerPosition = position
+    if (this.#isStuckWithoutKey(nowMs) || !this.#isSuperseded(pending.seen)) {
+      this.#lastWinningRecordAt = position
       this.#announcement = undefined
       this.#adopt(pending.epoch, nowMs)
     }
@@ -281,13 +285,13 @@ export class Epochs {
     }
   }
 
-  get #haveAnnouncementsFailed(): boolean {
+  get #hasTooManyFailedAnnouncements(): boolean {
     return this.#failedAnnouncements >= FAILED_ANNOUNCEMENTS_MAX
   }
 
   /** True if we have no key to send under, and the others keep announcing keys that do not help. */
-  #isStuck(nowMs: number): boolean {
-    return this.#haveAnnouncementsFailed && this.#store.usable(nowMs) === undefined
+  #isStuckWithoutKey(nowMs: number): boolean {
+    return this.#hasTooManyFailedAnnouncements && this.#store.usable(nowMs) === undefined
   }
 
   // ---- timers -----------------------------------------------------------------------------------
@@ -319,7 +323,7 @@ export class Epochs {
   }
 
   /** Returns true if the time has come, and otherwise schedules a wake-up for it. */
-  #checkDeadline(atMs: number, nowMs: number): boolean {
+  #isDueElseWakeAt(atMs: number, nowMs: number): boolean {
     if (atMs > nowMs) {
       this.#wakeAtMs = Math.min(this.#wakeAtMs, atMs)
     }
@@ -341,7 +345,7 @@ export class Epochs {
     const endsAtMs = fetch.failsEarlyAtMs(patienceMs)
     const hasNobodyToAsk =
       fetch.isIdle && !this.#options.members.reachable().some(fetch.options.mayHold)
-    if (hasNobodyToAsk || this.#checkDeadline(endsAtMs, nowMs)) {
+    if (hasNobodyToAsk || this.#isDueElseWakeAt(endsAtMs, nowMs)) {
       this.#newcomerFetch = undefined
     }
   }
@@ -363,13 +367,13 @@ export class Epochs {
     announcement.awaitedSinceMs = Math.min(announcement.awaitedSinceMs, fetch.startedAtMs)
 
     const overdueAtMs = announcement.awaitedSinceMs + EPOCH_PATIENCES * patienceMs
-    if (!announcement.isOverdue && this.#checkDeadline(overdueAtMs, nowMs)) {
+    if (!announcement.isOverdue && this.#isDueElseWakeAt(overdueAtMs, nowMs)) {
       announcement.isOverdue = true
       announcer.distrustedUntilMs = nowMs + DISTRUST_MS
       this.#failedAnnouncements += 1
     }
 
-    if (this.#checkDeadline(fetch.failsAtMs(patienceMs), nowMs)) {
+    if (this.#isDueElseWakeAt(fetch.failsAtMs(patienceMs), nowMs)) {
       this.#announcement = undefined
     }
   }
@@ -382,7 +386,7 @@ export class Epochs {
   #fetchAnnounced(announcement: Announcement, nowMs: number): Fetch | undefined {
     // An epoch is expected if our own would be due now or soon.
     const isExpected = this.#nextEpochDueAtMs(nowMs) < nowMs + FORMER_HOLDER_MS
-    if (!isExpected && !this.#sharedLimits.charge(UNEXPECTED_EPOCH_RATE, nowMs)) {
+    if (!isExpected && !this.#roomWideLimits.charge(UNEXPECTED_EPOCH_RATE, nowMs)) {
       return undefined
     }
 
@@ -408,25 +412,25 @@ export class Epochs {
 
     // A split room gets the same time to reunite as it has to shut out a member that has left. The
     // epoch is due a little before the deadline, so that senders need not wait for it.
-    const deadlineMs = Math.min(sendDeadlineMs(current), this.#disagreedAtMs + FORMER_HOLDER_MS)
+    const deadlineMs = Math.min(sendDeadlineMs(current), this.#splitNoticedAtMs + FORMER_HOLDER_MS)
     return deadlineMs - EPOCH_LEAD_MS
   }
 
   /** True if the room needs a new epoch, and none is on its way. */
   #needsEpoch({ patienceMs, hasWaitingSender, nowMs }: EpochContext): boolean {
     // We wait for another member's key, unless we are stuck while the application wants to send.
-    const mustStopWaiting = hasWaitingSender && this.#isStuck(nowMs)
+    const mustStopWaiting = hasWaitingSender && this.#isStuckWithoutKey(nowMs)
     if (this.isExpectingKey && !mustStopWaiting) {
       return false
     }
 
     // We also wait for our own record to come back from the log.
     const pending = this.#pendingEpoch
-    if (pending && !this.#checkDeadline(pending.sentAtMs + EPOCH_PATIENCES * patienceMs, nowMs)) {
+    if (pending && !this.#isDueElseWakeAt(pending.sentAtMs + EPOCH_PATIENCES * patienceMs, nowMs)) {
       return false
     }
 
-    return this.#checkDeadline(this.#nextEpochDueAtMs(nowMs), nowMs)
+    return this.#isDueElseWakeAt(this.#nextEpochDueAtMs(nowMs), nowMs)
   }
 
   /** Schedules our turn if an epoch is needed. Returns true if we should start that epoch now. */
@@ -448,7 +452,7 @@ export class Epochs {
       this.#ownTurn = { atMs, isUrgent }
     }
 
-    return this.#checkDeadline(this.#ownTurn.atMs, nowMs)
+    return this.#isDueElseWakeAt(this.#ownTurn.atMs, nowMs)
   }
 
   /** Creates an epoch. Returns its record, unless we are alone or over our rate limit. */
@@ -480,7 +484,7 @@ export class Epochs {
    * another record has won since that position, because its author did not know of that one.
    */
   #isSuperseded(seen: LogPosition): boolean {
-    return this.#lastWinnerPosition !== undefined && isAfter(this.#lastWinnerPosition, seen)
+    return this.#lastWinningRecordAt !== undefined && isAfter(this.#lastWinningRecordAt, seen)
   }
 
   /** True if the chain is the one that the last winning record has announced. */
@@ -502,7 +506,7 @@ export class Epochs {
     this.#store.setCurrent(epoch, nowMs)
     this.#count += 1
     this.#newcomerFetch = undefined
-    this.#disagreedAtMs = NEVER
+    this.#splitNoticedAtMs = NEVER
 
     if (epoch.outsiders.size === 0) {
       this.#mustExcludeOutsiders = false

@@ -1,0 +1,86 @@
+// The part of one payer's storage budget that this isolate has drawn from the ledger, and may spend
+// without asking again (budget.ts).
+//
+// An allowance exists only in memory, so what is left of it is wasted when the isolate ends. To
+// keep that waste small, a payer's first draw covers only the current write. Each later draw also
+// requests an *advance*: half of what the payer has spent here so far, up to `ADVANCE_MAX`.
+
+import { ADVANCE_MAX } from './limits.ts'
+import { type Amount, covers, NOTHING, plus } from './machine.ts'
+
+/** What to request from the ledger for a payment that the allowance does not cover. */
+export interface Shortfall {
+  readonly missing: Amount
+  readonly advance: Amount
+}
+
+interface Refusal {
+  readonly missing: Amount
+  /** Describes the budget that has run out. */
+  readonly exhausted: string
+  readonly untilMs: number
+}
+
+export class Allowance {
+  #unspent = NOTHING
+  #spent = NOTHING
+  #lastRefusal: Refusal | undefined
+
+  /**
+   * Deducts a cost at once, so that other requests cannot spend the same amount while we wait for
+   * the ledger. Returns undefined if the allowance has covered all of it.
+   */
+  spend(cost: Amount): Shortfall | undefined {
+    const isCovered = covers(this.#unspent, cost)
+    const missing = minus(cost, this.#unspent)
+    const target = targetAllowance(this.#spent)
+
+    this.#unspent = minus(this.#unspent, cost)
+    this.#spent = plus(this.#spent, cost)
+
+    return isCovered ? undefined : { missing, advance: minus(target, this.#unspent) }
+  }
+
+  /** Undoes `spend`, after the ledger has refused the missing part. */
+  cancel(cost: Amount, { missing }: Shortfall): void {
+    this.#unspent = plus(this.#unspent, minus(cost, missing))
+    this.#spent = minus(this.#spent, cost)
+  }
+
+  /** Takes back a cost that was paid in full. */
+  refund(cost: Amount): void {
+    this.#unspent = plus(this.#unspent, cost)
+    this.#spent = minus(this.#spent, cost)
+  }
+
+  addAdvance(advance: Amount): void {
+    this.#unspent = plus(this.#unspent, advance)
+  }
+
+  rememberRefusal(refusal: Refusal): void {
+    this.#lastRefusal = refusal
+  }
+
+  /** Returns the ledger's recent refusal, if this cost would need at least as large a draw. */
+  findRefusal(cost: Amount, nowMs: number): Refusal | undefined {
+    const refusal = this.#lastRefusal
+    if (refusal === undefined || refusal.untilMs <= nowMs) {
+      return undefined
+    }
+
+    return covers(minus(cost, this.#unspent), refusal.missing) ? refusal : undefined
+  }
+}
+
+/** Subtracts `b` from `a`, but never goes below zero. */
+function minus(a: Amount, b: Amount): Amount {
+  return { rows: Math.max(0, a.rows - b.rows), bytes: Math.max(0, a.bytes - b.bytes) }
+}
+
+/** Returns how much to hold in advance for a payer that has spent this much in this isolate. */
+function targetAllowance(spent: Amount): Amount {
+  return {
+    rows: Math.min(ADVANCE_MAX.rows, Math.floor(spent.rows / 2)),
+    bytes: Math.min(ADVANCE_MAX.bytes, Math.floor(spent.bytes / 2)),
+  }
+}
