@@ -83,7 +83,7 @@ export async function startWorkerd(worker: Worker, spareIsolates = 0): Promise<W
     class_name,
   }))
   const workerd = launchWorker({
-    project: root,
+    resolveFrom: root,
     config: {
       ...config,
       compatibility_flags: [...config.compatibility_flags, ...(worker.flags ?? [])],

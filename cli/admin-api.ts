@@ -125,6 +125,17 @@ export class AdminApi {
   }
 }
 
+/** How one attempt at a request has ended. `retryAfterMs` is the wait that the edge asks for. */
+type Attempt =
+  | { readonly kind: 'succeeded'; readonly body: unknown }
+  | { readonly kind: 'rate-limited'; readonly retryAfterMs: number | undefined }
+  | {
+      readonly kind: 'failed'
+      readonly error: CommandError
+      readonly isTransient: boolean
+      readonly retryAfterMs?: number | undefined
+    }
+
 /**
  * Sends a request with retries, and resolves to the JSON response. The request must be safe to
  * repeat.
@@ -136,21 +147,17 @@ export async function withRetries<Answer>(
   let failures = 0
 
   for (;;) {
-    // A request without a response is retried, and finally reported by `explainFailure`.
-    const response = await send().catch(() => undefined)
-    const body = response && (await readJson(response))
-    if (response?.ok && body !== undefined) {
-      return body as Answer
+    const attempt = await sendOnce(edge, send)
+    if (attempt.kind === 'succeeded') {
+      return attempt.body as Answer
     }
 
-    // A rate limit only delays us: we wait as long as the edge asks, and do not count a failure.
-    const waitMs = body?.error?.retryAfterMs ?? RETRY_MS * 2 ** failures
-    const isRateLimited = response?.status === 429
-    if (!isRateLimited) {
-      failures++
+    const waitMs = attempt.retryAfterMs ?? RETRY_MS * 2 ** failures
 
-      if (!isTransient(response) || failures === ATTEMPTS_MAX) {
-        throw explainFailure(edge, response, body)
+    if (attempt.kind === 'failed') {
+      failures++
+      if (!attempt.isTransient || failures === ATTEMPTS_MAX) {
+        throw attempt.error
       }
     }
 
@@ -158,12 +165,32 @@ export async function withRetries<Answer>(
   }
 }
 
-/** Takes a response that failed or had no valid body, or undefined if there was no response. */
-function isTransient(response: Response | undefined): boolean {
-  if (response === undefined) {
-    return true
+async function sendOnce(edge: URL, send: () => Promise<Response>): Promise<Attempt> {
+  let response: Response
+  try {
+    response = await send()
+  } catch (error) {
+    // `fetch` says only "fetch failed", and has the reason in `cause`.
+    const { message, cause } = error as Error & { readonly cause?: { readonly code?: string } }
+    return { kind: 'failed', error: noAnswerError(edge, cause?.code ?? message), isTransient: true }
   }
 
+  const body = await readJson(response)
+  if (response.ok && body !== undefined) {
+    return { kind: 'succeeded', body }
+  }
+
+  const retryAfterMs = body?.error?.retryAfterMs
+  if (response.status === 429) {
+    return { kind: 'rate-limited', retryAfterMs }
+  }
+
+  const error = explainFailure(edge, response, body)
+  return { kind: 'failed', error, isTransient: isTransient(response), retryAfterMs }
+}
+
+/** Takes a response that failed or had no valid body. */
+function isTransient(response: Response): boolean {
   if (response.status >= 500) {
     // 501 means that the edge lacks the feature, which no retry changes.
     return response.status !== 501
@@ -173,26 +200,26 @@ function isTransient(response: Response | undefined): boolean {
   return response.ok && response.headers.get('Content-Type')?.includes('json') === true
 }
 
-function explainFailure(
-  { origin }: URL,
-  response: Response | undefined,
-  body: ResponseBody | undefined,
-): CommandError {
+function explainFailure(edge: URL, response: Response, body: ResponseBody | undefined) {
   const { code, message } = body?.error ?? {}
   if (message !== undefined) {
     return new CommandError(`The edge refused: ${message}.`, '', code)
   }
 
   if (isTransient(response)) {
-    return new CommandError(
-      `${origin} does not answer.`,
-      'Check the address. Then run the command again.',
-    )
+    return noAnswerError(edge, response.ok ? 'incomplete response' : `status ${response.status}`)
   }
 
   return new CommandError(
-    `${origin} has no Waypost edge at this path.`,
+    `${edge.origin} has no Waypost edge at this path.`,
     'With a site, the edge is at /edge.',
+  )
+}
+
+function noAnswerError(edge: URL, reason: string): CommandError {
+  return new CommandError(
+    `${edge.origin} does not answer (${reason}).`,
+    'Check the address. Then run the command again.',
   )
 }
 

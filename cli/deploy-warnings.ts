@@ -1,7 +1,8 @@
 // What `npx waypost deploy` tells the developer about costs and risky settings. None of these
 // warnings stops a deploy.
 
-import { DEV_VARS, findClosingDevVar, findClosingSetting, listAddedDevVars } from './dev-vars.ts'
+import { DEV_VARS, listAddedDevVars } from './dev-vars.ts'
+import { findClosingDevVar, findClosingSetting } from './open-edge.ts'
 import { say } from './output.ts'
 import type { Project } from './project.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'

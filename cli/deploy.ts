@@ -10,14 +10,15 @@ import {
   warnOfOpenEdge,
   warnOfPossibleOpening,
 } from './deploy-warnings.ts'
-import { newSecret, refuseAccidentalOpening } from './dev-vars.ts'
+import { newSecret } from './dev-vars.ts'
 import { addEarlierReleases } from './earlier-releases.ts'
+import { productionSettings, refuseAccidentalOpening } from './open-edge.ts'
 import { say } from './output.ts'
 import type { Project } from './project.ts'
 import { setUpTurn } from './turn-setup.ts'
 import { addDashboardToOwnWorker, writeWorker } from './worker-config.ts'
 import { listSecrets, requireLogin, runDeploy, upload } from './wrangler.ts'
-import { readConfig, type WranglerConfig } from './wrangler-config.ts'
+import { readConfig } from './wrangler-config.ts'
 
 export interface DeployOptions {
   /** Builds the site and the Worker, but does not contact Cloudflare. */
@@ -41,37 +42,51 @@ export async function deploy(
 
   const site = await siteToDeploy(project, folder)
 
-  // We generate a Worker unless the application has one of its own.
-  const worker = project.hasWorker
-    ? undefined
-    : await writeWorker(project, project.workFolder('deploy'), site)
+  if (project.hasWorker) {
+    await deployOwnWorker(project, folder, options)
+  } else {
+    await deployGeneratedWorker(project, site, options)
+  }
+}
 
-  const config = await readConfig(project, worker?.path ?? project.wranglerConfig)
-  warnOfInvocationLogs(config)
-
-  const target: Target = {
-    ...describeWorker(config, worker, options),
-    assetFlags: project.hasWorker && folder !== undefined ? ['--assets', folder] : [],
+async function deployOwnWorker(
+  project: Project,
+  folder: string | undefined,
+  options: DeployOptions,
+): Promise<void> {
+  const target = {
+    ...(await readTarget(project, undefined, options)),
+    assetFlags: folder === undefined ? [] : ['--assets', folder],
   }
 
   if (options.isDryRun) {
     dryRun(project, target, options)
+  } else {
+    await publish(project, target, options)
+  }
+}
 
-    if (worker !== undefined) {
-      const edgePath = project.hasSiteOrFunctions(site) ? '/edge/' : '/'
-      say(`\nA deploy would publish the Worker "${worker.name}", with the edge at ${edgePath}`)
-    }
+async function deployGeneratedWorker(
+  project: Project,
+  site: string | undefined,
+  options: DeployOptions,
+): Promise<void> {
+  const workFolder = project.workFolder('deploy')
+  const worker = await writeWorker(project, workFolder, site)
+  const target = await readTarget(project, worker, options)
 
+  if (options.isDryRun) {
+    dryRun(project, target, options)
+
+    const edgePath = project.hasSiteOrFunctions(site) ? '/edge/' : '/'
+    say(`\nA deploy would publish the Worker "${worker.name}", with the edge at ${edgePath}`)
     return
   }
 
-  // Tabs that are already open still need the files of earlier releases, so a generated Worker
-  // serves those too. `record` adds this release to them, once it has been published.
-  const workFolder = project.workFolder('deploy')
-  const release =
-    worker && addEarlierReleases(join(workFolder, 'site'), join(workFolder, 'releases'))
+  // Tabs that are already open still need the files of earlier releases, so we publish those too.
+  const release = addEarlierReleases(join(workFolder, 'site'), join(workFolder, 'releases'))
   await publish(project, target, options)
-  release?.record()
+  release.record()
 }
 
 /** The Worker that is being deployed, and the flags that name it to wrangler. */
@@ -86,11 +101,14 @@ interface Target {
 }
 
 /** `generated` is the Worker that we wrote, if the application has none of its own. */
-function describeWorker(
-  config: WranglerConfig,
+async function readTarget(
+  project: Project,
   generated: { readonly name: string; readonly path: string } | undefined,
   { isTemporary }: DeployOptions,
-): Omit<Target, 'assetFlags'> {
+): Promise<Target> {
+  const config = await readConfig(project, generated?.path ?? project.wranglerConfig)
+  warnOfInvocationLogs(config)
+
   // As in wrangler, CLOUDFLARE_ENV selects one of the configuration's environments.
   const environment = config.env?.[process.env.CLOUDFLARE_ENV ?? ''] ?? config
 
@@ -103,6 +121,7 @@ function describeWorker(
     accountId: environment.account_id ?? config.account_id ?? process.env.CLOUDFLARE_ACCOUNT_ID,
     vars: { ...environment.vars },
     workerFlags: [...configFlags, ...accountFlags],
+    assetFlags: [],
     commandToSet: (secret) =>
       ['npx waypost wrangler secret put', secret, ...nameFlags, ...accountFlags].join(' '),
   }
@@ -130,12 +149,8 @@ async function publish(project: Project, target: Target, options: DeployOptions)
   const accounts = options.isTemporary ? [] : requireLogin(project)
   const onlyAccountId = accounts.length === 1 ? accounts[0]?.id : undefined
 
-  // We cannot read the values of secrets, but it is enough to know which ones are set.
   const existingSecrets = listSecrets(project, target.workerFlags)
-  const production = {
-    ...vars,
-    ...Object.fromEntries(existingSecrets.map((secret) => [secret, true])),
-  }
+  const production = productionSettings(vars, existingSecrets)
 
   // Stop if the edge restricts access in development, but would admit everyone in production.
   refuseAccidentalOpening(

@@ -57,7 +57,7 @@ function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
   // application gains functions.
   const stateFolder = join(project.workFolder('state'), 'v3', 'do')
   const vars = readDevVars(project.folder)
-  return startLocalEdge({ project: wrangler, port, stateFolder, name: project.name, vars })
+  return startLocalEdge({ resolveFrom: wrangler, port, stateFolder, name: project.name, vars })
 }
 
 async function startCloudEdge(project: Project, port: number, site?: string): Promise<LocalEdge> {

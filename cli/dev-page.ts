@@ -27,8 +27,7 @@ export interface Page {
 export async function servePage(
   project: Project,
   edgeUrl: string,
-  port: number | undefined,
-  isShared: boolean,
+  { port, isShared }: { readonly port: number | undefined; readonly isShared: boolean },
 ): Promise<Page> {
   const vite = await project.vite()
   const { root, server: defaults } = await vite.resolveConfig({ root: project.folder }, 'serve')
@@ -119,24 +118,10 @@ function devRoutes(folder: string, functionsUrl: string | undefined) {
     }
 
     if (functionsUrl === undefined) {
-      return serveFallback()
+      serveFallback()
+    } else {
+      forwardToFunctions(functionsUrl, incoming, response, wantsPage ? serveFallback : undefined)
     }
-
-    const { url: path, method, headers } = incoming
-    const forwarded = request(functionsUrl, { path, method, headers }, (workerResponse) => {
-      // The functions have no such route and no error page of their own, so the site answers.
-      const isHtml = workerResponse.headers['content-type']?.startsWith('text/html')
-      if (workerResponse.statusCode === 404 && wantsPage && !isHtml) {
-        workerResponse.resume().on('end', serveFallback)
-        return
-      }
-
-      workerResponse.pipe(
-        response.writeHead(workerResponse.statusCode ?? 502, workerResponse.headers),
-      )
-    })
-
-    incoming.pipe(forwarded).on('error', () => response.destroy())
   }
 
   return {
@@ -146,4 +131,30 @@ function devRoutes(folder: string, functionsUrl: string | undefined) {
       return () => server.middlewares.use(route)
     },
   }
+}
+
+/**
+ * Passes a request to the application's functions. If they have no such route, and no error page of
+ * their own, `onNotFound` may answer instead.
+ */
+function forwardToFunctions(
+  functionsUrl: string,
+  incoming: IncomingMessage,
+  response: ServerResponse,
+  onNotFound: (() => void) | undefined,
+): void {
+  const { url: path, method, headers } = incoming
+  const forwarded = request(functionsUrl, { path, method, headers }, (answer) => {
+    const isHtml = answer.headers['content-type']?.startsWith('text/html')
+    if (answer.statusCode === 404 && !isHtml && onNotFound !== undefined) {
+      answer.resume().on('end', onNotFound)
+      return
+    }
+
+    response.writeHead(answer.statusCode ?? 502, answer.headers)
+    answer.pipe(response)
+  })
+
+  forwarded.on('error', () => response.destroy())
+  incoming.pipe(forwarded)
 }

@@ -1,7 +1,5 @@
 // Manages .dev.vars, which holds the settings and secrets of the local edge. wrangler reads the
 // file too, and git ignores it. The secrets are generated once, so that passes survive a restart.
-//
-// An edge is "closed" if it requires an access token, and "open" if everyone may use it.
 
 import { randomBytes } from 'node:crypto'
 import { appendFileSync, chmodSync, existsSync, readFileSync } from 'node:fs'
@@ -91,42 +89,4 @@ export function readDevVars(folder: string): Record<string, string> {
 export function listAddedDevVars(folder: string): string[] {
   const names = existsSync(join(folder, DEV_VARS)) ? Object.keys(readDevVars(folder)) : []
   return names.filter((name) => !(name in DEFAULTS))
-}
-
-/** Either of these settings makes an edge require tokens. */
-const CLOSING_SETTINGS = ['TOKEN_SECRET', 'TOKEN_JWKS_URL']
-
-/** Returns the name of the setting that closes an edge with these settings, if there is one. */
-export function findClosingSetting(vars: Readonly<Record<string, unknown>>): string | undefined {
-  return CLOSING_SETTINGS.find((name) => vars[name])
-}
-
-/** Returns the name of the setting that closes the edge in development, if there is one. */
-export function findClosingDevVar(folder: string): string | undefined {
-  return existsSync(join(folder, DEV_VARS)) ? findClosingSetting(readDevVars(folder)) : undefined
-}
-
-/**
- * Throws if the application's edge is closed in development, but would be open with the settings of
- * production. `howToSet` returns the advice for adding a setting there.
- */
-export function refuseAccidentalOpening(
-  folder: string,
-  production: Readonly<Record<string, unknown>>,
-  howToSet: (name: string) => string,
-): void {
-  // This check comes first, because a service's user is usually not allowed to read the file.
-  if (findClosingSetting(production) !== undefined) {
-    return
-  }
-
-  const name = findClosingDevVar(folder)
-  if (name === undefined) {
-    return
-  }
-
-  throw new CommandError(
-    `This edge would be open to everyone, although ${name} in ${DEV_VARS} closes it in development.`,
-    `${howToSet(name)} If you want an open edge, remove ${name} from ${DEV_VARS}.`,
-  )
 }

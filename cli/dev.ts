@@ -36,7 +36,7 @@ export interface DevOptions {
 
 export async function dev(project: Project, options: DevOptions): Promise<void> {
   const { folder, isShared, isCloud } = options
-  const site = folder && project.site(folder)
+  const site = folder === undefined ? undefined : project.site(folder)
   const usesVite = site === undefined && project.hasPage
 
   if (isCloud && project.hasWorker) {
@@ -66,13 +66,13 @@ export async function dev(project: Project, options: DevOptions): Promise<void> 
 
   // Behind Vite, other devices need no direct access to the edge.
   const starting = startEdge(project, edgePort, site, { isCloud, isShared: isShared && !usesVite })
-  const edge = await Promise.race([stopped, starting])
-  if (!edge) {
-    return // We were told to stop while the edge was starting.
+  const edge = await Promise.race([stopped.then(() => 'stopped' as const), starting])
+  if (edge === 'stopped') {
+    return
   }
 
   const origin = `http://localhost:${edge.port}`
-  const page = usesVite ? await servePage(project, origin, pagePort, isShared) : undefined
+  const page = usesVite ? await servePage(project, origin, { port: pagePort, isShared }) : undefined
   const hasApp = project.hasWorker || project.hasSiteOrFunctions(site)
   const appAtEdge = hasApp ? { url: `${origin}/`, networkUrls: [] } : undefined
   printAddresses(`${origin}/edge`, page ?? appAtEdge)
@@ -102,20 +102,24 @@ async function choosePorts({ port, edgePort }: DevOptions, usesVite: boolean) {
 }
 
 function printAddresses(edge: string, page: Omit<Page, 'close'> | undefined): void {
-  const admin = 'admin      The dashboard asks for the ADMIN_TOKEN in .dev.vars.'
-  const lines =
-    page === undefined
-      ? [`dashboard  ${edge}/`, admin, `your code  connect('${edge}')`]
-      : [
-          `your app   ${page.url}   Open it in two tabs.`,
-          ...page.networkUrls.map(
-            (url) =>
-              `           ${url}   On other devices. Without HTTPS, identities, passwords and the camera do not work there.`,
-          ),
-          `dashboard  ${page.url}edge/`,
-          admin,
-          `your code  connect('/edge') in the app, and connect('${edge}') elsewhere`,
-        ]
-
+  const lines = page === undefined ? describeEdge(edge) : describeApp(edge, page)
   say(`\nWaypost is running.\n\n  ${lines.join('\n  ')}\n\nPress Ctrl-C to stop.`)
+}
+
+const ADMIN_LINE = 'admin      The dashboard asks for the ADMIN_TOKEN in .dev.vars.'
+const OTHER_DEVICES_NOTE =
+  'On other devices. Without HTTPS, identities, passwords and the camera do not work there.'
+
+function describeEdge(edge: string): string[] {
+  return [`dashboard  ${edge}/`, ADMIN_LINE, `your code  connect('${edge}')`]
+}
+
+function describeApp(edge: string, page: Omit<Page, 'close'>): string[] {
+  return [
+    `your app   ${page.url}   Open it in two tabs.`,
+    ...page.networkUrls.map((url) => `           ${url}   ${OTHER_DEVICES_NOTE}`),
+    `dashboard  ${page.url}edge/`,
+    ADMIN_LINE,
+    `your code  connect('/edge') in the app, and connect('${edge}') elsewhere`,
+  ]
 }

@@ -3,6 +3,7 @@
 
 import { cpSync, existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
 import { DAY_MS } from '../protocol/core/base/units.ts'
 import { hashedFiles, listFiles } from './site-files.ts'
 
@@ -16,6 +17,7 @@ export const RELEASES_MAX = 20
  * release, named after its time. Call `record` once the site has been published.
  */
 export function addEarlierReleases(site: string, archive: string, nowMs = Date.now()) {
+  const releaseFolder = (timeMs: number) => join(archive, String(timeMs))
   const newFiles = hashedFiles(listFiles(site))
 
   // A release's age counts from when the next one replaced it. The newest is being replaced now.
@@ -26,31 +28,28 @@ export function addEarlierReleases(site: string, archive: string, nowMs = Date.n
     .slice(-RELEASES_MAX)
 
   for (const time of retained) {
-    cpSync(join(archive, String(time)), site, { recursive: true, force: false })
+    cpSync(releaseFolder(time), site, { recursive: true, force: false })
   }
 
-  return {
-    record(): void {
-      const expired = times.filter((time) => !retained.includes(time))
-      for (const time of expired) {
-        rmSync(join(archive, String(time)), { recursive: true })
-      }
+  function record(): void {
+    const expired = times.filter((time) => !retained.includes(time))
+    for (const time of expired) {
+      rmSync(releaseFolder(time), { recursive: true })
+    }
 
-      // Publishing the same files again must not push older releases out.
-      const last = retained.at(-1)
-      const lastFiles = last === undefined ? undefined : listFiles(join(archive, String(last)))
-      if (lastFiles?.join() === newFiles.join()) {
-        return
-      }
+    // Publishing the same files again must not push older releases out.
+    const last = retained.at(-1)
+    if (last !== undefined && isDeepStrictEqual(listFiles(releaseFolder(last)), newFiles)) {
+      return
+    }
 
-      const folder = join(archive, String(nowMs))
-      mkdirSync(folder, { recursive: true })
-
-      for (const file of newFiles) {
-        cpSync(join(site, file), join(folder, file))
-      }
-    },
+    mkdirSync(releaseFolder(nowMs), { recursive: true })
+    for (const file of newFiles) {
+      cpSync(join(site, file), join(releaseFolder(nowMs), file))
+    }
   }
+
+  return { record }
 }
 
 function listReleaseTimes(archive: string): number[] {

@@ -32,20 +32,21 @@ interface Client {
   isOnline: boolean
 }
 
-type PingListener = (socketId: string, text: string) => void
+interface GatewayOptions {
+  readonly edgePort: number
+  /** Gives each client an IP address of its own. Otherwise they all come from the loopback one. */
+  readonly assignsAddresses: boolean
+  onPing(socketId: string, text: string): void
+}
 
 export class Gateway {
-  readonly #edgePort: number
-  readonly #hasPublicAddresses: boolean
-  readonly #onPing: PingListener
+  readonly #options: GatewayOptions
   readonly #server: Server
   /** Requests without a client number in their path belong to the first client. */
   readonly #clients: Client[] = []
 
-  constructor(edgePort: number, hasPublicAddresses: boolean, onPing: PingListener) {
-    this.#edgePort = edgePort
-    this.#hasPublicAddresses = hasPublicAddresses
-    this.#onPing = onPing
+  constructor(options: GatewayOptions) {
+    this.#options = options
     this.#server = createServer((incoming, response) => this.#forward(incoming, response))
     this.#server.on('upgrade', (incoming, socket: Socket, head) =>
       this.#upgrade(incoming, socket, head),
@@ -91,11 +92,8 @@ export class Gateway {
   /** Returns the new client's number. `cf` replaces fields of its `request.cf`. */
   #addClient(chosenAddress?: string, cf?: object): number {
     const clientNumber = this.#clients.length
-
-    // 198.18.0.0/15 is reserved for tests. The first 512 clients are each in a /24 of their own.
-    const subnet = `198.${18 + ((clientNumber >> 8) & 1)}.${clientNumber & 255}`
-    const generatedAddress = `${subnet}.${1 + (clientNumber >> 9)}`
-    const address = chosenAddress ?? (this.#hasPublicAddresses ? generatedAddress : undefined)
+    const defaultAddress = this.#options.assignsAddresses ? testAddress(clientNumber) : undefined
+    const address = chosenAddress ?? defaultAddress
 
     const headers: Record<string, string> = {}
     if (address) {
@@ -109,8 +107,15 @@ export class Gateway {
 
   /** Splits a path such as `/3/v1/bootstrap` into the client and the path that the edge sees. */
   #splitPath(url: string): { readonly client: Client; readonly path: string } {
-    const [prefix = '', clientNumber = 0] = /^\/(\d+)\/?/.exec(url) ?? ['/']
-    const client = this.#clients[Number(clientNumber)] ?? (this.#clients[0] as Client)
+    const defaultClient = this.#clients[0] as Client
+
+    const match = /^\/(\d+)\/?/.exec(url)
+    if (match === null) {
+      return { client: defaultClient, path: url }
+    }
+
+    const [prefix, clientNumber] = match
+    const client = this.#clients[Number(clientNumber)] ?? defaultClient
     return { client, path: `/${url.slice(prefix.length)}` }
   }
 
@@ -123,7 +128,7 @@ export class Gateway {
 
     const headers = { ...incoming.headers, ...client.headers }
     const options = {
-      port: this.#edgePort,
+      port: this.#options.edgePort,
       host: '127.0.0.1',
       path,
       method: incoming.method,
@@ -152,7 +157,7 @@ export class Gateway {
       return
     }
 
-    const edgeSocket = connect({ port: this.#edgePort, host: '127.0.0.1', noDelay: true })
+    const edgeSocket = connect({ port: this.#options.edgePort, host: '127.0.0.1', noDelay: true })
     const headers = Object.entries({ ...incoming.headers, ...client.headers }).map(
       ([name, value]) => `${name}: ${value}\r\n`,
     )
@@ -182,7 +187,18 @@ export class Gateway {
       return
     }
 
-    const read = createShortTextReader((text) => this.#onPing(socketId, text))
+    const read = createShortTextReader((text) => this.#options.onPing(socketId, text))
     clientSocket.on('data', read)
   }
+}
+
+/**
+ * Returns an address in 198.18.0.0/15, which is reserved for tests. That range has 512 subnets of
+ * size /24, and we use each of them before we put a second client into any.
+ */
+function testAddress(clientNumber: number): string {
+  const subnet = clientNumber % 512
+  const host = 1 + Math.floor(clientNumber / 512)
+
+  return `198.${18 + Math.floor(subnet / 256)}.${subnet % 256}.${host}`
 }

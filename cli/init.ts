@@ -70,16 +70,7 @@ export function init(project: Project, example: string): void {
   }
 
   const packages = packagesImportedBy([...files.values()].join('\n'))
-  const tools = [...TOOLS]
-  if (packages.includes('react')) {
-    tools.push('@types/react', '@types/react-dom')
-  }
-
-  if (files.has('tsconfig.worker.json')) {
-    tools.push('@cloudflare/workers-types')
-  }
-
-  writePackageJson(project, packages, tools)
+  writePackageJson(project, packages, toolsFor(files, packages))
 
   if (!project.hasWorker) {
     writeWorkerConfig(project, files.get('worker.ts'))
@@ -92,6 +83,20 @@ export function init(project: Project, example: string): void {
 
   ignoreInGit(folder, IGNORED)
   install(folder)
+}
+
+/** Returns the development dependencies of an example with these files and imported packages. */
+function toolsFor(files: ReadonlyMap<string, string>, packages: readonly string[]): string[] {
+  const tools = [...TOOLS]
+  if (packages.includes('react')) {
+    tools.push('@types/react', '@types/react-dom')
+  }
+
+  if (files.has('tsconfig.worker.json')) {
+    tools.push('@cloudflare/workers-types')
+  }
+
+  return tools
 }
 
 function install(folder: string): void {
@@ -157,6 +162,7 @@ function writePackageJson(
   const isMissing = (name: string) => !(name in installed)
   const missingVersions = (names: readonly string[]) =>
     Object.fromEntries(names.filter(isMissing).map((name) => [name, testedVersion(name)]))
+
   const merged = {
     name,
     ...existing,

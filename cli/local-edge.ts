@@ -27,7 +27,7 @@ export const edgeConfig = (): EdgeConfig =>
   JSON.parse(readFileSync(join(BUILT_EDGE, 'all-features.json'), 'utf8')) as EdgeConfig
 
 export interface LocalEdgeOptions
-  extends Pick<WorkerOptions, 'project' | 'port' | 'stateFolder'>,
+  extends Pick<WorkerOptions, 'resolveFrom' | 'port' | 'stateFolder'>,
     Pick<WorkerConfig, 'name'> {
   /** Settings and secrets that override the defaults. */
   readonly vars: Readonly<Record<string, string | number>>

@@ -93,9 +93,11 @@ export async function startMiniflareEdge(options: LaunchOptions): Promise<Minifl
   try {
     const origin = await miniflare.unsafeGetDirectURL('edge')
     const platform = new PlatformClient(origin)
-    const gateway = new Gateway(Number(origin.port), Boolean(options.cloud), (socketId, text) =>
-      platform.countPing(socketId, text),
-    )
+    const gateway = new Gateway({
+      edgePort: Number(origin.port),
+      assignsAddresses: Boolean(options.cloud),
+      onPing: (socketId, text) => platform.countPing(socketId, text),
+    })
 
     await gateway.listen(options.port ?? 0)
     void platform.keepTicking()

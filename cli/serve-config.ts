@@ -36,11 +36,11 @@ const GENERATED_SECRETS = ['PASS_SECRET', 'ADMIN_TOKEN']
 const CLOUDFLARE_ONLY =
   /^(account_id|cache|dev|env|keep_names|keep_vars|limits|logpush|minify|observability|placement|preview_urls|routes?|upload_source_maps|workers_dev)$/
 
-/**
- * Returns the contents of the settings file, overridden by the environment. Creates missing
- * secrets.
- */
-export async function readOverrides(file: string, isCluster: boolean): Promise<Vars> {
+/** Resolves to the contents of the settings file, overridden by the environment. */
+export async function readOverrides(
+  file: string,
+  { isCluster }: { readonly isCluster: boolean },
+): Promise<Vars> {
   const { SETTINGS } = await importSettingChecks()
 
   // The rest of the environment is withheld from the Worker, because it includes the keys to the
@@ -51,15 +51,25 @@ export async function readOverrides(file: string, isCluster: boolean): Promise<V
     ...(process.env.WAYPOST_VARS?.match(/\w+/g) ?? []),
   ]
 
-  const stored = existsSync(file) ? parseEnv(readFileSync(file, 'utf8')) : {}
-  const fromEnvironment = Object.entries(process.env).filter(([name]) => names.includes(name))
-  const vars = { ...stored, ...Object.fromEntries(fromEnvironment) }
+  const fromEnvironment = Object.fromEntries(
+    Object.entries(process.env).filter(([name]) => names.includes(name)),
+  )
 
-  const missing = GENERATED_SECRETS.filter((name) => vars[name] === undefined)
-  if (missing.length > 0) {
-    createSecrets(file, missing, isCluster)
-    return readOverrides(file, isCluster)
+  const existing = { ...readSettingsFile(file), ...fromEnvironment }
+  const missing = GENERATED_SECRETS.filter((name) => existing[name] === undefined)
+  if (missing.length > 0 && isCluster) {
+    throw new CommandError(
+      `All nodes of a cluster need the same ${missing.join(' and ')}, so one node cannot create them.`,
+      "Create each once with `openssl rand -base64 32`, and put it in every node's environment.",
+    )
   }
+
+  if (missing.length > 0) {
+    createSecrets(file, missing)
+  }
+
+  const stored = readSettingsFile(file)
+  const vars = { ...stored, ...fromEnvironment }
 
   for (const name of Object.keys(stored)) {
     if (stored[name] !== vars[name]) {
@@ -70,34 +80,36 @@ export async function readOverrides(file: string, isCluster: boolean): Promise<V
   return vars
 }
 
-/** Appends new secrets to the settings file, which happens on a server's first start. */
-function createSecrets(file: string, missing: readonly string[], isCluster: boolean): void {
-  if (isCluster) {
-    throw new CommandError(
-      `All nodes of a cluster need the same ${missing.join(' and ')}, so one node cannot create them.`,
-      "Create each once with `openssl rand -base64 32`, and put it in every node's environment.",
-    )
-  }
+function readSettingsFile(file: string) {
+  return existsSync(file) ? parseEnv(readFileSync(file, 'utf8')) : {}
+}
 
+/** Appends new secrets to the settings file, which happens on a server's first start. */
+function createSecrets(file: string, missing: readonly string[]): void {
   const lines = missing.map((name) => `${name}=${newSecret()}\n`)
   appendFileSync(file, `\n${lines.join('')}`, { mode: 0o600, flush: true })
   say(`Created ${missing.join(' and ')} in ${file}.`)
 }
 
+interface WorkerInputs {
+  /** Where the Worker's files are written. */
+  readonly workFolder: string
+  /** The folder of the built site, if there is one. */
+  readonly site: string | undefined
+  readonly overrides: Vars
+  /** The value of `--proxy`. */
+  readonly proxy: string
+}
+
 /**
- * Writes the Worker's entry point into `workFolder`, and returns a configuration in the subset of
- * wrangler's format that workerd understands.
+ * Writes the Worker's files, and returns a configuration in the subset of wrangler's format that
+ * workerd understands.
  */
-export async function workerdConfig(
-  project: Project,
-  workFolder: string,
-  site: string | undefined,
-  overrides: Vars,
-  proxy: string,
-) {
+export async function prepareWorker(project: Project, inputs: WorkerInputs) {
+  const { workFolder, overrides, proxy } = inputs
   const { config, entryPoint } = project.hasWorker
-    ? await prepareOwnWorker(project, workFolder, site)
-    : await generateWorker(project, workFolder, site, overrides)
+    ? await prepareOwnWorker(project, inputs)
+    : await generateWorker(project, inputs)
 
   // The entry point wraps the Worker, so that it sees the real address of each client.
   const fromEntryPoint = importFrom(workFolder, entryPoint)
@@ -127,24 +139,18 @@ interface PreparedWorker {
   readonly entryPoint: string
 }
 
-async function prepareOwnWorker(
-  project: Project,
-  workFolder: string,
-  site: string | undefined,
-): Promise<PreparedWorker> {
+async function prepareOwnWorker(project: Project, inputs: WorkerInputs): Promise<PreparedWorker> {
   const appConfig = await readConfig(project, project.wranglerConfig)
 
   return {
-    config: { ...appConfig, assets: ownWorkerAssets(project, appConfig, site, workFolder) },
+    config: { ...appConfig, assets: ownWorkerAssets(project, appConfig, inputs) },
     entryPoint: resolve(project.folder, appConfig.main as string),
   }
 }
 
 async function generateWorker(
   project: Project,
-  workFolder: string,
-  site: string | undefined,
-  overrides: Vars,
+  { workFolder, site, overrides }: WorkerInputs,
 ): Promise<PreparedWorker> {
   const appConfig = await readSettings(project)
 
@@ -169,8 +175,7 @@ async function generateWorker(
 function ownWorkerAssets(
   project: Project,
   { assets }: WranglerConfig,
-  site: string | undefined,
-  workFolder: string,
+  { workFolder, site }: WorkerInputs,
 ): WranglerConfig['assets'] {
   const original = site ?? assets?.directory
   if (original === undefined) {

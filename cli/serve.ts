@@ -15,12 +15,12 @@ import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CommandError } from './command-error.ts'
-import { findClosingSetting, refuseAccidentalOpening } from './dev-vars.ts'
 import { removeEmptyDatabases } from './empty-databases.ts'
 import { FrontServer } from './front-server.ts'
+import { findClosingSetting, refuseAccidentalOpening } from './open-edge.ts'
 import { say } from './output.ts'
 import { type Project, readPackageJson } from './project.ts'
-import { readOverrides, type Vars, workerdConfig } from './serve-config.ts'
+import { prepareWorker, readOverrides, type Vars } from './serve-config.ts'
 import { type DataFolder, openDataFolder } from './serve-data.ts'
 import { stopSignal } from './stop-signal.ts'
 import { testedVersion, toolFolder } from './tools.ts'
@@ -71,8 +71,8 @@ export async function serve(project: Project, folder: string | undefined, option
   }
 
   const site = await siteToServe(project, folder)
-  const overrides = await readOverrides(data.settingsFile, isCluster)
-  const config = await workerdConfig(project, data.work, site, overrides, proxy)
+  const overrides = await readOverrides(data.settingsFile, { isCluster })
+  const config = await prepareWorker(project, { workFolder: data.work, site, overrides, proxy })
   await checkSettings(project, config.vars, data.settingsFile)
 
   const wranglerFolder = pinnedWrangler(project)
@@ -129,7 +129,7 @@ async function startWorkerd(
     ),
     WORKERD_CLUSTER_BUCKET: cluster,
   }
-  const workerd = spawnWorkerd(args, { project: wranglerFolder, env })
+  const workerd = spawnWorkerd(args, { resolveFrom: wranglerFolder, env })
 
   // The file contains the secrets, and workerd reads it only once.
   const { port } = await workerd.listening.finally(() => rmSync(configFile))
@@ -181,7 +181,11 @@ function printAddresses(
 }
 
 function printWarnings(config: { readonly vars: Vars }): void {
-  const hasBindings = (key: string) => [(config as Vars)[key] ?? []].flat().length > 0
+  const hasBindings = (key: string) => {
+    const bindings = (config as Vars)[key]
+    return Array.isArray(bindings) && bindings.length > 0
+  }
+
   if (['kv_namespaces', 'd1_databases', 'r2_buckets'].some(hasBindings)) {
     say(
       '`waypost backup` does not include your KV, D1 and R2 data. See "Back up and move" in the guide.',

@@ -17,27 +17,51 @@ const HASHED = ${JSON.stringify(hashed)}
 const OTHERS = ${JSON.stringify(others)}
 const BYPASS = /^\\/(api|auth|edge)(\\/|$)/
 
-addEventListener('install', (event) => {
-  event.waitUntil(caches.open(CACHE).then((cache) => cache.addAll([...OTHERS, ...HASHED])))
-})
-
-addEventListener('activate', (event) => {
-  const isOld = (name) => name.startsWith('waypost-site-') && name !== CACHE
-  event.waitUntil(caches.keys().then((names) => Promise.all(names.filter(isOld).map((name) => caches.delete(name)))))
-})
+addEventListener('install', (event) => event.waitUntil(fillCache()))
+addEventListener('activate', (event) => event.waitUntil(deleteOldCaches()))
 
 addEventListener('fetch', (event) => {
   const { request } = event
   const { origin, pathname } = new URL(request.url)
-  if (request.method !== 'GET' || origin !== location.origin || BYPASS.test(pathname)) return
-  const cached = (path) => caches.match(path, { cacheName: CACHE, ignoreVary: true })
-  const fetchOr = async (path) => {
-    const response = await fetch(request).catch(() => undefined)
-    return response?.status < 502 ? response : ((await cached(path)) ?? response)
+  if (request.method !== 'GET' || origin !== location.origin || BYPASS.test(pathname)) {
+    return
   }
-  if (HASHED.includes(pathname)) event.respondWith(cached(pathname).then((file) => file ?? fetch(request)))
-  else if (OTHERS.includes(pathname)) event.respondWith(fetchOr(pathname))
-  else if (request.mode === 'navigate') event.respondWith(fetchOr('/'))
+
+  if (HASHED.includes(pathname)) {
+    event.respondWith(cacheFirst(request, pathname))
+  } else if (OTHERS.includes(pathname)) {
+    event.respondWith(networkFirst(request, pathname))
+  } else if (request.mode === 'navigate') {
+    event.respondWith(networkFirst(request, '/'))
+  }
 })
+
+async function fillCache() {
+  const cache = await caches.open(CACHE)
+  await cache.addAll([...OTHERS, ...HASHED])
+}
+
+async function deleteOldCaches() {
+  const names = await caches.keys()
+  const oldNames = names.filter((name) => name.startsWith('waypost-site-') && name !== CACHE)
+  await Promise.all(oldNames.map((name) => caches.delete(name)))
+}
+
+async function cacheFirst(request, path) {
+  return (await readCache(path)) ?? fetch(request)
+}
+
+async function networkFirst(request, path) {
+  const response = await fetch(request).catch(() => undefined)
+  if (response !== undefined && response.status < 502) {
+    return response
+  }
+
+  return (await readCache(path)) ?? response
+}
+
+function readCache(path) {
+  return caches.match(path, { cacheName: CACHE, ignoreVary: true })
+}
 `
 }

@@ -99,24 +99,34 @@ interface Preload {
 
 /** Returns the site's own stylesheets and scripts that a page references. */
 function findPreloads(html: string, page: string, files: readonly string[]): Preload[] {
-  const tags = html.replace(/<!--[\s\S]*?-->/g, '').match(/<(?:script|link)\b[^>]*>/gi) ?? []
-  return tags.flatMap((tag) => {
-    const isStyle = /\brel=["']?stylesheet/i.test(tag)
-    const isModule = /\b(?:type=["']?module|rel=["']?modulepreload)/i.test(tag)
-    const address = /\s(?:src|href)=["']?([^"'\s>]+)/i.exec(tag)?.[1]
-    const isScript = isModule || /^<script/i.test(tag)
-    if (address === undefined || !(isStyle || isScript)) {
-      return []
-    }
+  const withoutComments = html.replace(/<!--[\s\S]*?-->/g, '')
+  const tags = withoutComments.match(/<(?:script|link)\b[^>]*>/gi) ?? []
 
-    const file = posix.resolve(posix.dirname(page), address)
+  return tags
+    .flatMap((tag) => toPreload(tag, page) ?? [])
+    .filter(({ file }) => files.includes(file))
+}
 
-    // A browser uses a preloaded file only if the preload has the same CORS mode as the tag that
-    // needs the file.
-    const mode = isModule || /\scrossorigin/i.test(tag) ? '; crossorigin' : ''
-    const link = `<${encodeURI(file)}>; rel=preload; as=${isStyle ? 'style' : 'script'}${mode}`
-    return files.includes(file) ? { file, link } : []
-  })
+/** Returns undefined unless the tag loads a stylesheet or a script. */
+function toPreload(tag: string, page: string): Preload | undefined {
+  const isStyle = /\brel=["']?stylesheet/i.test(tag)
+  const isModule = /\b(?:type=["']?module|rel=["']?modulepreload)/i.test(tag)
+  const isScript = isModule || /^<script/i.test(tag)
+
+  const address = /\s(?:src|href)=["']?([^"'\s>]+)/i.exec(tag)?.[1]
+  if (address === undefined || !(isStyle || isScript)) {
+    return undefined
+  }
+
+  const file = posix.resolve(posix.dirname(page), address)
+  const parts = [`<${encodeURI(file)}>`, 'rel=preload', isStyle ? 'as=style' : 'as=script']
+
+  // A browser uses a preloaded file only if the preload has the same CORS mode as the tag.
+  if (isModule || /\scrossorigin/i.test(tag)) {
+    parts.push('crossorigin')
+  }
+
+  return { file, link: parts.join('; ') }
 }
 
 /**

@@ -5,7 +5,7 @@ import { turnFinding } from '../client/core/doctor/udp-checks.ts'
 import type { IceServer } from '../protocol/core/edge/bootstrap.ts'
 import { TURN_API_BASE, turnCredentialsUrl } from '../protocol/core/edge/turn/cloudflare.ts'
 import { CommandError } from './command-error.ts'
-import { findClosingSetting } from './dev-vars.ts'
+import { findClosingSetting, productionSettings } from './open-edge.ts'
 import { testTurn } from './turn.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'
 
@@ -63,9 +63,7 @@ interface TurnSetupResult {
  */
 export async function setUpTurn(setup: TurnSetup): Promise<TurnSetupResult> {
   const { vars, secrets, env } = setup
-
-  // We cannot read the values of secrets, but it is enough to know which ones are set.
-  const production = { ...vars, ...Object.fromEntries(secrets.map((name) => [name, true])) }
+  const production = productionSettings(vars, secrets)
   refuseUnsuitableEdge(setup, production)
 
   const keyFromEnv = findKeyInEnv(env)

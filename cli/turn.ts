@@ -14,14 +14,19 @@ import {
 } from '../client/core/webrtc/node-stun.ts'
 import type { IceServer } from '../protocol/core/edge/bootstrap.ts'
 
+// Types of messages.
 const ALLOCATE_REQUEST = 0x0003
 const ALLOCATE_SUCCESS = 0x0103
+
+// Types of attributes.
 const USERNAME = 0x0006
 const MESSAGE_INTEGRITY = 0x0008
 const ERROR_CODE = 0x0009
 const REALM = 0x0014
 const NONCE = 0x0015
 const REQUESTED_TRANSPORT = 0x0019
+
+/** The value of REQUESTED_TRANSPORT: the IP protocol number of UDP, and three reserved bytes. */
 const UDP = Buffer.of(17, 0, 0, 0)
 
 const HEADER_BYTES = 20
@@ -32,17 +37,22 @@ const TURN_OVER_UDP = /^turn:(?!.*transport=tcp)/
 
 /** Tests the first server that speaks UDP. A successful allocation is left to expire by itself. */
 export async function testTurn(servers: readonly IceServer[]): Promise<TurnResult> {
-  const server = servers
-    .flatMap((entry) => [entry.urls].flat().map((url) => ({ ...entry, url })))
-    .find(({ url }) => TURN_OVER_UDP.test(url))
-  const [address] = server === undefined ? [] : await stunServers(server.url)
-  if (server === undefined || address === undefined) {
+  const candidates = servers.flatMap((server) =>
+    [server.urls].flat().map((url) => ({ server, url })),
+  )
+  const chosen = candidates.find(({ url }) => TURN_OVER_UDP.test(url))
+  if (chosen === undefined) {
+    return { kind: 'untestable' }
+  }
+
+  const [address] = await stunServers(chosen.url)
+  if (address === undefined) {
     return { kind: 'untestable' }
   }
 
   // Both requests use one socket, because the server's nonce is valid only for the client port that
   // received it.
-  return withSocket((socket) => allocate(socket, address, server))
+  return withSocket((socket) => allocate(socket, address, chosen.server))
 }
 
 async function allocate(
@@ -58,7 +68,9 @@ async function allocate(
     return { kind: 'silent' }
   }
 
-  const { [REALM]: realm, [NONCE]: nonce } = Object.fromEntries(stunAttributes(challenge))
+  const attributes = stunAttributes(challenge)
+  const realm = attributes.get(REALM)
+  const nonce = attributes.get(NONCE)
   if (realm === undefined || nonce === undefined) {
     return { kind: 'refused' }
   }

@@ -35,33 +35,13 @@ export async function writeWorker(
   const appConfig = settings ?? (await readSettings(project))
   const { enabledFeatures } = await importSettingChecks()
   const features: readonly string[] = enabledFeatures(appConfig.vars?.FEATURES)
+  const { edge, dormantClasses } = selectClasses(features, appConfig)
 
-  // The Durable Object classes of disabled features lose their bindings. Cloudflare refuses a
-  // deploy that drops a class, so they remain as dormant placeholders, unless the application has
-  // declared them deleted.
-  const { optional: classesByFeature, ...fullEdge } = edgeConfig()
-  const disabled = Object.entries(classesByFeature).filter(([name]) => !features.includes(name))
-  const disabledClasses = disabled.flatMap(([, classes]) => classes)
-  const edge = withoutClasses(fullEdge, disabledClasses)
-  const dormantClasses = disabledClasses.filter(
-    (name) => appConfig.exports?.[name]?.state !== 'deleted',
-  )
+  writeAssets(join(folder, ASSETS.directory), site)
 
-  const assetsFolder = join(folder, 'site')
-  if (site === undefined) {
-    rmSync(assetsFolder, { recursive: true, force: true })
-  } else {
-    prepareSite(site, assetsFolder)
-  }
-
-  // This comes last, so that the site's service worker does not store the dashboard.
-  copyDashboard(assetsFolder)
-
-  writeFileSync(
-    join(folder, 'worker.js'),
-    workerSource(folder, features, project.functions, site !== undefined) +
-      dormantSource(dormantClasses),
-  )
+  const parts = { features, functions: project.functions, hasSite: site !== undefined }
+  const source = workerSource(folder, parts) + dormantSource(dormantClasses)
+  writeFileSync(join(folder, 'worker.js'), source)
 
   const config = {
     name: appConfig.name ?? project.name,
@@ -73,7 +53,7 @@ export async function writeWorker(
     main: 'worker.js',
     compatibility_flags: mergeFlags(edge.compatibility_flags, appConfig.compatibility_flags),
     vars: { ...edge.vars, ...appConfig.vars },
-    exports: { ...fullEdge.exports, ...appConfig.exports },
+    exports: { ...edge.exports, ...appConfig.exports },
     // Switching logs on must not switch on the invocation logs by accident, because they contain
     // access tokens.
     observability: {
@@ -87,6 +67,36 @@ export async function writeWorker(
   const path = join(folder, 'wrangler.json')
   writeFileSync(path, `${JSON.stringify(withLazyBackend(config), null, 2)}\n`)
   return { path, name: config.name, config }
+}
+
+/**
+ * The Durable Object classes of disabled features lose their bindings. Cloudflare refuses a deploy
+ * that drops a class, so they are still exported, as *dormant* placeholders, unless the application
+ * has declared them deleted.
+ */
+function selectClasses(features: readonly string[], appConfig: WranglerConfig) {
+  const { optional: classesByFeature, ...fullEdge } = edgeConfig()
+  const disabledClasses = Object.entries(classesByFeature)
+    .filter(([feature]) => !features.includes(feature))
+    .flatMap(([, classes]) => classes)
+
+  const isDeleted = (name: string) => appConfig.exports?.[name]?.state === 'deleted'
+  return {
+    edge: { ...withoutClasses(fullEdge, disabledClasses), exports: fullEdge.exports },
+    dormantClasses: disabledClasses.filter((name) => !isDeleted(name)),
+  }
+}
+
+/** Replaces the contents of `assetsFolder` with the site, if there is one, and the dashboard. */
+function writeAssets(assetsFolder: string, site: string | undefined): void {
+  if (site === undefined) {
+    rmSync(assetsFolder, { recursive: true, force: true })
+  } else {
+    prepareSite(site, assetsFolder)
+  }
+
+  // This comes last, so that the site's service worker does not store the dashboard.
+  copyDashboard(assetsFolder)
 }
 
 /** Requests for the edge must reach the Worker, even if the site has a file at their path. */

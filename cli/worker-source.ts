@@ -10,27 +10,42 @@ const DORMANT_ALARM_MS = 7 * 86_400_000
 export const importFrom = (folder: string, path: string) =>
   `from ${JSON.stringify(`./${relative(folder, path).replaceAll(sep, '/')}`)}`
 
-/**
- * Returns the source of the Worker. If there are no files and no functions, the edge is mounted at
- * `/`.
- */
-export function workerSource(
-  folder: string,
-  features: readonly string[],
-  functions: string | undefined,
-  hasSite: boolean,
-): string {
-  const from = (path: string) => importFrom(folder, path)
-  const withoutFunctions = hasSite ? 'site(edge())' : 'edge()'
-  const handler = functions ? 'site(edge(), functions)' : withoutFunctions
-  const parts = ['objects', ...features.map((name) => `feature-${name}`)]
+interface WorkerParts {
+  /** The names of the enabled optional features. */
+  readonly features: readonly string[]
+  /** The path of the application's functions, if it has any. */
+  readonly functions: string | undefined
+  readonly hasSite: boolean
+}
+
+/** Returns the source of a Worker that will be saved in `folder`. */
+export function workerSource(folder: string, parts: WorkerParts): string {
+  const { features, functions } = parts
+  const fromEdge = (name: string) => importFrom(folder, join(BUILT_EDGE, `${name}.js`))
+
+  const imports = [`import { edge, site } ${fromEdge('index')}`]
+  if (functions !== undefined) {
+    imports.push(`import functions ${importFrom(folder, functions)}`)
+  }
+
+  const classModules = ['objects', ...features.map((name) => `feature-${name}`)]
+  const classExports = classModules.map((name) => `export * ${fromEdge(name)}`)
 
   return `// Made by \`npx waypost\`. Changes are lost.
-import { edge, site } ${from(join(BUILT_EDGE, 'index.js'))}
-${functions ? `import functions ${from(functions)}\n` : ''}
-${parts.map((part) => `export * ${from(join(BUILT_EDGE, `${part}.js`))}`).join('\n')}
-export default ${handler}
+${imports.join('\n')}
+
+${classExports.join('\n')}
+export default ${handlerSource(parts)}
 `
+}
+
+/** `site()` moves the edge from `/` to `/edge`, to make space for the application. */
+function handlerSource({ functions, hasSite }: WorkerParts): string {
+  if (functions !== undefined) {
+    return 'site(edge(), functions)'
+  }
+
+  return hasSite ? 'site(edge())' : 'edge()'
 }
 
 /**

@@ -18,7 +18,7 @@ const START_TIMEOUT_MS = 60_000
 
 interface ProcessOptions {
   /** A folder from which workerd can be imported, such as that of wrangler. */
-  readonly project: string
+  readonly resolveFrom: string
   readonly env?: NodeJS.ProcessEnv
   /** Receives workerd's output, which otherwise goes to the terminal. */
   readonly onLog?: (text: string) => void
@@ -86,8 +86,10 @@ export function spawnWorkerd(
   options: ProcessOptions,
   socketCount = 1,
 ): Workerd {
-  const { project, env, onLog } = options
-  const binary: string = createRequire(join(project, 'package.json'))('workerd').default
+  const { resolveFrom, env, onLog } = options
+  const require = createRequire(join(resolveFrom, 'package.json'))
+  const binary: string = require('workerd').default
+
   const output = onLog === undefined ? 'inherit' : 'pipe'
   const child = spawn(binary, ['serve', '--experimental', '--control-fd=3', ...args], {
     stdio: ['ignore', output, output, 'pipe'],

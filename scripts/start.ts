@@ -103,7 +103,7 @@ async function startEdge(): Promise<void> {
 
   await stopEdge()
   const workerd = launchWorker({
-    project: root,
+    resolveFrom: root,
     config: { ...config, vars: { ...vars, PAGE_SERVER: pageServer } },
     modules,
     assetsFolder: ASSETS_FOLDER,

@@ -101,8 +101,8 @@ export async function authorize(
   }
 
   // The page wants to reach a user who has never logged in. If it may, we publish that user's keys.
-  const { missingUserId = '' } = request
-  if (action === 'add-user' && (await isKnownUser(knownUsers, missingUserId))) {
+  const missingUserId = action === 'add-user' ? request.missingUserId : undefined
+  if (missingUserId && (await isKnownUser(knownUsers, missingUserId))) {
     await addUsers({ transport, identitySecret: secrets.IDENTITY_SECRET }, [missingUserId])
   }
 
@@ -141,7 +141,7 @@ function tooManyRequests(waitMs: number): Response {
  * before the application's function sees it.
  */
 async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string) {
-  if (knownUsers === undefined || userId === '' || accessProblem({ userId }) !== undefined) {
+  if (knownUsers === undefined || accessProblem({ userId }) !== undefined) {
     return false
   }
 

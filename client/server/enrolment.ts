@@ -8,7 +8,7 @@ import type { Transport } from './transport.ts'
 export async function enrolFromSecrets(
   transport: Transport,
   { users }: JobInput<'enrolUsers'>,
-): Promise<undefined> {
+): Promise<void> {
   // A server that adds no users should not have to evaluate the cryptography.
   const { derivePublicIdentity } = await loadDeriveUser()
 
@@ -16,6 +16,4 @@ export async function enrolFromSecrets(
     const identity = await derivePublicIdentity(secret, transport.network)
     await transport.call('users', { userId, ...identity })
   }
-
-  return undefined
 }

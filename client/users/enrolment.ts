@@ -5,8 +5,8 @@
 // identity fails before the application shows empty documents. Later ones resolve from storage, and
 // the enrolment is confirmed in the background once the client is online.
 //
-// An *attempt* is one enrolment at one edge. Every path below gets it from `#getOrStartAttempt`,
-// and differs only in who waits for it, and in whether a failure is retried.
+// An *attempt* is one enrolment at one edge. Everyone who needs it shares the same attempt, which
+// is forgotten if it fails, so that the next caller starts another.
 //
 // A *replacement* gives the user a new identity in place of the old one (`connect({ replace })`). A
 // *closed* edge requires the application's permission, and an *open* one admits every peer.
@@ -33,15 +33,17 @@ import { publishedKeys } from './sealing-key.ts'
 const ENROL_WAIT_MS = 10_000
 
 const RETRY_MS = 1_000
-
 const RETRY_MAX_MS = 60_000
+
+/** What the directory has recorded about this client's own user. */
+type OwnEntry = Omit<UserEntry, 'tokensFromMs'>
 
 /**
  * The edge's answer to an enrolment. `user` is absent on an open edge, or if the token names no
  * user.
  */
 interface Enrolment {
-  readonly user?: Omit<UserEntry, 'tokensFromMs'>
+  readonly user?: OwnEntry
 }
 
 /** What enrolling needs from users.ts. */
@@ -56,7 +58,7 @@ interface UsersPort {
 export class Enroller {
   readonly #host: FeatureHost
   readonly #users: UsersPort
-  #user: Enrolment['user']
+  #user: OwnEntry | undefined
   /** Each edge's attempt, if it is under way or has succeeded. A failed attempt is removed. */
   readonly #attempts = new Map<EdgeAccess, Promise<void>>()
   /** The edges that have ever accepted us, even if a later attempt has failed. */
@@ -70,7 +72,7 @@ export class Enroller {
   }
 
   /** This client's own entry in the directory, once it has one. */
-  get user(): Enrolment['user'] {
+  get user(): OwnEntry | undefined {
     return this.#user
   }
 
@@ -229,13 +231,14 @@ export class Enroller {
   }
 
   async #sendRequest(edge: EdgeAccess, { withNewToken = false } = {}): Promise<void> {
-    const { hasToken } = getAccount(this.#host)
+    const account = getAccount(this.#host)
 
-    // Replacing again could undo a later replacement by another device.
-    const replace = this.#enrolledEdges.has(edge) ? undefined : getAccount(this.#host).replace
+    // We replace the identity only once at each edge. Doing so again could undo a later replacement
+    // by another device.
+    const replace = this.#enrolledEdges.has(edge) ? undefined : account.replace
 
     // An open edge has no directory.
-    if (!hasToken) {
+    if (!account.hasToken) {
       const info = await edge.info()
       if (info?.checksAccess === false) {
         return
@@ -254,16 +257,22 @@ export class Enroller {
 
     const { user } = await request<Enrolment>(edge, 'v1/users/me', init)
     if (user !== undefined) {
-      this.#checkOwnUser(user.userId)
-
-      // An edge that has missed a replacement knows fewer identities than we do.
-      if (user.previousIds.length >= (this.#user?.previousIds.length ?? 0)) {
-        this.#setOwnUser(user)
-      }
+      this.#acceptEntry(user)
     }
 
     this.#enrolledEdges.add(edge)
-    await this.#write({ enrolment: { user: this.#user } })
+    await this.#write('enrolment', { user: this.#user })
+  }
+
+  /** Takes over the entry that an edge has returned for our user. */
+  #acceptEntry(user: OwnEntry): void {
+    this.#checkOwnUser(user.userId)
+
+    // An edge that has missed a replacement knows fewer identities than we do.
+    const knownReplacements = this.#user?.previousIds.length ?? 0
+    if (user.previousIds.length >= knownReplacements) {
+      this.#setOwnUser(user)
+    }
   }
 
   /**
@@ -282,7 +291,7 @@ export class Enroller {
     }
   }
 
-  #setOwnUser(user: Enrolment['user']): void {
+  #setOwnUser(user: OwnEntry | undefined): void {
     this.#user = user
     getAccount(this.#host).setUserId(user?.userId)
 
@@ -293,7 +302,7 @@ export class Enroller {
 
   /** Stores that this device has been removed. `start` and early-storage.ts read this key. */
   storeRemoval(): Promise<void> {
-    return this.#write({ removed: true })
+    return this.#write('removed', true)
   }
 
   async #read<Value>(key: string): Promise<Value | undefined> {
@@ -301,11 +310,8 @@ export class Enroller {
     return bytes && JSON.parse(new TextDecoder().decode(bytes))
   }
 
-  #write(values: Readonly<Record<string, unknown>>): Promise<void> {
-    const entries = Object.entries(values).map(
-      ([key, value]) => [key, utf8(JSON.stringify(value))] as const,
-    )
-    return this.#host.storage.commit(new Map(entries))
+  #write(key: string, value: unknown): Promise<void> {
+    return this.#host.storage.commit(new Map([[key, utf8(JSON.stringify(value))]]))
   }
 }
 

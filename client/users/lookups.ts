@@ -39,9 +39,8 @@ interface DirectoryAnswer {
 /** Stands in for an answer that did not come, so that the caller goes on with its pin. */
 const NO_ANSWER: DirectoryAnswer = {}
 
-interface Lookup {
-  /** Until when the answer is reused. */
-  expiresAtMs: number
+interface RecentLookup {
+  reusableUntilMs: number
   readonly answer: Promise<DirectoryAnswer>
 }
 
@@ -61,7 +60,7 @@ export type Sender =
 export class Lookups {
   readonly #host: FeatureHost
   readonly #pins: Pins
-  readonly #recentLookups = new BoundedMap<string, Lookup>(RECENT_MAX)
+  readonly #recentLookups = new BoundedMap<string, RecentLookup>(RECENT_MAX)
   /** The combinations of a user and a key that have already made us ask the directory. */
   readonly #checkedKeys = new BoundedMap<string, true>(RECENT_MAX)
 
@@ -146,36 +145,31 @@ export class Lookups {
   #lookUp(query: Query): Promise<DirectoryAnswer> {
     const cacheKey = JSON.stringify(query)
     const recent = this.#recentLookups.get(cacheKey)
-    if (recent !== undefined && leaseClockMs() < recent.expiresAtMs) {
+    if (recent !== undefined && leaseClockMs() < recent.reusableUntilMs) {
       return recent.answer
     }
 
-    const lookup = {
-      expiresAtMs: leaseClockMs() + FOUND_CACHE_MS,
-      answer: this.#queryOrUsePin(query),
-    }
+    const answer = this.#queryOrUsePin(query)
+    const lookup = { reusableUntilMs: leaseClockMs() + FOUND_CACHE_MS, answer }
     this.#recentLookups.set(cacheKey, lookup)
+
+    const reuseOnlyFor = (durationMs: number) => {
+      lookup.reusableUntilMs = leaseClockMs() + durationMs
+    }
 
     // Only an answer that has left us with a pin is reused for the full time. An unknown key is
     // cached briefly, and an unknown user or a failure not at all.
-    lookup.answer.then(
-      () => {
-        if (this.#findPin(query) === undefined) {
-          const notFoundMs = 'peer' in query ? NOT_FOUND_CACHE_MS : 0
-          lookup.expiresAtMs = leaseClockMs() + notFoundMs
-        }
-      },
-      () => {
-        lookup.expiresAtMs = 0
-      },
-    )
+    const onAnswer = () => {
+      if (this.#findPin(query) === undefined) {
+        reuseOnlyFor('peer' in query ? NOT_FOUND_CACHE_MS : 0)
+      }
+    }
+    answer.then(onAnswer, () => reuseOnlyFor(0))
 
-    return lookup.answer
+    return answer
   }
 
-  /**
-   * Asks the directory. If we already have a pin, a slow or unreachable edge is no error.
-   */
+  /** Asks the directory. If we already have a pin, a slow or unreachable edge is no error. */
   async #queryOrUsePin(query: Query): Promise<DirectoryAnswer> {
     await this.#pins.refresh()
 

@@ -22,6 +22,17 @@ export interface PasskeyOptions {
 
 /** ES256, EdDSA and RS256, which together cover all authenticators. */
 const COSE_ALGORITHMS = [-7, -8, -257]
+/** A security key gives different results with and without verification, so we always require it. */
+const USER_VERIFICATION = 'required'
+const NO_PRF = 'this passkey cannot produce encryption keys'
+
+/** What the browser's prompts for creating and for using a passkey have in common. */
+interface Prompt {
+  readonly rpId: string
+  readonly signal: AbortSignal
+  readonly challenge: Uint8Array<ArrayBuffer>
+  readonly extensions: AuthenticationExtensionsClientInputs
+}
 
 /**
  * Asks the user for a passkey, and resolves to a secret for `identity.secret` that only this
@@ -45,43 +56,51 @@ export async function passkeySecret(options: PasskeyOptions = {}): Promise<Uint8
   const extensions = {
     prf: { eval: { first: new TextEncoder().encode('waypost/1 identity secret') } },
   }
+  const prompt = { rpId, signal, challenge, extensions }
 
-  // A security key gives different results with and without user verification, so we always require
-  // it.
-  const userVerification = 'required'
-  let allowCredentials: PublicKeyCredentialDescriptor[] = []
-
-  if (create !== undefined) {
-    const publicKey: PublicKeyCredentialCreationOptions = {
-      challenge,
-      extensions,
-      rp: { id: rpId, name: rpId },
-      // The user handle is random, because a new passkey would overwrite one with the same handle,
-      // and with it the only copy of a secret.
-      user: { id: challenge, name: create.userName, displayName: create.userName },
-      pubKeyCredParams: COSE_ALGORITHMS.map((alg) => ({ type: 'public-key', alg })),
-      authenticatorSelection: { residentKey: 'required', userVerification },
-    }
-
-    const { id, prf, secret } = await readPrfOutput(
-      navigator.credentials.create({ publicKey, signal }),
-    )
-    if (secret !== undefined) {
-      return secret
-    }
-
-    if (!prf?.enabled) {
-      throw unsupportedError('this passkey cannot produce encryption keys')
-    }
-
-    // Some authenticators evaluate the PRF only when the passkey is used.
-    allowCredentials = [{ type: 'public-key', id }]
+  if (create === undefined) {
+    return secretFromExistingPasskey(prompt, [])
   }
 
-  const publicKey = { challenge, extensions, rpId, userVerification, allowCredentials } as const
+  return secretFromNewPasskey(prompt, create.userName)
+}
+
+async function secretFromNewPasskey(prompt: Prompt, userName: string): Promise<Uint8Array> {
+  const { rpId, signal, challenge, extensions } = prompt
+  const publicKey: PublicKeyCredentialCreationOptions = {
+    challenge,
+    extensions,
+    rp: { id: rpId, name: rpId },
+    // The user handle is random, because a new passkey would overwrite one with the same handle,
+    // and with it the only copy of a secret.
+    user: { id: challenge, name: userName, displayName: userName },
+    pubKeyCredParams: COSE_ALGORITHMS.map((alg) => ({ type: 'public-key', alg })),
+    authenticatorSelection: { residentKey: 'required', userVerification: USER_VERIFICATION },
+  }
+
+  const creating = navigator.credentials.create({ publicKey, signal })
+  const { id, prf, secret } = await readPrfOutput(creating)
+  if (secret !== undefined) {
+    return secret
+  }
+
+  if (!prf?.enabled) {
+    throw unsupportedError(NO_PRF)
+  }
+
+  // Some authenticators evaluate the PRF only when the passkey is used.
+  return secretFromExistingPasskey(prompt, [{ type: 'public-key', id }])
+}
+
+/** With an empty `allowCredentials`, the user chooses among all passkeys of the domain. */
+async function secretFromExistingPasskey(
+  { signal, ...prompt }: Prompt,
+  allowCredentials: PublicKeyCredentialDescriptor[],
+): Promise<Uint8Array> {
+  const publicKey = { ...prompt, userVerification: USER_VERIFICATION, allowCredentials } as const
   const { secret } = await readPrfOutput(navigator.credentials.get({ publicKey, signal }))
   if (secret === undefined) {
-    throw unsupportedError('this passkey cannot produce encryption keys')
+    throw unsupportedError(NO_PRF)
   }
 
   return secret

@@ -44,26 +44,34 @@ export class Pins {
 
   /** Reads the stored pins, and from then on follows the changes that other tabs make. */
   async open(): Promise<void> {
-    const { storage, signal, self } = this.#host
-    signal.throwIfAborted()
+    this.#host.signal.throwIfAborted()
+    this.#watchOtherWriters()
 
-    // In Node, other processes share the storage. In a browser, other tabs do.
+    await this.#queue.run(() => this.#readNewRows())
+  }
+
+  /** In Node, other processes share the storage. In a browser, other tabs do. */
+  #watchOtherWriters(): void {
+    const { storage, signal, self } = this.#host
+
     if (storage.processes !== undefined) {
       const stopWatching = storage.processes.watch(() => void this.refresh())
       signal.addEventListener('abort', stopWatching)
-    } else {
-      this.#otherTabs = openTabChannel(`waypost pins ${self.id} ${self.network}`)
+      return
     }
 
-    if (this.#otherTabs !== undefined) {
-      this.#otherTabs.onmessage = () => void this.refresh()
-      signal.addEventListener('abort', () => {
-        this.#otherTabs?.close()
-        this.#otherTabs = undefined
-      })
+    const channel = openTabChannel(`waypost pins ${self.id} ${self.network}`)
+    if (channel === undefined) {
+      return
     }
 
-    await this.#queue.run(() => this.#readNewRows())
+    channel.onmessage = () => void this.refresh()
+    this.#otherTabs = channel
+
+    signal.addEventListener('abort', () => {
+      channel.close()
+      this.#otherTabs = undefined
+    })
   }
 
   /** Catches up with the other tabs. If the storage fails, the pins in memory still apply. */
@@ -90,18 +98,17 @@ export class Pins {
    * change applies to this tab alone.
    */
   async observe(record: UserRecord): Promise<void> {
-    // `table.observe` only computes the new pin, if there is one. Most answers change nothing, so
-    // we check that first, and compute it again under the lock only if necessary.
-    if (this.table.observe(record) === undefined) {
+    // Most answers change nothing, and need no lock.
+    if (this.table.proposeFromDirectory(record) === undefined) {
       return
     }
 
     try {
-      await this.#updateUnderLock(() => this.table.observe(record))
+      await this.#updateUnderLock(() => this.table.proposeFromDirectory(record))
     } catch (problem) {
       this.#host.report.failure('storing a pin')(problem)
 
-      const pin = this.table.observe(record)
+      const pin = this.table.proposeFromDirectory(record)
       if (pin !== undefined) {
         this.#setInTable(pin)
         this.#emitChange()
@@ -112,7 +119,7 @@ export class Pins {
   /** Trusts the key `id`. Rejects if the user has a newer one, or if that cannot be stored. */
   async approve(userId: string, id: string, trust: Pick<Pin, 'isVerified'>): Promise<void> {
     await this.#updateUnderLock(() => {
-      const pin = this.table.approve(userId, id, trust)
+      const pin = this.table.proposeApproval(userId, id, trust)
       if (pin === undefined) {
         throw keyChangedError(userId)
       }

@@ -17,8 +17,11 @@ import {
   type PeerId,
   type Waypost,
 } from '../core/index.ts'
-import { getAccount, getReplacement } from '../core/internals.ts'
+import { getAccount, getReplacement, type OpenIdentity } from '../core/internals.ts'
 import { type DocumentMover, getUsers, request } from './index.ts'
+
+/** The edge keeps this for the user's other devices, which then wait for the moved documents. */
+const DOCUMENTS_MOVED_NOTE = /* @__PURE__ */ Uint8Array.of(1)
 
 /** The options of `replaceIdentity()`. */
 export interface ReplaceOptions {
@@ -85,25 +88,26 @@ export async function runReplacement(
     await requireOpenEdge(edge)
   }
 
-  // `replaceIdentity` derives the next identity from the secret, and passes it to our callback. The
-  // last argument covers earlier, unfinished attempts, which may have moved some documents already.
-  const replacing = replaceIdentity(
-    () => orAborted(Promise.resolve(secret()), signal),
-    async (next) => {
-      const moved = await moveDocuments?.(waypost, next)
+  const switchTo = async (next: OpenIdentity): Promise<ReplaceResult> => {
+    const moved = await moveDocuments?.(waypost, next)
 
-      // Connecting as the next identity with `replace` changes the directory. The edge keeps the
-      // note for the user's other devices, which it tells to wait for the list of moved documents.
-      const noteOption = moved && { note: Uint8Array.of(1) }
-      const replace = isEnrolled ? ({ identity: true, ...noteOption } as const) : undefined
-      const successor = await connectAs(next, replace)
+    // Connecting as the next identity with `replace` is what changes the directory.
+    const noteOption = moved === undefined ? {} : { note: DOCUMENTS_MOVED_NOTE }
+    const replace = isEnrolled ? ({ identity: true, ...noteOption } as const) : undefined
+    const successor = await connectAs(next, replace)
 
-      await Promise.resolve(moved?.finish(successor)).finally(() => successor.close())
+    try {
+      await moved?.finish(successor)
+    } finally {
+      await successor.close()
+    }
 
-      return { id: next.identity.id, lost: moved?.lost ?? [], unrotated: moved?.unrotated ?? [] }
-    },
-    serverAnswer?.abandoned,
-  )
+    return { id: next.identity.id, lost: moved?.lost ?? [], unrotated: moved?.unrotated ?? [] }
+  }
+
+  // Earlier attempts that were abandoned may have moved some documents to their own identities.
+  const getSecret = () => orAborted(Promise.resolve(secret()), signal)
+  const replacing = replaceIdentity(getSecret, switchTo, serverAnswer?.abandoned)
 
   // The edge closes this client as soon as the directory has the new identity. We delay the closing
   // until we have finished, because the application may react to it by leaving the page.

@@ -1,23 +1,23 @@
-// The Durable Object through which the application's server takes part in a network. It runs the
-// ordinary Waypost client, here called the *member*, and gives that client this object's storage
-// and alarm. The Worker passes each of the server's requests to `run`, as an encoded *job*.
+// The Durable Object through which the application's server is a member of a network. It runs the
+// ordinary Waypost client, and gives that client this object's storage and alarm. The Worker passes
+// each of the server's requests to `run`, as an encoded *job*.
 // Decision 16 explains the design.
 
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
-import type { MemberHost, Safeguard } from '../../protocol/server/member.ts'
+import type { BackendHost, Safeguard } from '../../protocol/server/backend-host.ts'
 import { directoryShard } from '../../protocol/users/shards.ts'
 import { EdgeObject } from '../core/edge-object.ts'
 import { RESTORE_KEY } from '../core/storage-events.ts'
-import { loadMember } from './load-member.js'
-import { ObjectStore } from './member-store.ts'
+import { loadBackendClient } from './load-backend-client.js'
+import { ObjectStore } from './object-store.ts'
 
-export class BackendMember extends EdgeObject<MemberHost['env'] & ServiceEnv> {
+export class BackendMember extends EdgeObject<BackendHost['env'] & ServiceEnv> {
   readonly #network = networkOfRoom(this.ctx.id.name ?? '')
-  readonly #member = lazy(() =>
-    loadMember({
+  readonly #loadClient = lazy(() =>
+    loadBackendClient({
       network: this.#network,
       env: this.env,
       store: new ObjectStore(this.ctx.storage),
@@ -30,20 +30,20 @@ export class BackendMember extends EdgeObject<MemberHost['env'] & ServiceEnv> {
 
   /** Does an encoded job, and resolves to its encoded outcome. */
   async run(job: Uint8Array): Promise<Uint8Array> {
-    const member = await this.#member()
-    return member.run(job)
+    const client = await this.#loadClient()
+    return client.run(job)
   }
 
   override async alarm(): Promise<void> {
-    const member = await this.#member()
-    await member.resume()
+    const client = await this.#loadClient()
+    await client.resume()
   }
 
   /** Called by the health route. */
   probe(): void {}
 
   /**
-   * Keeps the secret of the member's identity, and its list of rooms, in the user directory. There
+   * Keeps the secret of the client's identity, and its list of rooms, in the user directory. There
    * they survive a loss of this object. No HTTP route offers these calls, so even someone who can
    * sign tokens cannot read the secret.
    */

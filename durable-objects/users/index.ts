@@ -33,8 +33,8 @@ import { directoryShard } from '../../protocol/users/shards.ts'
 import { addVoucher } from '../../protocol/users/vouchers.ts'
 import type { ObjectFeature } from '../core/feature.ts'
 import { markStored } from '../core/storage-events.ts'
-import { changeLogins, readLogins } from './logins.ts'
-import { type HolderBindings, SocketIndex } from './socket-index.ts'
+import { changeLogins, readLogins, writeLogins } from './logins.ts'
+import { type ObjectBindings, SocketIndex } from './socket-index.ts'
 
 const SERVER_SECRET_KEY = 'server/secret'
 const SERVER_ROOMS_PREFIX = 'server/rooms/'
@@ -43,7 +43,7 @@ class DirectoryShard implements DirectoryService {
   readonly #storage: DurableObjectStorage
   readonly #sockets: SocketIndex
 
-  constructor(ctx: DurableObjectState, env: HolderBindings) {
+  constructor(ctx: DurableObjectState, env: ObjectBindings) {
     this.#storage = ctx.storage
     this.#sockets = new SocketIndex(ctx.storage.kv, env)
   }
@@ -113,12 +113,17 @@ class DirectoryShard implements DirectoryService {
   }
 
   visit(userId: string, visit: Visit): VisitOutcome {
-    const outcome = changeLogins(this.#storage, userId, (logins) => admitVisit(logins, visit))
-    if (isVisitRefusal(outcome)) {
-      return { kind: 'refused', reason: outcome }
+    const before = this.logins(userId)
+    const after = admitVisit(before, visit)
+    if (isVisitRefusal(after)) {
+      return { kind: 'refused', reason: after }
     }
 
-    return describeVisit(outcome, visit, this.entry(userId)?.id)
+    if (after !== before) {
+      writeLogins(this.#storage, userId, after)
+    }
+
+    return describeVisit(after, visit, this.entry(userId)?.id)
   }
 
   endLogin(userId: string, loggedInAtMs: number) {
@@ -210,7 +215,7 @@ class DirectoryShard implements DirectoryService {
 
     // We list the Durable Objects in which each user has sockets, and this user's list is full. We
     // drop some that no longer have a socket, and try again.
-    await this.#sockets.makeRoom(grant.userId)
+    await this.#sockets.dropUnused(grant.userId)
     return this.#checkGrantNow(grant, object)
   }
 

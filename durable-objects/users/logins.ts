@@ -10,19 +10,21 @@ export function readLogins(storage: DurableObjectStorage, userId: string): Login
   return storage.kv.get<Logins>(loginsKey(userId)) ?? NO_LOGINS
 }
 
-/** Applies a rule to the user's logins, and returns its outcome. A refusal changes nothing. */
-export function changeLogins<Outcome extends Logins | string>(
+export function writeLogins(storage: DurableObjectStorage, userId: string, logins: Logins): void {
+  storage.kv.put(loginsKey(userId), logins)
+  markStored(storage)
+}
+
+/** `change` returns the same object if there is nothing to write. */
+export function changeLogins(
   storage: DurableObjectStorage,
   userId: string,
-  rule: (logins: Logins) => Outcome,
-): Outcome {
+  change: (logins: Logins) => Logins,
+): void {
   const before = readLogins(storage, userId)
-  const outcome = rule(before)
+  const after = change(before)
 
-  if (typeof outcome !== 'string' && outcome !== before) {
-    storage.kv.put(loginsKey(userId), outcome)
-    markStored(storage)
+  if (after !== before) {
+    writeLogins(storage, userId, after)
   }
-
-  return outcome
 }

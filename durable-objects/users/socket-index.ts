@@ -1,10 +1,10 @@
-// Remembers in which objects each user of a shard may have sockets, so that a revocation can reach
-// them.
+// Lists the Durable Objects (rooms, documents and so on) in which each user may have sockets, so
+// that a revocation can reach them.
 //
 // A user's list is one row, which is written only when an object is new to it. Objects do not
 // report that a socket has closed, so returning to the same rooms and documents writes nothing.
-// Instead, we drop the objects that say they have no socket when the list is full, or at a
-// revocation.
+// Instead, we run a *survey* when the list is full and at each revocation: we call the objects, and
+// drop those that answer that they have no socket.
 //
 // Invariant: once we have told an object that a socket's token is valid, that object stays on the
 // user's list for as long as it has the socket.
@@ -20,11 +20,15 @@ const SAMPLE_SIZE = 32
 /** This is shorter than the time for which the Worker waits for us. */
 const CALL_TIMEOUT_MS = 8_000
 
-type Holder = Remote<SocketHolder>
+type SocketObject = Remote<SocketHolder>
 
-export type HolderBindings = Readonly<Record<string, { getByName(name: string): Holder }>>
+export type ObjectBindings = Readonly<Record<string, { getByName(name: string): SocketObject }>>
 
-/** A round of calls to some of a user's objects. */
+/** The call of a survey. It resolves to whether the object still has a socket of the user. */
+type SurveyCall = (object: SocketObject) => Promise<boolean>
+
+type SurveyAnswer = 'in-use' | 'unused' | 'unreachable'
+
 interface Survey {
   readonly userId: string
   /**
@@ -45,10 +49,10 @@ function includesObject(
 
 export class SocketIndex {
   readonly #kv: SyncKvStorage
-  readonly #env: HolderBindings
+  readonly #env: ObjectBindings
   readonly #surveys = new Set<Survey>()
 
-  constructor(kv: SyncKvStorage, env: HolderBindings) {
+  constructor(kv: SyncKvStorage, env: ObjectBindings) {
     this.#kv = kv
     this.#env = env
   }
@@ -78,58 +82,65 @@ export class SocketIndex {
    * Asks some of the listed objects whether they still have a socket, and drops those that have
    * none. The sample is random, so that long-lived sockets cannot hide the unused entries.
    */
-  async makeRoom(userId: string): Promise<void> {
+  async dropUnused(userId: string): Promise<void> {
     const objects = this.#readList(userId)
     const start = Math.floor(Math.random() * objects.length)
     const sample = [...objects, ...objects].slice(start, start + SAMPLE_SIZE) // Wraps around.
 
-    await this.#survey(userId, sample, (holder) => holder.hasSocketsOf(userId))
+    await this.#survey(userId, sample, (object) => object.hasSocketsOf(userId))
   }
 
   /**
    * Makes each listed object check the user's sockets again. Resolves to the number of objects that
-   * could not be told.
+   * could not be reached.
    */
-  recheck(user: RevokedUser): Promise<number> {
-    const { userId } = user
-    return this.#survey(userId, this.#readList(userId), (holder) => holder.recheckSockets(user))
+  async recheck(user: RevokedUser): Promise<number> {
+    const objects = this.#readList(user.userId)
+    const answers = await this.#survey(user.userId, objects, (object) =>
+      object.recheckSockets(user),
+    )
+
+    return answers.filter((answer) => answer === 'unreachable').length
   }
 
-  /** Calls the objects, drops those without a socket, and resolves to the number of failures. */
+  /** Calls the objects, and drops those that have no socket. An unreachable one stays listed. */
   async #survey(
     userId: string,
     objects: readonly ObjectAddress[],
-    hasSockets: (holder: Holder) => Promise<boolean>,
-  ): Promise<number> {
-    const callObject = async ({ binding, name }: ObjectAddress) => {
-      // The feature of this object may have been switched off since.
-      const namespace = this.#env[binding]
-      return namespace !== undefined && retryOnce(() => hasSockets(namespace.getByName(name)))
-    }
-
+    call: SurveyCall,
+  ): Promise<SurveyAnswer[]> {
     const survey: Survey = { userId, withNewSocket: [] }
+
     this.#surveys.add(survey)
-
-    // An answer is undefined if the call failed or timed out. Such an object stays on the list, and
-    // counts as a failure, which makes a revocation fail too.
-    const answers = await Promise.all(
-      objects.map((object) =>
-        withDeadline(callObject(object), CALL_TIMEOUT_MS, () => undefined).catch(() => undefined),
-      ),
-    )
-
+    const answers = await Promise.all(objects.map((object) => this.#ask(object, call)))
     this.#surveys.delete(survey)
 
-    // An object is dropped only if it has said that it has no socket, and has gained none since.
-    const unused = objects.filter(
-      (object, index) => answers[index] === false && !includesObject(survey.withNewSocket, object),
-    )
+    const unused = objects
+      .filter((_, index) => answers[index] === 'unused')
+      .filter((object) => !includesObject(survey.withNewSocket, object))
+
     if (unused.length > 0) {
       const remaining = this.#readList(userId).filter((object) => !includesObject(unused, object))
       this.#kv.put(socketsKey(userId), remaining)
     }
 
-    return answers.filter((answer) => answer === undefined).length
+    return answers
+  }
+
+  async #ask({ binding, name }: ObjectAddress, call: SurveyCall): Promise<SurveyAnswer> {
+    // The feature of this object may have been switched off since.
+    const namespace = this.#env[binding]
+    if (namespace === undefined) {
+      return 'unused'
+    }
+
+    try {
+      const calling = retryOnce(() => call(namespace.getByName(name)))
+      const answer = calling.then((hasSockets): SurveyAnswer => (hasSockets ? 'in-use' : 'unused'))
+      return await withDeadline(answer, CALL_TIMEOUT_MS, () => 'unreachable' as const)
+    } catch {
+      return 'unreachable' // This makes a revocation fail, so that its caller repeats it.
+    }
   }
 
   #readList(userId: string): ObjectAddress[] {

@@ -21,7 +21,7 @@ export interface Jobs {
   /** Only for a server in the edge's own Worker, because `secret` is the user's identity secret. */
   enrolUsers(input: {
     readonly users: readonly { readonly userId: string; readonly secret: string }[]
-  }): undefined
+  }): void
   /** Returns the decrypted updates of a room's document, which the caller applies. */
   readDocument(input: DocumentAt): DocumentLog
   /**

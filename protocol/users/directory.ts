@@ -16,7 +16,6 @@ import { KIB } from '../core/base/units.ts'
 import { SIZES } from '../core/crypto/suite.ts'
 import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
-import { parsePeerId } from '../core/identity/peer-id-codec.ts'
 import { hasEnded, type LoginService, type Logins } from './logins.ts'
 
 /**
@@ -206,8 +205,8 @@ export interface DirectoryService extends LoginService {
   takeVoucher(accounts: string[], quota: number): boolean
   /**
    * The next three methods store what the backend (the client that acts for the application's
-   * server) must not lose. They implement `Safeguard` (../server/member.ts), in the shard that has
-   * the backend's entry.
+   * server) must not lose. They implement `Safeguard` (../server/backend-host.ts), in the shard that
+   * has the backend's entry.
    */
   keepServerSecret(secret: string): string
   addServerRoom(room: string): void
@@ -263,41 +262,4 @@ export function enrol(
   const times = { tokensFromMs: issuedAtMs, replacedAtMs: nowMs, retiredAtMs }
 
   return { userId, id, previousIds, note, ...times }
-}
-
-// ---- shards and safety numbers ------------------------------------------------------------------
-
-/** The number of shards in each network. Changing it would hide the existing entries. */
-const SHARDS = 64
-
-/** Returns the name of the shard that stores a user id or a peer id. The hash is FNV-1a. */
-export function shardName(network: string, key: string): string {
-  let hash = 0x811c9dc5
-  for (let index = 0; index < key.length; index++) {
-    hash = Math.imul(hash ^ key.charCodeAt(index), 0x01000193)
-  }
-
-  return `${network}/${(hash >>> 16) % SHARDS}`
-}
-
-/**
- * Returns the number that two users compare to verify each other's identities. Each identity
- * contributes 20 digits (66 bits) of its id, which is a hash of its key. One hash over both ids
- * would need twice the digits, because an attacker in the middle chooses two keys.
- */
-export function safetyNumber(one: string, other: string): string {
-  const digits = [toSafetyDigits(one), toSafetyDigits(other)].sort().join('')
-
-  // Put a space after every group of five digits, except the last.
-  return digits.replace(/\d{5}(?!$)/g, '$& ')
-}
-
-/** Returns the last 20 decimal digits of a peer id, read as one big-endian number. */
-function toSafetyDigits(id: string): string {
-  let remainder = 0n
-  for (const byte of parsePeerId(id)) {
-    remainder = (remainder * 256n + BigInt(byte)) % 10n ** 20n
-  }
-
-  return remainder.toString().padStart(20, '0')
 }

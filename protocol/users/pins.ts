@@ -7,12 +7,13 @@
 // confirmed the key by comparing safety numbers (fingerprints of both users' keys). Here a key is
 // named by its peer id.
 //
-// `observe` and `approve` only propose a pin, so that the host can store it before it calls `set`.
+// The table changes in two steps, so that the host can store a pin before it takes effect: a
+// `propose…` method computes the pin, and `set` enters it.
 //
 // Invariants
 // 1. The device's own user is pinned to its own key, whatever the directory says.
 // 2. A key is pinned for at most one user.
-// 3. The key of a verified user changes only through `approve`, and its pin is never evicted.
+// 3. The key of a verified user changes only by an approval, and its pin is never evicted.
 // 4. The directory cannot lead a user back to a key that it has reported as replaced.
 
 import type { PeerId } from '../core/identity/peer-id.ts'
@@ -146,7 +147,7 @@ export class PinTable {
   }
 
   /** Returns the pin that follows from an answer of the directory, if any must be stored. */
-  observe({ userId, id, previousIds }: UserRecord): Pin | undefined {
+  proposeFromDirectory({ userId, id, previousIds }: UserRecord): Pin | undefined {
     const concernsOwnUser = userId === this.#ownPin?.userId || id === this.#ownId
     if (concernsOwnUser || this.#belongsToAnother(id, userId)) {
       return undefined
@@ -180,7 +181,11 @@ export class PinTable {
    * Returns the pin that trusts the key `id`, which must be the user's newest. The only exception
    * is verifying the pinned key again, which dismisses a change that the directory has made up.
    */
-  approve(userId: string, id: string, { isVerified }: Pick<Pin, 'isVerified'>): Pin | undefined {
+  proposeApproval(
+    userId: string,
+    id: string,
+    { isVerified }: Pick<Pin, 'isVerified'>,
+  ): Pin | undefined {
     const pin = this.#pins.get(userId)
     if (pin === undefined) {
       return undefined

@@ -1,8 +1,23 @@
-// How the Worker and other objects reach the shards of the user directory.
+// The user directory is divided among Durable Objects called *shards*. A user's entry lies in the
+// shard of the user id. The *claim*, which leads from an identity back to its user, lies in the
+// shard of the peer id.
 
 import { type ServiceEnv, serviceClient } from '../core/edge/service-object.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
-import { type DirectoryService, shardName, type UserEntry } from './directory.ts'
+import type { DirectoryService, UserEntry } from './directory.ts'
+
+/** The number of shards in each network. Changing it would hide the existing entries. */
+const SHARDS = 64
+
+/** Returns the name of the shard that stores a user id or a peer id. The hash is FNV-1a. */
+function shardName(network: string, key: string): string {
+  let hash = 0x811c9dc5
+  for (let index = 0; index < key.length; index++) {
+    hash = Math.imul(hash ^ key.charCodeAt(index), 0x01000193)
+  }
+
+  return `${network}/${(hash >>> 16) % SHARDS}`
+}
 
 /** `key` is a user id or a peer id. */
 export function directoryShard(env: ServiceEnv, network: string, key: string) {

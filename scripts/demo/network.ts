@@ -102,7 +102,7 @@ export class Network {
     }
 
     this.#edge = await startLocalEdge({
-      project: root,
+      resolveFrom: root,
       port: this.port,
       stateFolder,
       name: 'demo',

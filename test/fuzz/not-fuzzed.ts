@@ -62,7 +62,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/mail/crypto/session.ts',
     'protocol/mail/mailbox/owner-connection.ts',
     'protocol/server/jobs.ts#decodeJobResult',
-    'protocol/server/member.ts#readValue',
+    'protocol/server/backend-host.ts#readValue',
     'protocol/topics/address.ts',
     'protocol/topics/relay/replay-log.ts',
   ],

@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import * as Y from 'yjs'
 import { edit } from '../../client/server/documents.ts'
 import { readDocument } from '../../client/server/member/documents.ts'
-import type { MemberAccess } from '../../client/server/member/member-access.ts'
+import type { JobContext } from '../../client/server/member/job-context.ts'
 import type { Transport } from '../../client/server/transport.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
 
@@ -12,7 +12,7 @@ import { MIB } from '../../protocol/core/base/units.ts'
 function backendWith(updates: Uint8Array[]): Transport {
   const documents = { use: async () => ({ updates }) }
   const withSession = (work: (session: object) => unknown) => work({ documents })
-  const member = { withSession } as unknown as MemberAccess
+  const member = { withSession } as unknown as JobContext
 
   const run = async (name: string, job: { room: string; update: Uint8Array }) =>
     name === 'readDocument' ? readDocument(member, job) : updates.push(job.update)

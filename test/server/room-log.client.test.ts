@@ -7,7 +7,7 @@ import { openRoomLog } from '../../client/documents/room-admin.ts'
 import { createBackend } from '../../client/server/index.ts'
 import { editDocument, readDocument } from '../../client/server/member/documents.ts'
 import { IdlePool } from '../../client/server/member/idle-pool.ts'
-import type { MemberAccess } from '../../client/server/member/member-access.ts'
+import type { JobContext } from '../../client/server/member/job-context.ts'
 import type { Session } from '../../client/server/member/session.ts'
 import { Transport } from '../../client/server/transport.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
@@ -38,7 +38,7 @@ function updateOf(edit: (doc: Y.Doc) => void): Uint8Array {
 }
 
 /** Lets the object's jobs run in this process, where a spy can watch them. */
-async function localMember(): Promise<MemberAccess> {
+async function localMember(): Promise<JobContext> {
   const waypost = await openClient(edge.url, withAccess({}))
   const documents: Session['documents'] = new IdlePool({
     idleMs: 0,
@@ -49,7 +49,7 @@ async function localMember(): Promise<MemberAccess> {
   })
 
   onTestFinished(() => documents.closeAll())
-  return { withSession: (work) => work({ waypost, documents } as Session) } as MemberAccess
+  return { withSession: (work) => work({ waypost, documents } as Session) } as JobContext
 }
 
 it('applies no content in the object, where a slow edit would stall every room', async () => {

@@ -139,7 +139,7 @@ export class LocalEdge {
    */
   spawn(): Workerd {
     this.#workerd = launchWorker({
-      project: root,
+      resolveFrom: root,
       config: { ...this.#config, vars: { ...this.#config.vars, ...TEST_VARS, ...this.#vars } },
       modules: this.#modules,
       port: this.port,

@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import { createIdentitySecret } from '../../client/create-token.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { safetyNumber } from '../../protocol/users/directory.ts'
+import { safetyNumber } from '../../protocol/users/safety-number.ts'
 import { fixedRandom } from '../core/crypto/golden.ts'
 
 it('matches the golden safety number, from either side', () => {

@@ -18,11 +18,14 @@ function enter(table: PinTable, pin: Pin | undefined) {
 }
 
 function observe(table: PinTable, userId: string, id: string, previousIds: string[] = []) {
-  return enter(table, table.observe({ userId, id: key(id), previousIds: previousIds.map(key) }))
+  return enter(
+    table,
+    table.proposeFromDirectory({ userId, id: key(id), previousIds: previousIds.map(key) }),
+  )
 }
 
 function verify(table: PinTable, userId: string, id: string) {
-  return enter(table, table.approve(userId, id, { isVerified: true }))
+  return enter(table, table.proposeApproval(userId, id, { isVerified: true }))
 }
 
 it('follows an unverified user to a new key, but never back', () => {
@@ -45,7 +48,7 @@ it("reports a verified user's change once, and uses the new key only once it is 
 
   expect(observe(table, 'bob', 'second')?.keyChange?.needsApproval).toBe(true)
   expect(observe(table, 'bob', 'second')).toBeUndefined()
-  expect(table.approve('bob', 'first', { isVerified: false })).toBeUndefined()
+  expect(table.proposeApproval('bob', 'first', { isVerified: false })).toBeUndefined()
   expect(table.findUser('second')).toBeUndefined()
 
   expect(verify(table, 'bob', 'second')?.keyChange).toBeUndefined()

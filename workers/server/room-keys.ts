@@ -87,6 +87,7 @@ async function grantKey(c: EdgeContext): Promise<Response> {
   // Each bit stands for a right that the token withholds.
   const deniedRights = lease.denied
   const maySend = (deniedRights & DENIED.send) === 0
+
   let key: JobResult<'grantRoomKey'>
   try {
     key = await requestKey(c, room, maySend ? 'write' : 'read')

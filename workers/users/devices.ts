@@ -14,14 +14,9 @@ import { pay } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
-import {
-  callerId,
-  callerMayReplace,
-  getUserShard,
-  issuedAtMs,
-  type UserRefusal,
-  userRefusal,
-} from './admission.ts'
+import { callerId, callerMayReplace, issuedAtMs } from './caller.ts'
+import { getUserShard } from './directory.ts'
+import { type UserRefusal, userRefusal } from './refusals.ts'
 import { restoreAllowances, revokeAccess } from './revocation.ts'
 
 export const Device = s.object(
@@ -88,16 +83,9 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
   const listedDevice = devices?.find((device) => device.id === deviceId)
   const wasListed = listedDevice !== undefined
 
-  // Removing a device ends its login. A thief with an old login could use that to end each new
-  // login of the owner, so a device that has just logged in can be removed only from a login that
-  // is recent too.
   const callerLoginMs = c.get('access')?.loggedInAt?.getTime()
   const targetLoginMs = listedDevice?.loggedInAtMs
-  const isLoginProtected =
-    callerLoginMs &&
-    targetLoginMs &&
-    !mayEndLogin({ callerMs: callerLoginMs, targetMs: targetLoginMs }, Date.now())
-  if (isLoginProtected) {
+  if (isLoginProtected({ callerMs: callerLoginMs, targetMs: targetLoginMs })) {
     const problem =
       'only a login of the last ten minutes can remove a device that has just logged in'
     return refuse(c, 403, 'not-allowed', `${problem}; log in again, or sign out everywhere`)
@@ -135,4 +123,18 @@ export async function removeDevice(c: EdgeContext): Promise<Response> {
   }
 
   return c.json({ wasListed })
+}
+
+/**
+ * Removing a device ends its login. A thief with an old login could use that to end each new login
+ * of the owner, so a device that has just logged in can be removed only from a login that is recent
+ * too. Without the time of both logins, there is nothing to compare.
+ */
+function isLoginProtected(loginTimes: Record<'callerMs' | 'targetMs', number | undefined>) {
+  const { callerMs, targetMs } = loginTimes
+  if (!callerMs || !targetMs) {
+    return false
+  }
+
+  return !mayEndLogin({ callerMs, targetMs }, Date.now())
 }

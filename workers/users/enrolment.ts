@@ -25,16 +25,10 @@ import { hash } from '../core/admission-context.ts'
 import { pay } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import {
-  callerId,
-  callerMayReplace,
-  getUserShard,
-  invalidateCachedUser,
-  issuedAtMs,
-  type UserRefusal,
-  userRefusal,
-} from './admission.ts'
+import { callerId, callerMayReplace, issuedAtMs } from './caller.ts'
 import { findDeviceStore } from './devices.ts'
+import { getUserShard, invalidateCachedUser } from './directory.ts'
+import { type UserRefusal, userRefusal } from './refusals.ts'
 import { revokeAccess } from './revocation.ts'
 
 export async function enrolCaller(c: EdgeContext): Promise<Response> {

@@ -18,10 +18,12 @@ import { enrolCaller } from './enrolment.ts'
 import { findUser } from './lookup.ts'
 import { vouch } from './vouchers.ts'
 
-export { getUserShard, invalidateCachedUser, issuedAtMs, userRefusal } from './admission.ts'
+export { issuedAtMs } from './caller.ts'
 export type { DeviceStore } from './devices.ts'
+export { getUserShard, invalidateCachedUser } from './directory.ts'
 export { enrolWithoutDevice } from './enrolment.ts'
 export { isEnrolled } from './lookup.ts'
+export { userRefusal } from './refusals.ts'
 export { type Revocation, revokeAccess } from './revocation.ts'
 
 const userFields = { userId: s.text(), id: s.peerId, previousIds: s.list(s.peerId) }

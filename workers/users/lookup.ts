@@ -8,8 +8,8 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { allowedLookups, type UserEntry, type UserRecord } from '../../protocol/users/directory.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { findOwnerEntry, getUserShard } from './admission.ts'
 import { findDeviceStore } from './devices.ts'
+import { findOwnerEntry, getUserShard } from './directory.ts'
 
 export async function findUser(c: EdgeContext): Promise<Response> {
   const { userId = '', peer, keysOf } = c.req.query()

@@ -11,7 +11,7 @@ import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { payerOfUser } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { Unavailable } from '../core/refusal.ts'
-import { getUserShard, invalidateCachedUser } from './admission.ts'
+import { getUserShard, invalidateCachedUser } from './directory.ts'
 
 export interface Revocation {
   readonly userId: string

@@ -10,8 +10,9 @@ import { makeVoucher } from '../core/admission.ts'
 import { getPayer, paidWrite } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
-import { callerId, getUserShard } from './admission.ts'
+import { callerId } from './caller.ts'
 import { findDeviceStore } from './devices.ts'
+import { getUserShard } from './directory.ts'
 
 export async function vouch(c: EdgeContext): Promise<Response> {
   const quota = readSettings(VOUCHER_SETTINGS, c.env as object).VOUCHERS_PER_DAY

@@ -10,11 +10,12 @@ import { plural } from '../../../protocol/core/base/format.ts'
 import { AdminApi } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
 import { say } from '../../output.ts'
-import { listObjects, readObjects, STORAGE_ROUTE, saveBackup } from './backup.ts'
+import { saveBackup } from './backup.ts'
 import { type FilePage, readBackup } from './backup-file.ts'
 import { DrillData } from './drill-data.ts'
 import { inParallel, secondsSince } from './progress.ts'
 import { restoreFile } from './restore.ts'
+import { listObjects, readObjects, STORAGE_ROUTE } from './storage-reader.ts'
 
 /** Maximum number of items that a drill writes. More would exceed the quota of its mailboxes. */
 const COUNT_MAX = 100_000
@@ -51,8 +52,8 @@ export async function drill(edge: string | undefined, countText = '10000'): Prom
   } finally {
     rmSync(folder, { recursive: true })
     await data.close()
-    await erase(api, network).catch(() =>
-      say(`The network ${network} could not be erased. Its data expires.`),
+    await erase(api, network).catch(({ message }: Error) =>
+      say(`The network ${network} could not be erased. Its data expires. ${message}`),
     )
   }
 }
@@ -64,8 +65,7 @@ async function runSteps(
   count: number,
   file: string,
 ): Promise<void> {
-  const hashStoredObjects = () =>
-    hashObjects(readObjects(api, network, { objects: 0, rows: 0, inconsistent: [] }))
+  const hashStoredObjects = () => hashObjects(readObjects(api, network))
 
   await step('Write', async () => {
     await data.write(count)

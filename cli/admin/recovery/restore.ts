@@ -6,9 +6,9 @@ import { plural } from '../../../protocol/core/base/format.ts'
 import { AdminApi } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
 import { say, showProgress } from '../../output.ts'
-import { listObjects, STORAGE_ROUTE } from './backup.ts'
 import { type FilePage, readBackup } from './backup-file.ts'
 import { inParallel, secondsSince } from './progress.ts'
+import { listObjects, STORAGE_ROUTE } from './storage-reader.ts'
 
 const USAGE = 'restore https://my-app.example/edge backup.gz'
 const ISO_TIME_WITH_ZONE = /^\d{4}-\d\d-\d\dT\d\d:\d\d(?::[\d.]+)?(?:Z|[+-]\d\d:\d\d)$/
@@ -84,17 +84,16 @@ export async function restoreFile(
     showProgress(`Restored ${plural(counts.restored, 'object')}`)
   }
 
-  /**
-   * The pages of an object must arrive in order. This uploads all but the last one, which it yields
-   * so that it can be uploaded in parallel with other requests.
-   */
-  async function* uploadEarlierPages() {
-    for await (const page of readBackup(file)) {
-      if (network !== undefined && !page.name.startsWith(`${network}/`)) {
-        continue
-      }
+  const isSelected = (page: FilePage) => {
+    const isInNetwork = network === undefined || page.name.startsWith(`${network}/`)
+    return isInNetwork && (only === undefined || storeName(page) === only)
+  }
 
-      if (only !== undefined && storeName(page) !== only) {
+  // The pages of an object must arrive in order, so only its last one is left to run in parallel
+  // with other requests. Most objects have just that one.
+  async function* uploadAllButLastPages() {
+    for await (const page of readBackup(file)) {
+      if (!isSelected(page)) {
         continue
       }
 
@@ -106,7 +105,8 @@ export async function restoreFile(
     }
   }
 
-  await inParallel(uploadEarlierPages(), uploadPage)
+  const lastPages = uploadAllButLastPages()
+  await inParallel(lastPages, uploadPage)
   return counts
 }
 

@@ -9,8 +9,12 @@
 
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import {
+  type BackendHost,
+  type JobRunner,
+  readValue,
+} from '../../../protocol/server/backend-host.ts'
 import { decodeJob, encodeFailure, encodeResult, type Job } from '../../../protocol/server/jobs.ts'
-import { type HostedMember, type MemberHost, readValue } from '../../../protocol/server/member.ts'
 import {
   type MailSchedule,
   NO_MAIL,
@@ -19,26 +23,26 @@ import {
 } from '../../../protocol/server/schedule.ts'
 import { wallClockMs } from '../../core/index.ts'
 import { IdlePool } from './idle-pool.ts'
+import type { JobContext } from './job-context.ts'
 import { JOBS } from './jobs.ts'
 import { LaterJobs } from './later-jobs.ts'
-import type { MemberAccess } from './member-access.ts'
 import { Session } from './session.ts'
 
 /** Opening the client costs more than most jobs, so a burst of calls should share it. */
 const SESSION_IDLE_MS = 5_000
 
 /** The pool has only one session, so any key will do. */
-const SESSION_KEY = ''
+const SESSION_KEY = 'session'
 
 const SCHEDULE_KEY = 'mail-schedule'
 
-export class BackendClient implements HostedMember {
-  readonly #host: MemberHost
+export class BackendClient implements JobRunner {
+  readonly #host: BackendHost
   readonly #laterJobs: LaterJobs
-  readonly #access: MemberAccess
+  readonly #context: JobContext
   #mailSchedule: MailSchedule
 
-  constructor(host: MemberHost) {
+  constructor(host: BackendHost) {
     this.#host = host
     this.#laterJobs = new LaterJobs(host.store)
 
@@ -54,7 +58,7 @@ export class BackendClient implements HostedMember {
       onCloseError: logFailure('closing its client'),
     })
 
-    this.#access = {
+    this.#context = {
       host,
       withSession: (work) => sessions.use(SESSION_KEY, work),
       runLater: (job, atMs) => {
@@ -73,7 +77,8 @@ export class BackendClient implements HostedMember {
    */
   async resume(): Promise<void> {
     // The next wake-up is stored first, because the object may be stopped during the work.
-    const isMailDue = (this.#mailSchedule.wakeAtMs ?? Infinity) <= wallClockMs()
+    const { wakeAtMs } = this.#mailSchedule
+    const isMailDue = wakeAtMs !== undefined && wakeAtMs <= wallClockMs()
     if (isMailDue) {
       this.#reschedule(scheduleWhileOpen(this.#mailSchedule, wallClockMs()))
     }
@@ -81,7 +86,7 @@ export class BackendClient implements HostedMember {
     await this.#laterJobs.runDue((job) => this.#runJob(job), logFailure('doing a stored job'))
 
     if (isMailDue) {
-      await this.#access
+      await this.#context
         .withSession((session) => this.#waitForOutbox(session))
         .catch(logFailure('sending its stored mail'))
     }
@@ -94,8 +99,8 @@ export class BackendClient implements HostedMember {
       throw new WaypostError('version-mismatch', `the edge's backend has no job '${name}'`)
     }
 
-    const implementation = JOBS[name] as (member: MemberAccess, input: unknown) => Promise<unknown>
-    return implementation(this.#access, input)
+    const implementation = JOBS[name] as (context: JobContext, input: unknown) => Promise<unknown>
+    return implementation(this.#context, input)
   }
 
   /**
@@ -131,8 +136,10 @@ export class BackendClient implements HostedMember {
   }
 
   #setAlarm(): void {
-    const atMs = Math.min(this.#mailSchedule.wakeAtMs ?? Infinity, this.#laterJobs.nextAtMs)
-    this.#host.setAlarm(atMs === Infinity ? undefined : atMs)
+    const times = [this.#mailSchedule.wakeAtMs, ...this.#laterJobs.dueTimesMs].filter(
+      (atMs) => atMs !== undefined,
+    )
+    this.#host.setAlarm(times.length > 0 ? Math.min(...times) : undefined)
   }
 }
 

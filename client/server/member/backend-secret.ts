@@ -10,12 +10,12 @@ import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { type MemberHost, readValue } from '../../../protocol/server/member.ts'
+import { type BackendHost, readValue } from '../../../protocol/server/backend-host.ts'
 import { openSuite } from '../../core/internals.ts'
 
 const SECRET_KEY = 'secret'
 
-export async function backendSecret(host: MemberHost): Promise<Uint8Array> {
+export async function backendSecret(host: BackendHost): Promise<Uint8Array> {
   const stored = readValue(host.store, SECRET_KEY)
   const offered = toBase64url(stored ?? (await newSecret(host)))
 
@@ -43,7 +43,7 @@ export async function backendSecret(host: MemberHost): Promise<Uint8Array> {
  * has lost all of its data gets the same secret again. The label differs from that of users'
  * secrets, so no user id yields the same one.
  */
-async function newSecret({ env, network }: MemberHost): Promise<Uint8Array> {
+async function newSecret({ env, network }: BackendHost): Promise<Uint8Array> {
   const { hash, random } = await openSuite()
   if (!env.IDENTITY_SECRET) {
     return random(SIZES.hash)

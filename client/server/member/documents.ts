@@ -8,14 +8,14 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { type JobInput, type JobResult, LOG_BYTES_MAX } from '../../../protocol/server/jobs.ts'
 import { type RoomLog, undeleteRoomDocument } from '../../documents/room-admin.ts'
-import type { MemberAccess } from './member-access.ts'
+import type { JobContext } from './job-context.ts'
 import { getRoomKeys } from './room-key-jobs.ts'
 
 export async function readDocument(
-  member: MemberAccess,
+  context: JobContext,
   { room, at }: JobInput<'readDocument'>,
 ): Promise<JobResult<'readDocument'>> {
-  const result = await withLog(member, room, (log) => (at ? log.readAt(at) : log.read()))
+  const result = await withLog(context, room, (log) => (at ? log.readAt(at) : log.read()))
 
   const bytes = result.updates.reduce((sum, { length }) => sum + length, 0)
   if (bytes > LOG_BYTES_MAX) {
@@ -28,37 +28,34 @@ export async function readDocument(
 }
 
 export function editDocument(
-  member: MemberAccess,
+  context: JobContext,
   { room, update }: JobInput<'editDocument'>,
 ): Promise<void> {
-  return withLog(member, room, (log) => log.append(update))
+  return withLog(context, room, (log) => log.append(update))
 }
 
 export function compactDocument(
-  member: MemberAccess,
+  context: JobContext,
   { room, request, update }: JobInput<'compactDocument'>,
 ): Promise<void> {
-  return withLog(member, room, (log) => log.compact(request, update))
+  return withLog(context, room, (log) => log.compact(request, update))
 }
 
 export function undeleteDocument(
-  member: MemberAccess,
+  context: JobContext,
   { room }: JobInput<'undeleteDocument'>,
 ): Promise<void> {
-  return member.withSession(async ({ waypost, documents }) => {
-    // We find out whether the document is deleted by reading its log, which then fails with
-    // `deleted`. If the log can be read, the document either is not deleted, or has been erased for
-    // good and replaced by a new one. `isUnusedSuccessor` detects the second case, as long as the
-    // new document is empty.
-    let isTooLate = false
+  return context.withSession(async ({ waypost, documents }) => {
+    // Reading the log of a deleted document fails with `deleted`.
+    let isErased: boolean
     try {
-      isTooLate = await documents.use(room, (log) => log.sync().then(() => log.isUnusedSuccessor))
+      isErased = await documents.use(room, hasReplacedErasedDocument)
     } catch (error) {
       throwUnlessDeleted(error)
-      await getRoomKeys(member).reopen(room, () => undeleteRoomDocument(waypost, room))
+      return getRoomKeys(context).reopen(room, () => undeleteRoomDocument(waypost, room))
     }
 
-    if (isTooLate) {
+    if (isErased) {
       throw new WaypostError('deleted', "the room's document was deleted more than a week ago", {
         hint: 'The room has a new, empty document.',
       })
@@ -66,21 +63,27 @@ export function undeleteDocument(
   })
 }
 
+/** A week after its deletion, a document is erased. We can tell while its successor is empty. */
+async function hasReplacedErasedDocument(log: RoomLog): Promise<boolean> {
+  await log.sync()
+  return log.isUnusedSuccessor
+}
+
 /** Also resolves if the document has already been deleted. */
 export function deleteDocument(
-  member: MemberAccess,
+  context: JobContext,
   { room }: JobInput<'deleteDocument'>,
 ): Promise<void> {
-  const remove = () => withLog(member, room, (log) => log.delete())
-  return getRoomKeys(member).retire(room, remove).catch(throwUnlessDeleted)
+  const remove = () => withLog(context, room, (log) => log.delete())
+  return getRoomKeys(context).retire(room, remove).catch(throwUnlessDeleted)
 }
 
 function withLog<Result>(
-  member: MemberAccess,
+  context: JobContext,
   room: string,
   work: (log: RoomLog) => Promise<Result>,
 ): Promise<Result> {
-  return member.withSession(({ documents }) => documents.use(room, work))
+  return context.withSession(({ documents }) => documents.use(room, work))
 }
 
 function throwUnlessDeleted(error: unknown): void {

@@ -8,14 +8,14 @@ import {
   readDocument,
   undeleteDocument,
 } from './documents.ts'
-import type { MemberAccess } from './member-access.ts'
+import type { JobContext } from './job-context.ts'
 import { sendToRoom, sendToUser } from './messages.ts'
 import { grantRoomKey, revokeRoomKeys, rotateRoomKeys, withdrawRoomKey } from './room-key-jobs.ts'
 import { enrolUsers, findUnknownUsers } from './users.ts'
 
 type Implementations = {
   readonly [Name in JobName]: (
-    member: MemberAccess,
+    context: JobContext,
     input: JobInput<Name>,
   ) => Promise<JobResult<Name>>
 }

@@ -1,11 +1,11 @@
 // Stores the jobs that the backend's Durable Object has to run later, and repeats each until it has
-// succeeded. backend-client.ts sets the object's alarm to `nextAtMs`, and calls `runDue` when it
-// fires.
+// succeeded. backend-client.ts sets the object's alarm to the earliest of `dueTimesMs`, and calls
+// `runDue` when it fires.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { type BackendStore, readValue } from '../../../protocol/server/backend-host.ts'
 import type { Job } from '../../../protocol/server/jobs.ts'
-import { type MemberStore, readValue } from '../../../protocol/server/member.ts'
 import { retryDelayMs } from '../../../protocol/server/schedule.ts'
 import { wallClockMs } from '../../core/index.ts'
 
@@ -22,15 +22,15 @@ interface LaterJob {
 const decode = (bytes: Uint8Array) => decodeCbor(bytes)[0] as LaterJob
 
 export class LaterJobs {
-  readonly #store: MemberStore
+  readonly #store: BackendStore
 
-  constructor(store: MemberStore) {
+  constructor(store: BackendStore) {
     this.#store = store
   }
 
-  /** Infinite if there is no job. */
-  get nextAtMs(): number {
-    return Math.min(...this.#readJobs().map(({ dueAtMs }) => dueAtMs))
+  /** When each stored job is due. */
+  get dueTimesMs(): number[] {
+    return this.#readJobs().map(({ dueAtMs }) => dueAtMs)
   }
 
   /**

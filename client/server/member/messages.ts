@@ -2,13 +2,13 @@
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { JobInput } from '../../../protocol/server/jobs.ts'
-import type { MemberAccess } from './member-access.ts'
+import type { JobContext } from './job-context.ts'
 
 export function sendToUser(
-  member: MemberAccess,
+  context: JobContext,
   { channel, message, userId, options }: JobInput<'sendToUser'>,
 ): Promise<string> {
-  return member.withSession(async ({ waypost }) => {
+  return context.withSession(async ({ waypost }) => {
     try {
       const mailOptions = { ...options, to: { userId }, keepForNextLogin: true }
       const { id } = await waypost.channel<unknown>(channel).send(message, mailOptions)
@@ -25,10 +25,10 @@ export function sendToUser(
 }
 
 export function sendToRoom(
-  member: MemberAccess,
+  context: JobContext,
   { channel, message, room, options }: JobInput<'sendToRoom'>,
 ): Promise<string> {
-  return member.withSession(({ rooms }) =>
+  return context.withSession(({ rooms }) =>
     rooms.use(room, async (joined) => {
       const { id } = await joined.channel<unknown>(channel).send(message, options)
       return id

@@ -1,14 +1,14 @@
 // The *backend* is a client that runs in a Durable Object, and acts for the application's server.
-// This file stores its identity in that object, by implementing the `Device` and `Database` that
-// IndexedDB provides in a browser. The key that encrypts the data is stored beside that data.
-// Cloudflare runs one instance of an object at a time, so locks and fences only have to work within
-// this instance.
+// A client keeps its identity and data in a `Database`, which a browser implements with IndexedDB.
+// This one uses the object's storage, and stores the key that encrypts the data beside that data.
+//
+// Cloudflare runs one instance of an object at a time, so locks and fences can live in memory.
 //
 // A *fence* is a named token. Raising it with a new token makes all writes fail that still carry
 // the old one, which stops a writer that has lost its lock.
 
 import { orAborted } from '../../../protocol/core/base/promises.ts'
-import type { MemberStore } from '../../../protocol/server/member.ts'
+import type { BackendStore } from '../../../protocol/server/backend-host.ts'
 import { type Changes, requireSubtle } from '../../core/internals.ts'
 import {
   attempt,
@@ -23,7 +23,7 @@ import {
 
 const PREFIX = 'device/'
 
-export function objectDevice(store: MemberStore): Device {
+export function objectDevice(store: BackendStore): Device {
   const unsupported = () => Promise.reject(new TypeError("the backend's identity is permanent"))
   return {
     where: "in the backend's Durable Object",
@@ -35,14 +35,14 @@ export function objectDevice(store: MemberStore): Device {
 }
 
 class ObjectDatabase implements Database {
-  readonly #store: MemberStore
+  readonly #store: BackendStore
   readonly #subtle = requireSubtle('identities')
   /** The valid token of each fence. */
   readonly #fences = new Map<string, string>()
   /** For each lock, a promise that resolves when everyone who has asked for it so far is done. */
   readonly #locks = new Map<string, Promise<unknown>>()
 
-  constructor(store: MemberStore) {
+  constructor(store: BackendStore) {
     this.#store = store
   }
 

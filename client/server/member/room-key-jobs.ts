@@ -8,36 +8,36 @@
 import type { JobInput } from '../../../protocol/server/jobs.ts'
 import { oncePer, wallClockMs } from '../../core/index.ts'
 import { groupSeed, withRoomRoster } from '../../documents/room-admin.ts'
-import type { MemberAccess } from './member-access.ts'
+import type { JobContext } from './job-context.ts'
 import { RoomKeys } from './room-keys.ts'
 
 export const getRoomKeys = oncePer(
-  (member: MemberAccess) =>
+  (context: JobContext) =>
     new RoomKeys({
-      store: member.host.store,
-      safeguard: member.host.safeguard,
-      restoreId: member.host.restoreId,
+      store: context.host.store,
+      safeguard: context.host.safeguard,
+      restoreId: context.host.restoreId,
       nowMs: wallClockMs,
-      wakeAt: (atMs) => member.runLater({ name: 'rotateRoomKeys', input: {} }, atMs),
+      wakeAt: (atMs) => context.runLater({ name: 'rotateRoomKeys', input: {} }, atMs),
       withRoster: (room, work) =>
-        member.withSession(({ waypost }) => withRoomRoster(waypost, room, work)),
+        context.withSession(({ waypost }) => withRoomRoster(waypost, room, work)),
       deriveSeed: (epoch, role) =>
-        member.withSession(({ waypost }) => groupSeed(waypost, epoch, role)),
+        context.withSession(({ waypost }) => groupSeed(waypost, epoch, role)),
     }),
 )
 
-export function grantRoomKey(member: MemberAccess, request: JobInput<'grantRoomKey'>) {
-  return getRoomKeys(member).grant(request)
+export function grantRoomKey(context: JobContext, request: JobInput<'grantRoomKey'>) {
+  return getRoomKeys(context).grant(request)
 }
 
-export function revokeRoomKeys(member: MemberAccess, input: JobInput<'revokeRoomKeys'>) {
-  return getRoomKeys(member).revoke(input.userId, input.end)
+export function revokeRoomKeys(context: JobContext, input: JobInput<'revokeRoomKeys'>) {
+  return getRoomKeys(context).revoke(input.userId, input.end)
 }
 
-export function withdrawRoomKey(member: MemberAccess, input: JobInput<'withdrawRoomKey'>) {
-  return getRoomKeys(member).withdraw(input.userId, input.room)
+export function withdrawRoomKey(context: JobContext, input: JobInput<'withdrawRoomKey'>) {
+  return getRoomKeys(context).withdraw(input.userId, input.room)
 }
 
-export function rotateRoomKeys(member: MemberAccess) {
-  return getRoomKeys(member).rotateDue()
+export function rotateRoomKeys(context: JobContext) {
+  return getRoomKeys(context).rotateDue()
 }

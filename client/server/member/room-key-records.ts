@@ -1,14 +1,14 @@
-// The records that room-keys.ts stores, their storage keys, and the queries for them.
+// Reads and writes the records of room-keys.ts. Each method that writes does so atomically.
 //
 // A *holder* is a user who has been given the key of a room's document. An *intent* is a rotation
 // of that key which has been decided but not yet finished.
 
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { type BackendStore, readValue } from '../../../protocol/server/backend-host.ts'
 import { isObsolete, type KeyHolder } from '../../../protocol/server/key-holders.ts'
-import { type MemberStore, readValue } from '../../../protocol/server/member.ts'
 import type { RoomEpoch } from '../../documents/room-admin.ts'
 
-export type Changes = Map<string, Uint8Array | undefined>
+type Changes = Map<string, Uint8Array | undefined>
 
 /** What the room's document looked like when we last read its list of members. */
 export interface RoomRow extends RoomEpoch {
@@ -46,27 +46,32 @@ interface Sweep {
  */
 const SWEPT_PER_HOLDER = 8
 
-export const LAST_RESTORE_KEY = 'room-keys/completeness'
+const LAST_RESTORE_KEY = 'room-keys/completeness'
 const SWEEP_KEY = 'room-keys/sweep'
 const HOLDERS = 'room-keys/holders/'
 const ROOMS = 'room-keys/rooms/'
 const INTENTS = 'room-keys/intents/'
 
-export const intentKey = (room: string) => INTENTS + room
-export const roomRowKey = (room: string) => ROOMS + room
-// The user id is quoted as JSON, so that no user's folder is a prefix of another's, even if an id
-// contains a slash.
+const intentKey = (room: string) => INTENTS + room
+const roomKey = (room: string) => ROOMS + room
+const holderKey = (userId: string, room: string) => holderFolder(userId) + room
+
+/** JSON's quotes keep one user's folder from being a prefix of another's, whatever the ids are. */
 const holderFolder = (userId: string) => `${HOLDERS}${JSON.stringify(userId)}/`
-export const holderKey = (userId: string, room: string) => holderFolder(userId) + room
-// Returns the first key after all keys in a folder, by replacing its final '/' with the next
-// character, '0'.
+/** Returns the first key after all those in a folder. In ASCII, '0' follows its final '/'. */
 const folderEnd = (folder: string) => `${folder.slice(0, -1)}0`
-export const encodeRow = (row: object) => encodeCbor([row], "a record of a room's key")
+
+const encodeRow = (row: object) => encodeCbor([row], "a record of a room's key")
+const decodeRow = <Row>(bytes: Uint8Array) => decodeCbor(bytes)[0] as Row
+
+function intentChanges(intents: readonly Intent[]): Changes {
+  return new Map(intents.map((intent) => [intentKey(intent.room), encodeRow(intent)]))
+}
 
 export class RoomKeyRecords {
-  readonly #store: MemberStore
+  readonly #store: BackendStore
 
-  constructor(store: MemberStore) {
+  constructor(store: BackendStore) {
     this.#store = store
   }
 
@@ -76,7 +81,7 @@ export class RoomKeyRecords {
   }
 
   room(room: string): RoomRow | undefined {
-    return this.#readRow(roomRowKey(room))
+    return this.#readRow(roomKey(room))
   }
 
   roomNames(): string[] {
@@ -105,14 +110,59 @@ export class RoomKeyRecords {
     return holder === undefined ? [] : [holder]
   }
 
+  saveRoom(room: string, row: RoomRow): void {
+    this.#store.write(new Map([[roomKey(room), encodeRow(row)]]))
+  }
+
+  /** Saves the room as it is after a rotation, and deletes the intent of that rotation. */
+  saveRotatedRoom(room: string, row: RoomRow): void {
+    const changes: Changes = new Map([[roomKey(room), encodeRow(row)]])
+    changes.set(intentKey(room), undefined)
+    this.#store.write(changes)
+  }
+
+  saveIntent(intent: Intent): void {
+    this.#store.write(intentChanges([intent]))
+  }
+
+  deleteIntent(room: string): void {
+    this.#store.write(new Map([[intentKey(room), undefined]]))
+  }
+
+  /** Marks a restore as dealt with, and saves the rotations that it requires. */
+  saveRestore(restoreId: string, intents: readonly Intent[]): void {
+    const changes = intentChanges(intents)
+    changes.set(LAST_RESTORE_KEY, encodeRow({ restoreId }))
+    this.#store.write(changes)
+  }
+
+  /** Saves a user's first record in a room, and deletes a few obsolete records of any user. */
+  addHolder(userId: string, holder: HolderRow, nowMs: number): void {
+    const changes = this.#planSweep(nowMs)
+    changes.set(holderKey(userId, holder.room), encodeRow(holder))
+    this.#store.write(changes)
+  }
+
+  /** Saves changed records of one user, together with the rotations that follow from them. */
+  updateHolders(userId: string, holders: readonly HolderRow[], intents: readonly Intent[] = []) {
+    const changes = intentChanges(intents)
+    for (const holder of holders) {
+      changes.set(holderKey(userId, holder.room), encodeRow(holder))
+    }
+
+    if (changes.size > 0) {
+      this.#store.write(changes)
+    }
+  }
+
   /** Returns the changes that delete the obsolete ones among the next few records of holders. */
-  planSweep(nowMs: number): Changes {
+  #planSweep(nowMs: number): Changes {
     const { fromKey } = this.#readRow<Sweep>(SWEEP_KEY) ?? { fromKey: HOLDERS }
     const entries = this.#store.read(fromKey, folderEnd(HOLDERS), SWEPT_PER_HOLDER + 1)
 
     const changes: Changes = new Map()
     for (const { key, bytes } of entries.slice(0, SWEPT_PER_HOLDER)) {
-      const holder = decodeCbor(bytes)[0] as HolderRow
+      const holder = decodeRow<HolderRow>(bytes)
       if (isObsolete(holder, this.room(holder.room)?.generation, nowMs)) {
         changes.set(key, undefined)
       }
@@ -128,11 +178,11 @@ export class RoomKeyRecords {
 
   #readRow<Row>(key: string): Row | undefined {
     const bytes = readValue(this.#store, key)
-    return bytes && (decodeCbor(bytes)[0] as Row)
+    return bytes && decodeRow<Row>(bytes)
   }
 
   #listRows<Row>(folder: string): Row[] {
-    return this.#entriesIn(folder).map(({ bytes }) => decodeCbor(bytes)[0] as Row)
+    return this.#entriesIn(folder).map(({ bytes }) => decodeRow<Row>(bytes))
   }
 
   #entriesIn(folder: string) {

@@ -15,8 +15,10 @@
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { GroupRole } from '../../../protocol/documents/entry.ts'
 import type { RoomKeyName } from '../../../protocol/documents/room-key.ts'
+import type { BackendStore, Safeguard } from '../../../protocol/server/backend-host.ts'
 import type { JobInput, JobResult } from '../../../protocol/server/jobs.ts'
 import {
   type AccessChange,
@@ -26,19 +28,8 @@ import {
   grantWaitMs,
   mustPayForRotation,
 } from '../../../protocol/server/key-holders.ts'
-import type { MemberStore, Safeguard } from '../../../protocol/server/member.ts'
 import type { RoomEpoch, RoomRoster } from '../../documents/room-admin.ts'
-import {
-  type Changes,
-  encodeRow,
-  type HolderRow,
-  holderKey,
-  type Intent,
-  intentKey,
-  LAST_RESTORE_KEY,
-  RoomKeyRecords,
-  roomRowKey,
-} from './room-key-records.ts'
+import { type HolderRow, type Intent, RoomKeyRecords } from './room-key-records.ts'
 
 /** Each rotation holds a roster in memory, and a socket. */
 const PARALLEL_ROTATIONS = 4
@@ -56,7 +47,7 @@ export const ROTATION_RETRY_MS = 30_000
 const REREAD_INTERVAL_MS = 10_000
 
 export interface RoomKeyPorts {
-  readonly store: MemberStore
+  readonly store: BackendStore
   /** A list of the rooms that the user directory keeps for us, in case `store` is lost. */
   readonly safeguard: Pick<Safeguard, 'addRoom' | 'rooms'>
   readonly restoreId: string
@@ -70,8 +61,8 @@ export interface RoomKeyPorts {
 export class RoomKeys {
   readonly #ports: RoomKeyPorts
   readonly #records: RoomKeyRecords
-  /** The last task in each room's queue (see `#runExclusively`). */
-  readonly #lastTasks = new Map<string, Promise<unknown>>()
+  /** The queue of each room that has a task running. */
+  readonly #queues = new Map<string, SerialQueue>()
 
   constructor(ports: RoomKeyPorts) {
     this.#ports = ports
@@ -148,7 +139,7 @@ export class RoomKeys {
     return this.#runExclusively(room, async () => {
       const roomRow = this.#records.room(room)
       if (roomRow !== undefined) {
-        this.#ports.store.write(new Map([[roomRowKey(room), encodeRow({ ...roomRow, roles: [] })]]))
+        this.#records.saveRoom(room, { ...roomRow, roles: [] })
       }
 
       await remove()
@@ -163,7 +154,7 @@ export class RoomKeys {
     return this.#runExclusively(room, async () => {
       const intent = { room, atMs: this.#ports.nowMs(), hasUnknownHolders: true }
       this.#scheduleWakeUp([intent])
-      this.#ports.store.write(new Map([[intentKey(room), encodeRow(intent)]]))
+      this.#records.saveIntent(intent)
 
       await undelete()
       await this.#syncRoster(room)
@@ -183,7 +174,7 @@ export class RoomKeys {
 
   /** Makes a rotation of every room due, if the records are new or come from a backup. */
   async #invalidateKeysIfRestored(): Promise<void> {
-    const { store, safeguard, restoreId } = this.#ports
+    const { safeguard, restoreId } = this.#ports
 
     // `restoreId` changes with each restore, and we store the last one that we have dealt with.
     const isRestoreHandled = () => this.#records.restoreId === restoreId
@@ -205,11 +196,8 @@ export class RoomKeys {
       hasUnknownHolders: true,
     }))
 
-    const changes = new Map(intents.map((intent) => [intentKey(intent.room), encodeRow(intent)]))
-    changes.set(LAST_RESTORE_KEY, encodeRow({ restoreId }))
-
     this.#scheduleWakeUp(intents)
-    store.write(changes)
+    this.#records.saveRestore(restoreId, intents)
   }
 
   #checkRate(userId: string, room: string): void {
@@ -228,21 +216,18 @@ export class RoomKeys {
     keyName: RoomKeyName,
   ): void {
     const holder = afterGrant(before, keyName)
-    if (holder === before) {
-      return
-    }
 
-    // Each new record also deletes a few obsolete ones, so that they do not pile up.
-    const isNewHolder = before === undefined
-    const changes: Changes = isNewHolder ? this.#records.planSweep(this.#ports.nowMs()) : new Map()
-    changes.set(holderKey(userId, room), encodeRow({ ...holder, room }))
-    this.#ports.store.write(changes)
+    if (before === undefined) {
+      this.#records.addHolder(userId, { ...holder, room }, this.#ports.nowMs())
+    } else if (holder !== before) {
+      this.#records.updateHolders(userId, [{ ...holder, room }])
+    }
   }
 
   /** Stores an intent for each room whose key the user must lose, and returns those due now. */
   #recordChange(userId: string, change: AccessChange, onlyRoom?: string): string[] {
     const nowMs = this.#ports.nowMs()
-    const changes = new Map<string, Uint8Array>()
+    const changedHolders: HolderRow[] = []
     const intents: Intent[] = []
 
     for (const before of this.#records.holders(userId, onlyRoom)) {
@@ -250,22 +235,18 @@ export class RoomKeys {
       const generation = this.#records.room(room)?.generation
       const { holder, rotateAtMs } = afterChange(before, change, generation, nowMs)
       if (holder !== before) {
-        changes.set(holderKey(userId, room), encodeRow({ ...holder, room }))
+        changedHolders.push({ ...holder, room })
       }
 
       if (rotateAtMs !== undefined) {
         const earlier = this.#records.intent(room)
-        const intent = { ...earlier, room, atMs: Math.min(rotateAtMs, earlier?.atMs ?? Infinity) }
-        intents.push(intent)
-        changes.set(intentKey(room), encodeRow(intent))
+        const atMs = Math.min(rotateAtMs, earlier?.atMs ?? Infinity)
+        intents.push({ ...earlier, room, atMs })
       }
     }
 
     this.#scheduleWakeUp(intents)
-
-    if (changes.size > 0) {
-      this.#ports.store.write(changes)
-    }
+    this.#records.updateHolders(userId, changedHolders, intents)
 
     return intents.filter(({ atMs }) => atMs <= nowMs).map(({ room }) => room)
   }
@@ -320,7 +301,7 @@ export class RoomKeys {
 
         // A deleted document cannot be rotated, so we drop the intent. If the document is restored,
         // `reopen` rotates its key anyway.
-        this.#ports.store.write(new Map([[intentKey(room), undefined]]))
+        this.#records.deleteIntent(room)
       }
     })
   }
@@ -366,28 +347,27 @@ export class RoomKeys {
         await roster.addGroup(role)
       }
 
-      const row = encodeRow({ ...roster.epoch, readAtMs: this.#ports.nowMs() })
-      const changes: Changes = new Map([[roomRowKey(room), row]])
-
+      const row = { ...roster.epoch, readAtMs: this.#ports.nowMs() }
       if (mustRotate) {
-        changes.set(intentKey(room), undefined)
+        this.#records.saveRotatedRoom(room, row)
+      } else {
+        this.#records.saveRoom(room, row)
       }
 
-      this.#ports.store.write(changes)
       return roster.epoch
     })
   }
 
   /** Runs the tasks of one room one after another. */
   async #runExclusively<Result>(room: string, task: () => Promise<Result>): Promise<Result> {
-    const result = (this.#lastTasks.get(room) ?? Promise.resolve()).then(task, task)
-    this.#lastTasks.set(room, result)
+    const queue = this.#queues.get(room) ?? new SerialQueue()
+    this.#queues.set(room, queue)
 
     try {
-      return await result
+      return await queue.run(task)
     } finally {
-      if (this.#lastTasks.get(room) === result) {
-        this.#lastTasks.delete(room)
+      if (queue.size === 0 && this.#queues.get(room) === queue) {
+        this.#queues.delete(room)
       }
     }
   }

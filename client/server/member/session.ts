@@ -6,9 +6,9 @@
 
 import { LOCAL_ORIGIN } from '../../../protocol/core/access/server.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
-import type { MemberHost } from '../../../protocol/server/member.ts'
+import type { BackendHost } from '../../../protocol/server/backend-host.ts'
 import type { Backlog } from '../../../protocol/server/schedule.ts'
-import { getFeatureHost, nowMs, type Room, type Storage, type Waypost } from '../../core/index.ts'
+import { getFeatureHost, nowMs, type Room, type Waypost } from '../../core/index.ts'
 import { openRoomLog, type RoomLog } from '../../documents/room-admin.ts'
 import { connectHosted } from '../../hosted.ts'
 import { type MailStatus, mail } from '../../mail/index.ts'
@@ -32,16 +32,13 @@ const MAIL_WAIT_MS = 20_000
 const MAIL_POLL_MS = 100
 
 export class Session {
-  readonly host: MemberHost
   readonly waypost: Waypost
-  /** Durable storage for the jobs' own records. */
-  readonly storage: Storage
   readonly rooms: IdlePool<Room>
   /** The documents of rooms, by the name of the room. */
   readonly documents: IdlePool<RoomLog>
-  isClosed = false
+  #isClosed = false
 
-  static async open(host: MemberHost): Promise<Session> {
+  static async open(host: BackendHost): Promise<Session> {
     const secret = await backendSecret(host)
     const waypost = await connectHosted({
       ...localNetwork(host.env),
@@ -52,14 +49,12 @@ export class Session {
       secret: () => secret,
     })
 
-    return new Session(host, waypost)
+    return new Session(waypost)
   }
 
-  private constructor(host: MemberHost, waypost: Waypost) {
-    const { storage, report } = getFeatureHost(waypost, 'server')
-    this.host = host
+  private constructor(waypost: Waypost) {
+    const { report } = getFeatureHost(waypost, 'server')
     this.waypost = waypost
-    this.storage = storage
 
     this.rooms = new IdlePool<Room>({
       idleMs: ROOM_IDLE_MS,
@@ -78,8 +73,12 @@ export class Session {
     })
 
     waypost.on('close', () => {
-      this.isClosed = true
+      this.#isClosed = true
     })
+  }
+
+  get isClosed(): boolean {
+    return this.#isClosed
   }
 
   /**

@@ -3,20 +3,17 @@
 import type { JobInput } from '../../../protocol/server/jobs.ts'
 import { enrolFromSecrets } from '../enrolment.ts'
 import { Transport } from '../transport.ts'
-import type { MemberAccess } from './member-access.ts'
+import type { JobContext } from './job-context.ts'
 
-const connectToEdge = ({ host }: MemberAccess) => new Transport(host.env, { network: host.network })
+const connectToEdge = ({ host }: JobContext) => new Transport(host.env, { network: host.network })
 
 export function findUnknownUsers(
-  member: MemberAccess,
+  context: JobContext,
   { userIds }: JobInput<'findUnknownUsers'>,
 ): Promise<string[]> {
-  return connectToEdge(member).call('users/unknown', { userIds })
+  return connectToEdge(context).call('users/unknown', { userIds })
 }
 
-export function enrolUsers(
-  member: MemberAccess,
-  input: JobInput<'enrolUsers'>,
-): Promise<undefined> {
-  return enrolFromSecrets(connectToEdge(member), input)
+export function enrolUsers(context: JobContext, input: JobInput<'enrolUsers'>): Promise<void> {
+  return enrolFromSecrets(connectToEdge(context), input)
 }

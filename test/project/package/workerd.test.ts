@@ -17,7 +17,7 @@ it.each([
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
 
   const options: WorkerOptions = {
-    project: import.meta.dirname,
+    resolveFrom: import.meta.dirname,
     env,
     port: 0,
     stateFolder: join(folder, 'state'),

@@ -1,11 +1,11 @@
 // The interface through which a job uses the backend's client, storage and alarm.
 
+import type { BackendHost } from '../../../protocol/server/backend-host.ts'
 import type { Job } from '../../../protocol/server/jobs.ts'
-import type { MemberHost } from '../../../protocol/server/member.ts'
 import type { Session } from './session.ts'
 
-export interface MemberAccess {
-  readonly host: MemberHost
+export interface JobContext {
+  readonly host: BackendHost
   /** Opens the client if necessary, and keeps it open until `work` has settled. */
   withSession<Result>(work: (session: Session) => Promise<Result>): Promise<Result>
   /**

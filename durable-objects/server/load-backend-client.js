@@ -4,7 +4,7 @@
 // This is the one import from client/ in this layer. It is plain JavaScript because the client is
 // checked against the DOM's types, and this layer against workerd's, which cannot be mixed.
 
-export async function loadMember(host) {
+export async function loadBackendClient(host) {
   const { BackendClient } = await import('../../client/server/member/backend-client.ts')
   return new BackendClient(host)
 }

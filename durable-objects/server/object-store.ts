@@ -3,7 +3,7 @@
 
 import { concat } from '../../protocol/core/base/bytes.ts'
 import { MIB } from '../../protocol/core/base/units.ts'
-import type { MemberStore, StoredEntry } from '../../protocol/server/member.ts'
+import type { BackendStore, StoredEntry } from '../../protocol/server/backend-host.ts'
 import { markStored } from '../core/storage-events.ts'
 
 /** Cloudflare allows 2 MB for a key and its value. */
@@ -18,7 +18,7 @@ interface FirstRow {
   readonly partCount: number
 }
 
-export class ObjectStore implements MemberStore {
+export class ObjectStore implements BackendStore {
   readonly #storage: DurableObjectStorage
 
   constructor(storage: DurableObjectStorage) {

@@ -2,19 +2,19 @@
 // compiled with different global types, so they know each other only through this file.
 //
 // The *backend* is a client that acts for the application's server. The Durable Object gives it
-// storage and an alarm (`MemberHost`), and passes it the server's requests, which are called jobs
-// (`HostedMember`).
+// storage and an alarm (`BackendHost`), and passes it the server's requests, which are called jobs
+// (`JobRunner`).
 
 /** What the Durable Object provides. */
-export interface MemberHost {
+export interface BackendHost {
   readonly network: string
   /** The Worker's bindings and secrets. */
   readonly env: { readonly IDENTITY_SECRET?: string | undefined }
-  readonly store: MemberStore
+  readonly store: BackendStore
   readonly safeguard: Safeguard
   /** Changes whenever the store is restored from a backup. */
   readonly restoreId: string
-  /** Sets the time of the next call of `HostedMember.resume`, or cancels that call. */
+  /** Sets the time of the next call of `JobRunner.resume`, or cancels that call. */
   setAlarm(atMs: number | undefined): void
 }
 
@@ -28,7 +28,7 @@ export interface Safeguard {
 }
 
 /** The object's storage. No request leaves the object until earlier writes are durable. */
-export interface MemberStore {
+export interface BackendStore {
   /**
    * Returns the entries from `from` (inclusive) to `to` (exclusive), in the order of their keys.
    */
@@ -43,14 +43,14 @@ export interface StoredEntry {
 }
 
 /** Returns the value that is stored under one key. */
-export function readValue(store: MemberStore, key: string): Uint8Array | undefined {
+export function readValue(store: BackendStore, key: string): Uint8Array | undefined {
   // The key itself, if it exists, is the first entry of this range.
   const [first] = store.read(key, `${key} `, 1)
   return first?.key === key ? first.bytes : undefined
 }
 
-/** What the client provides. */
-export interface HostedMember {
+/** What the client provides to the Durable Object. */
+export interface JobRunner {
   /** Does an encoded job, and resolves to its encoded outcome. */
   run(job: Uint8Array): Promise<Uint8Array>
   /** Continues whatever earlier jobs have left unfinished. */

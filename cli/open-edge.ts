@@ -1,0 +1,54 @@
+// Keeps an edge from being opened to everyone by accident. An edge is *closed* if it requires an
+// access token, and *open* otherwise. The setting that closes it in development is in .dev.vars,
+// which neither `deploy` nor `serve` uses, so it is easy to forget in production.
+
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { CommandError } from './command-error.ts'
+import { DEV_VARS, readDevVars } from './dev-vars.ts'
+
+/** Either of these settings makes an edge require tokens. */
+const CLOSING_SETTINGS = ['TOKEN_SECRET', 'TOKEN_JWKS_URL']
+
+/** Merges a Worker's settings and secrets. We cannot read a secret's value, so `true` stands in. */
+export function productionSettings(
+  vars: Readonly<Record<string, unknown>>,
+  secretNames: readonly string[],
+): Record<string, unknown> {
+  return { ...vars, ...Object.fromEntries(secretNames.map((name) => [name, true])) }
+}
+
+/** Returns the name of the setting that closes an edge with these settings, if there is one. */
+export function findClosingSetting(vars: Readonly<Record<string, unknown>>): string | undefined {
+  return CLOSING_SETTINGS.find((name) => vars[name])
+}
+
+/** Returns the name of the setting that closes the edge in development, if there is one. */
+export function findClosingDevVar(folder: string): string | undefined {
+  return existsSync(join(folder, DEV_VARS)) ? findClosingSetting(readDevVars(folder)) : undefined
+}
+
+/**
+ * Throws if the application's edge is closed in development, but would be open with the settings of
+ * production. `howToSet` returns the advice for adding a setting there.
+ */
+export function refuseAccidentalOpening(
+  folder: string,
+  production: Readonly<Record<string, unknown>>,
+  howToSet: (name: string) => string,
+): void {
+  // This check comes first, because a service's user is usually not allowed to read the file.
+  if (findClosingSetting(production) !== undefined) {
+    return
+  }
+
+  const name = findClosingDevVar(folder)
+  if (name === undefined) {
+    return
+  }
+
+  throw new CommandError(
+    `This edge would be open to everyone, although ${name} in ${DEV_VARS} closes it in development.`,
+    `${howToSet(name)} If you want an open edge, remove ${name} from ${DEV_VARS}.`,
+  )
+}

@@ -1,0 +1,64 @@
+// Reads the user directory of a request's network. The directory says which identity belongs to
+// which user, and which tokens are revoked. It is spread over Durable Objects called *shards*.
+//
+// Every request needs these answers, so each isolate caches them briefly.
+
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import {
+  ENTRY_CACHE_MS,
+  type UserEntry,
+  type UserStanding,
+} from '../../protocol/users/directory.ts'
+import { directoryShard, findOwner } from '../../protocol/users/shards.ts'
+import type { EdgeContext } from '../core/feature.ts'
+import { SharedLoads } from '../core/shared-loads.ts'
+
+/** `key` is a user id or a peer id. */
+export function getUserShard(c: EdgeContext, key: string) {
+  return directoryShard(c.env, c.get('network'), key)
+}
+
+/** Returns the entry of the user whose current or replaced identity this is. */
+export function findOwnerEntry(c: EdgeContext, id: PeerId): Promise<UserEntry | undefined> {
+  return findOwner(c.env, c.get('network'), id)
+}
+
+/** An entry takes up to about 8 kB, so this bounds each of the isolate's caches to 8 MB. */
+const CACHED_MAX = 1_000
+/** Each user's entry and revocations, by user id. */
+const standingByUser = new SharedLoads<UserStanding>('the user directory', CACHED_MAX)
+/** The entry that has or had each identity, by peer id. */
+const entryByPeer = new SharedLoads<UserEntry | undefined>('the user directory', CACHED_MAX)
+
+export function cachedStanding(c: EdgeContext, userId: string): Promise<UserStanding> {
+  return readCached(c, standingByUser, userId, () => getUserShard(c, userId).standing(userId))
+}
+
+export function cachedOwnerEntry(c: EdgeContext, id: PeerId): Promise<UserEntry | undefined> {
+  return readCached(c, entryByPeer, id, () => findOwnerEntry(c, id))
+}
+
+function readCached<Value>(
+  c: EdgeContext,
+  cache: SharedLoads<Value>,
+  key: string,
+  load: () => Promise<Value>,
+) {
+  const loadWithTime = async () => ({ atMs: Date.now(), value: await load() })
+  return cache.get(`${c.get('network')}/${key}`, ENTRY_CACHE_MS, loadWithTime)
+}
+
+/**
+ * Applies a change of a user's entry to this isolate at once. Other isolates follow within
+ * `ENTRY_CACHE_MS`.
+ */
+export function invalidateCachedUser(
+  c: EdgeContext,
+  userId: string,
+  ids: readonly PeerId[] = [],
+): void {
+  standingByUser.delete(`${c.get('network')}/${userId}`)
+  for (const id of ids) {
+    entryByPeer.delete(`${c.get('network')}/${id}`)
+  }
+}
