@@ -22,7 +22,7 @@ export interface PasskeyOptions {
 
 /** ES256, EdDSA and RS256, which together cover all authenticators. */
 const COSE_ALGORITHMS = [-7, -8, -257]
-/** A security key gives different results with and without verification, so we always require it. */
+/** A security key gives different results with and without verification, so we require it. */
 const USER_VERIFICATION = 'required'
 const NO_PRF = 'this passkey cannot produce encryption keys'
 
