@@ -4,7 +4,7 @@
 
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { withDeadline } from '../../protocol/core/base/promises.ts'
+import { sharePending, withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import type { FeatureHost } from '../core/index.ts'
@@ -20,6 +20,8 @@ export class UserLookups {
   readonly #host: FeatureHost
   readonly #users: Users
   readonly #pendingRecords = new Map<string, Promise<UserRecord>>()
+  /** A lookup that bypasses the cache must not share the promise of one that may use it. */
+  readonly #pendingFreshRecords = new Map<string, Promise<UserRecord>>()
   readonly #pendingUserIds = new Map<PeerId, Promise<string | undefined>>()
 
   constructor(host: FeatureHost, users: Users) {
@@ -46,9 +48,8 @@ export class UserLookups {
    * seen the user and cannot reach the directory.
    */
   find(userId: string, { isFresh = false } = {}): Promise<UserRecord> {
-    // A fresh lookup must not share the promise of one that may use the cache.
-    const key = `${isFresh} ${userId}`
-    return sharePending(this.#pendingRecords, key, () => this.#users.find(userId, { isFresh }))
+    const pending = isFresh ? this.#pendingFreshRecords : this.#pendingRecords
+    return sharePending(pending, userId, () => this.#users.find(userId, { isFresh }))
   }
 
   /**
@@ -69,15 +70,4 @@ export class UserLookups {
 export function isTemporary(error: unknown): boolean {
   const codes = ['edge-unreachable', 'timeout', 'quota', 'rate-limited']
   return error instanceof WaypostError && codes.includes(error.code)
-}
-
-/** Returns the pending promise for this key, and calls `load` only if there is none. */
-function sharePending<Key, Value>(
-  pending: Map<Key, Promise<Value>>,
-  key: Key,
-  load: () => Promise<Value>,
-) {
-  const promise = pending.get(key) ?? load().finally(() => pending.delete(key))
-  pending.set(key, promise)
-  return promise
 }
