@@ -16,7 +16,7 @@ import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Via } from '../api.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { Endpoint, FeatureStatus, PeerId } from '../base/types.ts'
-import type { SendListener } from '../channels/channels.ts'
+import type { SendListener } from '../channels/messages.ts'
 import { getClient, type WaypostClient } from '../client.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
 import type { ClientFeatures, Extensions } from '../extensions.ts'
@@ -257,12 +257,7 @@ class FeatureRegistry implements ClientFeatures {
       parts.notDirect = undefined
     }
 
-    const router = extensions.messageRouter
-    if (router !== undefined) {
-      router.install(createRouterPort(this.#client))
-      this.#client.channels.onListen = (event) => router.listenerAdded(event)
-      this.#client.channels.isSelf = (to) => router.isSelf(to)
-    }
+    extensions.messageRouter?.install(createRouterPort(this.#client))
   }
 
   // ---- watching the client ----------------------------------------------------------------------
@@ -279,16 +274,16 @@ class FeatureRegistry implements ClientFeatures {
 
   watchSends(listener: SendListener): () => void {
     this.#sendListeners.add(listener)
-    this.#client.channels.onSend = (...call) => {
-      for (const sendListener of this.#sendListeners) {
-        sendListener(...call)
-      }
-    }
-
     return () => this.#sendListeners.delete(listener)
   }
 
   // ---- calls from the client --------------------------------------------------------------------
+
+  readonly onSend: SendListener = (...call) => {
+    for (const listener of this.#sendListeners) {
+      listener(...call)
+    }
+  }
 
   /** Holds a message from an endpoint that the application cannot see yet. */
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {

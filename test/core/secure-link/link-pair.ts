@@ -113,8 +113,11 @@ export class LinkPair {
         suite,
         identity,
         peer: peer.identity.id,
-        wins: party === this.a,
+        winsTies: party === this.a,
         admits: () => party.admits(),
+        onFailure: (error) => {
+          throw error
+        },
         time: simulatedTime(this.#world, party.name, (error) => {
           throw error
         }),
@@ -234,7 +237,7 @@ export class LinkPair {
   /** Completes a handshake in an honest room, with party `a` as the initiator. */
   async meet(): Promise<void> {
     this.room()
-    this.a.link.want()
+    this.a.link.requestKeys()
     await this.settles()
   }
 
