@@ -205,8 +205,8 @@ export interface DirectoryService extends LoginService {
   takeVoucher(accounts: string[], quota: number): boolean
   /**
    * The next three methods store what the backend (the client that acts for the application's
-   * server) must not lose. They implement `Safeguard` (../server/backend-host.ts), in the shard that
-   * has the backend's entry.
+   * server) must not lose. They implement `Safeguard` (../server/backend-host.ts), in the shard
+   * that has the backend's entry.
    */
   keepServerSecret(secret: string): string
   addServerRoom(room: string): void
