@@ -4,8 +4,8 @@
 // must finish before the next begins: a vote may be sent only once it is stored. They therefore run
 // as tasks in one queue, and not in a `MachineRunner`, which does not wait for its effects.
 //
-// A *certificate* holds the votes that decided a proposal. The
-// *ledger* tracks the decisions so far, and the *validators*, which are the members who vote.
+// A *certificate* holds the votes that decided a proposal. The *ledger* tracks the decisions so
+// far, and the *validators*, which are the members who vote.
 //
 // Several tabs and devices can share one identity, but only one of them may sign its votes. The
 // ledger names the device, and among that device's tabs a lock in storage, the *tab lock*, picks

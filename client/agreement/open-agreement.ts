@@ -345,9 +345,8 @@ export class OpenAgreement {
     switch (report.kind) {
       case 'requestApproval':
         if (isFeatureKey(report.proposal.key)) {
-          return claims
-            .findClaimant(report.proposal.key)
-            ?.requestApproval(toPublicProposal(report.proposal))
+          const claimant = claims.findClaimant(report.proposal.key)
+          return claimant?.requestApproval(toPublicProposal(report.proposal))
         }
 
         void approvals.request(report.proposal)

@@ -1,8 +1,8 @@
 // Tracks an agreement's decisions and open proposals, and enforces the rules on who may propose
-// what. The edge and every peer each have a ledger. A *proposal* is a signed value for
-// a key, and *validators* are the members who propose and vote. Decisions are numbered, and each
-// proposal says in `seen` which was the newest that its proposer knew. The *founding* proposal
-// starts the agreement. Its value lists the id of the edge, and then the first members.
+// what. The edge and every peer each have a ledger. A *proposal* is a signed request to set a key,
+// and *validators* are the members who propose and vote. Decisions are numbered, and each proposal
+// says in `seen` which was the newest that its proposer knew. The *founding* proposal starts the
+// agreement. Its value lists the id of the edge, and then the first members.
 //
 // Two kinds of decision are housekeeping. Only the member named in the key may propose them, and
 // all members approve them automatically.

@@ -1,9 +1,9 @@
 // Counts the approvals and the votes of validators on behalf of whoever leads a round, which is
 // either the edge or a validator.
 //
-// An *approval* is an unsigned statement that a validator would vote for a proposal.
-// *Votes* are signed, and a quorum of them forms a certificate. A round has three *phases*: the
-// leader offers a proposal, and the validators then vote on it twice.
+// An *approval* is an unsigned statement that a validator would vote for a proposal. *Votes* are
+// signed, and a quorum of them forms a certificate. A round has three *phases*: the leader offers a
+// proposal, and the validators then vote on it twice.
 
 import type { Epoch, Ledger } from './ledger.ts'
 import type { Certificate, Phase, SignedProposal, Vote } from './types.ts'

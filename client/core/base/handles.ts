@@ -1,8 +1,8 @@
 // The life cycle of everything that an application opens: rooms, topics, documents, agreements and
 // so on.
 //
-// A client has one instance of each such resource per name, and a `SharedState` holds its state. Each
-// `join` or `open…` call adds an `OpenHandle` to it. The handle owns what its caller has added
+// A client has one instance of each such resource per name, and a `SharedState` holds its state.
+// Each `join` or `open…` call adds an `OpenHandle` to it. The handle owns what its caller has added
 // (listeners and pending calls), and closing it removes only those. Closing the last handle
 // releases the resource. Rooms use these classes directly, and features use them through
 // `openHandle` (host/open-handle.ts).

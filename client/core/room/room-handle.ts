@@ -73,7 +73,7 @@ export function createRoomHandle(view: HandleSource, client: HandleServices): Ro
     },
     get host() {
       // `join()` resolves only after we have entered the room, and entering elects a host.
-      return view.selfAndHost.host!
+      return view.selfAndHost.host as Room<Fields>['host']
     },
     now: () => view.active.connection.machine.edgeTimeMs(nowMs()),
     get presence() {

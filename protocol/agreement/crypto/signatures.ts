@@ -1,8 +1,8 @@
 // Signs and verifies the messages of an *agreement*, in which members vote on a numbered sequence
 // of decisions. The state machines receive only messages that have passed these checks.
 //
-// Proposals are signed, and the *founding* proposal creates the agreement. In each round,
-// a leader puts one proposal to the vote with an *offer*. A *ballot* is what a vote signs, and a
+// Proposals are signed, and the *founding* proposal creates the agreement. In each round, a leader
+// puts one proposal to the vote with an *offer*. A *ballot* is what a vote signs, and a
 // *certificate* is a proposal with a quorum of votes, or with the leader's signature for an offer.
 //
 // An *epoch* is a period with a fixed list of voting members, the *validators*. The *ledger* holds

@@ -5,10 +5,10 @@
 // `identify` functions then add the ids of proposals and signers, which are hashes and can only be
 // computed asynchronously.
 //
-// A *proposal* is a signed value for a key. The keys `members` and `founding` hold
-// lists of peer ids, and all other keys hold CBOR. The *validators* are the members who vote. A
-// *ballot* is what a vote signs, and a *certificate* is a proposal with enough votes. An *epoch* is
-// the time between two changes of the members.
+// A *proposal* is a signed request to set a key. The keys `members` and `founding` hold lists of
+// peer ids, and all other keys hold CBOR. The *validators* are the members who vote. A *ballot* is
+// what a vote signs, and a *certificate* is a proposal with enough votes. An *epoch* is the time
+// between two changes of the members.
 
 import { WireError } from '../../core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../core/base/cbor.ts'

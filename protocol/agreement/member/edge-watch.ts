@@ -2,10 +2,9 @@
 // (machine.ts). The edge could hide a decision from some members, so each member regularly tells a
 // few others how far it has got. We call that *gossip*.
 //
-// For each decision, the edge also signs an *offer*, which names the proposal to vote
-// on. An honest edge offers the same proposal to all members, so two different offers with its
-// signature prove that it misbehaves. Members therefore compare their offers when a vote does not
-// go smoothly.
+// For each decision, the edge also signs an *offer*, which names the proposal to vote on. An honest
+// edge offers the same proposal to all members, so two different offers with its signature prove
+// that it misbehaves. Members therefore compare their offers when a vote does not go smoothly.
 
 import { NEVER } from '../../core/base/units.ts'
 import { LEADER_TIMEOUT_MS } from '../limits.ts'

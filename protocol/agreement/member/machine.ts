@@ -3,10 +3,10 @@
 // edge, and falls back on direct links to the validators when decisions stall. The voting rules
 // are in two-phase.ts, catch-up.ts fetches missed decisions, and edge-watch.ts checks the edge.
 //
-// An *answer* says whether a member's application approves a proposal, and
-// goes to the proposer. A *status* lists all approvals of a member, and goes to whoever may lead
-// the vote. That leader then *offers* one approved proposal to be voted on. Each new leader begins
-// a *round*. The *ledger* holds the open proposals, and the current members (its `epoch`).
+// An *answer* says whether a member's application approves a proposal, and goes to the proposer. A
+// *status* lists all approvals of a member, and goes to whoever may lead the vote. That leader then
+// *offers* one approved proposal to be voted on. Each new leader begins a *round*. The *ledger*
+// holds the open proposals, and the current members (its `epoch`).
 //
 // Refusals are not binding, because a malicious member can refuse and then vote, and a later list
 // of members can approve. A proposer that has collected enough refusals therefore proposes to

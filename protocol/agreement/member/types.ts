@@ -1,6 +1,6 @@
 // The inputs and effects of the member machine (machine.ts), which runs one peer's side of an
-// agreement. The *host* is the client code that feeds the machine
-// its inputs and carries out its effects.
+// agreement. The *host* is the client code that feeds the machine its inputs and carries out its
+// effects.
 //
 // Each decision takes one or more *rounds*. In a round, a leader *offers* one proposal, and the
 // validators vote on it twice: first to *prepare* it, and then to commit it. A *certificate* holds
