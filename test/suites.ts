@@ -19,10 +19,11 @@ const EXPENSIVE = [
   'core/load-balancing/strategies.sim',
   'dht/mesh/{mesh.sim,discovery/discovery}',
   'documents/{identity-replacement,life-cycle}.sim',
-  'mail/delivery/bursts.sim',
+  'mail/delivery/{bursts,outcomes}.sim',
   'private/attacks.sim',
-  'project/{cli/cli,docs/docs-code}',
-  'sim/clients/year/year.sim',
+  'project/{cli/cli,cli/vars,docs/docs-code}',
+  'sim/clients/{crowded-room,year/year}.sim',
+  'topics/simulation/topics.sim',
 ]
 
 const STANDARD = [

@@ -49,12 +49,14 @@ it('an admin brings a document back on another device, with its name and for its
   const laptop = await open('ada')
   for (const tab of [phone, laptop, bob]) {
     expect([await listNames(tab), await deletedNames(tab)], tab.page.name).toEqual([['board'], []])
+    await tab.close()
   }
 
+  // The week after which the edge would have erased the document ends meanwhile.
   await team.advance(2 * DAY)
-  const copy = await openCopy(bob, url)
+  const copy = await openCopy(await open('bob'), url)
   await copy.append(' B')
-  await (await openCopy(laptop, 'board')).expectText('plan B')
+  await (await openCopy(await open('ada'), 'board')).expectText('plan B')
 })
 
 it('the edge erases the content after a week, without being visited', async () => {

@@ -107,7 +107,8 @@ export class Profile {
 export class BrowserPage extends Page {
   readonly profile: Profile
   /** Node retains a combined signal that has listeners, and so would never free a killed page. */
-  signals: WeakRef<AbortSignal>[] = []
+  #signals: WeakRef<AbortSignal>[] = []
+  #signalsAfterPruning = 0
 
   constructor(name: string, edge: Edge, profile: Profile) {
     super(name, edge.stage, edge)
@@ -125,12 +126,22 @@ export class BrowserPage extends Page {
     })
   }
 
+  /** Prunes the list only when it has doubled, so that a burst of calls takes linear time. */
+  rememberSignal(signal: AbortSignal): void {
+    this.#signals.push(new WeakRef(signal))
+
+    if (this.#signals.length > 2 * this.#signalsAfterPruning) {
+      this.#signals = this.#signals.filter((each) => each.deref()?.aborted === false)
+      this.#signalsAfterPruning = this.#signals.length
+    }
+  }
+
   /** Ends the page without running any of its code. The browser releases what the page held. */
   override kill(): void {
     super.kill()
     this.breakConnections({ page: false, edge: true })
 
-    for (const signal of this.signals.flatMap((each) => each.deref() ?? [])) {
+    for (const signal of this.#signals.flatMap((each) => each.deref() ?? [])) {
       for (const listener of getEventListeners(signal, 'abort')) {
         signal.removeEventListener('abort', listener as EventListener)
       }
@@ -168,8 +179,7 @@ function anySignal(sources: AbortSignal[]): AbortSignal {
   const signal = AbortSignal.any(sources)
   const page = currentRealm()
   if (page instanceof BrowserPage) {
-    page.signals = page.signals.filter((each) => each.deref()?.aborted === false)
-    page.signals.push(new WeakRef(signal))
+    page.rememberSignal(signal)
   }
 
   return signal
