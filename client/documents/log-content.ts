@@ -4,8 +4,8 @@
 //
 // A *checkpoint* is a snapshot that replaces the beginning of the log. An entry is *void* if its
 // author has been removed, and the removal did not list it as still valid. An update is *harmful*
-// if it would damage a Y.Doc. A *schema* is a version of the application's data model. The copy is
-// *opaque* at the application's server, which never lets Yjs parse the content.
+// if it would damage a Y.Doc. A *schema* is a version of the application's data model. The
+// application's server has a copy too, but never lets Yjs parse its content.
 //
 // Throwing a `SyncFailure` ends the connection. If it names no problem, the client just reconnects.
 
@@ -41,6 +41,12 @@ export interface MergedLog {
   readonly position: LogPosition
 }
 
+export interface PageContent {
+  readonly updates: Uint8Array[]
+  /** How much content the page's checkpoint lacks, compared with the rows that it replaces. */
+  readonly omittedBytes: number
+}
+
 const toSource = ({ hash, signer, schema }: LogEntry) => ({ hash, signer, schema })
 
 export class LogContent {
@@ -72,13 +78,11 @@ export class LogContent {
    * keep the document read-only after it has been removed.
    */
   get schema(): number {
-    const { slots, version } = this.#membership.roster
+    const { roster } = this.#membership
     let highest = 0
 
     for (const { source } of this.#device.rows) {
-      // `until` is the version of the list of members at which the signer's membership ends.
-      const isByCurrentMember = (slots[source.signer]?.until ?? 0) > version
-      if (isByCurrentMember) {
+      if (roster.isActive(source.signer)) {
         highest = Math.max(highest, source.schema)
       }
     }
@@ -86,8 +90,8 @@ export class LogContent {
     return highest
   }
 
-  /** Verifies a page, adds it to the device's log, and resolves to its updates. */
-  async read(connection: LogConnection, page: LogPage): Promise<Uint8Array[]> {
+  /** Verifies a page, and adds it to the device's log. */
+  async read(connection: LogConnection, page: LogPage): Promise<PageContent> {
     const { signatures, roster } = this.#membership
     const device = this.#device
     const checkpoint =
@@ -113,14 +117,17 @@ export class LogContent {
 
     connection.throwIfClosed()
 
-    if (page.isRestart || checkpoint) {
-      device.restart(checkpoint, { keepsLaterRows: !page.isRestart })
+    let omittedBytes = 0
+    if (checkpoint !== undefined) {
+      omittedBytes = device.restart(checkpoint, { keepsLaterRows: !page.isRestart }).omittedBytes
+    } else if (page.isRestart) {
+      device.restart()
     }
 
     device.extend(rows)
 
     const added = checkpoint ? [checkpoint, ...rows] : rows
-    return added.map(({ update }) => update)
+    return { updates: added.map(({ update }) => update), omittedBytes }
   }
 
   /** Encrypts, signs and appends an edit. A large one goes into a blob. */
@@ -236,7 +243,7 @@ export class LogContent {
     }
 
     return {
-      updates: this.#device.isOpaque ? updates : withoutHarmful(updates),
+      updates: this.#device.isServerCopy ? updates : withoutHarmful(updates),
       savedAtMs: page.savedAtMs,
     }
   }
@@ -246,7 +253,7 @@ export class LogContent {
    * must end at an entry that we have.
    */
   async #readCheckpoint(connection: LogConnection, page: LogPage): Promise<LogRow> {
-    const { rows, pending, isOpaque } = this.#device
+    const { rows, pending, isServerCopy } = this.#device
     const entry = await this.#verifyCheckpoint(page.checkpoint)
     const { seq, digest } = readLogPosition(entry)
     const endsInOurLog = rows.some((row) => row.seq === seq && equalBytes(row.digest, digest))
@@ -265,7 +272,7 @@ export class LogContent {
     const ownUpdate = this.#lastUpload?.update
     const update = await this.#decrypt(connection, seq, entry)
     const hasContentToLose = rows.length + pending.size > 0
-    const mustTestUpdate = !isOpaque && update !== ownUpdate && hasContentToLose
+    const mustTestUpdate = !isServerCopy && update !== ownUpdate && hasContentToLose
     const isHarmful = mustTestUpdate && mergeLog([update]) === undefined
 
     return { ...row, update: isHarmful ? NO_BYTES : update }
@@ -320,7 +327,7 @@ export class LogContent {
       return NO_BYTES
     }
 
-    const isUsable = this.#device.isOpaque || decodeUpdate(update) !== undefined
+    const isUsable = this.#device.isServerCopy || decodeUpdate(update) !== undefined
     return isUsable ? update : NO_BYTES
   }
 

@@ -27,9 +27,9 @@ import {
   type MemberRecord,
   ROLES,
 } from '../../protocol/documents/entry.ts'
-import { DOCUMENT_MEMBERS_MAX, INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
+import { DOCUMENT_MEMBERS_MAX } from '../../protocol/documents/limits.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
-import type { RosterSlot } from '../../protocol/documents/roster-slot.ts'
+import { invitationExpiresAtMs, type RosterSlot } from '../../protocol/documents/roster-slot.ts'
 import type { DeviceLog } from './device-log.ts'
 
 /**
@@ -93,8 +93,7 @@ export class RosterChanges {
     this.#checkCapacity()
 
     const record = await memberRecord(this.#suite, guest)
-    const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
-    const envelopeHash = await this.#suite.hash.sha256(envelope)
+    const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, keys)
 
     const atSeconds = Math.floor(nowMs / SECOND_MS)
     const body = beginBody(role, record).u32(atSeconds).bytes(envelopeHash).done()
@@ -142,8 +141,7 @@ export class RosterChanges {
     // know a new member's, so the edge admits it by its peer id. We fill the field with random
     // bytes, because the roster refuses a hash that another member already has.
     const record = slotToChange ?? { ...identity, accessHash: this.#suite.random(SIZES.hash) }
-    const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
-    const envelopeHash = await this.#suite.hash.sha256(envelope)
+    const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, keys)
     const proof = slotToChange ? NO_BYTES : (identity.signature ?? NO_BYTES)
 
     const body = beginBody(role, record).bytes(envelopeHash).bytes(proof).done()
@@ -156,8 +154,8 @@ export class RosterChanges {
     }
 
     const record = await memberRecord(this.#suite, keys)
-    const envelope = await this.#requireAdminKeys().envelopeFor({ ...record, role }, this.#lastHash)
-    const envelopeHash = await this.#suite.hash.sha256(envelope)
+    const adminKeys = this.#requireAdminKeys()
+    const { envelope, envelopeHash } = await this.#encryptKeysFor(record, role, adminKeys)
 
     const body = beginBody(role, record).bytes(envelopeHash).done()
     return this.#member.sign('group', body, { envelopes: [envelope] })
@@ -279,14 +277,14 @@ export class RosterChanges {
         return true
       }
 
-      const expiresAtMs = invitation.atSeconds * SECOND_MS + INVITATION_LIFETIME_MS
-      return remainingNumbers.includes(invitation.by) && nowMs < expiresAtMs
+      return remainingNumbers.includes(invitation.by) && nowMs < invitationExpiresAtMs(invitation)
     }
     const staying = active.filter((slot) => !removed.includes(slot) && isValid(slot))
     const ended = active.filter((slot) => !staying.includes(slot))
     const retained = this.#findRetainedHashes(remainingNumbers)
 
-    const keys = await EpochKeys.from(this.#suite, this.#suite.random(2 * SIZES.aeadKey), true)
+    const readAndWriteKeys = this.#suite.random(2 * SIZES.aeadKey)
+    const keys = await EpochKeys.from(this.#suite, readAndWriteKeys, { isWriter: true })
     const previousKey = await keys.seal('previous key', oldKeys.readKey)
     const envelopes = await Promise.all(
       staying.map((slot) => keys.envelopeFor(slot, this.#lastHash)),
@@ -323,6 +321,12 @@ export class RosterChanges {
       .filter(({ source }) => isDeparting(source.signer))
       .slice(0, RETAINED_ENTRIES_MAX)
       .map(({ source }) => source.hash)
+  }
+
+  /** An entry's signed body has only the hash of the envelope, which travels beside it. */
+  async #encryptKeysFor(record: MemberRecord, role: DocumentRole, keys: EpochKeys) {
+    const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
+    return { envelope, envelopeHash: await this.#suite.hash.sha256(envelope) }
   }
 
   get #lastHash(): Uint8Array {

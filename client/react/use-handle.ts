@@ -66,7 +66,7 @@ const IDENTIFYING_OPTIONS = [
  * The options whose functions are called long after opening. They are wrapped, so that each call
  * goes to the function from the latest render.
  */
-const CALLBACK_OPTIONS = ['auth', 'secret', 'token', 'traceparent', 'approve']
+const CALLBACK_OPTIONS = ['auth', 'onSignedOut', 'secret', 'token', 'traceparent', 'approve']
 
 /** The codes of the errors with which a client closes its handles. */
 const CLIENT_END_CODES: WaypostError['code'][] = ['closed', 'signed-out', 'identity-conflict']
@@ -93,43 +93,7 @@ export function useHandle<
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
   const request = useRequest(parent, name, options, attempt)
-  const [result, setResult] = useState<OpenResult<Opened>>()
-
-  useEffect(() => {
-    const { parent, name } = request
-    if (parent === undefined || name === undefined || name === null) {
-      return
-    }
-
-    const unmounted = new AbortController()
-    const signal = AbortSignal.any([unmounted.signal, request.options?.signal ?? unmounted.signal])
-    const updateResult = (fields: Partial<OpenResult<Opened>>) => {
-      if (!unmounted.signal.aborted) {
-        setResult((last) => {
-          const previous = last?.request === request ? last : undefined
-          return { ...previous, request, ...fields }
-        })
-      }
-    }
-
-    const latestOptions = () => ({ ...withLatestCallbacks(request), signal }) as Options
-    const opening = openWithRetries(kind, { parent, name, latestOptions, signal }, updateResult)
-    opening.then(
-      (opened) => updateResult({ opened, error: undefined }),
-      (error) => updateResult({ error, hasFailedPermanently: true }),
-    )
-
-    return () => {
-      unmounted.abort()
-      // React can run this effect again for the same request, which must not show the closed
-      // handle.
-      setResult(undefined)
-      closeSoon(opening)
-    }
-  }, [kind, request])
-
-  // Until the effect has run, the state may still hold the result of the previous request.
-  const { opening, opened, error, hasFailedPermanently } = result?.request === request ? result : {}
+  const { opening, opened, error, hasFailedPermanently } = useOpening(kind, request)
   const details = useSelected(opened, kind.watch, kind.read)
 
   const mustReopen = details?.error !== undefined && details.error.code === kind.reopensAfter
@@ -154,6 +118,70 @@ export function useHandle<
   const isReadable = kind.isReadableWhenClosed && !hasClosedWithClient(status.error)
   const isUnusable = status.state === 'closed' && !isReadable
   return [isUnusable ? undefined : opened, status]
+}
+
+/** Opens the request's handle, and closes it when the request changes or the component unmounts. */
+function useOpening<
+  Parent,
+  Name,
+  Options extends CallOptions,
+  Opened extends Pick<Handle, 'close'>,
+>(
+  kind: HandleKind<Parent, Name, Options, Opened, unknown>,
+  request: {
+    readonly parent: Pending<Parent>
+    readonly name: Name | null | undefined
+    readonly options: Options | undefined
+  },
+): Partial<OpenResult<Opened>> {
+  const [result, setResult] = useState<OpenResult<Opened>>()
+
+  useEffect(() => {
+    const { parent, name } = request
+    if (parent === undefined || name === undefined || name === null) {
+      return
+    }
+
+    const unmounted = new AbortController()
+    const cancelled = new AbortController()
+    const signal = AbortSignal.any([cancelled.signal, request.options?.signal ?? cancelled.signal])
+    const updateResult = (fields: Partial<OpenResult<Opened>>) => {
+      if (!unmounted.signal.aborted) {
+        setResult((last) => {
+          const previous = last?.request === request ? last : undefined
+          return { ...previous, request, ...fields }
+        })
+      }
+    }
+
+    const latestOptions = () => ({ ...withLatestCallbacks(request), signal }) as Options
+    const opening = openWithRetries(kind, { parent, name, latestOptions, signal }, updateResult)
+    let hasOpened = false
+    opening.then(
+      (opened) => {
+        hasOpened = true
+        updateResult({ opened, error: undefined })
+      },
+      (error) => updateResult({ error, hasFailedPermanently: true }),
+    )
+
+    return () => {
+      unmounted.abort()
+
+      // The signal would close a room at once, whereas `closeSoon` lets a successor take it over.
+      if (!hasOpened) {
+        cancelled.abort()
+      }
+
+      // React can run this effect again for the same request, which must not show the closed
+      // handle.
+      setResult(undefined)
+      closeSoon(opening)
+    }
+  }, [kind, request])
+
+  // Until the effect has run, the state may still hold the result of the previous request.
+  return result?.request === request ? result : {}
 }
 
 /**

@@ -27,7 +27,7 @@ export const HINTS = {
   'queue-full': 'Await each `send` before the next.',
   'peer-unreachable':
     'Try again when the peer is back. Only `waypost.channel()` waits, with `features: [mail]` and `auth` or an `identity`.',
-  declined: 'The peer rejected the request, or could not answer it.',
+  declined: "Check the peer's listener for this channel.",
   'storage-failed':
     'Check that the disk has space and that storage is permitted. `cause` has the details.',
   unverified: 'A peer sent data that failed verification. Ask another peer.',
@@ -92,7 +92,7 @@ export type ErrorReason =
  * try {
  *   await waypost.join('lobby')
  * } catch (error) {
- *   if (error instanceof WaypostError && error.code === 'room-full') await waypost.join('lobby-2')
+ *   if (hasErrorCode(error, 'room-full')) await waypost.join('lobby-2')
  *   else throw error
  * }
  */
@@ -153,4 +153,20 @@ export class WaypostError extends Error {
     this.retryAfterMs = retryAfterMs
     this.reason = options.reason
   }
+}
+
+/**
+ * Returns true if the value is a `WaypostError` with this code. TypeScript then knows its fields.
+ *
+ * @example
+ * await waypost.signOut().catch((error) => {
+ *   if (!hasErrorCode(error, 'unsent-work')) throw error
+ *   console.log(error.message)
+ * })
+ */
+export function hasErrorCode<Code extends ErrorCode>(
+  error: unknown,
+  code: Code,
+): error is WaypostError & { readonly code: Code } {
+  return error instanceof WaypostError && error.code === code
 }
