@@ -15,7 +15,7 @@ import {
 import { deviceName, type ListedDevice } from '../../protocol/mail/mailbox/devices.ts'
 import { getPayer } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
-import { refuse } from '../core/refusal.ts'
+import { refuseWith } from '../core/refusal.ts'
 import { type DeviceStore, issuedAtMs, userRefusal } from '../users/index.ts'
 import { getMailbox, getOwner } from './find-mailbox.ts'
 import type { MailboxStub } from './mailbox-stub.ts'
@@ -95,7 +95,7 @@ export async function registerDevice(c: EdgeContext): Promise<RegisteredDevice |
 
   const enrolment = await addDevice(c, owner, device)
   if (enrolment.kind === 'refused') {
-    return refuse(c, ...userRefusal(enrolment.reason))
+    return refuseWith(c, userRefusal(enrolment.reason))
   }
 
   const { roster, slot } = enrolment

@@ -4,6 +4,7 @@ import { getEventListeners } from 'node:events'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { nowMs } from '../../../client/core/base/clock.ts'
 import { setDeadline } from '../../../client/core/base/deadline.ts'
+import { setProgressDeadline } from '../../../client/core/base/within.ts'
 
 beforeEach(() => {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
@@ -41,7 +42,7 @@ it('gives up at once if the signal is already aborted', () => {
 it('counts the timeout from the latest progress', () => {
   const giveUp = vi.fn()
   let progressAtMs = nowMs()
-  setDeadline({ timeoutMs: 100, progressAtMs: () => progressAtMs }, giveUp)
+  setProgressDeadline({ timeoutMs: 100, progressAtMs: () => progressAtMs }, giveUp)
 
   vi.advanceTimersByTime(60)
   progressAtMs = nowMs()

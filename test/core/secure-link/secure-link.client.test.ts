@@ -28,7 +28,7 @@ async function connected(): Promise<{ alice: End; bob: End }> {
   open.push(...ends)
   const [alice, bob] = ends
   meet(ends)
-  alice.link.want()
+  alice.link.requestKeys()
   await expect.poll(() => [alice.up, bob.up]).toEqual([1, 1])
 
   return { alice, bob }
@@ -40,6 +40,17 @@ describe('link encryption', () => {
     alice.link.transmit('relay', 'control', [frame('hello')])
     bob.link.transmit('relay', 'control', [frame('yes')])
     await expect.poll(() => [alice.frames, bob.frames]).toEqual([['yes'], ['hello']])
+  })
+
+  it('reports an error that a path throws while sending', async () => {
+    const { alice } = await connected()
+    const error = new Error('the path is faulty')
+    vi.spyOn(alice.path as Path, 'send').mockImplementation(() => {
+      throw error
+    })
+
+    alice.link.transmit('relay', 'control', [frame('hello')])
+    await expect.poll(() => alice.failures).toEqual([error])
   })
 
   it('limits the records that wait for decryption, and continues after a flood', async () => {
@@ -86,7 +97,7 @@ describe('link encryption', () => {
     alice.other = stranger
     stranger.other = alice
     meet([alice, stranger])
-    alice.link.want()
+    alice.link.requestKeys()
     await expect.poll(() => alice.drops).toContain('wrong-peer')
     expect([alice.up, stranger.up]).toEqual([0, 0])
   })
