@@ -198,7 +198,8 @@ export async function attachReference(
 
 /**
  * Stores the same encrypted chunks under an address in the document, and resolves to that address.
- * Chunks are verified from first to last but uploaded from last to first, so all are held in memory.
+ * Chunks are verified from first to last but uploaded from last to first, so all are held in
+ * memory.
  */
 async function copy(
   host: FeatureHost,

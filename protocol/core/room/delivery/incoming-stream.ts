@@ -3,8 +3,8 @@
 //
 // The sender numbers its *room-wide* messages. Each can reach us in two ways, or in both: as a
 // *copy* over our link to the sender, or as a *frame* in the room's *log*, which the edge forwards
-// to all members. An *addressed* message is for us alone. It has no number of its own, and names the
-// room-wide message that it follows.
+// to all members. An *addressed* message is for us alone. It has no number of its own, and names
+// the room-wide message that it follows.
 
 import { Queue } from '../../base/queue.ts'
 import { NEVER } from '../../base/units.ts'

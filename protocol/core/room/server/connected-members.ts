@@ -1,8 +1,8 @@
 // The members of a room that have a socket.
 //
-// The Durable Object owns the sockets and lists them in a `MemberDirectory`. When the room's machine
-// removes one, it only emits an effect, and the directory lists that member until the effect has
-// been performed. This class hides such members in the meantime.
+// The Durable Object owns the sockets and lists them in a `MemberDirectory`. When the room's
+// machine removes one, it only emits an effect, and the directory lists that member until the
+// effect has been performed. This class hides such members in the meantime.
 
 import { equalBytes } from '../../base/bytes.ts'
 import type { MemberDirectory, RemovalNotice, RemovalReason, RoomEffect } from './host-interface.ts'
