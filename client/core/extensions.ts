@@ -6,10 +6,9 @@
 
 import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
-import type { Contact, Fields, MailOptions, MailReceipt, Room, To, Via } from './api.ts'
+import type { Contact, Fields, MailOptions, MailReceipt, Receipt, Room, To, Via } from './api.ts'
 import type { FeatureStatus } from './base/status-report.ts'
 import type { Endpoint, PeerId } from './base/types.ts'
-import type { SendListener } from './channels/messages.ts'
 import type { SignOutHooks } from './identity/identity.ts'
 import type { Handling } from './link/handling.ts'
 import type { PeerLink } from './link/peer-link.ts'
@@ -234,3 +233,11 @@ export interface ClientFeatures {
   /** Resolves when all features have saved their state. */
   close(): Promise<void>
 }
+
+/** Called for each recipient of a reliable `send()`, before its arguments have been checked. */
+export type SendListener = (
+  channel: string,
+  message: unknown,
+  to: To | undefined,
+  sending: Promise<Receipt> & { readonly id: string },
+) => void

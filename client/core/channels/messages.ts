@@ -16,9 +16,9 @@ import { LINK_MESSAGE_BYTES_MAX } from '../../../protocol/core/link/limits.ts'
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Contact, Peer, Receipt, SendOptions, To, Via } from '../api.ts'
+import type { Contact, Peer, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/types.ts'
-import type { Tracer } from '../extensions.ts'
+import type { SendListener, Tracer } from '../extensions.ts'
 import type { Handling } from '../link/handling.ts'
 import type { PeerStream } from '../streams/stream.ts'
 
@@ -30,14 +30,6 @@ export interface OwnerSendOptions extends SendOptions {
   /** If true, the message does not wait for earlier room-wide messages or for a slow listener. */
   readonly isUnordered?: boolean
 }
-
-/** Called for each recipient of a reliable `send()`, before its arguments have been checked. */
-export type SendListener = (
-  channel: string,
-  message: unknown,
-  to: To | undefined,
-  sending: Promise<Receipt> & { readonly id: string },
-) => void
 
 export interface ChannelOwner {
   /** The first value of every message: the room's name, or `NO_ROOM`. */
