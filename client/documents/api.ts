@@ -334,3 +334,26 @@ export interface SharedFields<T> {
    */
   readonly on: On<{ change(key: string): void; conflict(key: string, versions: T[]): void }>
 }
+
+/** A map that only a room's host can write, as returned by `hostMap()`. */
+export interface HostMap<T> {
+  /** Returns a copy of the key's value, or undefined if it has none. */
+  get(key: string): T | undefined
+  /** Returns true if the key has a value. */
+  has(key: string): boolean
+  /**
+   * Sets the value of a key. It accepts the same values as a message.
+   *
+   * @throws {WaypostError} `not-allowed` unless this tab is the host, or if the document shows that
+   * a later host has already written the key.
+   */
+  set(key: string, value: T): void
+  /** Removes a key and its value. It throws in the same cases as `set`. */
+  delete(key: string): void
+  /** Returns all keys with their values. */
+  entries(): [key: string, value: T][]
+  /** Returns all values. */
+  values(): T[]
+  /** `change` fires when a write has been made here, or has arrived from another device. */
+  readonly on: On<{ change(): void }>
+}

@@ -35,6 +35,7 @@ export type {
   DocumentRoom,
   DocumentVersion,
   FieldsOptions,
+  HostMap,
   ListedDocument,
   ListListener,
   ListOptions,
@@ -51,6 +52,7 @@ export type {
   MailHistoryOptions,
   OutgoingContent,
 } from './history/api.ts'
+export { hostMap } from './host-map.ts'
 
 if (typeof location !== 'undefined') {
   preloadCalls()

@@ -139,8 +139,8 @@ export interface RoomHost<Presence extends object = DeclaredPresence> {
    */
   readonly term: number
   /**
-   * True if this tab is the host and is connected. A host that has lost its connection cannot know
-   * its successor, so the other fields still describe it until it is back.
+   * True if this tab is the host and is connected. When a host loses its connection, `room.host`
+   * becomes its successor. If it is alone in the room, only this field changes.
    */
   readonly isSelf: boolean
 }
@@ -172,7 +172,7 @@ export interface RoomEvents<Presence extends object> extends PresenceEvents<Pres
   unapproved(): void
   /**
    * The room has another host or a new term, because the host left or lost its connection, or the
-   * edge restarted. A host also gets this event when it loses its connection, and when it is back.
+   * edge restarted. A host that is alone gets it when it loses its connection, and when it is back.
    */
   host(host: RoomHost<Presence> & DeclaredUser): void
   /**

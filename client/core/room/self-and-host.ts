@@ -91,11 +91,12 @@ export class SelfAndHost {
   }
 
   /**
-   * Called when we have lost our socket. If we are the host, we clear `isSelf` at once, because the
-   * other members will choose a new host as soon as they notice.
+   * Called when we have lost our socket. We resign at once, and so choose the same successor as the
+   * other members will. If there is none, we only clear `isSelf`.
    */
   interrupted(): void {
     this.#dispatch({ kind: 'interrupted' })
+    this.resigned(this.#identity.connectionId, this.term)
 
     if (this.host?.isSelf) {
       this.#publish({ ...this.host, isSelf: false })

@@ -13,7 +13,7 @@
 // Invariants
 // 1. The host changes only when it has lost its socket, when it leaves, or after a restart.
 // 2. Each host has a higher term than the one before.
-// 3. The host does not change while we are disconnected, because we cannot know its successor.
+// 3. While we are disconnected, only a resignation changes the host, because we hear nothing else.
 
 import type { Machine } from '../base/machine-interface.ts'
 
@@ -49,7 +49,7 @@ export class HostElection implements Machine<ElectionInput, ElectedHost> {
   receive(input: ElectionInput): readonly ElectedHost[] {
     if (input.kind === 'entered' || input.kind === 'interrupted') {
       this.#isInRoom = input.kind === 'entered'
-      return this.#elect()
+      return this.#isInRoom ? this.#elect() : []
     }
 
     const { member } = input
@@ -67,15 +67,12 @@ export class HostElection implements Machine<ElectionInput, ElectedHost> {
     }
 
     // Anyone else who connects is newer than the host, so only a change of the host matters.
-    return member === this.#host?.member ? this.#elect() : []
+    const mayElect = this.#isInRoom || input.kind === 'resignation'
+    return mayElect && member === this.#host?.member ? this.#elect() : []
   }
 
   /** Returns the new host, or nothing if the host has not changed. */
   #elect(): readonly ElectedHost[] {
-    if (!this.#isInRoom) {
-      return []
-    }
-
     let oldest: ElectedHost | undefined
     for (const [member, { term, hasResigned }] of this.#candidates) {
       const isOlder = oldest === undefined || term < oldest.term

@@ -73,11 +73,11 @@ describe('the host', () => {
     proxy.refuse()
     await expect.poll(() => bob.host.isSelf).toBe(true)
     await expect.poll(() => ada.host.isSelf).toBe(false)
-    expect(ada.host.term).toBeLessThan(bob.host.term)
+    expect(ada.host).toEqual({ ...bob.host, isSelf: false })
 
-    const change = new Promise<RoomHost>((resolve) => ada.on('host', resolve))
     proxy.recover()
-    expect(await change).toEqual({ ...bob.host, isSelf: false })
+    await expect.poll(() => ada.state, { timeout: 15_000 }).toBe('connected')
+    expect(ada.host).toEqual({ ...bob.host, isSelf: false })
   })
 })
 

@@ -65,3 +65,13 @@ it('skips a member that has resigned its current term, even if the edge still li
   report('ada', 30)
   expect(report('bob', 0)).toMatchObject([{ member: 'ada', term: 30 }])
 })
+
+it('follows resignations while we are disconnected, until nobody is left', () => {
+  const { election } = electionAmong({ ada: 10, bob: 20 })
+  const resign = (member: string, term: number) =>
+    election.receive({ kind: 'resignation', member, term })
+  election.receive({ kind: 'interrupted' })
+
+  expect(resign('ada', 10)).toMatchObject([{ member: 'bob', term: 20 }])
+  expect(resign('bob', 20)).toEqual([])
+})

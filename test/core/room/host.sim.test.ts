@@ -188,6 +188,19 @@ it('replaces a host within a second of its noticing a stall, and for good', asyn
   expect(rooms.map(({ host }) => host.userId)).toEqual(['bob', 'bob', 'bob', 'bob'])
 })
 
+it('lets a host that has resigned play on with its successor, over their direct link', async () => {
+  const { players, until } = await startDirectGame()
+  const [ada, bob] = players
+  await bob.tab.run(async () => bob.room.channel('grab').on('message', () => 'won'))
+
+  stall(ada.tab)
+  await until(() => bob.room.host.isSelf)
+  expect(ada.room.host).toMatchObject({ userId: 'bob', term: bob.room.host.term, isSelf: false })
+
+  const reply = await ada.tab.run(() => ada.room.channel('grab').request({ to: ada.room.host }))
+  expect([reply, ada.room.state]).toEqual(['won', 'reconnecting'])
+})
+
 it('skips a successor whose connection has stalled too', async () => {
   const { players, until } = await startDirectGame()
   const [ada, bob, cy, di] = players

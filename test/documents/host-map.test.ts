@@ -1,0 +1,88 @@
+// Tests `hostMap` between hosts whose Y.Docs are merged late, and in any order.
+
+import { expect, it, vi } from 'vitest'
+import * as Y from 'yjs'
+import type { Room } from '../../client/core/index.ts'
+import { hostMap } from '../../client/documents/index.ts'
+
+function player(term: number, { name = 'table', isSelf = true, clientID = term } = {}) {
+  const doc = new Y.Doc()
+  doc.clientID = clientID
+  const room = { name, host: { term, isSelf } } as Room
+
+  return { doc, map: hostMap<string>(room, { doc }, 'winners') }
+}
+
+function merge(...players: { doc: Y.Doc }[]): void {
+  const updates = players.map(({ doc }) => Y.encodeStateAsUpdate(doc))
+  for (const { doc } of players) {
+    Y.applyUpdate(doc, Y.mergeUpdates(updates))
+  }
+}
+
+it.each([1, 99])('the later host wins if the earlier one has the Yjs id %i', (clientID) => {
+  const [earlier, later] = [player(10, { clientID }), player(20)]
+  later.map.set('contested', 'bob')
+  later.map.delete('deleted')
+  for (const key of ['contested', 'contested', 'deleted', 'uncontested']) {
+    earlier.map.set(key, 'ada')
+  }
+
+  merge(earlier, later)
+
+  for (const { map } of [earlier, later]) {
+    expect(Object.fromEntries(map.entries())).toEqual({ contested: 'bob', uncontested: 'ada' })
+    expect([map.get('contested'), map.has('deleted')]).toEqual(['bob', false])
+  }
+})
+
+it('refuses a write by a player, and by a host that can see that it has been replaced', () => {
+  const [earlier, later, guest] = [player(10), player(20), player(30, { isSelf: false })]
+  later.map.set('coin', 'bob')
+  merge(earlier, later)
+
+  const refusal = expect.objectContaining({ code: 'not-allowed' })
+  expect(() => guest.map.set('coin', 'cy')).toThrow(refusal)
+  expect(() => earlier.map.delete('coin')).toThrow(refusal)
+})
+
+it('does not compare the terms of different rooms, and still overrules a replaced host', () => {
+  const [replaced, red, blue] = [player(10), player(20), player(5, { name: 'blue' })]
+  for (const value of ['one', 'two', 'three']) {
+    replaced.map.set('best', value)
+  }
+
+  red.map.set('best', 'red')
+  merge(red, blue)
+  blue.map.set('best', 'blue')
+  merge(replaced, red, blue)
+
+  expect([replaced, red, blue].flatMap(({ map }) => map.values())).toEqual(['blue', 'blue', 'blue'])
+})
+
+it('keeps one write for each key, however many hosts there have been', () => {
+  const hosts = Array.from({ length: 20 }, (_, index) => player(index + 1))
+  for (const { map } of hosts) {
+    map.set('coin', 'mine')
+  }
+
+  const last = player(100)
+  merge(...hosts, last)
+  last.map.set('round', 'next')
+
+  expect(last.doc.getArray('winners').length).toBe(2)
+})
+
+it('reports local and remote changes until the listener is removed', () => {
+  const [ada, bob] = [player(10), player(20)]
+  const listener = vi.fn()
+  const stop = bob.map.on('change', listener)
+
+  ada.map.set('first', 'ada')
+  merge(ada, bob)
+  bob.map.set('second', 'bob')
+  stop()
+  bob.map.set('third', 'bob')
+
+  expect(listener).toHaveBeenCalledTimes(2)
+})
