@@ -101,9 +101,7 @@ export async function openAgreement<Value = unknown>(
       const api = await agreement.createApi(untypedOptions, handle)
       accessByHandle.set(api, agreement.createFeatureAccess())
 
-      // `guard` makes these methods reject once the handle has closed. Each number is the position
-      // of the method's options among its arguments.
-      return handle.guard(api, { propose: 2, updateMembers: 1, moveVoteHere: 0 })
+      return api
     },
   }) as Promise<Agreement<Value>>
 }

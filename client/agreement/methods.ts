@@ -4,8 +4,14 @@
 // An *agreement* is a numbered log of decisions, each of which sets a key to a value. Its
 // *validators* are the members who vote, and each of them votes from only one of its devices.
 
-import { type CallOptions, checkOptions, type FeatureHost, type Handle } from '../core/index.ts'
-import type { Agreement, Decision } from './api.ts'
+import {
+  type CallOptions,
+  checkOptions,
+  type FeatureHost,
+  type Handle,
+  type OpenHandle,
+} from '../core/index.ts'
+import type { Agreement, AgreementEvents, Decision } from './api.ts'
 import { checkProposal } from './keys.ts'
 import type { RunningMember } from './member.ts'
 import { checkMembership, resolveMembership } from './members.ts'
@@ -23,15 +29,12 @@ interface SharedParts {
 export function createMethods(
   host: FeatureHost,
   scope: Scope,
-  { member, proposals, newestDecisions, missingValidators }: SharedParts,
+  handle: OpenHandle<AgreementEvents>,
+  parts: SharedParts,
 ): Omit<Agreement, keyof Handle> {
+  const { member, newestDecisions, missingValidators } = parts
   const { ledger } = member.machine
-
-  const propose = (what: string, content: ProposalContent, callOptions: CallOptions = {}) => {
-    checkOptions(what, callOptions, ['timeoutMs', 'signal'])
-    scope.requireSend?.()
-    return proposals.propose(content, callOptions)
-  }
+  const calls = createCalls(host, scope, parts)
 
   // An agreement that covers a whole network is founded by the edge, which lists itself as a member
   // until there are real ones. The application should not see that placeholder.
@@ -52,6 +55,30 @@ export function createMethods(
     get canVote() {
       return member.canVote
     },
+    propose: (key, value, options) =>
+      handle.guard('propose', options, (guarded) => calls.propose(key, value, guarded)),
+    updateMembers: (members, options) =>
+      handle.guard('updateMembers', options, (guarded) => calls.updateMembers(members, guarded)),
+    moveVoteHere: (options) => handle.guard('moveVoteHere', options, calls.moveVoteHere),
+    get: (key) => newestDecisions.get(key),
+  }
+}
+
+/** The methods that propose something. */
+function createCalls(
+  host: FeatureHost,
+  scope: Scope,
+  { member, proposals }: SharedParts,
+): Pick<Agreement, 'propose' | 'updateMembers' | 'moveVoteHere'> {
+  const { ledger } = member.machine
+
+  const propose = (what: string, content: ProposalContent, callOptions: CallOptions = {}) => {
+    checkOptions(what, callOptions, ['timeoutMs', 'signal'])
+    scope.requireSend?.()
+    return proposals.propose(content, callOptions)
+  }
+
+  return {
     propose: async (key, value, callOptions) => {
       checkProposal(key, value)
       return propose('propose', { key, value }, callOptions)
@@ -87,6 +114,5 @@ export function createMethods(
         await propose('moveVoteHere', { key: `device/${id}`, value: connectionId }, callOptions)
       }
     },
-    get: (key) => newestDecisions.get(key),
   }
 }

@@ -426,7 +426,7 @@ export class OpenAgreement {
 
     approvals.addHandle(handle, options.approve)
 
-    return createMethods(this.#host, this.#scope, {
+    return createMethods(this.#host, this.#scope, handle, {
       member,
       proposals,
       newestDecisions: this.#newestDecisions,

@@ -98,14 +98,17 @@ export async function openCompute<Presence extends object>(
         get peers() {
           return peers.list
         },
-        average: (vector, options) => averages.average(vector, options),
-        map: (inputs, task, options) => jobs.map(inputs, task, options),
-        save: (vector, options) => checkpoints.save(vector, options),
-        load: (cid, options) => checkpoints.load(cid, options),
+        average: (vector, options) =>
+          handle.guard('average', options, (guarded) => averages.average(vector, guarded)),
+        map: (inputs, task, options) =>
+          handle.guard('map', options, (guarded) => jobs.map(inputs, task, guarded)),
+        save: (vector, options) =>
+          handle.guard('save', options, (guarded) => checkpoints.save(vector, guarded)),
+        load: (cid, options) =>
+          handle.guard('load', options, (guarded) => checkpoints.load(cid, guarded)),
       }
 
-      // Each number is the position of the method's options among its arguments.
-      return handle.guard(api, { average: 1, map: 2, save: 1, load: 1 })
+      return api
     },
   })
 }

@@ -52,7 +52,7 @@ export type { Endpoint, WaypostStream } from './base/types.ts'
 export { perPeer } from './host/per-peer.ts'
 export { openStream } from './host/open-stream.ts'
 export { type Meeting, meet } from './host/meeting.ts'
-export { type ApplicationRoom, getApplicationRoom } from './host/room-access.ts'
+export { type ApplicationRoom, getApplicationRoom, type RoomAccess } from './host/room-access.ts'
 
 // Storage.
 export { type Storage, storageBelow, withLock } from './identity/storage.ts'

@@ -107,7 +107,7 @@ export async function openDag<Value = unknown, Entry = unknown>(
       handle.addCleanup(on('state', () => dag.adoptState(agreement)))
       dag.adoptState(agreement)
 
-      const api: Omit<Dag, keyof Handle> = {
+      return {
         get data() {
           return dag.data
         },
@@ -118,15 +118,12 @@ export async function openDag<Value = unknown, Entry = unknown>(
           return dag.pendingCount
         },
         history: () => dag.history(),
-        append: async (value, callOptions = {}) => {
-          checkOptions('append', callOptions, ['timeoutMs', 'signal'])
-          return dag.append(value, callOptions)
-        },
+        append: (value, callOptions) =>
+          handle.guard('append', callOptions, async (guarded) => {
+            checkOptions('append', guarded, ['timeoutMs', 'signal'])
+            return dag.append(value, guarded)
+          }),
       }
-
-      // `guard` ends pending calls when the handle closes. For that it adds a signal to the
-      // options, which are argument 1 of `append`.
-      return handle.guard(api, { append: 1 })
     },
   }) as Promise<Dag<Value, Entry>>
 }

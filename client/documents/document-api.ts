@@ -1,8 +1,10 @@
-// Builds the `SharedDocument` that the application holds. The same object serves a document that
-// the client has opened (document-handle.ts), and one that is shown before the client has started
-// (early-handle.ts), whose calls wait for it.
+// Builds the methods and properties of the object that `openDocument()` returns.
 //
-// This file is part of a page's first script, so it must not import the core statically.
+// The application can get that object before the client has started (early-handle.ts). It can edit
+// the Y.Doc (`doc`) at once, but calls that need the network wait for the `SyncEngine`.
+//
+// This file runs before the core has loaded, so it may use only those helpers from core/index.ts
+// that are bundled apart from the core. ARCHITECTURE.md lists them under "How a page starts".
 
 import { type CallOptions, type Handle, loadCode, type OpenHandle, within } from '../core/index.ts'
 import type { DocumentEvents, DocumentMembers, SharedDocument } from './api.ts'
@@ -14,44 +16,51 @@ export const DOCUMENT_EVENTS = ['status', 'members', ...PRESENCE_EVENTS] as cons
 
 export type DocumentApi = Omit<SharedDocument, keyof Handle>
 
-/** A document that the client has opened, with the client's other documents. */
-export interface ClientDocument {
-  readonly document: SyncedDocument
-  readonly documents: OpenDocuments
+/** The parts of a running client that carry out the calls on one document. */
+export interface SyncEngine {
+  /** Keeps the Y.Doc in sync with this device's storage, the edge and peers. */
+  readonly synced: SyncedDocument
+  /** Tracks everything that this client has open. */
+  readonly registry: OpenDocuments
 }
 
 /** What a handle shows, and where its calls go. */
-export interface DocumentSource
+export interface HandleSource
   extends Pick<SharedDocument, 'id' | 'doc' | 'url' | 'role' | 'saved'> {
   readonly presence: DocumentPresence
-  /** The client's document, or a promise of it while the client has not opened it yet. */
-  readonly opened: ClientDocument | Promise<ClientDocument>
+  /** This is a promise until the client has started and opened the document. */
+  readonly engine: SyncEngine | Promise<SyncEngine>
 }
 
 type DocumentHandle = OpenHandle<DocumentEvents>
 
-/** Runs a call as soon as the client has opened the document. */
-type WhenOpen = <Result>(
+/** Runs the call named `what` as soon as there is an engine, and passes the options on to it. */
+type RunCall = <Options extends CallOptions, Result>(
   what: string,
-  options: CallOptions | undefined,
-  call: (opened: ClientDocument) => Promise<Result>,
+  options: Options | undefined,
+  call: (engine: SyncEngine, options: Options | undefined) => Promise<Result>,
 ) => Promise<Result>
 
 const NO_PEERS = [] as const
 
 const loadAttachments = () => loadCode(() => import('./attachments.ts'))
 
-export function createDocumentApi(source: DocumentSource, handle: DocumentHandle): DocumentApi {
+export function createDocumentApi(source: HandleSource, handle: DocumentHandle): DocumentApi {
   const { id, doc, url, presence } = source
-  const whenOpen: WhenOpen = async (what, options, call) => {
-    const { opened } = source
-    if (!(opened instanceof Promise)) {
-      return call(opened)
+
+  const run: RunCall = async (what, options, call) => {
+    const { engine } = source
+    if (!(engine instanceof Promise)) {
+      return call(engine, options)
     }
 
     const limits = { timeoutMs: options?.timeoutMs, signal: options?.signal, closed: handle.signal }
-    return call(await within(what, limits, () => opened))
+    return call(await within(what, limits, () => engine), options)
   }
+
+  // Most calls are also aborted when the handle closes.
+  const runGuarded: RunCall = (what, options, call) =>
+    handle.guard(what, options, (guarded) => run(what, guarded, call))
 
   forwardPresenceEvents(presence, handle)
 
@@ -78,12 +87,13 @@ export function createDocumentApi(source: DocumentSource, handle: DocumentHandle
       handle.signal.throwIfAborted()
       presence.update(changes)
     },
-    // `guard` wraps each method so that it aborts when the handle closes. The number next to a
-    // method's name is the position of its `options` argument.
-    members: handle.guard(createMemberCalls(source, whenOpen), { add: 2, invite: 1, remove: 1 }),
-    ...handle.guard(createVersionCalls(whenOpen), { versionAt: 1, restore: 1 }),
-    ...handle.guard(createAttachmentCalls(whenOpen), { attach: 1, detach: 1 }),
-    ...createUnguardedCalls(whenOpen, handle),
+    members: createMemberCalls(source, runGuarded),
+    versionAt: (date, options) =>
+      runGuarded('versionAt', options, ({ synced }, guarded) => synced.versionAt(date, guarded)),
+    restore: (version, options) =>
+      runGuarded('restore', options, ({ synced }, guarded) => synced.restore(version, guarded)),
+    ...createAttachmentCalls(runGuarded),
+    ...createUnguardedCalls(run, handle),
   }
 }
 
@@ -97,74 +107,65 @@ function forwardPresenceEvents({ events }: DocumentPresence, handle: DocumentHan
   )
 }
 
-function createMemberCalls(source: DocumentSource, whenOpen: WhenOpen): DocumentMembers {
+function createMemberCalls(source: HandleSource, runGuarded: RunCall): DocumentMembers {
   return {
-    list: () => (source.opened instanceof Promise ? [] : source.opened.document.members.list()),
+    list: () => (source.engine instanceof Promise ? [] : source.engine.synced.members.list()),
     add: (who, role, options) =>
-      whenOpen('add', options, ({ document }) => document.members.add(who, role, options)),
+      runGuarded('add', options, ({ synced }, guarded) => synced.members.add(who, role, guarded)),
     invite: (role, options) =>
-      whenOpen('invite', options, ({ document }) => document.members.invite(role, options)),
+      runGuarded('invite', options, ({ synced }, guarded) => synced.members.invite(role, guarded)),
     remove: (who, options) =>
-      whenOpen('remove', options, ({ document }) => document.members.remove(who, options)),
+      runGuarded('remove', options, ({ synced }, guarded) => synced.members.remove(who, guarded)),
   }
 }
 
-function createVersionCalls(whenOpen: WhenOpen): Pick<DocumentApi, 'versionAt' | 'restore'> {
-  return {
-    versionAt: (date, options) =>
-      whenOpen('versionAt', options, ({ document }) => document.versionAt(date, options)),
-    restore: (version, options) =>
-      whenOpen('restore', options, ({ document }) => document.restore(version, options)),
-  }
-}
-
-function createAttachmentCalls(whenOpen: WhenOpen): Pick<DocumentApi, 'attach' | 'detach'> {
+function createAttachmentCalls(runGuarded: RunCall): Pick<DocumentApi, 'attach' | 'detach'> {
   return {
     attach: (file, options) =>
-      whenOpen('attach', options, async ({ document, documents }) => {
+      runGuarded('attach', options, async ({ synced, registry }, guarded) => {
         const { upload, attachReference, toOwningDocument } = await loadAttachments()
-        const { waypost } = documents.host
+        const { waypost } = registry.host
 
         return file instanceof Blob
-          ? upload(waypost, file, options, toOwningDocument(document))
-          : attachReference(waypost, file, options, toOwningDocument(document))
+          ? upload(waypost, file, guarded, toOwningDocument(synced))
+          : attachReference(waypost, file, guarded, toOwningDocument(synced))
       }),
     detach: (attachment, options) =>
-      whenOpen('detach', options, async ({ document, documents }) => {
+      runGuarded('detach', options, async ({ synced, registry }, guarded) => {
         const { remove, toOwningDocument } = await loadAttachments()
-        return remove(documents.host.waypost, attachment, options, toOwningDocument(document))
+        return remove(registry.host.waypost, attachment, guarded, toOwningDocument(synced))
       }),
   }
 }
 
 /**
- * These calls are not wrapped in `handle.guard`, which would abort them when the handle closes. A
- * pending `sync()` should still succeed while `close()` uploads the last edits, and `delete()` and
- * `discardUnsent()` close the handle themselves.
+ * Closing the handle does not abort these calls. A pending `sync()` should still succeed while
+ * `close()` uploads the last edits, and `delete()` and `discardUnsent()` close the handle
+ * themselves.
  */
 function createUnguardedCalls(
-  whenOpen: WhenOpen,
+  run: RunCall,
   handle: DocumentHandle,
 ): Pick<DocumentApi, 'sync' | 'delete' | 'discardUnsent'> {
   return {
     sync: (options) =>
-      whenOpen('sync', options, async ({ document }) => {
+      run('sync', options, async ({ synced }) => {
         handle.signal.throwIfAborted()
-        await document.sync(options)
+        await synced.sync(options)
       }),
     delete: (options) =>
-      whenOpen('delete', options, async ({ document, documents }) => {
+      run('delete', options, async ({ synced, registry }) => {
         handle.signal.throwIfAborted()
-        await document.delete(options)
-        await documents.waitForErasures()
+        await synced.delete(options)
+        await registry.waitForErasures()
       }),
     discardUnsent: () =>
-      whenOpen('discardUnsent', {}, ({ document, documents }) => documents.discardUnsent(document)),
+      run('discardUnsent', {}, ({ synced, registry }) => registry.discardUnsent(synced)),
   }
 }
 
 /**
- * Maps each ordinary handle to the document behind it. early-handle.ts uses this to send its calls
- * to that document, once the client has opened it.
+ * The engine behind each handle that a running client has opened. A handle from before the client
+ * started opens such a second handle, and looks up its engine here.
  */
-export const documentsByHandle = new WeakMap<DocumentApi, ClientDocument>()
+export const enginesByHandle = new WeakMap<DocumentApi, SyncEngine>()

@@ -12,11 +12,11 @@ import type { OpenHandle, Resource, Room } from '../core/index.ts'
 import { delayClose } from '../core/internals.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
 import {
-  type ClientDocument,
   createDocumentApi,
   type DocumentApi,
-  type DocumentSource,
-  documentsByHandle,
+  enginesByHandle,
+  type HandleSource,
+  type SyncEngine,
 } from './document-api.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
@@ -144,17 +144,17 @@ export function reportLossOnClose(
 
 /** Builds the methods of one handle on a document that the client has opened. */
 export function createHandleApi(
-  opened: ClientDocument,
+  engine: SyncEngine,
   handle: OpenHandle<DocumentEvents>,
 ): DocumentApi {
-  const { document } = opened
+  const document = engine.synced
   const { id, doc, url, presence } = document
-  const source: DocumentSource = {
+  const source: HandleSource = {
     id,
     doc,
     url,
     presence,
-    opened,
+    engine,
     get role() {
       return document.role
     },
@@ -164,7 +164,7 @@ export function createHandleApi(
   }
 
   const api = createDocumentApi(source, handle)
-  documentsByHandle.set(api, opened)
+  enginesByHandle.set(api, engine)
   handle.addCleanup(
     document.on('status', () => handle.listeners.emit('status', api as SharedDocument)),
   )

@@ -1,7 +1,7 @@
 // Implements `openDocument()` for a client that is still connecting. If this device has a stored
 // copy, the application at once gets an `EarlyHandle`, which shows that copy (the *early document*,
-// early-document.ts). When the client has started, the handle opens the same document in the
-// ordinary way, and from then on mirrors the state and events of that ordinary handle.
+// early-document.ts). When the client has started, this handle asks it to open the same document,
+// and from then on mirrors the state and events of the handle that the client returns.
 
 import type { Doc, Transaction } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -11,11 +11,11 @@ import { SharedState } from '../core/internals.ts'
 import type { DocumentEvents, DocumentOptions, SharedDocument } from './api.ts'
 import { checkSettings, parseTarget } from './arguments.ts'
 import {
-  type ClientDocument,
   createDocumentApi,
   DOCUMENT_EVENTS,
-  type DocumentSource,
-  documentsByHandle,
+  enginesByHandle,
+  type HandleSource,
+  type SyncEngine,
 } from './document-api.ts'
 import { formatUrl, parseId } from './document-url.ts'
 import type { EarlyDocument } from './early-document.ts'
@@ -80,14 +80,13 @@ function otherDocumentError(): WaypostError {
   })
 }
 
-class EarlyHandle implements DocumentSource {
+class EarlyHandle implements HandleSource {
   readonly api: SharedDocument
   readonly id: string
   readonly doc: Doc
   readonly url: string
   readonly presence: DocumentPresence
-  /** The client's document, to which our methods go. It is a promise until the client has it. */
-  opened: DocumentSource['opened']
+  engine: HandleSource['engine']
   readonly #early: EarlyDocument
   /** Holds the state and the listeners of this handle. */
   readonly #shared = new SharedState<DocumentEvents>('the document', DOCUMENT_EVENTS, () =>
@@ -95,7 +94,7 @@ class EarlyHandle implements DocumentSource {
   )
   readonly #handle = new OpenHandle(this.#shared)
   readonly #stopWatchingEarly: () => void
-  /** The ordinary handle, once the client has opened the document. */
+  /** The handle that the client has opened on the same document, once it has. */
   #clientHandle: SharedDocument | undefined
   /** True if the Y.Doc was edited after it had stopped being saved. */
   #hasLateEdit = false
@@ -123,7 +122,7 @@ class EarlyHandle implements DocumentSource {
       this.#followClientHandle(document),
     )
     attaching.catch((error) => this.#fail(error))
-    this.opened = attaching
+    this.engine = attaching
   }
 
   get role(): SharedDocument['role'] {
@@ -134,7 +133,7 @@ class EarlyHandle implements DocumentSource {
     return this.#hasLateEdit ? 'memory' : (this.#clientHandle ?? this.#early).saved
   }
 
-  async #followClientHandle(document: SharedDocument): Promise<ClientDocument> {
+  async #followClientHandle(document: SharedDocument): Promise<SyncEngine> {
     // Normally the client has adopted our Y.Doc. It has another one if the early document ended
     // first, or if the name now leads to a different document. This handle then fails.
     const isSameDoc = document.doc === this.#early.doc
@@ -144,8 +143,8 @@ class EarlyHandle implements DocumentSource {
       throw this.#early.closedError ?? otherDocumentError()
     }
 
-    const opened = documentsByHandle.get(document) as ClientDocument
-    this.opened = opened
+    const engine = enginesByHandle.get(document) as SyncEngine
+    this.engine = engine
     this.#clientHandle = document
     this.#stopWatchingEarly()
     document.on('state', (state, error) => this.#shared.setState(state, error))
@@ -159,7 +158,7 @@ class EarlyHandle implements DocumentSource {
       this.#shared.emit('members', document.members.list())
     }
 
-    return opened
+    return engine
   }
 
   #showEarlyState(): void {

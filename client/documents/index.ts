@@ -1,7 +1,8 @@
 // `waypost/documents`: local-first Yjs documents that sync through an encrypted log at the edge.
 //
 // A page should show its stored documents before the client's core has been downloaded. This file's
-// static imports are enough for that, and must never include the core.
+// static imports are enough for that. ARCHITECTURE.md says under "How a page starts" what they may
+// take from core/.
 //
 // Each call therefore loads its code (calls.ts) on demand. `waitWithin` counts that against the
 // call's timeout, and returns the options with the time that is left.

@@ -117,7 +117,7 @@ export async function openFound(
         document.presence.update(options.presence)
       }
 
-      return createHandleApi({ document, documents: OpenDocuments.of(host) }, handle)
+      return createHandleApi({ synced: document, registry: OpenDocuments.of(host) }, handle)
     },
   })
 

@@ -5,7 +5,8 @@
 // storage could test guesses against that hash, and so avoid the slow derivation. We therefore do
 // this only for a password that cannot be guessed. Any other is derived once by each client.
 //
-// This file is part of a page's first script, so it must not import the core statically.
+// This file runs before the core has loaded, so it may use only those helpers from core/ that are
+// bundled apart from the core. ARCHITECTURE.md lists them under "How a page starts".
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'

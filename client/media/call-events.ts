@@ -6,7 +6,7 @@
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { ListedStream } from '../../protocol/media/signals.ts'
-import type { ApplicationRoom, Endpoint, FeatureHost } from '../core/index.ts'
+import type { Endpoint, FeatureHost, RoomAccess } from '../core/index.ts'
 import { getRooms } from '../core/internals.ts'
 import type { Blockage } from './blockage.ts'
 
@@ -174,7 +174,7 @@ export class CallEvents {
   }
 
   /** Returns the room with this name, if both the application and the endpoint are in it. */
-  #findSharedRoom(name: string): ApplicationRoom | undefined {
+  #findSharedRoom(name: string): RoomAccess | undefined {
     const room = getRooms(this.#host).get(name)
     const isMember = room?.members.some(
       ({ connectionId }) => connectionId === this.#endpoint.connectionId,

@@ -16,13 +16,7 @@ import {
   type Operation,
 } from '../../protocol/media/machine.ts'
 import type { ListedStream, Signal, SignalContent } from '../../protocol/media/signals.ts'
-import type {
-  ApplicationRoom,
-  Endpoint,
-  FeatureHost,
-  MediaBlockedReason,
-  To,
-} from '../core/index.ts'
+import type { Endpoint, FeatureHost, MediaBlockedReason, RoomAccess, To } from '../core/index.ts'
 import { getConnectivity, withCurrentRole, withLowHostPriority } from '../core/internals.ts'
 import { BlockageWatch, diagnose } from './blockage.ts'
 import { CallEvents } from './call-events.ts'
@@ -39,7 +33,7 @@ export interface CallStatus {
 }
 
 export interface SharedStream {
-  readonly room: ApplicationRoom
+  readonly room: RoomAccess
   readonly stream: MediaStream
   readonly to: readonly To[] | undefined
   /** The application's metadata, encoded as CBOR. */

@@ -8,11 +8,13 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { checkPeerId } from '../../protocol/core/identity/peer-id.ts'
-import { LAYERS } from '../../protocol/private/directory.ts'
+import { LAYERS, type Layer } from '../../protocol/private/directory.ts'
 import {
   checkChoice,
   checkOptions,
+  type FeatureHost,
   getFeatureHost,
+  type Handle,
   type HandleEvents,
   loadCode,
   openHandle,
@@ -22,6 +24,7 @@ import {
 import { getEdges, isServer, lockLostError } from '../core/internals.ts'
 import { AddressBook } from './address-book.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
+import type { RoutesContext } from './context.ts'
 import { Directory } from './directory.ts'
 import { HopLinks } from './hop-links.ts'
 import { Inbox } from './inbox.ts'
@@ -56,63 +59,76 @@ export async function openPrivateRoutes(
   host.peers.requireRight('mail')
   getEdges(host).forgetRefusal() // The user may have signed in since an edge refused us.
 
-  const create = async (resource: Resource<HandleEvents>) => {
-    const { closed } = resource
-
-    // Opening has two steps that can time out, and each sets the error that explains it.
-    resource.timeoutError = openElsewhereError
-
-    const onLost = () => void resource.end(lockLostError())
-    const unlock = await host.storage.lock('tab', { onLost })
-    if (closed.aborted) {
-      unlock()
-    }
-
-    closed.throwIfAborted()
-    resource.onEnd = unlock
-
-    const noList = 'openPrivateRoutes: the edge did not return a list of hops'
-    resource.timeoutError = () => new WaypostError('edge-unreachable', noList)
-
-    const [directory, book, received] = await Promise.all([
-      Directory.open(host, closed),
-      AddressBook.open(host),
-      Inbox.restore(host),
-    ])
-
-    // With `hop`, we also forward for others. A string asks for a *layer*: a place on their routes.
-    const hopCode = hop === false ? undefined : await loadCode(() => import('./hop.ts'))
-    closed.throwIfAborted()
-
-    const links = new HopLinks(host, closed)
-    const context = { host, closed, clock: directory.clock, directory, book, links }
-    const wantedLayer = typeof hop === 'string' ? hop : undefined
-    const runningHop = hopCode && new hopCode.RunningHop(context, wantedLayer)
-    resource.setState('connected')
-
-    return new Routes(context, received, runningHop, options)
-  }
-
   return openHandle(host, {
     title: 'private routing',
-    key: '', // Calls with the same key share what they open, and here all calls do.
-    events: [],
-    limits: signal ? { timeoutMs, signal } : { timeoutMs },
-    settings: {
-      hop: options.hop,
-      // A second call must have the same settings, and an array can only be compared as text.
-      trustedHops: `${trustedHops}`,
-      shareAddress: options.shareAddress === true,
-    },
-    create,
-    api: ({ channels, address, status }, handle) => {
-      const channel = ((name, channelOptions) =>
-        channels.open(name, channelOptions, handle)) as PrivateRoutes['channel']
-
-      // `guard` ends calls of `address()` when the handle closes. Its options are argument 0.
-      return handle.guard({ channel, address, status }, { address: 0 })
-    },
+    limits: { timeoutMs, signal },
+    settings: { hop: options.hop, shareAddress: options.shareAddress === true },
+    settingsByValue: { trustedHops },
+    create: (resource) => startRoutes(host, resource, hop, options),
+    api: (routes, handle): Omit<PrivateRoutes, keyof Handle> => ({
+      channel: ((name, channelOptions) =>
+        routes.channels.open(name, channelOptions, handle)) as PrivateRoutes['channel'],
+      address: (callOptions) => handle.guard('address', callOptions, routes.address),
+      status: routes.status,
+    }),
   })
+}
+
+/** Waits until no other tab has the routes open, loads what they need, and starts them. */
+async function startRoutes(
+  host: FeatureHost,
+  resource: Resource<HandleEvents>,
+  hop: boolean | Layer,
+  options: PrivateRoutesOptions,
+): Promise<Routes> {
+  const { closed } = resource
+
+  let hasLock = false
+  resource.timeoutError = () => (hasLock ? noHopListError() : openElsewhereError())
+
+  const onLost = () => void resource.end(lockLostError())
+  const unlock = await host.storage.lock('tab', { onLost })
+
+  // If every caller has given up while we waited, it is too late to leave unlocking to `onEnd`.
+  if (closed.aborted) {
+    unlock()
+    throw closed.reason
+  }
+
+  hasLock = true
+  resource.onEnd = unlock
+
+  const [directory, book, received] = await Promise.all([
+    Directory.open(host, closed),
+    AddressBook.open(host),
+    Inbox.restore(host),
+  ])
+
+  const startHop = hop === false ? undefined : await loadHop(hop)
+  closed.throwIfAborted()
+
+  const links = new HopLinks(host, closed)
+  const context = { host, closed, clock: directory.clock, directory, book, links }
+  const runningHop = startHop?.(context)
+  resource.setState('connected')
+
+  return new Routes(context, received, runningHop, options)
+}
+
+/**
+ * Loads the code with which this client forwards cells for others, and returns a function that
+ * starts it. The application may ask for a *layer*, which is a position on their routes.
+ */
+async function loadHop(hop: true | Layer) {
+  const { RunningHop } = await loadCode(() => import('./hop.ts'))
+  const wantedLayer = hop === true ? undefined : hop
+
+  return (context: RoutesContext) => new RunningHop(context, wantedLayer)
+}
+
+function noHopListError(): WaypostError {
+  const problem = 'openPrivateRoutes: the edge did not return a list of hops'
+  return new WaypostError('edge-unreachable', problem)
 }
 
 function openElsewhereError(): WaypostError {

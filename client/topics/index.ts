@@ -57,11 +57,8 @@ export async function openTopic<Message = unknown>(
     key: cipher.then(({ tag }) => `${tag}/${name}`),
     events: ['message', 'missed', 'size'],
     limits: options,
-    settings: {
-      schema,
-      compress,
-      gossip: gossip && JSON.stringify({ ...GOSSIP_DEFAULTS, ...gossip }),
-    },
+    settings: { schema, compress },
+    settingsByValue: { gossip: gossip && { ...GOSSIP_DEFAULTS, ...gossip } },
     create: async (resource) => {
       const readyCipher = await cipher
       resource.closed.throwIfAborted()

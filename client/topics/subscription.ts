@@ -140,17 +140,14 @@ export class Subscription {
   /** Returns the members of a `Topic` that are not common to all handles. */
   createApi(handle: OpenHandle<Events>): Omit<Topic, keyof Handle> {
     const subscription = this
-    const api = {
+    return {
       name: this.#name,
       get size() {
         return subscription.#topicSize
       },
       send: (message: unknown, options?: TopicSendOptions) =>
-        this.#publisher.send(message, options),
+        handle.guard('send', options, (guarded) => this.#publisher.send(message, guarded)),
     }
-
-    // `guard` aborts a call when the handle closes. 1 is the position of `send`'s options.
-    return handle.guard(api, { send: 1 })
   }
 
   #forEachInbox(action: (inbox: Inbox) => void): void {

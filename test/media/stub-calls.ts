@@ -1,7 +1,7 @@
 // A `Calls` without WebRTC, for tests of what happens before a connection exists.
 
 import { vi } from 'vitest'
-import type { ApplicationRoom, Endpoint } from '../../client/core/index.ts'
+import type { Endpoint, RoomAccess } from '../../client/core/index.ts'
 import { getConnectivity, getRooms } from '../../client/core/internals.ts'
 import { Calls } from '../../client/media/calls.ts'
 import { stubHost } from '../support/stub-host.ts'
@@ -21,7 +21,7 @@ export async function stubCalls(members: Endpoint[]) {
     report: { status: vi.fn(), dropped, failure: () => failed },
   })
 
-  const room = { members } as unknown as ApplicationRoom
+  const room = { members } as unknown as RoomAccess
   vi.spyOn(getRooms(host), 'all', 'get').mockReturnValue([room])
   vi.spyOn(getConnectivity(host), 'rtcConfiguration').mockReturnValue(new Promise(() => {}))
 

@@ -24,8 +24,6 @@ const FINISH_TIMEOUT_MS = 1_000
 
 export type HandleWithEvents<Events> = Omit<Handle, 'on'> & { readonly on: On<Events> }
 
-type AsyncMethod = (...args: unknown[]) => Promise<unknown>
-
 /** What each handle's `close()` waits for besides its own work, by the handle's signal. */
 const closeDelays = new WeakMap<AbortSignal, Promise<unknown>>()
 
@@ -151,47 +149,37 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   }
 
   /**
-   * Ties asynchronous methods to this handle, so that they reject with `closed` once it has closed.
-   * `optionsIndexes` maps each method's name to the index of its `options` argument, through
-   * which the method receives a signal.
+   * Runs one call of the application, which rejects with `closed` once this handle has closed.
+   * `work` gets a copy of the caller's options, whose signal also aborts in that case. `what` names
+   * the call in error messages.
+   *
+   * @example
+   * const vote = (choice, options) =>
+   *   handle.guard('vote', options, (guarded) => poll.vote(choice, guarded))
    */
-  guard<Api extends object>(
-    api: Api,
-    optionsIndexes: { readonly [Name in keyof Api]?: number },
-  ): Api {
-    const methods = api as Record<string, AsyncMethod>
-    for (const [name, optionsIndex] of Object.entries(optionsIndexes) as [string, number][]) {
-      methods[name] = this.#guardMethod(name, methods[name] as AsyncMethod, optionsIndex)
-    }
+  async guard<Options extends CallOptions, Result>(
+    what: string,
+    options: Options | undefined,
+    work: (guarded: Options) => Promise<Result>,
+  ): Promise<Result> {
+    this.signal.throwIfAborted()
 
-    return api
-  }
+    // Validate `signal` and `timeoutMs` before we use the options. The caller's own keys are
+    // passed as the known ones, because it is up to `work` to reject unknown options.
+    checkOptions(what, options, Object.keys(options ?? {}))
 
-  #guardMethod(name: string, method: AsyncMethod, optionsIndex: number): AsyncMethod {
-    return async (...args) => {
-      this.signal.throwIfAborted()
+    const call = new AbortController()
+    const signal = options?.signal ? AbortSignal.any([options.signal, call.signal]) : call.signal
+    const result = work({ ...options, signal } as Options)
+    this.#pending.set(call, result)
 
-      // Validate `signal` and `timeoutMs` before we use the options. The caller's own keys are
-      // passed as the known ones, because it is the method's job to reject unknown options.
-      const options = args[optionsIndex] as CallOptions | undefined
-      checkOptions(name, options, Object.keys(options ?? {}))
-
-      // The method gets a signal that either the caller or the closing handle can abort.
-      const call = new AbortController()
-      const signal = options?.signal ? AbortSignal.any([options.signal, call.signal]) : call.signal
-      args[optionsIndex] = { ...options, signal }
-
-      const result = method(...args)
-      this.#pending.set(call, result)
-
-      try {
-        return await result
-      } catch (error) {
-        // If closing the handle has aborted the call, report `closed` rather than `aborted`.
-        throw call.signal.reason ?? error
-      } finally {
-        this.#pending.delete(call)
-      }
+    try {
+      return await result
+    } catch (error) {
+      // If closing the handle has aborted the call, report `closed` rather than `aborted`.
+      throw call.signal.reason ?? error
+    } finally {
+      this.#pending.delete(call)
     }
   }
 

@@ -120,7 +120,7 @@ export class Channels<From extends Contact> {
     // From now on the channel is the application's, so no peer is charged for its memory.
     const chargedTo = this.#chargedTo.get(name)
     if (chargedTo !== undefined) {
-      this.#reserve(chargedTo, -CHANNEL_OVERHEAD_BYTES)
+      this.#adjustUsage(chargedTo, -CHANNEL_OVERHEAD_BYTES)
       this.#chargedTo.delete(name)
     }
 
@@ -143,24 +143,22 @@ export class Channels<From extends Contact> {
       return existing
     }
 
-    const calls: ChannelCalls<From> = {
-      send: (message: unknown, options?: AddressedOptions<To | readonly To[]>) =>
-        this.#send(name, message, options) as never,
-      request: (message: unknown, options?: RequestOptions) =>
-        this.#request(name, message, options),
+    const calls: ChannelCalls = {
+      send: (message, options) => this.#send(name, message, options),
+      request: (message, options) => this.#request(name, message, options),
       open: async (options) => {
         const { openStream } = await loadStreams()
         return openStream(this.#owner, name, options)
       },
-      sendFile: async (file: Blob, options?: object) => {
+      sendFile: async (file, options) => {
         const { sendFile } = await loadStreams()
-        return sendFile(this.#owner, name, file, options) as never
+        return sendFile(this.#owner, name, file, options)
       },
     }
 
     const channel = new NamedChannel<From>(name, calls, {
       reply: (message, results) => this.#requests.reply(message, results),
-      reserve: (from, bytes) => this.#reserve(from, bytes),
+      adjustUsage: (from, deltaBytes) => this.#adjustUsage(from, deltaBytes),
       busy: this.#busy,
       onListen: (event) => this.#owner.onListen?.(event),
       isClosed: () => this.#owner.isClosed === true,
@@ -221,7 +219,7 @@ export class Channels<From extends Contact> {
    */
   admit(name: string, from: From): NamedChannel<From> | undefined {
     if (!this.byName.has(name)) {
-      if (!this.#reserve(from, CHANNEL_OVERHEAD_BYTES)) {
+      if (!this.#adjustUsage(from, CHANNEL_OVERHEAD_BYTES)) {
         return undefined
       }
 
@@ -231,13 +229,10 @@ export class Channels<From extends Contact> {
     return this.#getChannel(name)
   }
 
-  /**
-   * Reserves space for waiting messages, or releases it if `bytes` is negative. Returns false if
-   * there is not enough space.
-   */
-  #reserve({ id }: From, bytes: number): boolean {
-    const peerBytes = (this.#waitingBytesByPeer.get(id) ?? 0) + bytes
-    const totalBytes = this.#waitingBytes + bytes
+  /** Changes how much buffer space a peer uses. Returns false if that would exceed a limit. */
+  #adjustUsage({ id }: From, deltaBytes: number): boolean {
+    const peerBytes = (this.#waitingBytesByPeer.get(id) ?? 0) + deltaBytes
+    const totalBytes = this.#waitingBytes + deltaBytes
     if (peerBytes > WAITING_BYTES_PER_PEER_MAX || totalBytes > WAITING_BYTES_MAX) {
       return false
     }

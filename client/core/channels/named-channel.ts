@@ -18,7 +18,18 @@ import {
   readSentAtMs,
 } from '../../../protocol/core/channels/messages.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
-import type { ChannelEvents, RoomChannel, Schema, SendOptions, To } from '../api.ts'
+import type {
+  ByteStream,
+  ChannelEvents,
+  FileResult,
+  On,
+  Receipt,
+  RoomFileOptions,
+  Schema,
+  SendOptions,
+  StreamOptions,
+  To,
+} from '../api.ts'
 import type { OpenHandle } from '../base/handles.ts'
 import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
 import { FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
@@ -35,7 +46,15 @@ export const loadCompression = lazy(() => loadCode(() => import('./compression.t
 export const loadStreams = (options?: LoadOptions) =>
   loadCode(() => import('./streaming.ts'), options)
 
-export type ChannelCalls<From> = Omit<RoomChannel<unknown, unknown, From>, 'on'>
+/** The calls of `Channel` and `RoomChannel`, with one signature that covers all overloads. */
+export interface ChannelCalls {
+  send(message: unknown, options?: SendOptions & Recipients): Promise<Receipt | Receipt[]>
+  request(message: unknown, options?: RequestOptions): Promise<unknown>
+  open(options?: StreamOptions & { readonly to: To }): Promise<ByteStream>
+  sendFile(file: Blob, options?: RoomFileOptions & Recipients): Promise<FileResult[] | undefined>
+}
+
+type Recipients = { readonly to?: To | readonly To[] }
 
 export type RequestOptions = SendOptions & { readonly to: To }
 
@@ -44,8 +63,8 @@ export type ReceivedContent<From> = ChannelMessage<From, ContentMessage>
 /** What one channel needs from the `Channels` that it belongs to. */
 interface ChannelPort<From> {
   reply(message: ChannelMessage<From, Request>, results: readonly unknown[]): void
-  /** Reserves buffer space, or releases it if `bytes` is negative. False if there is none. */
-  reserve(from: From, bytes: number): boolean
+  /** Changes how much buffer space a peer uses. Returns false if that would exceed a limit. */
+  adjustUsage(from: From, deltaBytes: number): boolean
   /** The messages whose listeners have not finished yet. */
   readonly busy: Set<Handling>
   onListen(event: string): void
@@ -68,7 +87,7 @@ interface WaitingMessage<From> {
 export type ChannelHandle = Pick<OpenHandle, 'signal' | 'guard' | 'addCleanup'>
 
 export class NamedChannel<From> {
-  readonly api: RoomChannel<unknown, unknown, From>
+  readonly api: ChannelCalls & { readonly on: On<ChannelEvents<unknown, unknown, From>> }
   readonly #name: string
   #schema: Schema<unknown> | undefined
   /** The open handles that have asked for the schema. */
@@ -99,7 +118,7 @@ export class NamedChannel<From> {
   #isDelivering = false
   #hasLoggedInvalid = false
 
-  constructor(name: string, calls: ChannelCalls<From>, port: ChannelPort<From>) {
+  constructor(name: string, calls: ChannelCalls, port: ChannelPort<From>) {
     this.#name = name
     this.#port = port
     this.api = {
@@ -160,16 +179,24 @@ export class NamedChannel<From> {
       return existing
     }
 
-    const on: typeof this.api.on = (event, listener) => {
+    const { api } = this
+    const on: typeof api.on = (event, listener) => {
       // Two handles may add the same function, which the set of listeners would store only once.
       // Each adds a copy made with `bind`, so that closing one handle leaves the other's listener.
       const copy = typeof listener === 'function' ? (listener.bind(undefined) as never) : listener
-      return handle.addCleanup(this.api.on(event, copy))
+      return handle.addCleanup(api.on(event, copy))
     }
 
-    // The position of each method's `options` argument, through which `guard` passes a signal.
-    const optionsIndexes = { send: 1, request: 1, open: 0, sendFile: 1 }
-    const view = allowEmptyRequests(handle.guard({ ...this.api, on }, optionsIndexes))
+    const view = allowEmptyRequests<typeof api>({
+      send: (message, options) =>
+        handle.guard('send', options, (guarded) => api.send(message, guarded)),
+      request: (message, options) =>
+        handle.guard('request', options, (guarded) => api.request(message, guarded)),
+      open: (options) => handle.guard('open', options, api.open),
+      sendFile: (file, options) =>
+        handle.guard('sendFile', options, (guarded) => api.sendFile(file, guarded)),
+      on,
+    })
     this.#views.set(handle, view)
 
     return view
@@ -272,7 +299,7 @@ export class NamedChannel<From> {
     }
 
     const bufferedBytes = size + WAITING_OVERHEAD_BYTES
-    if (!this.#port.reserve(from, bufferedBytes)) {
+    if (!this.#port.adjustUsage(from, bufferedBytes)) {
       return this.#reject(waiting, 'overloaded')
     }
 
@@ -293,7 +320,7 @@ export class NamedChannel<From> {
     this.#inWindow.delete(waiting)
 
     if (waiting.bufferedBytes !== undefined) {
-      this.#port.reserve(waiting.message.from, -waiting.bufferedBytes)
+      this.#port.adjustUsage(waiting.message.from, -waiting.bufferedBytes)
     }
   }
 
@@ -383,11 +410,11 @@ export class NamedChannel<From> {
 }
 
 /** Makes `request({ to })` mean `request(undefined, { to })`. */
-function allowEmptyRequests<Calls extends Pick<RoomChannel, 'request'>>(calls: Calls): Calls {
+function allowEmptyRequests<Calls extends ChannelCalls>(calls: Calls): Calls {
   const request = (message?: RequestOptions, options?: RequestOptions) =>
     options === undefined && message?.to
       ? calls.request(undefined, message)
-      : calls.request(message, options as RequestOptions)
+      : calls.request(message, options)
 
   return { ...calls, request }
 }

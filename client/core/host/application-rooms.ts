@@ -6,13 +6,13 @@ import { getClient } from '../client.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { getFeatureName, getRegistry } from './feature-registry.ts'
 import { listJoinedRooms, type RoomLinks } from './link-measurements.ts'
-import { type ApplicationRoom, createRoomAccess } from './room-access.ts'
+import { createRoomAccess, type RoomAccess } from './room-access.ts'
 
 export interface ApplicationRooms {
   /** Returns the room with this name, or undefined if the application has not joined it. */
-  get(name: string): ApplicationRoom | undefined
+  get(name: string): RoomAccess | undefined
   /** The rooms that the application has joined. */
-  readonly all: readonly ApplicationRoom[]
+  readonly all: readonly RoomAccess[]
   /**
    * Calls the handler when a member arrives in or departs from any of the application's rooms, or
    * when such a room closes.

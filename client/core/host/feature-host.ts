@@ -2,8 +2,9 @@
 //
 // The few features that change how the client itself works also use ../internals.ts.
 //
-// An *endpoint* is one running client of a peer, such as a tab, and a *link* is the encrypted
-// connection to it. A *closed* edge checks each user's rights.
+// An *endpoint* is one running client of a peer, such as a tab. It has the peer's `id`, and a
+// `connectionId` of its own. A *link* is the encrypted connection to it. A *closed* edge checks
+// each user's rights.
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { DENIED } from '../../../protocol/core/wire/frame-registry.ts'

@@ -6,10 +6,10 @@
 // its handles, and ends when the last handle has closed.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { CallOptions, Handle, HandleEvents } from '../api.ts'
+import type { Handle, HandleEvents } from '../api.ts'
 import { type HandleWithEvents, OpenHandle, SharedState } from '../base/handles.ts'
 import { oncePer } from '../base/once-per.ts'
-import { within } from '../base/within.ts'
+import { type CallLimits, within } from '../base/within.ts'
 import type { FeatureHost } from './feature-host.ts'
 
 /**
@@ -25,20 +25,26 @@ export interface Resource<Events extends HandleEvents> extends SharedState<Event
   timeoutError?: (timeoutMs: number | undefined) => Error
 }
 
+const DEFAULT_KEY = 'default'
+
 type Settings = Readonly<Record<string, unknown>>
 
 export interface Opening<Events extends HandleEvents, Instance, Api> {
   /** Names the instance in error messages, as in "the topic 'news'". */
   readonly title: string
-  /** Calls with the same key share one instance. */
-  readonly key: string | Promise<string>
-  readonly events: readonly (keyof Events & string)[]
-  readonly limits: CallOptions
+  /** Calls with the same key share one instance. Without a key, all calls do. */
+  readonly key?: string | Promise<string>
+  /** The events that the handles emit besides `state`, if any. */
+  readonly events?: readonly (keyof Events & string)[]
+  /** The caller's timeout and signal, which apply to opening only. */
+  readonly limits: Pick<CallLimits, 'timeoutMs' | 'signal'>
   /**
    * Options that belong to the instance rather than to a handle. Those that are not undefined
-   * must equal the ones it was created with.
+   * must be identical (`===`) to the ones it was created with.
    */
   readonly settings?: Settings
+  /** Like `settings`, but for arrays and plain objects, which need only have the same content. */
+  readonly settingsByValue?: Settings
   /** A handle whose closing also closes the new one, such as the room of an agreement. */
   readonly parent?: Pick<Handle, 'signal' | 'error'> | undefined
   /**
@@ -68,8 +74,10 @@ interface Entry {
  * return openHandle(host, {
  *   title: `the poll '${name}'`, key: name, events: ['vote'], limits: options,
  *   create: (resource) => Poll.start(host, name, resource),
- *   api: (poll, handle) =>
- *     handle.guard({ vote: (choice, options) => poll.vote(choice, options) }, { vote: 1 }),
+ *   api: (poll, handle) => ({
+ *     vote: (choice, options) =>
+ *       handle.guard('vote', options, (guarded) => poll.vote(choice, guarded)),
+ *   }),
  * })
  */
 export function openHandle<Events extends HandleEvents, Instance, Api extends object>(
@@ -78,7 +86,8 @@ export function openHandle<Events extends HandleEvents, Instance, Api extends ob
 ): Promise<Api & HandleWithEvents<Events>> {
   const { title, limits, parent } = opening
   const entries = getEntries(host)
-  const pendingKey = Promise.resolve(opening.key)
+  const settings = collectSettings(opening)
+  const pendingKey = Promise.resolve(opening.key ?? DEFAULT_KEY)
   pendingKey.catch(() => {}) // It is awaited below, unless the call has already failed.
 
   let entry: Entry | undefined
@@ -93,7 +102,7 @@ export function openHandle<Events extends HandleEvents, Instance, Api extends ob
     }
 
     callSignal.throwIfAborted()
-    entry = getOrAddEntry(entries, key, opening)
+    entry = getOrAddEntry(entries, key, { ...opening, settings })
 
     const resource = entry.resource as Resource<Events>
     const handle = createHandle(resource, callSignal, parent)
@@ -169,6 +178,18 @@ function createHandle<Events extends HandleEvents>(
   return handle
 }
 
+/** Returns all settings in a form that can be compared with `===`. */
+function collectSettings(
+  opening: Pick<Opening<HandleEvents, unknown, unknown>, 'settings' | 'settingsByValue'>,
+): Settings {
+  const settings = { ...opening.settings }
+  for (const [name, value] of Object.entries(opening.settingsByValue ?? {})) {
+    settings[name] = JSON.stringify(value)
+  }
+
+  return settings
+}
+
 function checkSameSettings(title: string, requested: Settings, existing: Settings): void {
   for (const [name, value] of Object.entries(requested)) {
     if (value !== undefined && value !== existing[name]) {
@@ -180,7 +201,7 @@ function checkSameSettings(title: string, requested: Settings, existing: Setting
 }
 
 function createResource<Events extends HandleEvents>(
-  { title, events }: Pick<Opening<Events, unknown, unknown>, 'title' | 'events'>,
+  { title, events = [] }: Pick<Opening<Events, unknown, unknown>, 'title' | 'events'>,
   entries: Map<string, Entry>,
   key: string,
 ): Resource<Events> {

@@ -7,10 +7,19 @@ import type { Endpoint } from '../base/types.ts'
 import { admitContent } from '../channels/admit-content.ts'
 import { getClient, type WaypostClient } from '../client.ts'
 
-export interface ApplicationRoom {
+/** A room that the application has passed to a feature. */
+export interface ApplicationRoom extends RoomAccess {
+  /** Aborted when that room closes. Its reason is the `closed` error for the feature's calls. */
+  readonly signal: AbortSignal
+}
+
+export interface RoomAccess {
   readonly name: string
   readonly waypost: Waypost
-  /** The other members' running clients, with their rights. Empty after the room has closed. */
+  /**
+   * The other members' running clients, with their rights. Each read returns the current list,
+   * which is empty after the room has closed.
+   */
   readonly members: readonly Endpoint[]
   /**
    * Returns true if the member cannot be reached through the edge, because its socket or ours is
@@ -34,7 +43,7 @@ export interface ApplicationRoom {
     emit: (listeners: Pick<Listeners<RoomEvents<Fields>>, 'emit'>, from: Peer<Fields>) => void,
   ): void
   /** Like `emitFrom`, but for local events about a member, which need no right to send. */
-  emitAbout: ApplicationRoom['emitFrom']
+  emitAbout: RoomAccess['emitFrom']
 }
 
 /**
@@ -42,12 +51,12 @@ export interface ApplicationRoom {
  * the error message names the function `caller`.
  *
  * @example
- * const { waypost, members } = getApplicationRoom(room, 'openPoll')
- * const { peers } = getFeatureHost(waypost, 'poll')
- * await Promise.all(members.map((member) => peers.send(member, question, { mayHandshake: true })))
+ * const access = getApplicationRoom(room, 'openPoll')
+ * const { peers } = getFeatureHost(access.waypost, 'poll')
+ * const ask = () => access.members.map((to) => peers.send(to, question, { mayHandshake: true }))
  */
 export function getApplicationRoom(
-  room: Pick<Room, 'name' | 'state'>,
+  room: Pick<Room, 'name' | 'state' | 'signal'>,
   caller: string,
 ): ApplicationRoom {
   if (typeof room?.name !== 'string' || typeof room.state !== 'string') {
@@ -55,15 +64,12 @@ export function getApplicationRoom(
   }
 
   const isOpen = room.state !== 'closed'
-  return createRoomAccess(getClient(room), room.name, isOpen)
+  const access = createRoomAccess(getClient(room), room.name, isOpen)
+  return Object.assign(access, { signal: room.signal })
 }
 
 /** The result stays valid for as long as any handle keeps the room open. */
-export function createRoomAccess(
-  client: WaypostClient,
-  name: string,
-  isOpen = true,
-): ApplicationRoom {
+export function createRoomAccess(client: WaypostClient, name: string, isOpen = true): RoomAccess {
   // The view holds the members and listeners that the application sees. We do not look it up for a
   // closed room, because the application may have joined a new room with the same name.
   const view = isOpen ? client.views.get(name) : undefined

@@ -5,6 +5,10 @@
 // each link, or as one *frame* in the log that the edge keeps. A frame is first *sealed* (encrypted
 // and signed) and then appended. One call can therefore cause many sends on links, each of which
 // has its own promise and may outlive the call.
+//
+// The outbox sees a message as opaque bytes, so it knows each call by a *token*, a counter that
+// never leaves this tab. It keeps a separate order for each priority, and calls that a `stream`.
+// This has nothing to do with a channel's byte streams.
 
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
@@ -135,17 +139,17 @@ export class MessageDelivery {
    */
   send(data: Uint8Array, options: TimedOptions, to?: string): Promise<Via> {
     const token = ++this.#lastToken
-    const stream = PRIORITIES.indexOf(options.priority ?? 'normal')
+    const priorityIndex = PRIORITIES.indexOf(options.priority ?? 'normal')
     const { promise: sending, resolve, reject } = Promise.withResolvers<Via>()
     this.#pending.set(token, { options, resolve, reject })
 
     if (to !== undefined) {
       // The link applies the timeout and the signal to such a message.
-      this.#dispatch({ kind: 'sendTo', member: to, token, stream, data })
+      this.#dispatch({ kind: 'sendTo', member: to, token, stream: priorityIndex, data })
       return sending
     }
 
-    this.#dispatch({ kind: 'sendAll', token, stream, data })
+    this.#dispatch({ kind: 'sendAll', token, stream: priorityIndex, data })
     const cancelDeadline = setSendDeadline(this.#connection, options, (error) => {
       this.#takePending(token)?.reject(error)
       this.#dispatch({ kind: 'cancel', token })
@@ -154,7 +158,10 @@ export class MessageDelivery {
     return this.#track(sending).finally(cancelDeadline)
   }
 
-  /** Sends a message to one member, without waiting for room-wide messages or a slow listener. */
+  /**
+   * Sends a reply or our presence to one member. These must not wait for room-wide messages or a
+   * slow listener, so they skip the outbox and take the link's separate lane for replies.
+   */
   sendUnordered(data: Uint8Array, options: LinkSendOptions, to: string): Promise<Via> {
     return this.#sendByLink(to, 'replies', data, options)
   }
@@ -271,9 +278,9 @@ export class MessageDelivery {
   }
 
   /** A message gets the link's usual lifetime, or more if its caller is going to wait longer. */
-  #defaultOptions({ stream }: LinkMessage, pending?: PendingSend): LinkSendOptions {
+  #defaultOptions({ stream: priorityIndex }: LinkMessage, pending?: PendingSend): LinkSendOptions {
     return {
-      priority: PRIORITIES[stream] ?? 'normal',
+      priority: PRIORITIES[priorityIndex] ?? 'normal',
       timeoutMs: Math.max(this.#links.settings.messageTtlMs, pending?.options.timeoutMs ?? 0),
     }
   }

@@ -101,9 +101,12 @@ export class RoomSender implements ChannelOwner {
   }
 
   /**
-   * Sends to one member or to everyone. Presence is paced and takes other paths, so a message could
-   * overtake it. Messages therefore carry our presence until one of them is confirmed, which later
-   * ones cannot overtake. That holds only within one priority, so the others always carry it.
+   * Sends to one member or to everyone.
+   *
+   * A member must see our current presence before our message, but presence updates travel
+   * separately and may be slower. So we attach our presence to each message until the member has
+   * confirmed one. Messages stay in order only within one priority, and we track this only for
+   * `normal`. Messages of any other priority always carry our presence.
    */
   async #sendReliable(
     message: Uint8Array,
@@ -114,15 +117,15 @@ export class RoomSender implements ChannelOwner {
     const recipients = to === undefined ? members.everyone : [to]
     const knowOurPresence = this.#knowOurPresence
 
-    const canRemember = state === 'connected' && (options.priority ?? 'normal') === 'normal'
-    const isKnown = canRemember && recipients.every((member) => knowOurPresence.has(member))
-    const bytes = isKnown ? message : withPresence(presenceVersion, presence, message)
+    const isTracked = state === 'connected' && (options.priority ?? 'normal') === 'normal'
+    const isPresenceKnown = isTracked && recipients.every((member) => knowOurPresence.has(member))
+    const bytes = isPresenceKnown ? message : withPresence(presenceVersion, presence, message)
 
     const via = await (to !== undefined && options.isUnordered
       ? delivery.sendUnordered(bytes, options, to.connectionId)
       : delivery.send(bytes, options, to?.connectionId))
 
-    if (canRemember) {
+    if (isTracked) {
       for (const member of recipients) {
         knowOurPresence.add(member)
       }

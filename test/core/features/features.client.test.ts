@@ -7,7 +7,6 @@ import type { Waypost } from '../../../client/index.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { codeOf, openClient, openRoom } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
-import { openEcho } from './echo-feature.ts'
 
 let edge: LocalEdge
 
@@ -19,7 +18,8 @@ afterAll(() => edge.stop())
 describe('a feature', () => {
   it('receives only the messages that are addressed to it by name', async () => {
     const [alice, bob] = (await openRoom(edge.url, [{}, {}])).clients as [Waypost, Waypost]
-    openEcho(bob)
+    const { peers, report } = getFeatureHost(bob, 'echo')
+    peers.onMessage((from, bytes) => void peers.send(from, bytes).catch(report.failure('echoing')))
     const [echo, other] = [getFeatureHost(alice, 'echo'), getFeatureHost(alice, 'other')]
     const { id } = getFeatureHost(bob, 'echo').self
     const received: string[] = []

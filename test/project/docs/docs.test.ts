@@ -73,7 +73,9 @@ describe('documents', () => {
 
   it('shows the same example feature in client/core/README.md that the tests run', () => {
     const [, example] = read('client/core/README.md').match(/```ts\n([\s\S]*?)```/) ?? []
-    const tested = read('test/core/features/echo-feature.ts').replaceAll('../../../client/', '../')
+    const tested = read('test/core/features/roll-call.ts')
+      .replaceAll('../../../client/', '../')
+      .replaceAll('../../../protocol/', '../../protocol/')
     expect(example).toBe(tested)
   })
 

@@ -75,9 +75,14 @@ it('`waypost/server` loads neither the core of the client nor its cryptography',
   expect(loaded.filter((name) => /core|noble|yjs/.test(name))).toEqual([])
 })
 
-it.each(['index', 'react', 'attachments', 'calls', 'mail', 'react/experimental'])(
-  "client/%s.js leaves the core out of a page's first script",
-  async (name) => {
-    expect(await loadedBy(`client/${name}.js`)).not.toContain('chunks/core.js')
-  },
-)
+it.each([
+  'index',
+  'react',
+  'attachments',
+  'calls',
+  'documents/index',
+  'mail',
+  'react/experimental',
+])("client/%s.js leaves the core out of a page's first script", async (name) => {
+  expect(await loadedBy(`client/${name}.js`)).not.toContain('chunks/core.js')
+})

@@ -43,4 +43,5 @@ export {
   signOutEverywhere,
   verifyUser,
 } from '../../../../client/users.ts'
+export { openRollCall } from '../../../core/features/roll-call.ts'
 export { connect } from '../../../support/connect.ts'
