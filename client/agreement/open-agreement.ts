@@ -425,7 +425,7 @@ export class OpenAgreement {
 
     approvals.addHandle(handle, options.approve)
 
-    return createMethods(this.#host, this.#scope, {
+    return createMethods(this.#host, this.#scope, handle, {
       member,
       proposals,
       newestDecisions: this.#newestDecisions,
