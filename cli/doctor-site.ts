@@ -19,11 +19,10 @@ export async function checkSite(startPage: URL, isAtCloudflare: boolean): Promis
   const mayHaveHints = page.headers.has('Link') && !startPage.hostname.endsWith('.workers.dev')
   const hasHints = isAtCloudflare && mayHaveHints && (await hasEarlyHints(startPage))
 
-  // Each of these is a reason to skip a check, or undefined if it does not apply.
-  const cloudflareSkipReason = isAtCloudflare ? undefined : NEEDS_CLOUDFLARE
-  const filesSkipReason =
+  const notAtCloudflare = isAtCloudflare ? undefined : NEEDS_CLOUDFLARE
+  const noFiles =
     responses.length > 0 ? undefined : 'The start page has no script or style of its own.'
-  const hintsSkipReason = mayHaveHints ? undefined : 'They need a site on your own domain.'
+  const noOwnDomain = mayHaveHints ? undefined : 'They need a site on your own domain.'
 
   return [
     judge({
@@ -32,7 +31,7 @@ export async function checkSite(startPage: URL, isAtCloudflare: boolean): Promis
       measured: `${hits} of ${responses.length} requests.`,
       isMet: hits > CACHE_HITS_GOAL * FILE_REQUESTS,
       advice: 'Files must not pass the Worker. Check `run_worker_first` in wrangler.toml.',
-      skipReason: cloudflareSkipReason ?? filesSkipReason,
+      skipReason: notAtCloudflare ?? noFiles,
     }),
     judge({
       title: 'Compression',
@@ -40,7 +39,7 @@ export async function checkSite(startPage: URL, isAtCloudflare: boolean): Promis
       measured: encoding ? `Uses ${encoding}.` : 'None.',
       isMet: Boolean(encoding),
       advice: 'Check the compression rules of your domain at Cloudflare.',
-      skipReason: cloudflareSkipReason ?? filesSkipReason,
+      skipReason: notAtCloudflare ?? noFiles,
     }),
     judge({
       title: 'HTTP/3',
@@ -48,7 +47,7 @@ export async function checkSite(startPage: URL, isAtCloudflare: boolean): Promis
       measured: hasHttp3 ? 'Offered.' : 'Not offered.',
       isMet: hasHttp3,
       advice: 'Switch it on in the speed settings of your domain at Cloudflare.',
-      skipReason: cloudflareSkipReason,
+      skipReason: notAtCloudflare,
     }),
     judge({
       title: 'Early hints',
@@ -56,7 +55,7 @@ export async function checkSite(startPage: URL, isAtCloudflare: boolean): Promis
       measured: hasHints ? 'Received.' : 'Not received.',
       isMet: hasHints,
       advice: 'Switch them on in the speed settings of your domain at Cloudflare.',
-      skipReason: cloudflareSkipReason ?? filesSkipReason ?? hintsSkipReason,
+      skipReason: notAtCloudflare ?? noFiles ?? noOwnDomain,
     }),
   ]
 }
@@ -82,8 +81,11 @@ async function requestFiles(page: URL, html: string): Promise<Headers[]> {
 
   const responses: Headers[] = []
   while (files.length > 0 && responses.length < FILE_REQUESTS) {
-    const { headers } = await download(files[responses.length % files.length] as URL)
-    responses.push(headers)
+    const stillNeeded = FILE_REQUESTS - responses.length
+    for (const file of files.slice(0, stillNeeded)) {
+      const { headers } = await download(file)
+      responses.push(headers)
+    }
   }
 
   return responses

@@ -8,7 +8,7 @@ import type { Duplex } from 'node:stream'
 import {
   type AddressList,
   isAddressAllowed,
-  parseAddress,
+  parseIpAddress,
   parseAddressList,
 } from '../protocol/core/edge/settings/address-list.ts'
 
@@ -103,7 +103,7 @@ export class HttpConnections {
       addressText = forwarded.pop()?.trim()
     }
 
-    const address = parseAddress(addressText ?? '')
+    const address = parseIpAddress(addressText ?? '')
     if (address === undefined) {
       return 'unknown'
     }

@@ -5,7 +5,6 @@ import { join } from 'node:path'
 import type { ClassConfig } from './edge-classes.ts'
 import { WAYPOST_FOLDER } from './tools.ts'
 import { launchWorker, type Workerd, type WorkerOptions } from './workerd.ts'
-import type { WorkerConfig } from './workerd-config.ts'
 
 export const BUILT_EDGE = join(WAYPOST_FOLDER, 'dist', 'edge')
 /** The file of BUILT_EDGE that holds the backend's client. Only the backend's object imports it. */
@@ -26,9 +25,9 @@ export interface EdgeConfig extends ClassConfig {
 export const edgeConfig = (): EdgeConfig =>
   JSON.parse(readFileSync(join(BUILT_EDGE, 'all-features.json'), 'utf8')) as EdgeConfig
 
-export interface LocalEdgeOptions
-  extends Pick<WorkerOptions, 'resolveFrom' | 'port' | 'stateFolder'>,
-    Pick<WorkerConfig, 'name'> {
+export interface LocalEdgeOptions extends Pick<WorkerOptions, 'resolveFrom' | 'port' | 'stateFolder'> {
+  /** The Worker's name, under which its objects are stored. */
+  readonly name: string
   /** Settings and secrets that override the defaults. */
   readonly vars: Readonly<Record<string, string | number>>
 }
@@ -44,14 +43,14 @@ export async function startLocalEdge({
 }: LocalEdgeOptions): Promise<LocalEdge> {
   const read = (file: string) => readFileSync(join(BUILT_EDGE, file), 'utf8')
   const scripts = readdirSync(BUILT_EDGE).filter((file) => file.endsWith('.js'))
-  const sources = Object.fromEntries(scripts.map((file) => [file, read(file)]))
+  const modules = Object.fromEntries(scripts.map((file) => [file, read(file)]))
 
   const defaults = edgeConfig()
   const { listening, ended, stop } = launchWorker({
     ...options,
     config: { ...defaults, name, vars: { ...defaults.vars, ...vars } },
     assetsFolder: BUILT_ASSETS,
-    modules: { ...sources, 'worker.js': read('worker.js') },
+    modules,
   })
 
   const { port } = await listening

@@ -5,7 +5,8 @@ import { CommandError } from './command-error.ts'
 
 /** The default port, which all the examples connect to. */
 const EDGE_PORT = 8787
-const PORTS_TRIED_MAX = 20
+/** How far above the first port we look for a free one. */
+const SEARCH_DISTANCE = 20
 
 export function parsePort(text: string | undefined): number | undefined {
   if (text === undefined) {
@@ -27,26 +28,34 @@ export interface PortSearch {
   readonly reserved?: number | undefined
 }
 
-/** Returns the requested port, or else the first free one. The error names `option` in its hint. */
+/**
+ * Returns the requested port, or else the first free one. `option` is the command-line option with
+ * which the user can choose another port, such as `--port`.
+ */
 export async function choosePort(
   option: string,
   requested: number | undefined,
   { from = EDGE_PORT, reserved }: PortSearch = {},
 ): Promise<number> {
-  const first = requested ?? from
-  const last = requested ?? from + PORTS_TRIED_MAX
-  for (let port = first; port <= last; port++) {
-    if (port !== reserved && (await isFree(port))) {
+  const isAvailable = async (port: number) => port !== reserved && (await isFree(port))
+  const hint = `Choose another one with \`${option}\`.`
+
+  if (requested !== undefined) {
+    if (await isAvailable(requested)) {
+      return requested
+    }
+
+    throw new CommandError(`Port ${requested} is in use.`, hint)
+  }
+
+  const last = from + SEARCH_DISTANCE
+  for (let port = from; port <= last; port++) {
+    if (await isAvailable(port)) {
       return port
     }
   }
 
-  throw new CommandError(
-    requested === undefined
-      ? `No port from ${first} to ${last} is free.`
-      : `Port ${requested} is in use.`,
-    `Choose another one with \`${option}\`.`,
-  )
+  throw new CommandError(`No port from ${from} to ${last} is free.`, hint)
 }
 
 /**

@@ -16,7 +16,7 @@ export interface WorkerConfig {
 }
 
 /** The source of each ES module, by file name. `worker.js` is the entry point. */
-export type Modules = Readonly<Record<string, string> & { 'worker.js': string }>
+export type Modules = Readonly<Record<string, string>>
 
 /** What to run, and where it listens and stores its data. */
 export interface WorkerSetup {

@@ -1,6 +1,5 @@
-// An *overlay* is a mesh in which each peer has direct links to a few others, its *neighbours*.
-// Peers find candidates for those links in hidden rooms called *groups*. This file joins one group
-// on behalf of groups.ts, and reads its *roster*, which is the edge's list of the room's members.
+// Joins one *group* on behalf of groups.ts, and reads its roster of members. A group is a hidden
+// room in which the peers of a mesh find candidates for their direct links.
 //
 // A member's metadata consists of its origin (location, network and join time), which the edge
 // writes. One byte of flags and an optional placement follow, which the member writes itself. A

@@ -6,7 +6,7 @@ import {
   type ConnectionSettings,
   DEFAULTS,
   NUMBERS,
-  RANGES,
+  SETTING_RANGES,
   RATES,
 } from '../../protocol/connections/settings.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -52,8 +52,8 @@ export function applySettings(
     }
   }
 
-  for (const [name, [min, max]] of Object.entries(RANGES)) {
-    const value = merged[name as keyof typeof RANGES]
+  for (const [name, [min, max]] of Object.entries(SETTING_RANGES)) {
+    const value = merged[name as keyof typeof SETTING_RANGES]
     if (value < min || value > max) {
       throw new RangeError(`configure: ${name} must be from ${min} to ${max}, not ${value}`)
     }

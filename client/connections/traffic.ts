@@ -2,11 +2,11 @@
 // frames, ask this class before they send. It passes each request to the bandwidth machine
 // (protocol/connections/bandwidth), and makes the sender wait until the machine allows it.
 //
-// Each request to send gets a *ticket*, which the machine answers with a *grant* of bytes. A
-// *share* is a kind of traffic, such as `live` or `bulk`, and `exempt` traffic has no limit.
+// Each request to send gets a *ticket*, which the machine answers by granting some bytes from the
+// *share* for that kind of traffic, such as `live` or `bulk`. `exempt` traffic has no limit.
 //
-// A link has several ordered queues, called *lanes*. It sends a message in *fragments*, and
-// encrypts them in packets called *records*.
+// A link splits each message into fragments, queues them in one of its lanes, and encrypts them in
+// packets called *records*.
 
 import { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
 import type {

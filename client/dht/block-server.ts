@@ -19,7 +19,7 @@ import type { WaypostStream } from '../core/index.ts'
  * idle, the new one is reset instead.
  */
 export const STREAMS_PER_PEER_MAX = 8
-export const STREAMS_MAX = 64
+export const BLOCK_STREAMS_MAX = 64
 
 interface StreamState {
   readonly peer: PeerId
@@ -64,7 +64,7 @@ export class BlockServer {
    * false if all streams are busy.
    */
   #freeStreamSlot(): boolean {
-    if (this.#streams.size < STREAMS_MAX) {
+    if (this.#streams.size < BLOCK_STREAMS_MAX) {
       return true
     }
 

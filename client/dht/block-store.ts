@@ -25,7 +25,7 @@ import type { Block, FileTree } from './unixfs.ts'
  * Maximum total size of the content that a client stores and provides. Browsers allow much more
  * than this without prompting the user.
  */
-export const STORED_BYTES_MAX = 64 * MIB
+export const BLOCK_STORE_BYTES_MAX = 64 * MIB
 
 /**
  * Blocks are written to storage in batches of this size, which is sixteen times the block size that
@@ -85,7 +85,7 @@ export class BlockStore {
   static async open(
     storage: Storage,
     nowMs: () => number = Date.now,
-    bytesMax = STORED_BYTES_MAX,
+    bytesMax = BLOCK_STORE_BYTES_MAX,
   ): Promise<BlockStore> {
     const store = new BlockStore(storage, nowMs, bytesMax)
     await store.#withLock(async () => {}) // Taking the lock loads the index.

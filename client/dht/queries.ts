@@ -11,24 +11,14 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { isProvided, verifyProvidedHead } from '../../protocol/dht/crypto/provider-list.ts'
 import { verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'
-import {
-  type DhtAnswer,
-  type DhtDrop,
-  type DhtRefusal,
-  type DhtRequest,
-  type Key,
-  recordExpiryMs,
-  type StoredRecord,
-  type Verified,
-} from '../../protocol/dht/types.ts'
+import { type DhtAnswer, type DhtDrop, type DhtRefusal, type DhtRequest, type Key, recordExpiryMs, type StoredRecord, type Verified, isDhtRefusal } from '../../protocol/dht/types.ts'
 import type { EdgeAccess, FeatureHost } from '../core/index.ts'
 import type { Provider } from './api.ts'
 import { invalidAnswerError, isTemporary, refusedError } from './errors.ts'
 import {
   awaitBestVerdict,
   chooseVerdict,
-  isEmpty,
-  NOTHING,
+  NOTHING_FOUND,
   UNREACHABLE,
   unwrapVerdict,
   type Verdict,
@@ -154,8 +144,7 @@ export class DhtQueries {
     const dateMs = this.#host.edge.clock.dateMs()
     const record = await verifyRecord(this.#host.suite, answer.bytes, key, dateMs)
 
-    // A string is the reason why the record is invalid.
-    if (typeof record === 'string') {
+    if (isDhtRefusal(record)) {
       return this.#dropInvalid(record)
     }
 
@@ -185,12 +174,12 @@ export class DhtQueries {
     )
 
     const found = new Map<string, Provider>()
-    let failure: Verdict<never> = NOTHING
+    let failure: Verdict<never> = NOTHING_FOUND
 
     for (const entry of answer.providers.slice(0, limit)) {
       const { peer, index, path, expiresAtMs } = entry
       const head = heads[entry.head] ?? 'malformed'
-      if (typeof head === 'string') {
+      if (isDhtRefusal(head)) {
         failure = this.#dropInvalid(head)
       } else if (!equalBytes(head.peer, peer) || !isProvided(head, { key, index, path })) {
         failure = this.#dropInvalid('wrong-key')
@@ -285,7 +274,7 @@ export class DhtQueries {
       }
 
       if (isEmpty(answer)) {
-        return NOTHING
+        return NOTHING_FOUND
       }
 
       if (answer.kind === 'refused') {
@@ -347,4 +336,8 @@ function signedExpiryMs(record: StoredRecord): number {
   }
 
   return recordExpiryMs(record)
+}
+
+function isEmpty(answer: DhtAnswer): boolean {
+  return answer.kind === 'nothing' || (answer.kind === 'providers' && answer.providers.length === 0)
 }

@@ -60,7 +60,7 @@ interface Subtree {
  * Splits bytes into blocks. Calls `onProgress` with the number of bytes processed. The leaf blocks
  * are views into `bytes`, not copies.
  */
-export async function buildTree(
+export async function buildFileTree(
   hash: Hash,
   bytes: Uint8Array,
   onProgress: (bytes: number) => void,

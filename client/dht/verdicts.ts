@@ -4,7 +4,7 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
-import type { DhtAnswer, DhtRefusal } from '../../protocol/dht/types.ts'
+import type { DhtRefusal } from '../../protocol/dht/types.ts'
 
 /**
  * The outcome of verifying one source's answer. For any outcome other than `found`, the other
@@ -25,7 +25,7 @@ export type Verdict<Value> =
  */
 const EDGE_GRACE_MS = 1_000
 
-export const NOTHING = { kind: 'nothing' } as const
+export const NOTHING_FOUND = { kind: 'nothing' } as const
 
 export const UNREACHABLE: Verdict<never> = { kind: 'unreachable', error: undefined }
 
@@ -37,20 +37,13 @@ export async function awaitBestVerdict<Value>(
   edge: Promise<Verdict<Value>>,
   mesh: Promise<Verdict<Value>>,
 ): Promise<Verdict<Value>> {
-  // If the mesh finds something, this promise resolves to the mesh's verdict once the edge has
-  // answered or its grace period has passed. Otherwise it resolves to the edge's verdict, so a miss
-  // in the mesh never wins the race below.
-  const meshAfterGrace = mesh.then(async (verdict) => {
-    if (verdict.kind !== 'found') {
-      return edge
-    }
+  const first = await Promise.race([edge, mesh])
 
-    await withDeadline(edge, EDGE_GRACE_MS, () => {})
-    return verdict
-  })
+  // Once either source has found something, an edge that stays silent counts as unreachable.
+  const fromEdge =
+    first.kind === 'found' ? await withDeadline(edge, EDGE_GRACE_MS, () => UNREACHABLE) : await edge
 
-  const first = await Promise.race([edge, meshAfterGrace])
-  return first.kind === 'found' ? first : chooseVerdict(first, await mesh)
+  return fromEdge.kind === 'found' ? fromEdge : chooseVerdict(fromEdge, await mesh)
 }
 
 /** Uses the mesh's answer only if the mesh found something or the edge was unreachable. */
@@ -77,8 +70,4 @@ export function unwrapVerdict<Value>(verdict: Verdict<Value>): Value | undefined
     verdict.error ??
     new WaypostError('edge-unreachable', 'neither the edge nor any peer in the mesh answered')
   )
-}
-
-export function isEmpty(answer: DhtAnswer): boolean {
-  return answer.kind === 'nothing' || (answer.kind === 'providers' && answer.providers.length === 0)
 }

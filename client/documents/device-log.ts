@@ -1,9 +1,9 @@
 // This device's copy of a document's log, plus the pending updates that are not in the log yet. The
 // identity's storage encrypts both.
 //
-// The *log* is the sequence of edits that the edge stores, and this class keeps a *row* for each
-// entry. log-content.ts adds the rows, and replica.ts the pending updates. Every change is made in
-// memory at once, and committed to storage shortly afterwards.
+// The edge stores a document as a log of edits, and this class keeps a *row* for each entry.
+// log-content.ts adds the rows, and replica.ts the pending updates. Every change is made in memory
+// at once, and committed to storage shortly afterwards.
 //
 // An update stays pending until it is contained in entries received from the edge, no matter which
 // client appended them. This single rule covers offline edits, key rotation, and an edge that has
@@ -12,8 +12,8 @@
 // Tabs share the stored rows without a lock. That is safe because a tab only deletes a row after it
 // has written other rows with the same content.
 //
-// A *checkpoint* is a snapshot that replaces the beginning of the log. A *seq* numbers the entries,
-// and the *digest* is a running hash of them. The *roster* is the signed list of members.
+// The copy also holds the signed roster of members, and a *checkpoint*, the snapshot that replaces
+// the beginning of the log. `seq` numbers the entries, and `digest` is a running hash of them.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'

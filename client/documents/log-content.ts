@@ -1,11 +1,10 @@
-// Does the cryptography for log-sync.ts. It verifies and decrypts the *pages* (batches of log
-// entries) that the edge sends, and adds them to this device's copy as *rows*. It also builds the
-// signed entries and checkpoints that we send to the edge.
+// Does the cryptography for log-sync.ts. It verifies and decrypts the pages of log entries that the
+// edge sends, and adds them as rows to this device's copy. It also builds the signed entries that
+// we send to the edge, and the *checkpoints*: snapshots that replace the beginning of the log.
 //
-// A *checkpoint* is a snapshot that replaces the beginning of the log. An entry is *void* if its
-// author has been removed, and the removal did not list it as still valid. An update is *harmful*
-// if it would damage a Y.Doc. A *schema* is a version of the application's data model. The
-// application's server has a copy too, but never lets Yjs parse its content.
+// An entry is *void* if its author has been removed, and the removal did not list it as still
+// valid. An update is *harmful* if it would damage a Y.Doc. The application's server has a copy
+// too, but never lets Yjs parse its content.
 //
 // Throwing a `SyncFailure` ends the connection. If it names no problem, the client just reconnects.
 

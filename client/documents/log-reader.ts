@@ -1,10 +1,10 @@
-// Reads a document's *log*, its sequence of encrypted edits, which the edge sends in batches called
-// *pages*. log-sync.ts passes each page here from its queue, one at a time.
+// Reads a document's log of encrypted edits, which the edge sends in pages. log-sync.ts passes each
+// page here from its queue, one at a time.
 //
-// A page is read in three steps: the *roster* (the signed list of members, whose *version* is its
-// number of entries), then our keys, which an *envelope* in the roster holds, and then the edits.
-// A roster entry can travel without its envelopes. `completeVersion` is the version up to which a
-// copy of the roster has all envelopes of the current keys.
+// A page is read in three steps: the signed roster of members, then our keys, which an *envelope*
+// in the roster holds, and then the edits. A roster's *version* is its number of entries. An entry
+// can travel without its envelopes, so `completeVersion` says up to which version a copy has all
+// envelopes of the current keys.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'

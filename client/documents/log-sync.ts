@@ -1,10 +1,10 @@
-// Keeps this device's copy of a document's *log* (its sequence of encrypted edits) in sync with the
-// edge's. Each replica (replica.ts) has one `LogSync`, which owns the socket and the timer.
+// Keeps this device's copy of a document's log of encrypted edits in sync with the edge's. Each
+// replica (replica.ts) has one `LogSync`, which owns the socket and the timer.
 //
-// After connecting, the client reads the log in batches called *pages* (log-reader.ts). From then
-// on it writes changes of the *roster*, which is the signed list of members (roster-writer.ts), its
-// own edits (edit-writer.ts), and the snapshots that the edge asks for (checkpoint-writer.ts).
-// Such a snapshot is a *checkpoint*. An edit is *pending* until we have read it back from the log.
+// After connecting, the client reads the log page by page (log-reader.ts). From then on it writes
+// changes to the roster of members (roster-writer.ts), its own edits (edit-writer.ts), and the
+// snapshots, or *checkpoints*, that the edge asks for (checkpoint-writer.ts). An edit is *pending*
+// until we have read it back from the log.
 //
 // Cryptography is asynchronous, so all of this runs as tasks in a single queue. A task that fails
 // ends the connection, and the next connection resumes from what the device has stored.

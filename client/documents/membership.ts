@@ -1,15 +1,15 @@
-// This client's membership in a document: the verified roster, its role there, and the keys that it
-// can decrypt. This class does no networking. log-reader.ts feeds it the entries that arrive.
+// This client's membership in a document: the verified roster of members, its role there, and the
+// keys that it can decrypt. This class does no networking. log-reader.ts feeds it the entries that
+// arrive.
 //
 // Only the edge decides the order of roster entries. A member could sign two entries for the same
 // version and give one of them to a peer, so an entry from a peer is provisional until the edge
 // confirms it. A removal is final immediately, because only an admin can sign one.
 //
-// The *roster* is the document's signed list of members and invitations, with a *slot* for each.
-// Its *version* is its number of entries. Each removal *rotates* the keys, which starts a new
-// *epoch*, and an *envelope* holds an epoch's keys, encrypted for one slot. A *former* identity is
-// one that this user has replaced. In a room's document, all users with the same role share one
-// slot, called a *group*.
+// Each member or invitation has a *slot* in the roster. In a room's document, all users with the
+// same role share one, called a *group*. Each removal starts a new epoch, whose keys are encrypted
+// for each slot in an *envelope*. A user who has replaced their identity may still have a slot
+// under the former one.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'

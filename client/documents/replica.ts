@@ -1,7 +1,6 @@
-// A *replica* connects a Y.Doc to this device's storage (`device`), to the edge (`log`), and to
-// other tabs and peers (`peers`). The document's *log* is the sequence of encrypted edits that the
-// edge stores. open-documents.ts creates replicas, and supplies all platform APIs as `ports`, so
-// this class also runs in the simulator.
+// Connects a Y.Doc to this device's storage (`device`), to the edge's log of encrypted edits
+// (`log`), and to other tabs and peers (`peers`). open-documents.ts creates replicas, and supplies
+// all platform APIs as `ports`, so this class also runs in the simulator.
 //
 // A local edit takes two paths. It goes to the other connected clients at once as a live frame
 // (live-frames.ts), which is not stored. It also becomes a pending update, which log-sync.ts

@@ -1,9 +1,9 @@
-// Builds and signs the entries that change a document's *roster*, its signed list of members and
-// invitations with a *slot* for each. Each method resolves to the entry that makes its change, or
-// to undefined if there is nothing to change. The caller sends the entry to the edge.
+// Builds and signs the entries that change a document's roster, which has a *slot* for each member
+// and invitation. Each method resolves to the entry that makes its change, or to undefined if there
+// is nothing to change. The caller sends the entry to the edge.
 //
-// Each removal *rotates* the document's keys. An *envelope* holds those keys, encrypted for one
-// slot. In a room's document, all users with the same role share one slot, called a *group*.
+// Each removal rotates the document's keys, and encrypts the new ones for each slot in an
+// *envelope*. In a room's document, all users with the same role share one slot, called a *group*.
 
 import { concat, equalBytes, Writer } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'

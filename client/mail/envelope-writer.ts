@@ -2,10 +2,10 @@
 // mailbox. Each call makes one attempt, and the caller's state machine decides whether and when to
 // retry.
 //
-// A message consists of one or more *parts*, and each part is encrypted into one *envelope*. A
-// *session* is the ratchet state that we share with a device. Starting one takes a *bundle* of the
-// device's *prekeys* (its published public keys). A mailbox's owner gives its contacts an *access
-// key*. A sender without that key is a *stranger*, and must do a proof of work for each envelope.
+// A message is split into parts, and each is encrypted into one *envelope* with the ratchet session
+// that we share with the device. Starting a session takes a *bundle* of the device's published
+// prekeys. A sender without the mailbox's access key is a *stranger*, and must do a proof of work
+// for each envelope.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import * as t from '../../protocol/core/base/codec.ts'

@@ -3,11 +3,11 @@
 // of reporting an error.
 //
 // Each of a peer's devices has a mailbox. A request names its device in `?device=`, and one that
-// names none goes to the mailbox of the peer's *first device*.
+// names none goes to the peer's first device.
 //
-// An *envelope* is an encrypted message, and *prekeys* are the public keys with which a sender
-// encrypts its first one. A sender who knows a mailbox's *access key* counts as a contact. Any
-// other must answer a *challenge* from the edge with a proof of work.
+// To store an encrypted message (an *envelope*), a sender must either know the mailbox's *access
+// key*, or answer the edge's challenge with a proof of work. For its first message it also fetches
+// the device's public prekeys.
 
 import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { type Challenge, readChallenge } from '../../protocol/core/admission/challenge.ts'

@@ -2,10 +2,10 @@
 // in order, and performs the effects of the machine in protocol/mail/routing.ts, which chooses
 // between the outbox and a link, and decides how each call ends.
 //
-// A *link* is a live connection to one *endpoint*, a tab of the peer. The *outbox* stores a message
-// and retries it, also through the peer's mailbox. It runs in the *leader*, one tab of this device,
-// whose reports mail.ts passes on to this class. A *receipt* tells the application what has become
-// of a message: `delivered` to the peer, or `handled` by one of its listeners.
+// A link reaches one tab of a peer that is online. The outbox instead stores a message and retries
+// it, also through the peer's mailbox. It runs in the *leader*, one tab of this device, whose
+// reports mail.ts passes on to this class. Receipts tell the application that a message was
+// `delivered` to the peer, or `handled` by one of its listeners.
 
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'

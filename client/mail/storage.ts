@@ -20,7 +20,7 @@
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { peerIdCodec } from '../../protocol/core/identity/peer-id-codec.ts'
-import { RANGES, sequenceIdCodec } from '../../protocol/mail/acknowledgement.ts'
+import { STATUS_RANGES, sequenceIdCodec } from '../../protocol/mail/acknowledgement.ts'
 import { SESSION_RECORD } from '../../protocol/mail/crypto/session.ts'
 import { ackKeyCodec, maybe, messageIdCodec, PART } from '../../protocol/mail/envelope-content.ts'
 import { ENVELOPE_ID_BYTES, priorityCodec } from '../../protocol/mail/frames.ts'
@@ -195,7 +195,7 @@ export const IN_SEQUENCES = table(
     /** True until the sender or its mailbox has the acknowledgement of this revision. */
     isAckOwed: t.flag,
     /** What became of each message, as ranges of numbers. */
-    ranges: RANGES,
+    ranges: STATUS_RANGES,
   }),
 )
 

@@ -28,7 +28,7 @@ type Connection = Pick<
 >
 
 /** `expectsTurn` is true if this client gets its TURN servers from the edge. */
-export function diagnose(connection: Connection, expectsTurn: boolean): MediaBlockedReason {
+export function diagnoseBlockage(connection: Connection, expectsTurn: boolean): MediaBlockedReason {
   if (connection.remoteDescription === null) {
     return 'no-answer'
   }

@@ -24,7 +24,7 @@ import type {
   To,
 } from '../core/index.ts'
 import { getConnectivity, withCurrentRole, withLowHostPriority } from '../core/internals.ts'
-import { BlockageWatch, diagnose } from './blockage.ts'
+import { BlockageWatch, diagnoseBlockage } from './blockage.ts'
 import { CallEvents } from './call-events.ts'
 import { SignalSender } from './signal-sender.ts'
 import { type Outgoing, OutgoingTracks } from './tracks.ts'
@@ -346,7 +346,7 @@ export class Call {
 
   #findBlockedReason(): MediaBlockedReason {
     const expectsTurn = getConnectivity(this.#host).usesEdgeTurn
-    return this.#connection === undefined ? 'no-answer' : diagnose(this.#connection, expectsTurn)
+    return this.#connection === undefined ? 'no-answer' : diagnoseBlockage(this.#connection, expectsTurn)
   }
 }
 

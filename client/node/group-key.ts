@@ -3,7 +3,7 @@
 
 import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
 import type { Endpoint } from '../core/index.ts'
-import { KEY_BYTES } from './tcp-listener.ts'
+import { ROUTING_KEY_BYTES } from './tcp-listener.ts'
 
 export class GroupKey {
   readonly tag: Buffer
@@ -13,7 +13,7 @@ export class GroupKey {
     this.#key = createHash('sha256')
       .update(JSON.stringify(['waypost/1 node group', network, name]))
       .digest()
-    this.tag = this.#mac('tag').subarray(0, KEY_BYTES)
+    this.tag = this.#mac('tag').subarray(0, ROUTING_KEY_BYTES)
   }
 
   get tagText(): string {

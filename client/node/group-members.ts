@@ -12,7 +12,7 @@ import { type Endpoint, type FeatureHost, nowMs } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
 import type { NodePeer } from './api.ts'
 import type { GroupKey } from './group-key.ts'
-import { KEY_BYTES } from './tcp-listener.ts'
+import { ROUTING_KEY_BYTES } from './tcp-listener.ts'
 
 /** Maximum number of peers per finder. Further peers are ignored. */
 const FOUND_PEERS_MAX = 256
@@ -166,9 +166,9 @@ export class GroupMembers {
 
   /** Every group sees every message, and ignores those with the tag of another group. */
   receive(from: Endpoint, message: Uint8Array): void {
-    const tag = message.subarray(0, KEY_BYTES)
-    const kind = message[KEY_BYTES]
-    const proof = message.subarray(KEY_BYTES + 1)
+    const tag = message.subarray(0, ROUTING_KEY_BYTES)
+    const kind = message[ROUTING_KEY_BYTES]
+    const proof = message.subarray(ROUTING_KEY_BYTES + 1)
     if (!equalBytes(tag, this.#key.tag)) {
       return
     }

@@ -17,7 +17,7 @@ import { type Endpoint, nowMs } from '../core/index.ts'
 import { getLinks, HandshakeLimit } from '../core/internals.ts'
 import type { NodeConnector } from './connector.ts'
 import { FrameSocket } from './frame-socket.ts'
-import { KEY_BYTES } from './tcp-listener.ts'
+import { ROUTING_KEY_BYTES } from './tcp-listener.ts'
 
 /**
  * Maximum number of sockets from peers that are not verified yet. Beyond this, the oldest is
@@ -247,16 +247,16 @@ export class Introductions {
 
   /** Returns undefined if the introduction is malformed, or is for another group. */
   #parseIntroduction(introduction: Uint8Array): Endpoint | undefined {
-    const sessionStart = KEY_BYTES + PEER_ID_BYTES
+    const sessionStart = ROUTING_KEY_BYTES + PEER_ID_BYTES
     if (introduction.length !== sessionStart + SESSION_BYTES) {
       return undefined
     }
 
-    if (!equalBytes(introduction.subarray(0, KEY_BYTES), this.#groupTag)) {
+    if (!equalBytes(introduction.subarray(0, ROUTING_KEY_BYTES), this.#groupTag)) {
       return undefined
     }
 
-    const id = peerIdText(introduction.subarray(KEY_BYTES, sessionStart))
+    const id = peerIdText(introduction.subarray(ROUTING_KEY_BYTES, sessionStart))
     return { id, connectionId: toBase64url(introduction.subarray(sessionStart)) }
   }
 }

@@ -16,7 +16,7 @@ import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
 import type { Transport } from '../../protocol/node/transports.ts'
 import { FrameSocket } from './frame-socket.ts'
 import { mayDial } from './local-addresses.ts'
-import { KEY_BYTES, type TcpListener } from './tcp-listener.ts'
+import { ROUTING_KEY_BYTES, type TcpListener } from './tcp-listener.ts'
 
 /** A simultaneous open is retried, because a NAT may reject the first SYN. */
 const PUNCH_TRIES = 5
@@ -203,5 +203,5 @@ export class TcpAttempt {
  * choice to a host of its choice.
  */
 function helloKey({ token }: TcpDescription): Uint8Array {
-  return createHash('sha256').update(token).digest().subarray(0, KEY_BYTES)
+  return createHash('sha256').update(token).digest().subarray(0, ROUTING_KEY_BYTES)
 }

@@ -14,9 +14,11 @@ import { FrameSocket } from './frame-socket.ts'
 const FIRST_FRAME_MS = 5_000
 
 /** The size of the key at the start of a first frame, which says whom the socket is for. */
-export const KEY_BYTES = 16
+export const ROUTING_KEY_BYTES = 16
 
 type Handler = (socket: FrameSocket, payload: Uint8Array) => void
+
+const handlerName = (kind: TcpFrameKind, key: Uint8Array) => `${kind} ${key.join()}`
 
 export class TcpListener {
   readonly #server = createServer((socket) => this.#routeByFirstFrame(socket))
@@ -90,7 +92,8 @@ export class TcpListener {
     socket.onFrame = (kind, payload) => {
       stopWaiting()
 
-      const handler = this.#handlers.get(handlerName(kind, payload))
+      const key = payload.subarray(0, ROUTING_KEY_BYTES)
+      const handler = this.#handlers.get(handlerName(kind, key))
       if (handler !== undefined) {
         return handler(socket, payload)
       }
@@ -125,6 +128,3 @@ export class TcpListener {
     this.#reportDrop('overloaded')
   }
 }
-
-const handlerName = (kind: TcpFrameKind, key: Uint8Array) =>
-  `${kind} ${key.subarray(0, KEY_BYTES).join()}`

@@ -1,10 +1,10 @@
 // Makes this client a hop of private routes. It runs the hop machine (protocol/private/hop), and
-// maintains the hop's keys, its links, and its entry in the *directory*, which is the edge's list
-// of hops. Only clients that act as hops load this module.
+// maintains the hop's keys, its links, and its entry in the edge's directory of hops. Only clients
+// that act as hops load this module.
 //
-// A *hop* forwards other users' fixed-size packets (*cells*) in one of three *layers*: entry,
-// middle or delivery. Time is counted in *ticks* of a few seconds. A hop changes its encryption key
-// every *period*, a fixed number of ticks, and publishes each key as a signed *record*.
+// A hop forwards other users' fixed-size packets (*cells*) in the entry, middle or delivery layer.
+// Time is counted in *ticks* of a few seconds. A hop changes its encryption key every *period*, a
+// fixed number of ticks, and publishes each key in a signed record.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type KemKeyPair, SIZES } from '../../protocol/core/crypto/suite.ts'

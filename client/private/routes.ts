@@ -2,9 +2,9 @@
 // keeps this user's address up to date, and sends it to the peers that need it.
 //
 // The parts are the user (user.ts), which sends, the inbox (inbox.ts), which receives, and
-// optionally a *hop* (hop.ts), which forwards the *cells* (fixed-size packets) of other users. A
-// route leads from the sender through its *entry hop*, a middle hop, and the recipient's *delivery
-// hop*. Our *address* tells senders which delivery hop and mailbox to use.
+// optionally a hop (hop.ts), which forwards the fixed-size packets (*cells*) of other users. A
+// route leads through three hops, of which the recipient chooses the last. Our *address* names that
+// delivery hop, and our mailbox.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { isReservedName } from '../../protocol/core/base/names.ts'

@@ -1,12 +1,12 @@
 // The sending side of private routes, which carry each message through three other peers: an entry,
-// a middle and a delivery *hop*. The sender machine (protocol/private/sender) chooses the hops, and
+// a middle and a delivery hop. The sender machine (protocol/private/sender) chooses the hops, and
 // decides what to send in each *tick* of a few seconds. This file runs it, encrypts the cells that
 // it plans, and tracks each message until the recipient or a mailbox has it.
 //
-// A *cell* is the fixed-size packet that a user sends in every tick. It carries an *envelope* (an
-// encrypted message or receipt), a *loop* (an envelope to ourselves that tests the route), or
-// *cover* (nothing). The `directory` is the edge's list of hops, and the `book` stores our own
-// private address and those of our contacts.
+// A *cell* is the fixed-size packet that a user sends in every tick. It carries an envelope with a
+// message or receipt, a *loop* to ourselves that tests the route, or just cover traffic. The
+// `directory` is the edge's list of hops, and the `book` stores our own private address and those
+// of our contacts.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'

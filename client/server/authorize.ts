@@ -1,13 +1,12 @@
-// Implements `backend.authorize()`, the *login handler*, which answers a page's requests for a
-// token. Tokens and identity secrets are made here, so that IDENTITY_SECRET does not have to be in
-// the edge's Worker.
+// Implements `backend.authorize()`, which answers a page's requests for a token. Tokens and
+// identity secrets are made here, so that IDENTITY_SECRET does not have to be in the edge's Worker.
 //
 // A *login* is a session of the application, identified by the time at which it began. A *visit* is
 // one request of a page to the handler. We report each visit to the edge, which admits it unless
 // its login has ended.
 //
-// A user's *identity* is a key pair, which each device derives from the user's *identity secret*.
-// A user whose device was stolen *replaces* the identity, by moving to a new version of the secret.
+// Each device derives the user's key pair from the *identity secret*. If a device was stolen, the
+// user replaces the identity by moving to a new version of that secret.
 
 import { accessProblem } from '../../protocol/core/access/access.ts'
 import {
@@ -20,7 +19,7 @@ import { SECOND_MS } from '../../protocol/core/base/units.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/logins.ts'
 import { createIdentitySecret, createToken } from '../create-token.ts'
-import { checkAccess, checkKnownUsers, type LoginAccess, type Secrets } from './login-access.ts'
+import { checkLoginAccess, checkKnownUsers, type LoginAccess, type Secrets } from './login-access.ts'
 import { NO_STORE, readRequest } from './login-request.ts'
 import { addUsers } from './member-calls.ts'
 import { signOutEverywhere } from './sign-out-everywhere.ts'
@@ -57,7 +56,7 @@ export async function authorize(
 
   const { request } = parsed
   const { knownUsers, ...access } = loginAccess
-  checkAccess(access)
+  checkLoginAccess(access)
   checkKnownUsers(knownUsers, secrets)
 
   // The page names the user for whom it was opened. If someone else has logged in since, the page

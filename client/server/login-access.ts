@@ -34,7 +34,7 @@ const CLOCK_SKEW_MS = MINUTE_MS
 /** The fields of `Access` that the handler sets by itself. */
 const RESERVED_FIELDS = ['networks', 'issuedAt', 'mayReplaceIdentity']
 
-export function checkAccess(access: LoginAccess): void {
+export function checkLoginAccess(access: LoginAccess): void {
   const problem = accessProblem(access)
   if (problem !== undefined) {
     throw new TypeError(`authorize: ${problem}`)

@@ -1,12 +1,12 @@
 // Manages a topic's direct links on behalf of subscription.ts. The subscribers form an *overlay*, a
-// mesh in which each is linked to a few *neighbours*. The topic's *relay* at the edge assigns each
+// mesh in which each is linked to a few neighbours. The topic's relay at the edge assigns each
 // subscriber to *groups*, which are hidden rooms, and the `connections` feature picks neighbours
-// from those. That feature is loaded only after the relay's first frame (the *welcome*), so it does
-// not delay the first message.
+// from those. That feature is loaded only after the relay's `welcome` frame, so it does not delay
+// the first message.
 //
-// Any linked peer that knows the overlay's name can become a neighbour and read the topic. On a
-// *closed* edge, which is one that requires tokens, the name therefore includes the key from the
-// welcome, which only admitted subscribers receive.
+// Any linked peer that knows the overlay's name can become a neighbour and read the topic. If the
+// edge requires tokens, the name therefore includes the key from the welcome, which only admitted
+// subscribers receive.
 
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'

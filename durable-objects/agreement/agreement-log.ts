@@ -120,7 +120,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
       this.#closeSurplusSockets(caller.peer)
 
-      if (!this.sockets.admits(upgrade.caller)) {
+      if (!this.sockets.tryAdmit(upgrade.caller)) {
         return BUSY
       }
 

@@ -74,8 +74,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     this.#fanOutBuckets = new BucketTable(limits.socketsMax)
   }
 
-  override admits(caller: SocketCaller): boolean {
-    return super.admits(caller) && this.all.size < this.#limits.socketsMax
+  override tryAdmit(caller: SocketCaller): boolean {
+    return super.tryAdmit(caller) && this.all.size < this.#limits.socketsMax
   }
 
   /**
@@ -83,10 +83,10 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
    * address has too many sockets, it returns a response with status 503 instead.
    */
   accept(upgrade: Upgrade, onOpen?: (socket: WebSocket) => void): Response | undefined {
-    if (!this.admits(upgrade.caller)) {
+    if (!this.tryAdmit(upgrade.caller)) {
       this.closeDead(this.all.keys())
 
-      if (!this.admits(upgrade.caller)) {
+      if (!this.tryAdmit(upgrade.caller)) {
         return new Response(null, { status: 503 })
       }
     }
@@ -228,8 +228,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     return this.#fanOutBuckets.take(bucket, COPIES_RATE, Date.now(), { cost }).ok
   }
 
-  override maySend(socket: WebSocket, length: number): boolean {
-    return this.isAlive(socket) && super.maySend(socket, length)
+  override countUnreadOrClose(socket: WebSocket, length: number): boolean {
+    return this.isAlive(socket) && super.countUnreadOrClose(socket, length)
   }
 
   /** Closes those of the sockets whose access has expired, or that have been silent too long. */

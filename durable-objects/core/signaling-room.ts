@@ -89,7 +89,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       return BAD_REQUEST
     }
 
-    if (!this.sockets.admits(upgrade.caller)) {
+    if (!this.sockets.tryAdmit(upgrade.caller)) {
       return BUSY
     }
 

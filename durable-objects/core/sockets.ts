@@ -1,6 +1,7 @@
 // Enforces limits and bans on the WebSockets of one Durable Object. Every object that clients
-// connect to keeps its sockets here (decision 2). The base class accepts, finds and closes them.
-// leased-sockets.ts extends this class for Waypost's clients, and compat-sockets.ts for others.
+// connect to keeps its sockets here (decision 2). It inherits accepting, finding and closing them
+// from `HibernatingSockets`. `LeasedSockets` completes it for Waypost's clients, and
+// `CompatSockets` for others.
 
 import type { Grant, GrantStatus } from '../../protocol/core/access/grant.ts'
 import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
@@ -53,7 +54,7 @@ export const ABNORMAL_CLOSURE = 1006
 const SWEEP_EVERY_MS = 1_000
 
 /** The open sockets of one object, each with a value of type `State`. */
-export class Sockets<State> extends HibernatingSockets<State> {
+export abstract class Sockets<State> extends HibernatingSockets<State> {
   /** The features that decide which peers may connect, such as the blacklist. */
   readonly admissions: Admissions
   /** Checks whether a socket's grant, the record of the token that admitted it, was revoked. */
@@ -80,10 +81,10 @@ export class Sockets<State> extends HibernatingSockets<State> {
   // ---- limits on the number of sockets
 
   /**
-   * Call this before `add`, in the same task. It returns false if the caller's address has too many
-   * sockets or unread bytes.
+   * Makes way for a new socket, or returns false if the caller's address has too many sockets or
+   * unread bytes. Call this before `add`, in the same task.
    */
-  admits({ fingerprint, address, peer }: SocketCaller): boolean {
+  tryAdmit({ fingerprint, address, peer }: SocketCaller): boolean {
     // The fingerprint identifies the access settings under which the Worker admitted this caller.
     // If a deployment has changed them, this closes the sockets that were admitted before.
     this.adoptFingerprint(fingerprint)
@@ -163,14 +164,14 @@ export class Sockets<State> extends HibernatingSockets<State> {
 
   /** Sends a frame, or returns false if the socket is closed or too many bytes are unread. */
   send(socket: WebSocket, frame: Uint8Array | string): boolean {
-    return this.maySend(socket, frame.length) && sendTo(socket, frame)
+    return this.countUnreadOrClose(socket, frame.length) && sendTo(socket, frame)
   }
 
   /**
    * Counts a frame that the caller is about to send. If the client has left too much unread, this
    * closes its socket instead, and returns false.
    */
-  maySend(socket: WebSocket, length: number): boolean {
+  countUnreadOrClose(socket: WebSocket, length: number): boolean {
     if (!this.isTracked(socket)) {
       return false
     }
@@ -270,10 +271,8 @@ export class Sockets<State> extends HibernatingSockets<State> {
     return status
   }
 
-  /** Returns the record of the token that admitted the socket. Only subclasses store one. */
-  protected getGrant(_socket: WebSocket): Grant | undefined {
-    return undefined
-  }
+  /** Returns the record of the token that admitted the socket. */
+  protected abstract getGrant(socket: WebSocket): Grant | undefined
 
   #getDetails(socket: WebSocket): SocketDetails {
     let details = this.#details.get(socket)

@@ -5,12 +5,12 @@
 // Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that
 // a client receives has been stored.
 //
-// Each user has a *catalogue*, a private document that lists the user's other documents. If this
-// document is a catalogue, the object also stores the *shares* that are waiting for its user, each
-// of which announces a document that the user has not opened yet (share-list.ts).
+// If this document is a user's private list of documents, the object also stores the *shares* that
+// are waiting for that user. Each announces a document that the user has not opened yet
+// (share-list.ts).
 //
-// The *roster* is the document's signed list of members, with a *slot* for each. A *lease* holds
-// the rights of a socket's token. An *open* edge has no tokens, and so no leases.
+// A client's rights come from its *slot* in the document's signed roster of members. If the edge
+// requires tokens, they are also limited by the *lease* of its socket.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -131,7 +131,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const { sockets } = this
     sockets.sweep()
 
-    if (!sockets.admits(upgrade.caller)) {
+    if (!sockets.tryAdmit(upgrade.caller)) {
       return BUSY
     }
 

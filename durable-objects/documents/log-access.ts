@@ -13,7 +13,7 @@ import { isPasswordSlot, type RosterSlot } from '../../protocol/documents/roster
 import { type Caller, type KeyStanding, type LogClient, lacksRight } from './log-client.ts'
 import type { LogStore } from './log-store.ts'
 
-export function isDenial(outcome: RosterSlot | Denial): outcome is Denial {
+export function isLogDenial(outcome: RosterSlot | Denial): outcome is Denial {
   return typeof outcome === 'string'
 }
 
@@ -50,7 +50,7 @@ export class LogAccess {
   /** Checks write access for a request that has no socket, such as an attachment's upload. */
   async isWriter(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
     const slot = await this.authenticate(accessKey, caller)
-    return !isDenial(slot) && this.maySeeContent(slot) && slot.role !== 'read'
+    return !isLogDenial(slot) && this.maySeeContent(slot) && slot.role !== 'read'
   }
 
   /**
@@ -65,7 +65,7 @@ export class LogAccess {
     checkedSlot?: number,
   ): Promise<RosterSlot | Denial> {
     const slot = await this.findSlot(accessKey, caller.peer?.())
-    if (isDenial(slot) || slot.number === checkedSlot) {
+    if (isLogDenial(slot) || slot.number === checkedSlot) {
       return slot
     }
 

@@ -1,8 +1,8 @@
-// What the edge sends to the readers of a document's log: the batches called *pages* that they ask
-// for, the news that the log has changed, and the end of their access. log-server.ts owns this.
+// What the edge sends to the readers of a document's log: the pages of entries that they ask for,
+// the news that the log has changed, and the end of their access. log-server.ts owns this.
 //
-// The *roster* is the signed list of members, with a *slot* for each. A *checkpoint* is a snapshot
-// that replaces the log's beginning, and a *seq* numbers the log's entries.
+// Each reader has a *slot* in the signed roster of members. Entries are numbered by `seq`, and a
+// *checkpoint* is a snapshot that replaces the oldest ones.
 
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import {

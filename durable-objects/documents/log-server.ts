@@ -2,10 +2,10 @@
 // document-log.ts passes each socket's frames to `receive`. This class uses no platform APIs, so it
 // also runs in the simulator.
 //
-// The server cannot decrypt anything. It serves the document's log in batches called *pages*
-// (log-feed.ts), and relays the *live* frames that are not stored (live-relay.ts). It stores edits
-// and the snapshots called *checkpoints* (log-appender.ts), and changes of the *roster*, which is
-// the signed list of members with a *slot* for each (roster-appender.ts).
+// The server cannot decrypt anything. It serves the document's log in pages (log-feed.ts), and
+// relays the *live* frames that are not stored (live-relay.ts). It stores edits and the snapshots
+// called *checkpoints* (log-appender.ts), and changes to the signed roster, which has a *slot* for
+// each member (roster-appender.ts).
 
 import { Reader, WireError } from '../../protocol/core/base/bytes.ts'
 import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
@@ -28,7 +28,7 @@ import {
 } from '../../protocol/documents/frames.ts'
 import { WritePauses } from '../../protocol/documents/write-pauses.ts'
 import { LiveRelay } from './live-relay.ts'
-import { isDenial, LogAccess } from './log-access.ts'
+import { isLogDenial, LogAccess } from './log-access.ts'
 import { LogAppender } from './log-appender.ts'
 import { type Caller, hasWrongRole, type LogClient, lacksRight } from './log-client.ts'
 import { LogFeed } from './log-feed.ts'
@@ -207,7 +207,7 @@ export class LogServer {
       return
     }
 
-    if (isDenial(slot)) {
+    if (isLogDenial(slot)) {
       return this.#feed.deny(client, slot)
     }
 

@@ -1,12 +1,11 @@
-// The storage behind log-server.ts for one document: its roster, its checkpoint, the entries after
-// the checkpoint, and its backups. An append writes one row.
+// The storage behind log-server.ts for one document: its signed roster of members, its latest
+// snapshot (the *checkpoint*), the entries after that, and its backups. An append writes one row.
 //
 // A *backup* lets an admin recover from a writer's bad checkpoint. It is an earlier checkpoint with
 // the entries after it, whose rows we have not deleted, so keeping one copies nothing and cannot
 // fail.
 //
-// The *roster* is the signed list of members. A *checkpoint* is a snapshot that replaces the log's
-// beginning. A *seq* numbers the log's entries, and a *blob* is content too large for an entry.
+// Entries are numbered by `seq`. Content that is too large for an entry is stored as a blob.
 
 import { firstIndex } from '../../protocol/core/base/binary-search.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'

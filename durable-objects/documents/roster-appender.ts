@@ -1,13 +1,12 @@
-// Checks and stores the entries that change a document's *roster*, its signed list of members, for
+// Checks and stores the entries that change a document's signed roster of members, for
 // log-server.ts. protocol/documents/roster.ts has the rules that clients apply too. This class adds
 // those that depend on the socket, the time and the storage budget.
 //
-// A *run* is a series of roster entries of which only the last is signed. An *envelope* holds the
-// document's keys, encrypted for one member. A *seq* numbers the entries of the log of edits.
+// Entries arrive in a *run*, of which only the last is signed. They may carry *envelopes*, which
+// hold the document's keys, encrypted for one member.
 //
-// Several rules protect a user whose identity has been stolen from the *thief*, who can sign
-// entries in that user's name. `client.record` is what the edge remembers about the client's
-// socket.
+// Several rules protect a user from a thief who has stolen their identity, and can sign entries in
+// their name. `client.record` is what the edge remembers about the client's socket.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'

@@ -9,7 +9,7 @@ import type { KeyRing } from '../../protocol/core/admission/keys.ts'
 import { keyRing, type PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import { senderSource, verifyProof } from '../../protocol/mail/crypto/put-proof.ts'
-import type { MailRefusal, PutRequest } from '../../protocol/mail/frames.ts'
+import { type MailRefusal, type PutRequest, isMailRefusal } from '../../protocol/mail/frames.ts'
 import { MAILBOX_ACCESS_KEYS_MAX } from '../../protocol/mail/mailbox/limits.ts'
 import type { AccessRules, Put, PutOrigin } from '../../protocol/mail/mailbox/types.ts'
 import { subtle } from '../core/native-suite.ts'
@@ -50,7 +50,7 @@ export class ProofVerifier {
       }
 
       const result = await verifyProof(context, request, rules, Date.now())
-      if (typeof result === 'string') {
+      if (isMailRefusal(result)) {
         return { puts, refusal: result }
       }
 

@@ -172,7 +172,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
     await this.#createIfMissing(upgrade.caller.payer)
 
-    if (!this.sockets.admits(upgrade.caller)) {
+    if (!this.sockets.tryAdmit(upgrade.caller)) {
       return BUSY
     }
 

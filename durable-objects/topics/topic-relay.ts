@@ -1,10 +1,9 @@
-// The Durable Object behind one node of a topic's relay tree. A *topic* is a publish-subscribe
-// channel, and its *relay tree* is the set of objects over which its subscribers are spread. This
-// class hosts the relay machine (protocol/topics/relay/machine.ts), and provides that machine with
-// sockets, calls to other relay objects, and signature verification.
+// The Durable Object behind one node of a topic's relay tree, over which the subscribers are
+// spread. This class hosts the relay machine (protocol/topics/relay/machine.ts), and provides that
+// machine with sockets, calls to other relay objects, and signature verification.
 //
-// A *closed* edge requires tokens. Each of its subscribers has a *lease*, which is its time-limited
-// access, and the edge *endorses* the key of each publisher by signing it.
+// If the edge requires tokens (is *closed*), each subscriber's access lasts for a *lease*, and the
+// edge *endorses* the key of each publisher by signing it.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
@@ -156,7 +155,7 @@ export class TopicRelay extends SocketObject<Settings> {
     this.#sweep()
 
     // A redirect takes precedence over a refusal, because another object may have room.
-    const hasRoom = this.sockets.admits(caller)
+    const hasRoom = this.sockets.tryAdmit(caller)
     const redirect = this.#machine.redirectFor(joining, nowMs)
     if (redirect !== undefined) {
       this.#dispatch({ kind: 'wake' })

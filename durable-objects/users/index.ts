@@ -3,9 +3,9 @@
 // protocol/users/directory.ts has the rules.
 //
 // A user's *entry* names its identity, and lies in the shard of the user id. The *claim* leads back
-// from the identity to the user, and lies in the shard of the peer id. A *grant* describes the
-// token with which a socket was admitted. To *enrol* is to register an identity for a user, and a
-// *guest* is an identity whose token names no user. `DirectoryService` documents each method.
+// from the identity to the user, and lies in the shard of the peer id. A guest, whose token names
+// no user, has no entry. A *grant* describes the token with which a socket was admitted.
+// `DirectoryService` documents each method.
 
 import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'

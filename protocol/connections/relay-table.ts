@@ -2,19 +2,18 @@
 // nor a direct path connects them. The settings and the frames call such a member a relay. See
 // README.md.
 //
-// A member that is willing to forward sends each direct neighbour an *offer*, which lists the
-// members that it can reach for that neighbour. Of two members that need a forwarder, the one with
-// the lower key (the *chooser*) picks an offer, and requests a *circuit* through that forwarder.
-// The circuit is just another path of their existing link, which encrypts, acknowledges and resends
-// as usual. Both ends probe each other over the link, so only the peer itself can prove that a
-// circuit works. The host (client/connections/circuits.ts) calls `tick` every second, and opens and
-// closes paths to match `circuits`.
+// A member that is willing to forward sends each direct neighbour an offer, which lists the members
+// that it can reach for that neighbour. Of two members that need a forwarder, the one with the
+// lower key (the *chooser*) picks an offer, and requests a *circuit* through that forwarder. The
+// circuit is just another path of their existing link, which encrypts, acknowledges and resends as
+// usual. Both ends probe each other over the link, so only the peer itself can prove that a circuit
+// works. The host (client/connections/circuits.ts) calls `tick` every second, and opens and closes
+// paths to match `circuits`.
 //
-// Members are identified by *endpoint keys*, which combine a peer id with the id of one connection.
+// A member's key combines its peer id with the id of one connection.
 //
-// Overlays (meshes in which each peer is linked to a few neighbours) use circuits too, to reach a
-// peer that a neighbour has *introduced*. They choose the forwarder themselves, and use this table
-// only to number their requests and to limit incoming ones.
+// Meshes use circuits too, to reach a neighbour's neighbour. They choose the forwarder themselves,
+// and use this table only to number their requests and to limit incoming ones.
 //
 // Invariants
 // 1. There is at most one circuit per peer, and only to a member that we cannot reach in any other
@@ -45,7 +44,7 @@ export const CIRCUIT_TICK_MS = 1_000
  * A forwarder has failed if a probe is unanswered for this long. That leaves time for a new
  * handshake with three attempts.
  */
-export const PROBE_TIMEOUT_MS = 8_000
+export const CIRCUIT_PROBE_TIMEOUT_MS = 8_000
 /** An offer expires unless it is repeated within this time. */
 const OFFER_LIFETIME_MS = 3 * CIRCUIT_TICK_MS
 /** How long a forwarder is avoided after a failure. */
@@ -280,7 +279,7 @@ export class RelayTable {
   }
 
   #hasFailed({ forwarder, isStalled, probedAtMs }: CircuitRoute, nowMs: number): boolean {
-    const isSilent = probedAtMs !== undefined && nowMs - probedAtMs >= PROBE_TIMEOUT_MS
+    const isSilent = probedAtMs !== undefined && nowMs - probedAtMs >= CIRCUIT_PROBE_TIMEOUT_MS
     return isStalled || isSilent || !this.#isDirect(forwarder)
   }
 

@@ -169,7 +169,7 @@ export const NUMBERS = {
  * bounds and the lifetime of unused links are derived from the defaults. It also counts stream data
  * and internal messages, so a tiny queue would refuse sends on a healthy link.
  */
-export const RANGES = {
+export const SETTING_RANGES = {
   pingIntervalMs: [500, 30_000],
   queueMessagesMax: [100, LINK_QUEUE_MESSAGES_MAX],
   messageTtlMs: [1_000, LINK_TTL_MS],

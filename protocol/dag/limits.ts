@@ -1,8 +1,7 @@
 // The limits of a DAG, a graph of signed changes that its members make final by voting.
 //
-// A *vertex* is one signed change, and a *batch* is the set of vertices that one decision makes
-// final. Its *tips* are those without children, and a *checkpoint* is the state after it.
-// *Validators* are the members who vote.
+// Each change is a vertex. One decision of the validators makes a *batch* of vertices final, and
+// the state after it is a *checkpoint*. The tips of a batch are its vertices without children.
 
 import { KIB, MIB } from '../core/base/units.ts'
 

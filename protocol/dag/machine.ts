@@ -1,17 +1,16 @@
-// The state machine of one member of a DAG, which is a graph of signed changes that all members
-// apply in the same order. They fix that order by voting in an *agreement* (see
-// protocol/agreement), and those who vote are the *validators*. The host, which runs this machine,
-// verifies signatures and connects the machine to the agreement.
+// The state machine of one member of a DAG, which is a graph of signed changes (*vertices*) that
+// all members apply in the same order. Validators fix that order by voting (protocol/agreement).
+// The host, which runs this machine, verifies signatures and connects the machine to that vote.
 //
-// A *vertex* is one signed change. A *batch* is the set of vertices that one decision makes final,
-// and a *checkpoint* is the state after it. The pool (pool.ts) holds the vertices until then.
+// Each decision makes a *batch* of vertices final, and the state after it is a *checkpoint*. The
+// pool (pool.ts) holds the vertices until then.
 //
 // An author sends each vertex to all validators at once. They take turns (turns.ts) to propose a
-// *summary* of the next batch, which names the batch's newest vertices, its *tips*. A validator
-// approves a proposal only once it holds every ancestor of the tips, has validated them, and has
-// computed the same order and checkpoint as the proposer. It stores the batch before it approves,
-// so honest validators can supply every batch that is ever decided. The other members fetch each
-// decided batch from one validator, and check it against the decision.
+// summary of the next batch, which names its tips, the newest vertices. A validator approves a
+// proposal only once it holds every ancestor of the tips, has validated them, and has computed the
+// same order and checkpoint as the proposer. It stores the batch before it approves, so honest
+// validators can supply every batch that is ever decided. The other members fetch each decided
+// batch from one validator, and check it against the decision.
 //
 // Whatever is missing is requested with `sync`. The answer is a single message, and a proposal is
 // checked against that message as well as the pool. A hostile author can therefore fill its share

@@ -1,14 +1,12 @@
 // Holds the pending vertices of a DAG for its state machine (machine.ts), and chooses which of them
-// to propose next. A *vertex* is one signed change, which names earlier vertices as its parents.
+// to propose next. Each vertex is a signed change, which names earlier ones as its parents. The
+// members vote to make a batch of them final, which yields the next numbered *checkpoint*. A vertex
+// expires if it stays pending for too many checkpoints.
 //
 // A vertex is *settled* if it is final or has expired, and *ready* if each of its parents is
 // settled or ready. An expired parent does not hold up its children, so a hostile author cannot
 // take honest vertices down with its own. The methods scan the pool instead of keeping indexes,
 // because the pool is bounded, and each vertex costs a signature check anyway.
-//
-// The members vote on which vertices become *final*. A *batch* is the vertices of one such
-// decision, and a *checkpoint* is the numbered state after it. A vertex that stays pending for too
-// many checkpoints *expires*. The *tips* are the vertices without children.
 
 import { findTips, isExpired, totalBytes } from './batch.ts'
 import type { Checkpoint, Vertex } from './crypto/wire.ts'

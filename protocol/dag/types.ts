@@ -1,6 +1,6 @@
-// The inputs and effects of the DAG's state machine (machine.ts). A *vertex* is one signed change.
-// The members vote in an *agreement* (see protocol/agreement) to make a *batch* of vertices final,
-// and those who vote are the *validators*. A *checkpoint* is the state after a batch.
+// The inputs and effects of the DAG's state machine (machine.ts). Each vertex is one signed change.
+// The members vote (see protocol/agreement) to make a *batch* of vertices final, and the state
+// after it is a *checkpoint*.
 
 import type { Random } from '../core/base/machine-interface.ts'
 import type { Apply, Batch } from './batch.ts'

@@ -26,6 +26,10 @@ export const DHT_REFUSALS = [
 
 export type DhtRefusal = (typeof DHT_REFUSALS)[number]
 
+export function isDhtRefusal(result: object | DhtRefusal): result is DhtRefusal {
+  return typeof result === 'string'
+}
+
 /** The reason why a message from a peer or the edge was ignored. */
 export type DhtDrop =
   | DropReason

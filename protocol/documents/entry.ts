@@ -1,9 +1,8 @@
 // The layout of the signed entries that make up a document's roster and log. README.md in this
 // folder describes each field.
 //
-// The *roster* lists the members, with a numbered *slot* for each. The *log* holds the encrypted
-// edits, and a *checkpoint* is a snapshot that replaces its beginning. An *epoch* lasts from one
-// rotation of the keys to the next.
+// The roster has a numbered *slot* for each member. The log holds the encrypted edits, and a
+// *checkpoint* is a snapshot that replaces its beginning.
 
 import { equalBytes, WireError } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'

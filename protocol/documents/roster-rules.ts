@@ -1,10 +1,10 @@
-// The rules for who may change a document's *roster*, its signed list of members (roster.ts). There
-// is one function for each kind of entry. It parses the entry's body, and returns the change that
-// the entry makes, or undefined if that change is not allowed. Nothing here modifies the roster.
+// The rules for who may change a document's signed roster of members (roster.ts). There is one
+// function for each kind of entry. It parses the entry's body, and returns the change that the
+// entry makes, or undefined if that change is not allowed. Nothing here modifies the roster.
 //
-// A *slot* holds the public keys and the role of one member or invitation. A *group* is a slot that
-// all users with one role in a room share. An *envelope* holds the document's keys, encrypted for
-// one slot. A *rotation* replaces those keys, and so starts a new *epoch*.
+// A *slot* holds the public keys and the role of one member or invitation, or of a *group*: all
+// users with one role in a room. Rotating the document's keys starts a new epoch, and encrypts the
+// new keys for each slot in an *envelope*.
 
 import { equalBytes, type Reader } from '../core/base/bytes.ts'
 import { SIZES } from '../core/crypto/suite.ts'

@@ -1,8 +1,8 @@
-// The records of a document's *roster*, its signed list of members (roster.ts).
+// The records of a document's signed roster of members (roster.ts), whose `version` is its number
+// of entries.
 //
-// A *slot* holds the public keys and the role of one member or invitation. A *key envelope* holds
-// the document's keys, encrypted for one slot. Those keys change with each *epoch*. The roster's
-// *version* is its number of entries.
+// A *slot* holds the public keys and the role of one member or invitation. The document's keys
+// change with each epoch, and are encrypted for each slot in an *envelope*.
 
 import { SECOND_MS } from '../core/base/units.ts'
 import type { DocumentRole, MemberRecord } from './entry.ts'

@@ -2,8 +2,8 @@
 // and the client both use this class, so they reach the same decisions.
 //
 // Each member or invitation has a numbered *slot*, which holds its public keys and role. Every
-// removal starts a new *epoch* with new keys (a *rotation*). A *key envelope* holds an epoch's
-// keys, encrypted for one slot. The roster's *version* is its number of entries.
+// removal rotates the keys. That starts a new epoch, whose keys are encrypted for each slot in an
+// *envelope*. The roster's `version` is its number of entries.
 //
 // An entry is added in two steps: `check` returns the change that it would make (roster-rules.ts),
 // and `apply` makes that change. In between, crypto/signatures.ts verifies the signatures.

@@ -24,7 +24,7 @@ const RANGE = t.record({
 })
 export type StatusRange = t.Infer<typeof RANGE>
 export type MessageStatus = StatusRange['status']
-export const RANGES = t.list(RANGE, { count: t.u16, max: RANGES_MAX })
+export const STATUS_RANGES = t.list(RANGE, { count: t.u16, max: RANGES_MAX })
 
 export const ACKNOWLEDGEMENT = t.record({
   sequenceId: sequenceIdCodec,
@@ -32,7 +32,7 @@ export const ACKNOWLEDGEMENT = t.record({
   revision: t.u48,
   /** Asks the sender to repeat everything after the last range. */
   hasGap: t.flag,
-  ranges: RANGES,
+  ranges: STATUS_RANGES,
 })
 export type Acknowledgement = t.Infer<typeof ACKNOWLEDGEMENT>
 
@@ -64,8 +64,8 @@ export function withStatus(
 }
 
 /**
- * Marks all messages before `oldestNumber` as skipped, which merges them into one range. That is
- * the first message for which the sender still wants an acknowledgement.
+ * `oldestNumber` is the first message for which the sender still wants an acknowledgement. Marks
+ * all messages before it as skipped, which merges them into one range.
  */
 export function forgetBefore(
   ranges: readonly StatusRange[],
@@ -82,6 +82,10 @@ function compact(ranges: readonly StatusRange[]): readonly StatusRange[] {
     return merged
   }
 
-  const forgotten = merged.splice(0, merged.length - RANGES_MAX + 1)
-  return [{ through: lastNumber(forgotten), status: 'skipped' }, ...merged]
+  // One place is needed for the range that replaces the forgotten ones.
+  const keptCount = RANGES_MAX - 1
+  const forgotten = merged.slice(0, -keptCount)
+  const kept = merged.slice(-keptCount)
+
+  return [{ through: lastNumber(forgotten), status: 'skipped' }, ...kept]
 }

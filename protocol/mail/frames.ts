@@ -55,6 +55,10 @@ export const MAIL_REFUSALS = [
 ] as const
 export type MailRefusal = (typeof MAIL_REFUSALS)[number]
 
+export function isMailRefusal(result: object | MailRefusal): result is MailRefusal {
+  return typeof result === 'string'
+}
+
 export const priorityCodec = t.oneOf(...PRIORITIES)
 const envelopeId = t.bytes(ENVELOPE_ID_BYTES)
 const namedDevice = t.record({ id: t.sized(t.text, t.u8), name: t.sized(t.text, t.u8) })

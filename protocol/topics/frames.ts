@@ -2,14 +2,14 @@
 // frame has a type (1 byte), a length (2 bytes) and a payload. One message on a socket or link may
 // hold several frames.
 //
-// The *relay* is the Durable Object that distributes the messages, and *neighbours* are subscribers
+// The relay is the Durable Object that distributes the messages, and neighbours are subscribers
 // with a direct link. A *publisher key* is the short-lived record with which a peer's messages are
-// verified, and its *session* is that key's id.
+// verified, and `session` is its id.
 
 import { Reader } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { IDS_MAX, PEER_BATCH_MAX } from './limits.ts'
-import { ID_BYTES, parseMessage, parsePublisherKey, SESSION_ID_BYTES } from './message.ts'
+import { MESSAGE_ID_BYTES, parseMessage, parsePublisherKey, SESSION_ID_BYTES } from './message.ts'
 
 export const GROUP_BYTES = 8
 
@@ -31,7 +31,10 @@ function parsedFromCopy<Value extends { readonly bytes: Uint8Array }>(
 }
 
 export const MESSAGE = parsedFromCopy(parseMessage)
-const ids = t.list(t.hex(ID_BYTES), { max: IDS_MAX })
+/** These two are preceded by their length, in one byte. */
+const shortText = t.sized(t.text, t.u8)
+const shortBytes = t.sized(t.rest, t.u8)
+const ids = t.list(t.hex(MESSAGE_ID_BYTES), { max: IDS_MAX })
 /**
  * `wantsBodies` asks a neighbour for whole messages instead of only their ids. `isRelayPeer` means
  * that the sender is a subscriber that passes on the messages of others.
@@ -66,10 +69,10 @@ const FRAME = t.union(
     have: { ids },
     /** Requests messages that a neighbour has announced. */
     want: { ids },
-    /** Tells a new neighbour our mode. The neighbour responds with its own, in `bodies`. */
+    /** Tells a new neighbour our mode. The neighbour responds with its own, in `mode`. */
     hello: mode,
     /** States our mode without asking for an answer. It is sent again whenever that changes. */
-    bodies: mode,
+    mode,
     /**
      * The relay's first frame on a socket, which states the edge's time. `edgeKey` is the public
      * key with which an edge that requires tokens endorses publishers, and `pass` is a newly issued
@@ -78,8 +81,8 @@ const FRAME = t.union(
      */
     welcome: {
       nowMs: t.u64,
-      node: t.sized(t.text, t.u8),
-      edgeKey: t.sized(t.rest, t.u8),
+      node: shortText,
+      edgeKey: shortBytes,
       pass: t.text,
     },
     /** The number of subscribers. */
@@ -88,7 +91,7 @@ const FRAME = t.union(
     groups: { home: t.hex(GROUP_BYTES), temporary: t.hex(GROUP_BYTES) },
     wantGroups: {},
     /** The relay did not accept a message. */
-    refused: { id: t.hex(ID_BYTES), reason, retryAfterMs: t.u32 },
+    refused: { id: t.hex(MESSAGE_ID_BYTES), reason, retryAfterMs: t.u32 },
     /** Asks the relay to replay the messages that it has received since this time. */
     resume: { sinceMs: t.u64 },
     /** Marks the end of a replay. */
@@ -135,7 +138,7 @@ export function decodeFrames(
 
       const exceedsLimits = frames.length > PEER_BATCH_MAX.frames || idLists > PEER_BATCH_MAX.lists
       if (from === 'peer' && exceedsLimits) {
-        t.badValue()
+        return undefined
       }
     }
 

@@ -1,22 +1,11 @@
 // The binary formats of a topic's messages and of *publisher keys*, which are the short-lived
-// records with which a peer's messages are verified. Numbers are sizes in bytes.
+// records with which a peer's messages are verified. A *session* is the lifetime of one such key.
 //
-//   key      session 8, peer 32, expiry 8, nonce 8, preimage of the peer id 65
-//            on a closed edge also: the edge's signature 64, the user as JSON
-//   message  session 8, time 4, flags 1, id of the previous message 12, body, compact signature 64
-//            a redated message has its original id (12) before the body
+//   key      `PUBLISHER_KEY`; if the edge requires tokens, also its signature and the user as JSON
+//   message  `HEADER`, the original id if the message is redated, the body, and a signature
 //
-// A closed edge is one that requires tokens. A message is *redated* if the relay has refused its
-// timestamp, and its publisher signs it once more with the current time.
-//
-// A publisher key needs no signature of its own. A peer id is a hash, and its *preimage* shows
-// which Ed25519 key belongs to the peer, and the signature of each message covers the publisher
-// key.
-//
-// A session is the lifetime of one publisher key. The session id and the time together form the
-// message id. The time is on the edge's clock, in ms modulo 2^32, and increases with each message
-// of a session. Each message also names the publisher's previous reliable message, so that
-// subscribers can detect gaps. That field is all zeros if there is no previous message.
+// A message is *redated* if the relay has refused its timestamp, and its publisher signs it once
+// more with the current time.
 
 import { concat, Reader, WireError } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
@@ -27,35 +16,51 @@ import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
 import { BODY_BYTES_MAX } from './limits.ts'
 
 export const SESSION_ID_BYTES = 8
-export const ID_BYTES = SESSION_ID_BYTES + 4
+export const MESSAGE_ID_BYTES = SESSION_ID_BYTES + 4
 /** The nonce gives each tab of an identity its own session. */
 export const NONCE_BYTES = 8
-export const PREIMAGE_OFFSET = SESSION_ID_BYTES + SIZES.hash + 8 + NONCE_BYTES
+const EXPIRY_BYTES = 8
 /** The size of a publisher key without the edge's endorsement. */
-export const PUBLISHER_KEY_BYTES = PREIMAGE_OFFSET + SIZES.idPreimage
+export const PUBLISHER_KEY_BYTES =
+  SESSION_ID_BYTES + SIZES.hash + EXPIRY_BYTES + NONCE_BYTES + SIZES.idPreimage
 const TRACE_ID_BYTES = 16
 /** The most that an edge's endorsement, with the user's JSON, may add to a publisher key. */
 const ENDORSEMENT_BYTES_MAX = 1_024
-const PREVIOUS_ID_OFFSET = ID_BYTES + 1
-const HEADER_BYTES = PREVIOUS_ID_OFFSET + ID_BYTES
 /** The bits of the flags byte. The lowest two hold the index of the priority. */
 const FLAG = { priority: 3, unreliable: 4, compressed: 8, redated: 16 } as const
 
-/** The first fields of a publisher key, which are only a claim until it has been verified. */
-const CLAIM = t.record({
+/** It needs no signature of its own, because the signature of each message covers it. */
+const PUBLISHER_KEY = t.record({
   session: t.hex(SESSION_ID_BYTES),
   peer: peerIdCodec,
   expiresAtMs: t.u64,
+  nonce: t.bytes(NONCE_BYTES),
+  /** The bytes whose hash is the peer id. They show which Ed25519 key belongs to the peer. */
+  preimage: t.bytes(SIZES.idPreimage),
 })
-const HEADER = t.record({
-  session: t.hex(SESSION_ID_BYTES),
-  time: t.u32,
-  flags: t.u8,
-  previousId: t.hex(ID_BYTES),
-})
-const NO_ID = '00'.repeat(ID_BYTES)
 
-export type PublisherKey = t.Infer<typeof CLAIM> & { readonly bytes: Uint8Array }
+const MESSAGE_ID = t.record({
+  session: t.hex(SESSION_ID_BYTES),
+  /** The edge's clock in ms, modulo 2^32. It increases with each message of a session. */
+  time: t.u32,
+})
+
+const HEADER = t.record({
+  /** An encoded `MESSAGE_ID`. */
+  id: t.bytes(MESSAGE_ID_BYTES),
+  flags: t.u8,
+  /** The publisher's previous reliable message, or zeros. Subscribers detect gaps with it. */
+  previousId: t.bytes(MESSAGE_ID_BYTES),
+})
+const NO_ID = '00'.repeat(MESSAGE_ID_BYTES)
+
+/** The fields are only a claim until the key has been verified. */
+export interface PublisherKey {
+  readonly session: string
+  readonly peer: t.Infer<typeof peerIdCodec>
+  readonly expiresAtMs: number
+  readonly bytes: Uint8Array
+}
 
 export interface MessageFlags {
   readonly priority: Priority
@@ -79,18 +84,34 @@ export function parsePublisherKey(bytes: Uint8Array): PublisherKey {
     throw new WireError('trailing')
   }
 
-  return { ...CLAIM.read(new Reader(bytes)), bytes }
+  const { session, peer, expiresAtMs } = PUBLISHER_KEY.read(new Reader(bytes))
+  return { session, peer, expiresAtMs, bytes }
+}
+
+export function getPreimage({ bytes }: PublisherKey): Uint8Array {
+  return PUBLISHER_KEY.read(new Reader(bytes)).preimage
+}
+
+/** Reads everything before the body. `length` is the number of those bytes. */
+function readHeader(bytes: Uint8Array) {
+  const reader = new Reader(bytes)
+  const { id, flags, previousId } = HEADER.read(reader)
+  const isRedated = (flags & FLAG.redated) !== 0
+  const originalId = isRedated ? reader.bytes(MESSAGE_ID_BYTES) : undefined
+
+  return { id, flags, previousId, originalId, length: bytes.length - reader.remaining }
 }
 
 /** Parses without verifying the signature. Throws a WireError for malformed input. */
 export function parseMessage(bytes: Uint8Array): TopicMessage {
-  const bodyBytes = bytes.length - bodyOffset(bytes) - SIZES.compactSignature
+  const header = readHeader(bytes)
+  const bodyBytes = bytes.length - header.length - SIZES.compactSignature
   if (bodyBytes < 0 || bodyBytes > BODY_BYTES_MAX) {
     throw new WireError('bad-value')
   }
 
-  const id = toHex(bytes.subarray(0, ID_BYTES))
-  const flags = bytes[ID_BYTES] as number
+  const id = toHex(header.id)
+  const { flags } = header
   return {
     id,
     session: messageSession(id),
@@ -115,8 +136,8 @@ export function messageHeader(
     (isCompressed ? FLAG.compressed : 0) |
     (originalId === undefined ? 0 : FLAG.redated)
 
-  const fields = { session, time: timeMs % 2 ** 32, flags, previousId }
-  const header = t.encode(HEADER, fields, HEADER_BYTES)
+  const id = t.encode(MESSAGE_ID, { session, time: timeMs % 2 ** 32 }, MESSAGE_ID_BYTES)
+  const header = t.encode(HEADER, { id, flags, previousId: fromHex(previousId) })
 
   return originalId === undefined ? header : concat([header, fromHex(originalId)])
 }
@@ -130,20 +151,13 @@ export function readTraceId({ bytes }: TopicMessage): Uint8Array {
   return signature.subarray(0, TRACE_ID_BYTES)
 }
 
-function isRedated(bytes: Uint8Array): boolean {
-  return ((bytes[ID_BYTES] ?? 0) & FLAG.redated) !== 0
-}
-
-function bodyOffset(bytes: Uint8Array): number {
-  return isRedated(bytes) ? HEADER_BYTES + ID_BYTES : HEADER_BYTES
-}
-
 /**
  * A publisher redates a message if it became stale, which gives it a new id. Returns the id that
  * such a message had first, under which some subscribers may have received it.
  */
 export function readOriginalId({ bytes }: TopicMessage): string | undefined {
-  return isRedated(bytes) ? toHex(bytes.subarray(HEADER_BYTES, bodyOffset(bytes))) : undefined
+  const { originalId } = readHeader(bytes)
+  return originalId === undefined ? undefined : toHex(originalId)
 }
 
 /**
@@ -151,8 +165,8 @@ export function readOriginalId({ bytes }: TopicMessage): string | undefined {
  * one.
  */
 export function readPreviousId({ bytes }: TopicMessage): string | undefined {
-  const id = bytes.subarray(PREVIOUS_ID_OFFSET, HEADER_BYTES)
-  return id.some((byte) => byte !== 0) ? toHex(id) : undefined
+  const { previousId } = readHeader(bytes)
+  return previousId.some((byte) => byte !== 0) ? toHex(previousId) : undefined
 }
 
 export function messageSession(id: string): string {
@@ -160,7 +174,7 @@ export function messageSession(id: string): string {
 }
 
 export function splitMessage({ bytes }: TopicMessage): { header: Uint8Array; body: Uint8Array } {
-  const offset = bodyOffset(bytes)
+  const offset = readHeader(bytes).length
   return {
     header: bytes.subarray(0, offset),
     body: bytes.subarray(offset, -SIZES.compactSignature),

@@ -6,7 +6,7 @@ import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding
 import { encodeFrame, type RelayOffer, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import {
   CIRCUIT_TICK_MS,
-  PROBE_TIMEOUT_MS,
+  CIRCUIT_PROBE_TIMEOUT_MS,
   RelayTable,
   type RoomMember,
 } from '../../protocol/connections/relay-table.ts'
@@ -92,14 +92,14 @@ it('replaces a relay that makes the best offer and delivers nothing, and halves 
   claims.one = { region: 'weur', directMs: 0, kbps: Number.POSITIVE_INFINITY }
   pass(2_000, ['two'])
   expect(table.circuits.get('z')).toMatchObject({ forwarder: 'one' })
-  pass(PROBE_TIMEOUT_MS + 120_000, ['two'])
+  pass(CIRCUIT_PROBE_TIMEOUT_MS + 120_000, ['two'])
   expect([relayTo('z'), table.getReputation('one')]).toEqual(['two', 0.25])
   expect(table.getReputation('two')).toBeGreaterThan(0.9)
 })
 
 it('still prefers the better reputation after a failure has stopped excluding a relay', () => {
   const { members, pass, relayTo } = scene()
-  pass(2_000 + PROBE_TIMEOUT_MS)
+  pass(2_000 + CIRCUIT_PROBE_TIMEOUT_MS)
   members.set('z', DIRECT)
   pass(120_000)
   members.set('z', CUT_OFF)
@@ -113,7 +113,7 @@ it('keeps using a relay for one peer, although another peer makes it look bad by
   claims.one = { directMs: 0 }
   pass(2_000)
   table.circuits.set('y', { forwarder: 'two', sequence: 0, probedAtMs: 1_000 })
-  pass(PROBE_TIMEOUT_MS + 1_000)
+  pass(CIRCUIT_PROBE_TIMEOUT_MS + 1_000)
   expect(relayTo('z')).toBe('two')
 })
 
@@ -128,7 +128,7 @@ it('stops believing offers after a failure, so that liars cannot line up ahead o
 
   pass(2_000)
   expect(relayTo('z')).toBe('three')
-  pass(PROBE_TIMEOUT_MS)
+  pass(CIRCUIT_PROBE_TIMEOUT_MS)
   expect(relayTo('z')).toBe('one')
 })
 
@@ -165,7 +165,7 @@ it('follows the newest request, and ignores the replay of an earlier or failed o
   request('two', 'a', 2)
   request('one', 'a', 1)
   expect(relayTo('a')).toBe('two')
-  pass(PROBE_TIMEOUT_MS + 1_000)
+  pass(CIRCUIT_PROBE_TIMEOUT_MS + 1_000)
   request('two', 'a', 2)
   expect(relayTo('a')).toBeUndefined()
   request('two', 'a', 3)

@@ -2,7 +2,7 @@
 // handling of bad frames.
 
 import { describe, expect, it } from 'vitest'
-import { BlockServer, STREAMS_MAX, STREAMS_PER_PEER_MAX } from '../../client/dht/block-server.ts'
+import { BlockServer, BLOCK_STREAMS_MAX, STREAMS_PER_PEER_MAX } from '../../client/dht/block-server.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   type BlockAnswer,
@@ -114,7 +114,7 @@ describe('block server', () => {
     const { drops, all } = serving((n) =>
       n === 1 ? new Promise(() => {}) : Promise.resolve(undefined),
     )
-    const ends = Array.from({ length: STREAMS_MAX }, (_, i) => pair(`peer ${i}`))
+    const ends = Array.from({ length: BLOCK_STREAMS_MAX }, (_, i) => pair(`peer ${i}`))
     for (const { stream } of ends) {
       all.accept(stream)
     }

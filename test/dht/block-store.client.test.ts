@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import type { Storage } from '../../client/core/identity/storage.ts'
-import { BlockStore, COMMIT_BYTES, STORED_BYTES_MAX } from '../../client/dht/block-store.ts'
+import { BlockStore, COMMIT_BYTES, BLOCK_STORE_BYTES_MAX } from '../../client/dht/block-store.ts'
 import { type ContentAddress, createCid, RAW, toContentAddress } from '../../client/dht/cids.ts'
 import { SEQUENCES_PER_PAGE_MAX, SequenceStore } from '../../client/dht/sequence-store.ts'
 import type { Block, FileTree } from '../../client/dht/unixfs.ts'
@@ -94,9 +94,9 @@ describe('block store', () => {
       return { root: (blocks.at(-1) as Block).address, blocks }
     }
 
-    const half = await large(0, STORED_BYTES_MAX / 2 ** 21)
+    const half = await large(0, BLOCK_STORE_BYTES_MAX / 2 ** 21)
     await kept.add(half, LATER_MS, never)
-    const more = await large(1_000, STORED_BYTES_MAX / 2 ** 21 + 1)
+    const more = await large(1_000, BLOCK_STORE_BYTES_MAX / 2 ** 21 + 1)
     await expect(kept.add(more, LATER_MS, never)).rejects.toMatchObject({ code: 'too-large' })
     expect(kept.contents).toHaveLength(1)
     expect(await namesIn(storage, 'block/')).toHaveLength(half.blocks.length)

@@ -11,7 +11,7 @@ import {
   RAW,
 } from '../../client/dht/cids.ts'
 import { CONTENT_BYTES_MAX, readDag } from '../../client/dht/dag-reader.ts'
-import { BLOCK_CHUNK_BYTES, type Block, buildTree, readNode } from '../../client/dht/unixfs.ts'
+import { BLOCK_CHUNK_BYTES, type Block, buildFileTree, readNode } from '../../client/dht/unixfs.ts'
 import { WaypostError } from '../../client/index.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
@@ -21,7 +21,7 @@ import { CONTENT_LENGTHS, noise } from './random-content.ts'
 const hash = nativeHash(crypto.subtle as unknown as Subtle)
 const never = new AbortController().signal
 
-const ours = (bytes: Uint8Array) => buildTree(hash, bytes, () => {}, never)
+const ours = (bytes: Uint8Array) => buildFileTree(hash, bytes, () => {}, never)
 
 class Shelf {
   readonly blocks = new Map<string, Uint8Array>()
@@ -62,7 +62,7 @@ class Shelf {
 
 const K = BLOCK_CHUNK_BYTES
 
-describe('buildTree()', () => {
+describe('buildFileTree()', () => {
   it.each(CONTENT_LENGTHS)('builds a tree of %s that can be read back', async (_, length) => {
     const bytes = noise(length)
     const mine = await ours(bytes)
@@ -78,7 +78,7 @@ describe('buildTree()', () => {
   it('stops when the signal is aborted', async () => {
     const stop = new AbortController()
     const progressEvents: number[] = []
-    const cutting = buildTree(
+    const cutting = buildFileTree(
       hash,
       noise(4 * K),
       (done) => progressEvents.push(done) === 2 && stop.abort('enough'),

@@ -1,7 +1,7 @@
 // When a call counts as blocked, and which reason it gives.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { BlockageWatch, CONNECT_MS_MAX, diagnose } from '../../client/media/blockage.ts'
+import { BlockageWatch, CONNECT_MS_MAX, diagnoseBlockage } from '../../client/media/blockage.ts'
 
 const HOST = 'a=candidate:1 1 udp 1 10.0.0.2 4000 typ host'
 const RELAY = 'a=candidate:2 1 udp 1 198.51.100.20 5000 typ relay'
@@ -20,7 +20,7 @@ it.each([
     remoteDescription: hasAnswer ? description : null,
   }
 
-  expect(diagnose(connection, expectsTurn)).toBe(reason)
+  expect(diagnoseBlockage(connection, expectsTurn)).toBe(reason)
 })
 
 it('reports each long outage once, and no short one', async () => {

@@ -60,7 +60,7 @@ function subscriber(verdict: Verdict = 'valid') {
 
   for (const [i, neighbour] of ['a', 'b', 'c'].entries()) {
     dispatch({ kind: 'linked', neighbour, peer: toyPeer(i + 1) })
-    receive(neighbour, { kind: 'bodies', wantsBodies: neighbour === 'b', isRelayPeer: true })
+    receive(neighbour, { kind: 'mode', wantsBodies: neighbour === 'b', isRelayPeer: true })
   }
 
   effects.length = 0

@@ -4,12 +4,12 @@ import { expect, it } from 'vitest'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { PUBLIC, topicCipher } from '../../protocol/topics/crypto/password.ts'
-import { ID_BYTES } from '../../protocol/topics/message.ts'
+import { MESSAGE_ID_BYTES } from '../../protocol/topics/message.ts'
 import { oneRoundKey, oneRoundPlatform } from '../core/crypto/one-round.ts'
 import { suiteOf } from '../core/crypto/suites.ts'
 
 const suite = await suiteOf('native')
-const [header, body] = [suite.random(ID_BYTES + 8), utf8('a body')]
+const [header, body] = [suite.random(MESSAGE_ID_BYTES + 8), utf8('a body')]
 
 it('derives a tag and an independent key, which authenticates the whole header', async () => {
   const cipher = await topicCipher(oneRoundPlatform, suite, {
@@ -26,7 +26,7 @@ it('derives a tag and an independent key, which authenticates the whole header',
     await suite.hash.expand(root, utf8('waypost/1 topic bodies'), 32),
   )
   const sealed = await cipher.seal(header, body)
-  expect(sealed).toEqual(await key.seal(header.slice(0, ID_BYTES), header, body))
+  expect(sealed).toEqual(await key.seal(header.slice(0, MESSAGE_ID_BYTES), header, body))
   expect(await cipher.open(header, sealed)).toEqual(body)
   expect(await cipher.open(header.with(-1, ~header.at(-1)!), sealed)).toBeUndefined()
 })

@@ -60,8 +60,8 @@ export const hash = nativeHash(subtle, cachedHmacKeys(subtle, 2))
 
 export const hashText = (text: string) => hash.sha256(utf8(text))
 
-/** Returns what is needed to check a pass, which is less than what is needed to issue one. */
-export async function getPassKeys(env: Env): Promise<Pick<PassIssuer, 'hash' | 'ring'>> {
+/** Returns the keys that check a pass. Issuing one needs the whole `admissionContext`. */
+export async function getKeyRing(env: Env): Promise<KeyRing> {
   const { PASS_SECRET: secret, PASS_SECRET_PREVIOUS: previous } = env
 
   let entry = cachedRing
@@ -70,14 +70,14 @@ export async function getPassKeys(env: Env): Promise<Pick<PassIssuer, 'hash' | '
     cachedRing = entry
   }
 
-  return { hash, ring: entry.ring }
+  return entry.ring
 }
 
 export async function admissionContext(env: Env): Promise<AdmissionContext> {
   const baseBits = settings(env).PROOF_OF_WORK_BITS
   suite ??= await nativeSuite()
 
-  const { ring } = await getPassKeys(env)
+  const ring = await getKeyRing(env)
   return {
     ...suite,
     ring,

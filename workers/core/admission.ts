@@ -5,7 +5,7 @@
 // result as a *pass request* (`issuePass`). Each address gets a few *free* passes per hour, which
 // need no proof of work.
 
-import { type AdmissionRefusal, makeChallenge } from '../../protocol/core/admission/challenge.ts'
+import { type AdmissionRefusal, makeChallenge, isAdmissionRefusal } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
 import { decidePass, type IssuedPass } from '../../protocol/core/admission/pass-issuer.ts'
 import { hashAudience } from '../../protocol/core/admission/pass-request.ts'
@@ -76,7 +76,7 @@ export async function issuePass(
   const terms = { origin, network: c.get('network'), socket, address, bitsMin, takeFree }
 
   const issued = await decidePass(context, body, terms, nowMs)
-  if (typeof issued !== 'string') {
+  if (!isAdmissionRefusal(issued)) {
     context.load.recordPass(nowMs)
   }
 

@@ -5,7 +5,7 @@
 // A pass always travels in a header and never in a URL, because URLs end up in logs and browser
 // histories.
 
-import type { AdmissionRefusal } from '../../protocol/core/admission/challenge.ts'
+import { type AdmissionRefusal, isAdmissionRefusal } from '../../protocol/core/admission/challenge.ts'
 import { checkPass, type Pass } from '../../protocol/core/admission/pass.ts'
 import {
   EPHEMERAL_PASS_REQUEST_BYTES,
@@ -21,7 +21,7 @@ import {
 } from '../../protocol/core/room/upgrade-headers.ts'
 import { splitCredentials } from './access/authorization.ts'
 import { issuePass, passChallenge } from './admission.ts'
-import { getPassKeys, hash } from './admission-context.ts'
+import { getKeyRing, hash } from './admission-context.ts'
 import type { EdgeContext } from './feature.ts'
 import { admitNewPeer } from './feature-hooks.ts'
 import { BEARER, type HttpRefusal, readBearer } from './refusal.ts'
@@ -34,6 +34,10 @@ export interface Caller {
   readonly pass: Pass
   readonly token: string | undefined
 }
+
+type FirstPassResult =
+  | { readonly kind: 'issued'; readonly pass: string }
+  | { readonly kind: 'refused'; readonly refusal: HttpRefusal }
 
 /** Refusals that are not listed count as `pass-malformed`. */
 const PASS_ERROR_CODES: Partial<Record<AdmissionRefusal, PassErrorCode>> = {
@@ -82,9 +86,8 @@ export async function authenticateRequest(
 }
 
 /**
- * Checks the pass that a WebSocket upgrade carries in its subprotocols. For a room, the
- * subprotocols also carry the join frame, and may carry a pass request instead of a pass. This
- * function sets `join` on the context for a room, and also sets `newPass` if it issues a pass.
+ * Checks the pass that a WebSocket upgrade carries in its subprotocols. It must belong to the peer
+ * that joins the `room`, or on any other socket to the `owner`, if there is one.
  */
 export async function authenticateSocket(
   c: EdgeContext,
@@ -101,11 +104,22 @@ export async function authenticateSocket(
   }
 
   const { pass, token } = splitCredentials(offeredPass(offered) ?? '')
-  if (room === undefined) {
-    return authenticate(c, pass, token, owner)
-  }
+  return room === undefined
+    ? authenticate(c, pass, token, owner)
+    : authenticateJoin(c, room, pass, token)
+}
 
-  const join = offeredJoin(offered)
+/**
+ * Authenticates the peer that the upgrade's join frame names. Sets `join` on the context, and also
+ * `newPass` if it issues a pass.
+ */
+async function authenticateJoin(
+  c: EdgeContext,
+  room: string,
+  passOrRequest: string,
+  token: string | undefined,
+): Promise<Caller | HttpRefusal> {
+  const join = offeredJoin(c.req.header('Sec-WebSocket-Protocol'))
   if (join === undefined) {
     return { status: 400, code: 'bad-request', message: 'the upgrade offers no valid join' }
   }
@@ -116,42 +130,49 @@ export async function authenticateSocket(
   c.set('join', { ...join, session })
 
   // A new client sends its pass request in place of a pass, which saves it a round trip.
-  const isPassRequest = PASS_REQUEST_LENGTHS.includes(pass.length)
+  const isPassRequest = PASS_REQUEST_LENGTHS.includes(passOrRequest.length)
   if (!isPassRequest) {
-    return authenticate(c, pass, token, join.peer)
+    return authenticate(c, passOrRequest, token, join.peer)
   }
 
-  const passOrRefusal = await issueFirstPass(c, pass, roomSocketBinding(room, session))
-  if (typeof passOrRefusal !== 'string') {
-    return passOrRefusal
+  const result = await issueFirstPass(c, passOrRequest, roomSocketBinding(room, session))
+  if (result.kind === 'refused') {
+    return result.refusal
   }
 
-  c.set('newPass', passOrRefusal)
-  return authenticate(c, passOrRefusal, token, join.peer)
+  c.set('newPass', result.pass)
+  return authenticate(c, result.pass, token, join.peer)
 }
 
 /**
- * Issues a pass to a new client that sent a pass request with its upgrade, or returns the refusal.
- * `socketBinding` ties the request to the socket of one room.
+ * Issues a pass to a new client that sent a pass request with its upgrade. `socketBinding` ties the
+ * request to the socket of one room.
  */
 async function issueFirstPass(
   c: EdgeContext,
-  presented: string,
+  passRequest: string,
   socketBinding: Uint8Array,
-): Promise<string | HttpRefusal> {
-  const body = fromBase64url(presented)
+): Promise<FirstPassResult> {
+  const body = fromBase64url(passRequest)
   if (body === undefined) {
-    return passRefusal('pass-malformed')
+    return { kind: 'refused', refusal: passRefusal('pass-malformed') }
   }
 
-  // If `issuePass` refuses, it resolves to the reason, which is a string.
   const issued = await issuePass(c, body, socketBinding)
-  if (typeof issued !== 'string') {
-    const refusal = await admitNewPeer(c)
-    return refusal ?? issued.pass
+  if (isAdmissionRefusal(issued)) {
+    return { kind: 'refused', refusal: await passRequestRefusal(c, issued) }
   }
 
-  const code = toPassErrorCode(issued)
+  const refusal = await admitNewPeer(c)
+  if (refusal !== undefined) {
+    return { kind: 'refused', refusal }
+  }
+
+  return { kind: 'issued', pass: issued.pass }
+}
+
+async function passRequestRefusal(c: EdgeContext, reason: AdmissionRefusal): Promise<HttpRefusal> {
+  const code = toPassErrorCode(reason)
   if (code !== 'pass-expired' && code !== 'pass-forged') {
     return passRefusal(code)
   }
@@ -166,13 +187,13 @@ async function authenticate(
   c: EdgeContext,
   presented: string,
   token: string | undefined,
-  subject: Uint8Array | undefined,
+  owner: Uint8Array | undefined,
 ): Promise<Caller | HttpRefusal> {
-  const { ring } = await getPassKeys(c.env)
-  const expected = { network: c.get('network'), subject }
+  const ring = await getKeyRing(c.env)
+  const expected = { network: c.get('network'), subject: owner }
   const pass = await checkPass(hash, ring, presented, expected, Date.now())
 
-  return typeof pass === 'string' ? passRefusal(toPassErrorCode(pass)) : { pass, token }
+  return isAdmissionRefusal(pass) ? passRefusal(toPassErrorCode(pass)) : { pass, token }
 }
 
 function toPassErrorCode(refusal: AdmissionRefusal): PassErrorCode {

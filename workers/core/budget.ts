@@ -7,7 +7,7 @@ import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
 import { type Cost, withReserve } from '../../protocol/core/edge/budget/machine.ts'
 import type { EdgeContext, Env } from './feature.ts'
-import { keyedHash, limitedAddress, splitAddress } from './middleware/client-address.ts'
+import { keyedHash, limitedAddress, splitSubnet } from './middleware/client-address.ts'
 
 /** The number of budgets that all addresses of one IPv6 /48 share. */
 const ACCOUNTS_PER_RANGE = 8
@@ -48,7 +48,7 @@ export async function getRequestPayer(request: Request, env: Env, userId?: strin
  * neighbours.
  */
 function accountNameFor(address: string): string {
-  const { range, subnet } = splitAddress(address)
+  const { range, subnet } = splitSubnet(address)
   if (subnet === undefined) {
     return `payer at ${range}`
   }

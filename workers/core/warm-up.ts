@@ -24,7 +24,7 @@ import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import { SESSION_BYTES, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { issuePass } from './admission.ts'
-import { getPassKeys } from './admission-context.ts'
+import { getKeyRing, hash } from './admission-context.ts'
 import type { Edge, EdgeContext, EdgeFeature, Env } from './feature.ts'
 import { admitNewPeer } from './feature-hooks.ts'
 import { resetCounters } from './metrics/counters.ts'
@@ -80,7 +80,7 @@ async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): P
   const bindings = features.flatMap(({ objects = {} }) => Object.keys(objects))
   const standIns = Object.fromEntries(bindings.map((name) => [name, STAND_IN_NAMESPACE]))
   const env = { ...SETTINGS, ...standIns } as unknown as Env
-  const { hash, ring } = await getPassKeys(env)
+  const ring = await getKeyRing(env)
 
   const ids = { peer: zeros(32), session: zeros(SESSION_BYTES) }
   const join = {
@@ -145,6 +145,6 @@ async function cacheSettings(): Promise<void> {
   // Without PASS_SECRET, the edge generates a secret and stores it in a Durable Object. We cannot
   // call that object during startup.
   if (env.PASS_SECRET) {
-    await getPassKeys(env)
+    await getKeyRing(env)
   }
 }

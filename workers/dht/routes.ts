@@ -1,11 +1,9 @@
 // The DHT's HTTP API, for storing and fetching records, finding the peers closest to a key, and
 // listing a key's providers. Reads need no pass. Writes are verified before they reach a shard.
 //
-// A record is either a *value*, which is immutable and stored under its own digest, or a *signed
-// record*, which its owner can replace. A *provider* of a key is a peer that offers the key's
-// content. A *shard* is a Durable Object that stores a range of keys, and a *pass* is the
-// credential that proves a peer's id. The handlers only translate between HTTP and
-// verified-requests.ts.
+// A record is either an immutable *value*, stored under its own digest, or a signed record, which
+// its owner can replace. A *provider* of a key is a peer that offers the key's content. The
+// handlers only translate between HTTP and verified-requests.ts.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

@@ -9,7 +9,7 @@ import { MIB } from '../../protocol/core/base/units.ts'
 import { createAddressTag } from '../../protocol/dht/address-tag.ts'
 import { verifyWrite } from '../../protocol/dht/crypto/request-verification.ts'
 import { RecordCache, toCacheKey } from '../../protocol/dht/record-cache.ts'
-import type { DhtAnswer, DhtRequest, ShardRequest } from '../../protocol/dht/types.ts'
+import { type DhtAnswer, type DhtRequest, type ShardRequest, isDhtRefusal } from '../../protocol/dht/types.ts'
 import { refusal } from '../../protocol/dht/types.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import type { EdgeContext } from '../core/feature.ts'
@@ -77,7 +77,7 @@ export async function handleWrite(
 ): Promise<DhtAnswer> {
   const context = await admissionContext(c.env)
   const shardRequest = await verifyWrite(context, request, sender, Date.now())
-  if (typeof shardRequest === 'string') {
+  if (isDhtRefusal(shardRequest)) {
     return refusal(shardRequest)
   }
 

@@ -1,10 +1,10 @@
 // The routes for *prekeys*, the public keys that a mailbox's owner publishes in advance, so that a
-// sender can encrypt a first message while the owner is offline. A *one-time* prekey is handed out,
-// or *drawn*, only once.
+// sender can encrypt a first message while the owner is offline.
 //
-// The owner uploads its prekeys as a signed *publication*. A sender gets a *bundle*, which is the
-// signed part of that publication (its *head*), with a one-time prekey if one was drawn.
+// The owner uploads its prekeys as a signed *publication*. A sender gets a *bundle*: the signed
+// head of that publication, and perhaps a one-time prekey, which nobody else can draw.
 
+import { isMailRefusal } from '../../protocol/mail/frames.ts'
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -235,7 +235,7 @@ async function readPrekeyDraw(c: EdgeContext, proofContext: ProofContext): Promi
 
   const proof = { kind: 'proofOfWork', challenge, proofOfWork } as const
   const result = await verifyProofOfWork(proofContext, proof, PREKEY_PROOF_CONTENT, Date.now())
-  const isValid = typeof result !== 'string' // A string is the reason for a refusal.
+  const isValid = !isMailRefusal(result)
 
   return { source, challenge: isValid ? toBase64url(challenge) : undefined }
 }

@@ -5,10 +5,10 @@
 import { PRIVATE_SETTINGS } from '../../protocol/private/settings.ts'
 import type { EdgeFeature } from '../core/feature.ts'
 import { directoryRoutes } from './directory-routes.ts'
-import { mailboxRoutes } from './mailbox-routes.ts'
+import { privateMailboxRoutes } from './mailbox-routes.ts'
 
 export const privateRoutes: EdgeFeature = {
   name: 'private',
   settings: PRIVATE_SETTINGS,
-  routes: { ...directoryRoutes, ...mailboxRoutes },
+  routes: { ...directoryRoutes, ...privateMailboxRoutes },
 }

@@ -18,7 +18,7 @@ import {
   PUT_HEADER_BYTES,
 } from '../../protocol/private/frames.ts'
 import { MAILBOX_DELETES_MAX } from '../../protocol/private/limits.ts'
-import { getPassKeys } from '../core/admission-context.ts'
+import { hash } from '../core/admission-context.ts'
 import { getPayer, pay } from '../core/budget.ts'
 import type { EdgeContext, Env, Namespace, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
@@ -35,6 +35,12 @@ interface Bindings extends Env {
 const EXPIRY_TOLERANCE_MS = 60_000
 const SYNC_BYTES_MAX = 4_096
 const PUT_BYTES = PUT_HEADER_BYTES + PRIVATE_ENVELOPE_BYTES
+/**
+ * A mailbox checks that a sender's proof of work was made for this edge, its `audience`. A put of
+ * `PUT_BYTES` has no room for such a proof, so that value is never used.
+ */
+const WITHOUT_PROOF_OF_WORK = { audience: new Uint8Array(SIZES.hash) }
+
 const SyncRequest = s.object({
   salt: s.described(
     'Identifies the mailbox, together with the id of the caller',
@@ -57,7 +63,7 @@ const Page = s.object({
   cursor: s.base64url,
 })
 
-export const mailboxRoutes: Routes = {
+export const privateMailboxRoutes: Routes = {
   'POST /v1/private/mailbox': {
     summary: "Open and read the caller's mailbox for private messages",
     access: { right: 'mail' },
@@ -102,13 +108,9 @@ async function storeForwardedEnvelope(c: EdgeContext): Promise<Response> {
     return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
   }
 
-  const mailbox = c.req.param('id') ?? ''
-
-  // The audience is needed only to check a proof of work. A body of this size
-  // cannot contain such a proof, so we pass zeros.
-  const origin = { audience: new Uint8Array(SIZES.hash) }
-  const result = await getMailbox(c, mailbox).put(joinPutBatch([put]), origin, await getPayer(c))
-
+  const mailboxId = c.req.param('id') ?? ''
+  const mailbox = getMailbox(c, mailboxId)
+  const result = await mailbox.put(joinPutBatch([put]), WITHOUT_PROOF_OF_WORK, await getPayer(c))
   const [stored] = result.ok ? result.stored : []
 
   // The sender does not authenticate the envelope's time to live, so a hop could shorten it to make
@@ -117,11 +119,10 @@ async function storeForwardedEnvelope(c: EdgeContext): Promise<Response> {
   const isStored = stored !== undefined && stored.expiresAtMs > expiryMinMs
 
   if (isStored) {
-    const { hash } = await getPassKeys(c.env)
     await pay(c, HOP_ENTRY_COST)
 
     const hop = peerIdText(c.get('pass').subject)
-    const id = await storedId(hash, mailbox, stored.id)
+    const id = await storedId(hash, mailboxId, stored.id)
     await getDirectory(c).reportStored(hop, id)
   }
 
@@ -136,7 +137,6 @@ async function syncMailbox(c: EdgeContext): Promise<Response> {
   const accessKey = decodeBytes(request.accessKey)
   const handled = request.handled.map(decodeBytes)
 
-  const { hash } = await getPassKeys(c.env)
   const mailbox = getMailbox(c, await privateMailboxId(hash, c.get('pass').subject, salt))
 
   if (request.accessKey !== undefined) {

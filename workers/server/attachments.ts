@@ -25,7 +25,7 @@ const Page = s.object({
   next: cursor,
 })
 
-export const attachmentRoutes: Routes = {
+export const serverAttachmentRoutes: Routes = {
   'POST /v1/server/attachments': {
     summary: 'List the attachments of a network',
     access: 'server',

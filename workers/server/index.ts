@@ -3,7 +3,7 @@
 import { JOB_BYTES_MAX } from '../../protocol/server/jobs.ts'
 import type { EdgeFeature, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
-import { attachmentRoutes } from './attachments.ts'
+import { serverAttachmentRoutes } from './attachments.ts'
 import { forwardJob } from './jobs.ts'
 import { loginRoutes } from './logins.ts'
 import { onlineRoute } from './online.ts'
@@ -13,7 +13,7 @@ import { userRoutes } from './users.ts'
 const routes: Routes = {
   ...loginRoutes,
   ...userRoutes,
-  ...attachmentRoutes,
+  ...serverAttachmentRoutes,
   'POST /v1/rooms/:room/document': roomKeyRoute,
   'POST /v1/server/online': onlineRoute,
   'POST /v1/server/jobs': {

@@ -1,13 +1,13 @@
 // Enrols identities and devices in the user directory. Enrolling a new identity for a known user
 // replaces the old one. protocol/users/directory.ts has the rules.
 //
-// An *identity* is the key pair, and thus the peer id, that all of a user's devices share. The
-// directory is spread over Durable Objects called *shards*. The shard of the user id holds the
-// user's entry, and the shard of the peer id holds a *claim*, which says whose identity that is.
+// All of a user's devices share one identity, and thus one peer id. The directory is sharded: the
+// shard of the user id holds the user's entry, and the shard of the peer id holds a *claim*, which
+// says whose identity that is.
 //
-// A user replaces their identity if a device was stolen, because the thief then has its key. The
-// *reserve* is the part of a user's storage budget that is kept for this. A *guest* is a caller
-// whose token names no user.
+// A user replaces their identity if a device was stolen, because the thief then has its key. Part
+// of a user's storage budget is kept as a *reserve* for this. A *guest* is a caller whose token
+// names no user.
 
 import { presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -68,7 +68,7 @@ export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promis
   c.set('mayUseReserve', before !== undefined)
 
   const entry = await writeEntry(c, before, applicant, request)
-  if (typeof entry === 'string') {
+  if (isEnrolRefusal(entry)) {
     return refuseWith(c, userRefusal(entry))
   }
 

@@ -1,9 +1,9 @@
-// The *mesh* is the peer-to-peer half of the DHT. It stores records, and *provider entries*, which
-// each say that a peer has the content with some key. Its state machine treats both as *items*:
-// bytes with an expiry time and a version. This file verifies and converts them.
+// The peers of the DHT store records, and also provider entries, which each say that a peer has the
+// content with some key. Their state machine treats both as *items*: bytes with an expiry time and
+// a version. This file verifies and converts them.
 //
-// A peer signs all the keys that it provides at once, as a *provider list*. An entry consists of
-// the list's signed *head*, and a Merkle path which proves that the key is in the list.
+// A peer signs the list of all keys that it provides at once. An entry consists of that list's
+// signed *head*, and a Merkle path which proves that the key is in the list.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
@@ -11,16 +11,7 @@ import { verifyProvidedKey } from '../../../protocol/dht/crypto/provider-list.ts
 import { type VerifyingSuite, verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'
 import type { ItemKind, LookupResult, VerifiedItem } from '../../../protocol/dht/mesh/types.ts'
 import { encodeProvidedKey, readProvidedKey } from '../../../protocol/dht/records/provider-list.ts'
-import {
-  type DhtAnswer,
-  type Key,
-  type ProvidedHead,
-  type ProvidedKey,
-  type ProviderEntry,
-  recordExpiryMs,
-  type StoredRecord,
-  type Verified,
-} from '../../../protocol/dht/types.ts'
+import { type DhtAnswer, type Key, type ProvidedHead, type ProvidedKey, type ProviderEntry, recordExpiryMs, type StoredRecord, type Verified, isDhtRefusal } from '../../../protocol/dht/types.ts'
 
 /** Returns undefined if the bytes are invalid, or belong to another key. */
 export async function verifyItem(
@@ -32,7 +23,7 @@ export async function verifyItem(
 ): Promise<VerifiedItem | undefined> {
   if (itemKind === 'record') {
     const record = await verifyRecord(suite, bytes, key, nowMs)
-    return typeof record === 'string' ? undefined : recordToItem(record, nowMs)
+    return isDhtRefusal(record) ? undefined : recordToItem(record, nowMs)
   }
 
   const entry = readProvidedKey(bytes)
@@ -41,7 +32,7 @@ export async function verifyItem(
   }
 
   const head = await verifyProvidedKey(suite, entry.head.bytes, entry.provided, nowMs)
-  return typeof head === 'string' ? undefined : providedKeyToItem(head, entry.provided)
+  return isDhtRefusal(head) ? undefined : providedKeyToItem(head, entry.provided)
 }
 
 /** A value has no version, because it never changes, and its lifetime starts when it is stored. */

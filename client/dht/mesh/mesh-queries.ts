@@ -14,7 +14,7 @@ import type {
   MeshInput,
   VerifiedItem,
 } from '../../../protocol/dht/mesh/types.ts'
-import { type DhtAnswer, recordExpiryMs, refusal } from '../../../protocol/dht/types.ts'
+import { type DhtAnswer, recordExpiryMs, refusal, isDhtRefusal } from '../../../protocol/dht/types.ts'
 import type { FeatureHost } from '../../core/index.ts'
 import type { QueryOptions, SourceRequest } from '../queries.ts'
 import { providedKeyToItem, recordToItem, toProvidersAnswer, toRecordAnswer } from './items.ts'
@@ -119,7 +119,7 @@ export class MeshQueries {
   async #put(key: Uint8Array, bytes: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
     const dateMs = this.#host.edge.clock.dateMs()
     const record = await verifyRecord(this.#host.suite, bytes, key, dateMs)
-    if (typeof record === 'string') {
+    if (isDhtRefusal(record)) {
       return refusal(record)
     }
 
@@ -139,7 +139,7 @@ export class MeshQueries {
   async #provide(encodedList: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
     const dateMs = this.#host.edge.clock.dateMs()
     const list = await verifyProviderList(this.#host.suite, encodedList, dateMs)
-    if (typeof list === 'string') {
+    if (isDhtRefusal(list)) {
       return refusal(list)
     }
 

@@ -1,13 +1,12 @@
-// Finds other nodes of the *mesh*, the peer-to-peer half of the DHT, on behalf of mesh.ts. Nodes
-// meet in hidden rooms. The discovery machine (protocol/dht/mesh/discovery) decides which rooms to
-// join, and which of their members to stay connected to. This file carries that out.
+// Finds other nodes of the DHT's peer-to-peer mesh, on behalf of mesh.ts. Nodes meet in hidden
+// rooms. The discovery machine (protocol/dht/mesh/discovery) decides which rooms to join, and which
+// of their members to stay connected to. This file carries that out.
 //
 // Each room is identified by `bits`, the prefix that the node ids of its members share. A crowded
 // room splits in two, and a few members stay behind as *markers* to tell new arrivals so.
 //
-// The client's connection *pool* keeps a link open for as long as we *hold* it, which we do through
-// our `Holder`. A linked peer becomes a *neighbour* once it has sent its *hello*, the first message
-// of the mesh's protocol.
+// Our `Holder` asks the client's connection pool to keep those links open. A linked peer becomes a
+// *neighbour* once it has sent its `hello`.
 
 import * as t from '../../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'

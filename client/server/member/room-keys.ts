@@ -1,9 +1,8 @@
 // Hands out the keys of the rooms' documents, records who holds them, and rotates them when a
 // holder loses access. room-key-jobs.ts calls this in the backend's Durable Object.
 //
-// The *roster* is a document's signed list of members, in which all users with one role share a
-// *group* and its key. An *epoch* lasts from one rotation to the next, and its *generation* is a
-// hash that names it. A *holder* is a user to whom we have given a key.
+// In a document's roster of members, all users with one role share a *group* and its key. Each
+// rotation starts a new epoch, which is named by a hash, its *generation*.
 //
 // The object can be stopped at any time. So each rotation is first stored as an *intent*, which is
 // deleted only once the edge has the new roster. The object's alarm finishes the rotations that

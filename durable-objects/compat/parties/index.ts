@@ -86,7 +86,7 @@ class PartyGuard extends CompatSockets<never> {
     this.track(connection, { activeAtMs: Date.now() })
     void this.closeIfBanned(connection)
     connection.send = (frame) => {
-      if (this.maySend(connection, frameLength(frame))) {
+      if (this.countUnreadOrClose(connection, frameLength(frame))) {
         WebSocket.prototype.send.call(connection, frame)
       }
     }
@@ -161,7 +161,7 @@ function patchPartyClass(binding: string, { prototype, socketLimits }: PartyClas
   prototype.fetch = async function (request) {
     const guard = ensureGuard(this)
     const isUpgrade = request.headers.has('Upgrade')
-    const isRefused = isUpgrade && !guard.admits(getSocketCaller(request.url))
+    const isRefused = isUpgrade && !guard.tryAdmit(getSocketCaller(request.url))
     return isRefused ? new Response(null, { status: 503 }) : fetch.call(this, request)
   }
 }

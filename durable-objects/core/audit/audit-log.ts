@@ -67,12 +67,12 @@ export class AuditLog implements AuditService {
   }
 
   /** Adds the outcome of a request to the entry that was recorded before it ran. */
-  complete(atMs: number, status: number, details: AuditDetails): void {
+  complete(entryId: number, status: number, details: AuditDetails): void {
     this.#tables
       .write()
       .update(entries)
       .set({ status, details })
-      .where(eq(entries.atMs, atMs))
+      .where(eq(entries.atMs, entryId))
       .run()
   }
 

@@ -1,13 +1,12 @@
-// Signs and verifies the messages of an *agreement*, in which members vote on a numbered sequence
-// of decisions. The state machines receive only messages that have passed these checks.
+// Signs and verifies the messages with which the members of an agreement vote on a numbered
+// sequence of decisions. The state machines receive only messages that have passed these checks.
 //
-// A *vertex* is a signed proposal, and the *founding* vertex creates the agreement. In each round,
-// a leader puts one proposal to the vote with an *offer*. A *ballot* is what a vote signs, and a
-// *certificate* is a vertex with a quorum of votes, or with the leader's signature for an offer.
+// A *vertex* is a signed proposal, and the founding one creates the agreement. In each round, a
+// leader signs an offer of one vertex, and each vote signs a *ballot* for it. A *certificate* is a
+// vertex with a quorum of votes, or with the leader's signature for an offer.
 //
-// An *epoch* is a period with a fixed list of voting members, the *validators*. The *ledger* holds
-// what has been decided. A *proof* is a chain of certificates that leads from a trusted vertex,
-// through each change of members, to one decision.
+// Votes are checked against the validators of one epoch, because the members can change. To prove a
+// decision, a chain of certificates leads to it from a trusted vertex, through each such change.
 
 import { tryDecode } from '../../core/base/basic-codecs.ts'
 import { concat, utf8 } from '../../core/base/bytes.ts'

@@ -6,9 +6,8 @@
 // computed asynchronously.
 //
 // A *vertex* is a signed proposal of a value for a key. The keys `members` and `founding` hold
-// lists of peer ids, and all other keys hold CBOR. The *validators* are the members who vote. A
-// *ballot* is what a vote signs, and a *certificate* is a vertex with enough votes. An *epoch* is
-// the time between two changes of the members.
+// lists of peer ids, and all other keys hold CBOR. Each vote signs a *ballot*, and a *certificate*
+// is a vertex with enough votes from the validators of its epoch.
 
 import { WireError } from '../../core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../core/base/cbor.ts'

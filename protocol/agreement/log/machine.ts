@@ -1,13 +1,12 @@
 // The edge's role in an agreement. It orders proposals, offers one for each decision number, and
 // aggregates votes into certificates. The edge has no vote, and safety does not depend on it.
 //
-// A decision takes three steps. The edge *offers* a proposal (a *vertex*) that a quorum of
-// validators, the members who vote, approves. Their `prepare` votes then form a *lock*, and their
-// `commit` votes make the decision final. Each attempt at a decision is a *round*. The edge leads
-// only round 0. If that fails, validators lead further rounds without it.
+// A decision takes three steps. The edge offers a proposal (a *vertex*) that a quorum of validators
+// approves. Their `prepare` votes then form a *lock*, and their `commit` votes make the decision
+// final. The edge leads only round 0. If that fails, validators lead further rounds without it.
 //
-// A *ballot* is what a vote signs, and a *certificate* holds enough votes for one step. The
-// `ledger` has the open proposals, the rules that they must obey, and the current decision number.
+// Each vote signs a ballot, and a *certificate* holds enough votes for one step. The `ledger` has
+// the open proposals, the rules that they must obey, and the current decision number.
 
 import type { Machine } from '../../core/base/machine-interface.ts'
 import type { Ledger } from '../ledger.ts'

@@ -1,12 +1,12 @@
 // The state machine of a peer in an agreement, which is a numbered log of decisions. Every peer
-// follows the decisions, and the *validators* among them also vote. A peer communicates through the
-// edge, and falls back on direct links to the validators when decisions stall. The voting rules
-// are in two-phase.ts, catch-up.ts fetches missed decisions, and edge-watch.ts checks the edge.
+// follows the decisions, and the validators among them also vote. A peer communicates through the
+// edge, and falls back on direct links to the validators when decisions stall. The voting rules are
+// in two-phase.ts, catch-up.ts fetches missed decisions, and edge-watch.ts checks the edge.
 //
-// A *vertex* is a signed proposal. An *answer* says whether a member's application approves it, and
-// goes to the proposer. A *status* lists all approvals of a member, and goes to whoever may lead
-// the vote. That leader then *offers* one approved vertex to be voted on. Each new leader begins a
-// *round*. The *ledger* holds the open proposals, and the current members (its `epoch`).
+// When a signed proposal (a *vertex*) arrives, a member sends its application's `answer` to the
+// proposer. It also sends its `status`, which lists all that it approves, to whoever may lead the
+// next round. That leader offers one approved vertex to be voted on. The `ledger` holds the open
+// proposals, and the current members (its `epoch`).
 //
 // Refusals are not binding, because a malicious member can refuse and then vote, and a later list
 // of members can approve. A proposer that has collected enough refusals therefore proposes to

@@ -1,8 +1,7 @@
 // The voting protocol for one decision, which the member machine (machine.ts) runs. Like
-// HotStuff-2, it has two phases. Each attempt at the decision is a *round*. The edge leads round 0,
-// and the voting members (*validators*) lead later rounds in turn. The leader *offers* one proposal
-// (a *vertex*). A quorum of `prepare` votes for it is a *lock*, and a quorum of `commit` votes is
-// the decision.
+// HotStuff-2, it has two phases. The edge leads round 0, and if that fails, the validators lead
+// further rounds in turn. The leader offers one proposal (a *vertex*). A quorum of `prepare` votes
+// for it is a *lock*, and a quorum of `commit` votes is the decision.
 //
 // 1. A member prepares at most one vertex per round, and never goes back to an earlier round.
 // 2. A member commits a vertex only if that vertex is locked in the member's current round, and

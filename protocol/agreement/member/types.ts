@@ -1,10 +1,9 @@
 // The inputs and effects of the member machine (machine.ts), which runs one peer's side of an
-// agreement. A *vertex* is a signed proposal. The *host* is the client code that feeds the machine
-// its inputs and carries out its effects.
+// agreement.
 //
-// Each decision takes one or more *rounds*. In a round, a leader *offers* one vertex, and the
-// validators vote on it twice: first to *prepare* it, and then to commit it. A *certificate* holds
-// the signatures of one such step.
+// Each decision takes one or more rounds. In a round, a leader offers one signed proposal (a
+// *vertex*), and the validators vote on it twice: first to prepare it, and then to commit it. A
+// *certificate* holds the signatures of one such step.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Ledger, Objection } from '../ledger.ts'

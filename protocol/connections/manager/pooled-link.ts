@@ -7,6 +7,8 @@
 //   connecting  it is being opened
 //   up          it is open
 //   suspected   it is open, but the peer has been silent for a while
+//
+// A link that fails has no state of its own: `update` reports it, and the pool removes the link.
 
 import { NEVER } from '../../core/base/units.ts'
 import { ANSWER_WAIT_MS } from '../limits.ts'
@@ -124,17 +126,16 @@ export class PooledLink {
     this.#state = { kind: 'connecting', sinceMs: nowMs }
   }
 
-  /** Applies what the client reports about the link. Returns the new state if it has changed. */
+  /**
+   * Applies what the client reports about the link. Returns the new state if it has changed, or
+   * `failed` if the link has closed, fallen silent, or not opened in time.
+   */
   update(report: LinkReport | undefined, nowMs: number): LinkState | undefined {
-    const { connectTimeoutMs, suspectMs, failMs } = this.#settings
+    const { connectTimeoutMs, suspectMs } = this.#settings
     const previous = this.#state
     this.#isUsed = report?.isUsed ?? this.#isUsed
 
-    // An open link survives `failMs` of silence. Any other opens only after recent traffic, because
-    // a failed link is still reported while it is used, and must not open and fail over and over.
-    const silenceMaxMs = this.isOpen ? failMs : Math.min(failMs, suspectMs)
-    const isAlive = report?.isUp === true && nowMs - report.receivedAtMs < silenceMaxMs
-    if (!isAlive) {
+    if (!report?.isUp || !this.#hasRecentTraffic(report, nowMs)) {
       const hasTimedOut =
         previous.kind === 'connecting' && nowMs >= previous.sinceMs + connectTimeoutMs
       return this.isOpen || hasTimedOut ? 'failed' : undefined
@@ -145,6 +146,18 @@ export class PooledLink {
     this.#state = { kind, receivedAtMs, openedAtMs: this.#openState?.openedAtMs ?? nowMs }
 
     return kind === previous.kind ? undefined : kind
+  }
+
+  #hasRecentTraffic({ receivedAtMs }: LinkReport, nowMs: number): boolean {
+    const { suspectMs, failMs } = this.#settings
+    const silenceMs = nowMs - receivedAtMs
+    if (silenceMs >= failMs) {
+      return false
+    }
+
+    // It takes fresher traffic to open a link than to keep it open. Otherwise a link that has just
+    // failed, but is still in use, would open and fail over and over.
+    return this.isOpen || silenceMs < suspectMs
   }
 
   /** Returns when the link must next be updated. */

@@ -1,15 +1,12 @@
-// Picks the peers that could become our neighbours in an *overlay*, a mesh in which each peer has
-// direct links to only a few others. The topology machine (machine.ts) then links to them.
+// Picks the peers that could become our neighbours in a mesh where each peer links to only a few
+// others. The topology machine (machine.ts) then links to them.
 //
-// An overlay's peers meet in hidden rooms called *groups*, whose member lists are called *rosters*.
-// Candidates come from our home group and from a second group that we join temporarily. While the
-// edge is unreachable, existing neighbours introduce their own neighbours instead.
+// Candidates are the members of two hidden rooms: our home group, and a temporary group. While the
+// edge is unreachable, our neighbours introduce their own neighbours instead.
 //
-// Each neighbour fills a *slot*: `near` for low latency, `random` for connectivity, or `super` for
-// a supernode, which is a long-lived peer that serves the whole overlay. A *hub* is a long-lived
-// peer that serves the peers near it. Optionally, nearby peers form *clusters*, each with its own
-// hubs. The parameter `replaced` is a neighbour that the candidate would replace, and that
-// therefore does not count against any limit.
+// Each candidate is for one *slot*: `near` for low latency, `random` for connectivity, or `super`
+// for a supernode, which serves the whole mesh. For a `near` slot we prefer a *hub*, a long-lived
+// peer that serves the cluster of peers around it.
 
 import { pickOne } from '../../core/base/random.ts'
 import { distanceKm } from '../../core/room/origin.ts'
@@ -20,7 +17,7 @@ import type { Group } from './group.ts'
 import { type Candidate, computeScore, minBy, type Neighbour } from './neighbour.ts'
 import type { Slots } from './slots.ts'
 import type { TemporaryGroup } from './temporary-group.ts'
-import type { OverlayMember, Slot, TopologyConfig } from './types.ts'
+import type { OverlayMember, Role, Slot, TopologyConfig } from './types.ts'
 
 /**
  * A neighbour that was chosen for low latency is replaced if another peer's score is higher by this
@@ -59,6 +56,8 @@ export class Candidates {
    * Picks a member of a group. A `near` slot gets the closest member of the home group, and a
    * `random` slot preferably gets a member of the temporary group. The first supernode is picked
    * like a `near` neighbour, and further supernodes like `random` ones.
+   *
+   * `replaced` is the neighbour that would make way, and so does not count against any limit.
    */
   pickMember(slot: Slot, nowMs: number, replaced?: Neighbour): Candidate | undefined {
     const { random } = this.#config
@@ -70,8 +69,8 @@ export class Candidates {
       return this.#nearest(this.#neededHubs(available)) ?? this.#nearest(available)
     }
 
-    const fromSecondGroup = pickOne(availableIn(this.#temporary.group), random)
-    return fromSecondGroup ?? pickOne(availableIn(this.#slots.home), random)
+    const fromTemporaryGroup = pickOne(availableIn(this.#temporary.group), random)
+    return fromTemporaryGroup ?? pickOne(availableIn(this.#slots.home), random)
   }
 
   /** Returns true if the slot is filled by proximity, and false if it is filled at random. */
@@ -131,7 +130,7 @@ export class Candidates {
     // Besides the distance, a round trip includes the delay of each peer's local network. To
     // estimate that delay, we subtract the distance from each neighbour's round-trip time, and take
     // the lowest result.
-    const accessMs = Math.min(
+    const localDelayMs = Math.min(
       ...this.#slots.joined.map(
         ({ member, roundTripMs = SCORE_ROUND_TRIP_MS }) => roundTripMs - this.#distanceMs(member),
       ),
@@ -140,7 +139,7 @@ export class Candidates {
     // We have no experience with a candidate, so we assume that it delivers every message.
     const reliability = 1
     const expectedScore = ({ member }: Candidate) => {
-      const expectedMs = Math.max(0, accessMs) + this.#distanceMs(member)
+      const expectedMs = Math.max(0, localDelayMs) + this.#distanceMs(member)
       const uptimeMs = nowMs - member.joinedAtMs
       return computeScore(expectedMs, uptimeMs, reliability)
     }
@@ -218,7 +217,7 @@ export class Candidates {
     const available: Candidate[] = []
     for (const member of group.members) {
       const role = this.#slots.roleIn(group, member.peer)
-      const suitsSlot = (role === 'super') === (slot === 'super')
+      const suitsSlot = slot === 'super' ? role === 'super' : role !== 'super'
       if (suitsSlot && this.#isAvailable(member, nowMs, replaced)) {
         available.push({ member, role })
       }
@@ -248,7 +247,7 @@ export class Candidates {
    */
   #neededHubs(available: readonly Candidate[]): Candidate[] {
     const { self, clusters } = this.#slots
-    const isSuitableHub = ({ member, role }: Candidate, measuredMs?: number) => {
+    const isSuitableHub = (member: OverlayMember, role: Role, measuredMs?: number) => {
       if (clusters === undefined) {
         return role === 'hub'
       }
@@ -256,13 +255,13 @@ export class Candidates {
       return this.isClusterLink(self, member, measuredMs ?? this.#distanceMs(member))
     }
 
-    const hubCount = this.#slots.count((other) => isSuitableHub(other, other.roundTripMs))
+    const hubCount = this.#slots.count(({ member, role, roundTripMs }) => isSuitableHub(member, role, roundTripMs))
     if (hubCount >= this.#config.settings.hubLinks) {
       return []
     }
 
-    const isFull = ({ member }: Candidate) => member.placement?.loadPercent === 100
-    return available.filter((candidate) => !isFull(candidate) && isSuitableHub(candidate))
+    const isFull = (member: OverlayMember) => member.placement?.loadPercent === 100
+    return available.filter(({ member, role }) => !isFull(member) && isSuitableHub(member, role))
   }
 
   /**

@@ -1,9 +1,8 @@
-// An *overlay* is a network of peers that pass messages on to each other, and a *group* is a hidden
-// room in which such peers meet. Every member derives the same roles from the room's roster (its
-// member list), without coordination.
+// A *group* is a hidden room in which the peers of a mesh find each other. Every member derives the
+// same roles from the room's member list, without coordination.
 //
-// A *supernode* serves the whole overlay, a *hub* serves the peers near it, and the rest are
-// *leaves*. A *forwarder* is a peer that passes on the messages of others.
+// A *supernode* serves the whole mesh, and a *hub* serves the peers near it. Both roles go only to
+// forwarders, the peers that pass on the messages of others. Everyone else is a leaf.
 
 import { MINUTE_MS } from '../../core/base/units.ts'
 import { parseEndpointKey } from '../frames.ts'

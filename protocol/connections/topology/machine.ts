@@ -1,16 +1,14 @@
 // Chooses the neighbours of one peer in one *overlay*, a mesh of direct links. The peer has *slots*
-// (slots.ts) for links to nearby peers, to random peers, and to *supernodes*, which serve the whole
-// overlay. How many it has depends on the overlay's *shape*, such as complete or star.
+// (slots.ts) for links to nearby peers, to random peers, and to supernodes. How many it has depends
+// on the overlay's shape, such as complete or star.
 //
-// To fill a slot, the peer picks a candidate (candidates.ts), holds a link to it, and sends `graft`
-// ("be my neighbour"). The answer is `accept` or `prune`, which also ends an existing link. Empty
-// slots are retried in periodic *rounds*, which also replace neighbours (rounds.ts). See
-// ../README.md.
+// To fill a slot, the peer picks a candidate (candidates.ts), opens a link to it, and sends `graft`
+// ("be my neighbour"). The answer is `accept` or `prune`, which also ends an existing link.
+// Periodic rounds retry empty slots and replace neighbours (rounds.ts). See ../README.md.
 //
-// Candidates come from *groups*, which are hidden rooms whose member lists are called *rosters*.
-// The peer stays in its home group, and joins a second one only for as long as it needs to open
-// links to random peers. To *hold* a link is to ask the connection pool to open it and keep it
-// open. The host, client/connections/overlay.ts, does that and sends the messages.
+// Candidates come from *groups*, which are hidden rooms. The peer stays in its home group, and
+// joins a temporary one only while it opens links to random peers. client/connections/overlay.ts
+// sends the messages, and keeps a link open from a `hold` effect until its `release`.
 //
 // Invariants
 // 1. Two peers remain neighbours only as long as neither has pruned the other.

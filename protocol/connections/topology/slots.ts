@@ -1,14 +1,12 @@
-// Tracks the neighbour slots of one peer in an *overlay*, a mesh of direct links among many peers.
-// It decides which slots are empty, who may fill them, and who is pruned first.
+// Tracks the neighbour slots of one peer in a mesh of direct links. It decides which slots are
+// empty, who may fill them, and who is pruned first.
 //
-// A slot is `near` (low latency), `random`, or `super` (a link to a supernode). A *forwarder*
-// passes on the messages of others, and a *light peer* does not. A neighbour is *chosen* if we
-// asked for the link, rather than the peer. In a `complete` overlay everyone links to everyone, so
-// only the total is limited.
+// A slot is `near` (low latency), `random`, or `super` (a link to a supernode, which serves the
+// whole mesh). In a `complete` mesh everyone links to everyone, so only the total is limited. A
+// neighbour is *chosen* if we asked for the link, rather than the peer.
 //
-// A *supernode* serves the whole overlay, a *hub* serves the peers near it, and the rest are
-// *leaves*. A *group* is a hidden room in which the overlay's peers meet. A peer's *network* is its
-// internet provider.
+// The limits depend on a peer's role in its group (group.ts), on whether it forwards the messages
+// of others or is a *light peer*, and on its `network`, which is its internet provider.
 
 import { DEGREE_MAX } from '../limits.ts'
 import type { ConnectionSettings } from '../settings.ts'

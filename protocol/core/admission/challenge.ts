@@ -57,6 +57,10 @@ export const ADMISSION_REFUSALS = [
 
 export type AdmissionRefusal = (typeof ADMISSION_REFUSALS)[number]
 
+export function isAdmissionRefusal(result: object | AdmissionRefusal): result is AdmissionRefusal {
+  return typeof result === 'string'
+}
+
 const PREFIX_BYTES = 16
 const SALT_BYTES = 4
 const TAG_BYTES = 4

@@ -12,12 +12,7 @@ import { isEphemeral } from '../crypto/identity-keys.ts'
 import { type Hash, SIZES, type Suite } from '../crypto/suite.ts'
 import { compactVerifier } from '../identity/compact-signatures.ts'
 import { derivePeerId, peerIdOfPreimage } from '../identity/keys.ts'
-import {
-  type AdmissionRefusal,
-  type Challenge,
-  checkChallenge,
-  readChallenge,
-} from './challenge.ts'
+import { type AdmissionRefusal, type Challenge, checkChallenge, readChallenge, isAdmissionRefusal } from './challenge.ts'
 import type { KeyRing } from './keys.ts'
 import { CHALLENGE_BYTES, PASS_LIFETIME_MS, PROOF_OF_WORK_BYTES, SCOPE } from './limits.ts'
 import { mintPass } from './pass.ts'
@@ -133,7 +128,7 @@ async function redeemChallenge(
 
   const purpose = { scope: SCOPE.pass, resource: audience }
   const challenge = await checkChallenge(hash, ring, challengeBytes, purpose, nowMs)
-  if (typeof challenge === 'string') {
+  if (isAdmissionRefusal(challenge)) {
     return challenge
   }
 
@@ -176,7 +171,7 @@ async function redeemVoucher(
   const resource = await proofOfWorkBinding(hash, audience, subject)
   const purpose = { scope: SCOPE.voucher, resource }
   const voucher = await checkChallenge(hash, ring, challengeBytes, purpose, nowMs)
-  if (typeof voucher === 'string') {
+  if (isAdmissionRefusal(voucher)) {
     return voucher
   }
 

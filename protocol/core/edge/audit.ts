@@ -39,11 +39,12 @@ export interface AuditEntry {
 
 export interface AuditService {
   /**
-   * Records an entry and returns its `atMs`. With `isRead`, a recent entry with the same content
-   * may be reused.
+   * Records an entry and returns its id, which is its `atMs`. With `isRead`, a recent entry with
+   * the same content may be reused.
    */
   record(entry: Pick<AuditEntry, 'action' | 'details' | 'address'>, isRead: boolean): number
-  complete(atMs: number, status: number, details: AuditDetails): void
+  /** Adds the outcome of a request to the entry that `record` made before it ran. */
+  complete(entryId: number, status: number, details: AuditDetails): void
   /** Returns one page of entries, newest first. */
   entries(beforeMs: number): readonly AuditEntry[]
 }

@@ -18,7 +18,7 @@ import {
   readProvidedList,
   signedBytesOfList,
 } from '../records/provider-list.ts'
-import type { DhtRefusal, ProvidedHead, ProvidedKey, Verified } from '../types.ts'
+import { type DhtRefusal, type ProvidedHead, type ProvidedKey, type Verified, isDhtRefusal } from '../types.ts'
 import { SIGN_LIST } from './labels.ts'
 import { buildMerkleTree, isInTree } from './merkle-tree.ts'
 import { isCurrent, isValidTtl, type VerifyingSuite } from './record-signature.ts'
@@ -100,7 +100,7 @@ export async function verifyProviderList(
   }
 
   const head = await verifyParsedHead(suite, list.head, nowMs)
-  if (typeof head === 'string') {
+  if (isDhtRefusal(head)) {
     return head
   }
 
@@ -145,7 +145,7 @@ export async function verifyProvidedKey(
   nowMs: number,
 ): Promise<Verified<ProvidedTree> | DhtRefusal> {
   const verified = await verifyProvidedHead(suite, head, nowMs)
-  if (typeof verified === 'string') {
+  if (isDhtRefusal(verified)) {
     return verified
   }
 

@@ -3,7 +3,7 @@
 // signatures.
 
 import { equalBytes } from '../../core/base/bytes.ts'
-import type { DhtRefusal, DhtRequest, ShardRequest } from '../types.ts'
+import { type DhtRefusal, type DhtRequest, type ShardRequest, isDhtRefusal } from '../types.ts'
 import { verifyProviderList } from './provider-list.ts'
 import { type VerifyingSuite, verifyRecord } from './record-signature.ts'
 
@@ -21,7 +21,7 @@ export async function verifyWrite(
   switch (request.kind) {
     case 'put': {
       const record = await verifyRecord(suite, request.record, request.key, nowMs)
-      if (typeof record === 'string') {
+      if (isDhtRefusal(record)) {
         return record
       }
 
@@ -34,7 +34,7 @@ export async function verifyWrite(
 
     case 'provide': {
       const verified = await verifyProviderList(suite, request.list, nowMs)
-      if (typeof verified === 'string') {
+      if (isDhtRefusal(verified)) {
         return verified
       }
 

@@ -7,9 +7,9 @@
 // to forge it, so they get the public half of an Ed25519 key that is derived from the write key.
 // That check is the only part of documents that is not post-quantum.
 //
-// An *epoch* lasts from one rotation of the keys to the next. The *roster* is the signed list of
-// members, and has a *slot* for each. An *envelope* holds an epoch's keys, encrypted for one slot.
-// A *live* edit is relayed to the other clients at once, before it is stored.
+// Each rotation of the keys starts a new epoch. Its keys are encrypted in one *envelope* for each
+// member's *slot* in the roster. A *live* edit is relayed to the other clients at once, before it
+// is stored.
 
 import { concat, equalBytes, utf8 } from '../../core/base/bytes.ts'
 import { lazy } from '../../core/base/promises.ts'

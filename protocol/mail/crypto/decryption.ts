@@ -3,22 +3,20 @@
 //
 // An envelope does not name its sender. To find its session, we compute one HMAC for each ratchet
 // turn that it could belong to, and compare it with the envelope's tag. If none matches, the
-// envelope may be a first message, so we try our *prekeys*, which are the keys that we publish so
-// that others can start a session while we are offline.
+// envelope may start a new session, so we try the prekeys that we have published for that purpose.
 //
 // Nothing here mutates state. The caller must commit the returned state before acknowledging the
 // envelope.
 //
-// A *turn* is a run of messages that one side sends before it gets a reply, and each turn has its
-// own *chain* of keys. A *first* message carries an introduction that starts a session, and is
-// repeated until we reply. Every other message is a *later* one. A *session record* holds our
-// sessions with one of a peer's devices. Steps that fail return the reason as a string.
+// A *turn* is a run of messages that one side sends before it gets a reply, and has its own key
+// chain. Until we reply, each message is a `first` one, and carries the introduction that starts
+// the session. A *session record* holds our sessions with one of a peer's devices.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
-import { type Dropped, dropped, type MailDrop } from './drops.ts'
+import { type Dropped, dropped, type MailDrop, isMailDrop } from './drops.ts'
 import {
   bodyOffset,
   deriveSaltedKey,
@@ -200,7 +198,7 @@ async function openLater(
     candidate.chain === undefined
       ? await nextTurn(suite, candidate, header, nowMs)
       : candidate.session
-  if (typeof session === 'string') {
+  if (isMailDrop(session)) {
     return dropped(session)
   }
 
@@ -284,14 +282,14 @@ async function openWithChain(
   }
 
   const received = await receivingKey(suite.hash, chain, number, nowMs)
-  if (typeof received === 'string') {
+  if (isMailDrop(received)) {
     return dropped(received)
   }
 
   const bodyStart = bodyOffset(turn === 0 ? 'first' : 'later', envelope.length)
   const bodyKey = await deriveSaltedKey(suite, received.messageKey, SEAL_BODY, salt)
   const content = await openBody(bodyKey, envelope, bodyStart)
-  if (typeof content === 'string') {
+  if (isMailDrop(content)) {
     return dropped(content)
   }
 
@@ -336,7 +334,7 @@ async function openFirst(
   }
 
   const accepted = await openIntroduction(suite, me.id, prekeys, match, envelope, nowMs)
-  if (typeof accepted === 'string') {
+  if (isMailDrop(accepted)) {
     return dropped(accepted)
   }
 

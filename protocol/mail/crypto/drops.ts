@@ -28,6 +28,10 @@ export type MailDrop =
   | 'too-far' // Too many earlier messages are missing.
   | 'too-much-held' // Too many sessions have been started without a one-time prekey.
 
+export function isMailDrop(result: object | MailDrop): result is MailDrop {
+  return typeof result === 'string'
+}
+
 export interface Dropped<Reason extends string> {
   readonly kind: 'drop'
   readonly reason: Reason

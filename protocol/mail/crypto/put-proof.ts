@@ -11,7 +11,7 @@
 // A *put* is a request to store an envelope. A sender with an access key is a *contact*, and any
 // other is a *stranger*.
 
-import { checkChallenge } from '../../core/admission/challenge.ts'
+import { checkChallenge, isAdmissionRefusal } from '../../core/admission/challenge.ts'
 import { type KeyRing, mac } from '../../core/admission/keys.ts'
 import { SCOPE } from '../../core/admission/limits.ts'
 import { isValidProofOfWork, proofOfWorkBinding } from '../../core/admission/proof-of-work.ts'
@@ -178,7 +178,7 @@ export async function verifyProofOfWork(
   const resource = await mailResource(hash, audience, mailbox)
   const terms = { scope: SCOPE.mail, resource }
   const challenge = await checkChallenge(hash, ring, proof.challenge, terms, nowMs)
-  if (typeof challenge === 'string') {
+  if (isAdmissionRefusal(challenge)) {
     return challenge === 'expired' ? 'stale-proof-of-work' : 'bad-proof-of-work'
   }
 

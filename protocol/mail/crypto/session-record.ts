@@ -1,14 +1,13 @@
-// Encrypts messages to one device of a peer (`seal`), and maintains the *session record*, which
-// holds all our double ratchet sessions with that device. Commit the updated record before sending
-// an envelope.
+// Encrypts messages to one device of a peer (`seal`), and maintains the record of all our double
+// ratchet sessions with that device. Commit the updated record before sending an envelope.
 //
 // A record holds several sessions, because both sides may begin one at the same time, or lose their
-// state. A session is *verified* if its other side is known to be the device that owns the mailbox.
-// A *strict* record sends only in verified sessions. We start a session from the peer's *bundle* of
-// published keys, and add our *introduction* to each message until the peer replies.
+// state. A session is *verified* if its other side is known to be the device that owns the mailbox,
+// and a *strict* record sends only in those. We start a session from the peer's prekey bundle, and
+// introduce ourselves in each message until the peer replies.
 //
-// A *turn* is a run of messages that one side sends before it gets a reply, and has its own *chain*
-// of keys. Turns count from 0. A session's `receiving` lists the peer's turns, newest first.
+// A *turn* is a run of messages that one side sends before it gets a reply, and has its own key
+// chain. Turns count from 0. A session's `receiving` lists the peer's turns, newest first.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import { HOUR_MS } from '../../core/base/units.ts'

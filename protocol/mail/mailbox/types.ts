@@ -1,8 +1,8 @@
 // Types of the mailbox machine: inputs, effects, and the stores it uses.
 //
-// A *put* is a sender's request to store an envelope, and a *draw* is its request for a one-time
-// prekey. The *owner* is the device whose mail the mailbox holds. A *prekey* is a public key with
-// which a sender starts an encrypted session, and a *publication* is one upload of them.
+// The device that owns a mailbox uploads a *publication* of prekeys, the public keys with which
+// senders start encrypted sessions. A sender can *draw* a one-time prekey from it, and *put* an
+// envelope into the mailbox.
 
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { Metrics } from '../../core/edge/metrics.ts'

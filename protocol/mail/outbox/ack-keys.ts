@@ -52,20 +52,27 @@ export class AckKeys {
    * Retires all keys, so that new messages are sent with new ones. Call this when the recipient has
    * removed a device. That device may have been stolen, and may know the keys of the others.
    *
-   * `listedThrough` is the last message from before the removal. A retired key can confirm nothing
-   * after that, except what its device has already acknowledged.
+   * A retired key can confirm no message after `lastBeforeRemoval`, except those that its device has
+   * already acknowledged. Returns the devices that can no longer confirm all that we have mailed to
+   * them, and so need those messages again.
    */
-  retireAll(devices: ReadonlyMap<PeerId, DeviceProgress>, listedThrough: number): void {
+  retireAll(
+    devices: ReadonlyMap<PeerId, DeviceProgress>,
+    lastBeforeRemoval: number,
+  ): DeviceProgress[] {
+    const needResend: DeviceProgress[] = []
+
     for (const key of this.#keys.filter(({ isRetired }) => !isRetired)) {
       const device = devices.get(key.device)
-      const trustedThrough = Math.max(listedThrough, device?.cursor.acknowledged ?? 0)
-      key.through = Math.min(key.through, trustedThrough)
+      const lastTrusted = Math.max(lastBeforeRemoval, device?.cursor.acknowledged ?? 0)
+      key.through = Math.min(key.through, lastTrusted)
       key.isRetired = true
 
-      // The device could not confirm any later message that went out with this key.
       if (device !== undefined && device.mailedThrough > key.through) {
-        device.rewind()
+        needResend.push(device)
       }
     }
+
+    return needResend
   }
 }

@@ -296,7 +296,11 @@ export class OutboxSequence {
       // A new identity's first device can have a link before the edge lists it.
       const mayLackMailbox = device.link !== 'none' && !hadDevices
       if (!listed.includes(id) && !mayLackMailbox) {
-        this.ackKeys.retireAll(this.#devices, this.#deviceList.record.listedThrough)
+        const { listedThrough } = this.#deviceList.record
+        for (const affected of this.ackKeys.retireAll(this.#devices, listedThrough)) {
+          affected.rewind()
+        }
+
         this.#devices.delete(id)
       }
     }

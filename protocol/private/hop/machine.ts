@@ -1,12 +1,11 @@
-// The state machine of a hop. It collects the cells of each tick, and forwards them together in
-// random order one, two or three ticks later, depending on its layer. A delivery hop also sends
-// each of its users exactly one cell per tick.
+// The state machine of a hop, a peer that forwards private messages in fixed-size packets
+// (*cells*). It collects the cells of each *tick* of time, and forwards them together in random
+// order one, two or three ticks later, depending on whether it is in the entry, middle or delivery
+// layer. A delivery hop also sends each of its users exactly one cell per tick.
 //
-// A *hop* is a peer that forwards private messages, and a route has one from each *layer*: entry,
-// middle and delivery. A *cell* is a packet of fixed size, which holds an encrypted *box* for the
-// next hop. A *tick* is the unit of time. Every user sends one cell in each, with or without a
-// message, and one without is called *cover*. The last box holds an *envelope*, the encrypted
-// message, and names the recipient by its *mailbox*.
+// Every user sends one cell per tick, as cover traffic if it has no message. A cell holds an
+// encrypted *box* for the next hop. The last box holds the envelope with the message, and names the
+// recipient's mailbox.
 
 import type { DropReason } from '../../core/base/drops.ts'
 import { toBase64url } from '../../core/base/encoding.ts'

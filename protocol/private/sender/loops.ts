@@ -1,12 +1,12 @@
-// Finds the hops that drop a user's traffic on private routes. *Hops* are the peers that forward
-// the fixed-size packets called *cells*. The user regularly sends a cell to itself, which is called
-// a *loop*. Hops cannot tell loops from messages, so lost loops reveal which hop drops cells.
+// Finds the hops that drop a user's traffic on private routes. The user regularly sends a packet to
+// itself, which is called a *loop*. Hops cannot tell loops from messages, so lost loops reveal
+// which hop drops packets.
 //
 // A user trusts only its own loops. It never evaluates hops based on lost messages, because a
 // change of hops would then reveal that it had sent a message.
 //
-// A route has an entry hop, a middle hop and a delivery hop. The middle hop changes with each cell,
-// while the other two, the *ends*, stay. A user sends one cell per *tick*.
+// A route has an entry hop, a middle hop and a delivery hop. The middle hop changes with each
+// packet, while the other two, the *ends*, stay. A user sends one packet per *tick*.
 
 import type { PeerId } from '../../core/identity/peer-id.ts'
 import {

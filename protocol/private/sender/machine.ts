@@ -1,15 +1,11 @@
-// The state machine of a user of private routes. The user sends exactly one cell per tick, so its
-// traffic pattern does not depend on its messages. A cell carries a message, a loop or cover
-// traffic. It sends real messages only when it has a working route and the network has reached its
-// minimum size.
+// The state machine of a user of private routes. The user sends exactly one fixed-size packet (a
+// *cell*) per tick of time, so its traffic pattern does not depend on its messages. A cell carries
+// a message, cover traffic, or a *loop* that returns to the user and so tests the route. It sends
+// real messages only when it has a working route and the network has reached its minimum size.
 //
-// A *cell* is a packet of fixed size, and a *tick* is the unit of time. A cell passes through three
-// peers, called *hops*. The user keeps its entry hop and its delivery hop, the *ends* of its route,
-// and picks a new middle hop for each cell. A *loop* is a cell that the user sends to itself to
-// test the route.
-//
-// The edge publishes the list of all hops, the *directory*. The hops for one position in a route
-// form a *layer*.
+// A cell passes through three peers: one hop from each layer of the edge's directory. The user
+// keeps its entry hop and its delivery hop, the *ends* of its route, and picks a new middle hop for
+// each cell.
 
 import { equalBytes } from '../../core/base/bytes.ts'
 import type { Machine } from '../../core/base/machine-interface.ts'

@@ -7,7 +7,7 @@ import { toBase64url } from '../../core/base/encoding.ts'
 import { passphraseKey } from '../../core/crypto/passphrase-key.ts'
 import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
 import { SIZES, type Suite } from '../../core/crypto/suite.ts'
-import { ID_BYTES } from '../message.ts'
+import { MESSAGE_ID_BYTES } from '../message.ts'
 
 const TAG_BYTES = 16
 
@@ -44,7 +44,7 @@ export async function topicCipher(
 
   return {
     tag: toBase64url(await hash.expand(root, utf8('waypost/1 topic tag'), TAG_BYTES)),
-    seal: (header, body) => key.seal(header.slice(0, ID_BYTES), header, body),
-    open: (header, sealed) => key.open(header.slice(0, ID_BYTES), header, sealed),
+    seal: (header, body) => key.seal(header.slice(0, MESSAGE_ID_BYTES), header, body),
+    open: (header, sealed) => key.open(header.slice(0, MESSAGE_ID_BYTES), header, sealed),
   }
 }

@@ -23,7 +23,7 @@ import type { TopicAddress } from '../address.ts'
 import { GROUP_BYTES } from '../frames.ts'
 import {
   NONCE_BYTES,
-  PREIMAGE_OFFSET,
+  getPreimage,
   PUBLISHER_KEY_BYTES,
   type PublisherKey,
   parseMessage,
@@ -206,7 +206,7 @@ export class TopicSignatures {
       return known
     }
 
-    const preimage = publisherKey.bytes.subarray(PREIMAGE_OFFSET, PUBLISHER_KEY_BYTES)
+    const preimage = getPreimage(publisherKey)
     const verifier = await compactVerifier(this.#suite, parsePeerId(publisherKey.peer), preimage)
     if (verifier !== undefined) {
       this.#verifiers.set(publisherKey, verifier)

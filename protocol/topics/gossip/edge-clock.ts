@@ -12,7 +12,7 @@ import { AGE_MAX_MS, AHEAD_MAX_MS, CLOCK_ERROR_MS } from './limits.ts'
  */
 const CLOCK_STEP_MS = 1_000
 
-export class EdgeClock {
+export class TopicClock {
   /** The edge's time at the first welcome. */
   #subscribedAtMs = NEVER
   /** The edge's time at the latest welcome. */

@@ -34,7 +34,7 @@ import { isKeyValidAt, messageCost, rateFor } from '../limits.ts'
 import { messageTimeMs, type PublisherKey, type TopicMessage } from '../message.ts'
 import { Confirmations } from './confirmations.ts'
 import { Continuity } from './continuity.ts'
-import { EdgeClock } from './edge-clock.ts'
+import { TopicClock } from './edge-clock.ts'
 import { Forwarder } from './forwarder.ts'
 import { type GossipSettings, MESH_RATE } from './limits.ts'
 import { Mode } from './mode.ts'
@@ -60,7 +60,7 @@ export interface GossipOptions {
 }
 
 export class Gossip implements Machine<GossipInput, GossipEffect> {
-  readonly #clock = new EdgeClock()
+  readonly #clock = new TopicClock()
   readonly #neighbours = new Map<string, Neighbour>()
   readonly #store: MessageStore
   /** Limits the messages whose first copy arrives from a neighbour. */

@@ -48,10 +48,10 @@ export class Mode {
   }
 
   /**
-   * Returns the frame that tells a neighbour our mode: `hello` on a new link, and `bodies` after a
+   * Returns the frame that tells a neighbour our mode: `hello` on a new link, and `mode` after a
    * change. On the wire, a forwarder is called a "relay peer".
    */
-  toFrame(kind: 'hello' | 'bodies'): TopicFrame {
+  toFrame(kind: 'hello' | 'mode'): TopicFrame {
     return { kind, wantsBodies: this.#wantsBodies, isRelayPeer: this.#isForwarder }
   }
 
@@ -111,7 +111,7 @@ export class Mode {
 
   #tellNeighbours(): void {
     for (const to of this.#ports.neighbours.keys()) {
-      this.#ports.emit({ kind: 'send', to, frames: [this.toFrame('bodies')] })
+      this.#ports.emit({ kind: 'send', to, frames: [this.toFrame('mode')] })
     }
   }
 }

@@ -1,10 +1,10 @@
-// Handles the frames that a subscriber of a topic receives from its *neighbours*, the subscribers
-// to which it has direct links. Neighbours announce, request and push messages, and also the
+// Handles the frames that a subscriber of a topic receives from its neighbours, the subscribers to
+// which it has direct links. Neighbours announce, request and push messages, and also the
 // *publisher keys* with which messages are verified.
 //
-// Messages normally arrive from the *relay* at the edge, and neighbours only announce their ids. A
-// subscriber whose relay fails asks them for whole messages (*bodies*) instead. Its *mode* says
-// which of the two it wants, and whether it forwards messages.
+// Messages normally arrive from the relay at the edge, and neighbours only announce their ids. A
+// subscriber whose relay fails asks them for the messages' bodies instead. Its *mode* says which of
+// the two it wants, and whether it forwards messages.
 //
 // A neighbour is not trusted. The work that its frames cause is charged to its rate limit, and a
 // new message is only passed on for verification. The gossip machine (machine.ts) delivers it.
@@ -14,7 +14,7 @@ import { idFrames, type TopicFrame } from '../frames.ts'
 import { messageCost, rateFor } from '../limits.ts'
 import type { PublisherKey } from '../message.ts'
 import type { Confirmations } from './confirmations.ts'
-import type { EdgeClock } from './edge-clock.ts'
+import type { TopicClock } from './edge-clock.ts'
 import { type GossipSettings, MESH_RATE } from './limits.ts'
 import type { Mode } from './mode.ts'
 import type { Neighbour } from './neighbour.ts'
@@ -30,12 +30,12 @@ const ID_COST = 0.1
 const CATCH_UP_COST = MESH_RATE.burst / 10
 
 type MessageFrame = Extract<TopicFrame, { kind: 'message' | 'unrelayed' }>
-type ModeFrame = Extract<TopicFrame, { kind: 'hello' | 'bodies' }>
+type ModeFrame = Extract<TopicFrame, { kind: 'hello' | 'mode' }>
 
 interface Ports {
   readonly settings: GossipSettings
   readonly neighbours: ReadonlyMap<string, Neighbour>
-  readonly clock: EdgeClock
+  readonly clock: TopicClock
   readonly mode: Mode
   /** The messages that we have seen. */
   readonly store: MessageStore
@@ -97,7 +97,7 @@ export class NeighbourFrames {
       }
 
       case 'hello':
-      case 'bodies':
+      case 'mode':
         return this.#onMode(from, neighbour, frame, nowMs)
 
       default:
@@ -152,7 +152,7 @@ export class NeighbourFrames {
       return
     }
 
-    const reply = frame.kind === 'hello' ? [this.#ports.mode.toFrame('bodies')] : []
+    const reply = frame.kind === 'hello' ? [this.#ports.mode.toFrame('mode')] : []
     const recentIds = idFrames('have', this.#ports.store.recentIds())
     this.#send(from, ...reply, ...recentIds)
   }

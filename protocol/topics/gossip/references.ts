@@ -15,7 +15,7 @@ import {
   type TopicMessage,
 } from '../message.ts'
 import type { Continuity } from './continuity.ts'
-import type { EdgeClock } from './edge-clock.ts'
+import type { TopicClock } from './edge-clock.ts'
 import type { PublisherKeys } from './publisher-keys.ts'
 import type { MessageStore } from './store.ts'
 
@@ -23,7 +23,7 @@ import type { MessageStore } from './store.ts'
 const REDATED_IDS_MAX = 4_096
 
 interface Ports {
-  readonly clock: EdgeClock
+  readonly clock: TopicClock
   readonly store: MessageStore
   readonly publisherKeys: PublisherKeys
   readonly continuity: Continuity

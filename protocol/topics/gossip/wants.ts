@@ -7,7 +7,7 @@
 
 import { NEVER } from '../../core/base/units.ts'
 import { idFrames } from '../frames.ts'
-import { ID_BYTES } from '../message.ts'
+import { MESSAGE_ID_BYTES } from '../message.ts'
 import type { GossipSettings } from './limits.ts'
 import type { Emit } from './types.ts'
 
@@ -151,5 +151,5 @@ function requestKey(id: string, neighbour: string): string {
 
 /** A publisher key is requested by its session id, which is shorter than a message id. */
 function isSessionId(id: string): boolean {
-  return id.length < 2 * ID_BYTES
+  return id.length < 2 * MESSAGE_ID_BYTES
 }

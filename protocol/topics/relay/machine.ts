@@ -1,11 +1,11 @@
-// The state machine of one *relay object*, a Durable Object that distributes a topic's messages
-// (durable-objects/topics/topic-relay.ts). It admits messages, forwards them to other objects of
+// The state machine of one Durable Object that distributes a topic's messages
+// (durable-objects/topics/topic-relay.ts). It admits messages, forwards them to the other nodes of
 // the topic's tree (see tree.ts), and writes them to its subscribers' sockets.
 //
 // A *publisher key* is the short-lived record with which a peer's messages are verified. When the
-// object hibernates, it loses everything except one stored *row*, which holds its place in the
-// tree, and the *attachment* that Cloudflare keeps with each socket. The *log* of recent messages
-// is therefore saved in one socket's attachment. A *node* is an object's name within the tree.
+// object hibernates, it loses everything except one stored row, which holds its place in the tree,
+// and the attachment that Cloudflare keeps with each socket. The log of recent messages is
+// therefore saved in one socket's attachment.
 //
 // Rules
 // 1. An object forwards a message once, and only after this object or another has verified its

@@ -11,6 +11,12 @@ import { createEdge } from '../../../workers/core/edge.ts'
 import { RoomSocket } from '../../support/edge/socket.ts'
 import { deployedWith, roomObject } from './rooms.edge.ts'
 
+class TokenlessSockets extends Sockets<unknown> {
+  protected override getGrant(): undefined {
+    return undefined
+  }
+}
+
 const NEW_SECRET = 'c-secret-of-no-deployment-used-in-tests-only'
 
 async function enter(room: string): Promise<RoomSocket> {
@@ -61,7 +67,7 @@ it('sockets are closed if their stored attachments have a different format versi
   const member = await enter('version')
   await runInDurableObject(roomObject('version'), (_, ctx) => {
     expect(
-      new Sockets(ctx, env as object, { binding: 'ROOMS', version: RECORD_VERSION + 1 }).all.size,
+      new TokenlessSockets(ctx, env as object, { binding: 'ROOMS', version: RECORD_VERSION + 1 }).all.size,
     ).toBe(0)
   })
 

@@ -5,7 +5,7 @@ import { fixedSize } from 'ipfs-unixfs-importer/chunker'
 import { balanced } from 'ipfs-unixfs-importer/layout'
 import type { CID } from 'multiformats/cid'
 import { expect, it } from 'vitest'
-import { BLOCK_CHUNK_BYTES, buildTree, NODE_LINKS } from '../../../client/dht/unixfs.ts'
+import { BLOCK_CHUNK_BYTES, buildFileTree, NODE_LINKS } from '../../../client/dht/unixfs.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { CONTENT_LENGTHS, noise } from '../random-content.ts'
@@ -34,7 +34,7 @@ async function importWithIpfs(bytes: Uint8Array): Promise<{ root: string; blocks
 
 it.each(CONTENT_LENGTHS)('gives %s the same CID and blocks as IPFS tools', async (_, length) => {
   const bytes = noise(length)
-  const ours = await buildTree(hash, bytes, () => {}, new AbortController().signal)
+  const ours = await buildFileTree(hash, bytes, () => {}, new AbortController().signal)
   const theirs = await importWithIpfs(bytes)
 
   expect(ours.root.cid.toString()).toBe(theirs.root)

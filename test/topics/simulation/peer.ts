@@ -22,7 +22,7 @@ import {
   RELAY,
 } from '../../../protocol/topics/gossip/types.ts'
 import { TOPIC_PING_MS } from '../../../protocol/topics/limits.ts'
-import { ID_BYTES, type PublisherKey, type TopicMessage } from '../../../protocol/topics/message.ts'
+import { MESSAGE_ID_BYTES, type PublisherKey, type TopicMessage } from '../../../protocol/topics/message.ts'
 import { oneWayMs, type Position } from '../../sim/latency.ts'
 import { isForged, type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from '../toy-messages.ts'
 import type { RelayClient, RelayObject, RelayTree } from './relay-tree.ts'
@@ -371,7 +371,7 @@ const hasBody = ([first]: readonly TopicFrame[]) => first !== undefined && 'mess
  */
 function bytesOf(frame: TopicFrame): number {
   if ('ids' in frame) {
-    return 3 + frame.ids.length * ID_BYTES
+    return 3 + frame.ids.length * MESSAGE_ID_BYTES
   }
 
   if ('message' in frame) {

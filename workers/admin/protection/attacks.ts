@@ -19,7 +19,7 @@ import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table
 import { RATE_BUCKETS_MAX } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { isAdminToken } from '../../core/admin-token.ts'
 import type { EdgeContext, Env, Exchange } from '../../core/feature.ts'
-import { limitedAddress, splitAddress } from '../../core/middleware/client-address.ts'
+import { limitedAddress, splitSubnet } from '../../core/middleware/client-address.ts'
 import { findPassHolder } from '../../core/middleware/load-shedding.ts'
 import { getSocketRefusalCode, readBearer, refuse } from '../../core/refusal.ts'
 import { getCfProperties } from '../../core/region.ts'
@@ -98,7 +98,7 @@ export function countRequest(exchange: Exchange): void {
   const isRefused = isCallersFault(response) && !wasOverCap(request)
 
   // A single customer may control a whole IPv6 /48, so such a range counts as one source.
-  const { range: source } = splitAddress(limitedAddress(request, env) ?? '')
+  const { range: source } = splitSubnet(limitedAddress(request, env) ?? '')
 
   const counted = { pattern: requestPattern(request), isRefused, source }
   const attack = detector.count(counted, requestsMin, nowMs)

@@ -2,6 +2,7 @@
 // which is typically assigned to one household. Durable Objects receive only a keyed hash of it, so
 // they can count sockets per address without learning the address.
 
+import { expandIpv6 } from '../../../protocol/core/edge/settings/address-list.ts'
 import { passSecret } from '../../../protocol/core/admission/pass-secret.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -96,7 +97,7 @@ export function getClientAddress(request: Request): string | undefined {
  * Splits the result of `limitedAddress` into its /48 and the number of its subnet within that. An
  * IPv4 address is a range of its own.
  */
-export function splitAddress(address: string): { range: string; subnet?: number } {
+export function splitSubnet(address: string): { range: string; subnet?: number } {
   const [, range, subnet] = /^(.*):([\da-f]+)::\/64$/.exec(address) ?? []
   if (range === undefined || subnet === undefined) {
     return { range: address }
@@ -118,13 +119,7 @@ function toIpv6Prefix(address: string): string {
     return mappedIpv4
   }
 
-  // `::` stands for as many groups of zeros as are needed to make eight.
-  const [left = '', right] = address.toLowerCase().split('::')
-  const leading = left ? left.split(':') : []
-  const trailing = right ? right.split(':') : []
-  const omitted = right === undefined ? 0 : Math.max(0, 8 - leading.length - trailing.length)
-  const groups = [...leading, ...Array<string>(omitted).fill('0'), ...trailing]
-
+  const groups = expandIpv6(address.toLowerCase())
   const withoutLeadingZeros = (group: string) => group.replace(/^0+(?=.)/, '')
   return `${groups.slice(0, 4).map(withoutLeadingZeros).join(':')}::/64`
 }

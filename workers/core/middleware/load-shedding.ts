@@ -6,6 +6,7 @@
 // A *pass* is the credential that proves a peer's id. A peer that has one gets a small allowance of
 // its own during a flood, because it may share its address with the attacker.
 
+import { isAdmissionRefusal } from '../../../protocol/core/admission/challenge.ts'
 import type { Next } from 'hono'
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
 import { knownPassSecret } from '../../../protocol/core/admission/pass-secret.ts'
@@ -22,12 +23,12 @@ import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { splitCredentials } from '../access/authorization.ts'
 import { getLocalAccess } from '../access/local-requests.ts'
 import { hasServerCredential } from '../access/server-credential.ts'
-import { getPassKeys } from '../admission-context.ts'
+import { getKeyRing, hash } from '../admission-context.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import { areObjectsSlow, counters } from '../metrics/counters.ts'
 import { readBearer, refuse } from '../refusal.ts'
 import { settingsIfValid } from '../settings/settings.ts'
-import { limitedAddress, splitAddress } from './client-address.ts'
+import { limitedAddress, splitSubnet } from './client-address.ts'
 import { requiredHeaders } from './response-headers.ts'
 
 const STILL_ARRIVING = Symbol('slow')
@@ -116,11 +117,10 @@ export async function findPassHolder(request: Request, env: Env): Promise<string
   }
 
   const network = new URL(request.url).searchParams.get('network') ?? DEFAULT_NETWORK
-  const { hash, ring } = await getPassKeys(env)
+  const ring = await getKeyRing(env)
   const pass = await checkPass(hash, ring, splitCredentials(text).pass, { network }, Date.now())
 
-  // A string is the reason why the pass is invalid.
-  return typeof pass === 'string' ? undefined : `${network}/${peerIdText(pass.subject)}`
+  return isAdmissionRefusal(pass) ? undefined : `${network}/${peerIdText(pass.subject)}`
 }
 
 /** Runs the rest of the request, unless too many requests of its priority are already in flight. */
@@ -213,7 +213,7 @@ async function awaitSlowBody<Body>(
 
   const nowMs = Date.now()
   const deadlineMs = bodyDeadlineMs(bytes)
-  const slowBody = { address: splitAddress(address).range, untilMs: nowMs + deadlineMs }
+  const slowBody = { address: splitSubnet(address).range, untilMs: nowMs + deadlineMs }
   if (!slowBodies.add(slowBody, nowMs)) {
     shedder.noteShed('slow-bodies', nowMs)
     return refuse(c, 429, 'rate-limited', 'too many slow uploads are in progress', {

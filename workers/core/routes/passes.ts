@@ -3,7 +3,7 @@
 // one of two lengths (see protocol/core/admission/pass-request.ts), so a body of any other length
 // is refused before it is parsed.
 
-import type { AdmissionRefusal } from '../../../protocol/core/admission/challenge.ts'
+import { type AdmissionRefusal, isAdmissionRefusal } from '../../../protocol/core/admission/challenge.ts'
 import {
   EPHEMERAL_PASS_REQUEST_BYTES,
   PASS_REQUEST_BYTES,
@@ -94,7 +94,7 @@ export const passRoutes: Routes = {
 
 async function servePass(c: EdgeContext): Promise<Response> {
   const issued = await issuePass(c, c.get('bytes'))
-  if (typeof issued === 'string') {
+  if (isAdmissionRefusal(issued)) {
     const { status, message } = ERRORS[issued]
     return refuse(c, status, issued, message)
   }

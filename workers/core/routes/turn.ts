@@ -16,7 +16,7 @@ import type { EdgeContext, Routes } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import { getRequestRegion } from '../region.ts'
 import * as s from '../schema.ts'
-import { fetchCloudflareServers, type UpstreamFailure } from '../turn/cloudflare.ts'
+import { fetchCloudflareServers, type UpstreamFailure, isUpstreamFailure } from '../turn/cloudflare.ts'
 import { coturnServer, rankTurnServers } from '../turn/coturn.ts'
 import { hasTurnProvider } from '../turn/provider.ts'
 import { IceServer as IceServerSchema } from './bootstrap.ts'
@@ -118,7 +118,7 @@ async function issueCredentials(
 
   if (settings.TURN_URLS.length === 0) {
     const iceServers = await fetchCloudflareServers(c.env, c.get('userId') ?? peerIdText(subject))
-    return typeof iceServers === 'string' ? iceServers : { iceServers }
+    return isUpstreamFailure(iceServers) ? iceServers : { iceServers }
   }
 
   const peer = { id: toBase64url(subject), region: getRequestRegion(c.req.raw) || undefined }

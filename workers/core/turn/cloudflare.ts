@@ -19,6 +19,10 @@ import { settings } from '../settings/settings.ts'
  */
 export type UpstreamFailure = 'turn-refused' | 'turn-unavailable'
 
+export function isUpstreamFailure(result: object | UpstreamFailure): result is UpstreamFailure {
+  return typeof result === 'string'
+}
+
 const IDENTIFIER_LENGTH_MAX = 128
 
 /**

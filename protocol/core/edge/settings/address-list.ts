@@ -38,16 +38,20 @@ export function isAddressAllowed({ kind, ranges }: AddressList, text: string | u
     return true
   }
 
-  const address = parseAddress(text ?? '')
-  const isListed =
-    address !== undefined && ranges.some(({ freeBits, prefix }) => address >> freeBits === prefix)
+  const address = parseIpAddress(text ?? '')
+  const isListed = address !== undefined && ranges.some((range) => isInRange(address, range))
   return kind === 'only' ? isListed : !isListed
+}
+
+function isInRange(address: bigint, { freeBits, prefix }: Range): boolean {
+  const addressPrefix = address >> freeBits
+  return addressPrefix === prefix
 }
 
 /** Parses a range such as `10.0.0.0/8`. A single address is a range too. */
 function parseRange(text: string): Range | undefined {
   const [, addressText = '', prefixLength] = RANGE.exec(text) ?? []
-  const address = parseAddress(addressText)
+  const address = parseIpAddress(addressText)
 
   const addressBits = addressText.includes(':') ? 128 : 32
   const freeBits = BigInt(addressBits - Number(prefixLength ?? addressBits))
@@ -59,7 +63,7 @@ function parseRange(text: string): Range | undefined {
 }
 
 /** Returns an IPv4 or IPv6 address as a 128-bit number, or undefined if the text is neither. */
-export function parseAddress(text: string): bigint | undefined {
+export function parseIpAddress(text: string): bigint | undefined {
   const dotted = IPV4.exec(text)?.[1]
   if (dotted === undefined) {
     return parseIpv6(text)
@@ -74,20 +78,36 @@ export function parseAddress(text: string): bigint | undefined {
 }
 
 function parseIpv6(text: string): bigint | undefined {
-  // `::` stands for one or more groups of zeros, and may occur only once.
-  const halves = text.split('::').map((half) => (half === '' ? [] : half.split(':')))
-  if (halves.length > 2) {
+  const hasSeveralGaps = text.split('::').length > 2
+  if (hasSeveralGaps) {
     return undefined
   }
 
-  const [leading = [], trailing = []] = halves
-  const zeros =
-    halves.length === 1 ? 0 : Math.max(1, IPV6_GROUPS - leading.length - trailing.length)
-  const groups = [...leading, ...Array<string>(zeros).fill('0'), ...trailing]
+  const groups = expandIpv6(text)
   if (groups.length !== IPV6_GROUPS || !groups.every((group) => IPV6_GROUP.test(group))) {
     return undefined
   }
 
   const hex = groups.map((group) => group.padStart(4, '0')).join('')
   return BigInt(`0x${hex}`)
+}
+
+/**
+ * Splits an IPv6 address into its groups, and writes out the zeros that `::` stands for. It does
+ * not check that the address is valid.
+ */
+export function expandIpv6(text: string): string[] {
+  const toGroups = (part: string) => (part === '' ? [] : part.split(':'))
+
+  const [before = '', after] = text.split('::')
+  if (after === undefined) {
+    return toGroups(before)
+  }
+
+  // `::` stands for at least one group.
+  const leading = toGroups(before)
+  const trailing = toGroups(after)
+  const omitted = Math.max(1, IPV6_GROUPS - leading.length - trailing.length)
+
+  return [...leading, ...Array<string>(omitted).fill('0'), ...trailing]
 }

@@ -2,14 +2,14 @@
 // (machine.ts) creates a new `Membership` for each join, leave, ban or sweep that it handles, and
 // passes it the room's restored state and the current time.
 //
-// A member that loses its socket keeps its place for a *grace period*, and the others are told that
-// it is reconnecting. Only joins and leaves enter the room's *log*, which is replayed to members
-// that return. Everything else about a member is current state, which a returning client reads from
-// the *roster*, the list of members.
+// A member that loses its socket keeps its place for a grace period, and the others are told that
+// it is reconnecting. Only joins and leaves enter the room's log, which is replayed to members that
+// return. Everything else about a member is current state, which a returning client reads from the
+// roster of members.
 //
 // An *endpoint* is one running client, such as a tab, and is named by its peer id and its
-// *session*. A join's `stay` is the part with which an endpoint resumes its membership. An
-// *absentee* is an endpoint outside the room that may still hold its key (absentees.ts).
+// `session`. A join's `stay` is the part with which it resumes its membership. An *absentee* is an
+// endpoint outside the room that may still hold its key (absentees.ts).
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'

@@ -30,7 +30,7 @@ const CHANNELS_MAX = 8
 const ROLE_NUMBER = { initiator: 0, responder: 1 } as const
 
 /** The parts of a session that are needed to join a path. */
-export type Joinable = Pick<Session, 'role' | 'link' | 'paths'>
+export type Joinable = Pick<Session, 'role' | 'id' | 'paths'>
 
 export type PathJoinResult =
   /** `again` is true if the peer repeated its join because our answer was lost. */
@@ -85,7 +85,7 @@ export class PathJoiner {
   constructor(suite: Suite, session: Joinable) {
     this.#suite = suite
     this.#role = session.role
-    this.#linkId = session.link.slice()
+    this.#linkId = session.id.slice()
     this.#pathSecret = takeSecret(session.paths)
     this.#nextPath = FIRST_PATH + (session.role === 'initiator' ? 2 : 1)
   }

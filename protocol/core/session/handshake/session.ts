@@ -23,14 +23,15 @@ export function otherRole(role: Role): Role {
 
 /**
  * The result of a handshake. The record layer, the key updater and the path joiner each take their
- * secrets from the session, and each secret can be taken only once.
+ * secrets from the session with `takeSecret`, which copies an array and then zeroes it. So each
+ * secret can be taken only once.
  */
 export interface Session {
   readonly role: Role
   /** The other side's peer id, which the handshake has authenticated. */
   readonly peer: Uint8Array
   /** Identifies the session. It is not secret. */
-  readonly link: Uint8Array
+  readonly id: Uint8Array
   /** The first traffic secrets, for protocol/core/session/records/. */
   readonly send: Uint8Array
   readonly receive: Uint8Array
@@ -52,7 +53,7 @@ export async function makeSession(
   return {
     role,
     peer,
-    link: secrets.id,
+    id: secrets.id,
     send: secrets[role],
     receive: secrets[otherRole(role)],
     root: secrets.root,

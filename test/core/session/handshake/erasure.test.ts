@@ -112,7 +112,7 @@ it('a path joiner erases the key of each MAC at once, and its path secret when i
     secrets.push(secret)
     return suite.hash.expand(secret, ...rest)
   }
-  const session = { role: 'initiator' as const, link: plain.random(16), paths: plain.random(32) }
+  const session = { role: 'initiator' as const, id: plain.random(16), paths: plain.random(32) }
   const joiner = new PathJoiner({ ...suite, hash: { ...suite.hash, expand } }, session)
   await joiner.start(DTLS)
   expect(remaining('expanded')).toEqual([])

@@ -31,7 +31,7 @@ function expectSame(alices: Session, bobs: Session): void {
   expect(alices.receive).toEqual(bobs.send)
   expect(alices.root).toEqual(bobs.root)
   expect(alices.paths).toEqual(bobs.paths)
-  expect(alices.link).toEqual(bobs.link)
+  expect(alices.id).toEqual(bobs.id)
 }
 
 describe.each(PAIRS)('%s dials %s', (one, other) => {
@@ -67,7 +67,7 @@ describe('a handshake', () => {
         await dial(suites.native, alice, bob),
         await listen(suites.native, bob),
       )
-      for (const secret of [alices.send, alices.receive, alices.root, alices.paths, alices.link]) {
+      for (const secret of [alices.send, alices.receive, alices.root, alices.paths, alices.id]) {
         seen.add(Buffer.from(secret).toString('hex'))
       }
     }

@@ -161,7 +161,7 @@ describe('refused joins', () => {
     const stranger = { ...sessions.bobs, paths: suite.random(32) }
     const join = await started(alice)
     expect(await new PathJoiner(suite, stranger).receive(join.message, DTLS)).toEqual(drop('mac'))
-    const other = { ...copy(sessions.bobs), link: suite.random(16) }
+    const other = { ...copy(sessions.bobs), id: suite.random(16) }
     expect(await new PathJoiner(suite, other).receive(join.message, DTLS)).toEqual(
       drop('unexpected'),
     )
@@ -207,7 +207,7 @@ describe('refused joins', () => {
   it('a join is dropped after close(), even if it was made with a key of zeros', async () => {
     const { alice, bob } = both()
     const join = await started(alice)
-    const prefix = writeJoinPrefix('join', 2, sessions.bobs.link, suite.random(32))
+    const prefix = writeJoinPrefix('join', 2, sessions.bobs.id, suite.random(32))
     const zeros = await expand(suite.hash, new Uint8Array(32), PATH_JOIN, Uint8Array.of(0))
     const channel = await encodeBinding(suite.hash, DTLS)
     const forged = concat([prefix, await suite.hash.hmac(zeros, channel, prefix)])
@@ -253,9 +253,9 @@ describe('edge cases of joins', () => {
   })
 
   it('a caller may reuse its buffers, and messages of the wrong length are malformed', async () => {
-    const session = { ...copy(sessions.alices), link: sessions.alices.link.slice() }
+    const session = { ...copy(sessions.alices), id: sessions.alices.id.slice() }
     const [alice, { bob }] = [new PathJoiner(suite, session), both()]
-    session.link.fill(0)
+    session.id.fill(0)
     const join = await started(alice)
     const buffer = join.message.slice()
     const accepting = accepted(bob, buffer)
