@@ -23,7 +23,7 @@ import {
 import { getLinks, openSuite, requireSubtle } from '../core/internals.ts'
 import { accessByHandle } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
-import { toProposal } from './decisions.ts'
+import { toPublicProposal } from './decisions.ts'
 import { checkMembership, checkValidatorCount } from './members.ts'
 import { OpenAgreement } from './open-agreement.ts'
 import { networkScope, roomScope } from './scope.ts'
@@ -101,9 +101,7 @@ export async function openAgreement<Value = unknown>(
       const api = await agreement.createApi(untypedOptions, handle)
       accessByHandle.set(api, agreement.createFeatureAccess())
 
-      // `guard` makes these methods reject once the handle has closed. Each number is the position
-      // of the method's options among its arguments.
-      return handle.guard(api, { propose: 2, updateMembers: 1, moveVoteHere: 0 })
+      return api
     },
   }) as Promise<Agreement<Value>>
 }
@@ -132,7 +130,7 @@ export async function verifyDecision<Value = unknown>(
   }
 
   return {
-    ...toProposal(certificate.vertex),
+    ...toPublicProposal(certificate.proposal),
     number: certificate.number,
   } as VerifiedDecision<Value>
 }

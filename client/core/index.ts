@@ -45,13 +45,14 @@ export type {
 // A feature's host, and the types that it takes and returns.
 export { getFeatureHost } from './host/feature-registry.ts'
 export type { FeatureHost } from './host/feature-host.ts'
-export type { Endpoint, FeatureStatus, WaypostStream } from './base/types.ts'
+export type { FeatureStatus } from './base/status-report.ts'
+export type { Endpoint, WaypostStream } from './base/types.ts'
 
 // Peers: streams to them, and the rooms in which to find them.
 export { perPeer } from './host/per-peer.ts'
 export { openStream } from './host/open-stream.ts'
 export { type Meeting, meet } from './host/meeting.ts'
-export { type ApplicationRoom, getApplicationRoom } from './host/room-access.ts'
+export { type ApplicationRoom, getApplicationRoom, type RoomAccess } from './host/room-access.ts'
 
 // Storage.
 export { type Storage, storageBelow, withLock } from './identity/storage.ts'

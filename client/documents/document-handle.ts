@@ -8,14 +8,15 @@
 // after that call is lost, and is reported as an uncaught error.
 
 import type { Transaction } from 'yjs'
-import { type OpenHandle, oncePer, type Resource, type Room } from '../core/index.ts'
+import type { OpenHandle, Resource, Room } from '../core/index.ts'
+import { delayClose } from '../core/internals.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
 import {
-  type ClientDocument,
   createDocumentApi,
   type DocumentApi,
-  type DocumentSource,
-  documentsByHandle,
+  enginesByHandle,
+  type HandleSource,
+  type SyncEngine,
 } from './document-api.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
@@ -94,20 +95,6 @@ export function connectHandles(
   }
 }
 
-/** Makes the room's `close()` wait for the promises in the returned list. */
-const getClosingDocuments = /* @__PURE__ */ oncePer((room: Room) => {
-  const closingDocuments: Promise<void>[] = []
-
-  const leave = room.close
-  const close = async () => {
-    await leave()
-    await Promise.all(closingDocuments)
-  }
-  Object.assign(room, { close, [Symbol.asyncDispose]: close })
-
-  return closingDocuments
-})
-
 /**
  * Closes the handle when the application closes the room, and throws if the room is closed already.
  * If the room fails instead, an editor may still be attached, so the document keeps saving.
@@ -119,10 +106,9 @@ export function closeWithRoom(handle: SharedDocument, room: Room): void {
     throw room.signal.reason
   }
 
-  const closingDocuments = getClosingDocuments(room)
   const onRoomClosed = () => {
     if (room.error === undefined) {
-      closingDocuments.push(release())
+      delayClose(room, release())
     }
   }
   room.signal.addEventListener('abort', onRoomClosed)
@@ -158,17 +144,17 @@ export function reportLossOnClose(
 
 /** Builds the methods of one handle on a document that the client has opened. */
 export function createHandleApi(
-  opened: ClientDocument,
+  engine: SyncEngine,
   handle: OpenHandle<DocumentEvents>,
 ): DocumentApi {
-  const { document } = opened
+  const document = engine.synced
   const { id, doc, url, presence } = document
-  const source: DocumentSource = {
+  const source: HandleSource = {
     id,
     doc,
     url,
     presence,
-    opened,
+    engine,
     get role() {
       return document.role
     },
@@ -178,7 +164,7 @@ export function createHandleApi(
   }
 
   const api = createDocumentApi(source, handle)
-  documentsByHandle.set(api, opened)
+  enginesByHandle.set(api, engine)
   handle.addCleanup(
     document.on('status', () => handle.listeners.emit('status', api as SharedDocument)),
   )

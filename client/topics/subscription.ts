@@ -140,17 +140,14 @@ export class Subscription {
   /** Returns the members of a `Topic` that are not common to all handles. */
   createApi(handle: OpenHandle<Events>): Omit<Topic, keyof Handle> {
     const subscription = this
-    const api = {
+    return {
       name: this.#name,
       get size() {
         return subscription.#topicSize
       },
       send: (message: unknown, options?: TopicSendOptions) =>
-        this.#publisher.send(message, options),
+        handle.guard('send', options, (guarded) => this.#publisher.send(message, guarded)),
     }
-
-    // `guard` aborts a call when the handle closes. 1 is the position of `send`'s options.
-    return handle.guard(api, { send: 1 })
   }
 
   #forEachInbox(action: (inbox: Inbox) => void): void {
@@ -220,7 +217,8 @@ export class Subscription {
       case 'conduct':
         return this.#neighbours.report(effect.neighbour, effect.conduct)
 
-      case 'check':
+      case 'checkKey':
+      case 'checkMessage':
         void this.#checks.run(() => this.#check(effect))
         return
 
@@ -271,14 +269,13 @@ export class Subscription {
    * seen is not verified, because the machine discards it anyway.
    */
   async #check(check: Check): Promise<void> {
-    const { publisherKey, message } = check
     let checked: CheckResult = { verdict: 'valid' }
 
     try {
-      if (message === undefined) {
-        checked = await this.#codec.checkPublisherKey(publisherKey)
-      } else if (!this.#gossip.hasSeen(message.id)) {
-        checked = await this.#codec.checkMessage(publisherKey, message)
+      if (check.kind === 'checkKey') {
+        checked = await this.#codec.checkPublisherKey(check.publisherKey)
+      } else if (!this.#gossip.hasSeen(check.message.id)) {
+        checked = await this.#codec.checkMessage(check.publisherKey, check.message)
       }
     } catch {
       // The body does not decode, or the schema threw. The machine counts that as a dropped

@@ -228,8 +228,8 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     return this.#fanOutBuckets.take(bucket, COPIES_RATE, Date.now(), { cost }).ok
   }
 
-  override countUnreadOrClose(socket: WebSocket, length: number): boolean {
-    return this.isAlive(socket) && super.countUnreadOrClose(socket, length)
+  override tryChargeSend(socket: WebSocket, length: number): boolean {
+    return this.isAlive(socket) && super.tryChargeSend(socket, length)
   }
 
   /** Closes those of the sockets whose access has expired, or that have been silent too long. */

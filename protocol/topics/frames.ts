@@ -9,7 +9,7 @@
 import { Reader } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { IDS_MAX, PEER_BATCH_MAX } from './limits.ts'
-import { MESSAGE_ID_BYTES, parseMessage, parsePublisherKey, SESSION_ID_BYTES } from './message.ts'
+import { TOPIC_MESSAGE_ID_BYTES, parseMessage, parsePublisherKey, SESSION_ID_BYTES } from './message.ts'
 
 export const GROUP_BYTES = 8
 
@@ -34,7 +34,7 @@ export const MESSAGE = parsedFromCopy(parseMessage)
 /** These two are preceded by their length, in one byte. */
 const shortText = t.sized(t.text, t.u8)
 const shortBytes = t.sized(t.rest, t.u8)
-const ids = t.list(t.hex(MESSAGE_ID_BYTES), { max: IDS_MAX })
+const ids = t.list(t.hex(TOPIC_MESSAGE_ID_BYTES), { max: IDS_MAX })
 /**
  * `wantsBodies` asks a neighbour for whole messages instead of only their ids. `isRelayPeer` means
  * that the sender is a subscriber that passes on the messages of others.
@@ -91,7 +91,7 @@ const FRAME = t.union(
     groups: { home: t.hex(GROUP_BYTES), temporary: t.hex(GROUP_BYTES) },
     wantGroups: {},
     /** The relay did not accept a message. */
-    refused: { id: t.hex(MESSAGE_ID_BYTES), reason, retryAfterMs: t.u32 },
+    refused: { id: t.hex(TOPIC_MESSAGE_ID_BYTES), reason, retryAfterMs: t.u32 },
     /** Asks the relay to replay the messages that it has received since this time. */
     resume: { sinceMs: t.u64 },
     /** Marks the end of a replay. */

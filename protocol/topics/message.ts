@@ -16,7 +16,7 @@ import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
 import { BODY_BYTES_MAX } from './limits.ts'
 
 export const SESSION_ID_BYTES = 8
-export const MESSAGE_ID_BYTES = SESSION_ID_BYTES + 4
+export const TOPIC_MESSAGE_ID_BYTES = SESSION_ID_BYTES + 4
 /** The nonce gives each tab of an identity its own session. */
 export const NONCE_BYTES = 8
 const EXPIRY_BYTES = 8
@@ -47,12 +47,12 @@ const MESSAGE_ID = t.record({
 
 const HEADER = t.record({
   /** An encoded `MESSAGE_ID`. */
-  id: t.bytes(MESSAGE_ID_BYTES),
+  id: t.bytes(TOPIC_MESSAGE_ID_BYTES),
   flags: t.u8,
   /** The publisher's previous reliable message, or zeros. Subscribers detect gaps with it. */
-  previousId: t.bytes(MESSAGE_ID_BYTES),
+  previousId: t.bytes(TOPIC_MESSAGE_ID_BYTES),
 })
-const NO_ID = '00'.repeat(MESSAGE_ID_BYTES)
+const NO_ID = '00'.repeat(TOPIC_MESSAGE_ID_BYTES)
 
 /** The fields are only a claim until the key has been verified. */
 export interface PublisherKey {
@@ -97,7 +97,7 @@ function readHeader(bytes: Uint8Array) {
   const reader = new Reader(bytes)
   const { id, flags, previousId } = HEADER.read(reader)
   const isRedated = (flags & FLAG.redated) !== 0
-  const originalId = isRedated ? reader.bytes(MESSAGE_ID_BYTES) : undefined
+  const originalId = isRedated ? reader.bytes(TOPIC_MESSAGE_ID_BYTES) : undefined
 
   return { id, flags, previousId, originalId, length: bytes.length - reader.remaining }
 }
@@ -136,7 +136,7 @@ export function messageHeader(
     (isCompressed ? FLAG.compressed : 0) |
     (originalId === undefined ? 0 : FLAG.redated)
 
-  const id = t.encode(MESSAGE_ID, { session, time: timeMs % 2 ** 32 }, MESSAGE_ID_BYTES)
+  const id = t.encode(MESSAGE_ID, { session, time: timeMs % 2 ** 32 }, TOPIC_MESSAGE_ID_BYTES)
   const header = t.encode(HEADER, { id, flags, previousId: fromHex(previousId) })
 
   return originalId === undefined ? header : concat([header, fromHex(originalId)])

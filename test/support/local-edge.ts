@@ -164,7 +164,7 @@ export class LocalEdge {
   /** Restarts the edge with edited code, as the deployment of another version does. */
   async upgrade(edit: (bundle: string) => string): Promise<void> {
     await this.kill()
-    this.#modules = { ...this.#modules, 'worker.js': edit(this.#modules['worker.js']) }
+    this.#modules = { ...this.#modules, 'worker.js': edit(this.#modules['worker.js'] as string) }
     await this.up()
   }
 

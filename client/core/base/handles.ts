@@ -1,11 +1,14 @@
 // The life cycle of everything that an application opens: rooms, topics, documents, agreements and
 // so on.
 //
-// A client has one instance of each such resource per name, and a `Shared` holds its state. Each
-// `join` or `open…` call adds an `OpenHandle` to it. The handle owns what its caller has added
+// A client has one instance of each such resource per name, and a `SharedState` holds its state.
+// Each `join` or `open…` call adds an `OpenHandle` to it. The handle owns what its caller has added
 // (listeners and pending calls), and closing it removes only those. Closing the last handle
 // releases the resource. Rooms use these classes directly, and features use them through
 // `openHandle` (host/open-handle.ts).
+//
+// A resource starts as `connecting`, may move between `connected` and `reconnecting`, and ends as
+// `closed`. A handle has the state of its resource, unless it has been closed earlier.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -21,10 +24,19 @@ const FINISH_TIMEOUT_MS = 1_000
 
 export type HandleWithEvents<Events> = Omit<Handle, 'on'> & { readonly on: On<Events> }
 
-type AsyncMethod = (...args: unknown[]) => Promise<unknown>
+/** What each handle's `close()` waits for besides its own work, by the handle's signal. */
+const closeDelays = new WeakMap<AbortSignal, Promise<unknown>>()
+
+/**
+ * Makes the handle's `close()` wait for this work too, such as the closing of a room's document.
+ * Call it at the latest when the handle's signal aborts.
+ */
+export function delayClose({ signal }: Pick<Handle, 'signal'>, work: Promise<unknown>): void {
+  closeDelays.set(signal, Promise.all([closeDelays.get(signal), work]))
+}
 
 /** The state of one resource, which all of its handles share. */
-export class Shared<Events extends HandleEvents> {
+export class SharedState<Events extends HandleEvents> {
   state: HandleState = 'connecting'
   error: WaypostError | undefined
   /** The handles on which `close()` has not been called. */
@@ -39,7 +51,7 @@ export class Shared<Events extends HandleEvents> {
 
   constructor(
     title: string,
-    events: Shared<Events>['events'],
+    events: SharedState<Events>['events'],
     release: (error?: WaypostError) => unknown,
   ) {
     this.title = title
@@ -102,16 +114,16 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
    * emit the events that were waiting for a listener.
    */
   onListener = () => {}
-  readonly #shared: Shared<Events>
+  readonly #shared: SharedState<Events>
   readonly #cleanups = new Set<() => void>()
   /** The calls in progress. The controller aborts a call, and the promise is its result. */
   readonly #pending = new Map<AbortController, Promise<unknown>>()
   /** The object that the application holds. Before `expose`, it has only these two fields. */
   #api: Pick<Handle, 'state' | 'error'>
   /** Set on closing. Resolves when the pending calls have settled or been aborted. */
-  #finished: Promise<unknown> | undefined
+  #pendingCallsEnded: Promise<unknown> | undefined
 
-  constructor(shared: Shared<Events>) {
+  constructor(shared: SharedState<Events>) {
     this.#shared = shared
     this.#api = { state: shared.state, error: shared.error }
     this.listeners = new Listeners('handle', shared.events)
@@ -137,47 +149,37 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   }
 
   /**
-   * Ties asynchronous methods to this handle, so that they reject with `closed` once it has closed.
-   * `optionsIndexes` maps each method's name to the index of its `options` argument, through
-   * which the method receives a signal.
+   * Runs one call of the application, which rejects with `closed` once this handle has closed.
+   * `work` gets a copy of the caller's options, whose signal also aborts in that case. `what` names
+   * the call in error messages.
+   *
+   * @example
+   * const vote = (choice, options) =>
+   *   handle.guard('vote', options, (guarded) => poll.vote(choice, guarded))
    */
-  guard<Api extends object>(
-    api: Api,
-    optionsIndexes: { readonly [Name in keyof Api]?: number },
-  ): Api {
-    const methods = api as Record<string, AsyncMethod>
-    for (const [name, optionsIndex] of Object.entries(optionsIndexes) as [string, number][]) {
-      methods[name] = this.#guardMethod(name, methods[name] as AsyncMethod, optionsIndex)
-    }
+  async guard<Options extends CallOptions, Result>(
+    what: string,
+    options: Options | undefined,
+    work: (guarded: Options) => Promise<Result>,
+  ): Promise<Result> {
+    this.signal.throwIfAborted()
 
-    return api
-  }
+    // Validate `signal` and `timeoutMs` before we use the options. The caller's own keys are
+    // passed as the known ones, because it is up to `work` to reject unknown options.
+    checkOptions(what, options, Object.keys(options ?? {}))
 
-  #guardMethod(name: string, method: AsyncMethod, optionsIndex: number): AsyncMethod {
-    return async (...args) => {
-      this.signal.throwIfAborted()
+    const call = new AbortController()
+    const signal = options?.signal ? AbortSignal.any([options.signal, call.signal]) : call.signal
+    const result = work({ ...options, signal } as Options)
+    this.#pending.set(call, result)
 
-      // Validate `signal` and `timeoutMs` before we use the options. The caller's own keys are
-      // passed as the known ones, because it is the method's job to reject unknown options.
-      const options = args[optionsIndex] as CallOptions | undefined
-      checkOptions(name, options, Object.keys(options ?? {}))
-
-      // The method gets a signal that either the caller or the closing handle can abort.
-      const call = new AbortController()
-      const signal = options?.signal ? AbortSignal.any([options.signal, call.signal]) : call.signal
-      args[optionsIndex] = { ...options, signal }
-
-      const result = method(...args)
-      this.#pending.set(call, result)
-
-      try {
-        return await result
-      } catch (error) {
-        // If closing the handle has aborted the call, report `closed` rather than `aborted`.
-        throw call.signal.reason ?? error
-      } finally {
-        this.#pending.delete(call)
-      }
+    try {
+      return await result
+    } catch (error) {
+      // If closing the handle has aborted the call, report `closed` rather than `aborted`.
+      throw call.signal.reason ?? error
+    } finally {
+      this.#pending.delete(call)
     }
   }
 
@@ -221,7 +223,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     }
 
     const pendingCalls = Promise.allSettled(this.#pending.values())
-    this.#finished = withDeadline(pendingCalls, FINISH_TIMEOUT_MS, () => {
+    this.#pendingCallsEnded = withDeadline(pendingCalls, FINISH_TIMEOUT_MS, () => {
       for (const call of this.#pending.keys()) {
         call.abort(this.signal.reason)
       }
@@ -238,6 +240,6 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     }
 
     this.setState('closed', error)
-    await Promise.all([shared.released, this.#finished])
+    await Promise.all([shared.released, this.#pendingCallsEnded, closeDelays.get(this.signal)])
   }
 }

@@ -86,7 +86,7 @@ class PartyGuard extends CompatSockets<never> {
     this.track(connection, { activeAtMs: Date.now() })
     void this.closeIfBanned(connection)
     connection.send = (frame) => {
-      if (this.countUnreadOrClose(connection, frameLength(frame))) {
+      if (this.tryChargeSend(connection, frameLength(frame))) {
         WebSocket.prototype.send.call(connection, frame)
       }
     }

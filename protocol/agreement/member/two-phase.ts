@@ -1,15 +1,15 @@
 // The voting protocol for one decision, which the member machine (machine.ts) runs. Like
 // HotStuff-2, it has two phases. The edge leads round 0, and if that fails, the validators lead
-// further rounds in turn. The leader offers one proposal (a *vertex*). A quorum of `prepare` votes
-// for it is a *lock*, and a quorum of `commit` votes is the decision.
+// further rounds in turn. The leader offers one proposal. A quorum of `prepare` votes for it is a
+// *lock*, and a quorum of `commit` votes is the decision.
 //
-// 1. A member prepares at most one vertex per round, and never goes back to an earlier round.
-// 2. A member commits a vertex only if that vertex is locked in the member's current round, and
+// 1. A member prepares at most one proposal per round, and never goes back to an earlier round.
+// 2. A member commits a proposal only if that proposal is locked in the member's current round, and
 //    persists the lock first.
-// 3. Once a member holds a lock, it prepares only the vertex in its newest lock.
+// 3. Once a member holds a lock, it prepares only the proposal in its newest lock.
 //
 // Any two quorums share an honest member, so once a quorum has committed, no later round can lock a
-// different vertex.
+// different proposal.
 
 import { NEVER } from '../../core/base/units.ts'
 import {
@@ -18,9 +18,9 @@ import {
   EVERYONE,
   type Message,
   type Phase,
+  type SignedProposal,
   type Status,
   VALIDATORS,
-  type Vertex,
   type Vote,
 } from '../types.ts'
 import { Approvals, Tally } from '../vote-counts.ts'
@@ -41,8 +41,8 @@ export interface Progress {
 type Role =
   | { readonly kind: 'following' }
   | { readonly kind: 'awaitingLocks'; readonly untilMs: number }
-  | { readonly kind: 'choosingVertex' }
-  | { readonly kind: 'countingVotes'; readonly vertex: Vertex; readonly tally: Tally }
+  | { readonly kind: 'choosingProposal' }
+  | { readonly kind: 'countingVotes'; readonly proposal: SignedProposal; readonly tally: Tally }
 
 export class TwoPhase {
   readonly #voter: Voter
@@ -50,7 +50,7 @@ export class TwoPhase {
   #round: number
   #requestedRound: number
   #role: Role = { kind: 'following' }
-  /** The id of the vertex that we have prepared in this round. */
+  /** The id of the proposal that we have prepared in this round. */
   #preparedId: string | undefined
   #lock: Certificate | undefined
   /** The newest round to whose leader we have sent our lock. */
@@ -81,7 +81,7 @@ export class TwoPhase {
     return this.#requestedRound
   }
 
-  /** True if a vertex is ready to be decided, whether or not this member approves it. */
+  /** True if a proposal is ready to be decided, whether or not this member approves it. */
   get hasSomethingToDecide(): boolean {
     return this.#lock !== undefined || this.#candidates().length > 0
   }
@@ -110,10 +110,10 @@ export class TwoPhase {
   /** Takes any protocol steps that have become possible. */
   advance(nowMs: number): void {
     if (nowMs >= this.wakeAtMs) {
-      this.#role = { kind: 'choosingVertex' }
+      this.#role = { kind: 'choosingProposal' }
     }
 
-    if (this.#role.kind === 'choosingVertex') {
+    if (this.#role.kind === 'choosingProposal') {
       this.#makeOffer()
     }
 
@@ -126,9 +126,10 @@ export class TwoPhase {
       return
     }
 
-    // Rule 3: if we hold a lock, we prepare only its vertex, whatever our application has answered.
-    const { id } = this.#offer.vertex
-    const lockedId = this.#lock?.vertex.id
+    // Rule 3: if we hold a lock, we prepare only its proposal, whatever our application has
+    // answered.
+    const { id } = this.#offer.proposal
+    const lockedId = this.#lock?.proposal.id
     const mayPrepare = lockedId === undefined ? this.#voter.approved.has(id) : lockedId === id
     if (!mayPrepare) {
       return
@@ -157,7 +158,7 @@ export class TwoPhase {
     }
 
     if (this.#lock !== undefined) {
-      this.#vote('commit', this.#lock.vertex.id)
+      this.#vote('commit', this.#lock.proposal.id)
     }
   }
 
@@ -196,7 +197,7 @@ export class TwoPhase {
 
     this.#enterRound(lock.round, nowMs)
     this.#save()
-    this.#vote('commit', lock.vertex.id)
+    this.#vote('commit', lock.proposal.id)
   }
 
   /**
@@ -257,25 +258,25 @@ export class TwoPhase {
   }
 
   /**
-   * Offers a vertex, if there is one. Without a lock, we pick a candidate at random, so that
+   * Offers a proposal, if there is one. Without a lock, we pick a candidate at random, so that
    * members who approve a proposal but never vote for it cannot block other proposals.
    */
   #makeOffer(): void {
     const candidates = this.#candidates()
-    const vertex =
-      this.#lock?.vertex ?? candidates[Math.floor(this.#voter.random() * candidates.length)]
-    if (vertex === undefined) {
+    const proposal =
+      this.#lock?.proposal ?? candidates[Math.floor(this.#voter.random() * candidates.length)]
+    if (proposal === undefined) {
       return
     }
 
-    this.#role = { kind: 'countingVotes', vertex, tally: new Tally() }
+    this.#role = { kind: 'countingVotes', proposal, tally: new Tally() }
 
-    // Members with an older lock need ours before they may prepare this vertex.
+    // Members with an older lock need ours before they may prepare this proposal.
     if (this.#lock !== undefined) {
       this.#voter.emit({ kind: 'send', to: VALIDATORS, message: this.#lock })
     }
 
-    this.#vote('offer', vertex.id)
+    this.#vote('offer', proposal.id)
   }
 
   /** Counts a vote for our own offer, and announces the certificate once there are enough. */
@@ -284,8 +285,8 @@ export class TwoPhase {
       return
     }
 
-    const { tally, vertex } = this.#role
-    if (vote.round !== this.#round || vote.vertex !== vertex.id) {
+    const { tally, proposal } = this.#role
+    if (vote.round !== this.#round || vote.proposal !== proposal.id) {
       return
     }
 
@@ -294,14 +295,14 @@ export class TwoPhase {
       return
     }
 
-    const certificate = tally.add(vote, vertex, this.#voter.ledger.epoch)
+    const certificate = tally.add(vote, proposal, this.#voter.ledger.epoch)
     if (certificate !== undefined) {
       const to = vote.phase === 'commit' ? EVERYONE : VALIDATORS
       this.#voter.emit({ kind: 'send', to, message: certificate })
     }
   }
 
-  #candidates(): readonly Vertex[] {
+  #candidates(): readonly SignedProposal[] {
     return this.#statuses?.approvals.candidates(this.#voter.ledger) ?? []
   }
 
@@ -312,8 +313,8 @@ export class TwoPhase {
       : (validators[(this.#decisionNumber + round) % validators.length] as string)
   }
 
-  #vote(phase: Phase, vertex: string): void {
-    const ballot = { phase, number: this.#decisionNumber, round: this.#round, vertex }
+  #vote(phase: Phase, proposal: string): void {
+    const ballot = { phase, number: this.#decisionNumber, round: this.#round, proposal }
     this.#voter.emit({ kind: 'vote', to: this.#findLeader(this.#round), ballot })
   }
 

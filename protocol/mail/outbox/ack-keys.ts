@@ -52,9 +52,9 @@ export class AckKeys {
    * Retires all keys, so that new messages are sent with new ones. Call this when the recipient has
    * removed a device. That device may have been stolen, and may know the keys of the others.
    *
-   * A retired key can confirm no message after `lastBeforeRemoval`, except those that its device has
-   * already acknowledged. Returns the devices that can no longer confirm all that we have mailed to
-   * them, and so need those messages again.
+   * A retired key can confirm no message after `lastBeforeRemoval`, except those that its device
+   * has already acknowledged. Returns the devices that can no longer confirm all that we have
+   * mailed to them, and so need those messages again.
    */
   retireAll(
     devices: ReadonlyMap<PeerId, DeviceProgress>,

@@ -22,7 +22,7 @@ import {
   RELAY,
 } from '../../../protocol/topics/gossip/types.ts'
 import { TOPIC_PING_MS } from '../../../protocol/topics/limits.ts'
-import { MESSAGE_ID_BYTES, type PublisherKey, type TopicMessage } from '../../../protocol/topics/message.ts'
+import { TOPIC_MESSAGE_ID_BYTES, type PublisherKey, type TopicMessage } from '../../../protocol/topics/message.ts'
 import { oneWayMs, type Position } from '../../sim/latency.ts'
 import { isForged, type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from '../toy-messages.ts'
 import type { RelayClient, RelayObject, RelayTree } from './relay-tree.ts'
@@ -262,7 +262,10 @@ export class SimPeer implements RelayClient {
         }
         return this.send(effect.to, effect.frames)
 
-      case 'check':
+      case 'checkKey':
+        return this.dispatch({ kind: 'checked', check: effect, verdict: 'valid' })
+
+      case 'checkMessage':
         return this.dispatch({
           kind: 'checked',
           check: effect,
@@ -371,7 +374,7 @@ const hasBody = ([first]: readonly TopicFrame[]) => first !== undefined && 'mess
  */
 function bytesOf(frame: TopicFrame): number {
   if ('ids' in frame) {
-    return 3 + frame.ids.length * MESSAGE_ID_BYTES
+    return 3 + frame.ids.length * TOPIC_MESSAGE_ID_BYTES
   }
 
   if ('message' in frame) {
