@@ -8,8 +8,8 @@ import type { Duplex } from 'node:stream'
 import {
   type AddressList,
   isAddressAllowed,
-  parseIpAddress,
   parseAddressList,
+  parseIpAddress,
 } from '../protocol/core/edge/settings/address-list.ts'
 
 /** One subscriber may have a whole /48 of IPv6 addresses, so we ignore the remaining bits. */

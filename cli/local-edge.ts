@@ -25,7 +25,8 @@ export interface EdgeConfig extends ClassConfig {
 export const edgeConfig = (): EdgeConfig =>
   JSON.parse(readFileSync(join(BUILT_EDGE, 'all-features.json'), 'utf8')) as EdgeConfig
 
-export interface LocalEdgeOptions extends Pick<WorkerOptions, 'resolveFrom' | 'port' | 'stateFolder'> {
+export interface LocalEdgeOptions
+  extends Pick<WorkerOptions, 'resolveFrom' | 'port' | 'stateFolder'> {
   /** The Worker's name, under which its objects are stored. */
   readonly name: string
   /** Settings and secrets that override the defaults. */

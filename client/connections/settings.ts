@@ -6,8 +6,8 @@ import {
   type ConnectionSettings,
   DEFAULTS,
   NUMBERS,
-  SETTING_RANGES,
   RATES,
+  SETTING_RANGES,
 } from '../../protocol/connections/settings.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { PATH_SILENCE_MAX_MS } from '../../protocol/core/link/limits.ts'

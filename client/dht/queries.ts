@@ -11,7 +11,17 @@ import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { isProvided, verifyProvidedHead } from '../../protocol/dht/crypto/provider-list.ts'
 import { verifyRecord } from '../../protocol/dht/crypto/record-signature.ts'
 import { compareRecords } from '../../protocol/dht/records/precedence.ts'
-import { type DhtAnswer, type DhtDrop, type DhtRefusal, type DhtRequest, type Key, recordExpiryMs, type StoredRecord, type Verified, isDhtRefusal } from '../../protocol/dht/types.ts'
+import {
+  type DhtAnswer,
+  type DhtDrop,
+  type DhtRefusal,
+  type DhtRequest,
+  isDhtRefusal,
+  type Key,
+  recordExpiryMs,
+  type StoredRecord,
+  type Verified,
+} from '../../protocol/dht/types.ts'
 import type { EdgeAccess, FeatureHost } from '../core/index.ts'
 import type { Provider } from './api.ts'
 import { invalidAnswerError, isTemporary, refusedError } from './errors.ts'

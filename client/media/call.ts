@@ -340,7 +340,9 @@ export class Call {
 
   #findBlockedReason(): MediaBlockedReason {
     const expectsTurn = getConnectivity(this.#host).usesEdgeTurn
-    return this.#connection === undefined ? 'no-answer' : diagnoseBlockage(this.#connection, expectsTurn)
+    return this.#connection === undefined
+      ? 'no-answer'
+      : diagnoseBlockage(this.#connection, expectsTurn)
   }
 }
 

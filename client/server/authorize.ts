@@ -19,7 +19,12 @@ import { SECOND_MS } from '../../protocol/core/base/units.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/logins.ts'
 import { createIdentitySecret, createToken } from '../create-token.ts'
-import { checkLoginAccess, checkKnownUsers, type LoginAccess, type Secrets } from './login-access.ts'
+import {
+  checkKnownUsers,
+  checkLoginAccess,
+  type LoginAccess,
+  type Secrets,
+} from './login-access.ts'
 import { NO_STORE, readRequest } from './login-request.ts'
 import { addUsers } from './member-calls.ts'
 import { signOutEverywhere } from './sign-out-everywhere.ts'

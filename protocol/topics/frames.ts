@@ -9,7 +9,12 @@
 import { Reader } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { IDS_MAX, PEER_BATCH_MAX } from './limits.ts'
-import { TOPIC_MESSAGE_ID_BYTES, parseMessage, parsePublisherKey, SESSION_ID_BYTES } from './message.ts'
+import {
+  parseMessage,
+  parsePublisherKey,
+  SESSION_ID_BYTES,
+  TOPIC_MESSAGE_ID_BYTES,
+} from './message.ts'
 
 export const GROUP_BYTES = 8
 

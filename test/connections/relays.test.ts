@@ -5,8 +5,8 @@ import { expect, it, vi } from 'vitest'
 import { ForwardingQueue } from '../../protocol/connections/bandwidth/forwarding-queue.ts'
 import { encodeFrame, type RelayOffer, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import {
-  CIRCUIT_TICK_MS,
   CIRCUIT_PROBE_TIMEOUT_MS,
+  CIRCUIT_TICK_MS,
   RelayTable,
   type RoomMember,
 } from '../../protocol/connections/relay-table.ts'

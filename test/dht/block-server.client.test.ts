@@ -2,7 +2,11 @@
 // handling of bad frames.
 
 import { describe, expect, it } from 'vitest'
-import { BlockServer, BLOCK_STREAMS_MAX, STREAMS_PER_PEER_MAX } from '../../client/dht/block-server.ts'
+import {
+  BLOCK_STREAMS_MAX,
+  BlockServer,
+  STREAMS_PER_PEER_MAX,
+} from '../../client/dht/block-server.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   type BlockAnswer,

@@ -3,7 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { memoryStorage } from '../../client/core/identity/memory-storage.ts'
 import type { Storage } from '../../client/core/identity/storage.ts'
-import { BlockStore, COMMIT_BYTES, BLOCK_STORE_BYTES_MAX } from '../../client/dht/block-store.ts'
+import { BLOCK_STORE_BYTES_MAX, BlockStore, COMMIT_BYTES } from '../../client/dht/block-store.ts'
 import { type ContentAddress, createCid, RAW, toContentAddress } from '../../client/dht/cids.ts'
 import { SEQUENCES_PER_PAGE_MAX, SequenceStore } from '../../client/dht/sequence-store.ts'
 import type { Block, FileTree } from '../../client/dht/unixfs.ts'

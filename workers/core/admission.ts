@@ -5,7 +5,11 @@
 // result as a *pass request* (`issuePass`). Each address gets a few *free* passes per hour, which
 // need no proof of work.
 
-import { type AdmissionRefusal, makeChallenge, isAdmissionRefusal } from '../../protocol/core/admission/challenge.ts'
+import {
+  type AdmissionRefusal,
+  isAdmissionRefusal,
+  makeChallenge,
+} from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
 import { decidePass, type IssuedPass } from '../../protocol/core/admission/pass-issuer.ts'
 import { hashAudience } from '../../protocol/core/admission/pass-request.ts'

@@ -5,7 +5,10 @@
 // A pass always travels in a header and never in a URL, because URLs end up in logs and browser
 // histories.
 
-import { type AdmissionRefusal, isAdmissionRefusal } from '../../protocol/core/admission/challenge.ts'
+import {
+  type AdmissionRefusal,
+  isAdmissionRefusal,
+} from '../../protocol/core/admission/challenge.ts'
 import { checkPass, type Pass } from '../../protocol/core/admission/pass.ts'
 import {
   EPHEMERAL_PASS_REQUEST_BYTES,

@@ -9,8 +9,13 @@ import { MIB } from '../../protocol/core/base/units.ts'
 import { createAddressTag } from '../../protocol/dht/address-tag.ts'
 import { verifyWrite } from '../../protocol/dht/crypto/request-verification.ts'
 import { RecordCache, toCacheKey } from '../../protocol/dht/record-cache.ts'
-import { type DhtAnswer, type DhtRequest, type ShardRequest, isDhtRefusal } from '../../protocol/dht/types.ts'
-import { refusal } from '../../protocol/dht/types.ts'
+import {
+  type DhtAnswer,
+  type DhtRequest,
+  isDhtRefusal,
+  refusal,
+  type ShardRequest,
+} from '../../protocol/dht/types.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { hashAddress } from '../core/middleware/client-address.ts'

@@ -4,7 +4,6 @@
 // The owner uploads its prekeys as a signed *publication*. A sender gets a *bundle*: the signed
 // head of that publication, and perhaps a one-time prekey, which nobody else can draw.
 
-import { isMailRefusal } from '../../protocol/mail/frames.ts'
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -23,6 +22,7 @@ import {
   senderSource,
   verifyProofOfWork,
 } from '../../protocol/mail/crypto/put-proof.ts'
+import { isMailRefusal } from '../../protocol/mail/frames.ts'
 import type { PrekeyDraw, PrekeyDrawResult } from '../../protocol/mail/mailbox/types.ts'
 import { proofOfWorkAudience } from '../core/admission.ts'
 import { admissionContext } from '../core/admission-context.ts'

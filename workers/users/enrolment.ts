@@ -28,7 +28,7 @@ import { refuse, refuseWith } from '../core/refusal.ts'
 import { callerId, callerMayReplace, issuedAtMs } from './caller.ts'
 import { findDeviceStore } from './devices.ts'
 import { getUserShard, invalidateCachedUser } from './directory.ts'
-import { type UserRefusal, userRefusal } from './refusals.ts'
+import { isUserRefusal, type UserRefusal, userRefusal } from './refusals.ts'
 import { revokeAccess } from './revocation.ts'
 
 export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promise<Response> {
@@ -68,7 +68,7 @@ export async function enrolCaller(c: EdgeContext, request: EnrolRequest): Promis
   c.set('mayUseReserve', before !== undefined)
 
   const entry = await writeEntry(c, before, applicant, request)
-  if (isEnrolRefusal(entry)) {
+  if (isUserRefusal(entry)) {
     return refuseWith(c, userRefusal(entry))
   }
 

@@ -28,6 +28,10 @@ const ERRORS = {
 
 export type UserRefusal = keyof typeof ERRORS
 
+export function isUserRefusal(result: object | UserRefusal): result is UserRefusal {
+  return typeof result === 'string'
+}
+
 export function userRefusal(code: UserRefusal): HttpRefusal {
   const { status, detail } = ERRORS[code]
   return { status, code, message: detail, detail }

@@ -11,7 +11,17 @@ import { verifyProvidedKey } from '../../../protocol/dht/crypto/provider-list.ts
 import { type VerifyingSuite, verifyRecord } from '../../../protocol/dht/crypto/record-signature.ts'
 import type { ItemKind, LookupResult, VerifiedItem } from '../../../protocol/dht/mesh/types.ts'
 import { encodeProvidedKey, readProvidedKey } from '../../../protocol/dht/records/provider-list.ts'
-import { type DhtAnswer, type Key, type ProvidedHead, type ProvidedKey, type ProviderEntry, recordExpiryMs, type StoredRecord, type Verified, isDhtRefusal } from '../../../protocol/dht/types.ts'
+import {
+  type DhtAnswer,
+  isDhtRefusal,
+  type Key,
+  type ProvidedHead,
+  type ProvidedKey,
+  type ProviderEntry,
+  recordExpiryMs,
+  type StoredRecord,
+  type Verified,
+} from '../../../protocol/dht/types.ts'
 
 /** Returns undefined if the bytes are invalid, or belong to another key. */
 export async function verifyItem(

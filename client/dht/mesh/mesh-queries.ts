@@ -14,7 +14,12 @@ import type {
   MeshInput,
   VerifiedItem,
 } from '../../../protocol/dht/mesh/types.ts'
-import { type DhtAnswer, recordExpiryMs, refusal, isDhtRefusal } from '../../../protocol/dht/types.ts'
+import {
+  type DhtAnswer,
+  isDhtRefusal,
+  recordExpiryMs,
+  refusal,
+} from '../../../protocol/dht/types.ts'
 import type { FeatureHost } from '../../core/index.ts'
 import type { QueryOptions, SourceRequest } from '../queries.ts'
 import { providedKeyToItem, recordToItem, toProvidersAnswer, toRecordAnswer } from './items.ts'

@@ -255,7 +255,9 @@ export class Candidates {
       return this.isClusterLink(self, member, measuredMs ?? this.#distanceMs(member))
     }
 
-    const hubCount = this.#slots.count(({ member, role, roundTripMs }) => isSuitableHub(member, role, roundTripMs))
+    const hubCount = this.#slots.count(({ member, role, roundTripMs }) =>
+      isSuitableHub(member, role, roundTripMs),
+    )
     if (hubCount >= this.#config.settings.hubLinks) {
       return []
     }

@@ -12,7 +12,13 @@ import { isEphemeral } from '../crypto/identity-keys.ts'
 import { type Hash, SIZES, type Suite } from '../crypto/suite.ts'
 import { compactVerifier } from '../identity/compact-signatures.ts'
 import { derivePeerId, peerIdOfPreimage } from '../identity/keys.ts'
-import { type AdmissionRefusal, type Challenge, checkChallenge, readChallenge, isAdmissionRefusal } from './challenge.ts'
+import {
+  type AdmissionRefusal,
+  type Challenge,
+  checkChallenge,
+  isAdmissionRefusal,
+  readChallenge,
+} from './challenge.ts'
 import type { KeyRing } from './keys.ts'
 import { CHALLENGE_BYTES, PASS_LIFETIME_MS, PROOF_OF_WORK_BYTES, SCOPE } from './limits.ts'
 import { mintPass } from './pass.ts'

@@ -18,7 +18,13 @@ import {
   readProvidedList,
   signedBytesOfList,
 } from '../records/provider-list.ts'
-import { type DhtRefusal, type ProvidedHead, type ProvidedKey, type Verified, isDhtRefusal } from '../types.ts'
+import {
+  type DhtRefusal,
+  isDhtRefusal,
+  type ProvidedHead,
+  type ProvidedKey,
+  type Verified,
+} from '../types.ts'
 import { SIGN_LIST } from './labels.ts'
 import { buildMerkleTree, isInTree } from './merkle-tree.ts'
 import { isCurrent, isValidTtl, type VerifyingSuite } from './record-signature.ts'

@@ -3,7 +3,7 @@
 // signatures.
 
 import { equalBytes } from '../../core/base/bytes.ts'
-import { type DhtRefusal, type DhtRequest, type ShardRequest, isDhtRefusal } from '../types.ts'
+import { type DhtRefusal, type DhtRequest, isDhtRefusal, type ShardRequest } from '../types.ts'
 import { verifyProviderList } from './provider-list.ts'
 import { type VerifyingSuite, verifyRecord } from './record-signature.ts'
 

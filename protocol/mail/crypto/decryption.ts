@@ -16,7 +16,7 @@ import { equalBytes } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
 import { equalMacs } from '../../core/crypto/equal-macs.ts'
 import type { Suite } from '../../core/crypto/suite.ts'
-import { type Dropped, dropped, type MailDrop, isMailDrop } from './drops.ts'
+import { type Dropped, dropped, isMailDrop, type MailDrop } from './drops.ts'
 import {
   bodyOffset,
   deriveSaltedKey,

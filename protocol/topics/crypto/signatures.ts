@@ -22,8 +22,8 @@ import { parsePeerId } from '../../core/identity/peer-id-codec.ts'
 import type { TopicAddress } from '../address.ts'
 import { GROUP_BYTES } from '../frames.ts'
 import {
-  NONCE_BYTES,
   getPreimage,
+  NONCE_BYTES,
   PUBLISHER_KEY_BYTES,
   type PublisherKey,
   parseMessage,

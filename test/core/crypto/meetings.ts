@@ -31,7 +31,7 @@ function compareSessions(of: string, alices: Session, bobs: Session, findings: F
   findings.same(`${of} gives matching keys for the responder’s records`, alices.receive, bobs.send)
   findings.same(`${of} gives both peers the same root secret`, alices.root, bobs.root)
   findings.same(`${of} gives both peers the same path secret`, alices.paths, bobs.paths)
-  findings.same(`${of} gives both peers the same link id`, alices.link, bobs.link)
+  findings.same(`${of} gives both peers the same link id`, alices.id, bobs.id)
 }
 
 const CONTROL = { path: 0, index: 0, ordered: true } as const

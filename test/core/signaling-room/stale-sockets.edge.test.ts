@@ -67,7 +67,8 @@ it('sockets are closed if their stored attachments have a different format versi
   const member = await enter('version')
   await runInDurableObject(roomObject('version'), (_, ctx) => {
     expect(
-      new TokenlessSockets(ctx, env as object, { binding: 'ROOMS', version: RECORD_VERSION + 1 }).all.size,
+      new TokenlessSockets(ctx, env as object, { binding: 'ROOMS', version: RECORD_VERSION + 1 })
+        .all.size,
     ).toBe(0)
   })
 

@@ -22,7 +22,11 @@ import {
   RELAY,
 } from '../../../protocol/topics/gossip/types.ts'
 import { TOPIC_PING_MS } from '../../../protocol/topics/limits.ts'
-import { TOPIC_MESSAGE_ID_BYTES, type PublisherKey, type TopicMessage } from '../../../protocol/topics/message.ts'
+import {
+  type PublisherKey,
+  TOPIC_MESSAGE_ID_BYTES,
+  type TopicMessage,
+} from '../../../protocol/topics/message.ts'
 import { oneWayMs, type Position } from '../../sim/latency.ts'
 import { isForged, type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from '../toy-messages.ts'
 import type { RelayClient, RelayObject, RelayTree } from './relay-tree.ts'

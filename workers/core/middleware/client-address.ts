@@ -2,12 +2,12 @@
 // which is typically assigned to one household. Durable Objects receive only a keyed hash of it, so
 // they can count sockets per address without learning the address.
 
-import { expandIpv6 } from '../../../protocol/core/edge/settings/address-list.ts'
 import { passSecret } from '../../../protocol/core/admission/pass-secret.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { cachedHmacKeys, nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
+import { expandIpv6 } from '../../../protocol/core/edge/settings/address-list.ts'
 import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { getLocalAccess } from '../access/local-requests.ts'
 import type { Env } from '../feature.ts'

@@ -6,8 +6,8 @@
 // A *pass* is the credential that proves a peer's id. A peer that has one gets a small allowance of
 // its own during a flood, because it may share its address with the attacker.
 
-import { isAdmissionRefusal } from '../../../protocol/core/admission/challenge.ts'
 import type { Next } from 'hono'
+import { isAdmissionRefusal } from '../../../protocol/core/admission/challenge.ts'
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
 import { knownPassSecret } from '../../../protocol/core/admission/pass-secret.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'

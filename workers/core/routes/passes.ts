@@ -3,7 +3,10 @@
 // one of two lengths (see protocol/core/admission/pass-request.ts), so a body of any other length
 // is refused before it is parsed.
 
-import { type AdmissionRefusal, isAdmissionRefusal } from '../../../protocol/core/admission/challenge.ts'
+import {
+  type AdmissionRefusal,
+  isAdmissionRefusal,
+} from '../../../protocol/core/admission/challenge.ts'
 import {
   EPHEMERAL_PASS_REQUEST_BYTES,
   PASS_REQUEST_BYTES,

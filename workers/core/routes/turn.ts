@@ -16,7 +16,11 @@ import type { EdgeContext, Routes } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import { getRequestRegion } from '../region.ts'
 import * as s from '../schema.ts'
-import { fetchCloudflareServers, type UpstreamFailure, isUpstreamFailure } from '../turn/cloudflare.ts'
+import {
+  fetchCloudflareServers,
+  isUpstreamFailure,
+  type UpstreamFailure,
+} from '../turn/cloudflare.ts'
 import { coturnServer, rankTurnServers } from '../turn/coturn.ts'
 import { hasTurnProvider } from '../turn/provider.ts'
 import { IceServer as IceServerSchema } from './bootstrap.ts'

@@ -29,7 +29,7 @@ beforeAll(async () => {
   met = await meet(await dial(suite, peers.alice, peers.bob), await listen(suite, peers.bob))
 })
 
-const secrets = ({ send, receive, root, paths, link }: Session) =>
+const secrets = ({ send, receive, root, paths, id: link }: Session) =>
   [send, receive, root, paths, link].map(hex)
 
 describe('golden bytes', () => {
