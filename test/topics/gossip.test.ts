@@ -180,7 +180,7 @@ it('delivers messages to the application of a light peer, but forwards neither t
   dispatch({ kind: 'forwardingChanged', isForwarder: false })
   receive('a', { ...next(), kind: 'unrelayed' })
   wait(5_000)
-  expect([of('deliver').length, sent()]).toEqual([1, ['bodies a', 'bodies b', 'bodies c']])
+  expect([of('deliver').length, sent()]).toEqual([1, ['mode a', 'mode b', 'mode c']])
 })
 
 it('sends a critical message to the relay and over the links at the same time', () => {
