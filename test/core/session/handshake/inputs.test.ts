@@ -82,11 +82,11 @@ it('a relay binding accepts only values that its encoding can distinguish', asyn
     expect(await encode(valid)).toHaveLength(2 + SIZES.hash)
   }
 
-  await expect(encode({ room: 'x'.repeat(0x1_0000) })).rejects.toThrow('too long')
+  await expect(encode({ room: 'x'.repeat(0x1_0000) })).rejects.toThrow('invalid name')
 
   for (const address of [-1, 0.5, 2 ** 32]) {
-    await expect(encode(at(address))).rejects.toThrow('member address')
+    await expect(encode(at(address))).rejects.toThrow('invalid address')
   }
 
-  await expect(encode(at(1, 15))).rejects.toThrow('session id')
+  await expect(encode(at(1, 15))).rejects.toThrow('invalid session')
 })
