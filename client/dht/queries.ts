@@ -16,6 +16,7 @@ import {
   type DhtDrop,
   type DhtRefusal,
   type DhtRequest,
+  isDhtRefusal,
   type Key,
   recordExpiryMs,
   type StoredRecord,
@@ -27,8 +28,7 @@ import { invalidAnswerError, isTemporary, refusedError } from './errors.ts'
 import {
   awaitBestVerdict,
   chooseVerdict,
-  isEmpty,
-  NOTHING,
+  NOTHING_FOUND,
   UNREACHABLE,
   unwrapVerdict,
   type Verdict,
@@ -154,8 +154,7 @@ export class DhtQueries {
     const dateMs = this.#host.edge.clock.dateMs()
     const record = await verifyRecord(this.#host.suite, answer.bytes, key, dateMs)
 
-    // A string is the reason why the record is invalid.
-    if (typeof record === 'string') {
+    if (isDhtRefusal(record)) {
       return this.#dropInvalid(record)
     }
 
@@ -185,12 +184,12 @@ export class DhtQueries {
     )
 
     const found = new Map<string, Provider>()
-    let failure: Verdict<never> = NOTHING
+    let failure: Verdict<never> = NOTHING_FOUND
 
     for (const entry of answer.providers.slice(0, limit)) {
       const { peer, index, path, expiresAtMs } = entry
       const head = heads[entry.head] ?? 'malformed'
-      if (typeof head === 'string') {
+      if (isDhtRefusal(head)) {
         failure = this.#dropInvalid(head)
       } else if (!equalBytes(head.peer, peer) || !isProvided(head, { key, index, path })) {
         failure = this.#dropInvalid('wrong-key')
@@ -285,7 +284,7 @@ export class DhtQueries {
       }
 
       if (isEmpty(answer)) {
-        return NOTHING
+        return NOTHING_FOUND
       }
 
       if (answer.kind === 'refused') {
@@ -347,4 +346,8 @@ function signedExpiryMs(record: StoredRecord): number {
   }
 
   return recordExpiryMs(record)
+}
+
+function isEmpty(answer: DhtAnswer): boolean {
+  return answer.kind === 'nothing' || (answer.kind === 'providers' && answer.providers.length === 0)
 }

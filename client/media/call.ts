@@ -18,7 +18,7 @@ import {
 import type { ListedStream, Signal, SignalContent } from '../../protocol/media/signals.ts'
 import type { Endpoint, FeatureHost, MediaBlockedReason, RoomAccess, To } from '../core/index.ts'
 import { getConnectivity, withCurrentRole, withLowHostPriority } from '../core/internals.ts'
-import { BlockageWatch, diagnose } from './blockage.ts'
+import { BlockageWatch, diagnoseBlockage } from './blockage.ts'
 import { CallEvents } from './call-events.ts'
 import { SignalSender } from './signal-sender.ts'
 import { type Outgoing, OutgoingTracks } from './tracks.ts'
@@ -340,7 +340,9 @@ export class Call {
 
   #findBlockedReason(): MediaBlockedReason {
     const expectsTurn = getConnectivity(this.#host).usesEdgeTurn
-    return this.#connection === undefined ? 'no-answer' : diagnose(this.#connection, expectsTurn)
+    return this.#connection === undefined
+      ? 'no-answer'
+      : diagnoseBlockage(this.#connection, expectsTurn)
   }
 }
 

@@ -1,10 +1,9 @@
-// The Durable Object behind one node of a topic's relay tree. A *topic* is a publish-subscribe
-// channel, and its *relay tree* is the set of objects over which its subscribers are spread. This
-// class hosts the relay machine (protocol/topics/relay/machine.ts), and provides that machine with
-// sockets, calls to other relay objects, and signature verification.
+// The Durable Object behind one node of a topic's relay tree, over which the subscribers are
+// spread. This class hosts the relay machine (protocol/topics/relay/machine.ts), and provides that
+// machine with sockets, calls to other relay objects, and signature verification.
 //
-// A *closed* edge requires tokens. Each of its subscribers has a *lease*, which is its time-limited
-// access, and the edge *endorses* the key of each publisher by signing it.
+// If the edge requires tokens (is *closed*), each subscriber's access lasts for a *lease*, and the
+// edge *endorses* the key of each publisher by signing it.
 
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'

@@ -22,8 +22,8 @@ import { parsePeerId } from '../../core/identity/peer-id-codec.ts'
 import type { TopicAddress } from '../address.ts'
 import { GROUP_BYTES } from '../frames.ts'
 import {
+  getPreimage,
   NONCE_BYTES,
-  PREIMAGE_OFFSET,
   PUBLISHER_KEY_BYTES,
   type PublisherKey,
   parseMessage,
@@ -206,7 +206,7 @@ export class TopicSignatures {
       return known
     }
 
-    const preimage = publisherKey.bytes.subarray(PREIMAGE_OFFSET, PUBLISHER_KEY_BYTES)
+    const preimage = getPreimage(publisherKey)
     const verifier = await compactVerifier(this.#suite, parsePeerId(publisherKey.peer), preimage)
     if (verifier !== undefined) {
       this.#verifiers.set(publisherKey, verifier)
