@@ -124,7 +124,7 @@ export class Requests {
     }
 
     if (hasFailed) {
-      const problem = 'request: the listener or the schema of the peer failed'
+      const problem = "request: the peer's listener or schema failed"
       request.reject(new WaypostError('declined', problem))
     } else {
       request.resolve(value)
