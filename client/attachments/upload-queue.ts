@@ -77,10 +77,22 @@ export class UploadQueue<Note> {
    * Uploads the entry's files as attachments that expire as late as possible. It is safe to repeat,
    * because the edge ignores a chunk that it already has.
    */
-  async upload({ attachments }: QueueEntry<Note>, signal: AbortSignal): Promise<void> {
+  async upload(
+    { attachments }: QueueEntry<Note>,
+    signal: AbortSignal,
+    onProgress: (fraction: number) => void,
+  ): Promise<void> {
+    const totalChunks = attachments.reduce((sum, { size }) => sum + chunkCount(size), 0)
+    let sentChunks = 0
+    const countChunk = () => {
+      sentChunks += 1
+      onProgress(sentChunks / totalChunks)
+    }
+
+    onProgress(0)
     for (const attachment of attachments) {
       await withinLimits(this.#host, 'upload', { signal }, (limitedSignal) =>
-        this.#uploadFile(attachment, limitedSignal),
+        this.#uploadFile(attachment, limitedSignal, countChunk),
       )
     }
   }
@@ -96,7 +108,11 @@ export class UploadQueue<Note> {
     return this.#host.storage.commit(deletions)
   }
 
-  async #uploadFile({ id, size }: Attachment, signal: AbortSignal): Promise<void> {
+  async #uploadFile(
+    { id, size }: Attachment,
+    signal: AbortSignal,
+    onChunk: () => void,
+  ): Promise<void> {
     const target = { address: { id }, size, ttlMs: ATTACHMENT_TTL_MAX_MS, signal }
 
     for (let index = chunkCount(size) - 1; index >= 0; index--) {
@@ -108,6 +124,7 @@ export class UploadQueue<Note> {
       }
 
       await request(this.#host, chunkUpload(target, index, sealed))
+      onChunk()
     }
   }
 }

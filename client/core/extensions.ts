@@ -141,6 +141,8 @@ export interface MessageRouter {
    * aborts. It starts with those that have left earlier and are still in the outbox.
    */
   watchSent(listener: (id: string) => void, signal: AbortSignal): void
+  /** Stops trying to send a message of any tab, also one that was written before a reload. */
+  cancel(id: string): void
 }
 
 /** What the core offers to the message router. */

@@ -124,6 +124,14 @@ export class ChannelRouter implements MessageRouter {
     reportEarlier().catch(this.#host.report.failure('reading the outbox'))
   }
 
+  cancel(id: string): void {
+    if (this.#mail === undefined) {
+      void this.tryToOpen().then((mail) => mail?.cancel(id))
+    } else {
+      this.#mail.cancel(id)
+    }
+  }
+
   receive(message: LinkedMessage, deliver: (handling: Handling) => void): void {
     void this.#receiving.run(async () => {
       const mail = await this.tryToOpen()

@@ -37,6 +37,8 @@ import type { OutgoingMessage, UnaddressedMessage } from './tab-messages.ts'
 
 /** How many messages that took a link can wait for their `handled` receipt. */
 const UNHANDLED_MAX = 4_096
+/** How many cancelled messages this tab remembers. */
+const CANCELLED_MAX = 1_024
 
 interface Call {
   /** A message to a user is unaddressed until someone has looked up that user's peer id. */
@@ -65,6 +67,8 @@ export class SendCalls {
   readonly #queuesByUser = new OrderedTasks()
   readonly #queuesByPeer = new OrderedTasks()
   readonly #awaitingHandled = new BoundedMap<string, UnhandledMessage>(UNHANDLED_MAX)
+  /** A message can be cancelled before its call has begun, or while no tab is the leader. */
+  readonly #cancelled = new BoundedMap<string, WaypostError>(CANCELLED_MAX)
 
   constructor(
     context: TabContext,
@@ -112,6 +116,22 @@ export class SendCalls {
 
   dispatch(input: RoutingInput<Endpoint>): void {
     this.#runner.dispatch(input)
+  }
+
+  /** Takes a message out of the outbox, and ends its call if this tab has one. */
+  cancel(id: string): void {
+    const error = new WaypostError('aborted', 'the message was cancelled')
+    this.#cancelled.set(id, error)
+    this.dispatch({ kind: 'aborted', id, error })
+  }
+
+  /** Tells a new leader what to send, and what not to. */
+  handOver(): void {
+    for (const id of this.#cancelled.keys()) {
+      this.#context.toLeader({ kind: 'cancel', id })
+    }
+
+    this.dispatch({ kind: 'leaderChanged' })
   }
 
   /** Counts the unsent messages, here and in the outbox, for which no `send()` is waiting. */
@@ -180,6 +200,11 @@ export class SendCalls {
     }
 
     const id = toBase64url(routed.id)
+    const cancellation = this.#cancelled.get(id)
+    if (cancellation !== undefined) {
+      throw cancellation
+    }
+
     const address = recipient ?? {
       userId: userId as string,
       copyToSelf: options.copyToSelf === true,

@@ -110,6 +110,8 @@ export type FromLeader =
 export type TabMessage =
   | FromLeader
   | { readonly kind: 'toLeader'; readonly message: ToLeader }
+  /** No tab may go on sending this message, or hand it to a later leader. */
+  | { readonly kind: 'cancelled'; readonly id: string }
   /** A follower sends `ping` to check that there is a leader, which replies with `pong`. */
   | { readonly kind: 'ping' | 'pong' }
   /** There is a new leader, to which the other tabs hand their pending work again. */

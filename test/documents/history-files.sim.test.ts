@@ -167,3 +167,15 @@ it('counts a waiting file as unsent work, and does not send it once it is delete
   expect(bob.states()).toEqual([])
   await ada.tab.run((waypost) => waypost.signOut())
 })
+
+it('reports the progress of an upload while its message is pending', async () => {
+  const [ada] = [await open('ada'), await open('bob')]
+  const seen = new Set<number | undefined>()
+  ada.history.on('change', () => seen.add(ada.history.messages[0]?.progress))
+
+  await ada.send(createFile(2 * 1024 * 1024), 'bob')
+  await team.advance(MINUTE)
+
+  expect([...seen].filter((progress) => progress !== undefined)).toEqual([0, 0.25, 0.5, 0.75, 1])
+  expect(ada.history.messages).toMatchObject([{ state: 'delivered', progress: undefined }])
+})

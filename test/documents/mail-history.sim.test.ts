@@ -272,6 +272,41 @@ it('is not counted as an edited document when signing out', async () => {
 
   // Waiting cannot help while the device is offline, so the refusal comes at once.
   await expect(ada.tab.run((waypost) => waypost.signOut(), SECOND)).rejects.toThrow(
-    'not yet sent edits to 1 document and changes to your conversations and 1 message to bob',
+    'not yet sent edits to 1 document, changes to your conversations, and 1 message to bob',
   )
 })
+
+it.each(['at once', 'later', 'in another tab', 'after a reload'])(
+  'does not send a pending message that is deleted %s',
+  async (when) => {
+    const ada = await openWithAbsentRecipient()
+    const deleteLast = ({ history }: typeof ada) => history.delete(history.messages[1]?.id ?? '')
+    ada.tab.device.goOffline()
+
+    await ada.tab.run(() => {
+      const sending = ada.history.send('Oops', { to: { userId: 'bob' } })
+      if (when === 'at once') {
+        deleteLast(ada)
+      }
+
+      return sending
+    })
+
+    if (when === 'after a reload') {
+      await ada.tab.close()
+    }
+
+    if (when !== 'at once') {
+      const deleter = when === 'later' ? ada : await open('ada')
+      await deleter.tab.run(() => deleteLast(deleter))
+    }
+
+    const { tab, send } = await open('ada')
+    await send('Lunch?', 'bob')
+    tab.device.goOnline()
+    const bob = await open('bob')
+    await team.advance(2 * MINUTE)
+
+    expect(bob.history.messages.map(({ content }) => content)).toEqual(['Hello', 'Lunch?'])
+  },
+)

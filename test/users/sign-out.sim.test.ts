@@ -119,3 +119,31 @@ it('closes an open client once its tokens are for another user, and keeps its id
 
   await join(await laptop.open({ identity: STORED_IDENTITY }))
 })
+
+it('says that the user is still logged in offline, before it mentions unsent work', async () => {
+  const { waypost: bob } = await team.device('bob').open()
+  const auth = async () => {
+    if (!laptop.isOnline) {
+      throw new TypeError('Failed to fetch')
+    }
+
+    const [token, secret] = [await team.token({ userId: 'ada' }), await team.secret('ada')]
+    const grant = { userId: 'ada', token, secret, issuesSecrets: true, loggedInAtMs: 1 }
+
+    // The body of a real Response would be read outside virtual time.
+    return Object.assign(new Response(), { json: async () => grant })
+  }
+
+  const tab = await laptop.open({ auth, identity: undefined, token: undefined })
+  laptop.goOffline()
+  await errorCode(tab.run((waypost) => waypost.channel('dm').send('Hi', { to: bob.id })))
+
+  for (const options of [{}, { discardUnsent: true }]) {
+    await expect(signOut(tab, options)).rejects.toMatchObject({
+      code: 'edge-unreachable',
+      message: 'the user is still logged in, because this device is offline',
+    })
+  }
+
+  expect(tab.waypost.status().unsent).toBe(1)
+})

@@ -117,7 +117,7 @@ export interface LoggedInWaypost extends Waypost {
 
 /** The options of `waypost.signOut()`. */
 export interface SignOutOptions {
-  /** Signs out at once, even if edits or mail are lost. */
+  /** Signs out even if edits or mail are lost. With `auth`, the login handler must still answer. */
   readonly discardUnsent?: boolean
   /**
    * How long to wait for unsent edits and mail, in milliseconds. Default: 7 seconds, or 0.3 while

@@ -199,7 +199,7 @@ export class LoginSession implements Login, TokenProvider {
     this.isSigningOut = true
 
     try {
-      const isLoggedIn = await this.#checkLoginCanEnd()
+      const isLoggedIn = await this.#checkLoginCanEnd().catch(explainIfUnreachable)
       await leave()
 
       if (!isLoggedIn) {
@@ -316,6 +316,15 @@ function changingLoginError(): WaypostError {
   return new WaypostError('unsupported', problem, {
     hint: 'Store the time of the login in your session, and pass that as `loggedInAt`.',
   })
+}
+
+function explainIfUnreachable(cause: WaypostError): never {
+  if (cause.code !== 'edge-unreachable') {
+    throw cause
+  }
+
+  const problem = `the user is still logged in, because ${cause.message}`
+  throw new WaypostError(cause.code, problem, { cause, hint: cause.hint ?? 'Try again online.' })
 }
 
 function ignoreIfSignedOut(error: unknown): undefined {

@@ -32,9 +32,16 @@ export async function signOut(
   const { device, name } = location
   const keepsUnsent = options.discardUnsent !== true
   if (keepsUnsent && (await readIdentity(device, name)) !== undefined) {
-    await withUnlocked(location, async ({ id, storage }) => {
-      await waitUntilSent(client, await storageOfKey(storage, id), options.timeoutMs)
-    })
+    try {
+      await withUnlocked(location, async ({ id, storage }) => {
+        await waitUntilSent(client, await storageOfKey(storage, id), options.timeoutMs)
+      })
+    } catch (error) {
+      // The user should be asked to discard work only if signing out would then succeed. So the
+      // login first checks that it can end, and our error stops it from going further.
+      await client.parts.login?.signOut(() => Promise.reject(error))
+      throw error
+    }
   }
 
   const leave = async () => {

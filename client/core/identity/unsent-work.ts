@@ -19,8 +19,8 @@ const UNSENT_POLL_MS = 100
 const EDGE_STEP_TIMEOUT_MS = 3_000
 
 /**
- * Waits for a step that needs the edge, but goes on without it, because signing out must also work
- * offline.
+ * Waits for a step that needs the edge, but goes on without it, because a client without a login
+ * must be able to sign out offline.
  */
 export const attemptAtEdge = (step: Promise<unknown> | undefined, ms = EDGE_STEP_TIMEOUT_MS) =>
   withDeadline(Promise.allSettled([step]), ms, () => {})
@@ -65,7 +65,9 @@ export async function waitUntilSent(
     const edits = await describeUnsentEdits(getStorage('documents'))
     const mail = await describeMail()
     const uploads = await describeQueuedUploads(getStorage('attachments'))
-    unsent = [...edits, mail, uploads].filter(Boolean).join(' and ')
+    unsent = new Intl.ListFormat('en').format(
+      [...edits, mail, uploads].filter((part) => part !== undefined),
+    )
     if (unsent === '') {
       return
     }

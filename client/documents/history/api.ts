@@ -39,6 +39,11 @@ export interface HistoryMessage<Content = unknown> {
    * `delivered` once a device of the recipient has it.
    */
   readonly state: 'unread' | 'read' | 'pending' | 'sent' | 'delivered' | 'failed' | 'expired'
+  /**
+   * How much of a `pending` message's files has been uploaded, from 0 to 1 in steps of 0.05. Only
+   * the tab that is uploading them knows it.
+   */
+  readonly progress: number | undefined
   /** Why the message has `failed`, if it could not leave the device that wrote it. */
   readonly error: Pick<WaypostError, 'code' | 'message'> | undefined
 }
@@ -64,15 +69,16 @@ export interface MailHistory<Content = unknown> extends Pick<Handle, 'state' | '
    */
   conversation(userId: string | undefined): HistoryMessage<Content>[]
   /**
-   * Sends a message on the channel, which lists it at once. Unlike `channel.send()`, it does not
-   * reject with `timeout` while the message waits in the outbox. Its `state` tells what happens.
+   * Sends a message on the channel, and lists it. Unlike `channel.send()`, it does not reject with
+   * `timeout` while the message waits in the outbox. Its `state` tells what happens.
    *
    * With a list in `to`, each recipient's conversation gets its own message. The list may include
    * this user, who is skipped. If some recipients fail, the error's `failures` lists them, and the
    * others still get the message.
    *
    * The content may have a `File` or a `Blob` in its objects and arrays, up to four levels deep.
-   * The call then resolves once this device has stored the message, which is sent after the upload.
+   * The message is then listed, and the call resolves, only once this device has encrypted and
+   * stored the files. It is sent after their upload.
    *
    * @throws {WaypostError} the errors of `channel.send()`. The message is then listed as `failed`.
    * With files, it throws only `too-large` above 64 MiB, and `storage-failed`.
@@ -96,6 +102,9 @@ export interface MailHistory<Content = unknown> extends Pick<Handle, 'state' | '
   markRead(userId: string | undefined): void
   /**
    * Deletes a message with its files on all of this user's devices. The other user keeps them.
+   *
+   * On the device that wrote it, this also cancels a `pending` message. That may come too late: a
+   * message stays `pending` until the edge has confirmed it, so it can have left already.
    *
    * @example
    * const history = await openMailHistory(waypost, 'dm')

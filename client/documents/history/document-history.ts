@@ -43,6 +43,13 @@ function compareMessages(one: ListedMessage, other: ListedMessage): number {
   return one.sentAtMs - other.sentAtMs || (one.key < other.key ? -1 : 1)
 }
 
+/** `history.send()` takes no signal, so only `history.delete()` can abort it. */
+function ignoreIfDeleted(error: WaypostError): void {
+  if (error.code !== 'aborted') {
+    throw error
+  }
+}
+
 export class DocumentHistory<Content> implements MailHistory<Content> {
   readonly #host: FeatureHost
   readonly #document: SharedDocument
@@ -63,13 +70,15 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     this.#document = document
     this.#channel = channel
     this.#store = new HistoryStore(doc)
-    this.#fileOutbox = new FileOutbox(host, document, this.#store, channel)
-    this.#fileCopies = new FileCopies(host, document, this.#store)
 
     const reportChange = () => {
       this.#snapshot = undefined
       this.#listeners.emit('change')
     }
+
+    this.#fileOutbox = new FileOutbox(host, document, this.#store, channel, reportChange)
+    this.#fileCopies = new FileCopies(host, document, this.#store)
+
     doc.on('update', reportChange)
     document.on('state', reportChange)
 
@@ -117,6 +126,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
       this.#channel
         .send(content, { to: { userId: (user as User).userId } })
         .catch(ignoreIfStillQueued)
+        .catch(ignoreIfDeleted)
 
     if (findFiles(content, isBlob).length > 0) {
       // As with `sendToEach`, a message to nobody but the sender fails instead of vanishing.
@@ -140,6 +150,12 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
   delete(id: string): void {
     this.#document.signal.throwIfAborted()
+
+    const mailId = this.#store.getMailId(id)
+    if (mailId !== undefined && this.#store.isPending(id)) {
+      getExtensions(this.#host).messageRouter?.cancel(mailId)
+    }
+
     this.#store.delete(id)
   }
 
@@ -169,7 +185,8 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     }
 
     const sentAt = new Date(sentAtMs)
-    return { id: key, userId, isOwn, content: content as Content, sentAt, state, error }
+    const progress = state === 'pending' ? this.#fileOutbox.getProgress(key) : undefined
+    return { id: key, userId, isOwn, content: content as Content, sentAt, state, progress, error }
   }
 
   #listen(name: string): () => void {

@@ -21,6 +21,9 @@ type QueuedMessage = QueueEntry<{
   readonly writtenAtMs: number
 }>
 
+/** Progress is reported in this many steps, because each report rebuilds the list of messages. */
+const PROGRESS_STEPS = 20
+
 /** Each recipient's conversation lists the message under a key of its own. */
 const keyOf = ({ id }: QueuedMessage, userId: string) => `queued ${id} ${userId}`
 
@@ -39,8 +42,18 @@ export class FileOutbox {
   readonly #store: HistoryStore
   readonly #channel: Channel
   readonly #queue: UploadQueue<QueuedMessage['note']>
+  readonly #onProgress: () => void
+  /** This tab's latest upload. */
+  #upload: { readonly keys: readonly string[]; readonly progress: number } | undefined
 
-  constructor(host: FeatureHost, document: SharedDocument, store: HistoryStore, channel: Channel) {
+  constructor(
+    host: FeatureHost,
+    document: SharedDocument,
+    store: HistoryStore,
+    channel: Channel,
+    onProgress: () => void,
+  ) {
+    this.#onProgress = onProgress
     this.#document = document
     this.#store = store
     this.#channel = channel
@@ -68,6 +81,21 @@ export class FileOutbox {
 
     // This edits the document, which starts the background task.
     this.#addToHistory(message)
+  }
+
+  /** Returns undefined unless this tab is uploading the files of the message with this key. */
+  getProgress(key: string): number | undefined {
+    return this.#upload?.keys.includes(key) ? this.#upload.progress : undefined
+  }
+
+  #setProgress(message: QueuedMessage, fraction: number): void {
+    const keys = message.note.userIds.map((userId) => keyOf(message, userId))
+    const progress = Math.floor(fraction * PROGRESS_STEPS) / PROGRESS_STEPS
+
+    if (keys.some((key) => this.getProgress(key) !== progress)) {
+      this.#upload = { keys, progress }
+      this.#onProgress()
+    }
   }
 
   #addToHistory(message: QueuedMessage): void {
@@ -107,7 +135,9 @@ export class FileOutbox {
     }
 
     try {
-      await this.#queue.upload(message, this.#document.signal)
+      await this.#queue.upload(message, this.#document.signal, (fraction) =>
+        this.#setProgress(message, fraction),
+      )
     } catch (error) {
       this.#failUnlessInterrupted(message, getWaitingUsers(), error)
     }

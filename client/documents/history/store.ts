@@ -14,6 +14,8 @@ import { findFiles, isReference } from './content-files.ts'
 
 type State = HistoryMessage['state']
 
+const SENT_PREFIX = 'sent '
+
 export interface StoredMessage {
   readonly userId: string | undefined
   readonly isOwn: boolean
@@ -35,7 +37,7 @@ export interface ListedMessage extends StoredMessage, DecodedContent {
 }
 
 /** The key of one of the user's own messages, given the id of the mail that carries it. */
-export const sentKey = (mailId: string) => `sent ${mailId}`
+export const sentKey = (mailId: string) => SENT_PREFIX + mailId
 
 export class HistoryStore {
   readonly #doc: Doc
@@ -91,6 +93,12 @@ export class HistoryStore {
     return this.#messages.has(key) && this.#getOwnState(key) === 'pending'
   }
 
+  /** Returns undefined for a received message, and for one that still waits for its files. */
+  getMailId(key: string): string | undefined {
+    const mailKey = this.#mailKeys.get(key) ?? key
+    return mailKey.startsWith(SENT_PREFIX) ? mailKey.slice(SENT_PREFIX.length) : undefined
+  }
+
   /** Does nothing if the history has, or once had, a message with this key. */
   add(key: string, message: StoredMessage): void {
     if (!this.#messages.has(key) && !this.isDeleted(key)) {
@@ -122,6 +130,10 @@ export class HistoryStore {
   }
 
   markFailed(key: string, { code = 'internal', message }: WaypostError): void {
+    if (this.isDeleted(key)) {
+      return
+    }
+
     this.#doc.transact(() => {
       this.#states.set(key, 'failed')
       this.#errors.set(key, { code, message })
