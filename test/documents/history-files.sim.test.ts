@@ -97,10 +97,11 @@ it('keeps a file on both sides for as long as each has the message', async () =>
 
 it('keeps a file until its last message is deleted, and for a recipient who comes later', async () => {
   const [ada, bob] = [await open('ada'), await open('bob'), await open('cy')]
+  await team.advance(MINUTE) // Bob needs a mailbox, or the deletion would cancel his message.
   await bob.tab.close()
   await ada.send(createFile(), 'ada', 'bob', 'cy')
   await team.advance(MINUTE)
-  expect(ada.states()).toHaveLength(2)
+  expect(ada.states()).toEqual(['sent', 'delivered'])
 
   const [file] = ada.files()
   for (const expected of ['none', 'not-found']) {
