@@ -8,8 +8,8 @@ import type { Duplex } from 'node:stream'
 import {
   type AddressList,
   isAddressAllowed,
-  parseAddress,
   parseAddressList,
+  parseIpAddress,
 } from '../protocol/core/edge/settings/address-list.ts'
 
 /** One subscriber may have a whole /48 of IPv6 addresses, so we ignore the remaining bits. */
@@ -103,7 +103,7 @@ export class HttpConnections {
       addressText = forwarded.pop()?.trim()
     }
 
-    const address = parseAddress(addressText ?? '')
+    const address = parseIpAddress(addressText ?? '')
     if (address === undefined) {
       return 'unknown'
     }

@@ -6,8 +6,8 @@ import {
   type ConnectionSettings,
   DEFAULTS,
   NUMBERS,
-  RANGES,
   RATES,
+  SETTING_RANGES,
 } from '../../protocol/connections/settings.ts'
 import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { PATH_SILENCE_MAX_MS } from '../../protocol/core/link/limits.ts'
@@ -52,8 +52,8 @@ export function applySettings(
     }
   }
 
-  for (const [name, [min, max]] of Object.entries(RANGES)) {
-    const value = merged[name as keyof typeof RANGES]
+  for (const [name, [min, max]] of Object.entries(SETTING_RANGES)) {
+    const value = merged[name as keyof typeof SETTING_RANGES]
     if (value < min || value > max) {
       throw new RangeError(`configure: ${name} must be from ${min} to ${max}, not ${value}`)
     }

@@ -57,7 +57,7 @@ export const ABNORMAL_CLOSURE = 1006
 const SWEEP_EVERY_MS = 1_000
 
 /** The open sockets of one object, each with a value of type `State`. */
-export class Sockets<State> extends HibernatingSockets<State> {
+export abstract class Sockets<State> extends HibernatingSockets<State> {
   /** The features that decide which peers may connect, such as the blacklist. */
   readonly admissions: Admissions
   /** Checks whether a socket's grant, the record of the token that admitted it, was revoked. */
@@ -274,10 +274,8 @@ export class Sockets<State> extends HibernatingSockets<State> {
     return status
   }
 
-  /** Returns the record of the token that admitted the socket. Only subclasses store one. */
-  protected getGrant(_socket: WebSocket): Grant | undefined {
-    return undefined
-  }
+  /** Returns the record of the token that admitted the socket. */
+  protected abstract getGrant(socket: WebSocket): Grant | undefined
 
   #getDetails(socket: WebSocket): SocketDetails {
     let details = this.#details.get(socket)

@@ -9,8 +9,13 @@ import { MIB } from '../../protocol/core/base/units.ts'
 import { createAddressTag } from '../../protocol/dht/address-tag.ts'
 import { verifyWrite } from '../../protocol/dht/crypto/request-verification.ts'
 import { RecordCache, toCacheKey } from '../../protocol/dht/record-cache.ts'
-import type { DhtAnswer, DhtRequest, ShardRequest } from '../../protocol/dht/types.ts'
-import { refusal } from '../../protocol/dht/types.ts'
+import {
+  type DhtAnswer,
+  type DhtRequest,
+  isDhtRefusal,
+  refusal,
+  type ShardRequest,
+} from '../../protocol/dht/types.ts'
 import { admissionContext } from '../core/admission-context.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import { hashAddress } from '../core/middleware/client-address.ts'
@@ -77,7 +82,7 @@ export async function handleWrite(
 ): Promise<DhtAnswer> {
   const context = await admissionContext(c.env)
   const shardRequest = await verifyWrite(context, request, sender, Date.now())
-  if (typeof shardRequest === 'string') {
+  if (isDhtRefusal(shardRequest)) {
     return refusal(shardRequest)
   }
 

@@ -16,6 +16,7 @@ import {
   type AdmissionRefusal,
   type Challenge,
   checkChallenge,
+  isAdmissionRefusal,
   readChallenge,
 } from './challenge.ts'
 import type { KeyRing } from './keys.ts'
@@ -133,7 +134,7 @@ async function redeemChallenge(
 
   const purpose = { scope: SCOPE.pass, resource: audience }
   const challenge = await checkChallenge(hash, ring, challengeBytes, purpose, nowMs)
-  if (typeof challenge === 'string') {
+  if (isAdmissionRefusal(challenge)) {
     return challenge
   }
 
@@ -176,7 +177,7 @@ async function redeemVoucher(
   const resource = await proofOfWorkBinding(hash, audience, subject)
   const purpose = { scope: SCOPE.voucher, resource }
   const voucher = await checkChallenge(hash, ring, challengeBytes, purpose, nowMs)
-  if (typeof voucher === 'string') {
+  if (isAdmissionRefusal(voucher)) {
     return voucher
   }
 

@@ -18,7 +18,13 @@ import {
   readProvidedList,
   signedBytesOfList,
 } from '../records/provider-list.ts'
-import type { DhtRefusal, ProvidedHead, ProvidedKey, Verified } from '../types.ts'
+import {
+  type DhtRefusal,
+  isDhtRefusal,
+  type ProvidedHead,
+  type ProvidedKey,
+  type Verified,
+} from '../types.ts'
 import { SIGN_LIST } from './labels.ts'
 import { buildMerkleTree, isInTree } from './merkle-tree.ts'
 import { isCurrent, isValidTtl, type VerifyingSuite } from './record-signature.ts'
@@ -100,7 +106,7 @@ export async function verifyProviderList(
   }
 
   const head = await verifyParsedHead(suite, list.head, nowMs)
-  if (typeof head === 'string') {
+  if (isDhtRefusal(head)) {
     return head
   }
 
@@ -145,7 +151,7 @@ export async function verifyProvidedKey(
   nowMs: number,
 ): Promise<Verified<ProvidedTree> | DhtRefusal> {
   const verified = await verifyProvidedHead(suite, head, nowMs)
-  if (typeof verified === 'string') {
+  if (isDhtRefusal(verified)) {
     return verified
   }
 
