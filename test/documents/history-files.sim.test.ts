@@ -97,10 +97,11 @@ it('keeps a file on both sides for as long as each has the message', async () =>
 
 it('keeps a file until its last message is deleted, and for a recipient who comes later', async () => {
   const [ada, bob] = [await open('ada'), await open('bob'), await open('cy')]
+  await team.advance(MINUTE) // Bob needs a mailbox, or the deletion would cancel his message.
   await bob.tab.close()
   await ada.send(createFile(), 'ada', 'bob', 'cy')
   await team.advance(MINUTE)
-  expect(ada.states()).toHaveLength(2)
+  expect(ada.states()).toEqual(['sent', 'delivered'])
 
   const [file] = ada.files()
   for (const expected of ['none', 'not-found']) {
@@ -166,4 +167,16 @@ it('counts a waiting file as unsent work, and does not send it once it is delete
 
   expect(bob.states()).toEqual([])
   await ada.tab.run((waypost) => waypost.signOut())
+})
+
+it('reports the progress of an upload while its message is pending', async () => {
+  const [ada] = [await open('ada'), await open('bob')]
+  const seen = new Set<number | undefined>()
+  ada.history.on('change', () => seen.add(ada.history.messages[0]?.progress))
+
+  await ada.send(createFile(2 * 1024 * 1024), 'bob')
+  await team.advance(MINUTE)
+
+  expect([...seen].filter((progress) => progress !== undefined)).toEqual([0, 0.25, 0.5, 0.75, 1])
+  expect(ada.history.messages).toMatchObject([{ state: 'delivered', progress: undefined }])
 })
