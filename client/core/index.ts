@@ -55,7 +55,7 @@ export { type Meeting, meet } from './host/meeting.ts'
 export { type ApplicationRoom, getApplicationRoom, type RoomAccess } from './host/room-access.ts'
 
 // Storage.
-export { type Storage, storageBelow, withLock } from './identity/storage.ts'
+export { BOOKKEEPING_MARK, type Storage, storageBelow, withLock } from './identity/storage.ts'
 
 // The edge, and the errors for its responses and for refused sockets.
 export type { EdgeAccess } from './host/edge-access.ts'

@@ -138,7 +138,7 @@ export class LogContent {
     const membership = this.#membership
     const sealed = await membership.keys?.seal('edit', update)
     if (sealed === undefined || sealed.length > BLOB_BYTES_MAX) {
-      return 'over-quota'
+      return 'too-large'
     }
 
     if (sealed.length <= CHUNK_BYTES) {

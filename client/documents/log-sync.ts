@@ -21,8 +21,8 @@ import {
 import {
   type Interruption,
   PROBLEM_BY_RESULT,
-  type Refusal,
   type SyncProblem,
+  type SyncRefusal,
   SyncState,
 } from '../../protocol/documents/sync-state.ts'
 import type { Alarm } from '../core/index.ts'
@@ -371,7 +371,7 @@ export class LogSync {
   }
 
   /** The error with which the last connection was refused, until a later one works. */
-  get refusal(): Refusal | undefined {
+  get refusal(): SyncRefusal | undefined {
     return this.#state.refusal
   }
 

@@ -18,11 +18,12 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
+import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { DOCUMENT_RETRY_MS, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
-import type { Alarm } from '../core/index.ts'
+import { type Alarm, BOOKKEEPING_MARK } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import { Coverage } from './coverage.ts'
-import type { DeviceLog } from './device-log.ts'
+import { DeviceLog, TAB_ID_BYTES } from './device-log.ts'
 import { diverged } from './divergence.ts'
 import { DocBinding } from './doc-binding.ts'
 import { LiveFrames } from './live-frames.ts'
@@ -32,7 +33,7 @@ import { OTHER_TABS, PeerSync, type SyncPeer, type UpdateSource } from './peer-s
 import { DocumentPresence } from './presence.ts'
 import { type OutgoingState, PresenceSync } from './presence-sync.ts'
 import { problemError } from './problems.ts'
-import { newDeviceLog, type ReplicaOptions, type ReplicaPorts } from './replica-options.ts'
+import type { ReplicaOptions, ReplicaPorts } from './replica-options.ts'
 
 /** What `Replica.open` has loaded from this device's storage. */
 interface StoredDocument {
@@ -435,4 +436,23 @@ export class Replica {
       }
     })
   }
+}
+
+/** Creates this device's stored copy of the document's updates. */
+function newDeviceLog(ports: ReplicaPorts, access: DocumentAccess, options: ReplicaOptions) {
+  // The catalogue is the document that only lists the user's other documents, so `signOut()` need
+  // not wait for its edits. The tab's id is part of the storage key of each pending edit.
+  const isCatalogue = access.creation?.salt === CATALOGUE_SALT
+  const tabPrefix = isCatalogue ? BOOKKEEPING_MARK : ''
+
+  return new DeviceLog({
+    ...ports,
+    name: toBase64url(access.id),
+    tab: tabPrefix + toBase64url(ports.suite.random(TAB_ID_BYTES)),
+    // The application's server neither applies nor stores the content. A valid update can take
+    // minutes to apply, which would block the thread that all rooms share. The server is also never
+    // offline, and a stored copy would not count against any storage budget.
+    isServerCopy: access.isServer ?? false,
+    isRosterOnly: options.isRosterOnly ?? false,
+  })
 }

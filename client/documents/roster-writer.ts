@@ -130,7 +130,7 @@ export class RosterWriter {
       return 'unfinished'
     }
 
-    task.reject(refusedChangeError(result))
+    task.reject(refusedChangeError(result && PROBLEM_BY_RESULT[result]))
     return 'settled'
   }
 
@@ -153,7 +153,7 @@ export class RosterWriter {
       }
 
       if (result !== 'ok') {
-        const isOutOfSpace = result === 'over-quota' || result === 'quota'
+        const isOutOfSpace = result === 'too-large' || result === 'quota'
         const problem = isOutOfSpace ? PROBLEM_BY_RESULT[result] : undefined
         this.failOnConflict(problem ?? 'refused')
       }

@@ -1,12 +1,9 @@
-// Turns the failures of syncing a document into the problems and errors that the application sees.
-//
-// A *problem* is the code for why a document cannot sync or save (problems.ts). A *refusal* is an
-// error that ends the connection, together with whether a later attempt may succeed.
+// What the application is told when a document cannot sync: a `SyncProblem`, which is a code in the
+// document's status, or a `SyncRefusal`, which is an error that has ended the connection.
 
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { RequestResult } from '../../protocol/documents/frames.ts'
-import type { Refusal, SyncProblem } from '../../protocol/documents/sync-state.ts'
+import type { SyncProblem, SyncRefusal, WriteProblem } from '../../protocol/documents/sync-state.ts'
 import { SyncFailure } from './log-connection.ts'
 
 /** Returns the problem behind a failed sync task, or undefined if reconnecting is enough. */
@@ -23,20 +20,24 @@ export function toProblem(error: unknown): SyncProblem | undefined {
 }
 
 /** The document's list of members, its *roster*, should include the keys that let us read it. */
-export function missingKeysRefusal(): Refusal {
+export function missingKeysRefusal(): SyncRefusal {
   const message = "the edge sent the roster without this member's keys"
   const hint = 'They come back when a member who has them opens the document.'
   return { error: new WaypostError('unverified', message, { hint }), isPermanent: false }
 }
 
-export function deniedKeyRefusal(): Refusal {
+/**
+ * The application's server hands out the key of a room's document. The edge has denied that key,
+ * and the server has no newer one.
+ */
+export function deniedKeyRefusal(): SyncRefusal {
   const message = "the edge denies the key that the application's server has for this room"
   const hint = 'After a restore from a backup, this ends when a writer opens the document.'
   return { error: new WaypostError('unverified', message, { hint }), isPermanent: false }
 }
 
 /** The user has switched to a new identity, and this device still has the old one. */
-export function replacedRefusal(): Refusal {
+export function replacedRefusal(): SyncRefusal {
   const error = new WaypostError(
     'identity-conflict',
     'this membership has moved to another identity',
@@ -49,17 +50,21 @@ export function replacedRefusal(): Refusal {
   return { error, isPermanent: false }
 }
 
-/** `quota` is about a quota of the whole edge, and `over-quota` about this document's size. */
-export function refusedChangeError(result: RequestResult | undefined): WaypostError {
-  if (result === 'quota') {
-    return new WaypostError(result, 'the edge cannot store the change, because a quota is used up')
-  }
+/** Returns the error for a change to the roster that the edge has not stored. */
+export function refusedChangeError(problem: WriteProblem | undefined): WaypostError {
+  switch (problem) {
+    case 'quota':
+      return new WaypostError(
+        problem,
+        'the edge cannot store the change, because a quota is used up',
+      )
 
-  if (result === 'over-quota') {
-    return new WaypostError('too-large', 'the document is full', {
-      hint: 'Raise DOCUMENT_BYTES_MAX at the edge.',
-    })
-  }
+    case 'too-large':
+      return new WaypostError(problem, 'the document is full', {
+        hint: 'Raise DOCUMENT_BYTES_MAX at the edge.',
+      })
 
-  return new WaypostError('not-allowed', 'the edge refused the change')
+    default:
+      return new WaypostError('not-allowed', 'the edge refused the change')
+  }
 }

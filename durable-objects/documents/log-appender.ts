@@ -86,7 +86,7 @@ export class LogAppender {
     const usedBytes = isFirstAfterCheckpoint ? log.rosterBytes : log.bytes
     if (usedBytes + storedBytes([entry]) > bytesMax) {
       this.#requestCheckpoint(client)
-      return 'over-quota'
+      return 'too-large'
     }
 
     const isLarge = entry.kind === 'largeEdit'
@@ -123,7 +123,7 @@ export class LogAppender {
     }
 
     if (readBlobName(entry).length > Math.min(BLOB_BYTES_MAX, this.#options.bytesMax)) {
-      return 'over-quota'
+      return 'too-large'
     }
 
     if (!(await matchesBlobName(this.#options.suite, entry, parts))) {

@@ -106,7 +106,7 @@ export class RosterAppender {
     }
 
     if (this.#exceedsSizeLimit(kind, run)) {
-      return 'over-quota'
+      return 'too-large'
     }
 
     // A member's removal is paid for when the member is added, so that it is always affordable.

@@ -21,7 +21,8 @@ import {
   relayObjectName,
   type TopicAddress,
 } from '../../protocol/topics/address.ts'
-import { relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
+import { relayKeys } from '../../protocol/topics/crypto/relay-keys.ts'
+import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import {
   PEER_BATCH_MAX,

@@ -93,7 +93,8 @@ export const RESULTS = [
   'stale',
   /** Upload the entry's blob, and append the entry again. */
   'needs-blob',
-  'over-quota',
+  /** The entry or the document would exceed its maximum size. */
+  'too-large',
   'not-allowed',
   /** The edge has exhausted one of its storage budgets. */
   'quota',

@@ -24,13 +24,13 @@ export type SyncProblem =
 
 /** The other results mean that the entry is stored, or that a later attempt may succeed. */
 export const PROBLEM_BY_RESULT: Partial<Record<RequestResult, WriteProblem>> = {
-  'over-quota': 'too-large',
+  'too-large': 'too-large',
   quota: 'quota',
   'not-allowed': 'read-only',
 }
 
 /** An error that has ended the connection, and that the application is told about. */
-export interface Refusal {
+export interface SyncRefusal {
   readonly error: WaypostError
   /** False if a later socket may be accepted, for instance because the document is crowded now. */
   readonly isPermanent: boolean
@@ -41,7 +41,7 @@ export interface Refusal {
 /** Why the client ends a connection. Without a `problem`, it merely has to start over. */
 export interface Interruption {
   readonly problem?: SyncProblem | undefined
-  readonly refusal?: Refusal
+  readonly refusal?: SyncRefusal
   /** Replaces the usual pause before the next connection. */
   readonly waitMs?: number
 }
@@ -59,16 +59,16 @@ type Phase =
 export class SyncState {
   #phase: Phase = 'unsynced'
   #readProblem: SyncProblem | undefined
-  #refusal: Refusal | undefined
+  #refusal: SyncRefusal | undefined
   #writeProblem: WriteProblem | undefined
   #isDeletedForGood = false
 
-  /** True once the current connection has read the whole log. */
+  /** True once this connection has read the whole log, even if it has fallen behind since. */
   get isSynced(): boolean {
     return this.#phase !== 'unsynced'
   }
 
-  /** True while the client has read everything. It writes only then. */
+  /** Stricter than `isSynced`: nothing is left to read right now. The client writes only then. */
   get isCurrent(): boolean {
     return this.#phase === 'current'
   }
@@ -79,7 +79,7 @@ export class SyncState {
   }
 
   /** The error behind `readProblem`, if it has one. */
-  get refusal(): Refusal | undefined {
+  get refusal(): SyncRefusal | undefined {
     return this.#refusal
   }
 
@@ -123,7 +123,9 @@ export class SyncState {
 
   /** Records why the client is about to end its connection, and returns what follows. */
   recordInterruption({ problem, refusal, waitMs }: Interruption): AfterInterruption {
-    this.#readProblem = refusal?.error.code === 'quota' ? 'quota' : problem
+    // A used-up quota is reported as such, whichever step it has interrupted.
+    const isQuotaUsedUp = refusal?.error.code === 'quota'
+    this.#readProblem = isQuotaUsedUp ? 'quota' : problem
     this.#refusal = refusal
 
     if (refusal?.isPermanent || problem === 'removed') {

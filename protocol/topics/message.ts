@@ -88,6 +88,19 @@ export function parsePublisherKey(bytes: Uint8Array): PublisherKey {
   return { session, peer, expiresAtMs, bytes }
 }
 
+/** Returns views of a key's parts. The last two are empty unless the edge has endorsed it. */
+export function splitPublisherKey({ bytes }: PublisherKey) {
+  const userOffset = PUBLISHER_KEY_BYTES + SIZES.compactSignature
+  return {
+    /** The session id and the other fields together. */
+    unendorsed: bytes.subarray(0, PUBLISHER_KEY_BYTES),
+    sessionId: bytes.subarray(0, SESSION_ID_BYTES),
+    fields: bytes.subarray(SESSION_ID_BYTES, PUBLISHER_KEY_BYTES),
+    signature: bytes.subarray(PUBLISHER_KEY_BYTES, userOffset),
+    user: bytes.subarray(userOffset),
+  }
+}
+
 export function getPreimage({ bytes }: PublisherKey): Uint8Array {
   return PUBLISHER_KEY.read(new Reader(bytes)).preimage
 }

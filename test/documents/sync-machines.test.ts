@@ -175,7 +175,7 @@ describe('the state of syncing', () => {
   it('reports refused edits until none is left to append', () => {
     const state = new SyncState()
 
-    state.recordAppendResult('over-quota')
+    state.recordAppendResult('too-large')
     state.clearReadProblem()
     expect(state.writeProblem).toBe('too-large')
 
@@ -191,7 +191,7 @@ describe('the schedule of checkpoints', () => {
     schedule.recordResult('stale', 0)
     expect(schedule.mayBuild(0)).toBe(true)
 
-    schedule.recordResult('over-quota', 0)
+    schedule.recordResult('too-large', 0)
     expect(schedule.mayBuild(299_999)).toBe(false)
     expect(schedule.mayBuild(300_000)).toBe(true)
   })

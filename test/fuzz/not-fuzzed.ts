@@ -48,6 +48,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'client/mail/state.ts',
     'client/mail/storage.ts',
     'client/private/inbox.ts',
+    'protocol/topics/crypto/relay-keys.ts',
     'durable-objects/dht/sqlite-store.ts',
     'durable-objects/mail/sqlite-store.ts',
     'protocol/attachments/service.ts#parseObjectName',

@@ -9,7 +9,8 @@ import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { nativeHash, nativeSignatures } from '../../protocol/core/crypto/webcrypto.ts'
 import { identityFromSeed } from '../../protocol/core/identity/keys.ts'
-import { relayKeys, TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
+import { relayKeys } from '../../protocol/topics/crypto/relay-keys.ts'
+import { TopicSignatures } from '../../protocol/topics/crypto/signatures.ts'
 import { decodeFrames, encodeFrames, type TopicFrame } from '../../protocol/topics/frames.ts'
 import {
   messageHeader,

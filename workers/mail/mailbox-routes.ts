@@ -61,14 +61,13 @@ const AccessRulesBody = s.object(
 )
 
 const path = { id: s.peerId }
-const query = mailboxQuery
 
 export const mailboxRoutes: Routes = {
   ...socketRoute('/v1/mailboxes/:id', {
     summary: 'Open the socket of a mailbox, as its owner',
     access: OWNER,
     path,
-    query,
+    query: mailboxQuery,
     handler: openMailbox,
     findObject: (c) => findDeviceMailbox(c),
   }),
@@ -88,7 +87,7 @@ export const mailboxRoutes: Routes = {
     summary: 'Set who may write to the mailbox',
     access: OWNER,
     path,
-    query,
+    query: mailboxQuery,
     body: s.json('The complete access rules, which replace the previous ones', AccessRulesBody),
     // This limit leaves room for four keys of 43 characters each, plus the JSON around them.
     bytesMax: KIB,
@@ -146,14 +145,17 @@ async function listDevices(c: EdgeContext): Promise<Response> {
     unreadable,
   }
 
-  const isRemovalRecent = removedAtMs !== undefined && Date.now() - removedAtMs < MAIL_ONLY_MS
+  const hasRemovals = removedAtMs !== undefined
+  const isRemovalRecent = hasRemovals && Date.now() - removedAtMs < MAIL_ONLY_MS
+
+  // The edge can put a removed device out of its rooms only if it requires tokens.
   const usesTokens = c.get('access') !== undefined
   const isMailOnly = isRemovalRecent && usesTokens
 
   // JSON leaves out the flags that are undefined.
   return c.json({
     ...body,
-    hasRemovals: removedAtMs === undefined ? undefined : true,
+    hasRemovals: hasRemovals ? true : undefined,
     isMailOnly: isMailOnly ? true : undefined,
   })
 }

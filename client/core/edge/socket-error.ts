@@ -42,44 +42,47 @@ export function toRoomError(
   cause: unknown,
   edge: URL,
 ): WaypostError {
-  if (reason === 'identity-foreign') {
-    return foreignIdentityError()
-  }
-
-  if (reason === 'identity-replaced') {
-    return new WaypostError('signed-out', 'this identity has been replaced', { reason, cause })
-  }
-
   const recorded = cause instanceof WaypostError ? cause : undefined
   const isTemporary = recorded?.code === 'edge-unreachable' || recorded?.code === 'quota'
-  if (reason === 'unreachable' && isTemporary) {
-    return recorded
-  }
+  const recordedRefusal = isTemporary ? undefined : recorded
 
-  // At this point the cause is unknown, or is a refusal. A client with several edges keeps trying
-  // after one of them has refused it, so such a refusal is reported as `edge-unreachable` too.
-  if (reason === 'unreachable') {
-    const problem = `could not connect to ${edge}`
-    return recorded === undefined
-      ? new WaypostError('edge-unreachable', problem, { cause })
-      : new WaypostError('edge-unreachable', `${problem}: ${recorded.message}`, {
-          cause,
-          hint: recorded.hint,
-        })
-  }
+  switch (reason) {
+    case 'identity-foreign':
+      return foreignIdentityError()
 
-  // The edge has refused this peer, has not issued its admission credential (the *pass*), or is
-  // incompatible. The recorded error says which of these happened.
-  const isRefusal = ['no-pass', 'blacklisted', 'not-allowed', 'forbidden'].includes(reason)
-  if (isRefusal && recorded !== undefined && !isTemporary) {
-    return recorded
-  }
+    case 'identity-replaced':
+      return new WaypostError('signed-out', 'this identity has been replaced', { reason, cause })
 
-  // Any other exception stems from preparing the request on this device.
-  if (reason === 'no-pass' && cause instanceof Error) {
-    return deviceError(cause)
-  }
+    // A client with several edges keeps trying after one of them has refused it, so a recorded
+    // refusal is reported as `edge-unreachable` too.
+    case 'unreachable': {
+      const problem = `could not connect to ${edge}`
+      const message = recorded ? `${problem}: ${recorded.message}` : problem
+      return isTemporary
+        ? recorded
+        : new WaypostError('edge-unreachable', message, { cause, hint: recorded?.hint })
+    }
 
+    // We have no *pass*, the credential that admits us to the edge. Either the edge has refused to
+    // issue one, or preparing the request has failed on this device.
+    case 'no-pass':
+      return (
+        recordedRefusal ??
+        (cause instanceof Error ? deviceError(cause) : endError(reason, room, cause))
+      )
+
+    case 'blacklisted':
+    case 'not-allowed':
+    case 'forbidden':
+      return recordedRefusal ?? endError(reason, room, cause)
+
+    default:
+      return endError(reason, room, cause)
+  }
+}
+
+/** Describes the end of a socket by its reason alone. */
+function endError(reason: EndReason, room: string, cause: unknown): WaypostError {
   const { code, message } = END_ERRORS[reason] ?? {
     code: 'not-allowed',
     message: `the edge refused: ${reason}`,
@@ -113,18 +116,20 @@ export function closeError(url: URL, code: number, reason: string): WaypostError
   // A close reason consists of the refusal's name, optionally followed by a space and an
   // explanation.
   const explanation = reason.slice(`${refusal} `.length)
-  const isRefused = isDenial(refusal) || refusal === 'forbidden'
-  if (isRefused && explanation !== '') {
+  const isAccessDenied = isDenial(refusal) || refusal === 'forbidden'
+  if (isAccessDenied && explanation !== '') {
     return refusalError('not-allowed', explanation)
   }
 
   if (refusal === 'quota') {
-    return new WaypostError(refusal, reason.replace(' ', ': '))
+    const nameAndExplanation = reason.replace(' ', ': ')
+    return new WaypostError(refusal, nameAndExplanation)
   }
 
-  // If the edge has refused a pass, the explanation holds a challenge for the next attempt, and is
-  // not meant for people.
-  const isReadable = explanation !== '' && !refusal.startsWith('pass')
+  // The refusals of a pass are named `pass-expired`, `pass-forged` and so on. Their explanation
+  // holds a challenge for the next attempt, and is not meant for people.
+  const isAboutPass = refusal.startsWith('pass')
+  const isReadable = explanation !== '' && !isAboutPass
   const fallback = `${url.origin} closed the connection: ${refusal}; try again later`
   return refusalError('edge-unreachable', isReadable ? explanation : fallback)
 }

@@ -125,3 +125,9 @@ export async function withLock<Result>(
   const unlock = await storage.lock(name)
   return work().finally(unlock)
 }
+
+/**
+ * `signOut()` waits until a device's pending edits have been sent. A feature puts this mark into the
+ * key of an edit that is only bookkeeping, and not worth the wait. It never occurs in base64url.
+ */
+export const BOOKKEEPING_MARK = '~'

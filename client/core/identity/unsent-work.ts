@@ -5,7 +5,7 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { nowMs } from '../base/clock.ts'
 import type { ManagedClient } from './identity.ts'
-import { type Storage, storageOfFeature } from './storage.ts'
+import { BOOKKEEPING_MARK, type Storage, storageOfFeature } from './storage.ts'
 
 /**
  * The default for how long `signOut()` waits for unsent work. An open document sends its edits
@@ -82,9 +82,7 @@ export async function waitUntilSent(
 async function describeUnsentEdits(documents: Storage): Promise<string[]> {
   // Unsent edits are stored below `pending/<document id>/`.
   const pending = await documents.list('pending/')
-
-  // A '~' in the key marks a change to the user's list of documents, which is only bookkeeping.
-  const edits = pending.filter(([key]) => !key.includes('~'))
+  const edits = pending.filter(([key]) => !key.includes(BOOKKEEPING_MARK))
   const documentIds = new Set(edits.map(([key]) => key.split('/')[1]))
 
   // `openMailHistory()` stores conversations as documents, which `history/<document id>` marks. The

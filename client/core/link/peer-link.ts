@@ -109,13 +109,13 @@ export class PeerLink implements Endpoint, ConnectableLink {
   #wasDepartureFinal = false
   #meter: Meter | undefined
   /** The rights that apply while the endpoint is in none of the application's rooms. */
-  #accessOutsideRooms: Endpoint['access']
+  #accessOutsideAppRooms: Endpoint['access']
   /** The rights that the endpoint had when it left its last room, including hidden rooms. */
-  #lastAccess: Endpoint['access']
+  #accessAtLastDeparture: Endpoint['access']
   readonly #options: PeerLinkOptions
   readonly #listener: LinkListener
-  /** Maps each room that the endpoint is in to the path through that room, if one is available. */
-  readonly #rooms = new Map<Relay, RelayPath | undefined>()
+  /** The endpoint's rooms and circuits, each with the path through it, if one is available. */
+  readonly #relays = new Map<Relay, RelayPath | undefined>()
   readonly #machine: LinkMachine
   readonly #runner: MachineRunner<LinkInput, LinkEffect>
   readonly #deliveries: Deliveries
@@ -150,7 +150,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     if (this.#secure === undefined) {
       this.#secure = new SecureLink(this.#options, this.#createSecureListener())
 
-      for (const path of this.#rooms.values()) {
+      for (const path of this.#relays.values()) {
         if (path !== undefined) {
           this.#secure.addPath(path)
         }
@@ -173,7 +173,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   /** The circuit through which the endpoint is known to answer, if there is one. */
   get confirmedCircuit(): Relay | undefined {
-    return [...this.#rooms.keys()].findLast((room) => room.onStall)
+    // Only a confirmed circuit has a handler for stalls.
+    return [...this.#relays.keys()].findLast((relay) => relay.onStall)
   }
 
   /** Undefined until `measureWith` has been called. */
@@ -194,12 +195,15 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
   }
 
-  // ---- rooms and paths --------------------------------------------------------------------------
+  // ---- the endpoint's rights --------------------------------------------------------------------
+  //
+  // The edge states a member's rights in each room. `access` governs what the application gets from
+  // the endpoint, and `featureAccess` what features get. Undefined means that nothing is denied.
 
   /** The endpoint's rights in the latest room that it shares with the application. */
   get access(): Endpoint['access'] {
-    const room = [...this.#rooms.keys()].findLast(({ name }) => !isReservedName(name))
-    return room ? room.machine.roster.access.get(this.connectionId) : this.#accessOutsideRooms
+    const room = [...this.#relays.keys()].findLast(({ name }) => !isReservedName(name))
+    return room ? room.machine.roster.access.get(this.connectionId) : this.#accessOutsideAppRooms
   }
 
   /**
@@ -207,11 +211,13 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * endpoint has left all rooms, because features go on using the link.
    */
   get featureAccess(): Endpoint['access'] {
-    const stated = [...this.#rooms.keys()].map(({ machine }) =>
+    const stated = [...this.#relays.keys()].map(({ machine }) =>
       machine.roster.access.get(this.connectionId),
     )
-    return stated.findLast(Boolean) ?? this.#lastAccess
+    return stated.findLast(Boolean) ?? this.#accessAtLastDeparture
   }
+
+  // ---- rooms and paths --------------------------------------------------------------------------
 
   /** True if a path has keys, so that a message can be sent now. */
   get isReachable(): boolean {
@@ -235,17 +241,17 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * True if the endpoint is a member of one of our rooms, even if it is unreachable at the moment.
    */
   get isInRoom(): boolean {
-    return this.#rooms.size > 0
+    return this.#relays.size > 0
   }
 
   /** Like `isInRoom`, but counts only the application's rooms, and not hidden ones. */
   get isInAppRoom(): boolean {
-    return [...this.#rooms.keys()].some(({ name }) => !isReservedName(name))
+    return [...this.#relays.keys()].some(({ name }) => !isReservedName(name))
   }
 
   /** True if a room or a circuit can reach the endpoint. */
   get canSignal(): boolean {
-    return [...this.#rooms.values()].some((path) => path !== undefined)
+    return [...this.#relays.values()].some((path) => path !== undefined)
   }
 
   /**
@@ -280,7 +286,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * then, and the link retransmits them like any others that were lost.
    */
   #isPermitted(): boolean {
-    return [...this.#rooms.keys()].every((room) => room.permitsLink?.(this.connectionId) ?? true)
+    return [...this.#relays.keys()].every((room) => room.permitsLink?.(this.connectionId) ?? true)
   }
 
   arrived(room: Relay): void {
@@ -289,8 +295,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
       this.isUnverified = false
     }
 
-    if (!this.#rooms.has(room)) {
-      this.#rooms.set(room, undefined)
+    if (!this.#relays.has(room)) {
+      this.#relays.set(room, undefined)
     }
 
     this.roomChanged()
@@ -307,14 +313,14 @@ export class PeerLink implements Endpoint, ConnectableLink {
       this.closeDirect()
     }
 
-    const path = this.#rooms.get(room)
-    this.#rooms.delete(room)
+    const path = this.#relays.get(room)
+    this.#relays.delete(room)
 
     if (path !== undefined) {
       this.#secure?.removePath(path)
     }
 
-    this.#lastAccess = access ?? this.#lastAccess
+    this.#accessAtLastDeparture = access ?? this.#accessAtLastDeparture
 
     // A room reports its members' rights only on a *closed* edge, which restricts access. An *open*
     // edge admits everyone, so there are no rights to take away.
@@ -325,7 +331,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
     // On a closed edge, the endpoint may have left because it lost its access. So it has no rights
     // outside our rooms, and loses its direct connection when it has left the last of them.
-    this.#accessOutsideRooms = { denied: ALL_DENIED, user: '' }
+    // No room vouches for its user any more, so that is empty.
+    this.#accessOutsideAppRooms = { denied: ALL_DENIED, user: '' }
 
     if (!this.isInAppRoom) {
       this.closeDirect()
@@ -338,7 +345,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
    */
   roomChanged(): void {
     let hasNewPath = false
-    for (const [room, oldPath] of this.#rooms) {
+    for (const [room, oldPath] of this.#relays) {
       const path = room.pathTo(this.connectionId)
       if (path === oldPath || path?.isSameAs(oldPath)) {
         continue
@@ -348,7 +355,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         this.#secure?.removePath(oldPath)
       }
 
-      this.#rooms.set(room, path)
+      this.#relays.set(room, path)
 
       if (path !== undefined) {
         this.#secure?.addPath(path)
@@ -370,7 +377,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   /** Receives a record or a handshake message that a room has forwarded. */
   receiveRelayed(room: Relay, payload: Uint8Array): void {
-    const path = this.#rooms.get(room)
+    const path = this.#relays.get(room)
     if (path === undefined) {
       this.#listener.dropped('unknown-peer')
     } else {
@@ -389,7 +396,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       throw rejectionError('not-in-room')
     }
 
-    const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal } = options
+    const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal: abortSignal } = options
 
     // The settings may lower the queue limit, but only for the application's messages. Internal
     // ones, such as replies, presence and reports of missed messages, must still get through.
@@ -413,7 +420,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       this.#runner.dispatch({ kind: 'send', token, lane, data: bytes, deadlineMs, gate, priority })
     const cancel = (token: number) => this.#runner.dispatch({ kind: 'cancel', token })
 
-    const sending = this.#deliveries.begin(lane, signal, start, cancel)
+    const sending = this.#deliveries.begin(lane, abortSignal, start, cancel)
     this.#meter?.track(bytes.length, sending)
     return sending
   }
@@ -501,7 +508,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       ...this.quality,
       waitingMessages: machine.waitingMessages,
       unacknowledgedBytes: machine.bytesInFlight,
-      isOfFeature: !this.isVisible,
+      isOfFeature: !this.isVisible, // Only features use a link that the application cannot see.
     }
   }
 
@@ -546,7 +553,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
       case 'directSilent':
         // The direct connection has gone silent, perhaps because we have lost our network. The
         // sockets of our rooms would then be dead too, so we make them check.
-        for (const room of this.#rooms.keys()) {
+        for (const room of this.#relays.keys()) {
           room.dispatch({ kind: 'suspected' })
         }
         return this.#negotiation?.dispatch({ kind: 'silent' })
@@ -647,7 +654,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.#negotiation?.dispatch({ kind: 'close' })
   }
 
-  /** Receives a signal from the endpoint. */
+  /** Receives a WebRTC signal from the endpoint. */
   receiveSignal(payload: Uint8Array): void {
     this.#withNegotiation((negotiation) => negotiation.receiveSignal(payload))
   }
@@ -675,9 +682,9 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
   }
 
-  /** Sends a signal through the first room that can reach the endpoint. */
+  /** Sends a WebRTC signal through the first room that can reach the endpoint. */
   signal(payload: Uint8Array): void {
-    for (const [room, path] of this.#rooms) {
+    for (const [room, path] of this.#relays) {
       if (path !== undefined) {
         return room.dispatch({ kind: 'signal', to: this.connectionId, payload })
       }

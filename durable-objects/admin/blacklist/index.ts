@@ -13,8 +13,8 @@ import {
   blacklistClient,
 } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
 import {
+  COPY_AGE_MS_MAX,
   COPY_FRESH_MS,
-  COPY_QUIET_MS,
   FETCH_PAUSE_MS,
   MESSAGES_PER_CHECK,
 } from '../../../protocol/admin/blacklist/limits.ts'
@@ -80,7 +80,7 @@ class BlacklistAdmission implements PeerAdmission {
     this.#messagesSinceFetch++
 
     const isBusy = this.#messagesSinceFetch >= MESSAGES_PER_CHECK
-    const maxAgeMs = isBusy || this.#hasUncheckedPeer ? COPY_FRESH_MS : COPY_QUIET_MS
+    const maxAgeMs = isBusy || this.#hasUncheckedPeer ? COPY_FRESH_MS : COPY_AGE_MS_MAX
     if (this.#needsFetch(maxAgeMs)) {
       void this.refresh()
     } else if (this.#enforcedVersion !== this.#copy.version) {

@@ -23,7 +23,7 @@ export const COPY_FRESH_MS = 30_000
  * Any message or HTTP request refreshes a copy that is older than this. A quiet room therefore
  * fetches the list at most 12 times an hour.
  */
-export const COPY_QUIET_MS = 300_000
+export const COPY_AGE_MS_MAX = 300_000
 /**
  * Number of messages after which an object counts as busy. Cloudflare bills 100 messages as five
  * requests, so one more request to refresh the list adds only 20%.

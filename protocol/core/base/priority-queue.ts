@@ -12,14 +12,11 @@ export type Priority = (typeof PRIORITIES)[number]
 
 /**
  * The cost of serving one item of each priority, which is inversely proportional to that priority's
- * share. The priority with the lowest total cost is served next.
+ * share: 1, 2, 4 and 8 by default. The priority with the lowest total cost is served next.
  */
-export const COST: Readonly<Record<Priority, number>> = { critical: 1, high: 2, normal: 4, low: 8 }
+export const costOf = (priority: Priority, ratio = 2) => ratio ** PRIORITIES.indexOf(priority)
 
-/**
- * Each priority is served `priorityRatio` times as often as the next lower one. The default is the
- * ratio of `COST`.
- */
+/** Each priority is served `priorityRatio` times as often as the next lower one. */
 export interface PrioritySettings {
   readonly priorityRatio?: number
 }
@@ -84,11 +81,8 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     this.#queues[priority].shift()
     this.#nextPriority = undefined
 
-    // Charge the priority for this item. Each lower priority costs `ratio` times as much.
-    // The default gives the costs in `COST`: 1, 2, 4 and 8.
-    const ratio = this.#settings?.priorityRatio ?? 2
     this.#lastServedCost = this.#totalCost[priority]
-    this.#totalCost[priority] += ratio ** PRIORITIES.indexOf(priority)
+    this.#totalCost[priority] += costOf(priority, this.#settings?.priorityRatio)
 
     return item
   }

@@ -10,7 +10,7 @@
 // one envelope at a time would always get critical envelopes first, and might never get the others.
 
 import * as t from '../../core/base/codec.ts'
-import { COST, PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
+import { costOf, PRIORITIES, type Priority } from '../../core/base/priority-queue.ts'
 
 /**
  * Upper bound for sequence numbers and incarnations. Even at one envelope per microsecond, a
@@ -23,7 +23,7 @@ interface QueuePosition {
   seq: number
   /**
    * How far this priority is ahead of the least served priority in the scheduler, from 0 to its
-   * `COST`. The priority with the lowest value is served next.
+   * `costOf`. The priority with the lowest value is served next.
    */
   lead: number
 }
@@ -77,7 +77,7 @@ export class ReadPosition {
       queue.lead = Math.max(0, queue.lead - servedLead)
     }
 
-    this.queues[priority].lead += COST[priority]
+    this.queues[priority].lead += costOf(priority)
     this.queues[priority].seq = seq
   }
 
@@ -101,7 +101,7 @@ function byPriority<Value>(create: (priority: Priority) => Value): Record<Priori
 
 export const POSITION = t.mapped(
   t.record(
-    byPriority((priority) => t.record({ seq: t.u48, lead: t.atMost(t.u8, COST[priority]) })),
+    byPriority((priority) => t.record({ seq: t.u48, lead: t.atMost(t.u8, costOf(priority)) })),
   ),
   (queues) => new ReadPosition(queues),
   ({ queues }) => queues,

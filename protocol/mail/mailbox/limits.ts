@@ -2,7 +2,7 @@
 //
 // A *put* is a sender's request to store an envelope (an encrypted message). A *draw* is its
 // request for a one-time prekey, which is a key that the owner has published for starting one
-// session.
+// session. The owner publishes its prekeys in batches.
 
 import { KIB, MIB } from '../../core/base/units.ts'
 import { MAIL_ENVELOPE_BYTES_MAX, MAIL_PREKEY_MS } from '../limits.ts'
@@ -30,9 +30,9 @@ export const MAILBOX_ACK_IDS_MAX = 1_024
 
 /** Maximum number of access keys: the current one, plus old ones during a rotation. */
 export const MAILBOX_ACCESS_KEYS_MAX = 4
-/** Maximum number of one-time prekeys that one network address can claim per publication. */
-export const MAILBOX_SOURCE_DRAWS_MAX = 8
-/** Number of one-time prekeys per publication that can be claimed without a proof of work. */
+/** Maximum number of draws that one network address can make from each batch of prekeys. */
+export const MAILBOX_DRAWS_PER_ADDRESS_MAX = 8
+/** Number of draws from each batch of prekeys that need no proof of work. */
 export const MAILBOX_FREE_DRAWS = 16
 /**
  * The mailbox notifies the owner when the number of remaining one-time prekeys drops to this

@@ -12,7 +12,7 @@
 import { equalBytes } from '../../core/base/bytes.ts'
 import { FULL, type Rate, take } from '../../core/base/token-bucket.ts'
 import { readHead, type SplitPublication } from '../crypto/prekey-publication.ts'
-import { MAILBOX_FREE_DRAWS, MAILBOX_SOURCE_DRAWS_MAX } from './limits.ts'
+import { MAILBOX_DRAWS_PER_ADDRESS_MAX, MAILBOX_FREE_DRAWS } from './limits.ts'
 import type { OwnerStore, PrekeyDraw, PrekeyDrawResult } from './types.ts'
 
 const DRAW_RATE: Rate = { perSecond: 1 / 10, burst: 32 }
@@ -60,7 +60,7 @@ export class PrekeyDispenser {
 
     // This network address has had its allowance.
     const drawsBySource = draws.filter((draw) => source !== undefined && draw.source === source)
-    if (drawsBySource.length >= MAILBOX_SOURCE_DRAWS_MAX) {
+    if (drawsBySource.length >= MAILBOX_DRAWS_PER_ADDRESS_MAX) {
       return { head }
     }
 

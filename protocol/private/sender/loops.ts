@@ -20,6 +20,11 @@ import {
 
 /** Enough finished loops to fill the window of every middle hop. */
 const FINISHED_MAX = LAYER_HOPS_MAX * LOOP_WINDOW
+/**
+ * If consecutive loops are lost through this many different middle hops, we blame the ends. Every
+ * usable network has that many.
+ */
+const FAILING_MIDDLES_MIN = LAYER_HOPS_MIN
 
 interface Loop {
   readonly middle: PeerId
@@ -63,23 +68,20 @@ export class Loops {
   /** Evaluates the loops that are due, and returns a suspect if too many have been lost. */
   evaluate(tick: number): Suspect | undefined {
     for (const [sentTick, loop] of this.#inTransit) {
-      // The delivery hop also drops loops when the user's queue is full. We ignore those losses, so
-      // that an attacker cannot force the user to switch hops by flooding that queue.
-      const mayHaveOverflowed = !loop.hasReturned && loop.otherEnvelopes >= USER_QUEUE_MAX
-      if (mayHaveOverflowed) {
-        this.#inTransit.delete(sentTick)
-        continue
-      }
+      const fate = fateOf(loop, tick - sentTick)
 
-      const isOverdue = tick - sentTick > LOOP_TICKS + loop.otherEnvelopes
-      if (!loop.hasReturned && !isOverdue) {
-        break
+      // Loops are evaluated in the order in which they were sent, so the later ones wait too.
+      if (fate === 'in-transit') {
+        return undefined
       }
 
       this.#inTransit.delete(sentTick)
-      this.#finished = [...this.#finished, loop].slice(-FINISHED_MAX)
 
-      if (!loop.hasReturned) {
+      if (fate !== 'crowded-out') {
+        this.#finished = [...this.#finished, loop].slice(-FINISHED_MAX)
+      }
+
+      if (fate === 'lost') {
         return this.#blame(loop.middle)
       }
     }
@@ -106,7 +108,8 @@ export class Loops {
     // Consecutive losses through several middle hops point to one of the ends.
     const lastReturnedIndex = finished.findLastIndex(({ hasReturned }) => hasReturned)
     const lostInARow = finished.slice(lastReturnedIndex + 1)
-    if (new Set(lostInARow.map(({ middle }) => middle)).size >= LAYER_HOPS_MIN) {
+    const failingMiddles = new Set(lostInARow.map(({ middle }) => middle))
+    if (failingMiddles.size >= FAILING_MIDDLES_MIN) {
       return { kind: 'ends' }
     }
 
@@ -114,7 +117,8 @@ export class Loops {
     // middle hop.
     const lost = recentlyLost(finished)
     const lostViaWorst = Math.max(...lost.map(({ middle }) => loopsVia(middle, lost).length))
-    if (lost.length - lostViaWorst > LOOPS_LOST_MAX) {
+    const lostViaOthers = lost.length - lostViaWorst
+    if (lostViaOthers > LOOPS_LOST_MAX) {
       return { kind: 'ends' }
     }
 
@@ -127,6 +131,21 @@ export class Loops {
     this.#finished = finished.filter(({ middle }) => middle !== suspect)
     return { kind: 'middle', hop: suspect }
   }
+}
+
+function fateOf(loop: Loop, ageTicks: number): 'returned' | 'crowded-out' | 'lost' | 'in-transit' {
+  if (loop.hasReturned) {
+    return 'returned'
+  }
+
+  // The delivery hop also drops loops when the user's queue is full. We ignore those losses, so
+  // that an attacker cannot force the user to switch hops by flooding that queue.
+  if (loop.otherEnvelopes >= USER_QUEUE_MAX) {
+    return 'crowded-out'
+  }
+
+  const isOverdue = ageTicks > LOOP_TICKS + loop.otherEnvelopes
+  return isOverdue ? 'lost' : 'in-transit'
 }
 
 function recentlyLost(loops: readonly Loop[]): Loop[] {

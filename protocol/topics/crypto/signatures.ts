@@ -1,90 +1,29 @@
 // Signs and verifies the publisher keys and messages of one topic. Decision record 17
 // (docs/decisions) explains why messages use Ed25519.
 //
-// A *publisher key* is the short-lived record with which a peer's messages are verified, and its
-// *session* is that key's id. It contains the *preimage* of the peer id, which shows that an
+// A *publisher key* is the short-lived record with which a peer's messages are verified, and has
+// a *session id*. It contains the *preimage* of the peer id, which shows that an
 // Ed25519 key belongs to that peer. message.ts has the layout.
 
-import { concat, equalBytes, Reader, utf8, Writer } from '../../core/base/bytes.ts'
+import { concat, equalBytes, utf8, Writer } from '../../core/base/bytes.ts'
 import * as t from '../../core/base/codec.ts'
-import { toHex } from '../../core/base/encoding.ts'
-import { type Ed25519Key, nativeEd25519 } from '../../core/crypto/ed25519.ts'
-import type { Subtle } from '../../core/crypto/subtle-crypto.ts'
-import {
-  checkSize,
-  type Hash,
-  type IdentityKey,
-  SIZES,
-  type Suite,
-} from '../../core/crypto/suite.ts'
+import type { Ed25519Key } from '../../core/crypto/ed25519.ts'
+import { checkSize, type IdentityKey, SIZES, type Suite } from '../../core/crypto/suite.ts'
 import { type CompactVerifier, compactVerifier } from '../../core/identity/compact-signatures.ts'
 import { parsePeerId } from '../../core/identity/peer-id-codec.ts'
 import type { TopicAddress } from '../address.ts'
-import { GROUP_BYTES } from '../frames.ts'
 import {
   getPreimage,
   NONCE_BYTES,
-  PUBLISHER_KEY_BYTES,
   type PublisherKey,
   parseMessage,
   parsePublisherKey,
   SESSION_ID_BYTES,
+  splitPublisherKey,
   type TopicMessage,
 } from '../message.ts'
 
-/**
- * The values that a topic's relay (its Durable Object) derives from the edge's secret: the key with
- * which it endorses publishers, and the names of *groups*, which are the hidden rooms in which
- * subscribers find their neighbours.
- */
-export interface RelayKeys {
-  readonly edgeKey: Ed25519Key
-  /**
-   * Assigns a peer to two of `count` groups. The assignment is stable, but the peer cannot predict
-   * it.
-   */
-  assignGroups(
-    peer: string,
-    count: number,
-  ): Promise<{ readonly home: string; readonly temporary: string }>
-}
-
-export async function relayKeys(
-  subtle: Subtle,
-  hash: Hash,
-  secret: Uint8Array,
-  { network, name, tag }: TopicAddress,
-): Promise<RelayKeys> {
-  const derive = (purpose: string, ...details: readonly unknown[]) => {
-    const context = JSON.stringify([network, name, tag, ...details])
-    return hash.hmac(secret, utf8(`waypost/1 topic ${purpose}${context}`))
-  }
-
-  const groupName = async (index: number) => {
-    const digest = await derive('group', index)
-    return toHex(digest.subarray(0, GROUP_BYTES))
-  }
-
-  const seed = await derive('edge key')
-  return {
-    edgeKey: await nativeEd25519(subtle).signingKey(seed),
-
-    async assignGroups(peer, count) {
-      const randomness = new Reader(await derive('draw', peer))
-      const home = randomness.u32() % count
-
-      // The temporary group is any other group, if there is one.
-      const offset = count === 1 ? 0 : 1 + (randomness.u32() % (count - 1))
-      const temporary = (home + offset) % count
-
-      return { home: await groupName(home), temporary: await groupName(temporary) }
-    },
-  }
-}
-
 const MESSAGE_CONTEXT = /* @__PURE__ */ utf8('waypost/1 topic message')
-/** Where the user's JSON begins in an endorsed key, after the edge's signature. */
-const USER_OFFSET = PUBLISHER_KEY_BYTES + SIZES.compactSignature
 
 export interface SigningSession {
   readonly publisherKey: PublisherKey
@@ -95,8 +34,8 @@ export interface SigningSession {
  * Returns the user JSON that the edge attached to a publisher key. Do not trust it until
  * `isEndorsed` has resolved to true.
  */
-export function readUserJson({ bytes }: PublisherKey): string {
-  return t.decode(t.text, bytes.subarray(USER_OFFSET))
+export function readUserJson(publisherKey: PublisherKey): string {
+  return t.decode(t.text, splitPublisherKey(publisherKey).user)
 }
 
 type TopicSuite = Pick<Suite, 'hash' | 'ed25519'>
@@ -122,8 +61,8 @@ export class TopicSignatures {
 
     const { bytes: peer, key } = identity
     const fields = new Writer().bytes(peer).u64(expiresAtMs).bytes(nonce).bytes(key.preimage).done()
-    const session = await this.#deriveSession(fields)
-    const publisherKey = parsePublisherKey(concat([session, fields]))
+    const sessionId = await this.#deriveSessionId(fields)
+    const publisherKey = parsePublisherKey(concat([sessionId, fields]))
 
     return {
       publisherKey,
@@ -142,9 +81,9 @@ export class TopicSignatures {
    * such a key for any peer, but only that peer can sign messages with it.
    */
   async isPublisherKey(publisherKey: PublisherKey): Promise<boolean> {
-    const { bytes } = publisherKey
-    const session = await this.#deriveSession(bytes.subarray(SESSION_ID_BYTES, PUBLISHER_KEY_BYTES))
-    if (!equalBytes(bytes.subarray(0, SESSION_ID_BYTES), session)) {
+    const { sessionId, fields } = splitPublisherKey(publisherKey)
+    const expectedId = await this.#deriveSessionId(fields)
+    if (!equalBytes(sessionId, expectedId)) {
       return false
     }
 
@@ -172,16 +111,15 @@ export class TopicSignatures {
   ): Promise<PublisherKey> {
     const user = utf8(userJson)
     const signature = await edgeKey.sign(this.#signedBytes(publisherKey, user))
-    const unendorsed = publisherKey.bytes.subarray(0, PUBLISHER_KEY_BYTES)
+    const { unendorsed } = splitPublisherKey(publisherKey)
 
     return parsePublisherKey(concat([unendorsed, signature, user]))
   }
 
   /** Resolves to true if the edge with this public key has endorsed the publisher key. */
   isEndorsed(publisherKey: PublisherKey, edgeKey: Uint8Array): Promise<boolean> {
-    const { bytes } = publisherKey
-    const signature = bytes.subarray(PUBLISHER_KEY_BYTES, USER_OFFSET)
-    const signedBytes = this.#signedBytes(publisherKey, bytes.subarray(USER_OFFSET))
+    const { signature, user } = splitPublisherKey(publisherKey)
+    const signedBytes = this.#signedBytes(publisherKey, user)
 
     return this.#suite.ed25519.verify(edgeKey, signature, signedBytes).catch(() => false)
   }
@@ -190,11 +128,11 @@ export class TopicSignatures {
    * A message has only 32 bits of its time. Its signature covers the key's full expiry, so that it
    * cannot be replayed when those bits repeat.
    */
-  #signedBytes({ bytes }: PublisherKey, content: Uint8Array): Uint8Array {
-    return concat([this.#scope, bytes.subarray(0, PUBLISHER_KEY_BYTES), content])
+  #signedBytes(publisherKey: PublisherKey, content: Uint8Array): Uint8Array {
+    return concat([this.#scope, splitPublisherKey(publisherKey).unendorsed, content])
   }
 
-  async #deriveSession(fields: Uint8Array): Promise<Uint8Array> {
+  async #deriveSessionId(fields: Uint8Array): Promise<Uint8Array> {
     const digest = await this.#suite.hash.sha256(fields)
     return digest.subarray(0, SESSION_ID_BYTES)
   }

@@ -7,8 +7,8 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { blacklistClient } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
 import {
   BAN_UNTIL_MS_MAX,
+  COPY_AGE_MS_MAX,
   COPY_FRESH_MS,
-  COPY_QUIET_MS,
   MESSAGES_PER_CHECK,
 } from '../../../protocol/admin/blacklist/limits.ts'
 import { setSocketCaller } from '../../../protocol/core/access/socket-caller.ts'
@@ -100,7 +100,7 @@ describe('a peer that an administrator has banned', () => {
         untilMs: null,
       })
       const now = Date.now.bind(Date)
-      const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + COPY_QUIET_MS)
+      const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + COPY_AGE_MS_MAX)
       home.send({ kind: 'ack', ids: [] })
       expect(await home.closing()).toMatchObject(BLACKLISTED)
       mallory.send({ kind: 'relay', address: 0, payload: Uint8Array.of(1) })

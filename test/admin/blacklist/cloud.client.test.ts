@@ -4,7 +4,7 @@
 import { expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
 import type { Room } from '../../../client/index.ts'
-import { COPY_FRESH_MS, COPY_QUIET_MS } from '../../../protocol/admin/blacklist/limits.ts'
+import { COPY_AGE_MS_MAX, COPY_FRESH_MS } from '../../../protocol/admin/blacklist/limits.ts'
 import { openClient } from '../../support/clients.ts'
 import { ADMIN_TOKEN, startCloudEdge } from '../../support/cloud-edge.ts'
 
@@ -50,7 +50,7 @@ it('a quiet room fetches the blacklist once every five minutes', async () => {
   await relay(ada, bob)
   await edge.resetMeters()
 
-  for (let ms = 0; ms <= 2 * COPY_QUIET_MS; ms += COPY_FRESH_MS) {
+  for (let ms = 0; ms <= 2 * COPY_AGE_MS_MAX; ms += COPY_FRESH_MS) {
     await edge.advance(COPY_FRESH_MS)
     await relay(ada, bob)
     await relay(bob, ada)

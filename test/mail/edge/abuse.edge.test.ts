@@ -8,8 +8,8 @@ import { TOKENS_BURST } from '../../../protocol/core/room/server/limits.ts'
 import { HEAD_BYTES } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import { encodePutBatch } from '../../../protocol/mail/frames.ts'
 import {
+  MAILBOX_DRAWS_PER_ADDRESS_MAX,
   MAILBOX_FREE_DRAWS,
-  MAILBOX_SOURCE_DRAWS_MAX,
 } from '../../../protocol/mail/mailbox/limits.ts'
 import { deployedWith } from '../../core/signaling-room/rooms.edge.ts'
 import { fetchEdge, ORIGIN } from '../../support/edge/request.ts'
@@ -87,7 +87,7 @@ it('senders at one IP address can fill only a share of a mailbox, even across hi
 it('senders at one IP address can claim only a share of the prekeys, even with proofs of work, which leaves some for other senders', () =>
   deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
     const owner = await fixedOwner(2)
-    const count = MAILBOX_SOURCE_DRAWS_MAX + 10
+    const count = MAILBOX_DRAWS_PER_ADDRESS_MAX + 10
     await publishes(owner, await publicationOf(owner, count))
 
     for (let n = 0; n < count; n++) {

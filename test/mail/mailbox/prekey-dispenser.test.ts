@@ -7,8 +7,8 @@ import {
   type SplitPublication,
 } from '../../../protocol/mail/crypto/prekey-publication.ts'
 import {
+  MAILBOX_DRAWS_PER_ADDRESS_MAX,
   MAILBOX_FREE_DRAWS,
-  MAILBOX_SOURCE_DRAWS_MAX,
 } from '../../../protocol/mail/mailbox/limits.ts'
 import { PrekeyDispenser } from '../../../protocol/mail/mailbox/prekey-dispenser.ts'
 import { MemoryOwnerStore } from './memory-store.ts'
@@ -70,7 +70,7 @@ describe('prekey dispenser', () => {
       dispenser.draw({ source: 1, challenge: undefined }, 0)
     }
 
-    expect(store.oneTimeLeft).toBe(64 - MAILBOX_SOURCE_DRAWS_MAX)
+    expect(store.oneTimeLeft).toBe(64 - MAILBOX_DRAWS_PER_ADDRESS_MAX)
 
     for (let source = 2; source < 30; source++) {
       dispenser.draw({ source, challenge: undefined }, 0)

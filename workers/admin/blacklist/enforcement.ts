@@ -10,7 +10,7 @@ import {
   banRetryAfterMs,
   blacklistClient,
 } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
-import { COPY_FRESH_MS, COPY_QUIET_MS } from '../../../protocol/admin/blacklist/limits.ts'
+import { COPY_AGE_MS_MAX, COPY_FRESH_MS } from '../../../protocol/admin/blacklist/limits.ts'
 import { toOffence } from '../../../protocol/admin/blacklist/offences.ts'
 import { roomObjectName } from '../../../protocol/core/base/names.ts'
 import type { EdgeContext, EdgeFeature } from '../../core/feature.ts'
@@ -19,6 +19,8 @@ import { type HttpRefusal, isUpgrade } from '../../core/refusal.ts'
 
 /** Stays well below the Free plan's limit of 1,000 Durable Object calls per request. */
 const ROOMS_NOTIFIED_MAX = 500
+/** The HTTP status with which a route accepts a WebSocket. */
+const SWITCHING_PROTOCOLS = 101
 
 /** Shared by all requests of this isolate. */
 const copies = new BlacklistCache()
@@ -38,7 +40,7 @@ export async function admitPeer(
   // copy will do. Its age does not matter at all if a Durable Object will check the peer again.
   const isBannedInCopy = copy.findBan(peer, Date.now()) !== undefined
   const mayUseAnyCopy = !isBannedInCopy && isCheckedByObject(c)
-  const maxAgeMs = isBannedInCopy ? COPY_FRESH_MS : COPY_QUIET_MS
+  const maxAgeMs = isBannedInCopy ? COPY_FRESH_MS : COPY_AGE_MS_MAX
   const mustWait = !mayUseAnyCopy && copy.needsFetch(maxAgeMs, Date.now())
   if (mustWait) {
     await refreshList(c, network)
@@ -73,7 +75,8 @@ function isCheckedByObject(c: EdgeContext): boolean {
     return path.endsWith('/lease') || path === '/v1/passes'
   }
 
-  const opensSocket = 101 in (c.get('route')?.responses ?? {})
+  const declaredResponses = c.get('route')?.responses ?? {}
+  const opensSocket = SWITCHING_PROTOCOLS in declaredResponses
   return path.startsWith('/v1/') && opensSocket
 }
 
@@ -136,6 +139,7 @@ export async function notifyRooms(
   const roomsByFeature = await Promise.all(c.get('features').map(findRooms))
   const rooms = roomsByFeature.flatMap((names) => names ?? []).slice(0, ROOMS_NOTIFIED_MAX)
 
+  // The call carries no data, because any call makes a room's blacklist feature fetch the list.
   const notify = (room: string) =>
     c.env.ROOMS.getByName(roomObjectName(network, room))
       .callFeature('blacklist', undefined)

@@ -14,7 +14,7 @@ export interface Shortfall {
   readonly advance: Amount
 }
 
-interface Refusal {
+interface LedgerRefusal {
   readonly missing: Amount
   /** Describes the budget that has run out. */
   readonly exhausted: string
@@ -24,7 +24,7 @@ interface Refusal {
 export class Allowance {
   #unspent = NOTHING
   #spent = NOTHING
-  #lastRefusal: Refusal | undefined
+  #lastRefusal: LedgerRefusal | undefined
 
   /**
    * Deducts a cost at once, so that other requests cannot spend the same amount while we wait for
@@ -57,12 +57,12 @@ export class Allowance {
     this.#unspent = plus(this.#unspent, advance)
   }
 
-  rememberRefusal(refusal: Refusal): void {
+  rememberRefusal(refusal: LedgerRefusal): void {
     this.#lastRefusal = refusal
   }
 
   /** Returns the ledger's recent refusal, if this cost would need at least as large a draw. */
-  findRefusal(cost: Amount, nowMs: number): Refusal | undefined {
+  findRefusal(cost: Amount, nowMs: number): LedgerRefusal | undefined {
     const refusal = this.#lastRefusal
     if (refusal === undefined || refusal.untilMs <= nowMs) {
       return undefined

@@ -12,7 +12,7 @@
 // and the `…WaitMs` methods handle the first case, and `enter` and `leave` the second. A *pass* is
 // the credential that the edge issues to a peer that has proved its identity.
 
-import { COST, PRIORITIES, type Priority } from '../../base/priority-queue.ts'
+import { costOf, PRIORITIES, type Priority } from '../../base/priority-queue.ts'
 import { BucketTable } from './bucket-table.ts'
 import { RATE_BUCKETS_MAX } from './limits.ts'
 
@@ -58,8 +58,8 @@ const RETRY_MS = { critical: 500, high: 1_000, normal: 2_000, low: 5_000 } as co
  * A priority's weight is the inverse of its cost in the priority queue. The priorities therefore
  * share the capacity in the ratio 8 : 4 : 2 : 1.
  */
-const TOTAL_WEIGHT = PRIORITIES.reduce((sum, priority) => sum + 1 / COST[priority], 0)
-const guaranteedShare = (priority: Priority) => 1 / COST[priority] / TOTAL_WEIGHT
+const TOTAL_WEIGHT = PRIORITIES.reduce((sum, priority) => sum + 1 / costOf(priority), 0)
+const guaranteedShare = (priority: Priority) => 1 / costOf(priority) / TOTAL_WEIGHT
 
 /**
  * The reasons for refusing a request, most serious first. `slow-bodies` means too many slow

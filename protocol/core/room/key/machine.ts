@@ -152,7 +152,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
         return this.#onMemberLeft(input, nowMs)
 
       case 'outsiderRevoked':
-        return this.#store.excludeOutsiders(nowMs)
+        return this.#store.banOutsiders(nowMs)
 
       case 'entered':
         return this.#onEntered(input, nowMs)
@@ -246,7 +246,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     // sender that is about to close has no time to distribute such a key, so we replace the key as
     // soon as a member leaves.
     if (this.#members.size <= SMALL_ROOM_PEERS_MAX) {
-      this.#epochs.excludeOutsiders()
+      this.#epochs.rotateIfOutsiders()
     }
   }
 
@@ -328,14 +328,15 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   #receiveAnswer(from: string, answer: KeyAnswer, nowMs: number): void {
     const { wanted } = answer
 
-    // Find the fetch that has an open request to this member, and close that request. `close`
-    // returns false if there is none, so unsolicited answers match no fetch.
-    const fetch = this.#fetchesOf(wanted).find((candidate) => candidate.close(from))
+    // An unsolicited answer matches no fetch.
+    const fetch = this.#fetchesOf(wanted).find((candidate) => candidate.awaits(from))
     if (fetch === undefined) {
       // Usually another member was faster.
       this.#effects.push({ kind: 'drop', reason: 'stale' })
       return
     }
+
+    fetch.close(from)
 
     const isAccepted =
       answer.kind === 'grant'
@@ -376,6 +377,8 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     // The *founders* are the members that were in the room when the epoch began. Our request may
     // contain a guess of that list, and if the guess was right, the answer omits the list.
     const founders = grant.founders.length > 0 ? grant.founders : expectedFounders
+
+    // Some founders may have left since, so the list may be longer than the room, but not by much.
     const plausibleFoundersMax = 2 * this.#members.size + FORMER_MEMBERS_MAX
     if (founders.length > plausibleFoundersMax) {
       return false
@@ -455,11 +458,11 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     }
 
     if (this.#sealingKeys.needsKeyWithoutFormerMembers) {
-      this.#epochs.excludeOutsiders()
+      this.#epochs.rotateIfOutsiders()
     }
 
-    const self = this.#areTimersRunning ? this.#self : undefined
-    const nextFetchAtMs = self === undefined ? NEVER : this.#advanceTimers(self, nowMs)
+    const nextFetchAtMs =
+      this.#areTimersRunning && this.#self ? this.#advanceTimers(this.#self, nowMs) : NEVER
 
     // We do not send while joins are pending, because the key has not been advanced for those
     // members yet, and they could not read the frame.
