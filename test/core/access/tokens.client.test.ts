@@ -63,7 +63,7 @@ it.each([
 
 it.each([
   ['no content', () => '', 'needs a token'],
-  ['access to other rooms only', ours({ rooms: ['team', 'team-70', 'x*'] }), 'this room'],
+  ['access to other rooms only', ours({ rooms: ['team', 'team-70', 'x*'] }), 'not join'],
   ['access to another network only', ours({ networks: ['other'] }), 'this network'],
   ['no right to join', ours({ rights: ['mail'] }), "right 'join'"],
   ['an expiry in the past', ours({ expiresAt: new Date(1e12) }), 'expired'],
