@@ -10,11 +10,15 @@ export const PRIORITIES = ['critical', 'high', 'normal', 'low'] as const
  */
 export type Priority = (typeof PRIORITIES)[number]
 
+const DEFAULT_RATIO = 2
+
 /**
- * The cost of serving one item of each priority, which is inversely proportional to that priority's
- * share: 1, 2, 4 and 8 by default. The priority with the lowest total cost is served next.
+ * The default cost of serving one item of this priority (1, 2, 4 or 8), which is inversely
+ * proportional to its share. The priority with the lowest total cost is served next.
  */
-export const costOf = (priority: Priority, ratio = 2) => ratio ** PRIORITIES.indexOf(priority)
+export function costOf(priority: Priority): number {
+  return DEFAULT_RATIO ** PRIORITIES.indexOf(priority)
+}
 
 /** Each priority is served `priorityRatio` times as often as the next lower one. */
 export interface PrioritySettings {
@@ -81,8 +85,10 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     this.#queues[priority].shift()
     this.#nextPriority = undefined
 
+    // Charge the priority for this item, like `costOf`, but with the ratio from the settings.
+    const ratio = this.#settings?.priorityRatio ?? DEFAULT_RATIO
     this.#lastServedCost = this.#totalCost[priority]
-    this.#totalCost[priority] += costOf(priority, this.#settings?.priorityRatio)
+    this.#totalCost[priority] += ratio ** PRIORITIES.indexOf(priority)
 
     return item
   }
