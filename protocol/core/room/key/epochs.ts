@@ -107,7 +107,7 @@ export class Epochs {
   #ownTurn: { readonly atMs: number; readonly isUrgent: boolean } | undefined
   /** When we noticed that the room is *split*: another member keeps using a different epoch. */
   #splitNoticedAtMs = NEVER
-  /** Set by `rotateIfOutsiders`, until no outsider holds the current key. */
+  /** Set by `excludeOutsiders`, until no outsider holds the current key. */
   #mustExcludeOutsiders = false
   #wakeAtMs = NEVER
   #count = 0
@@ -156,7 +156,7 @@ export class Epochs {
   }
 
   /** Makes an epoch due at once if anybody outside the room holds the current key. */
-  rotateIfOutsiders(): void {
+  excludeOutsiders(): void {
     this.#mustExcludeOutsiders = true
   }
 

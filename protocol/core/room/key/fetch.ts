@@ -119,17 +119,14 @@ export class Fetch {
     this.#hasReachedAnyone = true
   }
 
-  /** True if our request to this member is still open. */
-  awaits(member: string): boolean {
-    return this.#unanswered.has(member)
-  }
-
-  /** Closes the request to a member, if one is open. */
-  close(member: string): void {
+  /** Closes the request to a member. Returns false if none was open. */
+  close(member: string): boolean {
     const wasOpen = this.#unanswered.delete(member)
     if (wasOpen && this.isIdle) {
       this.#needsReplacement = true
     }
+
+    return wasOpen
   }
 
   /** Prefers our parent in the tree, then the key's source, and otherwise picks at random. */

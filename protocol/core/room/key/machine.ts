@@ -152,7 +152,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
         return this.#onMemberLeft(input, nowMs)
 
       case 'outsiderRevoked':
-        return this.#store.banOutsiders(nowMs)
+        return this.#store.excludeOutsiders(nowMs)
 
       case 'entered':
         return this.#onEntered(input, nowMs)
@@ -246,7 +246,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     // sender that is about to close has no time to distribute such a key, so we replace the key as
     // soon as a member leaves.
     if (this.#members.size <= SMALL_ROOM_PEERS_MAX) {
-      this.#epochs.rotateIfOutsiders()
+      this.#epochs.excludeOutsiders()
     }
   }
 
@@ -328,15 +328,14 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
   #receiveAnswer(from: string, answer: KeyAnswer, nowMs: number): void {
     const { wanted } = answer
 
-    // An unsolicited answer matches no fetch.
-    const fetch = this.#fetchesOf(wanted).find((candidate) => candidate.awaits(from))
+    // Find the fetch that has an open request to this member, and close that request. `close`
+    // returns false if there is none, so unsolicited answers match no fetch.
+    const fetch = this.#fetchesOf(wanted).find((candidate) => candidate.close(from))
     if (fetch === undefined) {
       // Usually another member was faster.
       this.#effects.push({ kind: 'drop', reason: 'stale' })
       return
     }
-
-    fetch.close(from)
 
     const isAccepted =
       answer.kind === 'grant'
@@ -458,7 +457,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     }
 
     if (this.#sealingKeys.needsKeyWithoutFormerMembers) {
-      this.#epochs.rotateIfOutsiders()
+      this.#epochs.excludeOutsiders()
     }
 
     const nextFetchAtMs =
