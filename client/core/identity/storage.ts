@@ -127,7 +127,7 @@ export async function withLock<Result>(
 }
 
 /**
- * `signOut()` waits until a device's pending edits have been sent. A feature puts this mark into the
+ * `signOut()` waits until a device's pending edits have been sent. A feature puts this mark in the
  * key of an edit that is only bookkeeping, and not worth the wait. It never occurs in base64url.
  */
 export const BOOKKEEPING_MARK = '~'

@@ -207,7 +207,7 @@ export class KeyStore {
    * Stops us from sending under any key with a holder outside the room. This follows a ban, and
    * covers all such holders because we may never have seen the banned one.
    */
-  excludeOutsiders(nowMs: number): void {
+  banOutsiders(nowMs: number): void {
     this.#unseenExcludedAtMs = Math.min(this.#unseenExcludedAtMs, nowMs)
     this.#members.excludeFormer(nowMs)
 

@@ -152,7 +152,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
         return this.#onMemberLeft(input, nowMs)
 
       case 'outsiderRevoked':
-        return this.#store.excludeOutsiders(nowMs)
+        return this.#store.banOutsiders(nowMs)
 
       case 'entered':
         return this.#onEntered(input, nowMs)
