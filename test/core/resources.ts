@@ -30,8 +30,8 @@ export const KEY_EXCHANGE: Resources = [
 
 export const ROOM_OUTBOX: Resources = [
   '#unsettled',
-  '#unconfirmedCount',
-  '#deferredSends',
+  '#awaitingEdgeCount',
+  '#offlineSends',
   '#ackDeadlines',
   { '#logWriter': ['#attempts', '#attemptBytes'] },
   { '#streams.*': ['retained'] },
