@@ -51,7 +51,7 @@ export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
 
   return {
     observe() {}, // Bans do not depend on what happens in the room.
-    admit({ peer, stay: membership }, lease) {
+    admit({ peer, membership }, lease) {
       // Bans must apply to everyone in this room, so nobody may join it with a password.
       if (membership && hasPasswordProof(membership.credentials)) {
         return NO_PASSWORDS

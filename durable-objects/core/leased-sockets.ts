@@ -14,7 +14,7 @@
 
 import { type Grant, RENEWAL_GRACE_MS, type RevokedUser } from '../../protocol/core/access/grant.ts'
 import { type Lease, renewalMarginMs } from '../../protocol/core/access/lease.ts'
-import { RENEW_LEASE } from '../../protocol/core/wire/frame-registry.ts'
+import { RENEW_LEASE_PREFIX } from '../../protocol/core/wire/frame-registry.ts'
 import type { Tags } from './socket-tags.ts'
 import { type SocketOptions, type SocketSettings, Sockets } from './sockets.ts'
 import type { Upgrade } from './upgrade.ts'
@@ -291,7 +291,7 @@ export class LeasedSockets<State> extends Sockets<State> {
     }
 
     const delayMs = Math.max(0, Math.ceil(renewAtMs(lease) - Date.now()))
-    sendTo(socket, `${RENEW_LEASE}${this.tagsOf(socket).leaseId} ${delayMs}`)
+    sendTo(socket, `${RENEW_LEASE_PREFIX}${this.tagsOf(socket).leaseId} ${delayMs}`)
   }
 }
 

@@ -19,7 +19,7 @@ import {
   roomConfig,
 } from '../../protocol/core/room/server/config.ts'
 import type {
-  JoinSource,
+  IpAllowance,
   RoomEffect,
   RoomInput,
 } from '../../protocol/core/room/server/host-interface.ts'
@@ -107,13 +107,13 @@ export class SignalingRoom extends SocketObject<Settings> {
   }
 
   /** Tells the machine how many more sockets the client's IP address may open, if it is limited. */
-  #describeAddressLimit({ caller: { address } }: Upgrade): JoinSource | undefined {
+  #describeAddressLimit({ caller: { address } }: Upgrade): IpAllowance | undefined {
     const limit = getSocketsPerAddressMax(this.env)
     if (address === undefined || limit === 0) {
       return undefined
     }
 
-    return { hash: address, freePlaces: limit - this.sockets.find('address', address).length }
+    return { hash: address, remainingMembers: limit - this.sockets.find('address', address).length }
   }
 
   protected override onRefused({ code }: Refusal): void {
@@ -139,9 +139,9 @@ export class SignalingRoom extends SocketObject<Settings> {
   #onClosed({ member }: Connection, closure: Closure): void {
     const { refusal, retryAfterMs = 0, code = ABNORMAL_CLOSURE } = closure
     if (refusal === undefined) {
-      this.#dispatch({ kind: 'disconnect', member, code })
+      this.#dispatch({ kind: 'socketClosed', member, code })
     } else {
-      this.#dispatch({ kind: 'close', member, code: refusal, retryAfterMs })
+      this.#dispatch({ kind: 'evict', member, code: refusal, retryAfterMs })
     }
   }
 
@@ -150,7 +150,7 @@ export class SignalingRoom extends SocketObject<Settings> {
   /** Called by the Worker when it has denied access to an endpoint that tried to reconnect. */
   revoke(endpoint: Endpoint): void {
     this.sockets.closeExpired()
-    this.#dispatch({ kind: 'refused', endpoint })
+    this.#dispatch({ kind: 'reconnectRefused', endpoint })
   }
 
   /** Lists the members that have a live socket, in the order in which they connected. */

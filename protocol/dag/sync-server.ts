@@ -44,7 +44,7 @@ export class SyncServer {
     // A tiny request can have a large answer, so we also charge the time that sending it takes.
     const answer = this.#buildAnswer(peer, request, checkpoint)
     const sendingSeconds = answerBytes(answer) / answerBytesPerSecond(peer.id, this.#roles)
-    this.#limiter.charge(peer.id, SYNC_RATE, sendingSeconds * SYNC_RATE.perSecond, nowMs)
+    this.#limiter.overdraw(peer.id, SYNC_RATE, sendingSeconds * SYNC_RATE.perSecond, nowMs)
 
     return answer
   }

@@ -92,7 +92,7 @@ it('the largest record, note and lease fit into one attachment', () => {
     ...newMember(member(1), NOW_MS),
     credentials: new Uint8Array(CREDENTIALS_BYTES_MAX),
     metadata: new Uint8Array(ORIGIN_BYTES + METADATA_BYTES_MAX),
-    share: new Uint8Array(SHARE_BYTES_MAX),
+    encodedShare: new Uint8Array(SHARE_BYTES_MAX),
   })
 
   // One character beyond Latin-1 makes V8 store two bytes for each.

@@ -93,13 +93,13 @@ export class RoomHost implements MemberDirectory {
   closed(socket: RoomSocketPort, code: number, nowMs: number): void {
     const member = this.#connections.get(socket)?.member
     if (member !== undefined) {
-      this.#receive({ kind: 'disconnect', member, code }, nowMs)
+      this.#receive({ kind: 'socketClosed', member, code }, nowMs)
     }
   }
 
   ban(peer: Uint8Array, nowMs: number): void {
     for (const member of this.ofPeer(peer)) {
-      this.#receive({ kind: 'close', member, code: 'blacklisted', retryAfterMs: 0 }, nowMs)
+      this.#receive({ kind: 'evict', member, code: 'blacklisted', retryAfterMs: 0 }, nowMs)
     }
 
     this.#receive({ kind: 'ban', peer }, nowMs)

@@ -116,17 +116,17 @@ export class EarlyJoin {
     const { edge, credentials } = this
     const { identity } = edge.client
 
-    // `stay` says where a returning member left off. This is a first join, so it is all zeros.
-    const stay = { logId: 0, position: 0, audience: 0, term: 0, credentials }
+    // `membership` says where a returning member left off. This is a first join, so it is all zeros.
+    const membership = { logId: 0, position: 0, audience: 0, term: 0, credentials }
     const join = {
       version: WIRE_VERSION,
       peer: identity.bytes,
       session: identity.sessionSecret,
       hello: hello.m1,
-      stay,
+      membership,
       metadata: NO_BYTES,
     }
-    const subprotocols = joinSubprotocols({ kind: 'join', ...join }, pass)
+    const subprotocols = joinSubprotocols(join, pass)
 
     const socket = edge.openWebSocket(edge.socketAddress(roomPath(room)), subprotocols)
     const earlySocket: EarlySocket = { socket, messages: [] }

@@ -20,7 +20,7 @@ import {
   CLOSE_RECONNECTING,
   CLOSE_REVOKED,
   REFUSAL,
-  RENEW_LEASE,
+  RENEW_LEASE_PREFIX,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import type { EarlyJoin, EarlySocket } from './early-join.ts'
 import { type Edge, loadRequests } from './edge.ts'
@@ -153,7 +153,7 @@ export class EdgeSocket {
 
       dispatch({ kind: 'socketText', socket: socketId, text: data })
 
-      if (data.startsWith(RENEW_LEASE) && this.#socket === socket) {
+      if (data.startsWith(RENEW_LEASE_PREFIX) && this.#socket === socket) {
         void this.#renewLease(socketId, data)
       }
     }

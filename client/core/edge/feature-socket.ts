@@ -322,7 +322,6 @@ function defaultSubprotocols({ client }: Edges, pass: string): string[] {
   const { bytes, sessionSecret } = client.identity
   return joinSubprotocols(
     {
-      kind: 'join',
       version: WIRE_VERSION,
       peer: bytes,
       session: sessionSecret,

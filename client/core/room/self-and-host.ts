@@ -63,25 +63,21 @@ export class SelfAndHost {
   /** Called when a member arrives, loses its socket, or returns. The server is never the host. */
   update({ connectionId, connectedAtMs, access }: KnownMember): void {
     if (!isServerUser(access)) {
-      this.#dispatch({ kind: 'member', member: connectionId, connectedAtMs })
+      this.#reportTerm(connectionId, connectedAtMs)
     }
   }
 
   departed({ connectionId }: KnownMember): void {
     // When our own connection ends, all members depart, which must not make us the host.
     if (this.#connection.machine.state !== 'ended') {
-      this.#dispatch({ kind: 'member', member: connectionId, connectedAtMs: NOT_CONNECTED })
+      this.#reportTerm(connectionId, NOT_CONNECTED)
     }
   }
 
   /** Called when we have entered the room, also after a reconnect. We are a candidate too. */
   entered(): void {
     this.term = this.#connection.machine.self?.connectedAtMs ?? NOT_CONNECTED
-    this.#dispatch({
-      kind: 'member',
-      member: this.#identity.connectionId,
-      connectedAtMs: this.term,
-    })
+    this.#reportTerm(this.#identity.connectionId, this.term)
     this.#dispatch({ kind: 'entered' })
   }
 
@@ -114,6 +110,14 @@ export class SelfAndHost {
     } as Host
 
     callbacks.onHost(this.host)
+  }
+
+  #reportTerm(member: string, term: number): void {
+    this.#dispatch(
+      term === NOT_CONNECTED
+        ? { kind: 'disconnected', member }
+        : { kind: 'connected', member, term },
+    )
   }
 
   /** Feeds the election, and publishes the new host if it has chosen one. */

@@ -1,5 +1,9 @@
-// Reads CBOR from an untrusted peer, for `decodeCbor` in cbor.ts. Each item begins with a *head*,
-// which holds its type in the top three bits, and a count, such as its length. See cbor-format.ts.
+// Reads CBOR from an untrusted peer, for `decodeCbor` in cbor.ts. It accepts only the subset that
+// our encoder writes (cbor-format.ts). `decodeCbor` turns every error into the same WireError, so
+// the errors here have no messages.
+//
+// Each item begins with a *head*, which holds its type in the top three bits, and an *argument*:
+// an integer's value, a length, the number of a tag, or the code of a simple value such as `true`.
 
 import type { Reader } from './bytes.ts'
 import {
@@ -30,52 +34,51 @@ import { toHex } from './encoding.ts'
 
 const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
-/**
- * Malformed input may throw any error, which `decodeCbor` converts to a WireError. `head` is the
- * first byte of the value.
- */
+/** `head` is the first byte of the value. */
 export function readValue(from: Reader, depth: number, head = from.u8()): unknown {
   if (head === FLOAT64) {
     return from.f64()
   }
 
-  const count = readCount(from, head)
+  const argument = readArgument(from, head)
   const type = head >> 5
   if (type === INTEGER) {
-    return count
+    return argument
   }
 
   if (type === NEGATIVE) {
-    return -1 - count
+    return -1 - argument
   }
 
   if (type === TEXT) {
-    return readText(from, count)
+    return readText(from, argument)
   }
 
   if (type === BYTES) {
-    return from.bytes(count).slice()
+    // The copy has a buffer of its own, which `readTagged` can turn into a typed array.
+    return from.bytes(argument).slice()
   }
 
-  if (type === SIMPLE_OR_FLOAT && count >= FIRST_SIMPLE && count < INLINE_COUNT_LIMIT) {
-    return SIMPLE_VALUES[count - FIRST_SIMPLE]
+  if (type === SIMPLE_OR_FLOAT && argument >= FIRST_SIMPLE && argument < INLINE_COUNT_LIMIT) {
+    return SIMPLE_VALUES[argument - FIRST_SIMPLE]
   }
 
   // A tag is not a level of nesting, because the encoder allows a bigint at any depth.
   if (type === TAG) {
-    return readTagged(from, count, depth)
+    return readTagged(from, argument, depth)
   }
 
-  // Only arrays and objects remain, apart from the simple values and floats that we do not support.
-  if (depth === DEPTH_MAX || type === SIMPLE_OR_FLOAT) {
+  const isUnsupported = type === SIMPLE_OR_FLOAT
+  const isTooDeep = depth === DEPTH_MAX
+  if (isUnsupported || isTooDeep) {
     throw new RangeError()
   }
 
-  return type === ARRAY ? readItems(from, count, depth) : readFields(from, count, depth)
+  return type === ARRAY ? readItems(from, argument, depth) : readFields(from, argument, depth)
 }
 
-function readCount(from: Reader, head: number): number {
-  // The low five bits are either the count itself, or say how wide the count after them is.
+function readArgument(from: Reader, head: number): number {
+  // The low five bits are either the argument itself, or say how wide the argument after them is.
   const info = head & 31
   if (info < INLINE_COUNT_LIMIT) {
     return info
@@ -85,12 +88,13 @@ function readCount(from: Reader, head: number): number {
     return from.u16()
   }
 
-  const count = from.u64()
-  if (info !== COUNT_64_BITS || !Number.isSafeInteger(count)) {
+  // CBOR also has widths of 8 and 32 bits, which our encoder never writes.
+  const argument = info === COUNT_64_BITS ? from.u64() : undefined
+  if (argument === undefined || !Number.isSafeInteger(argument)) {
     throw new RangeError()
   }
 
-  return count
+  return argument
 }
 
 /** A forged item count cannot exhaust memory, because reading fails at the end of the input. */
@@ -135,7 +139,7 @@ function readTagged(from: Reader, tag: number, depth: number): unknown {
 
   // A Map has the layout of an object, but its keys may be of any type.
   if (tag === MAP_TAG && head >> 5 === OBJECT && depth < DEPTH_MAX) {
-    return readMap(from, readCount(from, head), depth)
+    return readMap(from, readArgument(from, head), depth)
   }
 
   // Tags do not count towards the depth, so a chain of them could overflow the stack.
@@ -160,8 +164,9 @@ function readTagged(from: Reader, tag: number, depth: number): unknown {
   }
 
   if (tag === BIGINT_TAG || tag === NEGATIVE_BIGINT_TAG) {
+    // The leading zero makes an empty byte string a valid number.
     const magnitude = BigInt(`0x0${toHex(value)}`)
-    return tag === BIGINT_TAG ? magnitude : ~magnitude
+    return tag === BIGINT_TAG ? magnitude : -1n - magnitude
   }
 
   const BinaryClass = BINARY_TAGS.find((binary) => binary.tag === tag)?.type
@@ -169,6 +174,7 @@ function readTagged(from: Reader, tag: number, depth: number): unknown {
     throw new RangeError()
   }
 
+  // `readValue` has copied the bytes, so they fill their buffer exactly.
   return BinaryClass === ArrayBuffer ? value.buffer : new BinaryClass(value.buffer as ArrayBuffer)
 }
 
@@ -178,6 +184,7 @@ function readText(from: Reader, count: number): string {
   return ascii ?? decoder.decode(bytes)
 }
 
+/** A fast path for short strings. Returns undefined unless the bytes are ASCII. */
 function readAscii(bytes: Uint8Array): string | undefined {
   let text = ''
   for (const code of bytes) {

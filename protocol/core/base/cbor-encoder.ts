@@ -29,11 +29,14 @@ import { fromHex } from './encoding.ts'
 
 const encoder = new TextEncoder()
 
+const SUPPORTED_TYPES_ADVICE = 'Send text, numbers, bytes, Date, Map, Set, plain objects and arrays'
+const FILE_ADVICE = 'Send a file with `sendFile`'
+
 export class Encoder {
   /** What error messages call the outermost value. */
   readonly #name: string
-  /** The ancestors of the value that is being written, outermost first. */
-  readonly #parents: object[] = []
+  /** The objects that are being written, outermost first. */
+  readonly #path: object[] = []
   #bytes = new Uint8Array(128)
   #view = new DataView(this.#bytes.buffer)
   #length = 0
@@ -63,25 +66,30 @@ export class Encoder {
       // What is left is a boolean, null or undefined, or else a function or a symbol.
       const simple = SIMPLE_VALUES.indexOf(value as undefined)
       if (simple < 0) {
-        throw this.#createError(value, `is a ${typeof value}`)
+        throw unsupported(`${this.#describePath([value])} is a ${typeof value}`)
       }
 
       this.#writeHead(SIMPLE_OR_FLOAT, FIRST_SIMPLE + simple)
     }
   }
 
-  /** Reserves space, and returns the offset at which it begins. */
-  #reserve(bytes: number): number {
-    const offset = this.#length
-    this.#length += bytes
-
-    if (this.#length > this.#bytes.length) {
-      const larger = new Uint8Array(this.#length * 2)
+  /** Makes sure that this many more bytes fit into the buffer. */
+  #ensureCapacity(bytes: number): void {
+    const needed = this.#length + bytes
+    if (needed > this.#bytes.length) {
+      const larger = new Uint8Array(needed * 2)
       larger.set(this.#bytes)
       this.#bytes = larger
       this.#view = new DataView(larger.buffer)
     }
+  }
 
+  /** Adds this many bytes to the output, and returns the offset at which they begin. */
+  #reserve(bytes: number): number {
+    this.#ensureCapacity(bytes)
+
+    const offset = this.#length
+    this.#length += bytes
     return offset
   }
 
@@ -111,14 +119,14 @@ export class Encoder {
       return
     }
 
-    // We know the length in UTF-8 only after encoding, so we reserve space for the worst case.
+    // We know the length in UTF-8 only after encoding, so we make space for the worst case.
     const bytesMax = text.length * 3
     const start = this.#length
     this.#writeHead(TEXT, 0, bytesMax)
-    const offset = this.#reserve(bytesMax)
-    const { written } = encoder.encodeInto(text, this.#bytes.subarray(offset))
+    this.#ensureCapacity(bytesMax)
+    const { written } = encoder.encodeInto(text, this.#bytes.subarray(this.#length))
 
-    // Now go back to fill in the length, and release the unused space.
+    // Now go back to write the head again, with the real length.
     this.#length = start
     this.#writeHead(TEXT, written, bytesMax)
     this.#length += written
@@ -134,9 +142,9 @@ export class Encoder {
       return false
     }
 
-    // Make sure that the buffer is large enough, but claim the space only if the text is ASCII.
-    const offset = this.#reserve(1 + length)
-    this.#length = offset
+    // The characters go behind the head, which has one byte and is written last.
+    this.#ensureCapacity(1 + length)
+    const textAt = this.#length + 1
 
     for (let i = 0; i < length; i++) {
       const code = text.charCodeAt(i)
@@ -144,7 +152,7 @@ export class Encoder {
         return false
       }
 
-      this.#bytes[offset + 1 + i] = code
+      this.#bytes[textAt + i] = code
     }
 
     this.#writeHead(TEXT, length)
@@ -180,17 +188,17 @@ export class Encoder {
   }
 
   #writeObject(value: object): void {
-    const parents = this.#parents
-    if (parents.includes(value)) {
-      throw this.#createError(value, 'contains itself')
+    const path = this.#path
+    if (path.includes(value)) {
+      throw unsupported(`${this.#describePath([value])} contains itself`)
     }
 
-    if (parents.length === DEPTH_MAX) {
-      throw this.#createError(value, `is nested more than ${DEPTH_MAX} deep`)
+    if (path.length === DEPTH_MAX) {
+      throw unsupported(`${this.#describePath([value])} is nested more than ${DEPTH_MAX} deep`)
     }
 
     const prototype: unknown = Object.getPrototypeOf(value)
-    parents.push(value)
+    path.push(value)
 
     if (Array.isArray(value)) {
       this.#writeItems(ARRAY, value.length, value)
@@ -209,7 +217,7 @@ export class Encoder {
       this.#writeBinary(value)
     }
 
-    parents.pop()
+    path.pop()
   }
 
   #writeItems(type: number, count: number, items: Iterable<unknown>): void {
@@ -224,13 +232,12 @@ export class Encoder {
     this.#writeHead(OBJECT, keys.length)
 
     for (const key of keys) {
-      const value = (object as Record<string, unknown>)[key]
       if (key === '__proto__') {
-        throw this.#createError(value, 'is not allowed')
+        throw unsupported(`${this.#describePath()}.__proto__ is not allowed`)
       }
 
       this.#writeText(key)
-      this.#write(value)
+      this.#write((object as Record<string, unknown>)[key])
     }
   }
 
@@ -241,27 +248,27 @@ export class Encoder {
     if (tag !== undefined) {
       this.#writeHead(TAG, tag)
     } else if (!(value instanceof Uint8Array)) {
-      // The error's path is `#parents` plus the value, so we take the value off `#parents` first.
-      this.#parents.pop()
-      throw this.#createError(value, `is an instance of ${value.constructor.name}`)
+      const className = value.constructor.name
+      const advice = className === 'Blob' || className === 'File' ? FILE_ADVICE : undefined
+      throw unsupported(`${this.#describePath()} is an instance of ${className}`, advice)
     }
 
-    // An ArrayBuffer has neither a `buffer` nor an offset.
-    const { buffer = value as ArrayBuffer, byteOffset, byteLength } = value as Uint8Array
-    this.#writeBytes(new Uint8Array(buffer, byteOffset, byteLength))
+    const bytes = ArrayBuffer.isView(value)
+      ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength)
+      : new Uint8Array(value as ArrayBuffer)
+    this.#writeBytes(bytes)
   }
 
-  /** Creates an error that names the path from the outermost value to this one. */
-  #createError(value: unknown, problem: string): TypeError {
-    const path = [...this.#parents, value]
+  /** Names the object that is being written, or a descendant of it, as in `message.list[0]`. */
+  #describePath(descendants: readonly unknown[] = []): string {
+    const path = [...this.#path, ...descendants]
     const segments = path.slice(1).map((child, i) => describePathSegment(path[i] as object, child))
-    const isFile = / (Blob|File)$/.test(problem)
-    const advice = isFile
-      ? 'Send a file with `sendFile`'
-      : 'Send text, numbers, bytes, Date, Map, Set, plain objects and arrays'
-
-    return new TypeError(`${this.#name}${segments.join('')} ${problem}. ${advice}.`)
+    return this.#name + segments.join('')
   }
+}
+
+function unsupported(problem: string, advice = SUPPORTED_TYPES_ADVICE): TypeError {
+  return new TypeError(`${problem}. ${advice}.`)
 }
 
 /** Also accepts the prototype of object literals from another realm, such as an iframe. */

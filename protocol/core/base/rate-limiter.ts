@@ -1,44 +1,51 @@
 // Token buckets that keep their own state. Code that must store a bucket, such as in a socket's
 // attachment, uses the function in token-bucket.ts directly.
+//
+// A bucket is stored as the time at which it will be full again. `FULL` is a time in the past.
 
 import { BoundedMap } from './bounded-map.ts'
-import { FULL, type Rate, type TakeResult, take } from './token-bucket.ts'
+import {
+  FULL,
+  overdraw as overdrawTokens,
+  type Rate,
+  type TakeResult,
+  take as takeTokens,
+} from './token-bucket.ts'
 
 /** One token bucket, which starts full. */
 export class RateLimiter {
-  #paidUntilMs = FULL
+  #fullAtMs = FULL
 
   /** Takes `cost` tokens. If there are too few, it takes none, and says how long to wait. */
   take(rate: Rate, cost: number, nowMs: number): TakeResult {
-    const result = take(this.#paidUntilMs, rate, cost, nowMs)
+    const result = takeTokens(this.#fullAtMs, rate, cost, nowMs)
     if (result.ok) {
-      this.#paidUntilMs = result.paidUntilMs
+      this.#fullAtMs = result.paidUntilMs
     }
 
     return result
   }
 }
 
-/** One token bucket per key. Beyond `keysMax`, the least recently charged one is forgotten. */
+/** One token bucket per key. Beyond `keysMax`, the one least recently drawn on is forgotten. */
 export class KeyedRateLimiter {
-  readonly #paidUntilMs: BoundedMap<string, number>
+  readonly #fullAtMs: BoundedMap<string, number>
 
   constructor(keysMax: number) {
-    this.#paidUntilMs = new BoundedMap(keysMax)
+    this.#fullAtMs = new BoundedMap(keysMax)
   }
 
   take(key: string, rate: Rate, cost: number, nowMs: number): TakeResult {
-    const result = take(this.#paidUntilMs.get(key) ?? FULL, rate, cost, nowMs)
+    const result = takeTokens(this.#fullAtMs.get(key) ?? FULL, rate, cost, nowMs)
     if (result.ok) {
-      this.#paidUntilMs.set(key, result.paidUntilMs)
+      this.#fullAtMs.set(key, result.paidUntilMs)
     }
 
     return result
   }
 
   /** Takes `cost` tokens even if there are too few, for work that has already been done. */
-  charge(key: string, rate: Rate, cost: number, nowMs: number): void {
-    const paidUntilMs = Math.max(this.#paidUntilMs.get(key) ?? FULL, nowMs)
-    this.#paidUntilMs.set(key, paidUntilMs + (cost / rate.perSecond) * 1_000)
+  overdraw(key: string, rate: Rate, cost: number, nowMs: number): void {
+    this.#fullAtMs.set(key, overdrawTokens(this.#fullAtMs.get(key) ?? FULL, rate, cost, nowMs))
   }
 }

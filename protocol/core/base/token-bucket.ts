@@ -32,3 +32,8 @@ export function take(paidUntilMs: number, rate: Rate, cost: number, nowMs: numbe
 
   return { ok: false, retryAfterMs: Math.ceil(missingMs) }
 }
+
+/** Takes `cost` tokens even if there are too few. Returns when the bucket will be full again. */
+export function overdraw(paidUntilMs: number, rate: Rate, cost: number, nowMs: number): number {
+  return Math.max(paidUntilMs, nowMs) + (cost / rate.perSecond) * 1_000
+}

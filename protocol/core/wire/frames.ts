@@ -79,9 +79,10 @@ const linkData: t.Codec<LinkDataFrame> = {
 }
 
 const peer = t.bytes(PEER_ID_BYTES)
+/** Identifies one running client, such as a tab, among those of its peer. */
 const session = t.bytes(SESSION_BYTES)
 
-export const ROSTER_MEMBER = t.record({
+export const rosterMember = t.record({
   address: t.u32,
   peer,
   session,
@@ -97,50 +98,36 @@ export const ROSTER_MEMBER = t.record({
   metadata: t.sized(t.rest),
 })
 
-const member = ROSTER_MEMBER
 const rejectedMessage = t.record({ seq: t.u32, reason: t.code(REJECTION) })
 /** The address is the receiver's on the way to the room, and the sender's on the way from it. */
 const forwarded = { address: t.u32, payload: t.rest }
+/** A client picks this number for a request, and recognizes the answer by it. */
+const requestId = t.u32
 const sessionDescription = { connection: t.u32, round: t.u32, sdp: t.text }
 
-/** The optional part of a join, with which a client begins or resumes its *stay* in a room. */
-const stay = t.record({
-  /** The log that the client has read up to `position`, or 0 if it wants no replay. */
+// `Join` in join-request.ts describes the fields of these two parts of a join.
+const joinStart = t.record({ version: t.u8, peer, session, hello: t.sized(t.rest) })
+const membership = t.record({
   logId: t.u48,
   position: t.u32,
-  /** Derived from the password, or 0. Frames to everyone reach only members with the same value. */
   audience: t.u48,
-  /** The highest `connectedAtMs` that the client has seen, which the room's later ones exceed. */
   term: t.u48,
   credentials: t.rest,
 })
 
-/** The fields of a join before its `stay`. */
-const joinStart = t.record({
-  version: t.u8,
-  peer,
-  /**
-   * The client sends its session secret here, and the Worker replaces it with the session id (see
-   * `sessionOf`).
-   */
-  session,
-  /** The first handshake message, which the room forwards to every member. It may be empty. */
-  hello: t.sized(t.rest),
-})
-
-const stayBytes = t.sized(t.rest, t.u8)
+const membershipBytes = t.sized(t.rest, t.u8)
 
 /** join-request.ts writes the frame, so that a page's first script does not need these codecs. */
 const join: t.Codec<Join> = {
   write: writeJoin,
   read: (from) => {
     const start = joinStart.read(from)
-    const bytes = stayBytes.read(from)
+    const bytes = membershipBytes.read(from)
     if (bytes.length === 0) {
       return { ...start, metadata: from.rest() }
     }
 
-    return { ...start, stay: t.decode(stay, bytes), metadata: from.rest() }
+    return { ...start, membership: t.decode(membership, bytes), metadata: from.rest() }
   },
 }
 
@@ -155,6 +142,7 @@ const welcome = t.record({
   keepAliveMs: t.u32,
   presenceTimeoutMs: t.u32,
   peersMax: t.u32,
+  /** The socket's rate limits. A message costs one token, and more if it causes more work. */
   tokensPerSecond: t.u32,
   tokensBurst: t.u32,
   bytesPerSecond: t.u32,
@@ -175,12 +163,14 @@ const FRAMES = t.union(
     // Joining a room, and who is in it.
     join,
     welcome: t.extensible(welcome),
-    roster: { last: t.flag, members: t.list(member) },
+    /** The room lists its members in one or more of these frames, and marks the `last`. */
+    roster: { last: t.flag, members: t.list(rosterMember) },
     /** `hello` is empty in large rooms. */
-    joined: { member, hello: t.rest },
+    joined: { member: rosterMember, hello: t.rest },
     left: { position: t.u32, address: t.u32, reason: t.code(LEFT) },
     reconnecting: { address: t.u32, graceMs: t.u32 },
-    returned: { member },
+    /** A reconnecting member has a new socket. */
+    returned: { member: rosterMember },
     /** After a restart, a client names the members that it knew and that have not returned. */
     awaiting: { members: t.list(t.record({ peer, session })) },
     revoked: { position: t.u32, peer, session },
@@ -192,6 +182,7 @@ const FRAMES = t.union(
     swept: { nowMs: t.u48 },
     /** A client reports how many more bytes it has read. */
     drained: { bytes: t.u32 },
+    /** A client asks for a new *pass*, the ticket for its next socket. `pass` is the answer. */
     passWanted: {},
     pass: { pass: t.text },
     /** `denied` has the bits of `DENIED`, and `user` holds `userId` and `claims` as JSON. */
@@ -201,8 +192,9 @@ const FRAMES = t.union(
     relay: forwarded,
     broadcast: forwarded,
     signal: forwarded,
-    append: { token: t.u32, payload: t.rest },
-    appended: { position: t.u32, token: t.u32 },
+    /** The room confirms an `append` with `appended`, and sends it to the others as `logged`. */
+    append: { token: requestId, payload: t.rest },
+    appended: { position: t.u32, token: requestId },
     logged: { position: t.u32, address: t.u32, payload: t.rest },
     undeliverable: { address: t.u32, reason: t.code(UNDELIVERABLE) },
 
@@ -211,6 +203,7 @@ const FRAMES = t.union(
     linkAck: {
       epoch: t.u32,
       lane: t.code(LANE),
+      /** The sequence number of the first fragment that has not arrived. */
       next: t.u32,
       windowBytes: t.u32,
       /**
@@ -220,8 +213,8 @@ const FRAMES = t.union(
       rejected: t.list(rejectedMessage),
     },
     linkDatagram: { data: t.rest },
-    linkPing: { token: t.u32 },
-    linkPong: { token: t.u32 },
+    linkPing: { token: requestId },
+    linkPong: { token: requestId },
 
     // WebRTC signalling. `connection` names the RTCPeerConnection, and `round` counts its offers.
     offer: sessionDescription,
@@ -239,7 +232,7 @@ export type WelcomeFrame = FrameOf<'welcome'>
 export type AccessFrame = FrameOf<'access'>
 export type LinkFrame = FrameOf<'linkData' | 'linkAck' | 'linkDatagram' | 'linkPing' | 'linkPong'>
 export type SignalFrame = FrameOf<'offer' | 'answer' | 'candidates' | 'decline'>
-export type RosterMember = t.Infer<typeof member>
+export type RosterMember = t.Infer<typeof rosterMember>
 export type RejectedMessage = t.Infer<typeof rejectedMessage>
 
 export function encode(frame: Frame): Uint8Array<ArrayBuffer> {

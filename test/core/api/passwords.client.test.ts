@@ -46,8 +46,8 @@ function inboxOf(owner: { channel(name: string): Pick<Channel, 'on'> }): unknown
 
 /** Joins as a member that claims to have the password. */
 async function attack(room: string, credentials: Uint8Array = new Uint8Array(113)) {
-  const stay = { logId: 0, position: 0, audience: 0, term: 0, credentials }
-  const member = await NodeMember.join(edge.url, room, { ...newJoin(), stay })
+  const membership = { logId: 0, position: 0, audience: 0, term: 0, credentials }
+  const member = await NodeMember.join(edge.url, room, { ...newJoin(), membership })
   attackers.push(member)
   await member.next('roster')
 

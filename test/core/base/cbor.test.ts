@@ -145,6 +145,7 @@ describe('unsupported values', () => {
     [new DataView(new ArrayBuffer(1)), 'message is an instance of DataView'],
     [loop, 'message.list[0].back contains itself'],
     [{ a: JSON.parse('{"__proto__": {"isAdmin": true}}') }, 'message.a.__proto__ is not allowed'],
+    [JSON.parse('{"a": 1, "__proto__": 1}'), 'message.__proto__ is not allowed'],
   ])('the encoder refuses an unsupported value (%#: %s)', (value, problem) => {
     expect(() => encodeCbor([value], 'message')).toThrow(TypeError)
     expect(() => encodeCbor([value], 'message')).toThrow(problem)

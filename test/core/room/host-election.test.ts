@@ -5,8 +5,10 @@ import { HostElection } from '../../../protocol/core/room/host-election.ts'
 
 function electionAmong(members: Record<string, number>) {
   const election = new HostElection()
-  const report = (member: string, connectedAtMs: number) =>
-    election.receive({ kind: 'member', member, connectedAtMs })
+  const report = (member: string, term: number) =>
+    election.receive(
+      term === 0 ? { kind: 'disconnected', member } : { kind: 'connected', member, term },
+    )
 
   for (const [member, connectedAtMs] of Object.entries(members)) {
     report(member, connectedAtMs)

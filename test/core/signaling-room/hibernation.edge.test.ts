@@ -190,14 +190,14 @@ describe('hibernation', () => {
     await alice.next('appended')
     await evictDurableObject(roomObject(room))
 
-    const stay = { logId, position, audience: 0, term: 0, credentials: new Uint8Array() }
+    const membership = { logId, position, audience: 0, term: 0, credentials: new Uint8Array() }
     const dave = await RoomSocket.join(room)
     await dave.welcomed()
     alice.close()
     await carol.next('left')
     await evictDurableObject(roomObject(room))
 
-    const again = await RoomSocket.join(room, bob.peer, { secret: bob.secret, stay })
+    const again = await RoomSocket.join(room, bob.peer, { secret: bob.secret, membership })
     expect(await again.next('welcome')).toMatchObject({ resumed: true, logId, address })
     expect((await again.next('logged')).payload).toEqual(payload)
   })

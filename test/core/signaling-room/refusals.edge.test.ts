@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { NAME_LENGTH_MAX } from '../../../protocol/core/base/names.ts'
-import { METADATA_BYTES_MAX, REFUSALS_BURST } from '../../../protocol/core/room/server/limits.ts'
+import { METADATA_BYTES_MAX, REFUSAL_RATE } from '../../../protocol/core/room/server/limits.ts'
 import { MESSAGE_BYTES_MAX } from '../../../protocol/core/wire/batch.ts'
 import {
   CLOSE_CODE_BASE,
@@ -210,7 +210,7 @@ describe('a member that ignores refusals', () => {
       const [alice, bob] = await pair('flood')
       const { address } = bob.view
 
-      for (let i = 0; i < 3 * REFUSALS_BURST; i++) {
+      for (let i = 0; i < 3 * REFUSAL_RATE.burst; i++) {
         bob.sendBytes(Uint8Array.of(0xee))
       }
 

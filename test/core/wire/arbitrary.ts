@@ -63,7 +63,7 @@ export const FRAMES: { readonly [Kind in FrameKind]: fc.Arbitrary<FrameOf<Kind>>
     peer: exactly(32),
     session: exactly(16),
     hello: bytes,
-    stay: fc.record(
+    membership: fc.record(
       { logId: u48, position: u32, audience: u48, term: u48, credentials: bytes },
       { noNullPrototype: true },
     ),

@@ -36,7 +36,7 @@ export interface JoinOptions {
   readonly secret?: Uint8Array
   readonly metadata?: Uint8Array
   readonly version?: number
-  readonly stay?: NonNullable<JoinFrame['stay']>
+  readonly membership?: NonNullable<JoinFrame['membership']>
 }
 
 let created = 0
@@ -60,7 +60,7 @@ export function createJoinFrame(
     peer,
     session: options.secret ?? crypto.getRandomValues(new Uint8Array(SESSION_BYTES)),
     hello: new Uint8Array(),
-    ...(options.stay && { stay: options.stay }),
+    ...(options.membership && { membership: options.membership }),
     metadata: options.metadata ?? new Uint8Array(),
   }
 }

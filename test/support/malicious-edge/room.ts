@@ -75,7 +75,7 @@ export class MaliciousRoom extends SignalingRoom {
         session: session.slice(),
         joinPosition: 0,
         connectedAtMs: 0,
-        credentials: join.stay?.credentials.slice() ?? new Uint8Array(),
+        credentials: join.membership?.credentials.slice() ?? new Uint8Array(),
         metadata: metadata.slice(),
       },
       delayed: undefined,

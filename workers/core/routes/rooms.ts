@@ -43,9 +43,9 @@ export const roomRoutes: Routes = socketRoute('/v1/rooms/:room', {
  * the session id is derived from a secret that only the member knows.
  */
 function revokeMembership(c: EdgeContext): void {
-  const { peer, session, stay } = c.get('join')
-  // `stay.position` is how far the client has read the room's log, which is 0 on a first join.
-  const hasBeenInRoom = stay !== undefined && stay.position > 0
+  const { peer, session, membership } = c.get('join')
+  // `membership.position` is how far the client has read the room's log, which is 0 on a first join.
+  const hasBeenInRoom = membership !== undefined && membership.position > 0
   if (hasBeenInRoom) {
     c.executionCtx.waitUntil(getRoom(c).revoke({ peer, session }))
   }

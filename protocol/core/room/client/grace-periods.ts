@@ -2,7 +2,10 @@
 // place in the room. The room has no timers, so a member must then send it a *sweep*: a frame that
 // prompts it to announce those leaves.
 
+import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { NEVER } from '../../base/units.ts'
+import type { Frame } from '../../wire/frames.ts'
+import type { KnownMember } from './roster.ts'
 
 /** Minimum interval between the sweeps that we send because a grace period has ended. */
 const GRACE_SWEEP_INTERVAL_MS = 1_000
@@ -22,13 +25,27 @@ export class GracePeriods {
     return Math.max(firstEndMs, this.#sweptAtMs + GRACE_SWEEP_INTERVAL_MS)
   }
 
-  start(address: number, endsAtMs: number): void {
-    this.#endsAtMs.set(address, endsAtMs)
+  /**
+   * Call this on entering the room. Its member list does not say when a reconnecting member lost
+   * its socket, so we assume that the period begins now.
+   */
+  start(members: Iterable<KnownMember>, nowMs: number): void {
+    for (const { address, attendance } of members) {
+      if (attendance === 'reconnecting') {
+        this.#endsAtMs.set(address, nowMs + RECONNECT_GRACE_MS)
+      }
+    }
   }
 
-  /** The member has returned or left. */
-  cancel(address: number): void {
-    this.#endsAtMs.delete(address)
+  /** Starts or cancels a period if the frame says that a member is reconnecting, back or gone. */
+  update(frame: Frame, nowMs: number): void {
+    if (frame.kind === 'reconnecting') {
+      this.#endsAtMs.set(frame.address, nowMs + frame.graceMs)
+    } else if (frame.kind === 'returned') {
+      this.#endsAtMs.delete(frame.member.address)
+    } else if (frame.kind === 'left') {
+      this.#endsAtMs.delete(frame.address)
+    }
   }
 
   clear(): void {

@@ -12,14 +12,18 @@ import type { LogEvent } from './log-reader.ts'
 import type { KnownMember } from './roster.ts'
 
 export interface RoomClientConfig {
+  /** Our peer id. */
   readonly peer: Uint8Array
+  /** Identifies this running client. In base64url, it is our connection id. */
   readonly session: Uint8Array
   /**
    * Proves to the edge that the session is ours. Other members see the session id, but never this
    * secret.
    */
   readonly sessionSecret: Uint8Array
+  /** What the others verify our frames with. A `setCredentials` input replaces them. */
   readonly credentials?: Uint8Array | undefined
+  /** What we publish in the roster at first. */
   readonly metadata: Uint8Array
   readonly random: Random
   /**
@@ -54,25 +58,30 @@ export type RoomClientInput =
     }
   /**
    * Relays bytes to a member. The machine takes ownership of the payload's buffer, and writes the
-   * frame header into the `PAYLOAD_AT` bytes before the payload.
+   * frame header into it, so the caller must leave `PAYLOAD_AT` (frame-registry.ts) free bytes in
+   * front of the payload.
    */
   | { readonly kind: 'relay'; readonly to: string; readonly payload: Uint8Array }
   /** Like `relay`, for setting up a direct connection. It overtakes the queued frames. */
   | { readonly kind: 'signal'; readonly to: string; readonly payload: Uint8Array }
   /** Sends a frame to all members, without any guarantee of delivery. */
   | { readonly kind: 'broadcast'; readonly payload: Uint8Array }
-  /** Adds a frame to the room's log. It is dropped if the socket is lost before it is sent. */
+  /**
+   * Adds a frame to the room's log. The room confirms it with a `logEntry` event that has the same
+   * `token`. The frame is dropped if we are not in the room, or lose the socket before it is sent.
+   */
   | { readonly kind: 'append'; readonly token: number; readonly payload: Uint8Array }
   /**
-   * Sets our credentials, and the `audience` number that members with our password share. This must
-   * precede `start`, because both are fixed until we leave.
+   * Sets our credentials and our `audience`, a hash of our password. The room forwards our frames
+   * only to members with the same audience. This must precede the socket's `start` input, because
+   * both are fixed until we leave.
    */
   | { readonly kind: 'setCredentials'; readonly credentials: Uint8Array; readonly audience: number }
   /** Replaces our metadata in the roster. */
   | { readonly kind: 'setMetadata'; readonly metadata: Uint8Array }
   /**
-   * The page is being closed or put into the back/forward cache. We leave the room, and rejoin if
-   * the page resumes.
+   * The browser's `pagehide` event: the page is being closed or put into the back/forward cache,
+   * and not just hidden in a tab. We leave the room, and rejoin if the page resumes.
    */
   | { readonly kind: 'pageHidden' }
   /** The current microtask has ended, so the frames collected during it can be sent. */
@@ -107,6 +116,10 @@ export type RoomEvent =
   | { readonly kind: 'entered'; readonly isRejoin: boolean; readonly isHelloSent?: boolean }
   /** We have lost our socket, and are reconnecting. */
   | Extract<SocketEffect, { kind: 'interrupted' }>
+  /**
+   * What log-reader.ts reports: a member has `departed`, `returned` or changed, or the log has a
+   * new `logEntry`. Its `arrived` event gains a field here.
+   */
   | Exclude<LogEvent, { kind: 'arrived' }>
   /** In small rooms, `hello` is the first message of the joining member's handshake. */
   | { readonly kind: 'arrived'; readonly member: KnownMember; readonly hello?: Uint8Array }

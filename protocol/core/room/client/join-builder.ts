@@ -7,11 +7,11 @@ import type { JoinFrame, WelcomeFrame } from '../../wire/frames.ts'
 import type { RoomClientConfig } from './host-interface.ts'
 
 /**
- * A new socket normally gets a *replay* of the log entries that we have missed, which may be more
- * than a slow connection can download within the join timeout. Once this many sockets in a row have
- * broken before the end of the room's first frames, we therefore ask for no replay.
+ * The room answers a join by replaying the log entries that we have missed, and then listing its
+ * members. A join is *interrupted* if the socket breaks in between. The replay may be too much for
+ * a slow connection, so after this many interrupted joins in a row we ask for none.
  */
-const UNFINISHED_REPLAYS_MAX = 2
+const INTERRUPTED_JOINS_MAX = 2
 
 /** A join with this log id asks for no replay. */
 const NO_LOG = 0
@@ -20,16 +20,16 @@ export class JoinBuilder {
   readonly #config: RoomClientConfig
   #metadata: Uint8Array
   #credentials: Uint8Array
-  /** Derived from our password, or 0. Room-wide frames reach only the same audience. */
+  /** A hash of our password, or 0 without one. The room forwards only between equal values. */
   #audience = 0
   #metadataInLastJoin: Uint8Array
-  #unfinishedReplays = 0
+  #interruptedJoins = 0
   /**
-   * The highest *term* that we have seen. A member's term is its `connectedAtMs`, the time at which
-   * the room accepted its socket. Clients elect the room's host by comparing terms, so new ones
-   * must always be higher. Each join carries this value, because a restarted room has lost it.
+   * The latest time at which we have seen the room accept a member's socket. Members elect their
+   * host by these times, so the room must give out only later ones. We remind it with each join,
+   * because it forgets them when it restarts.
    */
-  #highestTerm = 0
+  #latestConnectedAtMs = 0
 
   constructor(config: RoomClientConfig) {
     this.#config = config
@@ -44,7 +44,7 @@ export class JoinBuilder {
   }
 
   /** True if our metadata has changed since our last join. */
-  get hasNewerMetadata(): boolean {
+  get hasMetadataChanged(): boolean {
     return this.#metadataInLastJoin !== this.#metadata
   }
 
@@ -52,7 +52,7 @@ export class JoinBuilder {
   nextJoin(log: { readonly id: number; readonly position: number }): JoinFrame {
     const { peer, sessionSecret, dropsLostMembers } = this.#config
     // A client that drops members as soon as they lose their socket asks for no replay.
-    const wantsReplay = !dropsLostMembers && this.#unfinishedReplays < UNFINISHED_REPLAYS_MAX
+    const wantsReplay = !dropsLostMembers && this.#interruptedJoins < INTERRUPTED_JOINS_MAX
     this.#metadataInLastJoin = this.#metadata
 
     return {
@@ -62,12 +62,11 @@ export class JoinBuilder {
       session: sessionSecret,
       // The caller may replace this with the first message of a handshake.
       hello: new Uint8Array(),
-      // With these, the room can continue our membership.
-      stay: {
+      membership: {
         logId: wantsReplay ? log.id : NO_LOG,
         position: log.position,
         audience: this.#audience,
-        term: this.#highestTerm,
+        term: this.#latestConnectedAtMs,
         credentials: this.#credentials,
       },
       metadata: this.#metadata,
@@ -83,17 +82,16 @@ export class JoinBuilder {
     this.#audience = audience
   }
 
-  /** The room has admitted a socket, which broke before we had received the list of members. */
-  onReplayLost(): void {
-    this.#unfinishedReplays++
+  onInterrupted(): void {
+    this.#interruptedJoins++
   }
 
-  onEntered(welcome: WelcomeFrame): void {
-    this.#unfinishedReplays = 0
-    this.noteTerm(welcome.connectedAtMs)
+  onCompleted(welcome: WelcomeFrame): void {
+    this.#interruptedJoins = 0
+    this.noteConnectedAt(welcome.connectedAtMs)
   }
 
-  noteTerm(connectedAtMs: number): void {
-    this.#highestTerm = Math.max(this.#highestTerm, connectedAtMs)
+  noteConnectedAt(connectedAtMs: number): void {
+    this.#latestConnectedAtMs = Math.max(this.#latestConnectedAtMs, connectedAtMs)
   }
 }

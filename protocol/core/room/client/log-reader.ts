@@ -1,14 +1,13 @@
 // Reads the room's log for the client's machine (machine.ts), and keeps the roster in step with it.
+// The *log* is the room's numbered sequence of *entries*: joins, leaves and reliable frames. A
+// restart of the room begins a new one. The *roster* has a listing for each current member.
 //
-// A new socket receives a *welcome* (the room's first frame), a replay of the entries that we have
-// missed, and the current roster. `enter` applies all of them at once: first the replay, in order,
-// and then whatever difference to the roster remains. If the replay was complete, only changes that
-// the log does not record remain, such as who is reconnecting. Afterwards, `read` applies each
-// frame as it arrives.
+// A new socket receives, in this order: the members' current rights, a `welcome` frame, a replay of
+// the entries that we have missed, and the roster. `enter` applies all of them at once. Afterwards,
+// `read` applies each frame as it arrives.
 //
-// The *log* is the room's numbered sequence of joins, leaves and reliable frames. The *roster* is
-// its list of current members. A restart of the room begins a new log. A member's *address* is its
-// number in frames, which is reused after it leaves. Its *session* identifies one running client.
+// Frames refer to a member by its `address`, which is reused after it leaves. Its `session`
+// identifies one running client.
 
 import { equalBytes } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
@@ -19,6 +18,7 @@ import { type Departure, type KnownMember, Roster, type RosterChange } from './r
 export type LogEntry = { readonly position: number } & (
   | { readonly kind: 'join'; readonly member: KnownMember }
   | { readonly kind: 'leave'; readonly member: KnownMember; readonly departure: Departure }
+  /** A frame that another member has appended. */
   | { readonly kind: 'frame'; readonly member: KnownMember; readonly payload: Uint8Array }
   /** One of our own frames, identified by the token with which we appended it. */
   | { readonly kind: 'appended'; readonly token: number }
@@ -46,9 +46,10 @@ export type LogEvent =
   | { readonly kind: 'logEntry'; readonly entry: LogEntry }
   | { readonly kind: 'drop'; readonly reason: DropReason }
 
-export type OwnEntry = Pick<RosterMember, 'address' | 'joinPosition' | 'connectedAtMs'>
+export type OwnListing = Pick<RosterMember, 'address' | 'joinPosition' | 'connectedAtMs'>
 
-export type RosterFrame = EntryFrame | FrameOf<'reconnecting' | 'returned' | 'metadata' | 'access'>
+/** The frames that update the log or the roster while we are in the room. */
+export type LiveFrame = EntryFrame | FrameOf<'reconnecting' | 'returned' | 'metadata' | 'access'>
 
 const DEPARTURES: Readonly<Record<LeftReason, Departure>> = {
   closed: 'left',
@@ -64,8 +65,8 @@ export class LogReader {
   readonly roster = new Roster()
   /** Which log we are reading, and how far we have got. The id is 0 until we first enter. */
   readonly log = { id: 0, position: 0 }
-  /** Our own entry, as of the last welcome. */
-  self: OwnEntry | undefined
+  /** Our own listing. Each welcome sets it, as does our own join when we read that in the log. */
+  self: OwnListing | undefined
   readonly #session: Uint8Array
   /** True if a member that loses its socket departs at once, without a grace period. */
   readonly #dropsLostMembers: boolean
@@ -75,14 +76,13 @@ export class LogReader {
     this.#dropsLostMembers = dropsLostMembers
   }
 
-  /** Applies everything that a new socket has received, up to the last part of the roster. */
+  /** `frames` is everything that a new socket has received, including the `welcome` itself. */
   enter(welcome: WelcomeFrame, frames: readonly Frame[], nowMs: number): LogEvent[] {
     const listed = frames.flatMap((frame) => (frame.kind === 'roster' ? frame.members : []))
     const resumption = this.#compareLogs(welcome, frames.filter(isEntry).length)
     if (resumption.log === 'new') {
       // A restart has closed every socket. We keep the members for a while, in case they return.
-      this.roster.awaitAll(nowMs)
-      this.self = undefined
+      this.roster.onRestart(nowMs)
     }
 
     const replayed = this.#replay(frames, listed)
@@ -92,19 +92,22 @@ export class LogReader {
     this.log.position = position
     this.self = { address, joinPosition, connectedAtMs }
 
-    // The room sends the members' current rights before the welcome, while the replay can contain
-    // older ones. We therefore apply the current rights after the replay.
-    const rights = frames.slice(0, frames.indexOf(welcome)).filter(isAccess)
-    const accessChanges = rights.flatMap((frame) => this.roster.setAccess(frame))
+    // The replay can have overwritten the current rights with older ones, so we apply them again.
+    const beforeWelcome = frames.slice(0, frames.indexOf(welcome))
+    const accessChanges = beforeWelcome
+      .filter(isAccess)
+      .flatMap((frame) => this.roster.setAccess(frame))
 
     const others = listed.filter(
-      (entry) => !this.#isOurSession(entry) && !this.#isLostAndDropped(entry),
+      (listing) => !this.#isOurSession(listing) && !this.#isLostAndDropped(listing),
     )
+
+    // After a complete replay, only what the log does not record differs, such as who reconnects.
     const reconciled = this.roster.reconcile(others)
 
     // After a restart, the members that have not returned yet are unreachable.
-    const awaited = this.roster.awaited()
-    const unreachable = awaited.map((member): RosterChange => ({ kind: 'reachChanged', member }))
+    const missing = this.roster.missing()
+    const unreachable = missing.map((member): RosterChange => ({ kind: 'reachChanged', member }))
 
     return [
       { kind: 'logResumed', resumption },
@@ -116,7 +119,7 @@ export class LogReader {
   }
 
   /** Applies a frame that arrives after we have entered the room. */
-  read(frame: RosterFrame): LogEvent[] {
+  read(frame: LiveFrame): LogEvent[] {
     if (!isEntry(frame)) {
       return this.#applyStateChange(frame)
     }
@@ -150,7 +153,7 @@ export class LogReader {
 
   /** Applies the entries that we have missed. `listed` is the current roster. */
   #replay(frames: readonly Frame[], listed: readonly RosterMember[]): LogEvent[] {
-    const listedByAddress = new Map(listed.map((entry) => [entry.address, entry]))
+    const listedByAddress = new Map(listed.map((listing) => [listing.address, listing]))
 
     return frames.flatMap((frame) => {
       switch (frame.kind) {
@@ -199,12 +202,14 @@ export class LogReader {
       case 'joined':
         return this.#applyJoin(frame.member)
 
+      // The room confirms a frame of our own.
       case 'appended':
         return [toLogEvent({ kind: 'appended', position, token: frame.token })]
 
       case 'revoked':
-        return [toLogEvent({ kind: 'revocation', position }), ...this.roster.revokeAwaited(frame)]
+        return [toLogEvent({ kind: 'revocation', position }), ...this.roster.revokeMissing(frame)]
 
+      // Another member has appended a frame.
       case 'logged': {
         const member = this.roster.at(frame.address)
         if (member === undefined) {
@@ -227,28 +232,28 @@ export class LogReader {
     }
   }
 
-  #applyJoin(entry: RosterMember): LogEvent[] {
-    const position = entry.joinPosition
-    if (this.#isOurSession(entry)) {
-      this.self = entry
+  #applyJoin(listing: RosterMember): LogEvent[] {
+    const position = listing.joinPosition
+    if (this.#isOurSession(listing)) {
+      this.self = listing
       return [toLogEvent({ kind: 'ownJoin', position })]
     }
 
-    // The roster ignores an entry whose session belongs to another peer.
-    const changes = this.roster.upsert(entry)
-    const member = this.roster.at(entry.address)
-    const isAccepted = member !== undefined && equalBytes(member.session, entry.session)
+    // The roster ignores a listing whose session belongs to another peer.
+    const changes = this.roster.upsert(listing)
+    const member = this.roster.at(listing.address)
+    const isAccepted = member !== undefined && equalBytes(member.session, listing.session)
 
     return isAccepted ? [...changes, toLogEvent({ kind: 'join', position, member })] : changes
   }
 
   /** Applies a change of a member's state, which has no position in the log. */
-  #applyStateChange(frame: Exclude<RosterFrame, EntryFrame>): RosterChange[] {
+  #applyStateChange(frame: Exclude<LiveFrame, EntryFrame>): LogEvent[] {
     switch (frame.kind) {
       case 'reconnecting':
         return this.#dropsLostMembers
           ? this.roster.leave(frame.address, 'timeout')
-          : this.roster.markAbsent(frame.address)
+          : this.roster.markReconnecting(frame.address)
       case 'returned':
         return this.#isOurSession(frame.member) ? [] : this.roster.upsert(frame.member)
       case 'metadata':

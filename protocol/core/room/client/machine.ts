@@ -1,14 +1,13 @@
-// The client's side of a room. It joins, rejoins after a lost socket, keeps the roster up to date,
-// and paces outgoing frames. log-reader.ts applies the room's log. The socket itself is managed by
-// protocol/core/reconnecting-socket/. README.md shows the states.
+// The client's side of a room. It joins, rejoins after a lost socket, keeps the *roster* (the list
+// of members) up to date, and paces outgoing frames. It does no I/O: room-connection.ts in
+// client/core/room/ feeds it inputs, and performs its effects (host-interface.ts).
 //
-// The *welcome* is the room's first frame on a socket, and the *roster* is its list of members. A
-// member that loses its socket keeps its place for a *grace period*. The room has no timers, so
-// members send it *sweeps*: frames that prompt it to remove those that are gone. A member's
-// *address* is its number in the room, and its *metadata* is what it publishes in the roster.
+// `ReconnectingSocket` owns the state. While it is `connecting`, the room sends a `welcome` frame,
+// the log entries that we have missed, and the roster. With the roster we *enter* the room, and the
+// state is `joined` until the socket is lost.
 //
-// The machine does no I/O. Its *host* (client/core/room/room-connection.ts) owns the WebSocket,
-// feeds it inputs, and performs its effects (host-interface.ts).
+// The room has no timers, so members send it *sweeps*: frames that prompt it to remove those that
+// are gone (sweeps.ts).
 //
 // Invariants
 // 1. `arrived` and `departed` alternate for each endpoint, even across lost sockets.
@@ -17,7 +16,6 @@
 //    cannot enter a busy loop.
 
 import type { Machine } from '../../base/machine-interface.ts'
-import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
 import { NEVER } from '../../base/units.ts'
 import { ReconnectingSocket } from '../../reconnecting-socket/reconnecting-socket.ts'
 import type { SocketState } from '../../reconnecting-socket/types.ts'
@@ -35,7 +33,7 @@ import {
   tryDecode,
   type WelcomeFrame,
 } from '../../wire/frames.ts'
-import { AWAITED_MAX, READ_REPORT_BYTES, SWEEPERS } from '../server/limits.ts'
+import { AWAITED_MAX, READ_REPORT_BYTES } from '../server/limits.ts'
 import { EdgeClock } from './edge-clock.ts'
 import { GracePeriods } from './grace-periods.ts'
 import type {
@@ -45,11 +43,12 @@ import type {
   RoomClientInput,
 } from './host-interface.ts'
 import { JoinBuilder } from './join-builder.ts'
-import { type LogEvent, LogReader, type OwnEntry, type RosterFrame } from './log-reader.ts'
+import { type LiveFrame, type LogEvent, LogReader, type OwnListing } from './log-reader.ts'
 import { RecentSenders } from './recent-senders.ts'
 import type { Roster } from './roster.ts'
 import { SendQueue } from './send-queue.ts'
 import { FINAL_MESSAGES, SendWindow } from './send-window.ts'
+import { doesEveryoneSweep, isOurTurnToSweep } from './sweeps.ts'
 
 export type {
   EndReason,
@@ -85,6 +84,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   readonly #recentSenders = new RecentSenders()
   #sendWindow = new SendWindow()
   readonly #joinBuilder: JoinBuilder
+  /** When the reconnecting members lose their places, which takes a sweep. */
   readonly #gracePeriods = new GracePeriods()
   #lastWelcome: WelcomeFrame | undefined
   /** What a new socket has received so far. It is applied when the roster is complete. */
@@ -104,6 +104,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.roster = this.#logReader.roster
     this.#joinBuilder = new JoinBuilder(config)
     this.#socket = new ReconnectingSocket(config.random, config.firstJoinWithinMs, {
+      // The only text that the socket sends is its ping, of which we must keep track.
       emit: (effect) =>
         effect.kind === 'sendText' ? this.#ping(effect.socket) : this.#emit(effect),
       connect: (socket, pass) => this.#connect(socket, pass),
@@ -118,7 +119,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     return this.#socket.state
   }
 
-  /** Our address in the room. Undefined while the client is not in the room. */
+  /** The number by which the room's frames refer to us. Undefined while we are not in the room. */
   get address(): number | undefined {
     return this.state === 'joined' ? this.#lastWelcome?.address : undefined
   }
@@ -128,8 +129,8 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     return this.#logReader.log
   }
 
-  /** Our own entry in the roster, as of the last time that we entered the room. */
-  get self(): OwnEntry | undefined {
+  /** Our own listing in the roster, as of the last time that we entered the room. */
+  get self(): OwnListing | undefined {
     return this.#logReader.self
   }
 
@@ -159,7 +160,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         next,
         this.#sendAtMs,
         this.#gracePeriods.sweepAtMs,
-        this.roster.awaitedUntilMs,
+        this.roster.missingUntilMs,
       )
     }
 
@@ -204,10 +205,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         return this.#sendToMember(input.kind, input.to, input.payload)
 
       case 'broadcast':
-        // The room replaces the address with the sender's.
+        // If we are not in the room, the frame is sent after we enter, or dropped with the socket.
+        // The room fills in our address.
         return this.outgoing.pushUnreliable(encode({ ...input, address: 0 }))
 
       case 'append':
+        // The caller repeats all unconfirmed appends when we enter, so we need not keep this one.
         if (this.state === 'joined') {
           this.outgoing.push(encode(input))
         }
@@ -255,6 +258,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   //
   // `ReconnectingSocket` decides when to connect and when to give up, and calls these methods.
 
+  /** `pass` is the ticket that the edge requires for a socket. */
   #connect(socket: number, pass: string): void {
     this.#framesBeforeEntering = []
     this.#sendWindow = new SendWindow()
@@ -268,7 +272,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     // The socket broke between the welcome and the end of the roster, where the room replays the
     // log entries that we have missed. If that keeps happening, we join without such a replay.
     if (this.#framesBeforeEntering.some(({ kind }) => kind === 'welcome')) {
-      this.#joinBuilder.onReplayLost()
+      this.#joinBuilder.onInterrupted()
     }
 
     this.#framesBeforeEntering = []
@@ -291,34 +295,26 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#socket.wake(nowMs)
 
     // After a restart of the room, we wait only so long for the other members to return.
-    if (this.state === 'joined' && nowMs >= this.roster.awaitedUntilMs) {
-      this.#emitEvents(this.roster.departAwaited())
+    if (this.state === 'joined' && nowMs >= this.roster.missingUntilMs) {
+      this.#emitEvents(this.roster.departMissing())
     }
 
+    // A reconnecting member has run out of time. A sweep makes the room announce its leave now.
     if (nowMs >= this.#gracePeriods.sweepAtMs) {
-      this.#sweepAfterGracePeriod(nowMs)
+      this.#gracePeriods.removeEnded(nowMs)
+
+      if (isOurTurnToSweep(this.roster, this.#config.random)) {
+        this.#queueSweep(nowMs)
+      }
     }
 
     this.#flush(nowMs)
   }
 
-  /**
-   * Called when a reconnecting member's grace period has ended. The room has no timer to notice
-   * that, so we send a sweep, which makes it announce the member's leave on time.
-   */
-  #sweepAfterGracePeriod(nowMs: number): void {
-    this.#gracePeriods.removeEnded(nowMs)
-
-    if (this.#isOurTurnToSweep()) {
-      this.#sendUrgently({ kind: 'sweep' })
-      this.#socket.onPinged(nowMs)
-    }
-  }
-
-  /** Decides at random, so that about `SWEEPERS` members sweep however large the room is. */
-  #isOurTurnToSweep(): boolean {
-    const memberCount = this.roster.present + 1
-    return this.roster.size > 0 && this.#config.random() * memberCount <= SWEEPERS
+  /** Sends a sweep before the next ping is due. The socket counts it as that ping. */
+  #queueSweep(nowMs: number): void {
+    this.#sendUrgently({ kind: 'sweep' })
+    this.#socket.onPinged(nowMs)
   }
 
   #ping(socket: number): void {
@@ -328,16 +324,16 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   /**
-   * Sends a `sweep` in place of a ping, or returns false if an ordinary ping will do.
-   *
-   * A room has no timers, so it relies on sweeps to remove the members that have gone silent. Like
-   * a ping, a sweep bypasses the send queue, which leaves enough of the rate limit unused for that.
+   * Called when the socket is about to ping. Sends a sweep instead, or returns false if a ping will
+   * do. Like that ping, it bypasses the send queue, and so measures the round trip for the clock.
    */
   #sweepInsteadOfPing(socket: number): boolean {
     // The send window cannot tell pongs apart, so only one ping may be unanswered at a time. A
     // sweep has its own answer, so we always use one while we are waiting for a pong.
     const shouldSweep =
-      this.#isOurTurnToSweep() || this.#sendWindow.awaitsPong || this.#needsClockSync
+      isOurTurnToSweep(this.roster, this.#config.random) ||
+      this.#sendWindow.awaitsPong ||
+      this.#needsClockSync
     if (!shouldSweep) {
       return false
     }
@@ -409,7 +405,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'returned':
       case 'metadata':
       case 'access':
-        return this.#receiveRosterFrame(frame, nowMs)
+        return this.#receiveLiveFrame(frame, nowMs)
 
       case 'relay':
       case 'signal':
@@ -471,7 +467,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   /** Tracks active senders and grace periods, and then applies the frame to the roster. */
-  #receiveRosterFrame(frame: RosterFrame, nowMs: number): void {
+  #receiveLiveFrame(frame: LiveFrame, nowMs: number): void {
     if (frame.kind === 'metadata') {
       // Every newcomer publishes its presence once, which does not make it an active sender.
       const isUpdate = (this.roster.at(frame.address)?.metadata.length ?? 0) > 0
@@ -480,14 +476,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       }
     }
 
-    if (frame.kind === 'reconnecting' && !this.#config.dropsLostMembers) {
-      this.#gracePeriods.start(frame.address, nowMs + frame.graceMs)
-    } else if (frame.kind === 'returned') {
-      this.#gracePeriods.cancel(frame.member.address)
-    } else if (frame.kind === 'left') {
-      this.#gracePeriods.cancel(frame.address)
+    // With this option, a member departs as soon as it loses its socket, and has no grace period.
+    if (!this.#config.dropsLostMembers) {
+      this.#gracePeriods.update(frame, nowMs)
     }
 
+    // In a small room, a newcomer's first handshake message comes with its join.
     const hello = frame.kind === 'joined' && frame.hello.length > 0 ? frame.hello : undefined
     this.#emitEvents(this.#logReader.read(frame), hello)
   }
@@ -508,7 +502,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #enter(welcome: WelcomeFrame, nowMs: number): void {
     const frames = this.#framesBeforeEntering
     this.#framesBeforeEntering = []
-    this.#joinBuilder.onEntered(welcome)
+    this.#joinBuilder.onCompleted(welcome)
 
     this.#socket.onJoined(welcome.keepAliveMs, nowMs)
     this.outgoing.setRates(
@@ -520,12 +514,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     const knownBefore = this.roster.size
     this.#emitEvents(this.#logReader.enter(welcome, frames, nowMs))
 
-    this.#reportAwaitedMembers(knownBefore)
+    this.#reportMissingMembers(knownBefore)
     this.#emit({ kind: 'entered', isRejoin, isHelloSent: welcome.greeted })
-    this.#startGracePeriods(nowMs)
+    this.#gracePeriods.start(this.roster.members(), nowMs)
 
     // Our metadata may have changed while the socket was connecting.
-    if (this.#joinBuilder.hasNewerMetadata) {
+    if (this.#joinBuilder.hasMetadataChanged) {
       this.#sendMetadata()
     }
 
@@ -537,25 +531,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
    * confirms that it was there before. If we are among the first to return, we therefore list the
    * members that have not returned yet. `knownBefore` is how many we knew before the restart.
    */
-  #reportAwaitedMembers(knownBefore: number): void {
-    const awaited = this.roster.awaited()
-    const returnedCount = knownBefore - awaited.length
-    const isWitness = awaited.length > 0 && returnedCount < WITNESS_COUNT
+  #reportMissingMembers(knownBefore: number): void {
+    const missing = this.roster.missing()
+    const returnedCount = knownBefore - missing.length
+    const isWitness = missing.length > 0 && returnedCount < WITNESS_COUNT
     if (isWitness && !this.#config.dropsLostMembers) {
-      this.#sendUrgently({ kind: 'awaiting', members: awaited.slice(0, AWAITED_MAX) })
-    }
-  }
-
-  /**
-   * The roster does not say when a reconnecting member lost its socket, so we assume that its grace
-   * period begins now. Members that have not returned since a restart have a timer of their own.
-   */
-  #startGracePeriods(nowMs: number): void {
-    for (const { address, attendance, joinPosition } of this.roster.members()) {
-      const isInCurrentLog = joinPosition > 0
-      if (attendance === 'absent' && isInCurrentLog) {
-        this.#gracePeriods.start(address, nowMs + RECONNECT_GRACE_MS)
-      }
+      this.#sendUrgently({ kind: 'awaiting', members: missing.slice(0, AWAITED_MAX) })
     }
   }
 
@@ -563,9 +544,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #emitEvents(events: readonly LogEvent[], hello?: Uint8Array): void {
     for (const event of events) {
       if (event.kind === 'arrived' || event.kind === 'returned') {
-        // These times must keep increasing even if the room restarts, so each of our joins reminds
-        // it of the highest one.
-        this.#joinBuilder.noteTerm(event.member.connectedAtMs)
+        // Members elect their host by connection time, so our next join reminds the room of the
+        // latest one, in case it has restarted.
+        this.#joinBuilder.noteConnectedAt(event.member.connectedAtMs)
       }
 
       this.#emit(event.kind === 'arrived' && hello ? { ...event, hello } : event)
@@ -603,8 +584,9 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #handleRateLimit(retryAfterMs: number, nowMs: number): void {
     this.outgoing.holdUntil(nowMs + Math.min(retryAfterMs, RETRY_AFTER_MAX_MS))
 
-    // The dropped message may have contained our metadata or an append.
-    if (this.#joinBuilder.hasNewerMetadata) {
+    // We cannot tell which message was dropped. So we repeat any metadata that our join did not
+    // carry, and the `rateLimited` event makes the caller repeat its unconfirmed appends.
+    if (this.#joinBuilder.hasMetadataChanged) {
       this.#sendMetadata()
     }
 
@@ -624,13 +606,11 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     // A sweep costs nothing extra if it shares a WebSocket message with other frames, so we send it
     // a little early when we are sending anyway.
     const isSending = this.#sendAtMs <= nowMs
-    const everyMemberSweeps = this.roster.present < SWEEPERS
-    if (isSending && everyMemberSweeps && this.#socket.isPingNear(nowMs)) {
-      this.#sendUrgently({ kind: 'sweep' })
-      this.#socket.onPinged(nowMs)
+    if (isSending && doesEveryoneSweep(this.roster) && this.#socket.isPingNear(nowMs)) {
+      this.#queueSweep(nowMs)
     }
 
-    const memberCount = this.roster.present + 1
+    const memberCount = this.roster.presentCount + 1
     const limit = this.#sendWindow.available + extraMessages
 
     for (const message of this.outgoing.take(memberCount, nowMs, limit)) {

@@ -2,8 +2,8 @@
 // does not change while our own socket is lost.
 //
 // There is one exception. An edge that has restarted knows nobody, and cannot announce that a
-// former member has not returned. We call such members *awaited*. We keep them for one *grace
-// period*, the time that a member has to reconnect, and then remove them.
+// former member has not returned. Such members are *missing*. We give them the usual time to
+// reconnect, and then remove them.
 //
 // The *log* is the room's numbered sequence of joins and leaves, and a restart begins a new one.
 // log-reader.ts applies it to this roster, whose methods return the changes that they have made.
@@ -16,41 +16,39 @@ import { NEVER } from '../../base/units.ts'
 import { type PeerId, peerIdText } from '../../identity/peer-id.ts'
 import { DENIED } from '../../wire/frame-registry.ts'
 import type { AccessFrame, RosterMember } from '../../wire/frames.ts'
+import { lacks, type MemberAccess, toMemberAccess } from './member-access.ts'
 
-/**
- * What the application has granted to a member, on an edge with access control.
- * @hidden
- */
-export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
-  readonly userId?: string | undefined
-  /** True if the member's key contradicts the user that the edge has named. It has no rights. */
-  readonly isImpostor?: boolean
-  /** The user that the edge has named for an impostor. */
-  readonly statedUserId?: string | undefined
-  readonly claims?: Record<string, unknown>
-}
+export { lacks, type MemberAccess } from './member-access.ts'
 
 export interface KnownMember {
   readonly id: PeerId
-  /** Identifies the *endpoint*, one running client of the peer. It is `session` in base64url. */
+  /** Identifies the *endpoint*, one running client of the peer. */
   readonly connectionId: string
+  /** `id` as bytes. */
   readonly peer: Uint8Array
+  /** `connectionId` as bytes. */
   readonly session: Uint8Array
   /** What the member presented when it joined. It is fixed until the member leaves. */
   readonly credentials: Uint8Array
   /** The number by which the room's frames refer to the member. */
   address: number
-  /** The position of the member's join in the log. 0 until it has returned after a restart. */
+  /** The position of the member's join in the log. 0 while it is missing. */
   joinPosition: number
   /** Since when the member has been connected, by the edge's clock. 0 while it is reconnecting. */
   connectedAtMs: number
   metadata: Uint8Array
   access?: MemberAccess | undefined
-  /**
-   * `absent` means that the member has lost its socket, and `unconfirmed` that we have lost ours.
-   */
-  attendance: 'present' | 'unconfirmed' | 'absent'
+  attendance: Attendance
 }
+
+type Attendance =
+  | 'present'
+  /** We have lost our own socket, and so do not know. */
+  | 'unconfirmed'
+  /** The member has lost its socket. */
+  | 'reconnecting'
+  /** The member has not returned since the edge restarted. Its address is no longer valid. */
+  | 'missing'
 
 /**
  * `left` means that either side left deliberately, `timeout` that the member did not reconnect in
@@ -65,13 +63,8 @@ export type RosterChange =
   | { readonly kind: 'entryChanged'; readonly member: KnownMember }
   /** Either the member or this client has reconnected. The member's address may have changed. */
   | { readonly kind: 'returned'; readonly member: KnownMember }
-  /** The member has lost its socket. */
+  /** The member can no longer be reached, because it is reconnecting or missing. */
   | { readonly kind: 'reachChanged'; readonly member: KnownMember }
-
-/** Returns true if the member lacks a right, which is given as a bit of `DENIED`. */
-export function lacks({ access }: Pick<KnownMember, 'access'>, right: number): boolean {
-  return ((access?.denied ?? 0) & right) !== 0
-}
 
 export class Roster {
   /**
@@ -80,10 +73,12 @@ export class Roster {
    */
   readonly access = new Map<string, MemberAccess>()
   readonly #byConnection = new Map<string, KnownMember>()
-  /** All members except the awaited ones, whose addresses date from before the restart. */
+  /** All members except the missing ones. */
   readonly #byAddress = new Map<number, KnownMember>()
+  /** `#setAttendance` keeps these two sets up to date. */
   readonly #present = new Set<KnownMember>()
-  #awaitedUntilMs = NEVER
+  readonly #missing = new Set<KnownMember>()
+  #missingUntilMs = NEVER
 
   get size(): number {
     return this.#byConnection.size
@@ -117,14 +112,13 @@ export class Roster {
   }
 
   /** Number of members that can be reached now. */
-  get present(): number {
+  get presentCount(): number {
     return this.#present.size
   }
 
-  /** When we give up on the members that have not returned since a restart, if there are any. */
-  get awaitedUntilMs(): number {
-    const hasAwaited = this.#byAddress.size < this.size
-    return hasAwaited ? this.#awaitedUntilMs : NEVER
+  /** When we give up on the missing members, if there are any. */
+  get missingUntilMs(): number {
+    return this.#missing.size > 0 ? this.#missingUntilMs : NEVER
   }
 
   // ---- changes that the edge reports ------------------------------------------------------------
@@ -146,19 +140,14 @@ export class Roster {
       return this.#update(known, entry)
     }
 
-    // The same session has new credentials, so the endpoint has left and joined again. Its new
-    // rights have already arrived, and `#depart` would delete them, so we put them back.
-    const access = this.access.get(connectionId)
-    const departure = this.#depart(known, 'left')
-
-    if (access !== undefined) {
-      this.access.set(connectionId, access)
-    }
-
+    // The same session has new credentials, so the endpoint has left and joined again. We keep
+    // its rights, because the new ones have already arrived.
+    this.#remove(known)
+    const departure: RosterChange = { kind: 'departed', member: known, departure: 'left' }
     return [departure, ...this.#add(connectionId, entry)]
   }
 
-  /** Makes the list equal to the edge's, apart from members that we await after a restart. */
+  /** Makes the list equal to the edge's, apart from the missing members. */
   reconcile(entries: readonly RosterMember[]): RosterChange[] {
     const listed = new Set(entries.map(({ session }) => toBase64url(session)))
     const unlisted = [...this.#byAddress.values()].filter(
@@ -196,7 +185,7 @@ export class Roster {
       connectedAtMs: 0,
       metadata: entry.metadata.slice(),
       access: this.access.get(connectionId),
-      attendance: 'absent',
+      attendance: 'reconnecting',
     }
 
     this.#byConnection.set(connectionId, member)
@@ -217,14 +206,10 @@ export class Roster {
     member.address = entry.address
     member.joinPosition = entry.joinPosition
     member.connectedAtMs = entry.connectedAtMs
-
-    const isReconnecting = entry.connectedAtMs === 0
-    member.attendance = isReconnecting ? 'absent' : 'present'
     this.#byAddress.set(member.address, member)
 
-    if (member.attendance === 'present') {
-      this.#present.add(member)
-    }
+    const isReconnecting = entry.connectedAtMs === 0
+    this.#setAttendance(member, isReconnecting ? 'reconnecting' : 'present')
 
     return displaced
   }
@@ -234,15 +219,13 @@ export class Roster {
     return member === undefined ? [] : [this.#depart(member, departure)]
   }
 
-  /** Records that the member has lost its socket. */
-  markAbsent(address: number): RosterChange[] {
+  markReconnecting(address: number): RosterChange[] {
     const member = this.#byAddress.get(address)
     if (member === undefined) {
       return []
     }
 
-    this.#present.delete(member)
-    member.attendance = 'absent'
+    this.#setAttendance(member, 'reconnecting')
     member.connectedAtMs = 0
 
     return [{ kind: 'reachChanged', member }]
@@ -259,26 +242,23 @@ export class Roster {
   }
 
   /** Stores an endpoint's rights, which may arrive before the endpoint has joined. */
-  setAccess({ session, denied, user }: AccessFrame): RosterChange[] {
-    const connectionId = toBase64url(session)
-    const member = this.get(connectionId)
-    const isSame = member?.access?.user === user && member.access.denied === denied
-
-    let userFields: object
-    try {
-      userFields = JSON.parse(user)
-    } catch {
-      // Only a faulty edge sends invalid JSON. The endpoint keeps the rights that it had.
-      return []
+  setAccess(frame: AccessFrame): (RosterChange | { kind: 'drop'; reason: 'malformed' })[] {
+    // Only a faulty edge sends a malformed frame. The endpoint then keeps the rights that it had.
+    const access = toMemberAccess(frame)
+    if (access === undefined) {
+      return [{ kind: 'drop', reason: 'malformed' }]
     }
 
-    this.access.set(connectionId, { ...userFields, denied, user })
+    const connectionId = toBase64url(frame.session)
+    this.access.set(connectionId, access)
 
+    const member = this.get(connectionId)
     if (member === undefined) {
       return []
     }
 
-    member.access = this.access.get(connectionId)
+    const isSame = member.access?.user === access.user && member.access.denied === access.denied
+    member.access = access
     return isSame ? [] : [{ kind: 'entryChanged', member }]
   }
 
@@ -286,39 +266,36 @@ export class Roster {
 
   /** Call this when our own socket is lost, because we then no longer know who is present. */
   unconfirmAll(): void {
-    for (const member of this.#present) {
-      member.attendance = 'unconfirmed'
+    for (const member of [...this.#present]) {
+      this.#setAttendance(member, 'unconfirmed')
     }
-
-    this.#present.clear()
   }
 
-  /** Call this when the edge has restarted. Each member has the grace period to return. */
-  awaitAll(nowMs: number): void {
+  /** Call this when the edge has restarted. Each member is missing until it returns. */
+  onRestart(nowMs: number): void {
     this.#byAddress.clear()
-    this.#awaitedUntilMs = nowMs + RECONNECT_GRACE_MS
+    this.#missingUntilMs = nowMs + RECONNECT_GRACE_MS
 
     for (const member of this.members()) {
-      member.attendance = 'absent'
+      this.#setAttendance(member, 'missing')
       member.joinPosition = 0
       member.connectedAtMs = 0
     }
   }
 
-  /** The members that have not returned since a restart. */
-  awaited(): KnownMember[] {
-    return [...this.members()].filter((member) => this.at(member.address) !== member)
+  missing(): KnownMember[] {
+    return [...this.#missing]
   }
 
-  revokeAwaited({ peer, session }: Pick<RosterMember, 'peer' | 'session'>): RosterChange[] {
-    return this.awaited()
+  revokeMissing({ peer, session }: Pick<RosterMember, 'peer' | 'session'>): RosterChange[] {
+    return this.missing()
       .filter((member) => equalBytes(member.peer, peer) && equalBytes(member.session, session))
       .map((member) => this.#depart(member, 'revoked'))
   }
 
-  /** Removes the members that have not returned within the grace period after a restart. */
-  departAwaited(): RosterChange[] {
-    return this.awaited().map((member) => this.#depart(member, 'timeout'))
+  /** Call this at `missingUntilMs`. */
+  departMissing(): RosterChange[] {
+    return this.missing().map((member) => this.#depart(member, 'timeout'))
   }
 
   departAll(departure: Departure): RosterChange[] {
@@ -326,17 +303,34 @@ export class Roster {
   }
 
   #depart(member: KnownMember, departure: Departure): RosterChange {
-    this.#byConnection.delete(member.connectionId)
+    this.#remove(member)
     this.access.delete(member.connectionId)
-    this.#releaseAddress(member)
 
     return { kind: 'departed', member, departure }
   }
 
-  #releaseAddress(member: KnownMember): void {
+  #remove(member: KnownMember): void {
+    this.#byConnection.delete(member.connectionId)
+    this.#releaseAddress(member)
     this.#present.delete(member)
+    this.#missing.delete(member)
+  }
+
+  #releaseAddress(member: KnownMember): void {
     if (this.#byAddress.get(member.address) === member) {
       this.#byAddress.delete(member.address)
+    }
+  }
+
+  #setAttendance(member: KnownMember, attendance: Attendance): void {
+    member.attendance = attendance
+    this.#present.delete(member)
+    this.#missing.delete(member)
+
+    if (attendance === 'present') {
+      this.#present.add(member)
+    } else if (attendance === 'missing') {
+      this.#missing.add(member)
     }
   }
 }

@@ -6,10 +6,12 @@
 // limits the size of such a backlog.
 //
 // The room has two limits: one for bytes, and one for *tokens*, which price each message by the
-// work that it causes (../prices.ts).
+// work that it causes (../prices.ts). A frame that goes to everyone costs more tokens the more
+// members there are. One that they all must read, such as an append to the room's log, also counts
+// several times its size.
 
 import { Queue } from '../../base/queue.ts'
-import { FULL, type Rate, take } from '../../base/token-bucket.ts'
+import { FULL, take as previewCharge, type Rate } from '../../base/token-bucket.ts'
 import { MIB } from '../../base/units.ts'
 import { LINK_OVERHEAD_BYTES } from '../../link/limits.ts'
 import {
@@ -23,10 +25,10 @@ import { extraByteCost, extraTokenCost } from '../prices.ts'
 import { TOKEN_COST } from '../server/limits.ts'
 
 /**
- * Maximum number of queued bytes. Further relayed frames are dropped, and their links resend them
- * later.
+ * Maximum memory of the queued reliable frames. Further relayed frames are dropped, and their links
+ * resend them later.
  */
-const WAITING_BYTES_MAX = 16 * MIB
+const RELIABLE_MEMORY_BYTES_MAX = 16 * MIB
 /**
  * The fraction of the room's rate limit that we use. Clocks drift a little, and a refusal costs
  * more than a short wait.
@@ -70,13 +72,13 @@ export class SendQueue {
    */
   #isReliableOverdue = false
   #waitingBytes = 0
-  /** The memory that the reliable frames count against `WAITING_BYTES_MAX`. */
+  /** The memory that the reliable frames count against `RELIABLE_MEMORY_BYTES_MAX`. */
   #reliableMemoryBytes = 0
   #tokenRate: Rate = { perSecond: 1, burst: 1 }
   #byteRate: Rate = { perSecond: 1, burst: 1 }
   /** The state of the two token buckets: when each will be full again (token-bucket.ts). */
-  #tokensPaidUntilMs = FULL
-  #bytesPaidUntilMs = FULL
+  #tokensFullAtMs = FULL
+  #bytesFullAtMs = FULL
   /** Nothing is sent before this time, because of a rate limit. */
   #notBeforeMs = 0
 
@@ -96,7 +98,7 @@ export class SendQueue {
   /** Queues a frame behind the other reliable ones. Metadata replaces the queued metadata. */
   push(frame: Uint8Array): void {
     // Only relayed frames may be dropped, because their links resend them.
-    const isFull = this.#reliableMemoryBytes > WAITING_BYTES_MAX
+    const isFull = this.#reliableMemoryBytes > RELIABLE_MEMORY_BYTES_MAX
     if (isFull && frame[0] === FRAME.relay) {
       return
     }
@@ -150,8 +152,13 @@ export class SendQueue {
 
     while (this.#hasFrames && nowMs >= this.#notBeforeMs && messages.length < limit) {
       const batch = this.#planBatch(memberCount, nowMs)
-      const tokenCharge = take(this.#tokensPaidUntilMs, this.#tokenRate, batch.tokens, nowMs)
-      const byteCharge = take(this.#bytesPaidUntilMs, this.#byteRate, batch.chargedBytes, nowMs)
+      const tokenCharge = previewCharge(this.#tokensFullAtMs, this.#tokenRate, batch.tokens, nowMs)
+      const byteCharge = previewCharge(
+        this.#bytesFullAtMs,
+        this.#byteRate,
+        batch.chargedBytes,
+        nowMs,
+      )
 
       if (!tokenCharge.ok || !byteCharge.ok) {
         const tokenWaitMs = tokenCharge.ok ? 0 : tokenCharge.retryAfterMs
@@ -160,8 +167,8 @@ export class SendQueue {
         break
       }
 
-      this.#tokensPaidUntilMs = tokenCharge.paidUntilMs
-      this.#bytesPaidUntilMs = byteCharge.paidUntilMs
+      this.#tokensFullAtMs = tokenCharge.paidUntilMs
+      this.#bytesFullAtMs = byteCharge.paidUntilMs
       this.#dequeue(batch)
       messages.push(...packMessages(batch.frames))
     }
@@ -197,7 +204,8 @@ export class SendQueue {
       : [this.#urgent, this.#metadata, this.#reliable, this.#unreliable]
 
     for (const queue of queues) {
-      const hasMoreUrgentFrames = batch.frames.length > 0
+      // This queue's frames must not delay those that a more urgent queue has put in the batch.
+      const holdsEarlierQueue = batch.frames.length > 0
 
       for (const frame of queue) {
         // The totals of the batch if this frame is added.
@@ -217,7 +225,7 @@ export class SendQueue {
           return batch
         }
 
-        if (hasMoreUrgentFrames && !this.#canAfford(tokens, chargedBytes, nowMs)) {
+        if (holdsEarlierQueue && !this.#canAfford(tokens, chargedBytes, nowMs)) {
           return batch
         }
 
@@ -234,8 +242,8 @@ export class SendQueue {
 
   #canAfford(tokens: number, bytes: number, nowMs: number): boolean {
     return (
-      take(this.#tokensPaidUntilMs, this.#tokenRate, tokens, nowMs).ok &&
-      take(this.#bytesPaidUntilMs, this.#byteRate, bytes, nowMs).ok
+      previewCharge(this.#tokensFullAtMs, this.#tokenRate, tokens, nowMs).ok &&
+      previewCharge(this.#bytesFullAtMs, this.#byteRate, bytes, nowMs).ok
     )
   }
 
@@ -258,14 +266,14 @@ export class SendQueue {
   }
 }
 
-/** The bytes that a frame counts against `WAITING_BYTES_MAX`. */
+/** The bytes that a frame counts against `RELIABLE_MEMORY_BYTES_MAX`. */
 function memoryBytes(frame: Uint8Array): number {
   return frame.length + LINK_OVERHEAD_BYTES
 }
 
 /**
- * Applies the safety margins. The rate is at least 1 per second, because a rate of 0 would lead to
- * an infinite wait.
+ * Applies the safety margins. We take the room's values to be at least 1, because a rate of 0 would
+ * lead to an infinite wait.
  */
 function withSafetyMargins({ perSecond, burst }: Rate): Rate {
   return { perSecond: Math.max(1, perSecond) * RATE_SHARE, burst: Math.max(1, burst) * BURST_SHARE }

@@ -11,12 +11,12 @@
 
 /**
  * The most messages that may be unconfirmed. This is below the number of refusals that the room
- * tolerates (`REFUSALS_BURST`), so the socket stays open even if it refuses a whole window.
+ * tolerates (`REFUSAL_RATE.burst`), so the socket stays open even if it refuses a whole window.
  */
 export const WINDOW_MESSAGES = 200
 /**
  * A client that is leaving cannot wait for a pong, so it may send this many further messages. The
- * sum is still below `REFUSALS_BURST`.
+ * sum is still below `REFUSAL_RATE.burst`.
  */
 export const FINAL_MESSAGES = 40
 

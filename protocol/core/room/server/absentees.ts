@@ -10,27 +10,19 @@
 // An *audience* is the set of members with the same password. A witness vouches only for endpoints
 // of its own audience.
 
-import { BoundedMap } from '../../base/bounded-map.ts'
 import { equalBytes } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
 import { RECONNECT_GRACE_MS } from '../../base/timeouts.ts'
-import { NEVER, NO_BYTES } from '../../base/units.ts'
-import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
+import { NO_BYTES } from '../../base/units.ts'
 import { FRAME } from '../../wire/frame-registry.ts'
 import { FORMER_HOLDER_MS } from '../key/limits.ts'
-import { AWAITED_MAX, CONNECTIONS_OF_PEER_MAX } from './limits.ts'
 import type { ConnectedMember, Endpoint } from './member.ts'
-import type { StoredEntry } from './room-log.ts'
-
-/** Once this many endpoints are awaited, each witness is limited to `RESERVED_PER_WITNESS`. */
-const AWAITED_PER_LOG_MAX = 4 * AWAITED_MAX
-
-/** Each witness may name this many endpoints, however many the others have named. */
-const RESERVED_PER_WITNESS = 32
+import { type StoredEntry, unpackEndpoint } from './room-log.ts'
+import { WitnessAllowances } from './witness-allowances.ts'
 
 interface AbsentEndpoint extends Endpoint {
   /** The `access` frame with its last rights, if the room knows them. Otherwise empty. */
-  readonly access: Uint8Array
+  readonly accessFrame: Uint8Array
   /** When we can forget the endpoint, because no member uses any key that it has any more. */
   readonly untilMs: number
 }
@@ -51,12 +43,7 @@ export type Absentee = FormerMember | AwaitedMember
 
 export class Absentees {
   readonly #byPeer = new Map<string, Absentee[]>()
-  #awaitedCount = 0
-  /**
-   * How many endpoints each witness has named. The total is stored under the witness's id, and the
-   * count for one peer under both ids joined.
-   */
-  readonly #awaitedCountsByWitness = new BoundedMap<string, number>(2 * AWAITED_PER_LOG_MAX)
+  readonly #allowances = new WitnessAllowances()
 
   all(): Absentee[] {
     return [...this.#byPeer.values()].flat()
@@ -66,10 +53,10 @@ export class Absentees {
     return this.#byPeer.get(toBase64url(peer)) ?? []
   }
 
-  /** The first position of the log that a returning member may replay, or `NEVER` if none. */
-  replayFrom(member: ConnectedMember): number {
+  /** The earliest join of a witness that awaits this member, or undefined if none does. */
+  witnessJoinPosition(member: ConnectedMember): number | undefined {
     const absentee = this.#find(member, member.audience)
-    return absentee?.kind === 'awaited' ? absentee.replayFrom : NEVER
+    return absentee?.kind === 'awaited' ? absentee.replayFrom : undefined
   }
 
   #find({ peer, session }: Endpoint, audience: number): Absentee | undefined {
@@ -80,22 +67,20 @@ export class Absentees {
   }
 
   /** Applies an entry of the log: a leave adds a former member, and a revocation removes one. */
-  applyEntry({ absentee, access, frame, atMs }: StoredEntry): void {
-    // Only a leave or a revocation has an `absentee`, which is a peer id followed by a session.
-    const namesAbsentee = absentee.length > 0
-    if (!namesAbsentee) {
+  applyEntry({ endpointBytes, accessFrame, frame, atMs }: StoredEntry): void {
+    // Only a leave or a revocation names an endpoint.
+    if (endpointBytes.length === 0) {
       return
     }
 
-    const peer = absentee.slice(0, PEER_ID_BYTES)
-    const session = absentee.slice(PEER_ID_BYTES)
+    const { peer, session } = unpackEndpoint(endpointBytes)
     const remaining = this.ofPeer(peer).filter((other) => !equalBytes(other.session, session))
 
     if (frame[0] === FRAME.left) {
       // Members go on using a key for up to `FORMER_HOLDER_MS` after one of its holders has left.
       // Someone who joins at the end of that time may use it for as long again.
       const untilMs = atMs + 2 * FORMER_HOLDER_MS
-      remaining.push({ kind: 'former', peer, session, access, untilMs })
+      remaining.push({ kind: 'former', peer, session, accessFrame, untilMs })
     }
 
     this.#byPeer.set(toBase64url(peer), remaining)
@@ -118,7 +103,7 @@ export class Absentees {
       return false
     }
 
-    if (!this.#countAgainstWitness(witness, endpoint.peer)) {
+    if (!this.#allowances.tryTake(witness.peer, endpoint.peer)) {
       return false
     }
 
@@ -126,37 +111,13 @@ export class Absentees {
       kind: 'awaited',
       peer: endpoint.peer.slice(),
       session: endpoint.session.slice(),
-      access: NO_BYTES,
+      accessFrame: NO_BYTES,
       untilMs: nowMs + RECONNECT_GRACE_MS + FORMER_HOLDER_MS,
       replayFrom: witness.joinPosition,
       audience: witness.audience,
     }
 
     this.#byPeer.set(toBase64url(endpoint.peer), [...this.ofPeer(endpoint.peer), awaited])
-    return true
-  }
-
-  /**
-   * Counts one more named endpoint against the witness, or returns false if it has named too many.
-   * Each witness has its own allowance, so that one witness's invented endpoints cannot displace
-   * another's real ones. Naming a banned peer makes the members replace the room key, so the
-   * allowance is not given back when the endpoint is banned.
-   */
-  #countAgainstWitness(witness: ConnectedMember, peer: Uint8Array): boolean {
-    const witnessKey = toBase64url(witness.peer)
-    const pairKey = witnessKey + toBase64url(peer)
-    const total = this.#awaitedCountsByWitness.get(witnessKey) ?? 0
-    const forPeer = this.#awaitedCountsByWitness.get(pairKey) ?? 0
-
-    const totalMax = this.#awaitedCount < AWAITED_PER_LOG_MAX ? AWAITED_MAX : RESERVED_PER_WITNESS
-    if (total >= totalMax || forPeer >= CONNECTIONS_OF_PEER_MAX) {
-      return false
-    }
-
-    this.#awaitedCount++
-    this.#awaitedCountsByWitness.set(witnessKey, total + 1)
-    this.#awaitedCountsByWitness.set(pairKey, forPeer + 1)
-
     return true
   }
 

@@ -2,9 +2,9 @@
 // or the simulator. The host owns the sockets, feeds inputs to the machine, and performs its
 // effects.
 //
-// A *closed edge* admits only the users that the application has authorized. Each of them has a
-// *lease*, which lists its rights and must be renewed. A *pass* is the ticket with which any peer
-// opens a socket.
+// An *endpoint* is one running client of a peer, such as a tab. It is a *member* from its join to
+// its leave, and stays one for a while if it loses its socket. A *closed edge* admits only the
+// users that the application has authorized, each with a lease that lists its rights.
 
 import type { DropReason } from '../../base/drops.ts'
 import type { RefusalCode } from '../../wire/frame-registry.ts'
@@ -14,11 +14,11 @@ import type { ConnectedMember, Endpoint } from './member.ts'
 /** The connected members. Only the host adds and removes them, when it performs effects. */
 export interface MemberDirectory {
   readonly count: number
-  /** Looks up a member by its address in the room, which is not an IP address. */
+  /** Looks up a member by the number with which frames refer to it. */
   at(address: number): ConnectedMember | undefined
   /** The peer's connections: one for each of its tabs and devices. */
   ofPeer(peer: Uint8Array): readonly ConnectedMember[]
-  /** A slot is the part of an address that is reused after its member has left. */
+  /** That number contains a slot in the table of members, which is reused after a leave. */
   isSlotTaken(slot: number): boolean
   all(): Iterable<ConnectedMember>
   /** When the member last pinged. Joining counts as a ping. */
@@ -29,53 +29,53 @@ export interface MemberDirectory {
   getAccess(member: ConnectedMember): Uint8Array
   /** False if the member's lease lacks the right to send. */
   maySend(member: ConnectedMember): boolean
-  /** The hash of the member's IP address. Empty if addresses are not limited. */
+  /** The hash of the member's IP address. Empty if there is no limit per IP address. */
   getSourceHash(member: ConnectedMember): string
 }
 
 /** The IP address that a join comes from. */
-export interface JoinSource {
+export interface IpAllowance {
   readonly hash: string
   /**
    * How many more members this IP address may have: its limit, minus the sockets that it has open.
    */
-  readonly freePlaces: number
+  readonly remainingMembers: number
 }
 
 export type RoomInput =
   /**
-   * A socket requests to join. The Worker has already verified its pass. On a closed edge, `access`
+   * A socket requests to join. The Worker has already verified who it is. On a closed edge, `access`
    * is the frame with its rights.
    */
   | {
       readonly kind: 'join'
       readonly join: JoinFrame
       readonly access?: Uint8Array | undefined
-      readonly source?: JoinSource | undefined
+      readonly source?: IpAllowance | undefined
     }
   /** A member sent a binary message. The machine may write into `bytes`. */
   | { readonly kind: 'message'; readonly from: ConnectedMember; readonly bytes: Uint8Array }
   /** A member sent a text message, which the protocol does not allow. */
   | { readonly kind: 'text'; readonly from: ConnectedMember; readonly length: number }
   /** A member's socket closed with this WebSocket close code. */
-  | { readonly kind: 'disconnect'; readonly member: ConnectedMember; readonly code: number }
-  /** A peer was banned. Each of its sockets gets a `close` input of its own. */
+  | { readonly kind: 'socketClosed'; readonly member: ConnectedMember; readonly code: number }
+  /** A peer was banned. Each of its sockets gets an `evict` input of its own. */
   | { readonly kind: 'ban'; readonly peer: Uint8Array }
   /**
-   * Bans the endpoints without a socket for which `isBanned` returns true. `access` is the last
-   * frame with the endpoint's rights, or empty.
+   * Bans the peers that `isBanned` selects among the reconnecting members and those that have just
+   * left. `access` is the last frame with the endpoint's rights, or empty.
    */
   | { readonly kind: 'banWhere'; isBanned(peer: Uint8Array, access: Uint8Array): boolean }
   /** The Worker has refused an endpoint that tried to reconnect. */
-  | { readonly kind: 'refused'; readonly endpoint: Endpoint }
+  | { readonly kind: 'reconnectRefused'; readonly endpoint: Endpoint }
   /** A member has more than `UNREAD_BYTES_CEILING` unread bytes. */
   | { readonly kind: 'slowReader'; readonly member: ConnectedMember }
   /**
-   * A feature has closed the member's connection. The member may return after `retryAfterMs`, or
-   * never if that is 0.
+   * Asks the room to remove a member, usually as `revoked`. The member is sent `code` and
+   * `retryAfterMs` in a refusal frame, where 0 means that there is no time to retry at.
    */
   | {
-      readonly kind: 'close'
+      readonly kind: 'evict'
       readonly member: ConnectedMember
       readonly code: RefusalCode
       readonly retryAfterMs: number
@@ -112,7 +112,7 @@ export type RoomEffect =
   | { readonly kind: 'reduceUnread'; readonly member: ConnectedMember; readonly bytes: number }
   /** Find out whether this peer is banned, and report a `ban` if so. */
   | { readonly kind: 'checkBan'; readonly peer: Uint8Array }
-  /** Send the member a new pass. */
+  /** Send the member a new pass, the ticket with which it opens its next socket. */
   | { readonly kind: 'renewPass'; readonly member: ConnectedMember }
   /** Pass the message to the feature that it names (protocol/core/wire/feature-message.ts). */
   | {
@@ -125,12 +125,18 @@ export type RoomEffect =
   /** Count dropped input in the metrics. */
   | { readonly kind: 'drop'; readonly reason: DropReason; readonly times?: number }
 
-/**
- * Why a socket is removed. After `closed` and `revoked` the member has left. It is reconnecting if
- * its socket broke or its lease ended (`lost`), if it stopped pinging (`vanished`), and if it
- * flooded the room or read too slowly (`expelled`).
- */
-export type RemovalReason = 'closed' | 'revoked' | 'lost' | 'vanished' | 'expelled'
+/** Why a socket is removed. The first two end the membership. After the others, it can resume. */
+export type RemovalReason =
+  /** The client left deliberately. */
+  | 'closed'
+  /** The member was banned, or has lost its access. */
+  | 'revoked'
+  /** The socket broke, or the member's lease ran out. */
+  | 'lost'
+  /** The member stopped pinging, although its socket seemed open. */
+  | 'vanished'
+  /** The member flooded the room, or read too slowly. */
+  | 'expelled'
 
 /** The refusal sent to a member before its socket closes. */
 export interface RemovalNotice {

@@ -48,8 +48,8 @@ export const CREDENTIALS_BYTES_MAX = 128
 // ---- the log ------------------------------------------------------------------------------------
 
 /**
- * How long the log keeps an entry. This is twice as long as a silent member can stay in the room
- * with the default PRESENCE_TIMEOUT_MS. A member that returns later sees a gap.
+ * How long the log keeps an entry. By default, a silent member loses its place after about 45 s
+ * (see `PRESENCE_TIMEOUT_MS`), and this is twice as long. A member that returns later sees a gap.
  */
 export const LOG_RETENTION_MS = 90_000
 
@@ -60,9 +60,9 @@ export const LOG_RETENTION_MS = 90_000
 export const LOG_BYTES_MAX = MIB
 
 /**
- * Maximum size of a *share*: the part of the log and of the reconnecting members that one socket
- * stores (shares.ts). An attachment has 16 KiB, of which the member's own record, its lease and
- * the room's metrics can take about half. What fits into no attachment stays in memory only.
+ * Maximum size of a *share*: the part of the room's state that one socket stores (shares.ts). An
+ * attachment has 16 KiB, of which the member's own data and the room's metrics can take about half.
+ * What fits into no attachment stays in memory only.
  */
 export const SHARE_BYTES_MAX = 6 * KIB
 
@@ -79,15 +79,14 @@ export const LOG_POSITION_MAX = 2 ** 32 - 2 ** 20
 export const REPLAY_RATE: Rate = { perSecond: LOG_BYTES_MAX / 2, burst: 4 * LOG_BYTES_MAX }
 
 /**
- * A peer without the right to send still takes part in replacing the room key, by appending an
- * *epoch record*. Records beyond this rate are refused. An honest connection needs only a fifth of
- * it.
+ * How often a peer without the right to send may append to the log. It may only announce new room
+ * keys, for which an honest connection needs a fifth of this rate.
  */
 export const READ_ONLY_APPEND_RATE: Rate = { perSecond: 1, burst: 10 }
 
 /**
- * After a restart, a returning member sends an `awaiting` frame that lists the members it knew.
- * This is the most that fit into one message. Any others see a gap in the log when they return.
+ * Maximum number of members in an `awaiting` frame, which is what fits into one message. With that
+ * frame, a member tells a restarted room whom it knew. Those that nobody lists get no replay.
  */
 export const AWAITED_MAX = 1_300
 
@@ -103,9 +102,9 @@ export const APPEND_BYTES_MAX = 65_000
 export const KEEP_ALIVE_MS = 10_000
 
 /**
- * A member expires this long after its last ping or message. The timeout tolerates two lost pings.
- * The next sweep closes its socket. Its grace period for reconnecting then counts from the time at
- * which its first missing ping would have timed out (membership.ts).
+ * A sweep closes the socket of a member that has been silent for this long, which tolerates two
+ * lost pings. The member keeps its place until 44 s after its last ping: 10 s until the next one
+ * was due, 4 s for the answer, and 30 s to reconnect.
  */
 export const PRESENCE_TIMEOUT_MS = 30_000
 
@@ -153,16 +152,15 @@ export const TOKEN_COST = {
    * allows six per second.
    */
   delivery: 1 / 64,
-  /** The cost of a new pass, which takes a few HMACs. A client needs one per hour. */
+  /** The cost of a new ticket for opening sockets, which takes a few HMACs. Needed once an hour. */
   pass: 20,
 } as const
 
 /**
- * Number of rate-limited messages after which the socket is closed as `flooding`. Clients know
- * their limits and pace themselves, so only a faulty or hostile client reaches this number.
+ * How many rate-limited messages we tolerate before closing the socket as `flooding`. Clients know
+ * their limits and pace themselves, so only a faulty or hostile client exceeds this.
  */
-export const REFUSALS_BURST = 250
-export const REFUSALS_PER_SECOND = 50
+export const REFUSAL_RATE: Rate = { perSecond: 50, burst: 250 }
 
 // ---- slow readers -------------------------------------------------------------------------------
 

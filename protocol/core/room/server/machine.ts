@@ -1,7 +1,7 @@
 // Decides what happens in a signaling room: who joins, who leaves, and where each message goes.
 //
-// This file restores the room's state and dispatches the inputs. membership.ts handles joins and
-// leaves, and member-messages.ts what the members send.
+// This file restores the room's state and dispatches the inputs. joins.ts, leaves.ts and
+// member-messages.ts handle them.
 //
 // The room's *log* holds its recent joins, leaves and reliable (*appended*) frames, so that members
 // which reconnect can replay them. An *address* is the number by which frames refer to a member.
@@ -18,31 +18,29 @@
 // 5. Nobody is sent a frame or a leave from before its own join. The exception is a member that
 //    returns after the room has restarted, if another member says that it was here before.
 //
-// The machine's *host* is the Durable Object (durable-objects/core/signaling-room.ts) or the
-// simulator. It stores the members, in socket attachments at the edge and in memory in the
-// simulator. The machine loads only the members that it needs, so relaying a frame loads just two
-// members, even in a room of 1,000.
+// The Durable Object (durable-objects/core/signaling-room.ts) or the simulator runs the machine. It
+// stores each member in an *attachment*, the data that Cloudflare keeps with a socket while the
+// object hibernates. The machine loads only the members that it needs, so relaying a frame loads
+// just two, even in a room of 1,000.
 
 import type { Machine } from '../../base/machine-interface.ts'
 import { NO_BYTES } from '../../base/units.ts'
-import {
-  CLOSE_GOING_AWAY,
-  CLOSE_NORMAL,
-  CLOSE_REVOKED,
-  WIRE_VERSION,
-} from '../../wire/frame-registry.ts'
+import { WIRE_VERSION } from '../../wire/frame-registry.ts'
 import type { JoinFrame } from '../../wire/frames.ts'
 import { ORIGIN_BYTES } from '../origin.ts'
+import { removalReason } from './close-codes.ts'
 import type { RoomConfig } from './config.ts'
 import { ConnectedMembers } from './connected-members.ts'
 import type {
-  JoinSource,
+  IpAllowance,
   MemberDirectory,
   RemovalNotice,
   RemovalReason,
   RoomEffect,
   RoomInput,
 } from './host-interface.ts'
+import { Joins } from './joins.ts'
+import { Leaves } from './leaves.ts'
 import {
   CREDENTIALS_BYTES_MAX,
   HELLO_BYTES_MAX,
@@ -52,8 +50,8 @@ import {
 } from './limits.ts'
 import type { ConnectedMember, Endpoint } from './member.ts'
 import { MemberMessages } from './member-messages.ts'
-import { Membership } from './membership.ts'
 import { PeerBuckets } from './peer-buckets.ts'
+import type { RoomContext } from './room-context.ts'
 import { RoomState } from './room-state.ts'
 
 interface RoomOptions {
@@ -66,8 +64,8 @@ interface RoomOptions {
 
 export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   /**
-   * A room has no timers. Instead, its members send sweeps that make it check for expired members
-   * (README.md, presence).
+   * A room has no timers. Instead, its members regularly send `sweep` frames, which make it check
+   * for timeouts.
    */
   readonly wakeAtMs = undefined
   readonly #directory: MemberDirectory
@@ -76,7 +74,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   /** How many bytes the edge writes in front of each member's metadata. */
   readonly #originBytes: number
   /** Limits how many bytes of the log are replayed to each peer. */
-  readonly #replayedBytes = new PeerBuckets(REPLAY_RATE)
+  readonly #replayBudget = new PeerBuckets(REPLAY_RATE)
   readonly #messages: MemberMessages
   /** Loaded by the first input that needs it after the object wakes. */
   #state: RoomState | undefined
@@ -91,8 +89,8 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#messages = new MemberMessages(directory, config, {
       originBytes: this.#originBytes,
       connected: this.#connected,
-      loadState: () => this.#loadState(),
-      loadMembership: () => this.#loadMembership(),
+      restoreOrRestart: () => this.#restoreOrRestart(),
+      createLeaves: () => this.#createLeaves(),
       expel: (member) => this.#disconnect(member, 'expelled', { code: 'flooding' }),
       emit: (effect) => this.#emit(effect),
     })
@@ -131,22 +129,24 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       case 'text':
         return this.#messages.refuseText(input.from, input.length, this.#nowMs)
 
-      case 'disconnect':
-        return this.#disconnect(input.member, this.#removalReason(input.member, input.code))
+      case 'socketClosed': {
+        const reason = removalReason(input.code, input.member, this.#directory)
+        return this.#disconnect(input.member, reason)
+      }
 
       case 'slowReader':
         return this.#disconnect(input.member, 'expelled', { code: 'slow-reader' })
 
       case 'ban':
-        return this.#loadMembership().revoke(input.peer)
+        return this.#createLeaves().revoke(input.peer)
 
       case 'banWhere':
-        return this.#banWhere(input.isBanned)
+        return this.#createLeaves().revokeWhere(input.isBanned)
 
-      case 'refused':
+      case 'reconnectRefused':
         return this.#revokeRefused(input.endpoint)
 
-      case 'close': {
+      case 'evict': {
         const { member, code, retryAfterMs } = input
 
         // The deployment has changed, which affects every socket and not only this one.
@@ -164,7 +164,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   // ---- joining and leaving ----------------------------------------------------------------------
 
-  #join(join: JoinFrame, access: Uint8Array, source: JoinSource | undefined): void {
+  #join(join: JoinFrame, access: Uint8Array, source: IpAllowance | undefined): void {
     if (join.version !== WIRE_VERSION) {
       return this.#emit({ kind: 'refuseJoin', code: 'version-mismatch' })
     }
@@ -172,30 +172,12 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     const isTooLarge =
       join.metadata.length > METADATA_BYTES_MAX ||
       join.hello.length > HELLO_BYTES_MAX ||
-      (join.stay?.credentials.length ?? 0) > CREDENTIALS_BYTES_MAX
+      (join.membership?.credentials.length ?? 0) > CREDENTIALS_BYTES_MAX
     if (isTooLarge) {
       return this.#emit({ kind: 'refuseJoin', code: 'too-large' })
     }
 
-    this.#loadMembership().join(join, access, source)
-  }
-
-  /**
-   * Applies a ban to those who have no socket, but may hold the room's key: members that are
-   * reconnecting, and *absentees*, such as those who have just left. The host closes the others.
-   */
-  #banWhere(isBanned: (peer: Uint8Array, access: Uint8Array) => boolean): void {
-    const state = this.#loadState()
-    const reconnecting = [...state.reconnecting()].map(({ member, access }) => ({
-      peer: member.peer,
-      access,
-    }))
-
-    for (const { peer, access } of [...reconnecting, ...state.absentees.all()]) {
-      if (isBanned(peer, access)) {
-        this.#loadMembership().revoke(peer)
-      }
-    }
+    new Joins(this.#createContext()).join(join, access, source)
   }
 
   /**
@@ -203,61 +185,37 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
    * other members to replace the key with which they encrypt their messages.
    */
   #revokeRefused(endpoint: Endpoint): void {
-    // The room may not have noticed yet that the endpoint's socket is lost.
+    // The room may not have noticed yet that the endpoint's socket is lost. If it is in fact open,
+    // the code tells the client to renew its lease. We already know that this has failed, so unlike
+    // above the member does not get time to return.
     const connected = this.#connected.find(endpoint)
     if (connected !== undefined) {
       this.#disconnect(connected, 'revoked', { code: 'lease-ended' })
     }
 
-    this.#loadMembership().revoke(endpoint.peer, endpoint.session)
-  }
-
-  /** Interprets the code with which a member's socket has closed. */
-  #removalReason(member: ConnectedMember, closeCode: number): RemovalReason {
-    switch (closeCode) {
-      case CLOSE_NORMAL:
-        return 'closed'
-
-      case CLOSE_REVOKED: {
-        // The client says that it has lost its access. That makes the others replace the room's
-        // key. On an edge without access control, any member could force this at will, so there it
-        // is an ordinary leave.
-        const hadAccess = this.#directory.getAccess(member).length > 0
-        return hadAccess ? 'revoked' : 'closed'
-      }
-
-      case CLOSE_GOING_AWAY: {
-        // A browser uses this code when a tab closes, but also for a handshake that the page has
-        // abandoned in order to try again. So it is a leave only if the client has used the socket.
-        const hasSent = member.activeAtMs >= member.joinedAtMs
-        const wasUsed = hasSent || this.#directory.lastPingMs(member) > member.joinedAtMs
-        return wasUsed ? 'closed' : 'lost'
-      }
-
-      default:
-        return 'lost'
-    }
+    this.#createLeaves().revoke(endpoint.peer, endpoint.session)
   }
 
   #disconnect(member: ConnectedMember, reason: RemovalReason, notice: RemovalNotice = {}): void {
-    const state = this.#loadState()
+    // A restart removes every socket, so we check for that only afterwards.
+    const state = this.#restoreOrRestart()
     if (this.#connected.wasRemoved(member)) {
       return
     }
 
     // The socket belongs to an earlier log, so the current one has nothing to record.
-    if (member.header.logId !== state.logId) {
+    if (member.counters.logId !== state.logId) {
       return this.#connected.remove(member, reason, notice)
     }
 
-    // After hibernation, we restore the room's counters (its *header*) from the attachments of the
-    // open sockets, but cannot see the sockets whose close events are still queued. If this one has
-    // a newer header than we restored, we may have reused log positions, so we have to restart.
+    // After hibernation, we restore the room's counters from the attachments of the open sockets,
+    // but cannot see the sockets whose close events are still queued. If this one has newer
+    // counters than we restored, we may have reused log positions, so we have to restart.
     if (state.isOutdatedBy(member)) {
       return this.#restartWith(member)
     }
 
-    this.#loadMembership().disconnect(member, reason, notice)
+    this.#createLeaves().disconnect(member, reason, notice)
   }
 
   // ---- the room's state -------------------------------------------------------------------------
@@ -278,32 +236,39 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   }
 
   /**
-   * Restores the state from the sockets' attachments. Begins a new log if that is impossible, or if
-   * the old log has run out of positions.
+   * Restores the state from the sockets' attachments. If that is impossible, or the log has run out
+   * of positions, it closes all sockets and begins a new log.
    */
-  #loadState(): RoomState {
+  #restoreOrRestart(): RoomState {
     this.#state ??= RoomState.restore(this.#connected.all())
 
     if (this.#state === undefined || this.#state.position >= LOG_POSITION_MAX) {
       this.#restart()
-      // The time distinguishes this log from earlier ones. 0 stands for no log.
-      this.#state = RoomState.empty(Math.floor(this.#nowMs) + 1)
+
+      // The time distinguishes this log from earlier ones. We add 1, because 0 stands for no log.
+      const logId = Math.floor(this.#nowMs) + 1
+      this.#state = RoomState.empty(logId)
     }
 
     return this.#state
   }
 
-  #loadMembership(): Membership {
-    return new Membership({
+  /** Like `#restoreOrRestart`, this and `#createContext` can restart the room. */
+  #createLeaves(): Leaves {
+    return new Leaves(this.#createContext())
+  }
+
+  #createContext(): RoomContext {
+    return {
       directory: this.#directory,
       connected: this.#connected,
       config: this.#config,
-      state: this.#loadState(),
+      state: this.#restoreOrRestart(),
       originBytes: this.#originBytes,
-      replayedBytes: this.#replayedBytes,
+      replayBudget: this.#replayBudget,
       nowMs: this.#nowMs,
       emit: (effect) => this.#emit(effect),
-    })
+    }
   }
 
   #emit(effect: RoomEffect): void {

@@ -1,10 +1,13 @@
 // Handles what the members of a room send. Each message is first charged to its sender's rate
 // limits. Its frames are then relayed to one member, broadcast, or appended to the room's log.
 //
+// Each socket has a limit on bytes, and one on *tokens*, which price a message by the work that it
+// causes. A third limit counts the refusals, and ends the socket of a client that ignores them.
+//
 // An *address* is the number by which frames refer to a member. An *audience* is the set of members
 // with the same password, and only they receive each other's payloads.
 
-import { type Rate, take } from '../../base/token-bucket.ts'
+import { take } from '../../base/token-bucket.ts'
 import { NO_BYTES } from '../../base/units.ts'
 import { MESSAGE_BYTES_MAX, trySplitFrames } from '../../wire/batch.ts'
 import {
@@ -20,22 +23,19 @@ import { extraByteCost, extraTokenCost } from '../prices.ts'
 import type { RoomConfig } from './config.ts'
 import type { ConnectedMembers } from './connected-members.ts'
 import type { MemberDirectory, RoomEffect } from './host-interface.ts'
+import type { Leaves } from './leaves.ts'
 import {
   APPEND_BYTES_MAX,
   METADATA_BYTES_MAX,
   READ_ONLY_APPEND_RATE,
-  REFUSALS_BURST,
-  REFUSALS_PER_SECOND,
+  REFUSAL_RATE,
   TOKEN_COST,
   UNREAD_BYTES_MAX,
 } from './limits.ts'
 import { type ConnectedMember, setMetadata } from './member.ts'
-import type { Membership } from './membership.ts'
 import { PeerBuckets } from './peer-buckets.ts'
 import { ownerKey } from './room-log.ts'
 import type { RoomState } from './room-state.ts'
-
-const REFUSAL_RATE: Rate = { perSecond: REFUSALS_PER_SECOND, burst: REFUSALS_BURST }
 
 /** Takes the place of a frame type in the refusal of a message that has none. */
 const NO_FRAME_TYPE = 0
@@ -45,9 +45,13 @@ interface Room {
   /** How many bytes the edge writes in front of each member's metadata. */
   readonly originBytes: number
   readonly connected: ConnectedMembers
-  /** After hibernation, these two read every member's attachment. Relaying needs neither. */
-  loadState(): RoomState
-  loadMembership(): Membership
+  /**
+   * After hibernation, this restores the state from every member's socket, which relaying avoids.
+   * If that fails, or the log has run out of positions, the room restarts and closes all sockets.
+   */
+  restoreOrRestart(): RoomState
+  /** Calls `restoreOrRestart` too. */
+  createLeaves(): Leaves
   /** Closes the socket of a member that ignores its rate limits. */
   expel(member: ConnectedMember): void
   emit(effect: RoomEffect): void
@@ -58,7 +62,7 @@ export class MemberMessages {
   readonly #config: RoomConfig
   readonly #room: Room
   /** Rate limits that all connections of a peer share. */
-  readonly #appendedBytes: PeerBuckets
+  readonly #surchargedBytes: PeerBuckets
   readonly #readOnlyAppends = new PeerBuckets(READ_ONLY_APPEND_RATE)
   /** When the current message arrived. */
   #nowMs = 0
@@ -67,7 +71,7 @@ export class MemberMessages {
     this.#directory = directory
     this.#config = config
     this.#room = room
-    this.#appendedBytes = new PeerBuckets(config.bytes)
+    this.#surchargedBytes = new PeerBuckets(config.bytes)
   }
 
   /** Charges a WebSocket message to its sender, and handles the frames in it. */
@@ -93,14 +97,15 @@ export class MemberMessages {
       return this.#refuseMessage(from, 'malformed', bytes.length, type)
     }
 
-    const appendCost = frames.reduce((sum, frame) => sum + extraByteCost(frame), 0)
-    if (!this.#chargeSender(from, this.#tokenCost(frames), bytes.length + appendCost, type)) {
+    // Appends and metadata cost extra bytes, because every member has to read them.
+    const surcharge = frames.reduce((sum, frame) => sum + extraByteCost(frame), 0)
+    if (!this.#chargeSender(from, this.#tokenCost(frames), bytes.length + surcharge, type)) {
       return
     }
 
-    // Appends also count against a limit that all of the peer's connections share.
-    if (appendCost > 0) {
-      const allowance = this.#appendedBytes.take(from.peer, appendCost, this.#nowMs)
+    // Those also count against a limit that all of the peer's connections share.
+    if (surcharge > 0) {
+      const allowance = this.#surchargedBytes.take(from.peer, surcharge, this.#nowMs)
       if (!allowance.ok) {
         return this.#refuseAsRateLimited(from, type, allowance.retryAfterMs)
       }
@@ -136,6 +141,7 @@ export class MemberMessages {
       case undefined:
         return this.#refuseFrame(from, 'malformed', type)
 
+      // The member reports how much it has read.
       case 'drained':
         return this.#room.emit({ kind: 'reduceUnread', member: from, bytes: frame.bytes })
 
@@ -145,15 +151,18 @@ export class MemberMessages {
       case 'append':
         return this.#append(from, frame)
 
+      // After a restart, the member lists the others that it expects back.
       case 'awaiting':
-        return this.#room.loadMembership().addAwaited(frame.members, from)
+        return this.#room.createLeaves().addAwaited(frame.members, from)
 
+      // The member needs a new ticket for opening its next socket.
       case 'passWanted':
         return this.#room.emit({ kind: 'renewPass', member: from })
 
+      // The room has no timers, so members prompt it to check timeouts. The reply serves as a pong.
       case 'sweep':
         this.#send(from, { kind: 'swept', nowMs: Math.floor(this.#nowMs) })
-        return this.#room.loadMembership().sweep(from)
+        return this.#room.createLeaves().sweep(from)
 
       default:
         return this.#refuseFrame(from, 'unexpected', type)
@@ -181,7 +190,7 @@ export class MemberMessages {
   }
 
   /** Adds a frame to the log, forwards it to the other members, and confirms it to its sender. */
-  #append(from: ConnectedMember, { token, payload }: FrameOf<'append'>): void {
+  #append(from: ConnectedMember, { token: appendId, payload }: FrameOf<'append'>): void {
     if (payload.length > APPEND_BYTES_MAX) {
       return this.#refuseFrame(from, 'too-large', FRAME.append)
     }
@@ -190,8 +199,8 @@ export class MemberMessages {
       return this.#refuseFrame(from, 'not-allowed', FRAME.append)
     }
 
-    // Loading the state can restart the room, which removes the sender too.
-    const state = this.#room.loadState()
+    // A restart removes the sender too.
+    const state = this.#room.restoreOrRestart()
     if (this.#room.connected.wasRemoved(from)) {
       return
     }
@@ -199,8 +208,8 @@ export class MemberMessages {
     const { address, audience } = from
     const position = state.position + 1
     const frame = encode({ kind: 'logged', position, address, payload })
-    const entry = { sender: address, owner: ownerKey(from.peer), audience, token, frame }
-    state.append(entry, this.#nowMs, from)
+    const entry = { sender: address, owner: ownerKey(from.peer), audience, appendId, frame }
+    state.append(entry, this.#nowMs, { savedWith: from })
 
     this.#sendToAudience(from, frame, { lossy: false })
 
@@ -217,7 +226,7 @@ export class MemberMessages {
       })
     }
 
-    this.#send(from, { kind: 'appended', position, token })
+    this.#send(from, { kind: 'appended', position, token: appendId })
   }
 
   /**
@@ -272,10 +281,6 @@ export class MemberMessages {
   }
 
   // ---- rate limits and refusals -----------------------------------------------------------------
-  //
-  // Each socket has a limit on bytes, and one on *tokens*, which price a message by the work that
-  // it causes. A third limit counts the refusals, and ends the socket of a client that ignores
-  // them.
 
   #tokenCost(frames: readonly Uint8Array[]): number {
     let cost = TOKEN_COST.message + TOKEN_COST.batchedFrame * (frames.length - 1)
@@ -294,14 +299,16 @@ export class MemberMessages {
     frameType: number,
   ): boolean {
     const nowMs = this.#nowMs
-    const tokens = take(from.tokensPaidUntilMs, this.#config.tokens, tokenCost, nowMs)
-    const bytes = take(from.bytesPaidUntilMs, this.#config.bytes, byteCost, nowMs)
+    const tokens = take(from.messagesFullAtMs, this.#config.tokens, tokenCost, nowMs)
+    const bytes = take(from.bytesFullAtMs, this.#config.bytes, byteCost, nowMs)
+
+    // Effects run after the whole input, so this saves the changes below too.
     this.#room.emit({ kind: 'save', member: from })
 
     if (tokens.ok && bytes.ok) {
       from.activeAtMs = nowMs
-      from.tokensPaidUntilMs = tokens.paidUntilMs
-      from.bytesPaidUntilMs = bytes.paidUntilMs
+      from.messagesFullAtMs = tokens.paidUntilMs
+      from.bytesFullAtMs = bytes.paidUntilMs
 
       return true
     }
@@ -323,12 +330,12 @@ export class MemberMessages {
     const nowMs = this.#nowMs
     this.#room.emit({ kind: 'drop', reason: 'rate-limited' })
 
-    const refusals = take(from.refusalsPaidUntilMs, REFUSAL_RATE, 1, nowMs)
+    const refusals = take(from.refusalsFullAtMs, REFUSAL_RATE, 1, nowMs)
     if (!refusals.ok) {
       return this.#room.expel(from)
     }
 
-    from.refusalsPaidUntilMs = refusals.paidUntilMs
+    from.refusalsFullAtMs = refusals.paidUntilMs
 
     const wasAlreadyRefused = nowMs < from.refusedUntilMs
     if (!wasAlreadyRefused) {

@@ -4,7 +4,7 @@
 // An attachment is the small amount of data that Cloudflare keeps with each socket. A room writes
 // nothing to storage, so the members' records also carry the state of the room itself.
 
-import { concat } from '../../base/bytes.ts'
+import { concat, Reader, Writer } from '../../base/bytes.ts'
 import { FULL } from '../../base/token-bucket.ts'
 import { NO_BYTES } from '../../base/units.ts'
 import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
@@ -15,8 +15,8 @@ import type { RosterMember } from '../../wire/frames.ts'
 export type Endpoint = Pick<RosterMember, 'peer' | 'session'>
 
 /** The counters of a room (room-state.ts). */
-export interface RoomHeader {
-  /** Identifies the room's log. Each restart begins a new one. */
+export interface RoomCounters {
+  /** Identifies the room's *log* of recent joins, leaves and frames. A restart begins a new one. */
   readonly logId: number
   /** Increases with every change of the other fields. */
   readonly revision: number
@@ -25,20 +25,29 @@ export interface RoomHeader {
   /** The highest `connectedAtMs` that any member has been given. */
   readonly lastConnectedAtMs: number
   /** The number of members that are reconnecting. */
-  readonly reconnecting: number
+  readonly reconnectingCount: number
 }
+
+/** The `audience` of the members that have no password. */
+const NO_PASSWORD = 0
 
 /** The room's state machine changes these fields in place, and then has the record saved. */
 export interface ConnectedMember extends RosterMember {
-  /** Equal for members with the same password. The room never reveals it. */
+  /**
+   * A hash of the member's password. Its broadcasts and its metadata go only to members with the
+   * same value. The room never reveals it.
+   */
   readonly audience: number
-  /** The member's term, which begins anew with each socket. */
+  /**
+   * About when the current socket joined, but adjusted to be unique and increasing. Clients see
+   * this value, and choose the member with the lowest one as their host.
+   */
   connectedAtMs: number
-  /** When the member's current socket joined. */
+  /** Exactly when the current socket joined, for the room's own timeouts. */
   joinedAtMs: number
   /**
-   * When the member last sent a message. We treat a message as a sign of life, like a ping, because
-   * on a slow uplink the member's pings are delayed behind its messages.
+   * When the member last sent a message, or 0 if it has not. We treat a message as a sign of life,
+   * like a ping, because on a slow uplink the member's pings are delayed behind its messages.
    */
   activeAtMs: number
   metadata: Uint8Array
@@ -46,32 +55,36 @@ export interface ConnectedMember extends RosterMember {
    * Three token buckets: one for messages, one for bytes, and one for the refusals that we tolerate
    * before closing the socket. Each is stored as the time at which it is full again.
    */
-  tokensPaidUntilMs: number
-  bytesPaidUntilMs: number
-  refusalsPaidUntilMs: number
+  messagesFullAtMs: number
+  bytesFullAtMs: number
+  refusalsFullAtMs: number
   /**
    * The end of the retry delay that was last sent to the member. The member gets no further
    * `rate-limited` refusal before then.
    */
   refusedUntilMs: number
   /** A possibly outdated copy of the room's counters. */
-  header: RoomHeader
+  counters: RoomCounters
   /** A portion of the room's log and reconnecting members, which shares.ts spreads over sockets. */
-  share: Uint8Array
+  encodedShare: Uint8Array
 }
 
-export function newMember(entry: RosterMember, nowMs: number, audience = 0): ConnectedMember {
+export function newMember(
+  entry: RosterMember,
+  nowMs: number,
+  audience = NO_PASSWORD,
+): ConnectedMember {
   return {
     ...entry,
     audience,
     joinedAtMs: nowMs,
     activeAtMs: 0,
-    tokensPaidUntilMs: FULL,
-    bytesPaidUntilMs: FULL,
-    refusalsPaidUntilMs: FULL,
+    messagesFullAtMs: FULL,
+    bytesFullAtMs: FULL,
+    refusalsFullAtMs: FULL,
     refusedUntilMs: 0,
-    header: { logId: 0, revision: 0, position: 0, lastConnectedAtMs: 0, reconnecting: 0 },
-    share: NO_BYTES,
+    counters: { logId: 0, revision: 0, position: 0, lastConnectedAtMs: 0, reconnectingCount: 0 },
+    encodedShare: NO_BYTES,
   }
 }
 
@@ -87,11 +100,16 @@ export function setMetadata(
   member.metadata = concat([member.metadata.subarray(0, originBytes), metadata])
 }
 
+/** True if the member has sent a message on its current socket. */
+export function hasSentOnSocket({ activeAtMs, joinedAtMs }: ConnectedMember): boolean {
+  return activeAtMs >= joinedAtMs
+}
+
 export const RECORD_VERSION = 6
 
 const FLOAT_BYTES = 8
 
-/** These fields, and then those of the header, are stored as 64-bit floats. */
+/** These fields, and then the room's counters, are stored as 64-bit floats. */
 const NUMBER_FIELDS = [
   'address',
   'audience',
@@ -99,55 +117,44 @@ const NUMBER_FIELDS = [
   'connectedAtMs',
   'joinedAtMs',
   'activeAtMs',
-  'tokensPaidUntilMs',
-  'bytesPaidUntilMs',
-  'refusalsPaidUntilMs',
+  'messagesFullAtMs',
+  'bytesFullAtMs',
+  'refusalsFullAtMs',
   'refusedUntilMs',
 ] as const
-const HEADER_FIELDS = [
+const COUNTER_FIELDS = [
   'logId',
   'revision',
   'position',
   'lastConnectedAtMs',
-  'reconnecting',
+  'reconnectingCount',
 ] as const
 
-// The offsets of the fields in a record. The first byte is `RECORD_VERSION`.
-const PEER_AT = 1
-const SESSION_AT = PEER_AT + PEER_ID_BYTES
-const NUMBERS_AT = SESSION_AT + SESSION_BYTES
-const HEADER_AT = NUMBERS_AT + FLOAT_BYTES * NUMBER_FIELDS.length
-const CREDENTIALS_LENGTH_AT = HEADER_AT + FLOAT_BYTES * HEADER_FIELDS.length
-const METADATA_LENGTH_AT = CREDENTIALS_LENGTH_AT + 1
-const SHARE_LENGTH_AT = METADATA_LENGTH_AT + 2
-/** The credentials, the metadata and the share follow. */
-const FIXED_BYTES = SHARE_LENGTH_AT + 2
+/** The credentials' length takes one byte, and those of the metadata and the share two each. */
+const LENGTHS_BYTES = 5
+const VERSION_BYTES = 1
+const FIXED_BYTES =
+  VERSION_BYTES +
+  PEER_ID_BYTES +
+  SESSION_BYTES +
+  FLOAT_BYTES * (NUMBER_FIELDS.length + COUNTER_FIELDS.length) +
+  LENGTHS_BYTES
 
 /**
  * Serializes the member. Nearly every message changes the record, so the previous buffer is reused
  * if it has the right length.
  */
 export function packMember(member: ConnectedMember, previous?: Uint8Array): Uint8Array {
-  const { credentials, metadata, share } = member
-  const metadataAt = FIXED_BYTES + credentials.length
-  const shareAt = metadataAt + metadata.length
-  const length = shareAt + share.length
-
+  const { credentials, metadata, encodedShare } = member
+  const length = FIXED_BYTES + credentials.length + metadata.length + encodedShare.length
   const record = previous?.length === length ? previous : new Uint8Array(length)
-  const view = new DataView(record.buffer, record.byteOffset, length)
+  const to = new Writer(record as Uint8Array<ArrayBuffer>)
 
-  view.setUint8(0, RECORD_VERSION)
-  record.set(member.peer, PEER_AT)
-  record.set(member.session, SESSION_AT)
-  writeNumbers(view, NUMBERS_AT, NUMBER_FIELDS, member)
-  writeNumbers(view, HEADER_AT, HEADER_FIELDS, member.header)
-
-  view.setUint8(CREDENTIALS_LENGTH_AT, credentials.length)
-  view.setUint16(METADATA_LENGTH_AT, metadata.length)
-  view.setUint16(SHARE_LENGTH_AT, share.length)
-  record.set(credentials, FIXED_BYTES)
-  record.set(metadata, metadataAt)
-  record.set(share, shareAt)
+  to.u8(RECORD_VERSION).bytes(member.peer).bytes(member.session)
+  writeFloats(to, NUMBER_FIELDS, member)
+  writeFloats(to, COUNTER_FIELDS, member.counters)
+  to.u8(credentials.length).u16(metadata.length).u16(encodedShare.length)
+  to.bytes(credentials).bytes(metadata).bytes(encodedShare)
 
   return record
 }
@@ -157,44 +164,53 @@ export function packMember(member: ConnectedMember, previous?: Uint8Array): Uint
  * member must join again.
  */
 export function unpackMember(record: Uint8Array): ConnectedMember | undefined {
-  if (record.length < FIXED_BYTES || record[0] !== RECORD_VERSION) {
+  const from = new Reader(record)
+  if (record.length < FIXED_BYTES || from.u8() !== RECORD_VERSION) {
     return undefined
   }
 
-  const view = new DataView(record.buffer, record.byteOffset, record.length)
-  const metadataAt = FIXED_BYTES + view.getUint8(CREDENTIALS_LENGTH_AT)
-  const shareAt = metadataAt + view.getUint16(METADATA_LENGTH_AT)
-  if (record.length !== shareAt + view.getUint16(SHARE_LENGTH_AT)) {
+  // We copy all bytes, because `packMember` may overwrite the record.
+  const peer = from.bytes(PEER_ID_BYTES).slice()
+  const session = from.bytes(SESSION_BYTES).slice()
+  const numbers = readFloats(from, NUMBER_FIELDS)
+  const counters = readFloats(from, COUNTER_FIELDS)
+
+  const credentialsLength = from.u8()
+  const metadataLength = from.u16()
+  const shareLength = from.u16()
+  if (from.remaining !== credentialsLength + metadataLength + shareLength) {
     return undefined
   }
 
   return {
-    peer: record.slice(PEER_AT, SESSION_AT),
-    session: record.slice(SESSION_AT, NUMBERS_AT),
-    ...readNumbers(view, NUMBERS_AT, NUMBER_FIELDS),
-    header: readNumbers(view, HEADER_AT, HEADER_FIELDS),
-    credentials: record.slice(FIXED_BYTES, metadataAt),
-    metadata: record.slice(metadataAt, shareAt),
-    share: record.subarray(shareAt),
+    peer,
+    session,
+    ...numbers,
+    counters,
+    credentials: from.bytes(credentialsLength).slice(),
+    metadata: from.bytes(metadataLength).slice(),
+    encodedShare: from.bytes(shareLength).slice(),
   }
 }
 
-function writeNumbers<Name extends string>(
-  view: DataView,
-  offset: number,
+/** `Writer` has no method for floats, so we convert them to bytes here. */
+const floatView = new DataView(new ArrayBuffer(FLOAT_BYTES))
+
+function writeFloats<Name extends string>(
+  to: Writer,
   names: readonly Name[],
   values: Readonly<Record<Name, number>>,
 ): void {
-  for (const [index, name] of names.entries()) {
-    view.setFloat64(offset + FLOAT_BYTES * index, values[name])
+  for (const name of names) {
+    floatView.setFloat64(0, values[name])
+    to.u32(floatView.getUint32(0)).u32(floatView.getUint32(4))
   }
 }
 
-function readNumbers<Name extends string>(
-  view: DataView,
-  offset: number,
+function readFloats<Name extends string>(
+  from: Reader,
   names: readonly Name[],
 ): Record<Name, number> {
-  const entries = names.map((name, index) => [name, view.getFloat64(offset + FLOAT_BYTES * index)])
+  const entries = names.map((name) => [name, from.f64()])
   return Object.fromEntries(entries)
 }

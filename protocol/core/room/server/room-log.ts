@@ -5,9 +5,14 @@
 // therefore evicts only itself. The log can have holes as a result, which readers notice because
 // the positions are not consecutive.
 
+import { concat } from '../../base/bytes.ts'
+import * as t from '../../base/codec.ts'
 import { toBase64url } from '../../base/encoding.ts'
 import { Queue } from '../../base/queue.ts'
+import { NO_BYTES } from '../../base/units.ts'
+import { PEER_ID_BYTES } from '../../identity/peer-id.ts'
 import { LOG_BYTES_MAX, LOG_RETENTION_MS } from './limits.ts'
+import type { Endpoint } from './member.ts'
 
 /** The `sender` of joins and leaves. No member can have an address this high. */
 export const ROOM_ITSELF = 0xffff_ffff
@@ -29,15 +34,49 @@ export interface StoredEntry {
    * If the entry says that a member has left or lost its access, that member's peer id and session.
    * The room needs them to remember its former members after hibernation. Otherwise empty.
    */
-  readonly absentee: Uint8Array
-  /** The token by which the sender recognizes its frame. */
-  readonly token: number
+  readonly endpointBytes: Uint8Array
+  /** The id by which the sender recognizes its frame. */
+  readonly appendId: number
   /**
    * For a join or leave, the frame with the member's rights. Empty if the edge admits everybody.
    */
-  readonly access: Uint8Array
+  readonly accessFrame: Uint8Array
   /** The frame as the other members receive it. */
   readonly frame: Uint8Array
+}
+
+/** How an entry is stored while the room hibernates. */
+export const STORED_ENTRY_FIELDS = {
+  position: t.u32,
+  atMs: t.u48,
+  sender: t.u32,
+  appendId: t.u32,
+  owner: t.sized(t.text, t.u8),
+  audience: t.u48,
+  endpointBytes: t.sized(t.rest, t.u8),
+  accessFrame: t.sized(t.rest),
+  frame: t.sized(t.rest),
+}
+
+/** The values of the fields that do not apply to an entry. */
+export const EMPTY_ENTRY_FIELDS = {
+  appendId: 0,
+  owner: '',
+  audience: 0,
+  endpointBytes: NO_BYTES,
+  accessFrame: NO_BYTES,
+}
+
+/** An entry before the log has given it a position. */
+export type NewEntry = Pick<StoredEntry, 'sender' | 'frame'> &
+  Partial<Pick<StoredEntry, keyof typeof EMPTY_ENTRY_FIELDS>>
+
+export function packEndpoint({ peer, session }: Endpoint): Uint8Array {
+  return concat([peer, session])
+}
+
+export function unpackEndpoint(bytes: Uint8Array): Endpoint {
+  return { peer: bytes.slice(0, PEER_ID_BYTES), session: bytes.slice(PEER_ID_BYTES) }
 }
 
 /** The part of the log that one peer occupies. */
@@ -116,8 +155,8 @@ export class RoomLog {
   }
 }
 
-export function entryBytes({ absentee, access, frame }: StoredEntry): number {
-  return ENTRY_OVERHEAD_BYTES + absentee.length + access.length + frame.length
+export function entryBytes({ endpointBytes, accessFrame, frame }: StoredEntry): number {
+  return ENTRY_OVERHEAD_BYTES + endpointBytes.length + accessFrame.length + frame.length
 }
 
 /**

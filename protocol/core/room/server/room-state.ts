@@ -3,26 +3,26 @@
 // members' sockets (data that Cloudflare keeps while the object hibernates), and rebuilds them when
 // the object wakes.
 //
-// Log entries and reconnecting members are spread over all attachments (shares.ts). The room's
-// counters form a small *header*, which each change writes to a few attachments. The copy with the
-// highest revision is the current one.
+// Each attachment holds a share of the log entries and reconnecting members (shares.ts). The room's
+// counters are written to a few attachments with each change, and the copy with the highest
+// revision is the current one.
 //
-// A member's *term* is its `connectedAtMs`. Clients choose the member with the lowest term as the
-// room's host (../host-election.ts), so terms must be unique and increasing.
+// A member's *term* is the time at which the room accepted its socket. Clients choose the member
+// with the lowest term as their host (../host-election.ts), so terms must be unique and increasing.
 
+import { equalBytes } from '../../base/bytes.ts'
 import { toBase64url } from '../../base/encoding.ts'
-import { NO_BYTES } from '../../base/units.ts'
 import { addressSlot } from '../../wire/member-address.ts'
 import { Absentees } from './absentees.ts'
-import type { ConnectedMember, Endpoint, RoomHeader } from './member.ts'
-import { RoomLog, type StoredEntry } from './room-log.ts'
+import type { ConnectedMember, Endpoint, RoomCounters } from './member.ts'
+import { EMPTY_ENTRY_FIELDS, type NewEntry, RoomLog, type StoredEntry } from './room-log.ts'
 import { type ReconnectingMember, Shares } from './shares.ts'
 
 /**
- * Number of members that hold the newest header. One is not enough, because an object that wakes
+ * Number of members that hold the newest counters. One is not enough, because an object that wakes
  * cannot see the sockets whose close events are still queued.
  */
-const HEADER_COPIES = 3
+const COUNTER_COPIES = 3
 
 /**
  * A joining member reports the highest term that it has seen, and we continue above it. This is how
@@ -34,34 +34,41 @@ const TERM_LEAD_MAX_MS = 60_000
 export class RoomState {
   /** Identifies the log. Positions of different logs cannot be compared. */
   readonly logId: number
-  /** The clients that are not in the room, but may still hold its key. */
+  /** The clients that may still hold the room's key, although they are no longer members. */
   readonly absentees = new Absentees()
   /** Decides which member's attachment holds each log entry and each reconnecting member. */
   readonly #shares = new Shares()
   readonly #log = new RoomLog((entry) => this.#shares.delete(entry))
+  /** The members that have lost their sockets, and keep their places for a while. */
   readonly #reconnecting = new Map<string, ReconnectingMember>()
   /** A member's address contains a slot number. Newcomers must not get a reconnecting member's. */
   readonly #reservedSlots = new Set<number>()
-  /** The revision of the header from which this state was restored. */
+  /** The revision of the counters from which this state was restored. */
   readonly #loadedRevision: number
   #revision: number
   #position: number
-  #lastConnectedAtMs: number
+  #lastTerm: number
   /** When the last of the reconnecting members must have returned. */
-  #lastGraceEndMs = 0
-  /** True if the next `commit` must write a new header. */
+  #lastReturnDeadlineMs = 0
+  /** True if the next `commit` must write the counters again. */
   #hasChanged = false
 
-  private constructor({ logId, revision, position, lastConnectedAtMs }: RoomHeader) {
+  private constructor({ logId, revision, position, lastConnectedAtMs }: RoomCounters) {
     this.logId = logId
     this.#loadedRevision = revision
     this.#revision = revision
     this.#position = position
-    this.#lastConnectedAtMs = lastConnectedAtMs
+    this.#lastTerm = lastConnectedAtMs
   }
 
   static empty(logId: number): RoomState {
-    return new RoomState({ logId, revision: 0, position: 0, lastConnectedAtMs: 0, reconnecting: 0 })
+    return new RoomState({
+      logId,
+      revision: 0,
+      position: 0,
+      lastConnectedAtMs: 0,
+      reconnectingCount: 0,
+    })
   }
 
   /**
@@ -69,13 +76,13 @@ export class RoomState {
    * missing, in which case the room could never announce that member's leave.
    */
   static restore(members: readonly ConnectedMember[]): RoomState | undefined {
-    const headers = members.map((member) => member.header)
-    const [header] = headers.sort(byNewestRevision)
-    if (header === undefined) {
+    const copies = members.map((member) => member.counters)
+    const [counters] = copies.sort(byNewestRevision)
+    if (counters === undefined) {
       return undefined
     }
 
-    const state = new RoomState(header)
+    const state = new RoomState(counters)
     const records = members.flatMap((member) => state.#shares.restore(member))
 
     const entries: StoredEntry[] = []
@@ -83,7 +90,7 @@ export class RoomState {
       if (record.kind === 'entry') {
         entries.push(record)
       } else {
-        state.#reservePlace(record)
+        state.#trackReconnecting(record)
       }
     }
 
@@ -93,7 +100,7 @@ export class RoomState {
       state.absentees.applyEntry(entry)
     }
 
-    const isComplete = state.reconnectingCount === header.reconnecting
+    const isComplete = state.reconnectingCount === counters.reconnectingCount
     return isComplete ? state : undefined
   }
 
@@ -108,39 +115,35 @@ export class RoomState {
 
   /** Until this time, hibernation would lose something that is still needed. 0 if it would not. */
   get awakeUntilMs(): number {
-    const mustStayAwake = this.#reconnecting.size > 0 && this.#shares.isAtRisk
-    return mustStayAwake ? this.#lastGraceEndMs : 0
+    const mustStayAwake = this.#reconnecting.size > 0 && this.#shares.hasUnsavedRecords
+    return mustStayAwake ? this.#lastReturnDeadlineMs : 0
   }
 
   /**
-   * True if the member's header is newer than the one that we restored. That happens if its socket
-   * was already closing when the object woke, so that we could not see it.
+   * True if we did not restore from this member's attachment, and it has newer counters. That
+   * happens if its socket was already closing when the object woke, so that we could not see it.
    */
   isOutdatedBy(member: ConnectedMember): boolean {
-    return !this.#shares.has(member) && member.header.revision > this.#loadedRevision
+    return !this.#shares.isHolder(member) && member.counters.revision > this.#loadedRevision
   }
 
   // ---- members ----------------------------------------------------------------------------------
 
   /**
-   * Returns the `connectedAtMs` of a member that connects now. The values are unique, and exceed
-   * the term that the member knows, even if that term is from before a restart.
+   * Returns the term of a member that connects now. It exceeds the highest term that the member
+   * knows, even if that one is from before a restart.
    */
-  nextConnectedAtMs(knownTerm: number, nowMs: number): number {
+  issueTerm(knownTerm: number, nowMs: number): number {
     // We believe the member's claim only up to a limit.
     const trustedTerm = Math.min(knownTerm, nowMs + TERM_LEAD_MAX_MS)
-    this.#lastConnectedAtMs = Math.max(
-      Math.floor(nowMs),
-      this.#lastConnectedAtMs + 1,
-      trustedTerm + 1,
-    )
+    this.#lastTerm = Math.max(Math.floor(nowMs), this.#lastTerm + 1, trustedTerm + 1)
     this.#hasChanged = true
 
-    return this.#lastConnectedAtMs
+    return this.#lastTerm
   }
 
   addConnected(member: ConnectedMember): void {
-    member.header = this.#header()
+    member.counters = this.#counters()
     this.#shares.addHolder(member)
     this.#hasChanged = true
   }
@@ -154,6 +157,11 @@ export class RoomState {
     return this.#reconnecting.values()
   }
 
+  /** The peer's reconnecting members. */
+  reconnectingOf(peer: Uint8Array): ReconnectingMember[] {
+    return [...this.reconnecting()].filter(({ member }) => equalBytes(member.peer, peer))
+  }
+
   findReconnecting(endpoint: Endpoint): ReconnectingMember | undefined {
     return this.#reconnecting.get(endpointKey(endpoint))
   }
@@ -163,7 +171,7 @@ export class RoomState {
   }
 
   addReconnecting(record: ReconnectingMember): void {
-    this.#reservePlace(record)
+    this.#trackReconnecting(record)
     this.#shares.add(record)
     this.#hasChanged = true
   }
@@ -175,37 +183,29 @@ export class RoomState {
     this.#hasChanged = true
   }
 
-  #reservePlace(record: ReconnectingMember): void {
+  #trackReconnecting(record: ReconnectingMember): void {
     this.#reconnecting.set(endpointKey(record.member), record)
     this.#reservedSlots.add(addressSlot(record.member.address))
-    this.#lastGraceEndMs = Math.max(this.#lastGraceEndMs, record.untilMs)
+    this.#lastReturnDeadlineMs = Math.max(this.#lastReturnDeadlineMs, record.untilMs)
   }
 
   // ---- the log ----------------------------------------------------------------------------------
 
-  /** Adds the entry at `position + 1`. `from` is the connected member that caused it, if any. */
+  /**
+   * Adds the entry at `position + 1`, and updates the absentees if it names one. The entry is
+   * preferably saved with `savedWith`, whose attachment is being written anyway.
+   */
   append(
-    details: Pick<StoredEntry, 'sender' | 'frame'> & Partial<StoredEntry>,
+    details: NewEntry,
     nowMs: number,
-    from?: ConnectedMember,
+    { savedWith }: { savedWith?: ConnectedMember } = {},
   ): void {
     const position = ++this.#position
     const atMs = Math.floor(nowMs)
-    const entry: StoredEntry = {
-      kind: 'entry',
-      position,
-      atMs,
-      // The remaining fields are empty, unless `details` has them.
-      token: 0,
-      owner: '',
-      audience: 0,
-      absentee: NO_BYTES,
-      access: NO_BYTES,
-      ...details,
-    }
+    const entry: StoredEntry = { ...EMPTY_ENTRY_FIELDS, ...details, kind: 'entry', position, atMs }
 
     this.#log.expire(nowMs)
-    this.#shares.add(entry, from)
+    this.#shares.add(entry, savedWith)
     this.#log.add(entry)
     this.absentees.applyEntry(entry)
     this.#hasChanged = true
@@ -222,7 +222,7 @@ export class RoomState {
 
   // ---- saving -----------------------------------------------------------------------------------
 
-  /** Writes all changes into the members' records, and returns the members that must be saved. */
+  /** Writes all changes into the members, and returns those whose attachments must be saved. */
   commit(): Iterable<ConnectedMember> {
     const changed = new Set(this.#shares.commit())
     if (!this.#hasChanged) {
@@ -232,15 +232,15 @@ export class RoomState {
     this.#hasChanged = false
     this.#revision++
 
-    const header = this.#header()
+    const counters = this.#counters()
     let copies = 0
 
     for (const holder of this.#shares.holders()) {
-      holder.header = header
+      holder.counters = counters
       changed.add(holder)
 
       copies++
-      if (copies === HEADER_COPIES) {
+      if (copies === COUNTER_COPIES) {
         break
       }
     }
@@ -248,18 +248,18 @@ export class RoomState {
     return changed
   }
 
-  #header(): RoomHeader {
+  #counters(): RoomCounters {
     return {
       logId: this.logId,
       revision: this.#revision,
       position: this.#position,
-      lastConnectedAtMs: this.#lastConnectedAtMs,
-      reconnecting: this.#reconnecting.size,
+      lastConnectedAtMs: this.#lastTerm,
+      reconnectingCount: this.#reconnecting.size,
     }
   }
 }
 
-function byNewestRevision(one: RoomHeader, other: RoomHeader): number {
+function byNewestRevision(one: RoomCounters, other: RoomCounters): number {
   return other.revision - one.revision
 }
 

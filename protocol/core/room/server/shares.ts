@@ -8,10 +8,10 @@
 // exists only until the object hibernates.
 
 import * as t from '../../base/codec.ts'
-import { ROSTER_MEMBER, type RosterMember } from '../../wire/frames.ts'
+import { type RosterMember, rosterMember } from '../../wire/frames.ts'
 import { SHARE_BYTES_MAX } from './limits.ts'
 import type { ConnectedMember } from './member.ts'
-import { entryBytes, ROOM_ITSELF, type StoredEntry } from './room-log.ts'
+import { entryBytes, ROOM_ITSELF, STORED_ENTRY_FIELDS, type StoredEntry } from './room-log.ts'
 
 /** A member that has lost its socket, and keeps its place until `untilMs`. */
 export interface ReconnectingMember {
@@ -21,53 +21,44 @@ export interface ReconnectingMember {
   /** A number that is equal for members who have joined with the same password. */
   readonly audience: number
   /** The hash of its IP address, for the limit on members per address. Empty if there is none. */
-  readonly source: string
+  readonly ipHash: string
   /** True if the socket was closed because its permission to be here had ended. */
-  readonly hasLostAccess: boolean
+  readonly isLeaseExpired: boolean
   /** The encoded frame with the member's rights. Empty if the edge admits everybody. */
-  readonly access: Uint8Array
+  readonly accessFrame: Uint8Array
 }
 
-export type SharedRecord = StoredEntry | ReconnectingMember
+export type RoomRecord = StoredEntry | ReconnectingMember
 
-/** `StoredEntry` and `ReconnectingMember` describe the fields. */
 const RECORD = t.union({
-  entry: {
-    position: t.u32,
-    atMs: t.u48,
-    sender: t.u32,
-    token: t.u32,
-    owner: t.sized(t.text, t.u8),
-    audience: t.u48,
-    absentee: t.sized(t.rest, t.u8),
-    access: t.sized(t.rest),
-    frame: t.sized(t.rest),
-  },
+  entry: STORED_ENTRY_FIELDS,
   reconnecting: {
-    member: ROSTER_MEMBER,
+    member: rosterMember,
     untilMs: t.u48,
     audience: t.u48,
-    source: t.sized(t.text, t.u8),
-    hasLostAccess: t.flag,
-    access: t.sized(t.rest),
+    ipHash: t.sized(t.text, t.u8),
+    isLeaseExpired: t.flag,
+    accessFrame: t.sized(t.rest),
   },
 })
 const RECORDS = t.list(RECORD)
 
-/** An upper bound for the fixed fields of a reconnecting member. */
+/**
+ * An upper bound for the fixed fields of a reconnecting member: 65 bytes for `member`, 12 for the
+ * two numbers, and 5 for the kind, the flag and the two lengths.
+ */
 const RECONNECTING_FIXED_BYTES = 88
 
 interface Share {
   readonly holder: ConnectedMember
-  /** Oldest first. */
-  readonly records: Set<SharedRecord>
+  readonly records: Set<RoomRecord>
   bytes: number
 }
 
 export class Shares {
   readonly #shares = new Map<ConnectedMember, Share>()
-  readonly #shareByRecord = new Map<SharedRecord, Share>()
-  readonly #unsaved = new Set<SharedRecord>()
+  readonly #shareByRecord = new Map<RoomRecord, Share>()
+  readonly #unsaved = new Set<RoomRecord>()
   /** The shares that the next `commit` must write. */
   readonly #changed = new Set<Share>()
 
@@ -76,12 +67,12 @@ export class Shares {
     return this.#shares.keys()
   }
 
-  has(member: ConnectedMember): boolean {
+  isHolder(member: ConnectedMember): boolean {
     return this.#shares.has(member)
   }
 
   /** True if hibernation would lose something that a reconnecting member or the others need. */
-  get isAtRisk(): boolean {
+  get hasUnsavedRecords(): boolean {
     if (this.#shares.size > 0) {
       return this.#unsaved.size > 0
     }
@@ -89,13 +80,13 @@ export class Shares {
     // With no sockets left, every record is unsaved. To clients, losing them looks like a restart
     // of the room, from which they recover. So we stay awake only for the log entries that members
     // have written, and not for the room's own records of joins and leaves.
-    return [...this.#unsaved].some(isAppendedFrame)
+    return [...this.#unsaved].some(isEntryByMember)
   }
 
   /** Reads a member's share after hibernation, and returns its records. */
-  restore(holder: ConnectedMember): readonly SharedRecord[] {
+  restore(holder: ConnectedMember): readonly RoomRecord[] {
     const share = this.#createShare(holder)
-    const records = t.decode(RECORDS, holder.share)
+    const records = t.decode(RECORDS, holder.encodedShare)
     for (const record of records) {
       this.#put(record, share)
     }
@@ -135,10 +126,13 @@ export class Shares {
     }
   }
 
-  /** Saves a record, preferably with a member whose attachment is being written anyway. */
-  add(record: SharedRecord, preferred?: ConnectedMember): void {
+  /**
+   * Saves a record, preferably with a member whose attachment is being written anyway. If all
+   * shares are full, this can make older log entries unsaved.
+   */
+  add(record: RoomRecord, preferred?: ConnectedMember): void {
     const preferredShare = preferred && this.#shares.get(preferred)
-    const share = this.#findShare(record, preferredShare)
+    const share = this.#findOrMakeSpace(record, preferredShare)
     if (share === undefined) {
       this.#unsaved.add(record)
     } else {
@@ -146,7 +140,7 @@ export class Shares {
     }
   }
 
-  delete(record: SharedRecord): void {
+  delete(record: RoomRecord): void {
     this.#unsaved.delete(record)
 
     const share = this.#shareByRecord.get(record)
@@ -161,7 +155,7 @@ export class Shares {
   }
 
   /**
-   * Encodes each changed share into the `share` field of its holder. Returns those members, whose
+   * Encodes each changed share into the `encodedShare` field of its holder. Returns those members, whose
    * attachments the caller must then write.
    */
   commit(): ConnectedMember[] {
@@ -169,19 +163,19 @@ export class Shares {
     this.#changed.clear()
 
     for (const { holder, records, bytes } of changed) {
-      holder.share = t.encode(RECORDS, [...records], bytes)
+      holder.encodedShare = t.encode(RECORDS, [...records], bytes)
     }
 
     return changed.map(({ holder }) => holder)
   }
 
   #createShare(holder: ConnectedMember): Share {
-    const share = { holder, records: new Set<SharedRecord>(), bytes: 0 }
+    const share = { holder, records: new Set<RoomRecord>(), bytes: 0 }
     this.#shares.set(holder, share)
     return share
   }
 
-  #put(record: SharedRecord, share: Share): void {
+  #put(record: RoomRecord, share: Share): void {
     this.#unsaved.delete(record)
     this.#shareByRecord.set(record, share)
     share.records.add(record)
@@ -190,7 +184,7 @@ export class Shares {
   }
 
   /** Returns a share that has space for the record, or undefined if it must stay unsaved. */
-  #findShare(record: SharedRecord, preferred: Share | undefined): Share | undefined {
+  #findOrMakeSpace(record: RoomRecord, preferred: Share | undefined): Share | undefined {
     if (recordBytes(record) > SHARE_BYTES_MAX) {
       return undefined
     }
@@ -216,7 +210,7 @@ export class Shares {
   }
 
   /** Displaces entries from a full share. Returns false if the record still does not fit. */
-  #makeSpace(record: SharedRecord, share: Share): boolean {
+  #makeSpace(record: RoomRecord, share: Share): boolean {
     while (!fits(record, share)) {
       const displaced = oldestOfHeaviestOwner([...share.records, record])
       if (displaced === undefined || displaced === record) {
@@ -232,10 +226,11 @@ export class Shares {
 }
 
 /**
- * Chooses the log entry to displace. It belongs to the peer whose entries take the most space, so
- * that a flood displaces only itself. Reconnecting members are never displaced.
+ * Chooses the log entry to displace. An entry's `owner` is the peer that wrote it, and we take from
+ * the one that uses the most space, so that a flood displaces only itself. Reconnecting members are
+ * never displaced.
  */
-function oldestOfHeaviestOwner(records: readonly SharedRecord[]): StoredEntry | undefined {
+function oldestOfHeaviestOwner(records: readonly RoomRecord[]): StoredEntry | undefined {
   const entries = records.filter((record) => record.kind === 'entry')
   const bytesByOwner = new Map<string, number>()
 
@@ -249,21 +244,21 @@ function oldestOfHeaviestOwner(records: readonly SharedRecord[]): StoredEntry | 
   return oldest
 }
 
-function isAppendedFrame(record: SharedRecord): boolean {
+function isEntryByMember(record: RoomRecord): boolean {
   return record.kind === 'entry' && record.sender !== ROOM_ITSELF
 }
 
-function fits(record: SharedRecord, share: Share): boolean {
+function fits(record: RoomRecord, share: Share): boolean {
   return share.bytes + recordBytes(record) <= SHARE_BYTES_MAX
 }
 
 /** An upper bound for the record's encoded size. */
-function recordBytes(record: SharedRecord): number {
+function recordBytes(record: RoomRecord): number {
   if (record.kind === 'entry') {
     return entryBytes(record)
   }
 
-  const { member, access, source } = record
+  const { member, accessFrame, ipHash } = record
   const memberBytes = member.credentials.length + member.metadata.length
-  return RECONNECTING_FIXED_BYTES + memberBytes + access.length + source.length
+  return RECONNECTING_FIXED_BYTES + memberBytes + accessFrame.length + ipHash.length
 }

@@ -1,12 +1,13 @@
 // Builds the frames that a member's new socket receives first: the *welcome* with the room's
-// limits, a *replay* of the log entries that the member has missed, and the *roster* of members.
+// limits, a *replay* of the log entries that the member has missed, the rights of the members that
+// are reconnecting, and the *roster* of members.
 //
-// The `stay` of a join says which log the client has read, and how far. Each restart of the room
-// begins a new log with a higher id.
+// The rights of the connected members are kept with their sockets, so the Durable Object sends
+// those itself. Each restart of the room begins a new log with a higher id.
 
 import { NO_BYTES } from '../../base/units.ts'
 import { FRAME, WIRE_VERSION } from '../../wire/frame-registry.ts'
-import { encode, type JoinFrame, type RosterMember, type WelcomeFrame } from '../../wire/frames.ts'
+import { encode, type JoinFrame, type RosterMember } from '../../wire/frames.ts'
 import type { RoomConfig } from './config.ts'
 import { KEEP_ALIVE_MS } from './limits.ts'
 import type { ConnectedMember } from './member.ts'
@@ -22,18 +23,25 @@ const ROSTER_FRAME_BYTES = 32_000
 /** The size of a roster entry without its credentials and metadata. */
 const MEMBER_FIXED_BYTES = 65
 
+/** A join with this log id asks for no replay. */
+const NO_LOG = 0
+
 export interface WelcomeContext {
   readonly config: RoomConfig
   readonly state: RoomState
   /** The members to list. */
   readonly roster: readonly RosterMember[]
   /** Limits how many bytes are replayed to each peer. */
-  readonly replayedBytes: PeerBuckets
+  readonly replayBudget: PeerBuckets
   readonly nowMs: number
 }
 
-/** Whether the socket continues a membership, and whether the others were sent its handshake. */
-export type WelcomeFlags = Pick<WelcomeFrame, 'resumed' | 'greeted'>
+export interface WelcomeFlags {
+  /** True if the socket continues an existing membership. */
+  readonly resumed: boolean
+  /** True if the others were sent the member's `hello`, which begins its handshakes with them. */
+  readonly greeted: boolean
+}
 
 export function welcomeFrames(
   context: WelcomeContext,
@@ -62,13 +70,14 @@ export function welcomeFrames(
     nowMs: Math.floor(nowMs),
   })
 
-  // Members that have lost their socket keep their place for a while, so we send their rights too.
-  const rights = [...state.reconnecting()].map(({ access }) => access)
-  const roster = rosterFrames(context.roster)
   const replay = missedFrames(context, member, join)
+  const rights = [...state.reconnecting()].flatMap(accessFrames)
+  return [welcome, ...replay, ...rights, ...rosterFrames(context.roster)]
+}
 
-  // On an edge that admits everybody, the frames with rights are empty.
-  return [welcome, ...replay, ...rights, ...roster].filter((frame) => frame.length > 0)
+/** Returns the frame with a member's rights. An edge that admits everybody has none. */
+function accessFrames({ accessFrame }: { readonly accessFrame: Uint8Array }): Uint8Array[] {
+  return accessFrame.length > 0 ? [accessFrame] : []
 }
 
 /**
@@ -79,40 +88,40 @@ export function welcomeFrames(
 function missedFrames(
   context: WelcomeContext,
   member: ConnectedMember,
-  { stay }: JoinFrame,
+  { membership: lastRead }: JoinFrame,
 ): Uint8Array[] {
-  const { state, replayedBytes, nowMs } = context
-  const wantsReplay = stay !== undefined && stay.logId !== 0
-  if (!wantsReplay || stay.logId > state.logId) {
+  const { state, replayBudget, nowMs } = context
+  const wantsReplay = lastRead !== undefined && lastRead.logId !== NO_LOG
+  if (!wantsReplay || lastRead.logId > state.logId) {
     return []
   }
 
   // Nobody may read entries from before its own join, whichever position it claims.
-  const isSameLog = stay.logId === state.logId
+  const isSameLog = lastRead.logId === state.logId
   const entries = isSameLog
-    ? state.entriesAfter(Math.max(stay.position, member.joinPosition - 1))
+    ? state.entriesAfter(Math.max(lastRead.position, member.joinPosition - 1))
     : entriesSinceRestart(context, member)
   const frames = entries.flatMap((entry) => replayFrames(entry, member))
 
   // A peer that is over its limit gets no replay at all, and sees a gap.
   const bytes = frames.reduce((sum, frame) => sum + frame.length, 0)
-  return replayedBytes.take(member.peer, bytes, nowMs).ok ? frames : []
+  return replayBudget.take(member.peer, bytes, nowMs).ok ? frames : []
 }
 
 /**
  * Returns the entries that a member may see if it last read the log before the room restarted.
  *
  * Anyone can claim to have been here before, so the replay normally begins at the member's own
- * join. If a member that returned earlier has vouched for this one, it begins at the join of that
- * witness instead. The joins of the current members are always included, because the roster lists
- * them anyway.
+ * join. But members that return send an `awaiting` frame that lists the others they knew. If such a
+ * *witness* has listed this member, the replay begins at the witness's join. The joins of the
+ * current members are always included, because the roster lists them anyway.
  */
 function entriesSinceRestart(
   { state, roster }: WelcomeContext,
   member: ConnectedMember,
 ): StoredEntry[] {
-  const witnessJoinPosition = state.absentees.replayFrom(member) // Infinite without a witness.
-  const first = Math.min(member.joinPosition, witnessJoinPosition)
+  const witnessJoinPosition = state.absentees.witnessJoinPosition(member)
+  const first = Math.min(member.joinPosition, witnessJoinPosition ?? member.joinPosition)
   const joinPositions = new Set(roster.map(({ joinPosition }) => joinPosition))
 
   return state
@@ -122,21 +131,22 @@ function entriesSinceRestart(
 
 /** Returns the frames with which an entry is replayed to a member. */
 function replayFrames(entry: StoredEntry, member: ConnectedMember): Uint8Array[] {
-  const { sender, position, token, frame } = entry
+  const { sender, position, appendId, frame } = entry
   if (sender === ROOM_ITSELF) {
     // The announcement of a join is preceded by the frame with that member's rights.
-    return frame[0] === FRAME.joined ? [entry.access, frame] : [frame]
+    return frame[0] === FRAME.joined ? [...accessFrames(entry), frame] : [frame]
   }
 
   // The member needs only a confirmation of its own frames. Addresses are reused, so an entry from
   // before its join is somebody else's.
   const isOwnFrame = sender === member.address && position > member.joinPosition
   if (isOwnFrame) {
-    return [encode({ kind: 'appended', position, token })]
+    return [encode({ kind: 'appended', position, token: appendId })]
   }
 
   // A member with another password gets only the position, so that it sees no gap.
-  if (entry.audience !== member.audience) {
+  const hasOtherPassword = entry.audience !== member.audience
+  if (hasOtherPassword) {
     return [encode({ kind: 'logged', position, address: sender, payload: NO_BYTES })]
   }
 

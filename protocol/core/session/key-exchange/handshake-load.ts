@@ -24,7 +24,7 @@ const QUEUED_MAX_MS = 60_000
 
 interface RoomSize {
   /** The number of members that are in the room now. */
-  readonly present: number
+  readonly presentCount: number
 }
 
 export class HandshakeLoad {
@@ -47,7 +47,7 @@ export class HandshakeLoad {
    * is never true in a small room.
    */
   mayBeQueued(sentAtMs: number, nowMs: number): boolean {
-    const extraMembers = this.#roster.present - SMALL_ROOM_PEERS_MAX
+    const extraMembers = this.#roster.presentCount - SMALL_ROOM_PEERS_MAX
     const queueMs = Math.min(2 * STEP_MS * extraMembers, QUEUED_MAX_MS)
     return nowMs - sentAtMs < queueMs
   }

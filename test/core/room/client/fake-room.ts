@@ -70,7 +70,7 @@ export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput,
   readonly read: string[] = []
   /** The peers that were reported as having lost their sockets. */
   readonly unreachable: unknown[] = []
-  stay: JoinFrame['stay']
+  membership: JoinFrame['membership']
   joinMetadata: Uint8Array | undefined
   /** The socket on which the client has entered the room, until that socket is lost. */
   #enteredSocket: number | undefined
@@ -116,7 +116,7 @@ export class Scenario extends SocketScenario<RoomClientMachine, RoomClientInput,
     switch (effect.kind) {
       case 'openSocket':
         this.joinMetadata = effect.join.metadata
-        this.stay = effect.join.stay
+        this.membership = effect.join.membership
         return
 
       case 'logResumed':

@@ -3,6 +3,7 @@
 import { describe, expect, it } from 'vitest'
 import { RECONNECT_BASE_MS } from '../../../../protocol/core/reconnecting-socket/limits.ts'
 import { EdgeClock } from '../../../../protocol/core/room/client/edge-clock.ts'
+import { LogReader } from '../../../../protocol/core/room/client/log-reader.ts'
 import type { Frame } from '../../../../protocol/core/wire/frames.ts'
 import { joins, member, Scenario, SELF, WELCOME } from './fake-room.ts'
 
@@ -22,9 +23,18 @@ function reconnecting(): Scenario {
   return scenario
 }
 
+it('reports an access frame whose user is not JSON', () => {
+  const { session } = member(1)
+  const reader = new LogReader(new Uint8Array(16), false)
+
+  expect(reader.read({ kind: 'access', session, denied: 1, user: '{' })).toEqual([
+    { kind: 'drop', reason: 'malformed' },
+  ])
+})
+
 describe('a client that reconnects', () => {
   it('asks for the entries after its position', () => {
-    expect(reconnecting().stay).toMatchObject({ logId: 1, position: 1 })
+    expect(reconnecting().membership).toMatchObject({ logId: 1, position: 1 })
   })
 
   it('reads them in order, including a visitor’s', () => {
@@ -107,7 +117,7 @@ describe('a client that reconnects', () => {
     scenario.closes().after(2 * RECONNECT_BASE_MS)
 
     expect(scenario.read).toEqual([])
-    expect(scenario.stay).toMatchObject({ logId: 1, position: 1 })
+    expect(scenario.membership).toMatchObject({ logId: 1, position: 1 })
   })
 
   it('gives up on a replay that it has twice failed to download', () => {
@@ -119,7 +129,7 @@ describe('a client that reconnects', () => {
         .after(4 * RECONNECT_BASE_MS)
     }
 
-    expect(scenario.stay?.logId).toBe(0)
+    expect(scenario.membership?.logId).toBe(0)
   })
 })
 

@@ -14,7 +14,7 @@ import { WINDOW_MESSAGES } from '../../../../protocol/core/room/client/send-wind
 import {
   KEEP_ALIVE_MS,
   READ_REPORT_BYTES,
-  REFUSALS_BURST,
+  REFUSAL_RATE,
 } from '../../../../protocol/core/room/server/limits.ts'
 import {
   CLOSE_CODE_BASE,
@@ -324,7 +324,7 @@ describe('the send window', () => {
 
   it('keeps a backlog smaller than what the room would treat as flooding, and sends the rest after a pong', () => {
     const scenario = sendIntoBacklog(joined(1), 1_000)
-    expect(scenario.sent('append').length).toBeLessThan(REFUSALS_BURST)
+    expect(scenario.sent('append').length).toBeLessThan(REFUSAL_RATE.burst)
     expect(pong(scenario).after(1_000).sent('append')).toHaveLength(1_000)
     expect(scenario.opened).toHaveLength(1)
   })

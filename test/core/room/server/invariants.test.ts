@@ -7,7 +7,7 @@ import { describe, expect, it } from 'vitest'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import type { RoomConfig } from '../../../../protocol/core/room/server/config.ts'
 import type { RoomEffect } from '../../../../protocol/core/room/server/host-interface.ts'
-import { REFUSALS_PER_SECOND } from '../../../../protocol/core/room/server/limits.ts'
+import { REFUSAL_RATE } from '../../../../protocol/core/room/server/limits.ts'
 import { packMember, unpackMember } from '../../../../protocol/core/room/server/member.ts'
 import { cases } from '../../../support/cases.ts'
 import { toHex } from '../../wire/notation.ts'
@@ -52,7 +52,7 @@ function expectFullCapacity(room: Room): void {
 }
 
 function fitsIntoAttachments({ host }: Room): boolean {
-  const largestShare = Math.max(...[...host.all()].map(({ share }) => share.length))
+  const largestShare = Math.max(...[...host.all()].map(({ encodedShare }) => encodedShare.length))
   return host.count > 0 && host.awakeUntilMs === 0 && largestShare < 1_000
 }
 
@@ -66,7 +66,7 @@ function described(effect: RoomEffect): string {
 
       // After an eviction, other members may hold the room's state.
       if (typeof value === 'object') {
-        return `${key} ${JSON.stringify(Object.entries({ ...value, share: 0, header: 0 }).sort())}`
+        return `${key} ${JSON.stringify(Object.entries({ ...value, encodedShare: 0, counters: 0 }).sort())}`
       }
 
       return `${key} ${value}`
@@ -191,8 +191,7 @@ function paidBy(room: Room, person: Person): number | undefined {
     (Math.max(0, untilMs - room.nowMs) * perSecond) / 1_000
   const { perSecond } = TIGHT.tokens!
   return (
-    owed(member.tokensPaidUntilMs, perSecond) +
-    owed(member.refusalsPaidUntilMs, REFUSALS_PER_SECOND)
+    owed(member.messagesFullAtMs, perSecond) + owed(member.refusalsFullAtMs, REFUSAL_RATE.perSecond)
   )
 }
 

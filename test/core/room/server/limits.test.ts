@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { utf8 } from '../../../../protocol/core/base/bytes.ts'
 import {
   METADATA_BYTES_MAX,
-  REFUSALS_BURST,
+  REFUSAL_RATE,
   TOKEN_COST,
   TOKENS_BURST,
   TOKENS_PER_SECOND,
@@ -198,7 +198,7 @@ describe('a member that exceeds its rate limit', () => {
 
   it('loses its socket if it keeps flooding', () => {
     const { room, alice, bob } = two()
-    for (let i = 0; i < TOKENS_BURST + REFUSALS_BURST; i++) {
+    for (let i = 0; i < TOKENS_BURST + REFUSAL_RATE.burst; i++) {
       bob.relaysTo(alice, 'much')
     }
 
@@ -211,7 +211,7 @@ describe('a member that exceeds its rate limit', () => {
 
   it('is charged as much for invalid messages as for valid ones', () => {
     const { alice } = two()
-    for (let i = 0; i < TOKENS_BURST + REFUSALS_BURST + 1; i++) {
+    for (let i = 0; i < TOKENS_BURST + REFUSAL_RATE.burst + 1; i++) {
       alice.sendsBytes(Uint8Array.of(0xee))
     }
 

@@ -115,7 +115,7 @@ describe.each([false, true])('a replay (hibernating after each step: %s)', (hibe
     step(room, () => alice.appends('recent'))
     room.passes(1)
 
-    expect(textsOf(bob.resumes(room, { stay: { position } }))).toEqual(['recent'])
+    expect(textsOf(bob.resumes(room, { membership: { position } }))).toEqual(['recent'])
   })
 
   it('keeps a quiet member’s frame while another member floods the log', () => {
@@ -149,12 +149,12 @@ describe('a join that asks for entries from before its membership', () => {
     const { room, alice, bob } = meeting()
     alice.appends('earlier')
     bob.closes()
-    const stay = { logId: alice.view.logId + offset, position: 0 }
-    const eve = new Person('eve').joins(room, { stay })
+    const membership = { logId: alice.view.logId + offset, position: 0 }
+    const eve = new Person('eve').joins(room, { membership })
 
     expect(textsOf(eve)).toEqual([])
     expect(eve.knew(bob.address)).toBe(false)
-    expect(textsOf(eve.resumes(room, { stay }))).toEqual([])
+    expect(textsOf(eve.resumes(room, { membership }))).toEqual([])
   })
 
   it('gets nothing that was sent since it left', () => {
@@ -221,15 +221,16 @@ describe('all connections of a peer', () => {
       alice.appends('x'.repeat(64_000))
     }
 
-    const replay = () => bob.resumes(room, { stay: { position: 0 } }).takeFrames('logged').length
+    const replay = () =>
+      bob.resumes(room, { membership: { position: 0 } }).takeFrames('logged').length
     expect(Array.from({ length: 5 }, replay)).toEqual([16, 16, 16, 16, 0])
   })
 })
 
 it('members with different passwords get nothing of each other’s frames', () => {
   const room = new Room()
-  const alice = new Person('alice').joins(room, { stay: { audience: 7 } })
-  const bob = new Person('bob').joins(room, { stay: { audience: 7 } })
+  const alice = new Person('alice').joins(room, { membership: { audience: 7 } })
+  const bob = new Person('bob').joins(room, { membership: { audience: 7 } })
   const eve = new Person('eve').joins(room)
   eve.broadcasts('noise')
   expect(bob.takeFrames('broadcast')).toEqual([])
@@ -242,7 +243,8 @@ it('members with different passwords get nothing of each other’s frames', () =
 
   bob.breaks()
   room.host.evict()
-  const replayTo = (person: Person) => textsOf(person.resumes(room, { stay: { position: 0 } }))
+  const replayTo = (person: Person) =>
+    textsOf(person.resumes(room, { membership: { position: 0 } }))
   expect([replayTo(bob), replayTo(eve)]).toEqual([['secret', ''], ['']])
 })
 
@@ -302,7 +304,7 @@ it('a member of an open edge cannot claim to have lost access', () => {
 
 describe('a user cannot weaken a later revocation', () => {
   const refuse = (eve: Person, room: Room) =>
-    room.host.dispatch({ kind: 'refused', endpoint: eve }, room.nowMs)
+    room.host.dispatch({ kind: 'reconnectRefused', endpoint: eve }, room.nowMs)
 
   const tricks: Record<string, (eve: Person, room: Room) => void> = {
     'claiming that its lease was refused': (eve) => eve.closesWith(CLOSE_REVOKED),
@@ -318,7 +320,7 @@ describe('a user cannot weaken a later revocation', () => {
     'letting its lease end': (eve, room) => {
       const member = room.memberOf(eve)!
       room.host.dispatch(
-        { kind: 'close', member, code: 'lease-ended', retryAfterMs: 0 },
+        { kind: 'evict', member, code: 'lease-ended', retryAfterMs: 0 },
         room.nowMs,
       )
     },
@@ -398,7 +400,7 @@ describe('a hostile witness', () => {
 
   it('neither unlocks nor blocks the replay of another audience', () => {
     const { room, alice, bob, carol } = meeting()
-    const withPassword = { stay: { audience: 7 } }
+    const withPassword = { membership: { audience: 7 } }
     room.crashes()
     new Person('eve').joins(room).awaits(bob, carol)
     alice.resumes(room, withPassword).awaits(bob).appends('secret')
@@ -412,7 +414,7 @@ it('the room starts a new log before its positions run out', () => {
   const room = new Room()
   const alice = new Person('alice').joins(room)
   const member = room.memberOf(alice)!
-  member.header = { ...member.header, position: 2 ** 32 - 1 }
+  member.counters = { ...member.counters, position: 2 ** 32 - 1 }
   alice.describes('this saves the header')
   room.host.evict()
   room.passes(1)

@@ -89,8 +89,8 @@ interface JoinOptions {
   credentials?: Uint8Array
   /** The highest term that the person claims to know. */
   term?: number
-  /** Overrides fields of the `stay` that the person would truthfully send. */
-  stay?: Partial<NonNullable<JoinFrame['stay']>>
+  /** Overrides fields of the `membership` that the person would truthfully send. */
+  membership?: Partial<NonNullable<JoinFrame['membership']>>
 }
 
 export class Person {
@@ -263,7 +263,14 @@ export class Person {
       peer: this.peer,
       session,
       hello,
-      stay: { logId, position: view.position, audience: 0, term, credentials, ...options.stay },
+      membership: {
+        logId,
+        position: view.position,
+        audience: 0,
+        term,
+        credentials,
+        ...options.membership,
+      },
       metadata: this.metadata,
     }
 
