@@ -51,7 +51,7 @@ export async function connectHosted(options: HostedOptions): Promise<Waypost> {
     suite: await openSuite(),
     failures: new Failures(),
     isPersistent: true,
-    notDirect: 'no-webrtc' as const,
+    directDisabledReason: 'no-webrtc' as const,
     iceServers: undefined,
     traceparent: undefined,
     // The edge ignores the token of a request from its own Durable Objects. We pass a dummy,

@@ -120,8 +120,8 @@ export class Peers {
     const kbps = Math.round(peer?.streams.rateKbps ?? 0)
 
     return {
-      // `receivedAtMs` is undefined unless a direct connection is open.
-      isRelayed: link?.receivedAtMs === undefined,
+      // `directAliveAtMs` is undefined unless a direct connection is open.
+      isRelayed: link?.directAliveAtMs === undefined,
       roundTripMs: link?.roundTripMs ?? 0,
       kbps,
     }

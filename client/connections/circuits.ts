@@ -313,9 +313,9 @@ export class Circuits {
     return this.#isHeld(peer) && this.#isDirect(peer)
   }
 
-  /** Only a link with a direct path has `receivedAtMs`. */
+  /** Only a link with a direct path has `directAliveAtMs`. */
   #isDirect(peer: string): boolean {
-    return getLinks(this.#host).find(parseEndpointKey(peer))?.receivedAtMs !== undefined
+    return getLinks(this.#host).find(parseEndpointKey(peer))?.directAliveAtMs !== undefined
   }
 
   // ---- the members of the application's rooms ---------------------------------------------------

@@ -112,7 +112,7 @@ export class GroupRoom {
       return
     }
 
-    this.#room.describe(after)
+    this.#room.setMetadata(after)
     this.#notifyChange()
   }
 

@@ -43,7 +43,7 @@ export class Groups {
   get traits(): Traits {
     return {
       isForwarder: shouldForward(this.#settings),
-      isReachable: getConnectivity(this.#host).isReachable,
+      isReachable: getConnectivity(this.#host).hasTraversableNat,
       isServer: isServer(),
       placement: this.#placement,
     }

@@ -136,19 +136,19 @@ export class Pool {
    */
   *#reportLinks(): Iterable<LinkReport> {
     const links = getLinks(this.#host).all
-    for (const { endpoint, isReachable, isConnecting, isUsed, receivedAtMs } of links) {
+    for (const { endpoint, isReachable, hasOrAwaitsDirect, isUsed, directAliveAtMs } of links) {
       const peer = toEndpointKey(endpoint)
       const isCircuit = this.#circuits.has(peer)
 
-      // `isConnecting` stays true once the direct connection is open, so this skips only the links
+      // `hasOrAwaitsDirect` stays true once the direct connection is open, so this skips only the links
       // that have neither a circuit nor any attempt at a direct connection.
-      if (!isConnecting && !isCircuit) {
+      if (!hasOrAwaitsDirect && !isCircuit) {
         continue
       }
 
-      const hasDirectPath = receivedAtMs !== undefined
+      const hasDirectPath = directAliveAtMs !== undefined
       const isUp = hasDirectPath || (isCircuit && isReachable)
-      yield { peer, isUp, isUsed, receivedAtMs: receivedAtMs ?? nowMs() }
+      yield { peer, isUp, isUsed, receivedAtMs: directAliveAtMs ?? nowMs() }
     }
   }
 

@@ -26,7 +26,7 @@ export function describeRoomMembers(
       // A direct link counts only if something has arrived on it recently.
       const link = links.find(member)
       const isResponsive =
-        link?.receivedAtMs !== undefined && nowMs() - link.receivedAtMs < settings.suspectMs
+        link?.directAliveAtMs !== undefined && nowMs() - link.directAliveAtMs < settings.suspectMs
       const directMs = isResponsive ? link.roundTripMs : undefined
 
       // A peer that is in several of our rooms is cut off only if none of them reaches it.

@@ -8,11 +8,11 @@ import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
 import type { ConnectOptions, Waypost } from './api.ts'
 import { Failures } from './base/failures.ts'
 import { loadCode } from './base/lazy-code.ts'
-import type { IdentityChoice } from './base/types.ts'
 import type { EarlyJoins } from './edge/early-joins.ts'
 import type { EdgeSockets } from './edge/edge.ts'
 import type { Edges } from './edge/edges.ts'
 import type { TokenProvider } from './edge/tokens.ts'
+import type { IdentityChoice } from './identity/identity.ts'
 import { newIdentity, type OpenIdentity, openSuite } from './identity/identity.ts'
 import type { Login } from './identity/login.ts'
 
@@ -25,7 +25,7 @@ export interface ClientOptions {
    * The reason why direct connections are disabled, if the platform or the application does not
    * allow them. A feature that brings its own transport, such as TCP in Node, may clear it later.
    */
-  notDirect: DeclineReason | undefined
+  directDisabledReason: DeclineReason | undefined
   /** The application's own ICE servers, which replace those of the edge. */
   readonly iceServers: readonly IceServer[] | undefined
   readonly traceparent: (() => string | undefined) | undefined

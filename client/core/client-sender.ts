@@ -8,17 +8,12 @@ import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { MailOptions, To, Via } from './api.ts'
+import type { Endpoint } from './base/endpoint.ts'
 import { type FeatureName, importHint } from './base/missing-feature.ts'
-import {
-  adviceForUserId,
-  belongsTo,
-  describeRecipient,
-  type Endpoint,
-  parseRecipient,
-} from './base/types.ts'
+import { adviceForUserId, belongsTo, describeRecipient, parseRecipient } from './base/recipient.ts'
 import { type ChannelOwner, NO_ROOM, type OwnerSendOptions } from './channels/messages.ts'
-import { type MessageRouter, ROUTER_OPTIONS } from './extensions.ts'
 import type { PeerLink } from './link/peer-link.ts'
+import { type MessageRouter, ROUTER_OPTIONS } from './message-router.ts'
 import type { ActiveRoom } from './room/active-room.ts'
 import type { SenderServices } from './room/room-sender.ts'
 import type { PeerStream } from './streams/stream.ts'
@@ -147,7 +142,7 @@ export class ClientSender implements ChannelOwner {
   }
 
   get #router(): MessageRouter | undefined {
-    return this.#client.features?.extensions.messageRouter
+    return this.#client.features?.extensions.mailRouter
   }
 
   get isClosed(): boolean {

@@ -22,18 +22,18 @@ import type {
   Waypost,
 } from './api.ts'
 import { nowMs } from './base/clock.ts'
+import type { Endpoint } from './base/endpoint.ts'
 import { Listeners } from './base/listeners.ts'
 import { oncePerMicrotask } from './base/machine-runner.ts'
 import { type FeatureName, missingFeatureError } from './base/missing-feature.ts'
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
-import type { Endpoint } from './base/types.ts'
 import { Channels } from './channels/channels.ts'
 import type { ClientStreams, StreamHandler } from './channels/client-streams.ts'
 import { loadStreams } from './channels/named-channel.ts'
 import type { ClientParts } from './client-parts.ts'
 import { ClientSender } from './client-sender.ts'
 import { foreignIdentityError } from './edge/socket-error.ts'
-import type { ClientFeatures, Monitor, Tracer } from './extensions.ts'
+import type { ClientFeatures, Monitor } from './extensions.ts'
 import { routeMessage, routeServiceMessage } from './incoming.ts'
 import type { Handling } from './link/handling.ts'
 import { Links, type LinksListener } from './link/links.ts'
@@ -45,6 +45,7 @@ import type { RoomConnection } from './room/room-connection.ts'
 import type { RoomView } from './room/room-view.ts'
 import { buildStatus } from './status.ts'
 import type { PeerStream } from './streams/stream.ts'
+import type { Tracer } from './tracer.ts'
 
 /** The core imports no feature, so `connect()` supplies this. */
 export interface FeatureSetup {
@@ -110,7 +111,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     this.#featureNames = setup.chosen
     this.#openUsers = lazy(async () => {
       await setup.openUsers(this.api)
-      this.features?.checkUsers()
+      this.features?.verifyAllMembers()
     })
 
     this.#stopWatching = [
@@ -161,7 +162,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   /** Number of the application's reliable messages that have not been delivered yet. */
   get unsent(): number {
-    let count = this.channels.unsent + (this.features?.extensions.messageRouter?.unsent ?? 0)
+    let count = this.channels.unsent + (this.features?.extensions.mailRouter?.unsent ?? 0)
     for (const view of this.views.values()) {
       count += view.channels.unsent
     }
@@ -189,20 +190,20 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   }
 
   /** Checks that a member's key belongs to the user that the edge has named for it. */
-  checkUser(room: RoomConnection, member: KnownMember): void {
+  verifyMember(room: RoomConnection, member: KnownMember): void {
     // `connect()` loads the checks of users only if this client may have a user itself. An edge
     // with an `authorize` hook can name users to any client, so we also load them on demand here.
     if (member.access?.userId !== undefined) {
       this.#openUsers().catch(this.parts.failures.reporter('loading the checks of users'))
     }
 
-    this.features?.checkUser(room, member)
+    this.features?.verifyMember(room, member)
   }
 
   // ---- rooms ------------------------------------------------------------------------------------
 
   /** Lets `getClient` find this client by one of its rooms. */
-  addHandle(room: Room<Fields>): void {
+  registerHandle(room: Room<Fields>): void {
     clients.set(room, this)
   }
 
@@ -324,7 +325,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   }
 
   endpointLeft({ id }: PeerLink): void {
-    this.features?.extensions.messageRouter?.peerLeft(id)
+    this.features?.extensions.mailRouter?.peerLeft(id)
   }
 
   linkEnded(link: PeerLink): void {

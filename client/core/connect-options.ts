@@ -82,11 +82,13 @@ export function parseOptions(edge: string | readonly string[], options: ConnectO
 
   // The reason why this client makes no direct connections, if it makes none.
   const withoutWebRtc = typeof RTCPeerConnection === 'function' ? undefined : 'no-webrtc'
-  const notDirect: ClientOptions['notDirect'] = relayOnly ? 'relay-only' : withoutWebRtc
+  const directDisabledReason: ClientOptions['directDisabledReason'] = relayOnly
+    ? 'relay-only'
+    : withoutWebRtc
   const { traceparent, replace } = options
 
   // The core fills in `iceServers`, once it has checked them.
-  return { urls, network, notDirect, iceServers: undefined, traceparent, replace }
+  return { urls, network, directDisabledReason, iceServers: undefined, traceparent, replace }
 }
 
 function parseEdgeUrl(edge: string): URL {

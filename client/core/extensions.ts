@@ -6,13 +6,14 @@
 
 import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
-import type { Contact, Fields, MailOptions, MailReceipt, Receipt, Room, To, Via } from './api.ts'
+import type { Fields, Receipt, Room, To, Via } from './api.ts'
+import type { Endpoint, PeerId } from './base/endpoint.ts'
 import type { FeatureStatus } from './base/status-report.ts'
-import type { Endpoint, PeerId } from './base/types.ts'
 import type { SignOutHooks } from './identity/identity.ts'
 import type { Handling } from './link/handling.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import type { Relay } from './link/relay-path.ts'
+import type { MessageRouter } from './message-router.ts'
 import type { DirectExtensions } from './webrtc/direct-path.ts'
 
 /**
@@ -24,7 +25,7 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
    * Routes the reliable messages of the client's own channels. Without a router, these messages
    * travel only over links.
    */
-  readonly messageRouter?: MessageRouter
+  readonly mailRouter?: MessageRouter
   /**
    * Controls when streams may send. This applies to the streams of the application and of all
    * features.
@@ -72,128 +73,6 @@ export interface Monitor {
   linkUsed(link: Pick<PeerLink, 'roundTripMs' | 'waitingMessages'>, hasFailed?: boolean): void
 }
 
-export interface SpanStart {
-  readonly type: 'message' | 'request' | 'topic message' | 'task'
-  /** 16 random bytes that all ends know. They become the id of the trace. */
-  readonly id: Uint8Array
-  readonly bytes: number
-  readonly isSender: boolean
-}
-
-export type SpanOutcome = 'failed' | 'done' | 'direct' | 'relay'
-
-export interface Tracer {
-  /** Returns the function that ends the span, or undefined if the span is not sampled. */
-  start(span: SpanStart): ((outcome: SpanOutcome) => void) | undefined
-  /** `outcome` is the result of sending the message, or the route by which it has arrived. */
-  traceMessage(
-    message: {
-      readonly kind: 'message' | 'request'
-      readonly channel: string
-      readonly id: Uint8Array
-    },
-    bytes: number,
-    outcome: Promise<Via> | Via,
-  ): void
-}
-
-// ---- routing messages outside rooms -------------------------------------------------------------
-
-/**
- * Options of `send()` that the core passes on to the message router, which validates them. They
- * need the feature `mail`.
- */
-export const ROUTER_OPTIONS: readonly (keyof MailOptions)[] = [
-  'ttlMs',
-  'copyToSelf',
-  'keepForNextLogin',
-]
-
-/**
- * Chooses how a message travels. The feature `mail` implements it, and adds mailboxes as a route.
- */
-export interface MessageRouter {
-  /** Called by `extendCore()`, to give the router access to the client's channels. */
-  install(port: RouterPort): void
-  /**
-   * Number of undelivered messages that no call of `send()` is waiting for. `status().unsent`
-   * includes it.
-   */
-  readonly unsent: number
-  /** True if the recipient is this client's own identity or user, which a list in `to` skips. */
-  isSelf(to: To): boolean
-  /** Sends a reliable message. The application's `send()` settles with the result. */
-  send(message: RoutedMessage): Promise<Via>
-  /**
-   * Inspects a message that arrived over a link. The router either calls `deliver` to pass it to
-   * the application, or acknowledges or refuses it itself, through the message's `handling`.
-   */
-  receive(message: LinkedMessage, deliver: (handling: Handling) => void): void
-  /**
-   * Called when a peer has left or become unreachable, so that its link cannot deliver messages for
-   * now.
-   */
-  peerLeft(peer: PeerId): void
-  /** Called when the application adds a listener to one of the client's channels. */
-  listenerAdded(event: string): void
-  /**
-   * Reports the id of each message that has left this device, from any tab, until the signal
-   * aborts. It starts with those that have left earlier and are still in the outbox.
-   */
-  watchSent(listener: (id: string) => void, signal: AbortSignal): void
-  /** Stops trying to send a message of any tab, also one that was written before a reload. */
-  cancel(id: string): void
-}
-
-/** What the core offers to the message router. */
-export interface RouterPort {
-  /**
-   * Passes a message to one of the client's channels, after the router has received it over its own
-   * transport.
-   */
-  deliver(
-    parties: { from: Contact; to?: Contact },
-    data: Uint8Array,
-    via: Via,
-    handling: Handling,
-  ): void
-  /**
-   * Returns the endpoint that a message to this recipient would reach over a link right now. If
-   * `what` names a call of the application, this throws when `to` is invalid or the client is
-   * closed.
-   */
-  findEndpoint(to: To, what?: string): Endpoint | undefined
-  /** Sends a message over that link. Settles when the link has delivered it or given up. */
-  sendByLink(to: To, data: Uint8Array, options: MailOptions): Promise<Via>
-  /** Returns the names of the channels that have a listener for this event. */
-  channelsWithListener(event: 'message' | 'receipt'): string[]
-  emitReceipt(receipt: MailReceipt, channel: string): void
-  /**
-   * Like `peers.isBlocked`, but reads the storage, so it also covers peers that were blocked in
-   * other tabs. Rejects if the read fails, so that the router can try again later.
-   */
-  isBlocked(peer: PeerId): Promise<boolean>
-}
-
-/** An outgoing message that the router is to deliver. */
-export interface RoutedMessage {
-  readonly to: To
-  readonly channel: string
-  readonly id: Uint8Array
-  readonly data: Uint8Array
-  readonly options: MailOptions
-}
-
-/** An incoming message that has arrived over a link. */
-export interface LinkedMessage {
-  readonly from: Contact
-  readonly endpoint: Endpoint
-  readonly id: Uint8Array
-  readonly data: Uint8Array
-  readonly via: Via
-  readonly handling: Handling
-}
-
 // ---- bandwidth limits for streams ---------------------------------------------------------------
 
 export interface StreamShaper {
@@ -222,11 +101,11 @@ export interface ClientFeatures {
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void
   linkChanged(link: PeerLink): void
   /** Asks `isImpostor` about a member. Call this before trusting the user id that it comes with. */
-  checkUser(room: Relay, member: KnownMember): void
+  verifyMember(room: Relay, member: KnownMember): void
   /** Checks the members of all rooms again. */
-  checkUsers(): void
+  verifyAllMembers(): void
   /** Updates `room.unapproved` after this member has arrived or departed. */
-  checkUnapproved(room: string, member: KnownMember): void
+  updateUnapproved(room: string, member: KnownMember): void
   membersChanged(): void
   /**
    * Called when the client starts closing. `cause` is set unless the application asked for that.

@@ -7,7 +7,7 @@
 import { hasContent } from '../../protocol/core/channels/messages.ts'
 import { SERVICE_FEATURE, SERVICE_ROOM_KEY } from '../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Via } from './api.ts'
-import type { Endpoint } from './base/types.ts'
+import type { Endpoint } from './base/endpoint.ts'
 import type { Channels } from './channels/channels.ts'
 import {
   mayUseClientChannels,
@@ -68,7 +68,7 @@ export function routeMessage(
     client.channels.receive({ ...message, handling: finalHandling, from: sender })
 
   // The feature `mail` inspects messages and requests first. Replies go straight to the channels.
-  const router = client.features?.extensions.messageRouter
+  const router = client.features?.extensions.mailRouter
   if (router === undefined || !hasContent(message)) {
     deliver(handling)
   } else {
@@ -131,7 +131,7 @@ export function routeServiceMessage(
   }
 
   // Without the feature `mail`, tell a peer that sends us mail that we do not take it.
-  if (client.features?.extensions.messageRouter === undefined) {
+  if (client.features?.extensions.mailRouter === undefined) {
     declineMail(from, bytes).catch(client.parts.failures.reporter('declining mail'))
   }
 

@@ -46,7 +46,8 @@ export type {
 export { getFeatureHost } from './host/feature-registry.ts'
 export type { FeatureHost } from './host/feature-host.ts'
 export type { FeatureStatus } from './base/status-report.ts'
-export type { Endpoint, WaypostStream } from './base/types.ts'
+export type { Endpoint } from './base/endpoint.ts'
+export type { WaypostStream } from './streams/stream.ts'
 
 // Peers: streams to them, and the rooms in which to find them.
 export { perPeer } from './host/per-peer.ts'

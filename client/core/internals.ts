@@ -12,16 +12,9 @@ export { getLinkTuning } from './host/link-tuning.ts'
 
 // The extension points, through which the core calls features.
 export { extendCore, getExtensions, hasFeature, watchSends } from './host/feature-registry.ts'
-export type {
-  LinkedMessage,
-  MessageRouter,
-  RoutedMessage,
-  RouterPort,
-  SpanOutcome,
-  SpanStart,
-  StreamShaper,
-  Tracer,
-} from './extensions.ts'
+export type { LinkedMessage, MessageRouter, RoutedMessage, RouterPort } from './message-router.ts'
+export type { SpanOutcome, SpanStart, Tracer } from './tracer.ts'
+export type { StreamShaper } from './extensions.ts'
 export { missingFeatureError } from './base/missing-feature.ts'
 
 // Reports to the edge, which work without a host.
@@ -33,11 +26,11 @@ export {
   type EarlyStorage,
   ignoreStorageFailure,
   openEarlyStorage,
-  runBeforeClient,
+  delayClientUntil,
 } from './host/early-storage.ts'
 export { mergePresence } from './base/presence.ts'
-export { delayClose, SharedState } from './base/handles.ts'
-export { awaitCode } from './base/lazy-code.ts'
+export { delayClose, SharedResource } from './base/handles.ts'
+export { withDownloadTimeout } from './base/lazy-code.ts'
 
 // Identities, and what the tabs of one identity share.
 export { type Identity, type OpenIdentity, openSuite } from './identity/identity.ts'
@@ -59,7 +52,8 @@ export { Channels } from './channels/channels.ts'
 export { distinctRecipients, sendToEach } from './channels/recipients.ts'
 export { compress, decompress } from './base/deflate.ts'
 export { refuseUnknown } from './base/options.ts'
-export { describeRecipient, parseRecipient, belongsTo, toContact } from './base/types.ts'
+export { describeRecipient, parseRecipient, belongsTo } from './base/recipient.ts'
+export { toContact } from './base/endpoint.ts'
 export { sendAbortedError } from './link/deliveries.ts'
 export { type Handling, UNACKNOWLEDGED } from './link/handling.ts'
 

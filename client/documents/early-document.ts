@@ -15,7 +15,7 @@ import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { Listeners, OpenHandle } from '../core/index.ts'
-import type { EarlyStorage, SharedState } from '../core/internals.ts'
+import type { EarlyStorage, SharedResource } from '../core/internals.ts'
 import type { DocumentEvents, Role, SharedDocument } from './api.ts'
 import { DeviceLog, type DeviceLogOptions, TAB_ID_BYTES } from './device-log.ts'
 import { diverged, openDiscardChannel } from './divergence.ts'
@@ -83,7 +83,7 @@ export class EarlyDocument {
   #state: EarlyState = 'open'
   #referenceCount = 0
   /** The ordinary document that the running client opens, and that takes over from this one. */
-  #clientDocument: SharedState<DocumentEvents> | undefined
+  #clientDocument: SharedResource<DocumentEvents> | undefined
   /** A handle of our own on that document, which keeps it open (see `keepOpen`). */
   #placeholder: OpenHandle<DocumentEvents> | undefined
   #error: WaypostError | undefined
@@ -172,7 +172,7 @@ export class EarlyDocument {
    * when its last handle closes, and the handles that the application got from us move over to it
    * only later. We therefore open a placeholder handle, which counts in their place.
    */
-  keepOpen(document: SharedState<DocumentEvents>): void {
+  keepOpen(document: SharedResource<DocumentEvents>): void {
     this.#clientDocument = document
     this.#placeholder = new OpenHandle(document)
   }

@@ -7,10 +7,10 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isUnguessable } from '../../protocol/documents/crypto/password.ts'
 import { oncePer, type Waypost } from '../core/index.ts'
 import {
+  delayClientUntil,
   type EarlyStorage,
   ignoreStorageFailure,
   openEarlyStorage,
-  runBeforeClient,
 } from '../core/internals.ts'
 import { type DocumentTarget, toPasswordScope } from './arguments.ts'
 import { openDiscardChannel } from './divergence.ts'
@@ -68,7 +68,7 @@ export async function openEarlyDocument(
   // Reading is quick, so the client lets it go first. But a password that could be guessed takes a
   // slow derivation (password-seeds.ts), and the client might as well start meanwhile.
   if (password === undefined || isUnguessable(password)) {
-    runBeforeClient(connecting, reading)
+    delayClientUntil(connecting, reading)
   }
 
   const content = await readIfAllowed(opening, reading)

@@ -7,7 +7,7 @@ import type { Doc, Transaction } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { OpenHandle, type Waypost } from '../core/index.ts'
-import { SharedState } from '../core/internals.ts'
+import { SharedResource } from '../core/internals.ts'
 import type { DocumentEvents, DocumentOptions, SharedDocument } from './api.ts'
 import { checkSettings, parseTarget } from './arguments.ts'
 import {
@@ -89,7 +89,7 @@ class EarlyHandle implements HandleSource {
   engine: HandleSource['engine']
   readonly #early: EarlyDocument
   /** Holds the state and the listeners of this handle. */
-  readonly #shared = new SharedState<DocumentEvents>('the document', DOCUMENT_EVENTS, () =>
+  readonly #shared = new SharedResource<DocumentEvents>('the document', DOCUMENT_EVENTS, () =>
     this.#release(),
   )
   readonly #handle = new OpenHandle(this.#shared)

@@ -1,12 +1,12 @@
 // Loads the parts of `waypost/documents` that a page does not need to show a stored document.
 
 import { type CallOptions, loadCode, nowMs, within } from '../core/index.ts'
-import { awaitCode } from '../core/internals.ts'
+import { withDownloadTimeout } from '../core/internals.ts'
 
 /** Time for a page to show its stored documents, with which the download would compete. */
 const PRELOAD_DELAY_MS = 500
 
-export const loadCalls = () => awaitCode(loadCode(() => import('./calls.ts')))
+export const loadCalls = () => withDownloadTimeout(loadCode(() => import('./calls.ts')))
 
 /** The site may be unreachable by the time of the application's first call. */
 export function preloadCalls(): void {

@@ -37,7 +37,7 @@ export function open(waypost: Waypost): void {
   })
 
   extendCore(host, {
-    messageRouter: router,
+    mailRouter: router,
     async flushReceipts() {
       const mail = await router.tryToOpen()
       await mail?.flush()

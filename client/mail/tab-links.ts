@@ -169,8 +169,8 @@ export class TabLinks {
     } else if (!this.#isReachableByChannels(from)) {
       this.#host.report.dropped('stranger')
     } else if (link !== undefined) {
-      // Only a link with a direct path has `receivedAtMs`.
-      const isDirect = getLinks(this.#host).find(from)?.receivedAtMs !== undefined
+      // Only a link with a direct path has `directAliveAtMs`.
+      const isDirect = getLinks(this.#host).find(from)?.directAliveAtMs !== undefined
       const via = isDirect ? 'direct' : 'relay'
       this.#listener.toLeader({ kind: 'frameReceived', link, via, frame })
     } else if (!this.#greeted.has(from.connectionId)) {

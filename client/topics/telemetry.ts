@@ -22,9 +22,9 @@ const getOpenTopics = oncePer((host: FeatureHost) => {
       .flatMap(({ endpoints }) => endpoints)
       .flatMap((endpoint) => getLinks(host).find(endpoint) ?? [])
       .filter(({ isReachable }) => isReachable)
-      .map(({ endpoint, receivedAtMs, roundTripMs }) => {
+      .map(({ endpoint, directAliveAtMs, roundTripMs }) => {
         // Only a link with an open direct connection has this time.
-        const direct = receivedAtMs !== undefined
+        const direct = directAliveAtMs !== undefined
         return { peer: endpoint.id, direct, roundTripMs }
       })
 

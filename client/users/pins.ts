@@ -193,7 +193,7 @@ export class Pins {
   }
 
   #emitChange(): void {
-    getAccount(this.#host).checkUsers()
+    getAccount(this.#host).verifyAllMembers()
     this.events.emit('change')
   }
 }

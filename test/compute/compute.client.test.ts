@@ -4,7 +4,7 @@
 import { Worker } from 'node:worker_threads'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { type Compute, openCompute } from '../../client/compute/index.ts'
-import type { PeerId } from '../../client/core/base/types.ts'
+import type { PeerId } from '../../client/core/base/endpoint.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { openStream } from '../../client/core/host/open-stream.ts'
 import { openDht } from '../../client/dht/index.ts'

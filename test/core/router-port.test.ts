@@ -1,7 +1,7 @@
 // Tests what a message router, such as mail, learns about blocked peers.
 
 import { expect, it } from 'vitest'
-import type { PeerId } from '../../client/core/base/types.ts'
+import type { PeerId } from '../../client/core/base/endpoint.ts'
 import type { WaypostClient } from '../../client/core/client.ts'
 import { createRouterPort } from '../../client/core/host/router-port.ts'
 

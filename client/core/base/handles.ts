@@ -1,7 +1,7 @@
 // The life cycle of everything that an application opens: rooms, topics, documents, agreements and
 // so on.
 //
-// A client has one instance of each such resource per name, and a `SharedState` holds its state.
+// A client has one instance of each such resource per name, and a `SharedResource` holds its state.
 // Each `join` or `open…` call adds an `OpenHandle` to it. The handle owns what its caller has added
 // (listeners and pending calls), and closing it removes only those. Closing the last handle
 // releases the resource. Rooms use these classes directly, and features use them through
@@ -36,7 +36,7 @@ export function delayClose({ signal }: Pick<Handle, 'signal'>, work: Promise<unk
 }
 
 /** The state of one resource, which all of its handles share. */
-export class SharedState<Events extends HandleEvents> {
+export class SharedResource<Events extends HandleEvents> {
   state: HandleState = 'connecting'
   error: WaypostError | undefined
   /** The handles on which `close()` has not been called. */
@@ -51,7 +51,7 @@ export class SharedState<Events extends HandleEvents> {
 
   constructor(
     title: string,
-    events: SharedState<Events>['events'],
+    events: SharedResource<Events>['events'],
     release: (error?: WaypostError) => unknown,
   ) {
     this.title = title
@@ -114,7 +114,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
    * emit the events that were waiting for a listener.
    */
   onListener = () => {}
-  readonly #shared: SharedState<Events>
+  readonly #shared: SharedResource<Events>
   readonly #cleanups = new Set<() => void>()
   /** The calls in progress. The controller aborts a call, and the promise is its result. */
   readonly #pending = new Map<AbortController, Promise<unknown>>()
@@ -123,7 +123,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   /** Set on closing. Resolves when the pending calls have settled or been aborted. */
   #pendingCallsEnded: Promise<unknown> | undefined
 
-  constructor(shared: SharedState<Events>) {
+  constructor(shared: SharedResource<Events>) {
     this.#shared = shared
     this.#api = { state: shared.state, error: shared.error }
     this.listeners = new Listeners('handle', shared.events)

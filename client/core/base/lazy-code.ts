@@ -53,7 +53,7 @@ export async function loadCode<Code>(
 }
 
 /** Waits for downloads on behalf of a call that has no timeout of its own. */
-export function awaitCode<Code>(downloads: Promise<Code>): Promise<Code> {
+export function withDownloadTimeout<Code>(downloads: Promise<Code>): Promise<Code> {
   return withDeadline(downloads, DOWNLOAD_TIMEOUT_MS, () => {
     const message = `a part of the client did not load in ${DOWNLOAD_TIMEOUT_MS} ms`
     throw new WaypostError('edge-unreachable', message, { hint: 'Check the network connection.' })

@@ -64,7 +64,11 @@ const DIRECT_CHANNELS: Readonly<Record<PathChannel, Omit<RecordChannel, 'path'>>
 }
 
 /** Returns the record layer's channel for one of a path's channels. */
-export function selectChannel({ via }: Path, pathNumber: number, name: PathChannel): RecordChannel {
+export function toRecordChannel(
+  { via }: Path,
+  pathNumber: number,
+  name: PathChannel,
+): RecordChannel {
   if (via === 'relay') {
     return { path: pathNumber, index: 0, ordered: false }
   }

@@ -6,8 +6,8 @@ import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import type { FailureReason } from '../../../protocol/core/webrtc/negotiation/types.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import type { HandleState } from '../api.ts'
+import type { LinkVia, PeerId } from './endpoint.ts'
 import type { FailureCounts } from './failures.ts'
-import type { LinkVia, PeerId } from './types.ts'
 
 /** The state of the direct connection to a peer, with the reason if it failed. */
 export type DirectStatus =

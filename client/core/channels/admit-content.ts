@@ -3,7 +3,7 @@
 import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, Peer } from '../api.ts'
-import type { Endpoint } from '../base/types.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import type { Arrival } from './messages.ts'
 
 /** The part of a room's view that knows who is a member. */

@@ -20,8 +20,9 @@ import {
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ChannelOptions, Contact, Receipt, RoomChannel, SendOptions, To, Via } from '../api.ts'
 import { wallClockMs } from '../base/clock.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import { checkChoice, checkOptions } from '../base/options.ts'
-import { belongsTo, type Endpoint, parseRecipient } from '../base/types.ts'
+import { belongsTo, parseRecipient } from '../base/recipient.ts'
 import type { Handling } from '../link/handling.ts'
 import {
   type ChannelMessage,

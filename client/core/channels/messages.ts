@@ -17,10 +17,11 @@ import { lacks } from '../../../protocol/core/room/client/roster.ts'
 import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Peer, SendOptions, To, Via } from '../api.ts'
-import type { Endpoint } from '../base/types.ts'
-import type { SendListener, Tracer } from '../extensions.ts'
+import type { Endpoint } from '../base/endpoint.ts'
+import type { SendListener } from '../extensions.ts'
 import type { Handling } from '../link/handling.ts'
 import type { PeerStream } from '../streams/stream.ts'
+import type { Tracer } from '../tracer.ts'
 
 /** Stands in for the name of a room in the messages of the client's own channels. */
 export const NO_ROOM = ''

@@ -14,8 +14,8 @@ import {
 import { LINK_TTL_MS } from '../../../protocol/core/link/limits.ts'
 import type { CallOptions } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import { cancellations, FAILED, report } from '../base/listeners.ts'
-import type { Endpoint } from '../base/types.ts'
 import {
   type ChannelMessage,
   type ChannelOwner,

@@ -26,7 +26,7 @@ const CHECKS: readonly Check[] = [
 export async function* runChecks(platform: Platform): AsyncGenerator<Finding> {
   const parts = await openParts(undefined, {
     network: platform.network,
-    notDirect: 'relay-only',
+    directDisabledReason: 'relay-only',
     iceServers: undefined,
     traceparent: undefined,
   })

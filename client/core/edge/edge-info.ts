@@ -199,13 +199,13 @@ function parseOtherEdges(list: unknown, ownUrl: URL): string[] {
  * Returns false if the client may contact only edges that the application configured. This matters
  * because an edge sees the client's IP address and its token.
  *
- * `notDirect` is the reason why the client makes no direct connections, if it has one. `tokens` is
+ * `directDisabledReason` is the reason why the client makes no direct connections, if it has one. `tokens` is
  * set if the client sends access tokens.
  */
 export function mayUseDiscoveredEdges(client: {
-  readonly notDirect?: string | undefined
+  readonly directDisabledReason?: string | undefined
   readonly tokens?: unknown
 }): boolean {
-  const hidesAddress = client.notDirect === 'relay-only'
+  const hidesAddress = client.directDisabledReason === 'relay-only'
   return !hidesAddress && client.tokens === undefined
 }

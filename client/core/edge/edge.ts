@@ -43,7 +43,7 @@ export const loadRequests = (options?: LoadOptions) =>
 export interface EdgeClient {
   readonly network: string
   /** The reason why this client never connects directly to peers, if that is the case. */
-  readonly notDirect?: DeclineReason | undefined
+  readonly directDisabledReason?: DeclineReason | undefined
   readonly identity: Identity
   readonly suite: Suite
   /** If there is none, the code that first needs it sets this to a storage in memory. */

@@ -8,9 +8,9 @@ import { getClient } from '../client.ts'
 import { redeemVoucher } from '../edge/pass-request.ts'
 import type { Identity, IdentityLifecycle, OpenIdentity } from '../identity/identity.ts'
 import type { Login } from '../identity/login.ts'
-import type { FeatureHost, OwnIdentity } from './feature-host.ts'
+import type { FeatureHost, FeatureIdentity } from './feature-host.ts'
 import { getFeatureName } from './feature-registry.ts'
-import { toOwnIdentity } from './own-identity.ts'
+import { toFeatureIdentity } from './own-identity.ts'
 
 /** The option `replace` of `connect()`. */
 interface ReplaceRequest {
@@ -33,7 +33,7 @@ export interface Account {
   /** Sets `waypost.userId`. */
   setUserId(userId: string | undefined): void
   /** Checks again whether the members of all rooms are the users that they claim to be. */
-  checkUsers(): void
+  verifyAllMembers(): void
   /** Emits the client's `keychange` event, which says that a user has a new key. */
   emitKeyChange(change: Parameters<ClientEvents['keychange']>[0]): void
   /** Closes the client, and passes the error to the application's `close` listeners. */
@@ -44,7 +44,7 @@ export interface IdentityReplacement {
   /** The identities that this client's identity has replaced on this device. */
   readonly former: readonly Identity[]
   /** Returns what `host.self`, a feature's view of the identity, would be with another one. */
-  selfAs(identity: Identity): OwnIdentity
+  selfAs(identity: Identity): FeatureIdentity
   /** Undefined unless the identity is persistent. */
   readonly replaceIdentity: IdentityLifecycle['replace'] | undefined
   /** Connects a second client with the identity that is about to replace this one. */
@@ -63,7 +63,7 @@ export function getAccount(host: FeatureHost): Account {
     setUserId: (userId) => {
       Object.assign(client.api, { userId })
     },
-    checkUsers: () => client.features?.checkUsers(),
+    verifyAllMembers: () => client.features?.verifyAllMembers(),
     emitKeyChange: (change) => {
       client.listeners.emit('keychange', change)
     },
@@ -76,7 +76,7 @@ export function getReplacement(host: FeatureHost): IdentityReplacement {
 
   return {
     former: parts.former ?? [],
-    selfAs: (identity) => toOwnIdentity(parts, identity, getFeatureName(host)),
+    selfAs: (identity) => toFeatureIdentity(parts, identity, getFeatureName(host)),
     replaceIdentity: parts.lifecycle?.replace,
     connectAs: (identity, replace) =>
       parts.reconnect?.({ identity, replace, signal: undefined }) as Promise<Waypost>,

@@ -107,7 +107,7 @@ export function ignoreStorageFailure(error: unknown): undefined {
  * the core and derives its keys. Both block the page's thread. The work must wait neither
  * for the client nor for the network.
  */
-export function runBeforeClient(connecting: Promise<Waypost>, work: Promise<unknown>): void {
+export function delayClientUntil(connecting: Promise<Waypost>, work: Promise<unknown>): void {
   const pending = pendingClients.get(connecting)
   if (pending !== undefined) {
     // `sleep(0)` gives the application a turn of the event loop in which to use the result.

@@ -9,11 +9,12 @@
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Waypost } from '../api.ts'
-import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
-import type { Tracer } from '../extensions.ts'
+import type { Endpoint, PeerId } from '../base/endpoint.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { Storage } from '../identity/storage.ts'
 import type { LinkSendOptions } from '../link/send-options.ts'
+import type { WaypostStream } from '../streams/stream.ts'
+import type { Tracer } from '../tracer.ts'
 import type { EdgeAccess } from './edge-access.ts'
 
 export interface FeatureHost {
@@ -22,7 +23,7 @@ export interface FeatureHost {
    */
   readonly waypost: Waypost
   /** Who this client is. */
-  readonly self: OwnIdentity
+  readonly self: FeatureIdentity
   /** Hashes, ciphers, signatures and random bytes. */
   readonly suite: Suite
   /** Messages to and from the same feature on other peers. */
@@ -56,7 +57,7 @@ export interface FeatureHost {
  * A client's identity. Its key signs what the feature publishes, and refuses to sign passes and
  * handshakes.
  */
-export interface OwnIdentity extends Omit<Identity, 'sessionSecret' | 'featureKey'> {
+export interface FeatureIdentity extends Omit<Identity, 'sessionSecret' | 'featureKey'> {
   readonly network: string
   /**
    * True if the identity is stored on this device. An ephemeral identity lasts only as long as the

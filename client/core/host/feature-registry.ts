@@ -14,9 +14,9 @@ import {
 } from '../../../protocol/core/wire/feature-message.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Via } from '../api.ts'
+import type { Endpoint, PeerId } from '../base/endpoint.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { FeatureStatus } from '../base/status-report.ts'
-import type { Endpoint, PeerId } from '../base/types.ts'
 import { getClient, type WaypostClient } from '../client.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
 import type { ClientFeatures, Extensions, SendListener } from '../extensions.ts'
@@ -30,7 +30,7 @@ import { createEdgeAccess } from './edge-access.ts'
 import type { FeatureHost, FeaturePeers } from './feature-host.ts'
 import { checkForImpostor, updateUnapproved } from './impostors.ts'
 import { attachMeter } from './link-measurements.ts'
-import { toOwnIdentity } from './own-identity.ts'
+import { toFeatureIdentity } from './own-identity.ts'
 import { createRouterPort } from './router-port.ts'
 
 /** What one feature has registered through its host. */
@@ -157,7 +157,7 @@ class FeatureRegistry implements ClientFeatures {
 
     return {
       waypost: client.api,
-      self: toOwnIdentity(parts, parts.identity, name),
+      self: toFeatureIdentity(parts, parts.identity, name),
       suite: parts.suite,
       peers: this.#createPeers(name, feature),
       storage: storageOfFeature(parts.storage, name, parts.network),
@@ -253,11 +253,11 @@ class FeatureRegistry implements ClientFeatures {
 
     const { parts } = this.#client
     // A platform without WebRTC can connect directly after all with a feature's own transport.
-    if (extensions.connector && parts.notDirect === 'no-webrtc') {
-      parts.notDirect = undefined
+    if (extensions.connector && parts.directDisabledReason === 'no-webrtc') {
+      parts.directDisabledReason = undefined
     }
 
-    extensions.messageRouter?.install(createRouterPort(this.#client))
+    extensions.mailRouter?.install(createRouterPort(this.#client))
   }
 
   // ---- watching the client ----------------------------------------------------------------------
@@ -355,19 +355,19 @@ class FeatureRegistry implements ClientFeatures {
     return status
   }
 
-  checkUser(room: Relay, member: KnownMember): void {
+  verifyMember(room: Relay, member: KnownMember): void {
     checkForImpostor(this.#client, room, member)
   }
 
-  checkUsers(): void {
+  verifyAllMembers(): void {
     for (const room of this.#client.allRooms) {
       for (const member of room.members) {
-        this.checkUser(room.connection, member)
+        this.verifyMember(room.connection, member)
       }
     }
   }
 
-  checkUnapproved(room: string, member: KnownMember): void {
+  updateUnapproved(room: string, member: KnownMember): void {
     updateUnapproved(this.#client, room, member)
   }
 

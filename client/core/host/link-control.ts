@@ -4,8 +4,8 @@
 // link has one or more *paths*: a direct WebRTC connection, the relay of a room, or a *circuit*,
 // in which a third peer (the *forwarder*) relays it.
 
+import type { Endpoint, PeerId } from '../base/endpoint.ts'
 import { oncePer } from '../base/once-per.ts'
-import type { Endpoint, PeerId } from '../base/types.ts'
 import { getClient, type WaypostClient } from '../client.ts'
 import { Circuit, type Forward } from '../link/circuit.ts'
 import type { PeerLink } from '../link/peer-link.ts'
@@ -46,12 +46,12 @@ export interface LinkView {
   /** True if a path has finished its handshake, so that a message can be sent now. */
   readonly isReachable: boolean
   /** True if a direct connection exists or is being made. */
-  readonly isConnecting: boolean
+  readonly hasOrAwaitsDirect: boolean
   /**
    * When something last arrived on the direct connection. Undefined unless that connection is open.
    * For an idle link, which is rarely pinged, this is the current time until a ping fails.
    */
-  readonly receivedAtMs: number | undefined
+  readonly directAliveAtMs: number | undefined
   readonly roundTripMs: number | undefined
   /**
    * True if the link is needed: the application can see the endpoint, a room depends on the link,
@@ -65,7 +65,7 @@ export interface Connectivity {
   /** False if the platform or the application allows no direct connections. */
   readonly canConnect: boolean
   /** False if this client is behind a NAT or a firewall that most peers cannot traverse. */
-  readonly isReachable: boolean
+  readonly hasTraversableNat: boolean
   /** Resolves to the configuration for an `RTCPeerConnection`, with current TURN credentials. */
   rtcConfiguration(): Promise<RTCConfiguration>
   /** True if that configuration should contain TURN servers with credentials from the edge. */
@@ -119,9 +119,9 @@ export const getConnectivity = /* @__PURE__ */ oncePer((host: FeatureHost): Conn
 
   return {
     get canConnect() {
-      return parts.notDirect === undefined
+      return parts.directDisabledReason === undefined
     },
-    get isReachable() {
+    get hasTraversableNat() {
       return links.direct?.nat !== 'symmetric' && links.direct?.nat !== 'udp-blocked'
     },
     async rtcConfiguration() {
@@ -169,9 +169,9 @@ function toLinkView(link: PeerLink, { links, allRooms, streams }: WaypostClient)
   return {
     endpoint: link,
     isReachable,
-    isConnecting,
+    hasOrAwaitsDirect: isConnecting,
     roundTripMs,
-    receivedAtMs: links.direct?.receivedAtMs(link),
+    directAliveAtMs: links.direct?.receivedAtMs(link),
     isUsed: link.isVisible || isHeldByRoom || hasStreams,
   }
 }

@@ -2,7 +2,7 @@
 // out bandwidth and to choose forwarders.
 
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
-import type { Endpoint } from '../base/types.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import { getClient } from '../client.ts'
 import type { PeerLinkSettings } from '../link/send-options.ts'
 import type { FeatureHost } from './feature-host.ts'

@@ -16,7 +16,7 @@ import type {
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { HandleState } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
-import type { Endpoint, PeerId } from '../base/types.ts'
+import type { Endpoint, PeerId } from '../base/endpoint.ts'
 import { getClient, type WaypostClient } from '../client.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import { ActiveRoom } from '../room/active-room.ts'
@@ -168,7 +168,7 @@ export class Meeting {
   }
 
   /** Replaces the selection's `metadata`. */
-  describe(metadata: Uint8Array): void {
+  setMetadata(metadata: Uint8Array): void {
     if (this.#selection === undefined) {
       throw new TypeError('describe: only a meeting that selects its members has metadata')
     }

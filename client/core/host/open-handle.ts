@@ -7,7 +7,7 @@
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Handle, HandleEvents } from '../api.ts'
-import { type HandleWithEvents, OpenHandle, SharedState } from '../base/handles.ts'
+import { type HandleWithEvents, OpenHandle, SharedResource } from '../base/handles.ts'
 import { oncePer } from '../base/once-per.ts'
 import { type CallLimits, within } from '../base/within.ts'
 import type { FeatureHost } from './feature-host.ts'
@@ -16,7 +16,7 @@ import type { FeatureHost } from './feature-host.ts'
  * The shared side of a feature's handles. The feature reports to it with `setState`, `emit` and
  * `end`.
  */
-export interface Resource<Events extends HandleEvents> extends SharedState<Events> {
+export interface Resource<Events extends HandleEvents> extends SharedResource<Events> {
   /** Aborted when the resource ends, with the error that pending work should reject with. */
   readonly closed: AbortSignal
   /** Set by `create`. It runs when the resource ends, and reopening waits for its promise. */
@@ -217,7 +217,7 @@ function createResource<Events extends HandleEvents>(
     }
   }
 
-  const resource: Resource<Events> = Object.assign(new SharedState(title, events, release), {
+  const resource: Resource<Events> = Object.assign(new SharedResource(title, events, release), {
     closed: closing.signal,
   })
   return resource

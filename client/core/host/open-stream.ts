@@ -2,9 +2,10 @@
 // streams bring that code with them.
 
 import type { Share } from '../../../protocol/core/base/traffic.ts'
-import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
+import type { Endpoint, PeerId } from '../base/endpoint.ts'
 import { ClientStreams } from '../channels/client-streams.ts'
 import { getClient } from '../client.ts'
+import type { WaypostStream } from '../streams/stream.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { getFeatureName, linkTo, streamLabel, unreachableError } from './feature-registry.ts'
 

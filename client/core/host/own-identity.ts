@@ -7,13 +7,13 @@ import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import type { WaypostClient } from '../client.ts'
 import { featureSecret } from '../identity/feature-secret.ts'
 import type { Identity } from '../identity/identity.ts'
-import type { OwnIdentity } from './feature-host.ts'
+import type { FeatureIdentity } from './feature-host.ts'
 
-export function toOwnIdentity(
+export function toFeatureIdentity(
   { suite, network, isPersistent }: WaypostClient['parts'],
   identity: Identity,
   feature: string,
-): OwnIdentity {
+): FeatureIdentity {
   const { sessionSecret, featureKey, key, ...publicFields } = identity
 
   // An ephemeral identity has no feature key, and its secrets need not outlive the client.

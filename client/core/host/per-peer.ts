@@ -1,6 +1,6 @@
 // A peer can have several endpoints, but some features count it only once.
 
-import type { Endpoint, PeerId } from '../base/types.ts'
+import type { Endpoint, PeerId } from '../base/endpoint.ts'
 
 /**
  * Adapts a handler for `peers.onChange` so that it is called only when a peer's first endpoint

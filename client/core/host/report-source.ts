@@ -7,9 +7,10 @@ import type { On, Waypost } from '../api.ts'
 import { getClient } from '../client.ts'
 import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { EdgeEvents } from '../edge/edges.ts'
-import type { Extensions, Monitor, Tracer } from '../extensions.ts'
+import type { Extensions, Monitor } from '../extensions.ts'
 import type { DeliveryCounts } from '../link/deliveries.ts'
 import type { PeerLink } from '../link/peer-link.ts'
+import type { Tracer } from '../tracer.ts'
 import { attachMeter, listJoinedRooms, type RoomLinks } from './link-measurements.ts'
 
 export interface ReportSource {

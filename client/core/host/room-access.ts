@@ -2,8 +2,8 @@
 // its members, hide some of them from the application, and emit events on the room.
 
 import type { Fields, Peer, Room, RoomEvents, Waypost } from '../api.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import type { Listeners } from '../base/listeners.ts'
-import type { Endpoint } from '../base/types.ts'
 import { admitContent } from '../channels/admit-content.ts'
 import { getClient, type WaypostClient } from '../client.ts'
 

@@ -3,11 +3,11 @@
 // A router is a feature that carries the application's messages by other means than a link, as mail
 // does.
 
-import type { PeerId } from '../base/types.ts'
+import type { PeerId } from '../base/endpoint.ts'
 import { reject } from '../channels/messages.ts'
 import type { WaypostClient } from '../client.ts'
-import type { RouterPort } from '../extensions.ts'
 import { checkMessage, isForClientChannel } from '../incoming.ts'
+import type { RouterPort } from '../message-router.ts'
 import { BLOCKED_PREFIX } from '../room/blocked-peers.ts'
 
 export function createRouterPort(client: WaypostClient): RouterPort {

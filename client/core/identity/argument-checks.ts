@@ -6,7 +6,7 @@ import {
   PASSPHRASE_LENGTH_MAX,
 } from '../../../protocol/core/identity/storage/limits.ts'
 import { checkOptions } from '../base/options.ts'
-import type { IdentityChoice } from '../base/types.ts'
+import type { IdentityChoice } from './identity.ts'
 
 export function checkIdentityChoice(
   what: string,

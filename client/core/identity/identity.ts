@@ -57,6 +57,19 @@ function loadSuite(): Promise<Suite> {
     : loadFallback()
 }
 
+/** Selects a persistent identity by its name. */
+export type IdentityChoice =
+  | string
+  | {
+      readonly name: string
+      /** Encrypts the stored identity. */
+      readonly passphrase?: string
+      /** The secret from which the keys are derived, if this device does not have them yet. */
+      readonly secret?: IdentitySecret
+      /** The folder in which Node stores the identity. */
+      readonly directory?: string
+    }
+
 export interface Identity {
   readonly id: PeerId
   /** The id as bytes. */

@@ -7,7 +7,7 @@
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
-import type { LinkVia } from '../base/types.ts'
+import type { LinkVia } from '../base/endpoint.ts'
 
 type DeliveryFailure = 'timeout' | 'abandoned' | Rejection
 

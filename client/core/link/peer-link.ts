@@ -34,9 +34,9 @@ import { OFFER_WAIT_MS } from '../../../protocol/core/webrtc/negotiation/limits.
 import type { DeclineReason, Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
+import type { Endpoint, LinkVia, PeerId } from '../base/endpoint.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { DirectStatus, LinkStatus } from '../base/status-report.ts'
-import type { Endpoint, LinkVia, PeerId } from '../base/types.ts'
 import type { ConnectableLink, DirectConnections } from '../webrtc/direct-connections.ts'
 import type { Negotiation } from '../webrtc/negotiation.ts'
 import { Deliveries, type DeliveryCounts, rejectionError } from './deliveries.ts'
@@ -63,7 +63,7 @@ export interface PeerLinkOptions extends SecureLinkOptions {
   /** Loads the code for direct connections. Resolves to undefined if that fails. */
   loadDirect(): Promise<DirectConnections | undefined>
   /** The reason why this client never connects directly, if that is the case. */
-  readonly notDirect: DeclineReason | undefined
+  readonly directDisabledReason: DeclineReason | undefined
 }
 
 export interface LinkListener {
@@ -494,7 +494,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   get status(): Omit<LinkStatus, 'streams'> {
     const machine = this.#machine
-    const reason = this.#options.notDirect
+    const reason = this.#options.directDisabledReason
     const beforeNegotiation: DirectStatus =
       reason === undefined ? { state: 'idle' } : { state: 'off', reason }
 
@@ -630,7 +630,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
 
     const hasStarted = this.#negotiation?.isIdle === false
-    if (this.#options.notDirect !== undefined || hasStarted) {
+    if (this.#options.directDisabledReason !== undefined || hasStarted) {
       return
     }
 

@@ -43,7 +43,7 @@ import {
 import { trySplitFrames } from '../../../protocol/core/wire/batch.ts'
 import { type Alarm, REAL_TIME, type Time } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
-import { type Path, selectChannel } from '../base/path.ts'
+import { type Path, toRecordChannel } from '../base/path.ts'
 import { type HandshakeOptions, HandshakeTasks } from './handshake-tasks.ts'
 import type { LiveSession } from './live-session.ts'
 
@@ -339,7 +339,7 @@ export class SecureLink {
       expect: (next) => path.expect?.(next),
       onFailure: this.#onFailure,
     }
-    const to = selectChannel(path, attached.pathNumber, name)
+    const to = toRecordChannel(path, attached.pathNumber, name)
     const writer = new RecordWriter(attached.session.records, to, bytesMax, sink, this.#time.nowMs)
     writers.set(name, writer)
 
@@ -377,7 +377,7 @@ export class SecureLink {
       return
     }
 
-    const channel = selectChannel(path, attached.pathNumber, 'control')
+    const channel = toRecordChannel(path, attached.pathNumber, 'control')
     const sealing = session.records.seal(channel, result.type, result.body, this.#time.nowMs())
 
     // If that happens during encryption, `sealing` may reject, and we no longer need the record.
@@ -395,7 +395,7 @@ export class SecureLink {
       return this.#hold(path, channel, bytes)
     }
 
-    const from = selectChannel(path, attached.pathNumber, channel)
+    const from = toRecordChannel(path, attached.pathNumber, channel)
     void this.#decrypt(attached.session.records, from, bytes)?.then((opened) => {
       // The path has lost these keys while the record was being decrypted.
       if (state.attached !== attached) {

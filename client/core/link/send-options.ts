@@ -5,7 +5,7 @@ import type { Share } from '../../../protocol/core/base/traffic.ts'
 import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
 import type { Gate } from '../../../protocol/core/link/sender.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'
-import type { Endpoint } from '../base/types.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 
 export interface LinkSendOptions {
   readonly priority?: Priority

@@ -22,9 +22,9 @@ import { hasPasswordProof } from '../../../protocol/core/room/key/credentials.ts
 import type { Hello } from '../../../protocol/core/session/handshake/hello.ts'
 import type { HandleState } from '../api.ts'
 import { setDeadline } from '../base/deadline.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import { loadCode } from '../base/lazy-code.ts'
 import type { RoomStatus } from '../base/status-report.ts'
-import type { Endpoint } from '../base/types.ts'
 import { toRoomError } from '../edge/socket-error.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { ClientServices } from './client-services.ts'
@@ -36,7 +36,7 @@ import { RoomConnection, type RoomConnectionOptions } from './room-connection.ts
 export interface ActiveRoomOwner extends ClientServices {
   readonly allRooms: Set<ActiveRoom>
   /** Checks the member's key against its user. This must precede any use of its access. */
-  checkUser(room: RoomConnection, member: KnownMember): void
+  verifyMember(room: RoomConnection, member: KnownMember): void
   readonly streams:
     | { closeRoom(room: string): Promise<void>; failAll(link: PeerLink): void }
     | undefined
@@ -290,7 +290,7 @@ export class ActiveRoom {
       case 'departed':
         return this.#onDeparted(event)
       case 'entryChanged':
-        return this.#owner.checkUser(this.connection, event.member)
+        return this.#owner.verifyMember(this.connection, event.member)
       case 'returned':
       case 'reachChanged':
         return this.#owner.links.roomChanged(event.member.connectionId)
@@ -345,7 +345,7 @@ export class ActiveRoom {
   }
 
   #onArrived({ member, hello }: RoomEventOf<'arrived'>): void {
-    this.#owner.checkUser(this.connection, member)
+    this.#owner.verifyMember(this.connection, member)
 
     const isVisible = this.#view !== undefined
     const link = this.#owner.links.arrived(this.connection, member, isVisible)

@@ -1,7 +1,7 @@
 // The string by which a room's machines know an endpoint. It contains both ids, because a malicious
 // edge can give a connection id to another peer.
 
-import type { Endpoint } from '../base/types.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 
 export function endpointKey({ connectionId, id }: Pick<Endpoint, 'id' | 'connectionId'>): string {
   return `${connectionId} ${id}`

@@ -20,7 +20,7 @@ interface JoiningClient extends ViewServices {
   readonly rooms: ReadonlyMap<string, ActiveRoom>
   readonly views: Map<string, RoomView>
   makeRoom(name: string, options: ActiveRoomOptions): ActiveRoom
-  addHandle(room: Room<Fields>): void
+  registerHandle(room: Room<Fields>): void
 }
 
 export async function joinRoom(
@@ -57,7 +57,7 @@ export async function joinRoom(
   existingView?.updatePresence(presence)
 
   const handle = createRoomHandle(view, client)
-  client.addHandle(handle)
+  client.registerHandle(handle)
 
   // The signal ends the handle too, so the caller need not know whether the join has finished.
   const entering = room.wait(signal, timeoutMs ?? JOIN_WITHIN_MS)

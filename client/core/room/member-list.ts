@@ -7,7 +7,7 @@ import { type KnownMember, lacks } from '../../../protocol/core/room/client/rost
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, PeerState, RoomPeer, Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
-import { type Endpoint, isServerUser, toContact } from '../base/types.ts'
+import { type Endpoint, isServerUser, toContact } from '../base/endpoint.ts'
 import type { Links } from '../link/links.ts'
 
 export interface TrackedMember {

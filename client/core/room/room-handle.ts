@@ -3,7 +3,7 @@
 
 import type { Fields, Handle, Room, RoomEvents, RoomPeer } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
-import { OpenHandle, type SharedState } from '../base/handles.ts'
+import { OpenHandle, type SharedResource } from '../base/handles.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { Channels } from '../channels/channels.ts'
 import type { ClientFeatures } from '../extensions.ts'
@@ -33,7 +33,7 @@ export interface HandleServices {
 /** The state that all handles of a room share. */
 export interface HandleSource {
   readonly name: string
-  readonly shared: SharedState<RoomEvents<Fields>>
+  readonly shared: SharedResource<RoomEvents<Fields>>
   readonly active: ActiveRoom
   readonly members: MemberList
   readonly unapproved: Room['unapproved']

@@ -12,13 +12,8 @@ import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { MembershipInput } from '../../../protocol/core/room/membership/machine.ts'
 import type { HandleState, To, Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
-import {
-  adviceForUserId,
-  belongsTo,
-  describeRecipient,
-  type Endpoint,
-  parseRecipient,
-} from '../base/types.ts'
+import type { Endpoint } from '../base/endpoint.ts'
+import { adviceForUserId, belongsTo, describeRecipient, parseRecipient } from '../base/recipient.ts'
 import {
   type Arrival,
   type ChannelOwner,
@@ -27,10 +22,11 @@ import {
   readMessage,
 } from '../channels/messages.ts'
 import { firstSuccess } from '../channels/recipients.ts'
-import type { ClientFeatures, Tracer } from '../extensions.ts'
+import type { ClientFeatures } from '../extensions.ts'
 import { rejectionError } from '../link/deliveries.ts'
 import { createHandling } from '../link/handling.ts'
 import type { PeerStream } from '../streams/stream.ts'
+import type { Tracer } from '../tracer.ts'
 import type { ClientServices } from './client-services.ts'
 import type { MessageDelivery } from './message-delivery.ts'
 import type { HandleSource } from './room-handle.ts'

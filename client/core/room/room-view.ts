@@ -27,10 +27,10 @@ import {
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Fields, HandleState, Room, RoomEvents, RoomPeer } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
-import { SharedState } from '../base/handles.ts'
+import { type Endpoint, isServerUser } from '../base/endpoint.ts'
+import { SharedResource } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import { mergePresence } from '../base/presence.ts'
-import { type Endpoint, isServerUser } from '../base/types.ts'
 import { Channels } from '../channels/channels.ts'
 import { type Arrival, type ReceivedMessage, reject } from '../channels/messages.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
@@ -57,7 +57,7 @@ export class RoomView implements ApplicationView, HandleSource, ReceivingRoom, S
   readonly selfAndHost: SelfAndHost
   readonly members: MemberList
   /** The state and the events that all `Room` objects (*handles*) of this room share. */
-  readonly shared: SharedState<RoomEvents<Fields>>
+  readonly shared: SharedResource<RoomEvents<Fields>>
   readonly channels: Channels<RoomPeer<Fields>>
   readonly sender: RoomSender
 
@@ -124,7 +124,7 @@ export class RoomView implements ApplicationView, HandleSource, ReceivingRoom, S
     this.#setPresence(presence)
 
     const title = `the room '${this.name}'`
-    this.shared = new SharedState<RoomEvents<Fields>>(title, ROOM_EVENTS, () => this.close())
+    this.shared = new SharedResource<RoomEvents<Fields>>(title, ROOM_EVENTS, () => this.close())
   }
 
   /**
@@ -168,7 +168,7 @@ export class RoomView implements ApplicationView, HandleSource, ReceivingRoom, S
   }
 
   #onArrived(endpoint: KnownMember): void {
-    this.#client.features?.checkUnapproved(this.name, endpoint)
+    this.#client.features?.updateUnapproved(this.name, endpoint)
 
     // Ignore an excluded member, and one without a link. The latter happens if a malicious edge has
     // given it a connection id that already belongs to our link to another peer.
@@ -222,7 +222,7 @@ export class RoomView implements ApplicationView, HandleSource, ReceivingRoom, S
   }
 
   #onDeparted(endpoint: KnownMember, departure: Departure): void {
-    this.#client.features?.checkUnapproved(this.name, endpoint)
+    this.#client.features?.updateUnapproved(this.name, endpoint)
     this.selfAndHost.departed(endpoint)
 
     // Whoever leaves with the room's key may make a new key necessary. A guest is reported too,

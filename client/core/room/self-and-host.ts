@@ -8,7 +8,7 @@
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
 import type { Fields, Room, RoomHost } from '../api.ts'
-import { type Endpoint, isServerUser } from '../base/types.ts'
+import { type Endpoint, isServerUser } from '../base/endpoint.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { RoomConnection } from './room-connection.ts'
 

@@ -1,7 +1,7 @@
 // Lets a file transfer watch the endpoint (such as a browser tab) at the other end of its stream.
 // A transfer outlives outages, so this keeps working after the stream and even its link have ended.
 
-import type { Endpoint } from '../base/types.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import type { Links } from '../link/links.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 

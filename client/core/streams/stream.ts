@@ -14,9 +14,9 @@ import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
 import type { StreamRefusal } from '../../../protocol/core/streams/frames.ts'
 import { STREAM_PENDING_BYTES_MAX } from '../../../protocol/core/streams/limits.ts'
 import type { StreamsInput } from '../../../protocol/core/streams/machine.ts'
+import type { ByteStream } from '../api.ts'
 import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import { checkOptions } from '../base/options.ts'
-import type { WaypostStream } from '../base/types.ts'
 import type { CallLimits } from '../base/within.ts'
 import { ByteQueue } from './byte-queue.ts'
 import type { Remote } from './remote.ts'
@@ -28,6 +28,14 @@ import {
   TIMED_OUT,
   toResetCode,
 } from './reset-codes.ts'
+
+/** A stream to a peer. Its label tells the receiver what it is for. */
+export interface WaypostStream extends ByteStream {
+  readonly peer: PeerId
+  readonly label: string
+  /** The traffic class of the data that this side writes. Default: `bulk`. */
+  share: Share
+}
 
 /**
  * Maximum number of written bytes in the queue. The queue holds two messages, so the second is

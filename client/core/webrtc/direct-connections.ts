@@ -37,13 +37,13 @@ interface LinkTable {
 
 export interface DirectOptions extends IceSource {
   /** The reason why this client never connects directly, if that is the case. */
-  readonly notDirect: DeclineReason | undefined
+  readonly directDisabledReason: DeclineReason | undefined
   readonly links: LinkTable
   extensions(): DirectExtensions
 }
 
 // The pieces of the client that `createDirectConnections` reads. Its features may load later.
-type Parts = Pick<DirectOptions, 'edges' | 'notDirect'> & {
+type Parts = Pick<DirectOptions, 'edges' | 'directDisabledReason'> & {
   readonly iceServers: DirectOptions['custom']
 }
 type Client = { readonly features: { readonly extensions: DirectExtensions } | undefined }
@@ -79,8 +79,8 @@ export class DirectConnections {
    * because it must not contact a STUN server either.
    */
   prepare(): void {
-    const { notDirect, edges } = this.#options
-    if (notDirect !== undefined) {
+    const { directDisabledReason, edges } = this.#options
+    if (directDisabledReason !== undefined) {
       return
     }
 
@@ -130,7 +130,7 @@ export class DirectConnections {
     const iceServers = [...this.#servers.current] as RTCIceServer[]
     return {
       iceServers,
-      iceTransportPolicy: this.#options.notDirect === undefined ? 'all' : 'relay',
+      iceTransportPolicy: this.#options.directDisabledReason === undefined ? 'all' : 'relay',
     }
   }
 
@@ -147,9 +147,9 @@ export class DirectConnections {
    * allowed.
    */
   #declineReason(link: ConnectableLink): DeclineReason | undefined {
-    const { notDirect, links } = this.#options
-    if (notDirect !== undefined) {
-      return notDirect
+    const { directDisabledReason, links } = this.#options
+    if (directDisabledReason !== undefined) {
+      return directDisabledReason
     }
 
     // A blocked peer is told that we have no space, so that it does not learn of the block.

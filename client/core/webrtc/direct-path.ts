@@ -8,8 +8,8 @@ import type { PathChannel } from '../../../protocol/core/link/machine.ts'
 import type { Ends } from '../../../protocol/core/webrtc/negotiation/binding.ts'
 import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/types.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import type { Path } from '../base/path.ts'
-import type { Endpoint } from '../base/types.ts'
 import type { IceServers } from './ice-servers.ts'
 
 /**

@@ -81,7 +81,7 @@ export class PeerDiscovery implements HolderListener {
    */
   onLinked(peer: PeerId, node: Uint8Array): void {
     const link = getLinks(this.#host).find(this.#heldLinks.get(peer)?.endpoint ?? peer)
-    if (link?.isConnecting === true) {
+    if (link?.hasOrAwaitsDirect === true) {
       this.#heldLinks.set(peer, { endpoint: link.endpoint, hasSentHello: true })
       this.#holder?.hold(link.endpoint)
     }
@@ -145,7 +145,7 @@ export class PeerDiscovery implements HolderListener {
       case 'leave':
         return this.#leave(effect.room)
       case 'setMarker':
-        return this.#rooms.get(effect.room)?.describe(this.#encodePresence(effect.isMarker))
+        return this.#rooms.get(effect.room)?.setMetadata(this.#encodePresence(effect.isMarker))
       case 'connect':
         return this.#connect(effect.room, effect.peer as PeerId)
     }

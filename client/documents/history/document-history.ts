@@ -82,7 +82,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     doc.on('update', reportChange)
     document.on('state', reportChange)
 
-    getExtensions(host).messageRouter?.watchSent((mailId) => this.#markSent(mailId), signal)
+    getExtensions(host).mailRouter?.watchSent((mailId) => this.#markSent(mailId), signal)
 
     const stopListening = this.#listen(name)
     signal.addEventListener('abort', () => {
@@ -153,7 +153,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
 
     const mailId = this.#store.getMailId(id)
     if (mailId !== undefined && this.#store.isPending(id)) {
-      getExtensions(this.#host).messageRouter?.cancel(mailId)
+      getExtensions(this.#host).mailRouter?.cancel(mailId)
     }
 
     this.#store.delete(id)

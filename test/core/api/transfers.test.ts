@@ -3,7 +3,7 @@
 
 import { hash } from 'node:crypto'
 import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
-import type { Endpoint } from '../../../client/core/base/types.ts'
+import type { Endpoint } from '../../../client/core/base/endpoint.ts'
 import { Downloads } from '../../../client/core/channels/files/receive.ts'
 import { sendFile } from '../../../client/core/channels/files/send.ts'
 import {

@@ -4,7 +4,7 @@
 import { getEventListeners } from 'node:events'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Contact } from '../../../client/core/api.ts'
-import type { Endpoint } from '../../../client/core/base/types.ts'
+import type { Endpoint } from '../../../client/core/base/endpoint.ts'
 import { Channels } from '../../../client/core/channels/channels.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'

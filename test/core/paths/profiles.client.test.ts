@@ -11,14 +11,14 @@ import { DEFAULT_PATH_INFO } from '../../../protocol/core/edge/bootstrap.ts'
 import { decodeProfile, encodeProfile } from '../../../protocol/core/webrtc/paths/profile.ts'
 import { encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
 
-function answersOf(notDirect: 'relay-only' | undefined): unknown[] {
+function answersOf(directDisabledReason: 'relay-only' | undefined): unknown[] {
   const info = { iceServers: [], paths: { ...DEFAULT_PATH_INFO, site: 'ours' } }
   const edges = { current: { info, fetchInfo: async () => info } } as unknown as Edges
   const direct = new DirectConnections({
     extensions: () => ({}),
     edges,
     custom: undefined,
-    notDirect,
+    directDisabledReason,
     links: { all: new Map(), blocked: new Set(), isHeld: () => false, hasStreams: () => false },
   })
 

@@ -273,6 +273,8 @@ const CORE_LAYERS = [
   'connect-options.ts',
   'webrtc',
   'link',
+  'tracer.ts',
+  'message-router.ts',
   'extensions.ts',
   'streams',
   'channels',

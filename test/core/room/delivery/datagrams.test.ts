@@ -1,7 +1,7 @@
 // A datagram counts against no link's window, so it must never wait in a room's inbox.
 
 import { expect, it } from 'vitest'
-import type { Endpoint } from '../../../../client/core/base/types.ts'
+import type { Endpoint } from '../../../../client/core/base/endpoint.ts'
 import { type ReceivedMessage, readMessage } from '../../../../client/core/channels/messages.ts'
 import { UNACKNOWLEDGED } from '../../../../client/core/link/handling.ts'
 import { MessageReceiver } from '../../../../client/core/room/message-receiver.ts'
