@@ -78,7 +78,7 @@ it('keeps a held link quiet for pingIntervalMs, and applies a shorter interval a
 
   const links = getLinks(getFeatureHost(ada, 'test'))
   links.holdWhile(() => true)
-  const silentMs = () => nowMs() - (links.all[0]?.receivedAtMs ?? Number.NaN)
+  const silentMs = () => nowMs() - (links.all[0]?.directAliveAtMs ?? Number.NaN)
   await expect.poll(silentMs).toBeGreaterThan(5_000)
   await configure(ada, { pingIntervalMs: 500 })
   await expect.poll(silentMs).toBeLessThan(2_000)
