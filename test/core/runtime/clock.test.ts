@@ -84,6 +84,15 @@ describe('clocks', () => {
     },
   )
 
+  it('an alarm does not ring early if it is further away than a timer can wait', () => {
+    const ring = vi.fn()
+    setAlarm(nowMs() + 1_000 * HOUR_MS, ring)
+    vi.advanceTimersByTime(999 * HOUR_MS)
+    expect(ring).not.toHaveBeenCalled()
+    vi.advanceTimersByTime(HOUR_MS + 1)
+    expect(ring).toHaveBeenCalledOnce()
+  })
+
   it('no timer is left when the last watcher stops', () => {
     watchNetwork(() => {})()
     expect(vi.getTimerCount()).toBe(0)

@@ -43,5 +43,6 @@ export {
   signOutEverywhere,
   verifyUser,
 } from '../../../../client/users.ts'
+export { meet } from '../../../../client/core/index.ts'
 export { openRollCall } from '../../../core/features/roll-call.ts'
 export { connect } from '../../../support/connect.ts'
