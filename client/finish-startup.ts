@@ -1,26 +1,50 @@
-// The last step of starting a client with a persistent identity. It is downloaded with
-// user-checks.ts, so that a page without such an identity does not pay for it.
+// The last step of starting a client with a persistent identity. It is in the same lazy chunk as
+// user-checks.ts, so that a page without such an identity does not download it.
 
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted } from '../protocol/core/base/promises.ts'
 import type { WaypostClient } from './core/client.ts'
 import type { Edges } from './core/edge/edges.ts'
+import type { Storage } from './core/identity/storage.ts'
 import { BLOCKED_PREFIX, setBlocked } from './core/room/blocked-peers.ts'
 
+/** Resolves when the client may be handed to the application. Closes the client if that fails. */
+export async function finishStartup(
+  client: WaypostClient,
+  signal = new AbortController().signal,
+): Promise<void> {
+  const { lifecycle, edges } = client.parts
+  const storage = client.parts.storage as Storage // A persistent identity always has one.
+
+  // The identity can end at any time, for example when another tab signs out. It has no lifecycle
+  // while it is only being prepared as the replacement of another identity.
+  void lifecycle?.ended.then((reason) => client.close(reason))
+  refreshEdgeInfoWhenOnline(edges)
+
+  try {
+    // The feature `users` is ready once it has done its part in enrolling this device at the edge.
+    const enrolment = client.features?.extensions.ready
+    await orAborted(Promise.all([restoreBlocked(client, storage), enrolment]), signal)
+  } catch (error) {
+    await client.close(error instanceof WaypostError ? error : undefined)
+    throw error
+  }
+}
+
 /** Blocks the peers that this identity has blocked in earlier sessions. */
-async function restoreBlocked(client: WaypostClient): Promise<void> {
-  const entries = await client.parts.storage?.list(BLOCKED_PREFIX)
-  for (const [key] of entries ?? []) {
+async function restoreBlocked(client: WaypostClient, storage: Storage): Promise<void> {
+  for (const [key] of await storage.list(BLOCKED_PREFIX)) {
     setBlocked(client, key.slice(BLOCKED_PREFIX.length), true)
   }
 }
 
 /**
- * The edge's description lists fallback edges. We fetch it once we are online, which stores that
- * list on this device for a later outage.
+ * The edge's info lists fallback edges, and `fetchInfo` stores that list on this device. Calling it
+ * whenever we are online prepares us for a later outage.
  */
-function storeFallbackEdges(edges: Edges): void {
+function refreshEdgeInfoWhenOnline(edges: Edges): void {
   const fetchIfOnline = () => {
+    // A running failover fetches the info itself, to check the edges' health.
     if (edges.isOnline && !edges.failover?.isRunning) {
       edges.current.fetchInfo().catch(() => {}) // The edge's `problem` records the error.
     }
@@ -28,25 +52,4 @@ function storeFallbackEdges(edges: Edges): void {
 
   edges.events.add('online', fetchIfOnline)
   fetchIfOnline()
-}
-
-/**
- * Resolves when a client with a persistent identity may be handed to the application. Closes the
- * client if that fails.
- */
-export async function finishStartup(
-  client: WaypostClient,
-  signal = new AbortController().signal,
-): Promise<void> {
-  // The identity can end at any time, for example when another tab signs out.
-  void client.parts.lifecycle?.ended.then((reason) => client.close(reason))
-  storeFallbackEdges(client.parts.edges)
-
-  try {
-    const ready = Promise.all([restoreBlocked(client), client.features?.extensions.ready])
-    await orAborted(ready, signal)
-  } catch (problem) {
-    await client.close(problem instanceof WaypostError ? problem : undefined)
-    throw problem
-  }
 }

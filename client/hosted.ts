@@ -1,10 +1,11 @@
-// Opens a client inside a Durable Object, which has no device and no network of its own. It is the
-// counterpart of connect.ts for the *backend*, the client that acts for the application's server
-// (server/member/). No page ever loads it.
+// Opens a client inside a Durable Object, where there is no browser storage and no network. It is
+// the counterpart of connect.ts for the *backend*, the client that acts for the application's
+// server (server/member/). No page ever loads it.
 
 import type { Feature, IdentitySecret, Waypost } from './core/api.ts'
-import { disableClockWatch } from './core/base/clock.ts'
+import { disableClockWatch } from './core/base/clock-watch.ts'
 import { Failures } from './core/base/failures.ts'
+import type { EarlyParts } from './core/client-parts.ts'
 import type { EdgeSockets } from './core/edge/edge.ts'
 import { Edges } from './core/edge/edges.ts'
 import { Tokens } from './core/edge/tokens.ts'
@@ -15,6 +16,7 @@ import { finishStartup } from './finish-startup.ts'
 import { loadFeatures } from './load-features.ts'
 import { createClient } from './start-client.ts'
 
+// server/member/ needs these to implement `Device` on top of the Durable Object's storage.
 export {
   attempt,
   type Database,
@@ -25,14 +27,18 @@ export {
 export { decodeIdentity, encodeIdentity } from './core/identity/identity-row.ts'
 export type { Device, EdgeSockets }
 
+/** The name under which the backend's identity is stored. */
+const IDENTITY_NAME = 'backend'
+
 export interface HostedOptions {
   readonly edge: URL
   readonly network: string
-  /** Stands in for a browser's storage, where the identity and its data would be kept. */
+  /** Stores the identity and its data, as IndexedDB does in a browser. */
   readonly device: Device
   /** Called once, when the identity is created. */
   readonly secret: IdentitySecret
   readonly features: readonly Feature[]
+  /** `fetch` and `sockets` call the edge directly, instead of going through the network. */
   readonly fetch: typeof fetch
   readonly sockets: EdgeSockets
 }
@@ -40,30 +46,30 @@ export interface HostedOptions {
 export async function connectHosted(options: HostedOptions): Promise<Waypost> {
   const { edge, network, device, secret, fetch, sockets } = options
 
-  // A client normally runs a timer to notice that its device has slept. There is no device here.
+  // A client normally runs a timer to notice that its computer has slept, which cannot happen here.
   disableClockWatch()
 
-  const choice = { name: 'backend', secret }
-  const identity = await openPersistentIdentity(choice, undefined, device)
-  const parts = {
-    ...identity,
+  const neverAborted = new AbortController().signal
+  const opened = await openPersistentIdentity({ name: IDENTITY_NAME, secret }, neverAborted, device)
+  const parts: EarlyParts = {
+    ...opened,
     network,
     suite: await openSuite(),
     failures: new Failures(),
     isPersistent: true,
-    directDisabledReason: 'no-webrtc' as const,
-    iceServers: undefined,
-    traceparent: undefined,
+    directDisabledReason: 'no-webrtc',
     // The edge ignores the token of a request from its own Durable Objects. We pass a dummy,
     // because only a client with tokens registers its identity with the edge before it starts.
     tokens: new Tokens(() => 'local'),
   }
-
-  // Unlike `connect()`, this starts no reports, because there is no device to report on.
   const edges = new Edges([edge], { ...parts, fetch, sockets })
+
+  // The backend has a user id of its own, so it needs the code that enrols and checks users.
   const mayHaveUser = true
   const features = await loadFeatures(options.features, mayHaveUser)
-  const client = createClient({ ...parts, edges }, features)
+
+  // Unlike `connect()`, this starts no reports about the quality of the client's connections.
+  const client = createClient({ ...parts, edges, iceServers: undefined }, features)
   await finishStartup(client)
 
   return client.api

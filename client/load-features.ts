@@ -16,7 +16,7 @@ export interface FeatureCode {
 
 export interface LoadedFeatures {
   readonly names: readonly string[]
-  readonly code: readonly FeatureCode[]
+  readonly modules: readonly FeatureCode[]
 }
 
 export const loadUserChecks = () => loadCode<FeatureCode>(() => import('./user-checks.ts'))
@@ -35,5 +35,5 @@ export async function loadFeatures(
     downloads.unshift(loadUserChecks())
   }
 
-  return { names: [...byName.keys()], code: await Promise.all(downloads) }
+  return { names: [...byName.keys()], modules: await Promise.all(downloads) }
 }

@@ -10,6 +10,7 @@ import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import type { ConnectOptions, IdentitySecret } from './core/api.ts'
 import type { WaypostClient } from './core/client.ts'
+import { LastUser } from './core/edge/last-user.ts'
 import {
   type Auth,
   allowsOfflineStart,
@@ -17,22 +18,19 @@ import {
   callLoginHandler,
   checkAuth,
 } from './core/edge/login-handler.ts'
-import {
-  type FirstRequest,
-  lastUserKey,
-  pageStorage,
-  sendFirstRequest,
-} from './core/edge/login-request.ts'
+import { type FirstRequest, sendFirstRequest } from './core/edge/login-request.ts'
 import { LoginSession, requireSecret, signedOutError } from './core/edge/login-session.ts'
-import { identitiesIn, markOutdated } from './core/identity/identity-manager.ts'
+import { markOutdated } from './core/identity/identity-manager.ts'
 import { toIdentityName } from './core/identity/identity-name.ts'
 
-/** Matches the result of `encodeURIComponent`, which turns a user id into an identity's name. */
-const URI_COMPONENT = /^(?:[\w.!~*'()-]|%[0-9A-F]{2})+$/
+interface LoginOptions extends ConnectOptions {
+  /** The folder in which identities are stored. `waypost/node` sets it. */
+  readonly directory?: string
+}
 
-/** `waypost/node` adds the folder in which identities are stored. */
-type LoginOptions = ConnectOptions & { readonly directory?: string }
-
+/**
+ * The rest of `connect()`. Its options have the user's `identity` and `token` instead of `auth`.
+ */
 type OpenClient = (options: ConnectOptions, login: LoginSession) => Promise<WaypostClient>
 
 /** `sentRequest` is the first request to the handler, if the caller has already sent it. */
@@ -66,65 +64,88 @@ async function openAsUser(
   sentRequest: FirstRequest | undefined,
   open: OpenClient,
 ): Promise<WaypostClient> {
-  const { auth, secret, directory, ...options } = loginOptions as LoginOptions & { auth: Auth }
-  const givenOptions = { auth, secret, ...options } as ConnectOptions
-  checkLoginOptions(givenOptions)
+  checkLoginOptions(loginOptions)
+  const { auth, secret: pageSecret, directory, ...clientOptions } = loginOptions
+  const isReplacing = clientOptions.replace?.identity === true
 
-  // Find out who is logged in.
   const lastUser = new LastUser(auth, directory)
-  const request = sentRequest ?? sendFirstRequest(auth, givenOptions, await lastUser.get())
-  const { userId, firstGrant } = await logIn(lastUser, request, options.signal)
-  if (secret !== undefined && firstGrant !== undefined) {
+  const request = sentRequest ?? sendFirstRequest(auth, loginOptions, await lastUser.get())
+  const { userId, firstGrant } = await logIn(lastUser, request, clientOptions.signal)
+  if (pageSecret !== undefined && firstGrant !== undefined) {
     checkServerHasNoSecret(firstGrant)
   }
 
-  const hasServerSecret = secret === undefined
+  // Unless the page passes a secret, we rely on the server to have one.
+  const hasServerSecret = pageSecret === undefined
   const session = new LoginSession({ auth, userId, hasServerSecret, grant: firstGrant })
-  const name = await toIdentityName(userId)
+  const stored = { name: await toIdentityName(userId), directory }
+  const secret = await chooseSecret(session, { firstGrant, pageSecret, isReplacing })
 
-  // A device that does not have the identity yet derives it from a secret. That comes from the
-  // server, unless the page passes its own.
-  const isReplacing = options.replace?.identity === true
-  const replacement = isReplacing
-    ? await session.beginReplacement({ wantsSecret: hasServerSecret })
-    : undefined
-  const identitySecret =
-    secret === undefined
-      ? (replacement?.secret ?? secretFromServer(session, firstGrant))
-      : secretFromPage(session, secret, { isReplacing })
-
-  // Derive the stored identity again if we are replacing it, or if the server knows another id. The
-  // user may have replaced it on another device since this one was last here.
-  if (isReplacing || firstGrant?.id !== undefined) {
-    await markOutdated({ name, directory, unlessId: isReplacing ? undefined : firstGrant?.id })
+  // An identity that is marked as outdated is derived again when it is opened.
+  if (isReplacing) {
+    await markOutdated(stored)
+  } else if (firstGrant?.id !== undefined) {
+    // The user may have replaced their identity on another device since they were last here.
+    await markOutdated({ ...stored, unlessId: firstGrant.id })
   }
 
-  // This client gets its tokens from `session`. Replacing the identity connects a second client
-  // with the same options but without the session, and that one uses this function.
-  const token = async () => {
-    const grant = await session.request({ action: 'connect' })
-    return grant.token
-  }
-
-  const identity = { name, secret: identitySecret, ...(directory !== undefined && { directory }) }
-  const client = await open({ ...options, identity, token }, session).catch((error) => {
+  const identity = { name: stored.name, secret, ...(directory !== undefined && { directory }) }
+  const token = () => requestToken(session)
+  const client = await open({ ...clientOptions, identity, token }, session).catch((error) => {
     const isConflict = error instanceof WaypostError && error.cause === 'identity-conflict'
     throw isConflict ? conflictError(session) : error
   })
 
-  // If the server knows an identity for this user, we must have opened it, unless we replace it.
-  const waypost = client.api
-  const idAtServer = session.grant?.id ?? waypost.id
-  if (!isReplacing && idAtServer !== waypost.id) {
-    await waypost.close()
+  if (!isReplacing && serverKnowsOtherIdentity(session, client.api.id)) {
+    await client.close()
     throw conflictError(session)
   }
 
   // The handler has named the user, even if this device has not reached the edge yet.
-  Object.assign(waypost, { userId })
+  Object.assign(client.api, { userId })
 
   followLogin(client, session, lastUser)
   return client
+}
+
+/**
+ * Serves as the option `token`. The client that we open asks its session instead. But
+ * `replaceIdentity()` connects a second client with the same options, and that has no session.
+ */
+async function requestToken(session: LoginSession): Promise<string> {
+  const grant = await session.request({ action: 'connect' })
+  return grant.token
+}
+
+function serverKnowsOtherIdentity({ grant }: LoginSession, ownId: string): boolean {
+  return typeof grant?.id === 'string' && grant.id !== ownId
+}
+
+interface SecretChoice {
+  readonly firstGrant: LoginGrant | undefined
+  /** The option `secret` of `connect()`. */
+  readonly pageSecret: ConnectOptions['secret']
+  readonly isReplacing: boolean
+}
+
+/**
+ * A device that does not have the identity yet derives it from a secret. That comes from the
+ * server, unless the page passes its own. If the identity is being replaced, this first tells the
+ * server.
+ */
+async function chooseSecret(
+  session: LoginSession,
+  { firstGrant, pageSecret, isReplacing }: SecretChoice,
+): Promise<IdentitySecret> {
+  const replacement = isReplacing
+    ? await session.beginReplacement({ wantsSecret: pageSecret === undefined })
+    : undefined
+
+  if (pageSecret !== undefined) {
+    return secretFromPage(session, pageSecret, { isReplacing })
+  }
+
+  return replacement?.secret ?? secretFromServer(session, firstGrant)
 }
 
 function secretFromServer(session: LoginSession, grant: LoginGrant | undefined): IdentitySecret {
@@ -181,7 +202,10 @@ export async function endAllLogins(auth: Auth): Promise<void> {
   }
 }
 
-function checkLoginOptions({ auth, secret, identity, token }: ConnectOptions): void {
+function checkLoginOptions(
+  options: LoginOptions,
+): asserts options is LoginOptions & { auth: Auth } {
+  const { auth, secret, identity, token } = options
   checkAuth(auth as Auth)
 
   if (identity !== undefined || token !== undefined) {
@@ -248,52 +272,4 @@ function followLogin(client: WaypostClient, session: LoginSession, lastUser: Las
   })
 
   session.ended.then((error) => client.close(error)).catch(failures.reporter('closing'))
-}
-
-/**
- * Remembers who was last logged in on this device. Node and workers have no `localStorage`, so
- * there it is the user of the only stored identity.
- */
-class LastUser {
-  readonly #key: string
-  readonly #directory: string | undefined
-  readonly #storage = pageStorage()
-
-  constructor(auth: Auth, directory: string | undefined) {
-    this.#key = lastUserKey(auth)
-    this.#directory = directory
-  }
-
-  async get(): Promise<string | undefined> {
-    if (this.#storage !== undefined) {
-      return this.#storage.getItem(this.#key) ?? undefined
-    }
-
-    const [only, ...others] = await identitiesIn(this.#directory).list()
-    const isUserId = only !== undefined && URI_COMPONENT.test(only.name)
-    return isUserId && others.length === 0 ? decodeURIComponent(only.name) : undefined
-  }
-
-  set(userId: string): void {
-    this.#storage?.setItem(this.#key, userId)
-  }
-
-  /** Does nothing if another user has logged in since. */
-  forget(userId: string | undefined): void {
-    if (this.#storage?.getItem(this.#key) === userId) {
-      this.#storage?.removeItem(this.#key)
-    }
-  }
-
-  /** Calls `onChange` when another tab changes the user. Returns a function that stops watching. */
-  watch(onChange: () => void): () => void {
-    const listener = ({ key }: StorageEvent) => {
-      if (key === this.#key) {
-        onChange()
-      }
-    }
-
-    globalThis.addEventListener?.('storage', listener)
-    return () => globalThis.removeEventListener?.('storage', listener)
-  }
 }

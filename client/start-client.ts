@@ -5,8 +5,8 @@ import type { ConnectOptions } from './core/api.ts'
 import { type LoadOptions, loadCode } from './core/base/lazy-code.ts'
 import { missingFeatureError } from './core/base/missing-feature.ts'
 import { WaypostClient } from './core/client.ts'
-import type { ClientParts, FirstParts } from './core/client-parts.ts'
-import { type Edge, loadRequests } from './core/edge/edge.ts'
+import type { ClientParts, EarlyParts } from './core/client-parts.ts'
+import { type Edge, loadRequests as loadHttpRequestCode } from './core/edge/edge.ts'
 import { Edges } from './core/edge/edges.ts'
 import { loadWebRtc } from './core/webrtc/load.ts'
 import { type FeatureCode, type LoadedFeatures, loadUserChecks } from './load-features.ts'
@@ -16,15 +16,17 @@ const loadReports = (options: LoadOptions) =>
   loadCode<FeatureCode>(() => import('./reports.ts'), options)
 
 /** What connect.ts has prepared while this module was downloading. */
-export interface Handover {
-  readonly parts: FirstParts
+export interface PreparedClient {
+  /** All parts of a client except for its edges and its ICE servers. */
+  readonly parts: EarlyParts
   readonly urls: readonly URL[]
+  /** The edge of the first URL, at which rooms are joined while this module downloads. */
   readonly firstEdge: Edge
 }
 
 /** Resolves when the client may be handed to the application. */
 export async function startClient(
-  { parts, urls, firstEdge }: Handover,
+  { parts, urls, firstEdge }: PreparedClient,
   features: LoadedFeatures,
   options: ConnectOptions,
 ): Promise<WaypostClient> {
@@ -33,8 +35,8 @@ export async function startClient(
     throw missingFeatureError('connect: a list of edges', 'failover')
   }
 
-  for (const code of features.code) {
-    code.checkEdges?.(urls)
+  for (const feature of features.modules) {
+    feature.checkEdges?.(urls)
   }
 
   const iceServers =
@@ -50,9 +52,10 @@ export async function startClient(
     startDebugLog(client, debug)
   }
 
+  // A stored identity must restore its blocked peers, and enrol at the edge, before it is used.
   if (parts.isPersistent) {
-    for (const code of features.code) {
-      await code.finishStartup?.(client, signal)
+    for (const feature of features.modules) {
+      await feature.finishStartup?.(client, signal)
     }
   }
 
@@ -62,15 +65,15 @@ export async function startClient(
 /** All features are open when this returns, so none of them can miss a message. */
 export function createClient(parts: ClientParts, features: LoadedFeatures): WaypostClient {
   const client = new WaypostClient(parts, {
-    chosen: features.names,
-    async openUsers(waypost) {
-      const code = await loadUserChecks()
-      code.open?.(waypost)
+    names: features.names,
+    async startVerifying(waypost) {
+      const userChecks = await loadUserChecks()
+      userChecks.open?.(waypost)
     },
   })
 
-  for (const code of features.code) {
-    code.open?.(client.api)
+  for (const feature of features.modules) {
+    feature.open?.(client.api)
   }
 
   return client
@@ -88,9 +91,9 @@ function startBackgroundWork(client: WaypostClient): void {
   const stopWaiting = edges.events.add('online', () => {
     stopWaiting()
 
-    loadRequests(options).catch(failures.reporter('preparing for outages'))
+    loadHttpRequestCode(options).catch(failures.reporter('preparing for outages'))
     loadReports(options)
-      .then((code) => (client.isClosed ? undefined : code.open?.(client.api)))
+      .then((reports) => (client.isClosed ? undefined : reports.open?.(client.api)))
       .catch(failures.reporter('starting the reports'))
   })
 }

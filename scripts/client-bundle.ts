@@ -21,7 +21,7 @@ const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
 const CHUNKS = {
   connect: 'client/connect.ts',
   // Stored identities and logins need these two, and must not wait for the core.
-  clock: 'client/core/base/clock.ts',
+  clock: 'client/core/base/clock-watch.ts',
   codecs: 'protocol/core/base/basic-codecs.ts',
   core: 'client/start-client.ts',
   requests: 'client/core/edge/requests.ts',

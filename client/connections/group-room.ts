@@ -14,10 +14,10 @@ import { isOwnEntry, ORIGIN_BYTES, readOrigin } from '../../protocol/core/room/o
 import {
   type Endpoint,
   type FeatureHost,
-  type Meeting,
   meet,
   nowMs,
   oncePerMicrotask,
+  type SelectiveMeeting,
 } from '../core/index.ts'
 
 /** What a peer says about itself in the roster. */
@@ -48,7 +48,7 @@ export class GroupRoom {
   readonly name: string
   readonly #host: FeatureHost
   readonly #isTemporary: boolean
-  readonly #room: Meeting
+  readonly #room: SelectiveMeeting
   /** All members, including this client, keyed by peer. Join times use the edge's clock. */
   readonly #members = new Map<string, OverlayMember & { readonly isTemporary: boolean }>()
   readonly #notifyChange: () => void

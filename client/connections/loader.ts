@@ -59,13 +59,13 @@ export class Loader {
    */
   #createStandInShaper(): StreamShaper {
     return {
-      turn: (to, share, bytes) => {
+      waitForTurn: (to, share, bytes) => {
         if (!this.#isShapingNeeded()) {
           return undefined
         }
 
         return this.load().then(
-          ({ traffic }) => traffic.turn(to, share, bytes) ?? bytes,
+          ({ traffic }) => traffic.waitForTurn(to, share, bytes) ?? bytes,
           () => bytes,
         )
       },

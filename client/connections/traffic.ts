@@ -232,7 +232,7 @@ export class Traffic implements StreamShaper {
   /**
    * Resolves to the number of bytes that a stream may send. Returns undefined if no limit applies.
    */
-  turn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined {
+  waitForTurn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined {
     if (share === 'live') {
       this.#liveStreamAtMs = nowMs()
     }

@@ -1,6 +1,9 @@
-// The parts that `connect()` opens before it can create a client: the cipher suite, the identity
-// and the edges. The identity is the key pair behind the client's peer id. It is *persistent* if it
-// is stored on the device, and *ephemeral* if it lasts only as long as the client.
+// What a client is made of. A page gets these parts in two stages. Its first script (../connect.ts)
+// opens the `EarlyParts`, which are enough to begin a join. The rest of the client, called the
+// *core*, downloads meanwhile, and completes them to `ClientParts`.
+//
+// The identity is the key pair behind the client's peer id. It is *persistent* if it is stored on
+// the device, and *ephemeral* if it lasts only as long as the client.
 
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
@@ -13,49 +16,57 @@ import type { EdgeSockets } from './edge/edge.ts'
 import type { Edges } from './edge/edges.ts'
 import type { TokenProvider } from './edge/tokens.ts'
 import type { IdentityChoice } from './identity/identity.ts'
-import { newIdentity, type OpenIdentity, openSuite } from './identity/identity.ts'
+import { type IdentityInUse, newIdentity, openSuite } from './identity/identity.ts'
 import type { Login } from './identity/login.ts'
+import type { Storage } from './identity/storage.ts'
 
 export const loadIdentities = () => loadCode(() => import('./identity/identity-manager.ts'))
 const loadNodeSockets = () => loadCode(() => import('./edge/node-web-socket.ts'))
 
+/** What follows from the application's call of `connect()`. */
 export interface ClientOptions {
   readonly network: string
   /**
-   * The reason why direct connections are disabled, if the platform or the application does not
-   * allow them. A feature that brings its own transport, such as TCP in Node, may clear it later.
+   * Set if the platform or the application allows no direct connections. A feature that brings its
+   * own transport, such as TCP in Node, may clear it later.
    */
   directDisabledReason: DeclineReason | undefined
-  /** The application's own ICE servers, which replace those of the edge. */
-  readonly iceServers: readonly IceServer[] | undefined
-  readonly traceparent: (() => string | undefined) | undefined
+  /** Returns the application's current trace (W3C Trace Context), to which the edge adds spans. */
+  readonly traceparent?: (() => string | undefined) | undefined
+  /** Supplies access tokens for the edge. Set if the application has passed `token` or `auth`. */
   readonly tokens?: TokenProvider | undefined
-  /** Set if the application has passed `auth` to `connect()`. */
+  /** Set if the application has passed `auth`. */
   readonly login?: Login | undefined
-  /** The joins that `connect()` began while the core was still downloading. */
+  /** The joins that began while the core was still downloading. */
   readonly earlyJoins?: EarlyJoins
+  /**
+   * The option `replace`, which asks the edge to let this identity replace the user's former one.
+   */
   readonly replace?: ConnectOptions['replace']
-  /** Connects another client with the same edges and options, apart from these changes. */
-  reconnect?(changes: object): Promise<Waypost>
+  /** Calls `connect()` for a second client, with the same arguments apart from the overrides. */
+  connectAgain?(overrides: { [name in keyof ConnectOptions]?: unknown }): Promise<Waypost>
 }
 
-export interface ClientParts extends Omit<OpenIdentity, 'storage'>, ClientOptions {
-  /**
-   * Undefined for an ephemeral identity until a feature is opened. Creating the storage that late
-   * keeps its code out of the core, which every page loads.
-   */
-  storage?: OpenIdentity['storage']
-  readonly suite: Suite
-  readonly edges: Edges
-  readonly failures: Failures
+export interface EarlyParts extends ClientOptions, IdentityInUse {
   /** True if the identity is stored on this device. */
   readonly isPersistent: boolean
+  /**
+   * The identity's storage. For an ephemeral identity, the code that first needs one creates it in
+   * memory, so that other pages do not download that implementation.
+   */
+  storage?: Storage
+  /** The cryptographic algorithms. */
+  readonly suite: Suite
+  /** Replaces the global WebSocket in Node. */
+  readonly sockets?: EdgeSockets | undefined
+  /** Counts the errors of background work, for `status()`. */
+  readonly failures: Failures
 }
 
-/** What a page's first script (connect.ts) opens. The core, which loads later, adds the edges. */
-export interface FirstParts extends Omit<ClientParts, 'edges'> {
-  /** Replaces the global WebSocket in Node. */
-  readonly sockets: EdgeSockets | undefined
+export interface ClientParts extends EarlyParts {
+  readonly edges: Edges
+  /** The application's own ICE servers, which replace those of the edge. */
+  readonly iceServers: readonly IceServer[] | undefined
 }
 
 /** Opens the chosen persistent identity, or creates an ephemeral one if there is no choice. */
@@ -63,20 +74,23 @@ export async function openParts(
   choice: IdentityChoice | undefined,
   options: ClientOptions,
   signal?: AbortSignal,
-): Promise<FirstParts> {
+): Promise<EarlyParts> {
   const isPersistent = choice !== undefined
-
-  // Both the cipher suite and the code for stored identities may have to be downloaded. Doing that
-  // in parallel saves a round trip.
-  const [suite, manager] = await Promise.all([openSuite(), isPersistent && loadIdentities()])
+  const [suite, openIdentity] = await Promise.all([
+    openSuite(),
+    isPersistent ? loadIdentityOpener(choice, signal) : newIdentity,
+  ])
 
   const { process } = globalThis as { process?: { getBuiltinModule?: unknown } }
   const hasNodeModules = Boolean(process?.getBuiltinModule)
   const sockets = hasNodeModules ? await loadNodeSockets() : undefined
 
-  const opened = manager
-    ? await manager.openPersistentIdentity(choice as IdentityChoice, signal)
-    : await newIdentity(suite)
-
+  const opened = await openIdentity(suite)
   return { ...options, ...opened, suite, sockets, isPersistent, failures: new Failures() }
+}
+
+/** Downloads the code for stored identities, and returns a function that opens the chosen one. */
+async function loadIdentityOpener(choice: IdentityChoice, signal: AbortSignal | undefined) {
+  const { openPersistentIdentity } = await loadIdentities()
+  return () => openPersistentIdentity(choice, signal)
 }

@@ -8,13 +8,13 @@ import type { DropReason } from '../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { MailOptions, To, Via } from './api.ts'
-import type { Endpoint } from './base/endpoint.ts'
+import type { Endpoint, PeerId } from './base/endpoint.ts'
 import { type FeatureName, importHint } from './base/missing-feature.ts'
 import { adviceForUserId, belongsTo, describeRecipient, parseRecipient } from './base/recipient.ts'
 import { type ChannelOwner, NO_ROOM, type OwnerSendOptions } from './channels/messages.ts'
 import type { PeerLink } from './link/peer-link.ts'
 import { type MessageRouter, ROUTER_OPTIONS } from './message-router.ts'
-import type { ActiveRoom } from './room/active-room.ts'
+import type { RoomRegistry } from './room/room-registry.ts'
 import type { SenderServices } from './room/room-sender.ts'
 import type { PeerStream } from './streams/stream.ts'
 
@@ -23,7 +23,7 @@ const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${importHint('ma
 /** What sending needs from the client (client.ts). */
 interface SendingClient extends SenderServices {
   readonly isClosed: boolean
-  readonly rooms: ReadonlyMap<string, ActiveRoom>
+  readonly rooms: RoomRegistry
   hasFeature(feature: FeatureName): boolean
   requireFeature(feature: FeatureName, what: string): void
 }
@@ -40,10 +40,13 @@ export class ClientSender implements ChannelOwner {
     this.wantsReceipts = client.parts.isPersistent
   }
 
+  /**
+   * Requests and replies have no `messageId`, because only plain messages can wait in a mailbox.
+   */
   async send(
     bytes: Uint8Array,
     { to, ...options }: OwnerSendOptions,
-    id?: Uint8Array,
+    messageId?: Uint8Array,
     channel = '',
   ): Promise<Via> {
     if (to === undefined) {
@@ -55,66 +58,79 @@ export class ClientSender implements ChannelOwner {
       this.#client.requireFeature('mail', `send: ${mailOption}`)
     }
 
-    // Only ordinary messages come with an `id`. Requests and replies always use a link.
-    const router = this.#router
-    if (router && id && options.reliable !== false) {
-      return router.send({ to, channel, id, data: bytes, options })
-    }
-
-    const link = this.linkTo(to, 'send')
-
-    // An unreliable message is dropped silently if there is no link.
     if (options.reliable === false) {
-      link?.connect()
-      link?.sendDatagram(bytes)
-      return link?.via ?? 'relay'
+      return this.#sendDatagram(to, bytes)
     }
 
+    if (this.#router !== undefined && messageId !== undefined) {
+      return this.#router.send({ to, channel, id: messageId, data: bytes, options })
+    }
+
+    const link = this.checkAndFindLink(to, 'send')
     if (link === undefined) {
       throwUnreachable(to, this.#client.hasFeature('mail') ? undefined : OFFLINE_HINT)
     }
 
-    // Replies have their own queue (or *lane*) in the link, so they never wait behind messages.
-    const lane = options.isUnordered ? 'replies' : 'messages'
+    // What must not wait behind earlier messages, such as a reply, has its own queue in the link.
+    const queue = options.isUnordered ? 'replies' : 'messages'
     const timeoutMs = options.timeoutMs ?? DEFAULT_TIMEOUT_MS
-    return link.send(lane, bytes, { ...options, timeoutMs })
+    return link.send(queue, bytes, { ...options, timeoutMs })
   }
 
-  /** Throws if the recipient's key has changed, or if our user lacks the right `mail`. */
+  /**
+   * An unreliable message may be lost without notice, so a missing link is not an error. `Via` has
+   * no value for a lost message, and we report `relay` for it.
+   */
+  #sendDatagram(to: To, bytes: Uint8Array): Via {
+    const link = this.checkAndFindLink(to, 'send')
+    link?.connect()
+    link?.sendDatagram(bytes)
+
+    return link?.via ?? 'relay'
+  }
+
+  /** Throws if nothing may be sent to this recipient. */
   checkRight(to?: To): void {
+    // This throws if the recipient's user has a new key that is not approved yet.
     this.#client.features?.extensions.checkKey?.(to)
 
-    // We learn our rights from rooms, so we consult those that we share with the recipient.
-    for (const room of this.#client.rooms.values()) {
+    // The right `mail` covers all messages outside rooms, even without the feature of that name. We
+    // learn our rights from rooms, so we consult those that we share with the recipient.
+    for (const room of this.#client.rooms.byName.values()) {
       if (to && room.members.some((member) => belongsTo(member, to))) {
         room.connection.machine.roster.requireRight(this.#client.parts.identity, 'mail')
       }
     }
   }
 
+  // ---- finding the recipient's link -------------------------------------------------------------
+
   findEndpoint(to: To): Endpoint {
-    return this.linkTo(to, 'request') ?? throwUnreachable(to)
+    return this.checkAndFindLink(to, 'request') ?? throwUnreachable(to)
+  }
+
+  /** Returns the link to the endpoint in `to`, or else to another endpoint of its peer or user. */
+  findLink(to: To): PeerLink | undefined {
+    return this.#findLink(to, (peer) => this.#client.links.of(peer))
   }
 
   /**
-   * Returns the link to the endpoint in `to`. If that endpoint is not connected, returns the link
-   * to another endpoint of the peer or user.
-   *
-   * `caller` names the application's call, such as 'send'. With it, a closed client or a peer id
-   * that is malformed or our own causes an error. Without it, this only looks for a link.
+   * Like `findLink`, but throws if the client is closed, or if the peer id is malformed or our own.
+   * `callName` goes into the error's message.
    */
-  linkTo(to: To, caller?: string): PeerLink | undefined {
-    const { id = this.#findPeerOfUser(to), connectionId = '' } = parseRecipient(to)
-    if (id === undefined) {
+  checkAndFindLink(to: To, callName: string): PeerLink | undefined {
+    return this.#findLink(to, (peer) => this.#client.links.find(peer, callName, adviceForUserId))
+  }
+
+  #findLink(to: To, findAnyLink: (peer: PeerId) => PeerLink | undefined): PeerLink | undefined {
+    const { id, connectionId } = parseRecipient(to)
+    const peer = id === undefined ? this.#findPeerOfUser(to) : id
+    if (peer === undefined) {
       return undefined
     }
 
-    const { links } = this.#client
-    let link = links.all.get(connectionId)
-    const isNamedEndpoint = link?.isInRoom && link.id === id
-    if (!isNamedEndpoint) {
-      link = caller === undefined ? links.of(id) : links.find(id, caller, adviceForUserId)
-    }
+    const namedLink = connectionId ? this.#client.links.to({ id: peer, connectionId }) : undefined
+    const link = namedLink?.isInRoom ? namedLink : findAnyLink(peer)
 
     // Features have links of their own, to peers that share no room with the application. Those
     // links are not visible, and the application must not use them.
@@ -122,11 +138,14 @@ export class ClientSender implements ChannelOwner {
   }
 
   /** Returns the peer id of the user's most recent link. */
-  #findPeerOfUser(user: To): Endpoint['id'] | undefined {
+  #findPeerOfUser(user: To): PeerId | undefined {
     const links = [...this.#client.links.all.values()]
     return links.findLast((link) => link.isVisible && belongsTo(link, user))?.id
   }
 
+  // ---- what the channels ask of the client and its features -------------------------------------
+
+  /** Tells the router of a new listener, or throws if the event needs mail and that is missing. */
   onListen(event: string): void {
     if (this.#router !== undefined) {
       this.#router.listenerAdded(event)
@@ -135,14 +154,12 @@ export class ClientSender implements ChannelOwner {
     }
   }
 
-  readonly isSelf = (to: To) => this.#router?.isSelf(to)
+  /** True if mail recognizes the recipient as our own peer or user. Channels call it unbound. */
+  readonly isSelf = (to: To): boolean => this.#router?.isSelf(to) ?? false
 
+  /** The callback through which features observe each `send()`, once a feature is open. */
   get onSend(): ChannelOwner['onSend'] {
     return this.#client.features?.onSend
-  }
-
-  get #router(): MessageRouter | undefined {
-    return this.#client.features?.extensions.mailRouter
   }
 
   get isClosed(): boolean {
@@ -155,6 +172,10 @@ export class ClientSender implements ChannelOwner {
 
   dropped(reason: DropReason): void {
     this.#client.dropped(reason)
+  }
+
+  get #router(): MessageRouter | undefined {
+    return this.#client.features?.extensions.mailRouter
   }
 }
 

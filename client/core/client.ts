@@ -8,7 +8,6 @@
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type Lazy, lazy } from '../../protocol/core/base/promises.ts'
-import { LATE_ATTEMPT_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
 import type {
   ChannelOptions,
@@ -21,7 +20,6 @@ import type {
   Via,
   Waypost,
 } from './api.ts'
-import { nowMs } from './base/clock.ts'
 import type { Endpoint } from './base/endpoint.ts'
 import { Listeners } from './base/listeners.ts'
 import { oncePerMicrotask } from './base/machine-runner.ts'
@@ -30,10 +28,10 @@ import { watchNetwork, watchPageHide } from './base/page-events.ts'
 import { Channels } from './channels/channels.ts'
 import type { ClientStreams, StreamHandler } from './channels/client-streams.ts'
 import { loadStreams } from './channels/named-channel.ts'
+import type { ClientFeatures, Monitor } from './client-features.ts'
 import type { ClientParts } from './client-parts.ts'
 import { ClientSender } from './client-sender.ts'
 import { foreignIdentityError } from './edge/socket-error.ts'
-import type { ClientFeatures, Monitor } from './extensions.ts'
 import { routeMessage, routeServiceMessage } from './incoming.ts'
 import type { Handling } from './link/handling.ts'
 import { Links, type LinksListener } from './link/links.ts'
@@ -42,7 +40,7 @@ import { ActiveRoom, type ActiveRoomOptions, type ActiveRoomOwner } from './room
 import { block } from './room/blocked-peers.ts'
 import { joinRoom } from './room/join-room.ts'
 import type { RoomConnection } from './room/room-connection.ts'
-import type { RoomView } from './room/room-view.ts'
+import { RoomRegistry } from './room/room-registry.ts'
 import { buildStatus } from './status.ts'
 import type { PeerStream } from './streams/stream.ts'
 import type { Tracer } from './tracer.ts'
@@ -50,9 +48,9 @@ import type { Tracer } from './tracer.ts'
 /** The core imports no feature, so `connect()` supplies this. */
 export interface FeatureSetup {
   /** The names of the features that the application has chosen. */
-  readonly chosen: readonly string[]
-  /** Loads and opens the checks of users and their keys. */
-  openUsers(waypost: Waypost): Promise<void>
+  readonly names: readonly string[]
+  /** Downloads and starts the code that verifies which key belongs to which user. */
+  startVerifying(waypost: Waypost): Promise<void>
 }
 
 const clients = new WeakMap<object, WaypostClient>()
@@ -71,36 +69,31 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   readonly api: Waypost
   readonly parts: ClientParts
   readonly links: Links
-  /** The rooms that the application and features share, by name. */
-  readonly rooms = new Map<string, ActiveRoom>()
-  /** All rooms that have not ended, including those that we are leaving. */
-  readonly allRooms = new Set<ActiveRoom>()
-  readonly drops = new DropCounts()
-  /** The features that receive streams, by the streams' label. */
-  readonly streamHandlers = new Map<string, StreamHandler>()
-  /** Undefined until either side opens the first stream. */
-  streams: ClientStreams | undefined
-  /** host/feature-registry.ts sets this when the first feature opens. */
-  features: ClientFeatures | undefined
-  /** host/report-source.ts sets this when the reports start. */
-  monitor: Monitor | undefined
-  /** host/report-source.ts sets this if the reports have loaded the code for traces. */
-  roomTracer: Tracer | undefined
-  /** Numbers our presence updates and unreliable frames, across all rooms and joins. */
-  updateCounter = 0
-  /** The application's side of each room that it has joined, by name. */
-  readonly views = new Map<string, RoomView>()
-  /** The client's own channels, which belong to no room. */
+  readonly rooms = new RoomRegistry(() => this.#scheduleStatusEvent())
+  /** The client's own channels, which belong to no room, and the transport of their messages. */
   readonly channels: Channels<Contact>
   readonly sender: ClientSender
   readonly listeners = new Listeners<ClientEvents>('waypost', ['status', 'keychange', 'close'])
-  /** The rooms that we are leaving, each with the promise that its last messages are delivered. */
-  readonly #leaving = new Map<ActiveRoom, Promise<void>>()
+  readonly drops = new DropCounts()
+  /** The features that receive streams, by the streams' label. */
+  readonly streamHandlers = new Map<string, StreamHandler>()
+  /** The rooms count this up, to number our presence updates and unreliable frames across joins. */
+  updateCounter = 0
+
+  // The code for the next four parts loads on demand, and then installs itself here.
+  /** Set when either side opens the first stream. */
+  streams: ClientStreams | undefined
+  /** Set when the first feature opens. */
+  features: ClientFeatures | undefined
+  /** Set when the reports to the edge start. */
+  monitor: Monitor | undefined
+  /** Set when the reports start to include traces. */
+  roomTracer: Tracer | undefined
+
   readonly #featureNames: readonly string[]
-  readonly #openUsers: Lazy<void>
+  /** Does its work only once, however often it is called. */
+  readonly #startVerifying: Lazy<void>
   readonly #stopWatching: readonly (() => void)[]
-  /** When we last left a room, or failed to join one. */
-  #lastRoomEndedAtMs = Number.NEGATIVE_INFINITY
   #isClosed = false
 
   constructor(parts: ClientParts, setup: FeatureSetup) {
@@ -108,9 +101,9 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     this.sender = new ClientSender(this)
     this.channels = new Channels(this.sender)
     this.links = new Links(parts, this)
-    this.#featureNames = setup.chosen
-    this.#openUsers = lazy(async () => {
-      await setup.openUsers(this.api)
+    this.#featureNames = setup.names
+    this.#startVerifying = lazy(async () => {
+      await setup.startVerifying(this.api)
       this.features?.verifyAllMembers()
     })
 
@@ -143,8 +136,8 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       userId: undefined,
       connectionId,
       join: (name: string, options?: JoinOptions<Fields>) => joinRoom(this, name, options),
-      // The cast is needed because `open` is typed for rooms. The client's channels have no handle
-      // in between, so the promise from their `send()` also carries the message's id.
+      // `open` is typed as returning a room's channel. That type hides the `id` that the promise
+      // from `send()` has on the client's own channels, so we have to cast.
       channel: (name: string, options?: ChannelOptions<never>) =>
         this.channels.open(name, options) as never,
       block: (peer, isBlocked = true) => block(this, peer, isBlocked),
@@ -163,13 +156,14 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   /** Number of the application's reliable messages that have not been delivered yet. */
   get unsent(): number {
     let count = this.channels.unsent + (this.features?.extensions.mailRouter?.unsent ?? 0)
-    for (const view of this.views.values()) {
+    for (const view of this.rooms.views.values()) {
       count += view.channels.unsent
     }
 
     return count
   }
 
+  /** Counts a discarded message for `status()`. */
   dropped = (reason: DropReason): void => this.drops.count(reason)
 
   readonly #scheduleStatusEvent = oncePerMicrotask(() => {
@@ -189,68 +183,39 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     }
   }
 
-  /** Checks that a member's key belongs to the user that the edge has named for it. */
+  // ---- rooms ------------------------------------------------------------------------------------
+
+  /** Creates a room and lists it under its name, without starting to join it. */
+  makeRoom(name: string, options?: ActiveRoomOptions): ActiveRoom {
+    const room = new ActiveRoom(name, this, options)
+    this.rooms.setCurrent(room)
+    return room
+  }
+
+  /** Lets `getClient` find this client by an object that `join()` has returned. */
+  registerHandle(room: Room<Fields>): void {
+    clients.set(room, this)
+  }
+
+  /** Takes away a member's rights if its key is not that of the user whom the edge has named. */
   verifyMember(room: RoomConnection, member: KnownMember): void {
-    // `connect()` loads the checks of users only if this client may have a user itself. An edge
-    // with an `authorize` hook can name users to any client, so we also load them on demand here.
+    // `connect()` downloads the code for this only if the client may have a user itself. But an
+    // edge with an `authorize` hook can name users to any client.
     if (member.access?.userId !== undefined) {
-      this.#openUsers().catch(this.parts.failures.reporter('loading the checks of users'))
+      this.#startVerifying().catch(this.parts.failures.reporter('loading the checks of users'))
     }
 
     this.features?.verifyMember(room, member)
   }
 
-  // ---- rooms ------------------------------------------------------------------------------------
-
-  /** Lets `getClient` find this client by one of its rooms. */
-  registerHandle(room: Room<Fields>): void {
-    clients.set(room, this)
-  }
-
   /**
-   * Creates a room without starting to join it. It replaces one of that name that we are leaving.
+   * `moved` means that the client has switched edges. The client then rejoins its rooms at the new
+   * edge, but keeps its direct connections.
    */
-  makeRoom(name: string, options?: ActiveRoomOptions): ActiveRoom {
-    for (const earlier of this.#leaving.keys()) {
-      if (earlier.name === name) {
-        earlier.markReplaced()
-      }
+  #notifyRooms(kind: 'networkChanged' | 'pageHidden' | 'moved'): void {
+    for (const { connection } of this.rooms.all) {
+      connection.dispatch({ kind })
     }
-
-    const room = new ActiveRoom(name, this, options)
-    this.rooms.set(name, room)
-
-    // If we have recently left a room, a delayed connection attempt for it may still reach the
-    // edge, which would then close the new socket as superseded. Tell the connection to expect
-    // that.
-    if (nowMs() < this.#lastRoomEndedAtMs + LATE_ATTEMPT_MS) {
-      room.connection.dispatch({ kind: 'preceded' })
-    }
-
-    return room
-  }
-
-  roomLeft(room: ActiveRoom, leaving: Promise<void>): void {
-    this.#leaving.set(room, leaving)
-    void leaving.then(() => this.#leaving.delete(room))
-    this.#forgetRoom(room)
-  }
-
-  roomEnded(room: ActiveRoom): void {
-    this.allRooms.delete(room)
-    this.#forgetRoom(room)
-  }
-
-  #forgetRoom(room: ActiveRoom): void {
-    if (this.rooms.get(room.name) !== room) {
-      // This instance was never listed under its name, or a later join has taken its place.
-      return
-    }
-
-    this.#lastRoomEndedAtMs = nowMs()
-    this.rooms.delete(room.name)
-    this.views.delete(room.name)
-    this.#scheduleStatusEvent()
   }
 
   // ---- receiving --------------------------------------------------------------------------------
@@ -302,11 +267,11 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
   /** Called when a link has switched between direct and relayed, or has gained or lost its path. */
   pathChanged(link: PeerLink): void {
-    this.streams?.linkChanged(link)
-    this.features?.linkChanged(link)
-    this.monitor?.linkChanged(link)
+    this.streams?.pathChanged(link)
+    this.features?.pathChanged(link)
+    this.monitor?.pathChanged(link)
 
-    for (const view of this.views.values()) {
+    for (const view of this.rooms.views.values()) {
       view.pathChanged(link.connectionId)
     }
 
@@ -318,29 +283,24 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     }
   }
 
+  /**
+   * Called when a direct connection has come up or gone down, which rooms count as reachability.
+   */
   directChanged({ connectionId }: PeerLink): void {
-    for (const view of this.views.values()) {
+    for (const view of this.rooms.views.values()) {
       view.linkChanged(connectionId)
     }
   }
 
+  /** Called when nothing can reach the endpoint for now. Its link remains, in case it returns. */
   endpointLeft({ id }: PeerLink): void {
     this.features?.extensions.mailRouter?.peerLeft(id)
   }
 
+  /** Called when a link has closed for good, which fails the streams and requests that used it. */
   linkEnded(link: PeerLink): void {
     this.streams?.linkEnded(link)
     this.channels.endpointLeft(link)
-  }
-
-  /**
-   * `moved` means that the client has switched edges. The client then rejoins its rooms at the new
-   * edge, but keeps its direct connections.
-   */
-  #notifyRooms(kind: 'networkChanged' | 'pageHidden' | 'moved'): void {
-    for (const { connection } of this.allRooms) {
-      connection.dispatch({ kind })
-    }
   }
 
   // ---- closing ----------------------------------------------------------------------------------
@@ -351,7 +311,8 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
       return lifecycle.signOut(this, options)
     }
 
-    // An ephemeral identity has nothing stored, so closing the client is enough.
+    // An ephemeral identity has nothing stored, so closing the client is enough. That rejects only
+    // if a feature has lost unsaved work, which the caller accepts with `discardUnsent`.
     return this.close().catch((error) => {
       if (!options?.discardUnsent) {
         throw error
@@ -378,18 +339,9 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
 
     this.features?.abort(error)
 
-    // Rooms stop receiving now, but keep their sockets open until the peers have been notified that
-    // our streams have ended.
+    // The rooms keep their sockets open until the peers have learnt that our streams have ended.
     const streamsClosed = this.streams?.close()
-    for (const view of this.views.values()) {
-      void view.close(streamsClosed, error)
-    }
-
-    for (const room of this.allRooms) {
-      void room.leave(streamsClosed)
-    }
-
-    await Promise.all([streamsClosed, ...this.#leaving.values()])
+    await this.rooms.leaveAll(streamsClosed, error)
 
     // If a feature cannot save its work, we release everything before we report that.
     const saved = this.features?.close()
@@ -399,13 +351,20 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
     this.channels.close(new WaypostError('closed', 'this Waypost is closed', { cause: error }))
     this.links.close()
 
-    // Passing `identity-conflict` to `release` marks the stored identity as outdated, so that the
-    // next `connect()` replaces it and keeps its data. If the identity already belongs to a user,
-    // however, the conflict means that someone else has signed in, who must not inherit that data.
-    const isOtherUser = error?.code === 'identity-conflict' && Boolean(this.api.userId)
-    await this.parts.release(isOtherUser ? undefined : error)
+    await this.#releaseIdentity(error)
 
     this.listeners.emit('close', error)
     await saved
+  }
+
+  /**
+   * If `release` is told that the edge has refused the identity, it marks that as outdated. The
+   * next `connect()` then derives a new identity, which inherits the stored data.
+   */
+  #releaseIdentity(error: WaypostError | undefined): Promise<void> {
+    // A conflict for an identity that already has a user means that someone else has signed in.
+    // They must not inherit the data, so we keep that error to ourselves.
+    const isOtherUser = error?.code === 'identity-conflict' && Boolean(this.api.userId)
+    return this.parts.release(isOtherUser ? undefined : error)
   }
 }

@@ -2,6 +2,7 @@
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../protocol/core/base/names.ts'
+import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
 import type { ConnectOptions } from './api.ts'
 import { checkOptions } from './base/options.ts'
 import type { ClientOptions } from './client-parts.ts'
@@ -20,19 +21,22 @@ export const CONNECT_OPTIONS = [
   'debug',
 ] as const
 
-/** `waypost/node` adds `directory`. */
+/** These are allowed only together with `auth`. `waypost/node` sets `directory`. */
 const LOGIN_OPTIONS = ['secret', 'onSignedOut', 'directory']
 
-/**
- * Checks the newest APIs that the client uses, and the one that React Native lacks.
- * docs/browsers.md lists the versions that have them.
- */
+export interface ParsedOptions {
+  readonly urls: readonly URL[]
+  /** The options that the client keeps, with their defaults. */
+  readonly settings: ClientOptions
+}
+
+/** Checks the APIs that a runtime is most likely to lack. docs/browsers.md lists the versions. */
 export function checkPlatform(): void {
   const needed = {
     'Promise.withResolvers': Promise.withResolvers,
     'AbortSignal.any': globalThis.AbortSignal?.any,
     'URL.canParse': URL.canParse,
-    'crypto.getRandomValues': globalThis.crypto?.getRandomValues,
+    'crypto.getRandomValues': globalThis.crypto?.getRandomValues, // React Native lacks it.
     WebSocket: globalThis.WebSocket,
   }
 
@@ -43,10 +47,12 @@ export function checkPlatform(): void {
   }
 }
 
-/**
- * Throws if an argument is invalid. Returns the edges' URLs, and the settings with their defaults.
- */
-export function parseOptions(edge: string | readonly string[], options: ConnectOptions) {
+/** Throws if an argument is invalid. */
+export function parseOptions(
+  edge: string | readonly string[],
+  options: ConnectOptions,
+): ParsedOptions {
+  // A caller without types may pass null, which `checkOptions` then rejects.
   const hasLogin = Boolean(options?.auth)
   checkOptions('connect', options, [...CONNECT_OPTIONS, ...(hasLogin ? LOGIN_OPTIONS : [])])
 
@@ -80,15 +86,19 @@ export function parseOptions(edge: string | readonly string[], options: ConnectO
     throw new TypeError('connect: the list of edges is empty')
   }
 
-  // The reason why this client makes no direct connections, if it makes none.
-  const withoutWebRtc = typeof RTCPeerConnection === 'function' ? undefined : 'no-webrtc'
-  const directDisabledReason: ClientOptions['directDisabledReason'] = relayOnly
-    ? 'relay-only'
-    : withoutWebRtc
   const { traceparent, replace } = options
+  const directDisabledReason = findDirectDisabledReason(relayOnly)
+  return { urls, settings: { network, directDisabledReason, traceparent, replace } }
+}
 
-  // The core fills in `iceServers`, once it has checked them.
-  return { urls, network, directDisabledReason, iceServers: undefined, traceparent, replace }
+/** Returns undefined if the client can connect directly to its peers. */
+function findDirectDisabledReason(relayOnly: boolean): DeclineReason | undefined {
+  if (relayOnly) {
+    return 'relay-only'
+  }
+
+  const hasWebRtc = typeof RTCPeerConnection === 'function'
+  return hasWebRtc ? undefined : 'no-webrtc'
 }
 
 function parseEdgeUrl(edge: string): URL {

@@ -2,9 +2,10 @@
 // peer. A message of the application goes to a room, or to one of the client's own channels. A
 // *service message* is internal, and goes to a feature or to the exchange of a room's key.
 //
-// `handling` has the callbacks that acknowledge or refuse a message to its sender.
+// Each message comes with a `Handling`, which acknowledges or refuses it to its sender. `reject`
+// refuses it, and also counts it as dropped.
 
-import { hasContent } from '../../protocol/core/channels/messages.ts'
+import { hasContent as isMessageOrRequest } from '../../protocol/core/channels/messages.ts'
 import { SERVICE_FEATURE, SERVICE_ROOM_KEY } from '../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Via } from './api.ts'
 import type { Endpoint } from './base/endpoint.ts'
@@ -17,22 +18,21 @@ import {
   reject,
   tryDecodeCbor,
 } from './channels/messages.ts'
-import type { ClientFeatures } from './extensions.ts'
-import { declineMail } from './link/decline-mail.ts'
+import type { ClientFeatures } from './client-features.ts'
+import { declineIfMail } from './link/decline-mail.ts'
 import type { Handling } from './link/handling.ts'
 import type { PeerLink } from './link/peer-link.ts'
-import type { ActiveRoom } from './room/active-room.ts'
 import type { ClientServices } from './room/client-services.ts'
-import type { RoomView } from './room/room-view.ts'
+import type { RoomRegistry } from './room/room-registry.ts'
 
 /** The parts of a client (client.ts) to which a message can go. */
 interface Receivers extends ClientServices {
   readonly features: ClientFeatures | undefined
   readonly channels: Channels<Contact>
-  readonly views: ReadonlyMap<string, RoomView>
-  readonly allRooms: ReadonlySet<ActiveRoom>
+  readonly rooms: RoomRegistry
 }
 
+/** Routes a message of the application, or any datagram. */
 export function routeMessage(
   client: Receivers,
   from: PeerLink,
@@ -40,44 +40,34 @@ export function routeMessage(
   via: Via,
   handling: Handling,
 ): void {
-  // Reliable service messages go straight to `routeServiceMessage`, but unreliable ones come here.
+  // Features can send datagrams too. Key messages are always reliable, so they never come here.
   if (bytes[0] === SERVICE_FEATURE) {
-    return routeServiceMessage(client, from, bytes, handling.finish)
+    routeFeatureMessage(client, from, bytes)
+    return handling.finish()
   }
 
-  const message = checkMessage(client, from, bytes, via, handling)
+  const message = decodeOrReject(client, from, bytes, via, handling)
   if (message === undefined) {
     return
   }
 
-  const isForRoom = message.room !== NO_ROOM
-  if (isForRoom) {
+  if (message.room !== NO_ROOM) {
     return routeToRoom(client, message)
   }
 
-  // The application is in no room with the sender, so only features use this link so far. The
-  // sender may be about to join one of our rooms, so the message is held for a while.
-  if (!from.isVisible) {
-    return client.features
-      ? client.features.hold(from, bytes, via, handling)
-      : reject(client, message, 'unwanted')
-  }
-
-  const sender = { id: from.id, userId: from.access?.userId }
-  const deliver = (finalHandling: Handling) =>
-    client.channels.receive({ ...message, handling: finalHandling, from: sender })
-
-  // The feature `mail` inspects messages and requests first. Replies go straight to the channels.
-  const router = client.features?.extensions.mailRouter
-  if (router === undefined || !hasContent(message)) {
-    deliver(handling)
+  // A link becomes visible to the application when that shares a room with the sender.
+  if (from.isVisible) {
+    routeToClientChannels(client, message, bytes)
+  } else if (client.features !== undefined) {
+    // A feature has opened this link, and the sender may be about to join one of our rooms.
+    client.features.holdUntilJoined(from, bytes, via, handling)
   } else {
-    router.receive({ ...message, from: sender, data: bytes }, deliver)
+    reject(client, message, 'unwanted')
   }
 }
 
 /** Decodes a message and checks its sender. If either fails, rejects it and returns undefined. */
-export function checkMessage(
+export function decodeOrReject(
   client: ClientServices,
   from: Endpoint,
   bytes: Uint8Array,
@@ -103,14 +93,14 @@ export function checkMessage(
   return message
 }
 
-/** True for a message or a request outside any room. */
 export function isForClientChannel(message: ReceivedMessage): boolean {
-  return message.room === NO_ROOM && hasContent(message)
+  return message.room === NO_ROOM && isMessageOrRequest(message)
 }
 
 function routeToRoom(client: Receivers, message: ReceivedMessage): void {
-  const view = client.views.get(message.room)
+  const view = client.rooms.views.get(message.room)
   if (view === undefined) {
+    // `reject` would count this as coming from a non-member, but it is we who are not in the room.
     client.dropped('wrong-room')
     message.handling.refuse('not-in-room')
   } else {
@@ -118,40 +108,67 @@ function routeToRoom(client: Receivers, message: ReceivedMessage): void {
   }
 }
 
-/** Routes a service message by its first byte. Calling `finish` lets the sender send more. */
+function routeToClientChannels(
+  client: Receivers,
+  message: ReceivedMessage,
+  data: Uint8Array,
+): void {
+  const { id, access } = message.endpoint
+  const from = { id, userId: access?.userId }
+  const deliver = (handling: Handling) => client.channels.receive({ ...message, handling, from })
+
+  // Mail inspects messages and requests first, and may deliver them with a `Handling` of its own.
+  const mailRouter = client.features?.extensions.mailRouter
+  if (mailRouter !== undefined && isMessageOrRequest(message)) {
+    mailRouter.receive({ ...message, from, data }, deliver)
+  } else {
+    deliver(message.handling)
+  }
+}
+
+/** Routes a reliable service message by its first byte. `finish` lets the sender send more. */
 export function routeServiceMessage(
   client: Receivers,
   from: PeerLink,
   bytes: Uint8Array,
   finish: () => void,
 ): void {
-  if (bytes[0] !== SERVICE_FEATURE) {
-    finish()
-    return routeKeyMessage(client, from, bytes)
-  }
+  switch (bytes[0]) {
+    case SERVICE_FEATURE:
+      routeFeatureMessage(client, from, bytes)
+      return finish()
 
-  // Without the feature `mail`, tell a peer that sends us mail that we do not take it.
+    case SERVICE_ROOM_KEY:
+      finish()
+      return routeKeyMessage(client, from, bytes.subarray(1))
+
+    default:
+      finish()
+      return client.dropped('malformed')
+  }
+}
+
+function routeFeatureMessage(client: Receivers, from: PeerLink, bytes: Uint8Array): void {
+  // A peer with mail greets us, and waits for an answer even if we lack that feature.
   if (client.features?.extensions.mailRouter === undefined) {
-    declineMail(from, bytes).catch(client.parts.failures.reporter('declining mail'))
+    declineIfMail(from, bytes).catch(client.parts.failures.reporter('declining mail'))
   }
 
   client.features?.receive(from, bytes)
-  finish()
 }
 
-function routeKeyMessage(client: Receivers, from: PeerLink, bytes: Uint8Array): void {
-  const [room, message] = tryDecodeCbor(bytes.subarray(1))
-  if (bytes[0] !== SERVICE_ROOM_KEY || !(message instanceof Uint8Array)) {
+function routeKeyMessage(client: Receivers, from: PeerLink, body: Uint8Array): void {
+  const [roomName, message] = tryDecodeCbor(body)
+  if (!(message instanceof Uint8Array)) {
     return client.dropped('malformed')
   }
 
-  // We search `allRooms`, which includes the rooms that we are leaving, because their members may
-  // still need the key for our last messages.
-  const newest = [...client.allRooms].findLast((active) => active.view && active.name === room)
-  const view = newest?.view
-  if (view === undefined) {
+  // Only the rooms that the application has joined have a key, and those are the ones with a view.
+  // We include those that we are leaving, whose members may need the key for our last messages.
+  const newest = [...client.rooms.all].findLast((room) => room.view && room.name === roomName)
+  if (newest?.view === undefined) {
     return client.dropped('wrong-room')
   }
 
-  view.receiveKeyMessage(from, message)
+  newest.view.receiveKeyMessage(from, message)
 }

@@ -52,7 +52,9 @@ export type { WaypostStream } from './streams/stream.ts'
 // Peers: streams to them, and the rooms in which to find them.
 export { perPeer } from './host/per-peer.ts'
 export { openStream } from './host/open-stream.ts'
-export { type Meeting, meet } from './host/meeting.ts'
+export type { Meeting } from './host/meeting.ts'
+export type { SelectiveMeeting } from './host/selective-meeting.ts'
+export { meet } from './host/meet.ts'
 export { type ApplicationRoom, getApplicationRoom, type RoomAccess } from './host/room-access.ts'
 
 // Storage.
@@ -70,7 +72,8 @@ export { type Alarm, nowMs, setAlarm, wallClockMs } from './base/clock.ts'
 export { MachineRunner, oncePerMicrotask } from './base/machine-runner.ts'
 
 // Helpers for building a public API that behaves like the core's.
-export { openHandle, type Resource } from './host/open-handle.ts'
+export { openHandle } from './host/open-handle.ts'
+export type { Resource } from './host/resource.ts'
 export { OpenHandle } from './base/handles.ts'
 export { Listeners } from './base/listeners.ts'
 export { checkChoice, checkDuration, checkOptions } from './base/options.ts'

@@ -7,7 +7,8 @@
 export { getAccount, getReplacement } from './host/account.ts'
 export { getRooms, listRoomLinks } from './host/application-rooms.ts'
 export { type EdgeDirectory, getEdges } from './host/edge-directory.ts'
-export { type CircuitEnd, getConnectivity, getLinks } from './host/link-control.ts'
+export { type CircuitEnd, getLinks } from './host/link-control.ts'
+export { getConnectivity } from './host/connectivity.ts'
 export { getLinkTuning } from './host/link-tuning.ts'
 
 // The extension points, through which the core calls features.
@@ -22,12 +23,8 @@ export { type ReportSource, createReportSource } from './host/report-source.ts'
 export type { RoomLink } from './host/link-measurements.ts'
 
 // Showing stored data before the client exists.
-export {
-  type EarlyStorage,
-  ignoreStorageFailure,
-  openEarlyStorage,
-  delayClientUntil,
-} from './host/early-storage.ts'
+export { type EarlyStorage, ignoreStorageFailure, openEarlyStorage } from './host/early-storage.ts'
+export { delayClientUntil } from './host/delay-client.ts'
 export { mergePresence } from './base/presence.ts'
 export { delayClose, SharedResource } from './base/handles.ts'
 export { withDownloadTimeout } from './base/lazy-code.ts'
@@ -43,7 +40,8 @@ export {
 export { isServer, lockLostError, openTabChannel, requireSubtle } from './base/platform.ts'
 
 // Clocks that keep running while the device sleeps, and changes of the network.
-export { leaseClockMs, REAL_TIME, TIMER_MAX_MS, type Time, watchClock } from './base/clock.ts'
+export { leaseClockMs, REAL_TIME, TIMER_MAX_MS, type Time } from './base/clock.ts'
+export { watchClock } from './base/clock-watch.ts'
 export { setLeaseAlarm } from './base/lease-alarm.ts'
 export { watchNetwork } from './base/page-events.ts'
 

@@ -1,7 +1,9 @@
 // The contract between the core and the feature `mail`, for the messages of `waypost.channel()`.
 //
 // The core can send a message only over a *link*, the connection to one running client (*endpoint*)
-// of a peer. Mail adds mailboxes for peers that are offline, and its router chooses between the two.
+// of a peer. Mail adds mailboxes for peers that are offline, and its router chooses between the
+// two. Each incoming message comes with a `Handling`, which acknowledges or refuses it to its
+// sender.
 
 import type { Contact, MailOptions, MailReceipt, To, Via } from './api.ts'
 import type { Endpoint, PeerId } from './base/endpoint.ts'
@@ -48,9 +50,9 @@ export interface MessageRouter {
    * Reports the id of each message that has left this device, from any tab, until the signal
    * aborts. It starts with those that have left earlier and are still in the outbox.
    */
-  watchSent(listener: (id: string) => void, signal: AbortSignal): void
+  watchSent(listener: (messageId: string) => void, signal: AbortSignal): void
   /** Stops trying to send a message of any tab, also one that was written before a reload. */
-  cancel(id: string): void
+  cancel(messageId: string): void
 }
 
 /** What the core offers to the message router. */
@@ -59,18 +61,13 @@ export interface RouterPort {
    * Passes a message to one of the client's channels, after the router has received it over its own
    * transport.
    */
-  deliver(
-    parties: { from: Contact; to?: Contact },
-    data: Uint8Array,
-    via: Via,
-    handling: Handling,
-  ): void
+  deliver(parties: MessageParties, data: Uint8Array, via: Via, handling: Handling): void
+  /** Returns the endpoint that a message to this recipient would reach over a link right now. */
+  findEndpoint(to: To): Endpoint | undefined
   /**
-   * Returns the endpoint that a message to this recipient would reach over a link right now. If
-   * `what` names a call of the application, this throws when `to` is invalid or the client is
-   * closed.
+   * Like `findEndpoint`, but throws the error of `send()` for an invalid `to` or a closed client.
    */
-  findEndpoint(to: To, what?: string): Endpoint | undefined
+  checkAndFindEndpoint(to: To): Endpoint | undefined
   /** Sends a message over that link. Settles when the link has delivered it or given up. */
   sendByLink(to: To, data: Uint8Array, options: MailOptions): Promise<Via>
   /** Returns the names of the channels that have a listener for this event. */
@@ -81,6 +78,12 @@ export interface RouterPort {
    * other tabs. Rejects if the read fails, so that the router can try again later.
    */
   isBlocked(peer: PeerId): Promise<boolean>
+}
+
+export interface MessageParties {
+  readonly from: Contact
+  /** Set on a copy of a message that our own identity has sent to this recipient. */
+  readonly to?: Contact
 }
 
 /** An outgoing message that the router is to deliver. */

@@ -5,16 +5,16 @@ import { VERSION } from '../../protocol/core/base/version.ts'
 import type { Status } from './api.ts'
 import type { ClientReport, LinkStatus } from './base/status-report.ts'
 import type { ClientStreams } from './channels/client-streams.ts'
+import type { ClientFeatures } from './client-features.ts'
 import type { ClientParts } from './client-parts.ts'
-import type { ClientFeatures } from './extensions.ts'
 import type { Links } from './link/links.ts'
-import type { ActiveRoom } from './room/active-room.ts'
+import type { RoomRegistry } from './room/room-registry.ts'
 
 /** The parts of a client that its status describes. */
 interface StatusSource {
   readonly parts: ClientParts
   readonly links: Links
-  readonly rooms: ReadonlyMap<string, ActiveRoom>
+  readonly rooms: RoomRegistry
   readonly streams: ClientStreams | undefined
   readonly features: ClientFeatures | undefined
   readonly drops: DropCounts
@@ -60,7 +60,9 @@ function buildReport(client: StatusSource): ClientReport {
     edges: edges.status,
     network,
     turn: links.direct?.turn,
-    rooms: [...rooms.values()].filter(({ view }) => view !== undefined).map(({ status }) => status),
+    rooms: [...rooms.byName.values()]
+      .filter(({ view }) => view !== undefined)
+      .map(({ status }) => status),
     links: [...links.all.values()]
       .filter(({ isVisible, isReachable }) => isVisible || isReachable)
       .map((link) => ({ ...link.status, streams: streams?.count(link) ?? 0 })),

@@ -135,7 +135,7 @@ export class EarlyDocument {
 
   /** True if the client's document has taken over and then closed, so that nobody stores edits. */
   get isAbandoned(): boolean {
-    return this.#state === 'handed-over' && this.#clientDocument?.released !== undefined
+    return this.#state === 'handed-over' && this.#clientDocument?.whenReleased !== undefined
   }
 
   /** Adds a reference, for a handle or a replica that is loading. Call `release()` to drop it. */

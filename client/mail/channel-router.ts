@@ -96,7 +96,7 @@ export class ChannelRouter implements MessageRouter {
     }
 
     // Mail could not be opened, but a peer in one of our rooms can still be reached over a link.
-    if (this.#port.findEndpoint(to, 'send') !== undefined) {
+    if (this.#port.checkAndFindEndpoint(to) !== undefined) {
       return this.#port.sendByLink(to, data, options)
     }
 

@@ -190,7 +190,7 @@ export class SendCalls {
         : { to: peer, userId: undefined, formerIds: [] }
 
     if (recipient !== undefined) {
-      port.findEndpoint(recipient.to, 'send') // This throws if the recipient is invalid.
+      port.checkAndFindEndpoint(recipient.to) // This throws if the recipient is invalid.
     }
 
     host.signal.throwIfAborted()

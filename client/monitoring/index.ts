@@ -66,8 +66,8 @@ export function startReports(waypost: Waypost): void {
   }
 
   setTimer(START_WHEN_ALONE_MS, start)
-  source.watch({
-    linkUsed: reports.observe,
+  source.setWatcher({
+    sampleLink: reports.observe,
     pathChanged(connectionId, path) {
       reports.counters.recordPath(connectionId, path)
       if (path !== undefined) {

@@ -1,5 +1,5 @@
-// React hooks for the core: the client, rooms, presence and channels. client/react.ts adds the
-// hooks of the optional features.
+// React hooks for the core: the status, rooms, presence and channels. The other hooks have files
+// of their own, and are exported from here too.
 
 import { useCallback, useEffect, useMemo, useRef } from 'react'
 import type {
@@ -32,11 +32,12 @@ import { useLatest, useResolved, useSelected } from './values.ts'
 export type { HandleStatus, HookError, ListStatus, Pending } from './types.ts'
 export { type AttachmentStatus, useAttachment } from './use-attachment.ts'
 export { useConversation } from './use-conversation.ts'
-export { type HandleKind, useHandle } from './use-handle.ts'
+export { type DocumentDetails, useContent, useDocument, useDocuments } from './use-documents.ts'
 export { type FollowList, useList } from './use-list.ts'
-export { useLastClient, useLoginOfOtherTabs, useReconnection } from './use-login.ts'
+export { useMailHistory } from './use-mail-history.ts'
+export { useTopic } from './use-topic.ts'
 export { type FileTransfer, useTransfers } from './use-transfers.ts'
-export { useSelected } from './values.ts'
+export { type ClientStatus, useWaypost } from './use-waypost.ts'
 
 /**
  * Measurements, such as round-trip times and the number of unsent messages, change without an

@@ -87,7 +87,7 @@ export class Enroller {
   async start(): Promise<void> {
     const account = getAccount(this.#host)
     const edges = getEdges(this.#host)
-    checkOptions('connect: replace', account.replace, ['identity', 'note'])
+    checkOptions('connect: replace', account.replaceOption, ['identity', 'note'])
 
     const [isRemoved, stored] = await Promise.all([
       this.#read(DEVICE_REMOVED_KEY),
@@ -116,7 +116,7 @@ export class Enroller {
     }
 
     const isFirstConnect = stored === undefined && account.hasToken
-    if (isFirstConnect || account.replace !== undefined) {
+    if (isFirstConnect || account.replaceOption !== undefined) {
       await this.#waitForFirstAnswer()
     }
   }
@@ -136,7 +136,7 @@ export class Enroller {
       this.#getOrStartAttempt(edge, { withNewToken: false }),
     )
 
-    if (getAccount(this.#host).replace) {
+    if (getAccount(this.#host).replaceOption) {
       await this.#requireReplacement(attempts)
     } else {
       // We can do without an answer, because the enrolment is retried once the client is online.
@@ -235,7 +235,7 @@ export class Enroller {
 
     // We replace the identity only once at each edge. Doing so again could undo a later replacement
     // by another device.
-    const replace = this.#enrolledEdges.has(edge) ? undefined : account.replace
+    const replace = this.#enrolledEdges.has(edge) ? undefined : account.replaceOption
 
     // An open edge has no directory.
     if (!account.hasToken) {

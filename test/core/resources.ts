@@ -69,12 +69,12 @@ const PEER_LINK: Resources = [
 
 /** A client that is still in its rooms, and whose calls have all settled. */
 export const IDLE_CLIENT: Resources = [
-  '#leaving',
-  { 'views.*': [{ channels: CHANNELS, delivery: ROOM_DELIVERY, '#machine': MEMBERSHIP }] },
-  { 'views.*.receiver.#inbox.#machine': ROOM_INBOX },
-  { 'allRooms.*.connection': ['#encrypting', { 'machine.outgoing': SEND_QUEUE }] },
+  { rooms: ['#leaving'] },
+  { 'rooms.views.*': [{ channels: CHANNELS, delivery: ROOM_DELIVERY, '#machine': MEMBERSHIP }] },
+  { 'rooms.views.*.receiver.#inbox.#machine': ROOM_INBOX },
+  { 'rooms.all.*.connection': ['#encrypting', { 'machine.outgoing': SEND_QUEUE }] },
   { 'links.all.*': PEER_LINK },
   { 'streams.#streamsByLink.*': ['#open', { '#machine': STREAMS }] },
 ]
 
-export const CLOSED_CLIENT: Resources = ['rooms', 'views', 'allRooms', { links: ['all'] }]
+export const CLOSED_CLIENT: Resources = [{ rooms: ['byName', 'views', 'all'] }, { links: ['all'] }]

@@ -54,7 +54,7 @@ async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...
 }
 
 function seesInDocumentRoom(peer: Waypost, other: Waypost): boolean {
-  return [...getClient(peer).allRooms].some(
+  return [...getClient(peer).rooms.all].some(
     ({ name, members }) =>
       name.startsWith(DOCUMENT_SCOPE) && members.some(({ id }) => id === other.id),
   )

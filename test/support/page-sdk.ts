@@ -3,6 +3,6 @@
 
 export { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 export { getLinks } from '../../client/core/host/link-control.ts'
-export { meet } from '../../client/core/host/meeting.ts'
+export { meet } from '../../client/core/host/meet.ts'
 export { identities, WaypostError } from '../../client/index.ts'
 export { connect } from './connect.ts'

@@ -3,7 +3,7 @@
 
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { getClient } from '../../client/core/client.ts'
-import { meet } from '../../client/core/host/meeting.ts'
+import { meet } from '../../client/core/host/meet.ts'
 import { getFeatureHost } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
@@ -176,7 +176,7 @@ it('binds a verified user to the pinned key, whatever the edge says in a room', 
     },
   })
 
-  const { connection } = [...getClient(ada).allRooms].find((each) => each.name === group)!
+  const { connection } = [...getClient(ada).rooms.all].find((each) => each.name === group)!
   const { roster } = connection.machine
   const setAccess = roster.setAccess.bind(roster)
   roster.setAccess = (frame) => setAccess({ ...frame, user: JSON.stringify(to) })
@@ -186,7 +186,7 @@ it('binds a verified user to the pinned key, whatever the edge says in a room', 
     denied: 255,
     user: '',
     isImpostor: true,
-    statedUserId: to.userId,
+    stated: expect.objectContaining(to),
   })
 })
 
@@ -202,7 +202,7 @@ it("does not take a peer for a user when the edge lists the user's key under tha
 
   // We play the edge, and announce Bob's real key and user id in the second room, but with Eve's
   // connection id.
-  const { machine, listener } = getClient(ada).rooms.get(name)!.connection
+  const { machine, listener } = getClient(ada).rooms.byName.get(name)!.connection
   const [{ session }, { bytes: peer }] = [
     getClient(eve).parts.identity,
     getClient(bob).parts.identity,

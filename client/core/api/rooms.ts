@@ -1,4 +1,8 @@
 // A room as an application sees it, with its options and its events.
+//
+// An application can declare its own `Presence`, `Channels` and `Logins` by augmenting the module
+// 'waypost'. The `Declared…` types look up those declarations, and are permissive without them. For
+// example, `& DeclaredUser` makes `userId` a required field if the application requires logins.
 
 import type {
   AnyPresence,
@@ -28,8 +32,8 @@ export interface Room<Presence extends object = AnyPresence>
   /** `self`, followed by `peers`. Each read returns a new array. */
   readonly everyone: readonly ((RoomSelf<Presence> & DeclaredUser) | RoomPeer<Presence>)[]
   /**
-   * Lists your server while it briefly joins the room for `backend.send()`. It can then read the
-   * room's messages like any member, but it is not in `peers` and never becomes the host.
+   * Your server's connections to the room. Your server joins briefly for `backend.send()`, and can
+   * then read the room's messages like any member. It is not in `peers` and never becomes the host.
    */
   readonly servers: readonly RoomPeer<Presence>[]
   /**
@@ -72,9 +76,9 @@ export interface Room<Presence extends object = AnyPresence>
    * Shares a media stream with the peers in `to`, or with the whole room, including peers who join
    * later. Returns a function that stops sharing. The stream's tracks keep running after that.
    *
-   * The call follows the stream, so use its `addTrack` and `removeTrack` to switch cameras or to
-   * add video. `metadata` can be anything that a message can hold, up to 3 kB, and receivers get it
-   * with the `media` event.
+   * Peers also see your later changes to the stream, so use its `addTrack` and `removeTrack` to
+   * switch cameras or to add video. `metadata` can be anything that a message can hold, up to 3 kB,
+   * and receivers get it with the `media` event.
    *
    * @throws {WaypostError} `unsupported` without the feature `calls`, or without WebRTC.
    * @example
@@ -116,8 +120,12 @@ export interface JoinOptions<Presence> extends CallOptions {
   readonly password?: string | undefined
 }
 
-/** The options of `join()`, which need a `presence` if you have declared required fields. */
+/**
+ * The options of `join()`. They need a `presence` if you have declared required fields, unless this
+ * room has a type of its own in which all fields are optional.
+ */
 export type JoinArguments<Presence> =
+  // `Partial<T> extends T` holds if `T` has no required field.
   Partial<DeclaredPresence> extends DeclaredPresence
     ? [options?: JoinOptions<Presence>]
     : Partial<Presence> extends Presence

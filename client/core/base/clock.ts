@@ -1,4 +1,4 @@
-// The client's clocks and their alarms.
+// The client's clocks.
 //
 // - `nowMs` is monotonic. Use it for every duration: timeouts, backoff, rate limits and round
 //   trips. It is not affected by changes to the system clock. On some platforms it stands still
@@ -9,17 +9,13 @@
 //   wrong, and it may jump in either direction. Features that sign or verify dates use
 //   `host.edge.clock`, which is corrected by the edge (edge/edge-clock.ts).
 //
-// Never compare readings of different clocks. `watchClock` reports when the device has slept or its
-// date was changed.
+// Never compare readings of different clocks. clock-watch.ts reports when the device has slept or
+// its date was changed.
 
+import { type Alarm, setAlarm } from './alarms.ts'
 import { nowMs, TIMER_MAX_MS } from './monotonic-time.ts'
 
-export { nowMs, TIMER_MAX_MS }
-
-export interface Alarm {
-  readonly atMs: number
-  cancel(): void
-}
+export { type Alarm, nowMs, setAlarm, TIMER_MAX_MS }
 
 /** A source of time. Simulations pass in a virtual one. */
 export interface Time {
@@ -28,7 +24,8 @@ export interface Time {
   readonly setAlarm: (atMs: number, ring: () => void) => Alarm
 }
 
-// ---- reading the clocks -------------------------------------------------------------------------
+/** The real monotonic clock, which state machines use unless they are given a different one. */
+export const REAL_TIME: Time = { nowMs, setAlarm }
 
 /** The device's wall-clock time, in milliseconds since 1970. */
 export function wallClockMs(): number {
@@ -39,11 +36,14 @@ export function wallClockMs(): number {
  * If the wall clock and the monotonic clock drift apart by less than this, we treat it as routine
  * time synchronization.
  */
-const CLOCK_JUMP_MIN_MS = 5_000
+export const CLOCK_JUMP_MIN_MS = 5_000
 
 /** The sum of the wall clock's forward jumps. */
 let sleptMs = 0
-/** How far the wall clock was ahead of the monotonic clock after its latest jump. */
+/**
+ * How far the wall clock was ahead of the monotonic clock after its latest jump. `nowMs` starts at
+ * the wall clock's time, so this starts at zero.
+ */
 let dateAheadMs = 0
 
 /**
@@ -52,178 +52,17 @@ let dateAheadMs = 0
  * late.
  */
 export function leaseClockMs(): number {
-  const atMs = nowMs()
+  recordClockJump()
+  return nowMs() + sleptMs
+}
 
+/** Adds any forward jump of the wall clock since the last call to the time that we have slept. */
+export function recordClockJump(): void {
   // Normally both clocks advance together, and their distance stays at `dateAheadMs`. If the
   // monotonic clock stood still during sleep, the distance has grown by the length of that sleep.
-  const jumpMs = wallClockMs() - atMs - dateAheadMs
+  const jumpMs = wallClockMs() - nowMs() - dateAheadMs
   if (Math.abs(jumpMs) >= CLOCK_JUMP_MIN_MS) {
     dateAheadMs += jumpMs
     sleptMs += Math.max(0, jumpMs)
   }
-
-  return atMs + sleptMs
 }
-
-// ---- alarms -------------------------------------------------------------------------------------
-
-interface PendingAlarm extends Alarm {
-  readonly ring: () => void
-}
-
-const pendingAlarms = new Set<PendingAlarm>()
-let isWatchingVisibility = false
-
-/**
- * Calls `ring` when `nowMs` reaches `atMs`. Unlike a plain timer, the alarm is at most about a
- * second late, even in a hidden page.
- */
-export function setAlarm(atMs: number, ring: () => void): Alarm {
-  const cancel = () => {
-    clearTimeout(timer)
-    pendingAlarms.delete(alarm)
-  }
-  const alarm = { atMs, cancel, ring }
-  const delayMs = Math.min(Math.max(0, atMs - nowMs()), TIMER_MAX_MS)
-  const timer = setTimeout(() => fire(alarm), delayMs)
-  pendingAlarms.add(alarm)
-
-  if (typeof document !== 'undefined') {
-    if (!isWatchingVisibility) {
-      isWatchingVisibility = true
-      document.addEventListener('visibilitychange', startTickerIfHidden)
-    }
-
-    startTickerIfHidden()
-  }
-
-  return alarm
-}
-
-function fire(alarm: PendingAlarm): void {
-  alarm.cancel()
-  alarm.ring()
-}
-
-/** The source code of a Worker that sends us a message every second. */
-const TICKER_SOURCE = 'setInterval(() => postMessage(0), 1000)'
-let ticker: Worker | undefined
-
-/**
- * Browsers throttle the timers of a hidden page to one per minute, and peers would conclude that
- * the page has disconnected. The timers of a Worker are not throttled, so a Worker drives the
- * alarms until the page is visible again or no alarm is left.
- */
-function startTickerIfHidden(): void {
-  if (!document.hidden || ticker !== undefined) {
-    return
-  }
-
-  try {
-    const url = URL.createObjectURL(new Blob([TICKER_SOURCE], { type: 'text/javascript' }))
-    ticker = new Worker(url)
-    URL.revokeObjectURL(url)
-
-    ticker.onmessage = onTick
-    ticker.onerror = (event) => event.preventDefault()
-  } catch {
-    // The page's content security policy forbids Workers, so we have to rely on the throttled
-    // timers.
-  }
-}
-
-function onTick(): void {
-  checkClock()
-  fireDueAlarms()
-
-  if (pendingAlarms.size === 0 || !document.hidden) {
-    ticker?.terminate()
-    ticker = undefined
-  }
-}
-
-function fireDueAlarms(): void {
-  for (const alarm of [...pendingAlarms]) {
-    // An earlier alarm of this loop may have cancelled this one.
-    if (alarm.atMs <= nowMs() && pendingAlarms.has(alarm)) {
-      fire(alarm)
-    }
-  }
-}
-
-// ---- detecting sleep and changes of the date ----------------------------------------------------
-
-/**
- * How often the clocks are compared. This is also the maximum delay before a wake-up is detected.
- */
-const CLOCK_CHECK_INTERVAL_MS = 2_000
-/**
- * If two clock checks are at least this far apart, the page or process was suspended. A busy event
- * loop can cause shorter gaps.
- */
-const SUSPENSION_MIN_MS = 15_000
-
-const clockWatchers = new Set<() => void>()
-let clockCheckTimer: ReturnType<typeof setInterval> | undefined
-let isClockWatchEnabled = true
-let checkedAtMs = 0
-let checkedAtWallMs = 0
-
-/**
- * Calls `onJump` soon after the device slept, the process was suspended, or the date was changed.
- * On platforms where monotonic time stops during sleep, sleep looks exactly like setting the date
- * forward, so the two cases are not distinguished. Returns a function that stops watching.
- */
-export function watchClock(onJump: () => void): () => void {
-  if (isClockWatchEnabled && clockWatchers.size === 0) {
-    checkedAtMs = nowMs()
-    checkedAtWallMs = wallClockMs()
-    clockCheckTimer = setInterval(checkClock, CLOCK_CHECK_INTERVAL_MS)
-    // In Node, watching must not keep the process alive.
-    ;(clockCheckTimer as { unref?(): void }).unref?.()
-  }
-
-  clockWatchers.add(onJump)
-  return () => {
-    clockWatchers.delete(onJump)
-    if (clockWatchers.size === 0) {
-      clearInterval(clockCheckTimer)
-    }
-  }
-}
-
-/**
- * Keeps `watchClock` from ever starting its timer. A client that runs in a Durable Object calls
- * this. Several objects can share this module's variables, but the runtime does not let one of them
- * clear another's timer or run its callbacks. They have no device that sleeps, so nothing is lost.
- */
-export function disableClockWatch(): void {
-  isClockWatchEnabled = false
-}
-
-function checkClock(): void {
-  const elapsedMs = nowMs() - checkedAtMs
-  const wallElapsedMs = wallClockMs() - checkedAtWallMs
-  checkedAtMs += elapsedMs
-  checkedAtWallMs += wallElapsedMs
-
-  const wasSuspended = elapsedMs >= SUSPENSION_MIN_MS
-  const hasDateJumped = Math.abs(wallElapsedMs - elapsedMs) >= CLOCK_JUMP_MIN_MS
-  if (!wasSuspended && !hasDateJumped) {
-    return
-  }
-
-  // `leaseClockMs` notices a jump only when it is called. We call it now, because a later jump in
-  // the other direction would cancel this one out.
-  leaseClockMs()
-
-  for (const onJump of [...clockWatchers]) {
-    // An earlier watcher of this loop may have removed this one.
-    if (clockWatchers.has(onJump)) {
-      onJump()
-    }
-  }
-}
-
-/** The real monotonic clock, which state machines use unless they are given a different one. */
-export const REAL_TIME: Time = { nowMs, setAlarm }

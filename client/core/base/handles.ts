@@ -1,14 +1,20 @@
 // The life cycle of everything that an application opens: rooms, topics, documents, agreements and
 // so on.
 //
-// A client has one instance of each such resource per name, and a `SharedResource` holds its state.
-// Each `join` or `open…` call adds an `OpenHandle` to it. The handle owns what its caller has added
-// (listeners and pending calls), and closing it removes only those. Closing the last handle
-// releases the resource. Rooms use these classes directly, and features use them through
-// `openHandle` (host/open-handle.ts).
+// A client has one `SharedResource` for each such name. Each `join` or `open…` call adds an
+// `OpenHandle` to it, which owns that caller's listeners and pending calls.
 //
 // A resource starts as `connecting`, may move between `connected` and `reconnecting`, and ends as
 // `closed`. A handle has the state of its resource, unless it has been closed earlier.
+//
+// Closing starts from either side:
+//
+// - `resource.end()` releases the resource, and then sets every handle to `closed`.
+// - `handle.close()` ends the resource if no other handle uses it, and then sets itself to
+//   `closed`.
+//
+// Either way, a handle that becomes `closed` aborts its signal, runs its cleanups, gives its
+// pending calls a second to finish, and emits `state`.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
@@ -24,25 +30,14 @@ const FINISH_TIMEOUT_MS = 1_000
 
 export type HandleWithEvents<Events> = Omit<Handle, 'on'> & { readonly on: On<Events> }
 
-/** What each handle's `close()` waits for besides its own work, by the handle's signal. */
-const closeDelays = new WeakMap<AbortSignal, Promise<unknown>>()
-
-/**
- * Makes the handle's `close()` wait for this work too, such as the closing of a room's document.
- * Call it at the latest when the handle's signal aborts.
- */
-export function delayClose({ signal }: Pick<Handle, 'signal'>, work: Promise<unknown>): void {
-  closeDelays.set(signal, Promise.all([closeDelays.get(signal), work]))
-}
-
-/** The state of one resource, which all of its handles share. */
+/** One room, document or the like, which all of its handles share. */
 export class SharedResource<Events extends HandleEvents> {
   state: HandleState = 'connecting'
   error: WaypostError | undefined
   /** The handles on which `close()` has not been called. */
   readonly handles = new Set<OpenHandle<Events>>()
-  /** Set by `end`. It resolves once the resource has been released. */
-  released: Promise<unknown> | undefined
+  /** Undefined until `end` is called. Resolves once the resource has been released. */
+  whenReleased: Promise<unknown> | undefined
   /** Names the resource in error messages, as in "the room 'lobby'". */
   readonly title: string
   readonly events: readonly (keyof Events & string)[]
@@ -86,16 +81,16 @@ export class SharedResource<Events extends HandleEvents> {
    * this.
    */
   end(error?: WaypostError): Promise<unknown> {
-    if (this.released === undefined) {
+    if (this.whenReleased === undefined) {
       const { promise, resolve } = Promise.withResolvers()
-      this.released = promise
+      this.whenReleased = promise
 
       // Release first, because a `state` listener may open the resource again.
       resolve(this.#release(error))
       this.setState('closed', error)
     }
 
-    return this.released
+    return this.whenReleased
   }
 
   closedError(cause = this.error): WaypostError {
@@ -118,14 +113,15 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
   readonly #cleanups = new Set<() => void>()
   /** The calls in progress. The controller aborts a call, and the promise is its result. */
   readonly #pending = new Map<AbortController, Promise<unknown>>()
-  /** The object that the application holds. Before `expose`, it has only these two fields. */
-  #api: Pick<Handle, 'state' | 'error'>
+  #status: Pick<Handle, 'state' | 'error'>
+  /** The object that the application holds, once `expose` has set it. It mirrors `#status`. */
+  #exposed: object = {}
   /** Set on closing. Resolves when the pending calls have settled or been aborted. */
   #pendingCallsEnded: Promise<unknown> | undefined
 
   constructor(shared: SharedResource<Events>) {
     this.#shared = shared
-    this.#api = { state: shared.state, error: shared.error }
+    this.#status = { state: shared.state, error: shared.error }
     this.listeners = new Listeners('handle', shared.events)
     shared.handles.add(this)
   }
@@ -137,21 +133,21 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
       queueMicrotask(this.onListener)
       return this.listeners.add(event, listener)
     }
-    const exposed = Object.assign(api, this.#api, {
+    const exposed = Object.assign(api, this.#status, {
       signal: this.signal,
       on,
       close,
       [Symbol.asyncDispose]: close,
     })
 
-    this.#api = exposed
+    this.#exposed = exposed
     return exposed
   }
 
   /**
-   * Runs one call of the application, which rejects with `closed` once this handle has closed.
-   * `work` gets a copy of the caller's options, whose signal also aborts in that case. `what` names
-   * the call in error messages.
+   * Runs one call of the application, which `what` names in error messages. It rejects with
+   * `closed` if the handle is closed. If the handle closes while the call runs, the call gets
+   * another second. After that, we abort the signal in the options that `work` has received.
    *
    * @example
    * const vote = (choice, options) =>
@@ -163,10 +159,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     work: (guarded: Options) => Promise<Result>,
   ): Promise<Result> {
     this.signal.throwIfAborted()
-
-    // Validate `signal` and `timeoutMs` before we use the options. The caller's own keys are
-    // passed as the known ones, because it is up to `work` to reject unknown options.
-    checkOptions(what, options, Object.keys(options ?? {}))
+    checkCommonOptions(what, options)
 
     const call = new AbortController()
     const signal = options?.signal ? AbortSignal.any([options.signal, call.signal]) : call.signal
@@ -198,14 +191,16 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     }
   }
 
-  /** Updates the application's object, and emits `state`. */
+  /** Emits `state` if it has changed. Nothing changes after `closed`. */
   setState(state: HandleState, error?: WaypostError): void {
-    const isUnchanged = state === this.#api.state && error === this.#api.error
+    const isUnchanged = state === this.#status.state && error === this.#status.error
     if (this.signal.aborted || isUnchanged) {
       return
     }
 
-    Object.assign(this.#api, { state, error })
+    this.#status = { state, error }
+    Object.assign(this.#exposed, this.#status)
+
     if (state === 'closed') {
       this.#shutDown(error)
     }
@@ -219,6 +214,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     this.#closing.abort(this.#shared.closedError(error))
 
     for (const cleanup of this.#cleanups) {
+      this.#cleanups.delete(cleanup)
       cleanup()
     }
 
@@ -240,6 +236,26 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
     }
 
     this.setState('closed', error)
-    await Promise.all([shared.released, this.#pendingCallsEnded, closeDelays.get(this.signal)])
+    await Promise.all([shared.whenReleased, this.#pendingCallsEnded, closeDelays.get(this.signal)])
   }
+}
+
+/** Checks the options that all calls share. Any others are for the call itself to check. */
+function checkCommonOptions(what: string, options: CallOptions | undefined): void {
+  const allKeys = Object.keys(options ?? {})
+  checkOptions(what, options, allKeys)
+}
+
+/**
+ * The further work that each handle's `close()` waits for. The key is the handle's signal, because
+ * that is all that the application's object and its `OpenHandle` have in common.
+ */
+const closeDelays = new WeakMap<AbortSignal, Promise<unknown>>()
+
+/**
+ * Makes the handle's `close()` wait for this work too, such as the closing of a room's document.
+ * Call it at the latest when the handle's signal aborts.
+ */
+export function delayClose({ signal }: Pick<Handle, 'signal'>, work: Promise<unknown>): void {
+  closeDelays.set(signal, Promise.all([closeDelays.get(signal), work]))
 }

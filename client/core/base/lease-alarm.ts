@@ -1,7 +1,8 @@
 // An alarm for renewing leases. It is separate from clock.ts because a page's first script does not
 // need it.
 
-import { type Alarm, leaseClockMs, nowMs, setAlarm, watchClock } from './clock.ts'
+import { type Alarm, leaseClockMs, nowMs, setAlarm } from './clock.ts'
+import { watchClock } from './clock-watch.ts'
 
 /**
  * Calls `ring` when `leaseClockMs` reaches `atMs`. If that happens during sleep, the alarm fires

@@ -1,7 +1,7 @@
 // Watches for events after which sockets may be dead: a change of network, the device waking up, or
 // the page being closed.
 
-import { watchClock } from './clock.ts'
+import { watchClock } from './clock-watch.ts'
 
 /**
  * Returns a function that stops watching. Each source of events is optional, because no global

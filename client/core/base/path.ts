@@ -18,23 +18,30 @@ export interface Path {
    * keys, so the handshake fails if the two ends are not on the same path.
    */
   binding(role: Role): Binding
-  /** The first handshake message, if the peer already received it together with our join. */
+  /**
+   * On a relay path, our first handshake message can travel in the request with which we join the
+   * room. This is that message, if the peer has received it in that way.
+   */
   readonly sentHello?: Hello | undefined
-  /** Tracks the handshakes of all paths through one room. */
+  /**
+   * Only a path through a room has this. It estimates whether an overdue handshake message is
+   * merely queued behind the room's other handshakes, and so should not be sent again yet.
+   */
   readonly load?: HandshakeLoad | undefined
   /**
-   * Takes ownership of the bytes, and may overwrite the `RECORD_FRONT_BYTES` that precede them in
-   * their buffer.
+   * Takes ownership of the bytes. The path may write its header into the same buffer, just in front
+   * of them. Records are allocated with room for that (protocol/core/session/records/layout.ts).
    */
   send(channel: PathChannel, bytes: Uint8Array): void
   /**
    * Tells the path that a record is still being encrypted, so that it can wait and send several
    * records in one batch.
    */
-  expect?(record: Promise<unknown>): void
+  holdBatchFor?(record: Promise<unknown>): void
   /**
-   * Called when the path turns out not to lead to the peer, or when an ordered channel has lost or
-   * reordered records.
+   * Abandons a direct path that has turned out not to lead to the peer, or whose ordered channel
+   * has lost or reordered records. A relay path ignores this, because it is expected to lose
+   * records.
    */
   giveUp(): void
 }
@@ -63,7 +70,10 @@ const DIRECT_CHANNELS: Readonly<Record<PathChannel, Omit<RecordChannel, 'path'>>
   gossip: { index: 2, ordered: false },
 }
 
-/** Returns the record layer's channel for one of a path's channels. */
+/**
+ * Translates the name of a path's channel into the numbers by which the record layer selects its
+ * keys. A link can have several paths, and gives each of them a `pathNumber`.
+ */
 export function toRecordChannel(
   { via }: Path,
   pathNumber: number,

@@ -11,8 +11,9 @@ import { CLOSE_TIMEOUT_MS } from '../../../protocol/core/base/timeouts.ts'
 import { ENDED_LINKS_MAX } from '../../../protocol/core/link/limits.ts'
 import type { StreamsMachine } from '../../../protocol/core/streams/machine.ts'
 import type { Endpoint } from '../base/endpoint.ts'
+import type { ClientFeatures } from '../client-features.ts'
 import type { ClientParts } from '../client-parts.ts'
-import type { ClientFeatures, StreamShaper } from '../extensions.ts'
+import type { StreamShaper } from '../extensions.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import { LinkStreams, type StreamsListener } from '../streams/link-streams.ts'
 import { Remote } from '../streams/remote.ts'
@@ -100,7 +101,7 @@ export class ClientStreams {
   }
 
   /** When an endpoint returns with a new link, notifies it of the streams that it has lost. */
-  linkChanged(link: PeerLink): void {
+  pathChanged(link: PeerLink): void {
     const isNewLink = !link.isClosed && !this.#streamsByLink.has(link)
     if (isNewLink && link.isVisible && this.#endedMachines.has(machineKey(link))) {
       this.#startStreams(link)
@@ -170,7 +171,7 @@ export class ClientStreams {
         await link.send('streams', message, { timeoutMs: Number.POSITIVE_INFINITY })
         this.#shaper?.countStreamData(link, 'sent', length)
       },
-      requestTurn: (share, bytes) => this.#shaper?.turn(link, share, bytes),
+      requestTurn: (share, bytes) => this.#shaper?.waitForTurn(link, share, bytes),
       remote: new Remote(link, this.#owner.links),
       isReachable: () => link.isReachable,
       onStream: (stream) => this.#receiveStream(stream, link),

@@ -18,7 +18,7 @@ import { DATAGRAM_BYTES_MAX } from '../../../protocol/core/webrtc/negotiation/li
 import { DENIED, type Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Peer, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
-import type { SendListener } from '../extensions.ts'
+import type { SendListener } from '../client-features.ts'
 import type { Handling } from '../link/handling.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { Tracer } from '../tracer.ts'

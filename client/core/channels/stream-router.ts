@@ -23,7 +23,7 @@ export interface StreamReceivers {
   readonly links: Links
   readonly channels: StreamChannels<Contact>
   /** The application's rooms, by name. */
-  readonly views: ReadonlyMap<string, RoomReceiver>
+  readonly rooms: { readonly views: ReadonlyMap<string, RoomReceiver> }
   dropped(reason: DropReason): void
 }
 
@@ -74,7 +74,7 @@ function routeToClient(client: StreamReceivers, incoming: IncomingStream, from: 
 
 function routeToRoom(client: StreamReceivers, incoming: IncomingStream, from: PeerLink): void {
   const { stream } = incoming
-  const room = client.views.get(incoming.room)
+  const room = client.rooms.views.get(incoming.room)
   if (room === undefined) {
     return stream.refuse('not-a-member')
   }

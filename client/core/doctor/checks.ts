@@ -27,8 +27,6 @@ export async function* runChecks(platform: Platform): AsyncGenerator<Finding> {
   const parts = await openParts(undefined, {
     network: platform.network,
     directDisabledReason: 'relay-only',
-    iceServers: undefined,
-    traceparent: undefined,
   })
   const edges = new Edges([platform.url], parts)
 

@@ -12,7 +12,8 @@
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { HOUR_MS } from '../../../protocol/core/base/units.ts'
-import { nowMs, wallClockMs, watchClock } from '../base/clock.ts'
+import { nowMs, wallClockMs } from '../base/clock.ts'
+import { watchClock } from '../base/clock-watch.ts'
 import type { Edges } from './edges.ts'
 
 /**

@@ -2,7 +2,7 @@
 // `getAccount` gives it the client's login. `getReplacement` lets it replace the client's
 // *identity*, the key pair by which peers know it, for example after that has been stolen.
 
-import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { ClientEvents, Waypost } from '../api.ts'
 import { getClient } from '../client.ts'
 import { redeemVoucher } from '../edge/pass-request.ts'
@@ -13,9 +13,10 @@ import { getFeatureName } from './feature-registry.ts'
 import { toFeatureIdentity } from './own-identity.ts'
 
 /** The option `replace` of `connect()`. */
-interface ReplaceRequest {
+interface ReplaceOption {
+  /** True if this identity is to take the place of the user's former one. */
   readonly identity?: boolean
-  /** What `replaceIdentity()` leaves at the edge for the user's other devices. */
+  /** What the new identity leaves at the edge for the user's other devices. */
   readonly note?: Uint8Array
 }
 
@@ -24,7 +25,8 @@ export interface Account {
   readonly hasToken: boolean
   /** Set if the application has passed `auth` to `connect()`. */
   readonly login: Login | undefined
-  readonly replace: ReplaceRequest | undefined
+  /** Set if the application has passed `replace` to `connect()`. */
+  readonly replaceOption: ReplaceOption | undefined
   /**
    * Gets a pass, the edge's credential for this client, without proof of work. The voucher comes
    * from `vouchFor()`. Rejects with `not-allowed` if the edge refuses it.
@@ -43,12 +45,14 @@ export interface Account {
 export interface IdentityReplacement {
   /** The identities that this client's identity has replaced on this device. */
   readonly former: readonly Identity[]
-  /** Returns what `host.self`, a feature's view of the identity, would be with another one. */
+  /** Wraps a former or future identity in the same interface as `host.self`. */
   selfAs(identity: Identity): FeatureIdentity
-  /** Undefined unless the identity is persistent. */
+  /** Stores a new identity in place of this one. Undefined unless the identity is persistent. */
   readonly replaceIdentity: IdentityLifecycle['replace'] | undefined
-  /** Connects a second client with the identity that is about to replace this one. */
-  connectAs(next: OpenIdentity, replace: ReplaceRequest | undefined): Promise<Waypost>
+  /**
+   * Connects a second client as the new identity, which `replaceIdentity` passes with its storage.
+   */
+  connectAs(next: OpenIdentity, replace: ReplaceOption | undefined): Promise<Waypost>
 }
 
 export function getAccount(host: FeatureHost): Account {
@@ -58,7 +62,7 @@ export function getAccount(host: FeatureHost): Account {
   return {
     hasToken: parts.tokens !== undefined,
     login: parts.login,
-    replace: parts.replace,
+    replaceOption: parts.replace,
     redeemVoucher: async (voucher) => redeemVoucher(parts.edges.current, voucher),
     setUserId: (userId) => {
       Object.assign(client.api, { userId })
@@ -78,7 +82,13 @@ export function getReplacement(host: FeatureHost): IdentityReplacement {
     former: parts.former ?? [],
     selfAs: (identity) => toFeatureIdentity(parts, identity, getFeatureName(host)),
     replaceIdentity: parts.lifecycle?.replace,
-    connectAs: (identity, replace) =>
-      parts.reconnect?.({ identity, replace, signal: undefined }) as Promise<Waypost>,
+    connectAs: async (identity, replace) => {
+      // The backend's client is the only one that does not come from `connect()`.
+      if (parts.connectAgain === undefined) {
+        throw new WaypostError('unsupported', 'the backend cannot replace its identity')
+      }
+
+      return parts.connectAgain({ identity, replace, signal: undefined })
+    },
   }
 }

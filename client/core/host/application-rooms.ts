@@ -5,7 +5,7 @@ import { oncePer } from '../base/once-per.ts'
 import { getClient } from '../client.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { getFeatureName, getRegistry } from './feature-registry.ts'
-import { listJoinedRooms, type RoomLinks } from './link-measurements.ts'
+import { listLinksByRoom, type RoomLinks } from './link-measurements.ts'
 import { createRoomAccess, type RoomAccess } from './room-access.ts'
 
 export interface ApplicationRooms {
@@ -20,22 +20,29 @@ export interface ApplicationRooms {
   onMembersChange(handler: () => void): void
 }
 
+/** Returns the same object on every call for a host. */
 export const getRooms = /* @__PURE__ */ oncePer((host: FeatureHost): ApplicationRooms => {
   const client = getClient(host.waypost)
 
+  // The client has a view for each room that the application has joined, and for no other room.
+  const { views } = client.rooms
+
   return {
-    get: (name) => (client.views.has(name) ? createRoomAccess(client, name) : undefined),
+    get: (name) => (views.has(name) ? createRoomAccess(client, name, views.get(name)) : undefined),
     get all() {
-      return [...client.views.keys()].map((name) => createRoomAccess(client, name))
+      return [...views].map(([name, view]) => createRoomAccess(client, name, view))
     },
-    onMembersChange: (handler) => getRegistry(client).onMembersChange(handler),
+    onMembersChange: (handler) => getRegistry(client).watchMembers(handler),
   }
 })
 
 /**
- * Returns this client's links by room. Unlike `getRooms`, this includes the rooms in which features
- * meet, and the groups of topic meshes.
+ * Returns the client's connections to peers, grouped by room. Unlike `getRooms`, this also includes
+ * hidden rooms, which features have joined for their own use.
  */
 export function listRoomLinks(host: FeatureHost): RoomLinks[] {
-  return listJoinedRooms(getClient(host.waypost), getFeatureName(host))
+  // Each result has a `sendToEdge`, which reaches the edge's handler of the same name as the
+  // feature.
+  const edgeHandler = getFeatureName(host)
+  return listLinksByRoom(getClient(host.waypost), edgeHandler)
 }

@@ -8,7 +8,6 @@
 import { WireError } from '../../../protocol/core/base/bytes.ts'
 import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
-import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -19,17 +18,14 @@ import {
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Waypost } from '../api.ts'
 import { requireSubtle } from '../base/platform.ts'
-import { allowsOfflineStart, awaitAnswer } from '../edge/login-handler.ts'
-import type { FirstRequest } from '../edge/login-request.ts'
 import { type PendingClient, pendingClients } from '../edge/pending-client.ts'
 import { watchEnd } from '../identity/announcements.ts'
 import type { Database } from '../identity/database.ts'
 import { encryptedStorage } from '../identity/encrypted-storage.ts'
 import { openSuite } from '../identity/identity.ts'
-import { toIdentityName } from '../identity/identity-name.ts'
 import { browserDevice, openExistingDatabase } from '../identity/indexeddb.ts'
-import { isOutdated, storageOfKey } from '../identity/key-storage.ts'
-import { DEVICE_REMOVED_KEY, type Storage, storageOfFeature } from '../identity/storage.ts'
+import { type Storage, storageOfFeature } from '../identity/storage.ts'
+import { predictIdentityName, willStartAs } from './expected-identity.ts'
 
 /** The codes with which storage fails, is missing from the browser, or has been closed. */
 const STORAGE_FAILURE_CODES: readonly ErrorCode[] = ['storage-failed', 'unsupported', 'closed']
@@ -39,8 +35,8 @@ export interface EarlyStorage {
   readonly network: string
   readonly suite: Pick<Suite, 'hash' | 'random'>
   /**
-   * The same entries as in `FeatureHost.storage`, provided that the feature keeps its data when the
-   * identity's key is replaced, as documents do.
+   * The feature's data that outlives a replacement of the identity's key. For a feature that keeps
+   * all of its data, as documents do, these are the same entries as in `FeatureHost.storage`.
    */
   readonly storage: Storage
   /**
@@ -87,32 +83,14 @@ export async function openEarlyStorage(
   }
 }
 
-/** True if the storage has failed, or one of its rows is damaged. */
-function isStorageFailure(error: unknown): boolean {
-  const hasFailureCode = error instanceof WaypostError && STORAGE_FAILURE_CODES.includes(error.code)
-  return hasFailureCode || error instanceof WireError
-}
-
-/** Returns undefined for a failure of the storage, and rethrows any other error. */
+/** Returns undefined if the storage has failed or a row is damaged, and rethrows other errors. */
 export function ignoreStorageFailure(error: unknown): undefined {
-  if (isStorageFailure(error)) {
+  const hasFailureCode = error instanceof WaypostError && STORAGE_FAILURE_CODES.includes(error.code)
+  if (hasFailureCode || error instanceof WireError) {
     return undefined
   }
 
   throw error
-}
-
-/**
- * Makes the client wait for this work, and for the application to use its result, before it loads
- * the core and derives its keys. Both block the page's thread. The work must wait neither
- * for the client nor for the network.
- */
-export function delayClientUntil(connecting: Promise<Waypost>, work: Promise<unknown>): void {
-  const pending = pendingClients.get(connecting)
-  if (pending !== undefined) {
-    // `sleep(0)` gives the application a turn of the event loop in which to use the result.
-    pending.urgentWork = Promise.allSettled([pending.urgentWork, work.then(() => sleep(0))])
-  }
 }
 
 /** Resolves to true if the promise has already settled, without waiting for it. */
@@ -122,29 +100,6 @@ function hasSettled(promise: Promise<object>): Promise<boolean> {
     (winner) => winner !== 'pending',
     () => true,
   )
-}
-
-/** Resolves to the name of the identity that `connect()` will open, if it can be opened early. */
-async function predictIdentityName({
-  options: { identity, replace },
-  loginRequest,
-}: PendingClient): Promise<string | undefined> {
-  if (replace !== undefined) {
-    return undefined
-  }
-
-  // With `auth`, we expect the user who was last logged in on this device.
-  if (loginRequest !== undefined) {
-    const { lastUserId } = loginRequest
-    return lastUserId === undefined ? undefined : toIdentityName(lastUserId)
-  }
-
-  if (typeof identity === 'string') {
-    return identity
-  }
-
-  const needsPassphrase = identity?.passphrase !== undefined
-  return needsPassphrase ? undefined : identity?.name
 }
 
 /** Resolves to undefined if the identity is missing or damaged, or needs a passphrase. */
@@ -160,10 +115,14 @@ async function unlock(
   }
 
   const cryptography = storageCryptography()
-  const { id, locked, key, sealed } = record
-  const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, undefined)
+  const { id, locked, key: deviceKey, sealed: encryptedSecrets } = record
+  const metadata = { name, id, locked }
+  const passphrase = undefined
+  const secrets = await openSecrets(cryptography, deviceKey, metadata, encryptedSecrets, passphrase)
+
+  // Instead of the secrets, we may get the name of a problem, which `connect()` will report.
   if (typeof secrets === 'string') {
-    return undefined // The string names the problem, which `connect()` will report.
+    return undefined
   }
 
   const opening = encryptedStorage(cryptography, secrets.storageKey, database)
@@ -178,7 +137,9 @@ async function unlock(
     network,
     suite: cryptography.suite,
     storage: storageOfFeature(identityStorage, feature, network),
-    isAllowed: willStartAs(pending, identityId, identityStorage),
+    isAllowed: willStartAs(pending, identityId, identityStorage)
+      .catch(ignoreStorageFailure)
+      .then(Boolean),
     ended,
     close() {
       stop()
@@ -200,54 +161,4 @@ function storageCryptography(): StorageCrypto {
   }
 
   return { subtle, suite }
-}
-
-/**
- * Predicts whether `connect()` will start with this identity. The edge must not have refused its
- * key. With `auth`, the same user must still be logged in. Without it, this device must not have
- * been removed from the user's account.
- */
-async function willStartAs(
-  { options, loginRequest }: PendingClient,
-  id: PeerId,
-  identityStorage: Storage,
-): Promise<boolean> {
-  const { network = DEFAULT_NETWORK, signal } = options
-
-  try {
-    const [isKeyOutdated, hasAccess] = await Promise.all([
-      isOutdated(identityStorage, id),
-      loginRequest ? isLoggedIn(loginRequest, id) : isStillEnrolled(identityStorage, id, network),
-    ])
-
-    return hasAccess && !isKeyOutdated && !signal?.aborted
-  } catch (error) {
-    if (isStorageFailure(error)) {
-      return false
-    }
-
-    throw error
-  }
-}
-
-async function isStillEnrolled(storage: Storage, id: PeerId, network: string): Promise<boolean> {
-  const usersStorage = storageOfFeature(await storageOfKey(storage, id), 'users', network)
-  return (await usersStorage.get(DEVICE_REMOVED_KEY)) === undefined
-}
-
-/** True if `connect()` is going to start as this identity, whether online or offline. */
-async function isLoggedIn(request: FirstRequest, id: PeerId): Promise<boolean> {
-  try {
-    const answer = await awaitAnswer(request)
-    if (answer === 'done' || answer === 'signed-out') {
-      return false // Either answer means that nobody is logged in now.
-    }
-
-    // The login handler does not always name the id of the user's identity.
-    const isLastUser = answer.userId === request.lastUserId
-    const isSameIdentity = (answer.id ?? id) === id
-    return isLastUser && isSameIdentity
-  } catch (error) {
-    return allowsOfflineStart(error)
-  }
 }

@@ -10,11 +10,14 @@ import type { Links } from '../link/links.ts'
 
 export interface EdgeAccess {
   readonly url: URL
-  /** The reason why requests to this edge currently fail, if it is known. */
+  /**
+   * The reason why requests to this edge currently fail, if it is known. That is the error from
+   * getting a token, or else from the last `info()`, or else from the last other request.
+   */
   readonly problem: Error | undefined
   /**
-   * True if the client's edges are closed, which means that they check access. In that case, assume
-   * that a peer has no rights until a room has reported them.
+   * True if the client's edges appear to restrict access. In that case, assume that a peer has no
+   * rights until a room has reported them.
    */
   readonly checksAccess: boolean
   /**
@@ -67,32 +70,53 @@ export function createEdgeAccess({ edges, links, clock }: EdgeContext, pinned?: 
       return edge().url
     },
     get problem() {
-      return edges.client.tokens?.problem() ?? edge().problem ?? edge().lastFailure
+      const tokenError = edges.client.tokens?.problem()
+      const { problem: infoError, lastFailure: requestError } = edge()
+      return tokenError ?? infoError ?? requestError
     },
     get checksAccess() {
-      return links.hasSeenRights || edges.client.tokens !== undefined
+      // We infer this. An application configures tokens for an edge that demands them, and only
+      // such an edge reports the rights of a room's members.
+      const usesTokens = edges.client.tokens !== undefined
+      return usesTokens || links.hasSeenRights
     },
     clock,
     info: () => {
       const request = edge().fetchInfo()
       return request.catch(() => undefined) // `problem` reports the error.
     },
-    fetch: async (path, init) => {
-      let isAnswered = false
-      try {
-        const response = await fetchFromEdge(edge(), path, init)
-        isAnswered = response.status < 500
-        return response
-      } finally {
-        // Failover learns of failures from sockets, but a feature may use a particular edge over
-        // HTTP alone. We report a failed request like a failed socket, so that failover's list of
-        // working edges stays accurate.
-        const hasEdgeFailed = !isAnswered && !init?.signal?.aborted
-        if (pinned && hasEdgeFailed) {
-          edges.recordOutcome(pinned, 'refused')
-        }
-      }
-    },
+    fetch: async (path, init) =>
+      pinned ? fetchAndRecordFailure(edges, pinned, path, init) : fetchFromEdge(edge(), path, init),
     createSocket: (options) => new FeatureSocket(edges, pinned, options),
+  }
+}
+
+/**
+ * Failover learns from sockets which edges work. A feature may use a pinned edge over HTTP alone,
+ * so we report a server error or a missing response as if that edge had refused a socket.
+ */
+async function fetchAndRecordFailure(
+  edges: Edges,
+  edge: Edge,
+  path: string,
+  init: EdgeRequest | undefined,
+): Promise<Response> {
+  const recordFailure = () => {
+    const isCancelled = init?.signal?.aborted
+    if (!isCancelled) {
+      edges.recordOutcome(edge, 'refused')
+    }
+  }
+
+  try {
+    const response = await fetchFromEdge(edge, path, init)
+    if (response.status >= 500) {
+      recordFailure()
+    }
+
+    return response
+  } catch (error) {
+    recordFailure()
+    throw error
   }
 }

@@ -1,25 +1,19 @@
 // Connects features to one client. The registry creates the `FeatureHost` through which each
-// feature uses the client. In the other direction, the client calls the registry when a link
-// changes, a feature's message arrives or the client closes, and the registry passes that on to the
-// features.
+// feature uses the client. In the other direction, the client reports its events to the registry,
+// which passes each of them to the features, or to the helper that is responsible for it.
 //
-// An *endpoint* is one running client of a peer. Its link is *visible* if the application shares a
-// room with it.
+// A *link* is the connection to one *endpoint*, which is a running client of a peer.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
-import {
-  encodeFeatureMessage,
-  tryDecodeFeatureMessage,
-} from '../../../protocol/core/wire/feature-message.ts'
-import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import type { Via } from '../api.ts'
-import type { Endpoint, PeerId } from '../base/endpoint.ts'
+import type { Endpoint } from '../base/endpoint.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { FeatureStatus } from '../base/status-report.ts'
 import { getClient, type WaypostClient } from '../client.ts'
+import type { ClientFeatures, SendListener } from '../client-features.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
-import type { ClientFeatures, Extensions, SendListener } from '../extensions.ts'
+import type { Extensions } from '../extensions.ts'
 import { memoryStorage } from '../identity/memory-storage.ts'
 import { storageOfFeature } from '../identity/storage.ts'
 import type { Handling } from '../link/handling.ts'
@@ -27,20 +21,12 @@ import type { PeerLink } from '../link/peer-link.ts'
 import type { Relay } from '../link/relay-path.ts'
 import { EarlyMessages } from './early-messages.ts'
 import { createEdgeAccess } from './edge-access.ts'
-import type { FeatureHost, FeaturePeers } from './feature-host.ts'
-import { checkForImpostor, updateUnapproved } from './impostors.ts'
-import { attachMeter } from './link-measurements.ts'
+import type { FeatureHost } from './feature-host.ts'
+import { PeerDispatcher } from './feature-peers.ts'
+import { updateUnapproved, verifyAllMembers, verifyMember } from './impostors.ts'
+import { ensureMeter } from './link-measurements.ts'
 import { toFeatureIdentity } from './own-identity.ts'
 import { createRouterPort } from './router-port.ts'
-
-/** What one feature has registered through its host. */
-interface RegisteredFeature {
-  readonly peerHandlers: ((endpoint: Endpoint, isConnected: boolean) => void)[]
-  readonly messageHandlers: ((from: Endpoint, bytes: Uint8Array) => void)[]
-  readStatus: () => unknown
-  /** The right that a peer needs in order to use this feature. */
-  right?: keyof typeof DENIED
-}
 
 const featureNames = new WeakMap<FeatureHost, string>()
 
@@ -100,32 +86,30 @@ export function getRegistry(client: WaypostClient): FeatureRegistry {
 
 class FeatureRegistry implements ClientFeatures {
   readonly extensions: Extensions = {}
-  readonly #linkHandlers: ((endpoint: Endpoint) => void)[] = []
-  readonly #memberHandlers: (() => void)[] = []
-  readonly #sendListeners = new Set<SendListener>()
   /** For each extension, the name of the feature that supplies it. */
   readonly #suppliers = new Map<string, string>()
   readonly #client: WaypostClient
-  readonly #earlyMessages: EarlyMessages
   readonly #hosts = new Map<string, FeatureHost>()
-  readonly #features = new Map<string, RegisteredFeature>()
-  /** The links that we have reported to the features as connected. */
-  readonly #connected = new Set<PeerLink>()
-  readonly #closeHandlers: (() => Promise<unknown>)[] = []
-  readonly #closing = new AbortController()
+  readonly #peers: PeerDispatcher
+  readonly #earlyMessages: EarlyMessages
   readonly #clock: EdgeClock
+  readonly #closing = new AbortController()
+
+  // The callbacks that features have registered.
+  readonly #linkListeners: ((endpoint: Endpoint) => void)[] = []
+  readonly #memberListeners: (() => void)[] = []
+  readonly #sendListeners = new Set<SendListener>()
+  readonly #statusReaders = new Map<string, () => unknown>()
+  readonly #closeHandlers: (() => Promise<unknown>)[] = []
 
   constructor(client: WaypostClient) {
     this.#client = client
     this.#clock = new EdgeClock(client.parts.edges, this.#closing.signal)
     this.#earlyMessages = new EarlyMessages(client)
+    this.#peers = new PeerDispatcher(client)
 
     for (const link of client.links.all.values()) {
-      if (isUsableByFeatures(link)) {
-        this.#connected.add(link)
-      }
-
-      attachMeter(link, client)
+      ensureMeter(link, client)
     }
 
     if (client.isClosed) {
@@ -144,29 +128,24 @@ class FeatureRegistry implements ClientFeatures {
   }
 
   #createHost(name: string): FeatureHost {
-    const feature: RegisteredFeature = {
-      peerHandlers: [],
-      messageHandlers: [],
-      readStatus: () => undefined,
-    }
-    this.#features.set(name, feature)
-
     const client = this.#client
     const { parts, links } = client
+
+    // An ephemeral identity has no storage until something needs one.
     parts.storage ??= memoryStorage()
 
     return {
       waypost: client.api,
       self: toFeatureIdentity(parts, parts.identity, name),
       suite: parts.suite,
-      peers: this.#createPeers(name, feature),
+      peers: this.#peers.addFeature(name),
       storage: storageOfFeature(parts.storage, name, parts.network),
       edge: createEdgeAccess({ edges: parts.edges, links, clock: this.#clock }),
       report: {
         dropped: client.dropped,
         failure: (activity) => parts.failures.reporter(`${name}: ${activity}`),
         status: (read) => {
-          feature.readStatus = read
+          this.#statusReaders.set(name, read)
         },
         get tracer() {
           return client.roomTracer
@@ -177,66 +156,6 @@ class FeatureRegistry implements ClientFeatures {
         this.#closeHandlers.push(save)
       },
     }
-  }
-
-  #createPeers(name: string, feature: RegisteredFeature): FeaturePeers {
-    const client = this.#client
-
-    return {
-      onChange: (handler) => {
-        feature.peerHandlers.push(handler)
-        for (const link of this.#connected) {
-          handler(link, true)
-        }
-      },
-      send: async (to, bytes, { reliable = true, mayHandshake = false, ...options } = {}) => {
-        const link = linkTo(client, to, name)
-        const canHandshake = mayHandshake && link?.via !== undefined
-        if (link === undefined || !(link.isReachable || canHandshake)) {
-          throw unreachableError(to)
-        }
-
-        const message = encodeFeatureMessage({ feature: name, bytes })
-        if (reliable) {
-          await link.send('service', message, { share: 'live', ...options })
-        } else {
-          link.sendDatagram(message)
-        }
-      },
-      onMessage: (handler) => {
-        feature.messageHandlers.push(handler)
-      },
-      onStream: (handler) => {
-        client.streamHandlers.set(streamLabel(name), (stream, from) =>
-          this.#checkRight(feature, from) ? handler(stream, from) : stream.reset(),
-        )
-      },
-      requireRight: (right) => {
-        feature.right = right
-      },
-      isBlocked: (peer) => client.links.blocked.has(peer),
-    }
-  }
-
-  /** Returns true if the endpoint may use the feature. Otherwise, counts a dropped message. */
-  #checkRight({ right }: RegisteredFeature, { connectionId }: Endpoint): boolean {
-    if (right === undefined) {
-      return true
-    }
-
-    const { links } = this.#client
-    const link = links.all.get(connectionId)
-    const access = link?.featureAccess
-
-    // A room reports its members' rights only if the edge restricts access. Without such a report,
-    // we allow an endpoint if it is visible, or if we have seen no sign of such a restriction.
-    const isAllowedByDefault = link?.isVisible || !links.hasSeenRights
-    const isAllowed = access ? !lacks({ access }, DENIED[right]) : isAllowedByDefault
-    if (!isAllowed) {
-      this.#client.dropped('not-allowed')
-    }
-
-    return isAllowed
   }
 
   extend(feature: string, extensions: Extensions): void {
@@ -251,8 +170,8 @@ class FeatureRegistry implements ClientFeatures {
 
     Object.assign(this.extensions, extensions)
 
+    // A platform without WebRTC can connect directly after all if a feature brings a transport.
     const { parts } = this.#client
-    // A platform without WebRTC can connect directly after all with a feature's own transport.
     if (extensions.connector && parts.directDisabledReason === 'no-webrtc') {
       parts.directDisabledReason = undefined
     }
@@ -260,16 +179,16 @@ class FeatureRegistry implements ClientFeatures {
     extensions.mailRouter?.install(createRouterPort(this.#client))
   }
 
-  // ---- watching the client ----------------------------------------------------------------------
+  // ---- subscriptions of features ----------------------------------------------------------------
 
-  /** Calls the handler on every change of a link. */
-  onLinkChange(handler: (endpoint: Endpoint) => void): void {
-    this.#linkHandlers.push(handler)
+  /** Calls the listener when a link has changed its path, or has ended. */
+  watchLinks(listener: (endpoint: Endpoint) => void): void {
+    this.#linkListeners.push(listener)
   }
 
-  /** Calls the handler when the members of one of the application's rooms have changed. */
-  onMembersChange(handler: () => void): void {
-    this.#memberHandlers.push(handler)
+  /** Calls the listener when the members of one of the application's rooms have changed. */
+  watchMembers(listener: () => void): void {
+    this.#memberListeners.push(listener)
   }
 
   watchSends(listener: SendListener): () => void {
@@ -279,74 +198,10 @@ class FeatureRegistry implements ClientFeatures {
 
   // ---- calls from the client --------------------------------------------------------------------
 
-  readonly onSend: SendListener = (...call) => {
-    for (const listener of this.#sendListeners) {
-      listener(...call)
-    }
-  }
-
-  /** Holds a message from an endpoint that the application cannot see yet. */
-  hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
-    if (this.#closing.signal.aborted) {
-      handling.refuse('unwanted')
-    } else {
-      this.#earlyMessages.hold(from, bytes, via, handling)
-    }
-  }
-
-  /** Notifies all features when an endpoint connected or disconnected. */
-  linkChanged(link: PeerLink): void {
-    attachMeter(link, this.#client)
-
-    if (link.isVisible) {
-      this.#earlyMessages.release(link)
-    }
-
-    for (const handler of this.#linkHandlers) {
-      handler(link)
-    }
-
-    const isConnected = isUsableByFeatures(link) && !link.isClosed
-    const wasConnected = this.#connected.has(link)
-    if (isConnected === wasConnected) {
-      return
-    }
-
-    if (isConnected) {
-      this.#connected.add(link)
-    } else {
-      this.#connected.delete(link)
-    }
-
-    for (const { peerHandlers } of this.#features.values()) {
-      for (const handler of peerHandlers) {
-        handler(link, isConnected)
-      }
-    }
-  }
-
-  /** Passes a message to the feature that it names. It is ignored if that feature is not open. */
-  receive(from: Endpoint, message: Uint8Array): void {
-    const decoded = tryDecodeFeatureMessage(message)
-    if (decoded === undefined) {
-      return this.#client.dropped('malformed')
-    }
-
-    const feature = this.#features.get(decoded.feature)
-    if (feature === undefined || !this.#checkRight(feature, from)) {
-      return
-    }
-
-    const bytes = decoded.bytes.slice()
-    for (const handler of feature.messageHandlers) {
-      handler(from, bytes)
-    }
-  }
-
   get status(): FeatureStatus {
     const status: Record<string, unknown> = {}
-    for (const [name, { readStatus }] of this.#features) {
-      const value = readStatus()
+    for (const [name, read] of this.#statusReaders) {
+      const value = read()
       if (value !== undefined) {
         status[name] = value
       }
@@ -355,25 +210,59 @@ class FeatureRegistry implements ClientFeatures {
     return status
   }
 
-  verifyMember(room: Relay, member: KnownMember): void {
-    checkForImpostor(this.#client, room, member)
-  }
-
-  verifyAllMembers(): void {
-    for (const room of this.#client.allRooms) {
-      for (const member of room.members) {
-        this.verifyMember(room.connection, member)
-      }
+  /** Called when the application sends a message. */
+  readonly onSend: SendListener = (...call) => {
+    for (const listener of this.#sendListeners) {
+      listener(...call)
     }
   }
 
-  updateUnapproved(room: string, member: KnownMember): void {
-    updateUnapproved(this.#client, room, member)
+  receive(from: Endpoint, message: Uint8Array): void {
+    this.#peers.receive(from, message)
+  }
+
+  /** Holds an application's message until its sender appears in one of the application's rooms. */
+  holdUntilJoined(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
+    if (this.#closing.signal.aborted) {
+      handling.refuse('unwanted')
+    } else {
+      this.#earlyMessages.hold(from, bytes, via, handling)
+    }
+  }
+
+  pathChanged(link: PeerLink): void {
+    ensureMeter(link, this.#client)
+
+    // A link becomes visible when its endpoint appears in one of the application's rooms.
+    if (link.isVisible) {
+      this.#earlyMessages.release(link)
+    }
+
+    for (const listener of this.#linkListeners) {
+      listener(link)
+    }
+
+    this.#peers.pathChanged(link)
+  }
+
+  // The next three keep members whose key is not their user's out of rooms. The client calls them
+  // through this class so that a page without features does not download impostors.ts.
+
+  verifyMember(room: Relay, member: KnownMember): void {
+    verifyMember(this.#client, room, member)
+  }
+
+  verifyAllMembers(): void {
+    verifyAllMembers(this.#client)
+  }
+
+  updateUnapproved(roomName: string, member: KnownMember): void {
+    updateUnapproved(this.#client, roomName, member)
   }
 
   membersChanged(): void {
-    for (const handler of this.#memberHandlers) {
-      handler()
+    for (const listener of this.#memberListeners) {
+      listener()
     }
   }
 
@@ -390,27 +279,4 @@ class FeatureRegistry implements ClientFeatures {
     await Promise.allSettled(saving)
     await Promise.all(saving)
   }
-}
-
-/**
- * If the application cannot see an endpoint, features may use its link only while it is direct, so
- * that features cause no relay costs at the edge.
- */
-function isUsableByFeatures({ isReachable, isVisible, via }: PeerLink): boolean {
-  return isReachable && (isVisible || via === 'direct')
-}
-
-export const streamLabel = (feature: string) => `waypost/${feature}`
-
-export function linkTo(
-  { links }: WaypostClient,
-  to: Endpoint | PeerId,
-  feature: string,
-): PeerLink | undefined {
-  return typeof to === 'string' ? links.find(to, feature) : links.to(to)
-}
-
-export function unreachableError(to: Endpoint | PeerId): WaypostError {
-  const peer = typeof to === 'string' ? to : to.id
-  return new WaypostError('peer-unreachable', `the peer ${peer} is not connected`)
 }

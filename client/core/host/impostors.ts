@@ -1,7 +1,9 @@
-// Keeps *impostors* out of rooms. For each member, the edge states an *access*: which user it is,
-// and what it may do. We do not take the edge's word for it, and a member whose key is not that
-// user's is an impostor. We replace its access with one that has no user and no rights, and list it
-// in `room.unapproved`, until its key is approved.
+// Keeps impostors out of rooms. For each member, the edge states an *access*: which user it is, and
+// what it may do. A member whose key is not that user's is an *impostor*. We replace its access
+// with one that has no user and no rights, and show it to the application in `room.unapproved`.
+//
+// The feature `users` knows each user's key, and lets the application approve a new one. The client
+// downloads it when it first meets a user, and then verifies the members again.
 
 import type { KnownMember, MemberAccess } from '../../../protocol/core/room/client/roster.ts'
 import { oncePerMicrotask } from '../base/machine-runner.ts'
@@ -11,62 +13,81 @@ import { ALL_DENIED } from '../link/peer-link.ts'
 import type { Relay } from '../link/relay-path.ts'
 import type { RoomView } from '../room/room-view.ts'
 
-/** Replaces the access of an impostor, so that its link carries nothing for the application. */
-const IMPOSTOR_ACCESS: MemberAccess = { denied: ALL_DENIED, user: '', isImpostor: true }
-
-/** Maps each access that we have assigned to the one that the edge had stated. */
-const statedAccess = new WeakMap<MemberAccess, MemberAccess>()
+export function verifyAllMembers(client: WaypostClient): void {
+  for (const { members, connection } of client.rooms.all) {
+    for (const member of members) {
+      verifyMember(client, connection, member)
+    }
+  }
+}
 
 /** Takes away the rights of a member that is not the user it claims to be, or restores them. */
-export function checkForImpostor(client: WaypostClient, room: Relay, member: KnownMember): void {
-  const { access, id, connectionId } = member
+export function verifyMember(client: WaypostClient, connection: Relay, member: KnownMember): void {
+  const { access } = member
   if (access === undefined) {
     return
   }
 
   // An earlier check may have replaced the access, so we go by what the edge has stated.
-  const stated = statedAccess.get(access) ?? access
-
-  // A link finds its user through its connection id. By listing this member under the connection id
-  // of another peer's link, a malicious edge could pass that peer off as this member's user.
-  const link = client.links.all.get(connectionId)
-  const isOtherPeer = link !== undefined && !link.isUnverified && link.id !== id
-  const isImpostor =
-    stated.userId !== undefined &&
-    (isOtherPeer || client.features?.extensions.isImpostor?.(stated.userId, id) === true)
-
-  const wasImpostor = access !== stated
+  const stated = access.stated ?? access
+  const isImpostor = stated.userId !== undefined && !mayBeUser(client, member, stated.userId)
+  const wasImpostor = access.isImpostor === true
   if (isImpostor === wasImpostor) {
     return
   }
 
-  member.access = isImpostor ? { ...IMPOSTOR_ACCESS, statedUserId: stated.userId } : stated
-  statedAccess.set(member.access, stated)
-  room.machine.roster.access.set(connectionId, member.access)
+  member.access = isImpostor ? toImpostorAccess(stated) : stated
+  connection.machine.roster.access.set(member.connectionId, member.access)
 
   // Update which members the application sees. We defer that, because the room may be in the middle
   // of announcing its members.
-  queueMicrotask(() => client.views.get(room.name)?.refilter())
+  queueMicrotask(() => client.rooms.views.get(connection.name)?.refilter())
+}
+
+function mayBeUser(client: WaypostClient, member: KnownMember, userId: string): boolean {
+  // Our connection (or link) to a peer finds its user through the connection id. By listing this
+  // member under the connection id of another peer, a malicious edge could pass that peer off as
+  // this member's user. An unverified link is no evidence of that, as its peer id is only a claim.
+  const link = client.links.all.get(member.connectionId)
+  const linkedPeerId = link?.isUnverified ? undefined : link?.id
+  if (linkedPeerId !== undefined && linkedPeerId !== member.id) {
+    return false
+  }
+
+  const hasWrongKey = client.features?.extensions.isImpostor?.(userId, member.id)
+  return !hasWrongKey
+}
+
+/** `user` is the edge's JSON text with the user's id and claims, which we leave empty. */
+function toImpostorAccess(stated: MemberAccess): MemberAccess {
+  return { denied: ALL_DENIED, user: '', isImpostor: true, stated }
 }
 
 /**
  * Schedules an update of `room.unapproved` if this member can have changed it. An update scans all
  * members, so doing one for every arrival would make joining take quadratic time.
  */
-export function updateUnapproved(client: WaypostClient, room: string, member: KnownMember): void {
-  const view = client.views.get(room)
+export function updateUnapproved(
+  client: WaypostClient,
+  roomName: string,
+  member: KnownMember,
+): void {
+  const view = client.rooms.views.get(roomName)
   if (view !== undefined && (member.access?.isImpostor || view.unapproved.length > 0)) {
     const scheduleUpdate = getUpdater(view)
     scheduleUpdate()
   }
 }
 
-/** Returns a room's update function. However often that is called, it runs once per microtask. */
+/**
+ * Returns the function that updates `view.unapproved`, which the application reads as
+ * `room.unapproved`. However often that function is called, it runs once per microtask.
+ */
 const getUpdater = /* @__PURE__ */ oncePer((view: RoomView) =>
   oncePerMicrotask(() => {
     const unapproved = view.active.members
       .filter(({ access }) => access?.isImpostor)
-      .map(({ id, connectionId, access }) => ({ id, connectionId, userId: access?.statedUserId }))
+      .map(({ id, connectionId, access }) => ({ id, connectionId, userId: access?.stated?.userId }))
 
     if (JSON.stringify(unapproved) !== JSON.stringify(view.unapproved)) {
       view.unapproved = unapproved

@@ -9,14 +9,13 @@ import { oncePer } from '../base/once-per.ts'
 import { getClient, type WaypostClient } from '../client.ts'
 import { Circuit, type Forward } from '../link/circuit.ts'
 import type { PeerLink } from '../link/peer-link.ts'
-import type { ActiveRoom } from '../room/active-room.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { getRegistry } from './feature-registry.ts'
 
 export interface LinkControl {
   readonly all: readonly LinkView[]
   /** Returns the link to an endpoint, or to the peer's latest endpoint. */
-  find(endpoint: Endpoint | PeerId): LinkView | undefined
+  find(target: Endpoint | PeerId): LinkView | undefined
   /** Calls the handler when a link has changed its path, or has ended. */
   onChange(handler: (endpoint: Endpoint) => void): void
   /** Opens a direct connection to an endpoint that is reachable through a room or a circuit. */
@@ -29,17 +28,28 @@ export interface LinkControl {
    * ends this.
    */
   holdWhile(needs: (endpoint: Endpoint) => boolean): () => void
-  /** Ends the link, unless it is still needed (see `LinkView.isUsed`). */
+  /**
+   * Ends the link, unless it `isUsed`. Being held with `holdWhile` does not protect it from this.
+   */
   close(endpoint: Endpoint): void
   /**
    * Opens a link that is relayed through a third peer. Returns undefined if the endpoint is
    * blocked, or can already be reached in another way. Pass `isCutOff` if you have established that
-   * the link's other paths do not work.
+   * the link's other paths do not work. The circuit calls `forward` with the bytes that you are to
+   * carry to the forwarder.
    */
   openCircuit(endpoint: Endpoint, forward: Forward, isCutOff?: boolean): CircuitEnd | undefined
 }
 
-export type CircuitEnd = Pick<Circuit, 'receive' | 'confirm' | 'close'>
+/** Our end of a circuit. */
+export interface CircuitEnd {
+  /** Call this with the bytes that the other end has passed to its `forward`. */
+  receive: Circuit['receive']
+  /** Call this once the other end has answered, with a callback for when the circuit stalls. */
+  confirm: Circuit['confirm']
+  /** A direct connection that was made through the circuit stays open. */
+  close: Circuit['close']
+}
 
 export interface LinkView {
   readonly endpoint: Endpoint
@@ -48,35 +58,17 @@ export interface LinkView {
   /** True if a direct connection exists or is being made. */
   readonly hasOrAwaitsDirect: boolean
   /**
-   * When something last arrived on the direct connection. Undefined unless that connection is open.
-   * For an idle link, which is rarely pinged, this is the current time until a ping fails.
+   * When the direct connection was last known to be alive. Undefined unless it is open. An idle
+   * link is rarely pinged, so it counts as alive right now unless a ping has failed.
    */
   readonly directAliveAtMs: number | undefined
   readonly roundTripMs: number | undefined
   /**
-   * True if the link is needed: the application can see the endpoint, a room depends on the link,
-   * or a stream is open.
+   * True if the application can see the endpoint, one of our rooms keeps the link in use, or a
+   * stream is open.
    */
   readonly isUsed: boolean
 }
-
-/** Which direct connections this client can make. */
-export interface Connectivity {
-  /** False if the platform or the application allows no direct connections. */
-  readonly canConnect: boolean
-  /** False if this client is behind a NAT or a firewall that most peers cannot traverse. */
-  readonly hasTraversableNat: boolean
-  /** Resolves to the configuration for an `RTCPeerConnection`, with current TURN credentials. */
-  rtcConfiguration(): Promise<RTCConfiguration>
-  /** True if that configuration should contain TURN servers with credentials from the edge. */
-  readonly usesEdgeTurn: boolean
-}
-
-/**
- * The rooms whose members' links do not count as used (see `LinkView.isUsed`), so that a feature
- * may close them. meeting.ts adds rooms to this set.
- */
-export const roomsWithoutHold = new WeakSet<ActiveRoom>()
 
 export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl => {
   const client = getClient(host.waypost)
@@ -86,11 +78,11 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
     get all() {
       return [...links.all.values()].map((link) => toLinkView(link, client))
     },
-    find: (endpoint) => {
-      const link = typeof endpoint === 'string' ? links.of(endpoint) : links.to(endpoint)
+    find: (target) => {
+      const link = typeof target === 'string' ? links.of(target) : links.to(target)
       return link && toLinkView(link, client)
     },
-    onChange: (handler) => getRegistry(client).onLinkChange(handler),
+    onChange: (handler) => getRegistry(client).watchLinks(handler),
     connect: (endpoint) => links.to(endpoint)?.connect(),
     reveal: (endpoint) => links.to(endpoint)?.reveal(),
     holdWhile: (needs) => {
@@ -114,29 +106,6 @@ export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl
   }
 })
 
-export const getConnectivity = /* @__PURE__ */ oncePer((host: FeatureHost): Connectivity => {
-  const { parts, links } = getClient(host.waypost)
-
-  return {
-    get canConnect() {
-      return parts.directDisabledReason === undefined
-    },
-    get hasTraversableNat() {
-      return links.direct?.nat !== 'symmetric' && links.direct?.nat !== 'udp-blocked'
-    },
-    async rtcConfiguration() {
-      const direct = await links.loadDirect()
-
-      // If the WebRTC code fails to load, allow only relayed candidates, so that a call cannot
-      // reveal the address of a `relayOnly` client.
-      return direct?.rtcConfiguration() ?? { iceTransportPolicy: 'relay' }
-    },
-    get usesEdgeTurn() {
-      return links.direct?.turn !== undefined
-    },
-  }
-})
-
 function mayOpenCircuit(
   { links, parts }: WaypostClient,
   endpoint: Endpoint,
@@ -155,14 +124,14 @@ function mayOpenCircuit(
   // A forwarder can forge signals and drop records, so we open no circuit to a peer that is already
   // reachable.
   const isSamePeer = existing.id === endpoint.id
-  const hasNoWorkingPath = existing.via === undefined || isCutOff
-  return isSamePeer && hasNoWorkingPath
+  const hasPath = existing.via !== undefined
+  return isSamePeer && (!hasPath || isCutOff)
 }
 
-function toLinkView(link: PeerLink, { links, allRooms, streams }: WaypostClient): LinkView {
+function toLinkView(link: PeerLink, { links, rooms, streams }: WaypostClient): LinkView {
   const { isReachable, isConnecting, roundTripMs, connectionId } = link
-  const isHeldByRoom = [...allRooms].some(
-    (room) => !roomsWithoutHold.has(room) && room.connection.machine.roster.get(connectionId),
+  const isUsedByRoom = [...rooms.all].some(
+    (room) => room.keepsLinksInUse && room.connection.machine.roster.get(connectionId),
   )
   const hasStreams = (streams?.count(link) ?? 0) > 0
 
@@ -172,6 +141,6 @@ function toLinkView(link: PeerLink, { links, allRooms, streams }: WaypostClient)
     hasOrAwaitsDirect: isConnecting,
     roundTripMs,
     directAliveAtMs: links.direct?.receivedAtMs(link),
-    isUsed: link.isVisible || isHeldByRoom || hasStreams,
+    isUsed: link.isVisible || isUsedByRoom || hasStreams,
   }
 }

@@ -15,10 +15,7 @@ import type { RoomConnection } from '../room/room-connection.ts'
 export interface RoomLinks {
   readonly name: string
   readonly links: readonly RoomLink[]
-  /**
-   * Sends bytes to this feature's handler in the room's Durable Object, batched with the other
-   * frames of this event loop turn.
-   */
+  /** Sends bytes at once to the `edgeHandler` that was passed to `listLinksByRoom`. */
   sendToEdge(bytes: Uint8Array): void
 }
 
@@ -38,20 +35,25 @@ export interface RoomLink extends LinkQuality {
 const LINK_FAILURE_CODES = ['timeout', 'peer-unreachable']
 
 /** Starts measuring the link's reliability and bandwidth, unless that has already been done. */
-export function attachMeter(link: PeerLink, client: WaypostClient): void {
+export function ensureMeter(link: PeerLink, client: WaypostClient): void {
+  const hasMeter = link.quality !== undefined
+  if (hasMeter) {
+    return
+  }
+
   const meter = new LinkMeter()
   link.measureWith({
     read: () => meter.qualityOn(link.via),
     track(bytes, sending) {
       meter.onSent(bytes, nowMs())
-      client.monitor?.linkUsed(link)
+      client.monitor?.sampleLink(link)
 
       sending.then(
         (via) => meter.onSettled(bytes, via, nowMs()),
         ({ code, cause }) => {
           const hasFailed = LINK_FAILURE_CODES.includes(code) && !cause
           meter.onSettled(bytes, hasFailed ? 'failed' : 'cancelled', nowMs())
-          client.monitor?.linkUsed(link, hasFailed)
+          client.monitor?.sampleLink(link, hasFailed)
         },
       )
     },
@@ -61,26 +63,31 @@ export function attachMeter(link: PeerLink, client: WaypostClient): void {
 /** Jitter and loss come from pings, so they are known only for a direct connection. */
 export function measureLinkQuality(link: PeerLink | undefined): LinkQuality {
   const { jitterMs, loss } = link?.via === 'direct' ? link.status : {}
-  return { jitterMs, loss, ...link?.quality }
+  const { bandwidthKbps, reliability } = link?.quality ?? {}
+  return { jitterMs, loss, bandwidthKbps, reliability }
 }
 
 /**
- * Lists the rooms that we are in, with their links. That includes *groups*, the hidden rooms in
- * which the subscribers of a topic meet.
+ * Lists the rooms that we are in, with their links. `edgeHandler` names the code in a room's
+ * Durable Object that receives what the caller sends with `sendToEdge`, such as its report on these
+ * links.
  */
-export function listJoinedRooms(client: WaypostClient, feature: string): RoomLinks[] {
-  const groups = [...client.allRooms].filter(({ name }) => name.startsWith(GROUP_PREFIX))
-  const connections = [...client.rooms.values(), ...groups].map(({ connection }) => connection)
+export function listLinksByRoom(client: WaypostClient, edgeHandler: string): RoomLinks[] {
+  // `byName` lacks the rooms that we are leaving, and those that a feature uses exclusively. Of the
+  // latter, we list only the groups, in which the subscribers of a topic meet.
+  const { byName, all } = client.rooms
+  const topicGroups = [...all].filter(({ name }) => name.startsWith(GROUP_PREFIX))
+  const connections = [...byName.values(), ...topicGroups].map(({ connection }) => connection)
+
   // The edge assigns us an address when it accepts our join.
   const joined = connections.filter(({ machine }) => machine.address !== undefined)
-
-  return joined.map((connection) => toRoomLinks(connection, client, feature))
+  return joined.map((connection) => toRoomLinks(connection, client, edgeHandler))
 }
 
 function toRoomLinks(
   connection: RoomConnection,
   { links }: WaypostClient,
-  feature: string,
+  edgeHandler: string,
 ): RoomLinks {
   const { name, machine } = connection
   return {
@@ -97,8 +104,8 @@ function toRoomLinks(
       return [{ peer, address: member.address, via, roundTripMs, ...measureLinkQuality(link) }]
     }),
     sendToEdge: (bytes) => {
-      machine.outgoing.pushUrgent(encodeFeatureMessage({ feature, bytes }))
-      connection.dispatch({ kind: 'endOfTurn' })
+      machine.outgoing.pushUrgent(encodeFeatureMessage({ feature: edgeHandler, bytes }))
+      connection.dispatch({ kind: 'endOfTurn' }) // This flushes the socket's queue.
     },
   }
 }

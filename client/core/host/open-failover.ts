@@ -13,6 +13,7 @@ import type { EdgeChooser, Edges } from '../edge/edges.ts'
 import { type Failover, openFailover } from '../edge/failover.ts'
 import type { SocketOutcome } from '../edge/socket-error.ts'
 
+/** `connect()` calls this before it creates a client with this feature. */
 export function checkEdges(urls: readonly URL[]): void {
   const hasDuplicates = new Set(urls.map(({ href }) => href)).size < urls.length
   if (urls.length > EDGES_MAX || hasDuplicates) {
@@ -20,19 +21,24 @@ export function checkEdges(urls: readonly URL[]): void {
   }
 }
 
+/** `connect()` calls this once it has created the client. */
 export function open(waypost: Waypost): void {
   enableFailover(getClient(waypost).parts.edges)
 }
 
+/** Installs the feature on a set of edges, which need not belong to a whole client. */
 export function enableFailover(edges: Edges): void {
   edges.failover = new LazyFailover(edges)
 }
 
+/** Stands in for the real `Failover` until another edge is known, and then forwards to it. */
 class LazyFailover implements EdgeChooser {
   readonly #edges: Edges
   /** The URLs that peers recommend, without those of the configured edges. */
   #recommended: readonly string[] = []
+  /** Set during an attempt to start. If that finds no other edge, we are idle again afterwards. */
   #starting: Promise<Failover | undefined> | undefined
+  /** Set for good once an attempt has succeeded. */
   #running: Failover | undefined
 
   constructor(edges: Edges) {
@@ -85,6 +91,7 @@ class LazyFailover implements EdgeChooser {
     }
   }
 
+  /** A failover that is still starting is closed by `#attemptStart`. */
   close(): void {
     this.#running?.close()
   }
@@ -100,32 +107,42 @@ class LazyFailover implements EdgeChooser {
 
   /** A socket may have failed before the recommendations came, when there was no other edge. */
   async #startIfOutage(): Promise<void> {
-    // An attempt that is under way may have read the recommendations already.
+    // An attempt that is under way may have missed the new list, so we wait for it and try again.
     await this.#starting
 
-    if (this.#edges.hasOutage && this.#running === undefined) {
+    if (this.#edges.hasOutage) {
       await this.#start()
     }
   }
 
   /** Resolves to undefined if no other edge is known, or on an error. A later call tries again. */
   #start(): Promise<Failover | undefined> {
-    const { failures, closed } = this.#edges.client
+    if (this.#running !== undefined) {
+      return Promise.resolve(this.#running)
+    }
 
-    this.#starting ??= openFailover(this.#edges, () => this.#recommended)
-      .catch(failures.reporter('starting failover'))
-      .then((failover) => {
-        this.#starting = undefined
-
-        if (closed?.aborted) {
-          failover?.close()
-        } else {
-          this.#running = failover
-        }
-
-        return failover
-      })
-
+    this.#starting ??= this.#attemptStart()
     return this.#starting
+  }
+
+  async #attemptStart(): Promise<Failover | undefined> {
+    const { failures, closed: clientClosed } = this.#edges.client
+    const reportFailure = failures.reporter('starting failover')
+
+    try {
+      const failover = await openFailover(this.#edges, () => this.#recommended)
+      if (clientClosed?.aborted) {
+        failover?.close()
+      } else {
+        this.#running = failover
+      }
+
+      return failover
+    } catch (error) {
+      reportFailure(error)
+      return undefined
+    } finally {
+      this.#starting = undefined
+    }
   }
 }

@@ -1,35 +1,18 @@
 // Implements the `open…` functions of features, so that they all share, wait, fail and close in the
-// same way (see base/handles.ts).
+// same way.
 //
-// All calls with the same key share one *instance* of what the feature opens, such as a topic or a
-// document, and each call gets its own *handle* on it. A `Resource` tracks the instance's state and
-// its handles, and ends when the last handle has closed.
+// All calls with the same key share one `Resource`, which has the state, and one *instance* of the
+// feature's own class, such as a topic. Each call gets a *handle* of its own on them.
 
-import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Handle, HandleEvents } from '../api.ts'
-import { type HandleWithEvents, OpenHandle, SharedResource } from '../base/handles.ts'
-import { oncePer } from '../base/once-per.ts'
+import { type HandleWithEvents, OpenHandle } from '../base/handles.ts'
 import { type CallLimits, within } from '../base/within.ts'
 import type { FeatureHost } from './feature-host.ts'
-
-/**
- * The shared side of a feature's handles. The feature reports to it with `setState`, `emit` and
- * `end`.
- */
-export interface Resource<Events extends HandleEvents> extends SharedResource<Events> {
-  /** Aborted when the resource ends, with the error that pending work should reject with. */
-  readonly closed: AbortSignal
-  /** Set by `create`. It runs when the resource ends, and reopening waits for its promise. */
-  onEnd?: (error?: WaypostError) => unknown
-  /** Set by `create`, if it can say why opening is taking too long. */
-  timeoutError?: (timeoutMs: number | undefined) => Error
-}
+import { getResources, Resource, type Settings } from './resource.ts'
 
 const DEFAULT_KEY = 'default'
 
-type Settings = Readonly<Record<string, unknown>>
-
-export interface Opening<Events extends HandleEvents, Instance, Api> {
+export interface OpenOptions<Events extends HandleEvents, Instance, Api> {
   /** Names the instance in error messages, as in "the topic 'news'". */
   readonly title: string
   /** Calls with the same key share one instance. Without a key, all calls do. */
@@ -56,17 +39,6 @@ export interface Opening<Events extends HandleEvents, Instance, Api> {
   api(instance: Instance, handle: OpenHandle<Events>): Api | Promise<Api>
 }
 
-/** An instance that is open or being opened, and that later calls with the same key share. */
-interface Entry {
-  readonly resource: Pick<
-    Resource<HandleEvents>,
-    'state' | 'released' | 'closed' | 'end' | 'timeoutError'
-  >
-  readonly settings: Settings
-  /** The result of `create`. */
-  instance?: Promise<unknown>
-}
-
 /**
  * Opens a handle on the instance that `key` names, and creates that unless it is already open.
  *
@@ -82,159 +54,123 @@ interface Entry {
  */
 export function openHandle<Events extends HandleEvents, Instance, Api extends object>(
   host: FeatureHost,
-  opening: Opening<Events, Instance, Api>,
+  options: OpenOptions<Events, Instance, Api>,
 ): Promise<Api & HandleWithEvents<Events>> {
-  const { title, limits, parent } = opening
-  const entries = getEntries(host)
-  const settings = collectSettings(opening)
-  const pendingKey = Promise.resolve(opening.key ?? DEFAULT_KEY)
-  pendingKey.catch(() => {}) // It is awaited below, unless the call has already failed.
-
-  let entry: Entry | undefined
-
-  // `callSignal` aborts if this call times out or is cancelled, or the client or parent closes.
-  const open = async (callSignal: AbortSignal): Promise<Api & HandleWithEvents<Events>> => {
-    const key = await pendingKey
-
-    // An instance that has begun to close must have finished before it is opened again.
-    while (entries.get(key)?.resource.released) {
-      await entries.get(key)?.resource.released
-    }
-
-    callSignal.throwIfAborted()
-    entry = getOrAddEntry(entries, key, { ...opening, settings })
-
-    const resource = entry.resource as Resource<Events>
-    const handle = createHandle(resource, callSignal, parent)
-
-    const isFirstCaller = entry.instance === undefined
-    entry.instance ??= within(title, { timeoutMs: Infinity, closed: resource.closed }, () =>
-      opening.create(resource),
-    )
-
-    try {
-      const instance = (await entry.instance) as Instance
-      return handle.expose(await opening.api(instance, handle))
-    } catch (error) {
-      // If `create` has failed, the resource ends. If only `api` has, other handles stay open.
-      await entry.instance.catch((failure) => {
-        void resource.end(failure)
-      })
-
-      const hasResourceEnded = resource.released !== undefined
-      await handle.close()
-
-      // An earlier caller's `create` may have failed for a reason that is specific to that caller,
-      // such as a used invitation. So we try again with our own arguments.
-      if (hasResourceEnded && !isFirstCaller) {
-        return open(callSignal)
-      }
-
-      throw error
-    }
-  }
+  const { title, limits, parent } = options
+  const { timeoutMs, signal } = limits
+  const call = new OpenCall(getResources<Events>(host), options)
 
   const closed = parent ? AbortSignal.any([host.signal, parent.signal]) : host.signal
-  const timeoutError = () => entry?.resource.timeoutError?.(limits.timeoutMs)
+  const timeoutError = () => call.resource?.timeoutError?.(timeoutMs)
 
-  return within(
-    `opening ${title}`,
-    { timeoutMs: limits.timeoutMs, signal: limits.signal, closed, timeoutError },
-    open,
+  // `callSignal` aborts if this call times out or is cancelled, or the client or parent closes.
+  return within(`opening ${title}`, { timeoutMs, signal, closed, timeoutError }, (callSignal) =>
+    call.run(callSignal),
   )
 }
 
-function getOrAddEntry<Events extends HandleEvents>(
-  entries: Map<string, Entry>,
-  key: string,
-  opening: Opening<Events, unknown, unknown>,
-): Entry {
-  const { title, settings = {} } = opening
+/** One call of `openHandle`. */
+class OpenCall<Events extends HandleEvents, Instance, Api extends object> {
+  /** The resource that this call is waiting for, once it knows which. */
+  resource: Resource<Events> | undefined
+  readonly #resources: Map<string, Resource<Events>>
+  readonly #options: OpenOptions<Events, Instance, Api>
+  readonly #settings: Settings
+  readonly #key: Promise<string>
 
-  const existing = entries.get(key)
-  if (existing !== undefined && existing.resource.state !== 'closed') {
-    checkSameSettings(title, settings, existing.settings)
-    return existing
+  constructor(
+    resources: Map<string, Resource<Events>>,
+    options: OpenOptions<Events, Instance, Api>,
+  ) {
+    this.#resources = resources
+    this.#options = options
+    this.#settings = toComparableSettings(options)
+    this.#key = Promise.resolve(options.key ?? DEFAULT_KEY)
+    this.#key.catch(() => {}) // `run` awaits it, unless the call fails before that.
   }
 
-  const entry = { resource: createResource(opening, entries, key), settings }
-  entries.set(key, entry)
-  return entry
+  async run(signal: AbortSignal): Promise<Api & HandleWithEvents<Events>> {
+    const key = await this.#key
+
+    for (;;) {
+      // `whenReleased` is set once a resource has begun to end. It must finish before we reopen it.
+      while (this.#resources.get(key)?.whenReleased !== undefined) {
+        await this.#resources.get(key)?.whenReleased
+      }
+
+      signal.throwIfAborted()
+
+      const existing = this.#findResource(key)
+      const resource = existing ?? this.#addResource(key)
+      this.resource = resource
+      const handle = this.#addHandle(resource, signal)
+
+      try {
+        const instance = await resource.createOnce(() => this.#options.create(resource))
+        return handle.expose(await this.#options.api(instance, handle))
+      } catch (error) {
+        // A failure of `create` has ended the resource. If only `api` failed, other handles go on.
+        const hasResourceEnded = resource.whenReleased !== undefined
+        await handle.close()
+
+        // An earlier caller's `create` may have failed for a reason that is specific to that
+        // caller, such as a used invitation. So we try again with our own arguments.
+        const mayRetry = hasResourceEnded && existing !== undefined
+        if (!mayRetry) {
+          throw error
+        }
+      }
+    }
+  }
+
+  /** Returns the resource that earlier calls have opened, and throws if its settings differ. */
+  #findResource(key: string): Resource<Events> | undefined {
+    // A feature can report `closed` without ending the resource. We then start a new one.
+    const resource = this.#resources.get(key)
+    if (resource === undefined || resource.state === 'closed') {
+      return undefined
+    }
+
+    resource.checkSettings(this.#settings)
+    return resource
+  }
+
+  #addResource(key: string): Resource<Events> {
+    const { title, events = [] } = this.#options
+    const onReleased = () => {
+      if (this.#resources.get(key) === resource) {
+        this.#resources.delete(key)
+      }
+    }
+
+    const resource = new Resource<Events>({ title, events, settings: this.#settings, onReleased })
+    this.#resources.set(key, resource)
+    return resource
+  }
+
+  /** The handle closes if the caller gives up on opening it, or if its parent closes. */
+  #addHandle(resource: Resource<Events>, signal: AbortSignal): OpenHandle<Events> {
+    const { parent } = this.#options
+    const handle = new OpenHandle(resource)
+
+    signal.addEventListener('abort', () => void handle.close())
+    parent?.signal.addEventListener('abort', () => void handle.close(parent.error), {
+      signal: handle.signal,
+    })
+
+    return handle
+  }
 }
 
-/** The handle closes if the caller gives up on opening it, or if its parent closes. */
-function createHandle<Events extends HandleEvents>(
-  resource: Resource<Events>,
-  callSignal: AbortSignal,
-  parent: Opening<Events, unknown, unknown>['parent'],
-): OpenHandle<Events> {
-  const handle = new OpenHandle(resource)
-
-  callSignal.addEventListener('abort', () => void handle.close())
-  parent?.signal.addEventListener('abort', () => void handle.close(parent.error), {
-    signal: handle.signal,
-  })
-
-  return handle
-}
-
-/** Returns all settings in a form that can be compared with `===`. */
-function collectSettings(
-  opening: Pick<Opening<HandleEvents, unknown, unknown>, 'settings' | 'settingsByValue'>,
-): Settings {
-  const settings = { ...opening.settings }
-  for (const [name, value] of Object.entries(opening.settingsByValue ?? {})) {
+/** Merges both kinds of settings into a form that `===` can compare. */
+function toComparableSettings(options: {
+  settings?: Settings
+  settingsByValue?: Settings
+}): Settings {
+  const settings = { ...options.settings }
+  for (const [name, value] of Object.entries(options.settingsByValue ?? {})) {
     settings[name] = JSON.stringify(value)
   }
 
   return settings
 }
-
-function checkSameSettings(title: string, requested: Settings, existing: Settings): void {
-  for (const [name, value] of Object.entries(requested)) {
-    if (value !== undefined && value !== existing[name]) {
-      throw new TypeError(
-        `${title} is already open with another \`${name}\`; pass the same one each time`,
-      )
-    }
-  }
-}
-
-function createResource<Events extends HandleEvents>(
-  { title, events = [] }: Pick<Opening<Events, unknown, unknown>, 'title' | 'events'>,
-  entries: Map<string, Entry>,
-  key: string,
-): Resource<Events> {
-  const closing = new AbortController()
-  const release = async (error?: WaypostError) => {
-    closing.abort(error ?? resource.closedError())
-    try {
-      await resource.onEnd?.(error)
-    } finally {
-      if (entries.get(key)?.resource === resource) {
-        entries.delete(key)
-      }
-    }
-  }
-
-  const resource: Resource<Events> = Object.assign(new SharedResource(title, events, release), {
-    closed: closing.signal,
-  })
-  return resource
-}
-
-/** Returns the open instances of a feature, by key. */
-const getEntries = oncePer((host: FeatureHost) => {
-  const entries = new Map<string, Entry>()
-  const endAll = () => {
-    // `cause` is the error that has closed the client. It is undefined if the application did.
-    const resources = [...entries.values()].map(({ resource }) => resource)
-    return Promise.all(resources.map((resource) => resource.end(host.signal.reason.cause)))
-  }
-
-  // The instances end as soon as the client starts closing, and the client waits until they have.
-  host.signal.addEventListener('abort', endAll)
-  host.onClose(endAll)
-
-  return entries
-})

@@ -7,7 +7,8 @@ import { ClientStreams } from '../channels/client-streams.ts'
 import { getClient } from '../client.ts'
 import type { WaypostStream } from '../streams/stream.ts'
 import type { FeatureHost } from './feature-host.ts'
-import { getFeatureName, linkTo, streamLabel, unreachableError } from './feature-registry.ts'
+import { linkTo, streamLabel, unreachableError } from './feature-peers.ts'
+import { getFeatureName } from './feature-registry.ts'
 
 /**
  * Opens a stream to the same feature on a peer, which receives it in `peers.onStream`. Throws if

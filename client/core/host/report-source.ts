@@ -1,84 +1,103 @@
-// Clients report metrics about their links to the edge. This file gives the code that sends those
-// reports access to the client. It is separate from `FeatureHost`, because every client sends
-// reports, and a page without features should not have to download the code of that host.
+// Clients report metrics to the edge about their *links*, the connections to their peers. This file
+// gives the code that sends those reports access to the client. It is separate from `FeatureHost`,
+// because every client sends reports, and a page without features should not download that host.
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { On, Waypost } from '../api.ts'
-import { getClient } from '../client.ts'
+import type { LinkVia } from '../base/endpoint.ts'
+import { getClient, type WaypostClient } from '../client.ts'
+import type { Monitor } from '../client-features.ts'
 import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { EdgeEvents } from '../edge/edges.ts'
-import type { Extensions, Monitor } from '../extensions.ts'
+import type { Extensions } from '../extensions.ts'
 import type { DeliveryCounts } from '../link/deliveries.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { Tracer } from '../tracer.ts'
-import { attachMeter, listJoinedRooms, type RoomLinks } from './link-measurements.ts'
+import { ensureMeter, listLinksByRoom, type RoomLinks } from './link-measurements.ts'
 
 export interface ReportSource {
-  /** The bytes of this client's id. */
+  /** The bytes of this client's peer id. */
   readonly self: Uint8Array
   readonly suite: Suite
   /** Aborts when the client has closed. */
   readonly signal: AbortSignal
+
   /** Totals of messages and bytes over all links. */
   readonly counts: Readonly<DeliveryCounts>
+  /** The rooms that we are in, each with its links and a function that sends a report to it. */
   readonly rooms: readonly RoomLinks[]
-  /** Undefined until a feature is open. */
-  readonly extensions: Extensions | undefined
-  /** Keyed by connection id. */
+  /** All links, by connection id. */
   readonly links: ReadonlyMap<string, Pick<PeerLink, 'queueDepth'>>
-  setTracer(tracer: Tracer): void
+  /** The hooks through which optional features add their metrics. Undefined without features. */
+  readonly extensions: Extensions | undefined
+
+  /** Adds a listener for the events of the client's edges, such as going online. */
   readonly onEdge: On<EdgeEvents>
-  /** Resolves to undefined if the request fails. */
+  /** Resolves to the edge's description, which says how often to report, or else to undefined. */
   edgeInfo(): Promise<EdgeInfo | undefined>
-  /** Starts calling the watcher, at once for the links that exist already. */
-  watch(watcher: ReportWatcher): void
+
+  /** Makes the client trace the messages in its rooms, and the work of its features. */
+  setTracer(tracer: Tracer): void
+  /** Starts to measure all present and future links, and to report on them to this one watcher. */
+  setWatcher(watcher: ReportWatcher): void
 }
 
-export interface ReportWatcher extends Pick<Monitor, 'linkUsed'> {
-  /** `path` is undefined while the endpoint is unreachable. */
-  pathChanged(connectionId: string, path: 'direct' | 'relay' | undefined): void
+export interface ReportWatcher {
+  /** `path` is undefined while the link cannot carry messages. */
+  pathChanged(connectionId: string, path: LinkVia | undefined): void
+  /** Asks for a sample of the link's delay and queue, whenever it sends or changes its path. */
+  sampleLink: Monitor['sampleLink']
 }
 
-/** `feature` names the handler in the room's Durable Object that receives the reports. */
-export function createReportSource(waypost: Waypost, feature: string): ReportSource {
+/** `edgeHandler` names the code in a room's Durable Object that receives the reports. */
+export function createReportSource(waypost: Waypost, edgeHandler: string): ReportSource {
   const client = getClient(waypost)
-  const { links } = client
   const { identity, suite, edges } = client.parts
 
-  function watch({ pathChanged, linkUsed }: ReportWatcher): void {
-    const linkChanged = (link: PeerLink) => {
-      attachMeter(link, client)
-
-      const isReachable = link.isReachable && !link.isClosed
-      const isDirectOpen = links.direct?.receivedAtMs(link) !== undefined
-      const path = isDirectOpen ? 'direct' : 'relay'
-      pathChanged(link.connectionId, isReachable ? path : undefined)
-      linkUsed(link)
-    }
-
-    client.monitor = { linkChanged, linkUsed }
-    links.all.forEach(linkChanged)
-  }
+  // The edges always create this signal, to cancel their requests when the client closes.
+  const closedSignal = edges.client.closed as AbortSignal
 
   return {
     self: identity.bytes,
     suite,
-    signal: edges.client.closed as AbortSignal,
+    signal: closedSignal,
     get counts() {
-      return { ...links.counts }
+      return { ...client.links.counts }
     },
     get rooms() {
-      return listJoinedRooms(client, feature)
+      return listLinksByRoom(client, edgeHandler)
     },
+    links: client.links.all,
     get extensions() {
       return client.features?.extensions
     },
-    links: links.all,
+    onEdge: (event, listener) => edges.events.add(event, listener),
+    // `fetchInfo` has recorded the error as the edge's `problem`.
+    edgeInfo: () => edges.current.fetchInfo().catch(() => undefined),
     setTracer(tracer) {
       client.roomTracer = tracer
     },
-    onEdge: (event, listener) => edges.events.add(event, listener),
-    edgeInfo: () => edges.current.fetchInfo().catch(() => undefined),
-    watch,
+    setWatcher: (watcher) => installMonitor(client, watcher),
   }
+}
+
+function installMonitor(client: WaypostClient, watcher: ReportWatcher): void {
+  const pathChanged = (link: PeerLink) => {
+    ensureMeter(link, client)
+    watcher.pathChanged(link.connectionId, getPath(client, link))
+    watcher.sampleLink(link)
+  }
+
+  client.monitor = { pathChanged, sampleLink: watcher.sampleLink }
+  client.links.all.forEach(pathChanged)
+}
+
+function getPath({ links }: WaypostClient, link: PeerLink): LinkVia | undefined {
+  if (!link.isReachable || link.isClosed) {
+    return undefined
+  }
+
+  // Only an open direct connection has this timestamp.
+  const isDirectOpen = links.direct?.receivedAtMs(link) !== undefined
+  return isDirectOpen ? 'direct' : 'relay'
 }

@@ -1,24 +1,23 @@
 // Gives a feature access to one of the rooms that the application has joined. The feature can list
 // its members, hide some of them from the application, and emit events on the room.
+//
+// A member is an `Endpoint`: one running client of a peer, such as a tab. A `Peer` is the object
+// that the application sees for it.
 
 import type { Fields, Peer, Room, RoomEvents, Waypost } from '../api.ts'
 import type { Endpoint } from '../base/endpoint.ts'
 import type { Listeners } from '../base/listeners.ts'
-import { admitContent } from '../channels/admit-content.ts'
+import { admitContent as afterJoinIfMaySend } from '../channels/admit-content.ts'
 import { getClient, type WaypostClient } from '../client.ts'
+import type { RoomView } from '../room/room-view.ts'
 
-/** A room that the application has passed to a feature. */
-export interface ApplicationRoom extends RoomAccess {
-  /** Aborted when that room closes. Its reason is the `closed` error for the feature's calls. */
-  readonly signal: AbortSignal
-}
-
+/** Refers to one stay in a room. It does not follow a later join of the same name. */
 export interface RoomAccess {
   readonly name: string
   readonly waypost: Waypost
   /**
-   * The other members' running clients, with their rights. Each read returns the current list,
-   * which is empty after the room has closed.
+   * The members apart from us, with their rights, including those that the application has not seen
+   * yet. Each read returns the current list, which is empty after the room has closed.
    */
   readonly members: readonly Endpoint[]
   /**
@@ -26,8 +25,12 @@ export interface RoomAccess {
    * lost.
    */
   isCutOff(member: Endpoint): boolean
+  /** Undefined if the room has none, or if it was already closed when this access was created. */
   readonly password: string | undefined
-  /** Throws `not-allowed` if this user lacks the right `send` in the room. */
+  /**
+   * Throws `not-allowed` if this user lacks the right `send` in the room. It does not check whether
+   * the room is still open.
+   */
   requireSend(): void
   /**
    * Hides from the application the members for which `isExcluded` is true, including those who join
@@ -44,6 +47,12 @@ export interface RoomAccess {
   ): void
   /** Like `emitFrom`, but for local events about a member, which need no right to send. */
   emitAbout: RoomAccess['emitFrom']
+}
+
+/** Access through the `Room` object that the application has passed to a feature. */
+export interface ApplicationRoom extends RoomAccess {
+  /** Aborted when that object closes. Its reason is the `closed` error for the feature's calls. */
+  readonly signal: AbortSignal
 }
 
 /**
@@ -63,19 +72,21 @@ export function getApplicationRoom(
     throw new TypeError(`${caller}: the first argument must be a room, from await waypost.join()`)
   }
 
-  const isOpen = room.state !== 'closed'
-  const access = createRoomAccess(getClient(room), room.name, isOpen)
-  return Object.assign(access, { signal: room.signal })
+  // After a room has closed, its name may belong to a room that the application has joined since.
+  const client = getClient(room)
+  const view = room.state === 'closed' ? undefined : client.rooms.views.get(room.name)
+
+  return Object.assign(createRoomAccess(client, room.name, view), { signal: room.signal })
 }
 
-/** The result stays valid for as long as any handle keeps the room open. */
-export function createRoomAccess(client: WaypostClient, name: string, isOpen = true): RoomAccess {
-  // The view holds the members and listeners that the application sees. We do not look it up for a
-  // closed room, because the application may have joined a new room with the same name.
-  const view = isOpen ? client.views.get(name) : undefined
-
+/** `view` holds the members and listeners that the application sees. A closed room has none. */
+export function createRoomAccess(
+  client: WaypostClient,
+  name: string,
+  view: RoomView | undefined,
+): RoomAccess {
   // The machine tracks the room's socket, and the edge's list of members (the roster).
-  const getMachine = () => client.rooms.get(name)?.connection.machine
+  const getMachine = () => (view?.state === 'closed' ? undefined : view?.active.connection.machine)
 
   return {
     name,
@@ -84,23 +95,33 @@ export function createRoomAccess(client: WaypostClient, name: string, isOpen = t
       return view?.members.everyone ?? []
     },
     isCutOff: ({ connectionId }) => !getMachine()?.canReach(connectionId),
-    password: client.rooms.get(name)?.password,
+    password: view?.active.password,
     requireSend: () => getMachine()?.roster.requireRight(client.parts.identity, 'send'),
     exclude: (isExcluded) => view?.exclude(isExcluded),
     emitFrom: (member, emit) => {
       if (view !== undefined) {
-        const refuse = () => client.dropped('not-allowed')
-        admitContent(view, member, (peer) => emit(view.shared, peer), refuse)
+        const countDrop = () => client.dropped('not-allowed')
+        afterJoinIfMaySend(view, member, (peer) => emit(view.shared, peer), countDrop)
       }
     },
-    // The event passes through the same queue as the member's messages, so it follows its `join`.
-    emitAbout: (member, emit) =>
-      view?.admit({
-        from: member,
-        bytes: 0,
-        followsJoin: true,
-        proceed: ({ peer }) => emit(view.shared, peer as Peer<Fields>),
-        refuse: () => {}, // The application does not see this member.
-      }),
+    emitAbout: (member, emit) => {
+      if (view !== undefined) {
+        afterJoin(view, member, (peer) => emit(view.shared, peer))
+      }
+    },
   }
+}
+
+/**
+ * Calls back once the application has seen the member's `join` event, or never if the member stays
+ * hidden. The callback waits in the same queue as the member's messages, like an empty message.
+ */
+function afterJoin(view: RoomView, member: Endpoint, callback: (peer: Peer<Fields>) => void): void {
+  view.admit({
+    from: member,
+    bytes: 0,
+    followsJoin: true,
+    proceed: ({ peer }) => callback(peer as Peer<Fields>),
+    refuse: () => {},
+  })
 }

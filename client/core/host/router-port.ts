@@ -1,49 +1,64 @@
-// Gives a message router access to the client's own channels.
-//
-// A router is a feature that carries the application's messages by other means than a link, as mail
-// does.
+// Gives the feature `mail` access to the client's own channels, those from `waypost.channel()`.
+// Mail uses this port to deliver what it has fetched from a mailbox, and to reach peers that are
+// online.
 
+import type { Via } from '../api.ts'
 import type { PeerId } from '../base/endpoint.ts'
 import { reject } from '../channels/messages.ts'
 import type { WaypostClient } from '../client.ts'
-import { checkMessage, isForClientChannel } from '../incoming.ts'
-import type { RouterPort } from '../message-router.ts'
+import { decodeOrReject, isForClientChannel } from '../incoming.ts'
+import type { Handling } from '../link/handling.ts'
+import type { MessageParties, RouterPort } from '../message-router.ts'
 import { BLOCKED_PREFIX } from '../room/blocked-peers.ts'
 
 export function createRouterPort(client: WaypostClient): RouterPort {
-  return {
-    deliver: (parties, data, via, handling) => {
-      // The message has not come from a particular endpoint, so the peer id stands in for its
-      // connection id.
-      const id = parties.from.id as PeerId
-      const message = checkMessage(client, { id, connectionId: id }, data, via, handling)
-      if (message === undefined) {
-        return
-      }
+  const { sender, channels } = client
 
-      if (isForClientChannel(message)) {
-        client.channels.receive({ ...message, ...parties })
-      } else {
-        reject(client, message, 'invalid')
-      }
-    },
-    findEndpoint: (to, what) => client.sender.linkTo(to, what),
-    sendByLink: (to, data, options) => client.sender.send(data, { ...options, to }),
+  return {
+    deliver: (parties, data, via, handling) => deliver(client, parties, data, via, handling),
+    findEndpoint: (to) => sender.findLink(to),
+    checkAndFindEndpoint: (to) => sender.checkAndFindLink(to, 'send'),
+    sendByLink: (to, data, options) => sender.send(data, { ...options, to }),
     channelsWithListener: (event) =>
-      [...client.channels.byName]
+      [...channels.byName]
         .filter(([, { listeners }]) => listeners.has(event))
         .map(([name]) => name),
     emitReceipt: (receipt, channel) =>
-      client.channels.byName.get(channel)?.listeners.emit('receipt', receipt),
-    isBlocked: async (peer) => {
-      const { isPersistent, storage } = client.parts
-      if (!isPersistent) {
-        return client.links.blocked.has(peer)
-      }
-
-      // A persistent identity keeps its blocked peers in the storage, which other tabs change too.
-      const mark = await storage?.get(BLOCKED_PREFIX + peer)
-      return mark !== undefined
-    },
+      channels.byName.get(channel)?.listeners.emit('receipt', receipt),
+    isBlocked: (peer) => isBlockedInAnyTab(client, peer),
   }
+}
+
+/** Decodes a message and passes it to its channel. `handling` learns whether it was accepted. */
+function deliver(
+  client: WaypostClient,
+  { from, to }: MessageParties,
+  data: Uint8Array,
+  via: Via,
+  handling: Handling,
+): void {
+  // Mail does not come from a particular tab, so the peer id stands in for the connection id.
+  const endpoint = { id: from.id as PeerId, connectionId: from.id }
+  const message = decodeOrReject(client, endpoint, data, via, handling)
+  if (message === undefined) {
+    return
+  }
+
+  // Replies and the messages of rooms never travel by mail.
+  if (isForClientChannel(message)) {
+    client.channels.receive({ ...message, from, to })
+  } else {
+    reject(client, message, 'invalid')
+  }
+}
+
+async function isBlockedInAnyTab({ parts, links }: WaypostClient, peer: PeerId): Promise<boolean> {
+  // Only a persistent identity has other tabs. They record whom they block in the shared storage.
+  const sharedStorage = parts.isPersistent ? parts.storage : undefined
+  if (sharedStorage === undefined) {
+    return links.blocked.has(peer)
+  }
+
+  const mark = await sharedStorage.get(BLOCKED_PREFIX + peer)
+  return mark !== undefined
 }

@@ -154,7 +154,7 @@ async function unlockOrDerive(
 export async function markOutdated(options: {
   readonly name: string
   readonly directory: string | undefined
-  readonly unlessId: string | undefined
+  readonly unlessId?: string | undefined
 }): Promise<void> {
   const { name, directory, unlessId } = options
   const location = { ...(await openDevice(directory)), name, passphrase: undefined }

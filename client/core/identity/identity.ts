@@ -94,14 +94,9 @@ export interface Identity {
   readonly isOwnConnection?: ((connectionId: string) => Promise<boolean>) | undefined
 }
 
-/**
- * An identity that is in use by this client, together with its storage. Several tabs may have the
- * same identity open.
- */
-export interface OpenIdentity {
+/** An identity that this client uses until `release`. Several tabs may use the same identity. */
+export interface IdentityInUse {
   readonly identity: Identity
-  /** Storage that has the same lifetime as the identity. */
-  readonly storage: Storage
   /** Undefined unless the identity is persistent. */
   readonly passes?: PassStore
   /** The identities that this one has replaced on this device. */
@@ -110,6 +105,11 @@ export interface OpenIdentity {
   readonly lifecycle?: IdentityLifecycle
   /** `reason` is the error with which the client closes. */
   release(reason?: WaypostError): Promise<void>
+}
+
+export interface OpenIdentity extends IdentityInUse {
+  /** Storage that has the same lifetime as the identity. */
+  readonly storage: Storage
 }
 
 export interface IdentityLifecycle {
@@ -157,7 +157,7 @@ export interface ManagedClient {
 }
 
 /** Returns an ephemeral identity, which lasts as long as the client. */
-export async function newIdentity(suite: Suite): Promise<Omit<OpenIdentity, 'storage'>> {
+export async function newIdentity(suite: Suite): Promise<IdentityInUse> {
   const seed = suite.random(SIZES.signatureSeed)
   const signer = await identityFromSeed(suite, seed, 'ephemeral')
   seed.fill(0)

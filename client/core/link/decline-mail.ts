@@ -11,7 +11,7 @@ import type { PeerLink } from './peer-link.ts'
 const HELLO = Uint8Array.of(0, 0)
 
 /** Answers the message if it is a greeting that wants a reply, and ignores it otherwise. */
-export async function declineMail(from: PeerLink, bytes: Uint8Array): Promise<void> {
+export async function declineIfMail(from: PeerLink, bytes: Uint8Array): Promise<void> {
   const message = tryDecodeFeatureMessage(bytes)
   if (message?.feature !== 'mail') {
     return

@@ -83,7 +83,7 @@ export class RelayPath implements Path {
     this.#room.dispatch({ kind: 'relay', to: this.#connectionId, payload })
   }
 
-  expect(record: Promise<unknown>): void {
+  holdBatchFor(record: Promise<unknown>): void {
     this.#room.expect?.(record)
   }
 

@@ -336,7 +336,7 @@ export class SecureLink {
     const bytesMax = name === 'gossip' ? GOSSIP_BODY_BYTES_MAX : RECORD_BODY_BYTES_MAX
     const sink: RecordSink = {
       send: (record) => path.send(name, record),
-      expect: (next) => path.expect?.(next),
+      expect: (next) => path.holdBatchFor?.(next),
       onFailure: this.#onFailure,
     }
     const to = toRecordChannel(path, attached.pathNumber, name)

@@ -34,19 +34,17 @@ import type { PasswordFilter } from './password-filter.ts'
 import { RoomConnection, type RoomConnectionOptions } from './room-connection.ts'
 
 export interface ActiveRoomOwner extends ClientServices {
-  readonly allRooms: Set<ActiveRoom>
+  /** The client's list of rooms (room-registry.ts), which we keep informed of our life cycle. */
+  readonly rooms: {
+    readonly all: Set<ActiveRoom>
+    markLeaving(room: ActiveRoom, delivered: Promise<void>): void
+    markEnded(room: ActiveRoom): void
+  }
   /** Checks the member's key against its user. This must precede any use of its access. */
   verifyMember(room: RoomConnection, member: KnownMember): void
   readonly streams:
     | { closeRoom(room: string): Promise<void>; failAll(link: PeerLink): void }
     | undefined
-  /**
-   * Called when we start leaving. From then on, joining the same name creates a new room. `leaving`
-   * resolves when our last messages have been delivered.
-   */
-  roomLeft(room: ActiveRoom, leaving: Promise<void>): void
-  /** Called when the socket has closed and will not reconnect. */
-  roomEnded(room: ActiveRoom): void
 }
 
 /** The application's side of the room. */
@@ -78,6 +76,8 @@ export class ActiveRoom {
   readonly name: string
   readonly password: string | undefined
   readonly connection: RoomConnection
+  /** If false, a feature may close the link to a member although we share this room. */
+  keepsLinksInUse = true
   readonly #credentials: Uint8Array
   readonly #owner: ActiveRoomOwner
   #state: HandleState = 'connecting'
@@ -116,7 +116,7 @@ export class ActiveRoom {
       (event) => this.#onEvent(event),
     )
 
-    owner.allRooms.add(this)
+    owner.rooms.all.add(this)
     this.#entering.promise.catch(() => {}) // The error is reported to each caller of `wait()`.
   }
 
@@ -230,7 +230,7 @@ export class ActiveRoom {
   leave(sending?: Promise<unknown>): Promise<void> {
     if (this.#leaving === undefined) {
       this.#leaving = { finished: this.#leave(sending) }
-      this.#owner.roomLeft(this, this.#leaving.finished)
+      this.#owner.rooms.markLeaving(this, this.#leaving.finished)
     }
 
     return this.#leaving.finished
@@ -390,6 +390,6 @@ export class ActiveRoom {
       void this.#closeStreams()
     }
 
-    this.#owner.roomEnded(this)
+    this.#owner.rooms.markEnded(this)
   }
 }

@@ -2,10 +2,10 @@
 // stored and survives a reload.
 
 import { checkPeerId } from '../../../protocol/core/identity/peer-id.ts'
+import type { ClientFeatures } from '../client-features.ts'
 import type { ClientParts } from '../client-parts.ts'
-import type { ClientFeatures } from '../extensions.ts'
 import type { Links } from '../link/links.ts'
-import type { RoomView } from './room-view.ts'
+import type { RoomRegistry } from './room-registry.ts'
 
 /** Each storage key consists of this prefix and the id of a blocked peer. */
 export const BLOCKED_PREFIX = 'blocked/'
@@ -14,7 +14,7 @@ interface BlockingClient {
   readonly parts: ClientParts
   readonly links: Links
   readonly features: ClientFeatures | undefined
-  readonly views: ReadonlyMap<string, RoomView>
+  readonly rooms: RoomRegistry
 }
 
 export async function block(
@@ -35,7 +35,7 @@ export async function block(
  * gets no direct connection.
  */
 export function setBlocked(
-  { links, views, features }: BlockingClient,
+  { links, rooms, features }: BlockingClient,
   peer: string,
   isBlocked: boolean,
 ): void {
@@ -55,7 +55,7 @@ export function setBlocked(
     }
   }
 
-  for (const view of views.values()) {
+  for (const view of rooms.views.values()) {
     view.refilter()
   }
 

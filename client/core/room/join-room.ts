@@ -12,13 +12,13 @@ import type { EarlyJoin } from '../edge/early-join.ts'
 import type { ActiveRoom, ActiveRoomOptions } from './active-room.ts'
 import { wrongPasswordError } from './password-errors.ts'
 import { createRoomHandle } from './room-handle.ts'
+import type { RoomRegistry } from './room-registry.ts'
 import { RoomView, type ViewServices } from './room-view.ts'
 
 /** What joining needs from the client (../client.ts). */
 interface JoiningClient extends ViewServices {
   readonly isClosed: boolean
-  readonly rooms: ReadonlyMap<string, ActiveRoom>
-  readonly views: Map<string, RoomView>
+  readonly rooms: RoomRegistry
   makeRoom(name: string, options: ActiveRoomOptions): ActiveRoom
   registerHandle(room: Room<Fields>): void
 }
@@ -47,7 +47,7 @@ export async function joinRoom(
     earlyJoin?.abandon()
   }
 
-  const existingView = client.views.get(name)
+  const existingView = client.rooms.views.get(name)
   const view = existingView ?? startJoining(client, name, { presence, password, earlyJoin })
   const room = view.active
   if (room.password !== password) {
@@ -83,7 +83,7 @@ function startJoining(client: JoiningClient, name: string, join: FirstJoin): Roo
 
   // A feature may have joined this room for its own purposes, without a password or the means to
   // get the room's key. We leave that room, and join afresh.
-  void client.rooms.get(name)?.leave()
+  void client.rooms.byName.get(name)?.leave()
 
   // The credentials are what we present to the other members to get the room's key. An early join
   // that is still under way has already sent its own, so we must keep those.
@@ -92,7 +92,7 @@ function startJoining(client: JoiningClient, name: string, join: FirstJoin): Roo
   const room = client.makeRoom(name, { credentials, password, earlyJoin })
 
   const view = new RoomView(room, client, presence)
-  client.views.set(name, view)
+  client.rooms.views.set(name, view)
 
   // Our first handshake message can travel with the join, unless members must prove a password.
   const hello = password === undefined ? (ongoingJoin?.hello ?? makeHello(suite)) : undefined

@@ -22,7 +22,7 @@ import {
   readMessage,
 } from '../channels/messages.ts'
 import { firstSuccess } from '../channels/recipients.ts'
-import type { ClientFeatures } from '../extensions.ts'
+import type { ClientFeatures } from '../client-features.ts'
 import { rejectionError } from '../link/deliveries.ts'
 import { createHandling } from '../link/handling.ts'
 import type { PeerStream } from '../streams/stream.ts'

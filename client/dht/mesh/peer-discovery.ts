@@ -21,9 +21,9 @@ import {
   type Endpoint,
   type FeatureHost,
   MachineRunner,
-  type Meeting,
   meet,
   nowMs,
+  type SelectiveMeeting,
   setAlarm,
 } from '../../core/index.ts'
 import { getLinks } from '../../core/internals.ts'
@@ -39,7 +39,7 @@ export class PeerDiscovery implements HolderListener {
   readonly #node: LocalNode
   readonly #machine: DiscoveryMachine
   readonly #runner: MachineRunner<DiscoveryInput, DiscoveryEffect>
-  readonly #rooms = new Map<Bits, Meeting>()
+  readonly #rooms = new Map<Bits, SelectiveMeeting>()
   /** The links that we hold. An endpoint is the one tab of the peer to which a link leads. */
   readonly #heldLinks = new Map<PeerId, { readonly endpoint: Endpoint; hasSentHello: boolean }>()
   #holder: Holder | undefined
@@ -170,7 +170,7 @@ export class PeerDiscovery implements HolderListener {
   }
 
   #join(bits: Bits): void {
-    const room: Meeting = meet(this.#host, neighbourhoodRoom(bits), {
+    const room: SelectiveMeeting = meet(this.#host, neighbourhoodRoom(bits), {
       metadata: this.#encodePresence(false),
       joinTimeoutMs: JOIN_TIMEOUT_MS,
       accept: (member) => this.#accept(bits, room, member),
@@ -199,7 +199,7 @@ export class PeerDiscovery implements HolderListener {
    * Accepts a member only if its node id has a valid proof of work, since any client can join the
    * room.
    */
-  async #accept(bits: Bits, room: Meeting, member: KnownMember): Promise<boolean> {
+  async #accept(bits: Bits, room: SelectiveMeeting, member: KnownMember): Promise<boolean> {
     const { suite, edge, report } = this.#host
 
     const presence = t.tryDecode(PRESENCE, member.metadata)

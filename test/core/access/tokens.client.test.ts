@@ -6,7 +6,7 @@ import { exportJWK, generateKeyPair, type JWTPayload, SignJWT, UnsecuredJWT } fr
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
-import { meet } from '../../../client/core/host/meeting.ts'
+import { meet } from '../../../client/core/host/meet.ts'
 import { type Access, createToken } from '../../../client/create-token.ts'
 import { WaypostError } from '../../../client/index.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -228,7 +228,7 @@ it('a spectator receives messages, but cannot send or publish presence, even wit
     )
 
   expect(await sendAll()).toEqual(Array(4).fill('not-allowed'))
-  getClient(spectator).rooms.get(stage.name)?.connection.machine.roster.access.clear()
+  getClient(spectator).rooms.byName.get(stage.name)?.connection.machine.roster.access.clear()
   expect(await sendAll()).toEqual(Array(4).fill('not-allowed'))
   seats.channel('chat').on('message', (text) => `got ${text}`)
   expect(await stage.channel('chat').request('it', { to: spectator.id })).toBe('got it')

@@ -97,7 +97,7 @@ it('rejects decompression bombs and damaged data, and goes on delivering', async
       'message',
     )
     const sending = getClient(waypost)
-      .views.get(ada.name)
+      .rooms.views.get(ada.name)
       ?.sender.send(bytes, { to }) as Promise<unknown>
     expect(await codeOf(sending)).toBe('declined')
   }

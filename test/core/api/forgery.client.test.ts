@@ -28,7 +28,7 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
     throw new Error('the room is too small')
   }
 
-  const { connection } = getClient(bob).rooms.get(name)!
+  const { connection } = getClient(bob).rooms.byName.get(name)!
   const { listener, machine } = connection
   const adaAtBob = machine.roster.get(ada.connectionId)!
   const forgeries = () => getClient(bob).drops.of('signature')
@@ -49,7 +49,7 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
 
   // It then puts a presence that Eve has sealed into Ada's entry of the roster.
   const plaintext = encodeCbor([{ vote: 'no' }], 'presence')
-  const { keys } = getClient(eve).views.get(name)!.frames
+  const { keys } = getClient(eve).rooms.views.get(name)!.frames
   adaAtBob.metadata = (await keys.seal({ kind: 'presence', stream: 0, counter: 99, plaintext }))!
   listener({ kind: 'entryChanged', member: adaAtBob })
   await expect.poll(forgeries).toBe(2)

@@ -4,7 +4,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { getClient } from '../../../client/core/client.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
-import { meet } from '../../../client/core/host/meeting.ts'
+import { meet } from '../../../client/core/host/meet.ts'
 import { getLinks } from '../../../client/core/internals.ts'
 import type { Channel, Room, Waypost } from '../../../client/index.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
@@ -94,7 +94,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
   it("deny a link to a peer that has copied a member's credentials", async () => {
     const name = newRoom()
     const members = [await enter(name, 'Ada'), await enter(name, 'Bob')]
-    const { credentials } = getClient(members[0]!.waypost).rooms.get(name)!.membership
+    const { credentials } = getClient(members[0]!.waypost).rooms.byName.get(name)!.membership
     const eve = await attack(name, credentials)
 
     const cy = await enter(name, 'Cy')
@@ -113,7 +113,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     async (isLinked) => {
       const name = newRoom()
       const eve = await enter(name, 'Eve')
-      const { credentials } = getClient(eve.waypost).rooms.get(name)!.membership
+      const { credentials } = getClient(eve.waypost).rooms.byName.get(name)!.membership
       await eve.room.close()
 
       const ada = await enter(name, 'Ada')
@@ -206,7 +206,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const name = newRoom()
     const bob = await enter(name, 'Bob')
     const { session, connectionId } = getClient(bob.waypost).parts.identity
-    const { connection, members } = getClient(ada).rooms.get(lobby)!
+    const { connection, members } = getClient(ada).rooms.byName.get(lobby)!
     connection.listener({ kind: 'arrived', member: { ...members[0]!, session, connectionId } })
     expect((await ada.join(name, { password })).peers).toEqual([])
     await drops(ada, 'wrong-peer').toBe(1)
@@ -216,7 +216,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const { clients, name: lobby } = await openRoom(edge.url, [{}, {}])
     const other = await openRoom(edge.url, [{}])
     const { session, connectionId } = getClient(other.clients[0]!).parts.identity
-    const { connection, members } = getClient(clients[0]!).rooms.get(lobby)!
+    const { connection, members } = getClient(clients[0]!).rooms.byName.get(lobby)!
     connection.listener({ kind: 'arrived', member: { ...members[0]!, session, connectionId } })
     expect((await clients[0]!.join(other.name)).peers).toEqual([])
   })
@@ -289,10 +289,10 @@ it('a meeting leaves its room only when neither the application nor another meet
   guest.leave()
   first.leave()
   first.leave()
-  expect([...getClient(ada).rooms.keys()]).toEqual([shared, hidden])
+  expect([...getClient(ada).rooms.byName.keys()]).toEqual([shared, hidden])
 
   second.leave()
-  expect([...getClient(ada).allRooms].map(({ name }) => name)).toEqual([shared])
+  expect([...getClient(ada).rooms.all].map(({ name }) => name)).toEqual([shared])
 })
 
 it("a member that claims a password cannot lock a feature's room", async () => {

@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
-import { meet } from '../../../client/core/host/meeting.ts'
+import { meet } from '../../../client/core/host/meet.ts'
 import { openStream } from '../../../client/core/host/open-stream.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import type { Waypost } from '../../../client/index.ts'

@@ -276,6 +276,7 @@ const CORE_LAYERS = [
   'tracer.ts',
   'message-router.ts',
   'extensions.ts',
+  'client-features.ts',
   'streams',
   'channels',
   'room',

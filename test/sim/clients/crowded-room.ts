@@ -232,7 +232,7 @@ export class CrowdedRoom {
 
     const room = await member.waypost.join<Cursor>('hall', { presence: { name, x: 0 } })
     const { rooms } = this.#product.getClient(member.waypost) as WaypostClient
-    const active = rooms.get(room.name)
+    const active = rooms.byName.get(room.name)
     member.room = room
     member.slot = addressSlot(active?.connection.machine.address ?? 0)
 

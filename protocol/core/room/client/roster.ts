@@ -25,8 +25,8 @@ export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
   readonly userId?: string | undefined
   /** True if the member's key contradicts the user that the edge has named. It has no rights. */
   readonly isImpostor?: boolean
-  /** The user that the edge has named for an impostor. */
-  readonly statedUserId?: string | undefined
+  /** For an impostor, the access that the edge had stated. */
+  readonly stated?: MemberAccess
   readonly claims?: Record<string, unknown>
 }
 

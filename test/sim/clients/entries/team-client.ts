@@ -3,7 +3,7 @@
 
 export * as Y from 'yjs'
 export { attachments } from '../../../../client/attachments.ts'
-export { getFeatureHost } from '../../../../client/core/index.ts'
+export { getFeatureHost, meet } from '../../../../client/core/index.ts'
 export { getEdges } from '../../../../client/core/internals.ts'
 export { createIdentitySecret, createToken } from '../../../../client/create-token.ts'
 export { moveDocuments } from '../../../../client/document-mover.ts'
@@ -43,6 +43,5 @@ export {
   signOutEverywhere,
   verifyUser,
 } from '../../../../client/users.ts'
-export { meet } from '../../../../client/core/index.ts'
 export { openRollCall } from '../../../core/features/roll-call.ts'
 export { connect } from '../../../support/connect.ts'

@@ -1,0 +1,56 @@
+// Remembers who was last logged in on this device, so that a client can start as that user while
+// the application's server is unreachable.
+
+import { identitiesIn } from '../identity/identity-manager.ts'
+import { type Auth, lastUserKey, pageStorage } from './login-request.ts'
+
+/** Matches the result of `encodeURIComponent`, which turns a user id into an identity's name. */
+const URI_COMPONENT = /^(?:[\w.!~*'()-]|%[0-9A-F]{2})+$/
+
+/**
+ * A page keeps the user's id in `localStorage`. Node and workers have none, so there the last user
+ * is the owner of the only stored identity.
+ */
+export class LastUser {
+  readonly #key: string
+  readonly #directory: string | undefined
+  readonly #storage = pageStorage()
+
+  constructor(auth: Auth, directory: string | undefined) {
+    this.#key = lastUserKey(auth)
+    this.#directory = directory
+  }
+
+  async get(): Promise<string | undefined> {
+    if (this.#storage !== undefined) {
+      return this.#storage.getItem(this.#key) ?? undefined
+    }
+
+    const [only, ...others] = await identitiesIn(this.#directory).list()
+    const isUserId = only !== undefined && URI_COMPONENT.test(only.name)
+    return isUserId && others.length === 0 ? decodeURIComponent(only.name) : undefined
+  }
+
+  set(userId: string): void {
+    this.#storage?.setItem(this.#key, userId)
+  }
+
+  /** Does nothing if another user has logged in since. */
+  forget(userId: string | undefined): void {
+    if (this.#storage?.getItem(this.#key) === userId) {
+      this.#storage?.removeItem(this.#key)
+    }
+  }
+
+  /** Calls `onChange` when another tab changes the user. Returns a function that stops watching. */
+  watch(onChange: () => void): () => void {
+    const listener = ({ key }: StorageEvent) => {
+      if (key === this.#key) {
+        onChange()
+      }
+    }
+
+    globalThis.addEventListener?.('storage', listener)
+    return () => globalThis.removeEventListener?.('storage', listener)
+  }
+}

@@ -1,0 +1,184 @@
+// Implements `host.peers`, through which a feature exchanges messages with the same feature on
+// other peers. Each message is tagged with the feature's name, and travels over the client's links.
+//
+// A *link* is the connection to one *endpoint*, which is a running client of a peer. The link is
+// *visible* if the application shares a room with that endpoint.
+
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { lacks } from '../../../protocol/core/room/client/roster.ts'
+import {
+  encodeFeatureMessage,
+  tryDecodeFeatureMessage,
+} from '../../../protocol/core/wire/feature-message.ts'
+import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
+import type { Endpoint, PeerId } from '../base/endpoint.ts'
+import type { WaypostClient } from '../client.ts'
+import type { Links } from '../link/links.ts'
+import type { PeerLink } from '../link/peer-link.ts'
+import type { FeaturePeers } from './feature-host.ts'
+
+type Right = keyof typeof DENIED
+
+/** What one feature has registered through `host.peers`. */
+interface Subscriber {
+  readonly connectionHandlers: ((endpoint: Endpoint, isConnected: boolean) => void)[]
+  readonly messageHandlers: ((from: Endpoint, bytes: Uint8Array) => void)[]
+  /** The right that a peer needs in order to use this feature. */
+  requiredRight?: Right
+}
+
+/** Passes the messages and the connection changes of a client's links to its features. */
+export class PeerDispatcher {
+  readonly #client: WaypostClient
+  readonly #features = new Map<string, Subscriber>()
+  /** The links that we have reported to the features as connected. */
+  readonly #connected: Set<PeerLink>
+
+  constructor(client: WaypostClient) {
+    this.#client = client
+    this.#connected = new Set([...client.links.all.values()].filter(isUsableByFeatures))
+  }
+
+  /** Returns `host.peers` for the feature with this name. */
+  addFeature(name: string): FeaturePeers {
+    const client = this.#client
+    const feature: Subscriber = { connectionHandlers: [], messageHandlers: [] }
+    this.#features.set(name, feature)
+
+    return {
+      onChange: (handler) => {
+        feature.connectionHandlers.push(handler)
+        for (const link of this.#connected) {
+          handler(link, true)
+        }
+      },
+      send: async (to, bytes, { reliable = true, mayHandshake = false, ...options } = {}) => {
+        const link = linkTo(client, to, name)
+        if (link === undefined || !canSend(link, mayHandshake)) {
+          throw unreachableError(to)
+        }
+
+        const message = encodeFeatureMessage({ feature: name, bytes })
+        if (reliable) {
+          // Under a bandwidth limit, the message counts as live traffic by default.
+          await link.send('service', message, { share: 'live', ...options })
+        } else {
+          link.sendDatagram(message)
+        }
+      },
+      onMessage: (handler) => {
+        feature.messageHandlers.push(handler)
+      },
+      onStream: (handler) => {
+        client.streamHandlers.set(streamLabel(name), (stream, from) =>
+          this.#admit(feature, from) ? handler(stream, from) : stream.reset(),
+        )
+      },
+      requireRight: (right) => {
+        feature.requiredRight = right
+      },
+      isBlocked: (peer) => client.links.blocked.has(peer),
+    }
+  }
+
+  /** Notifies all features if the link's endpoint has connected or disconnected. */
+  pathChanged(link: PeerLink): void {
+    const isConnected = isUsableByFeatures(link)
+    const wasConnected = this.#connected.has(link)
+    if (isConnected === wasConnected) {
+      return
+    }
+
+    if (isConnected) {
+      this.#connected.add(link)
+    } else {
+      this.#connected.delete(link)
+    }
+
+    for (const { connectionHandlers } of this.#features.values()) {
+      for (const handler of connectionHandlers) {
+        handler(link, isConnected)
+      }
+    }
+  }
+
+  /** Passes a message to the feature that it names. It is ignored if that feature is not open. */
+  receive(from: Endpoint, message: Uint8Array): void {
+    const decoded = tryDecodeFeatureMessage(message)
+    if (decoded === undefined) {
+      return this.#client.dropped('malformed')
+    }
+
+    const feature = this.#features.get(decoded.feature)
+    if (feature === undefined || !this.#admit(feature, from)) {
+      return
+    }
+
+    const bytes = decoded.bytes.slice()
+    for (const handler of feature.messageHandlers) {
+      handler(from, bytes)
+    }
+  }
+
+  /** Returns true if the endpoint may use the feature. Otherwise, counts a dropped message. */
+  #admit({ requiredRight }: Subscriber, from: Endpoint): boolean {
+    if (requiredRight === undefined || hasRight(this.#client.links, from, requiredRight)) {
+      return true
+    }
+
+    this.#client.dropped('not-allowed')
+    return false
+  }
+}
+
+function hasRight(links: Links, { connectionId }: Endpoint, right: Right): boolean {
+  const link = links.all.get(connectionId)
+
+  // On an edge that restricts access, each room reports what its members are denied.
+  const access = link?.featureAccess
+  if (access !== undefined) {
+    const isDenied = lacks({ access }, DENIED[right])
+    return !isDenied
+  }
+
+  // The endpoint shares a room with the application, and that room has denied it nothing.
+  if (link?.isVisible) {
+    return true
+  }
+
+  // We know nothing about this endpoint, so we trust it only if the edge seems to admit everyone.
+  const isEdgeRestricted = links.hasSeenRights
+  return !isEdgeRestricted
+}
+
+/**
+ * If the application cannot see an endpoint, features may use its link only while it is direct, so
+ * that features cause no relay costs at the edge.
+ */
+function isUsableByFeatures({ isReachable, isClosed, isVisible, via }: PeerLink): boolean {
+  return isReachable && !isClosed && (isVisible || via === 'direct')
+}
+
+/** A link has a route (`via`) as soon as a room can relay it, but is reachable only with keys. */
+function canSend(link: PeerLink, mayHandshake: boolean): boolean {
+  return link.isReachable || (mayHandshake && link.via !== undefined)
+}
+
+export const streamLabel = (feature: string) => `waypost/${feature}`
+
+/**
+ * Returns the link to an endpoint, or to a peer's latest endpoint. An invalid peer id causes an
+ * error, whose message names the feature.
+ */
+export function linkTo(
+  { links }: WaypostClient,
+  to: Endpoint | PeerId,
+  feature: string,
+): PeerLink | undefined {
+  return typeof to === 'string' ? links.find(to, feature) : links.to(to)
+}
+
+export function unreachableError(to: Endpoint | PeerId): WaypostError {
+  const peer = typeof to === 'string' ? to : to.id
+  return new WaypostError('peer-unreachable', `the peer ${peer} is not connected`)
+}

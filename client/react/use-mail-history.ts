@@ -1,0 +1,47 @@
+// `useMailHistory`, which imports the code for documents when it is first used.
+
+import type { ChannelName, DeclaredMessage, NameArgument, Waypost } from '../core/index.ts'
+import type { MailHistory, MailHistoryOptions } from '../documents/index.ts'
+import type { HandleStatus, Pending } from './types.ts'
+import { loadDocuments } from './use-documents.ts'
+import { type HandleKind, useHandle } from './use-handle.ts'
+
+/** The fields of a history that the hook returns beside its status. */
+type HistoryDetails = Pick<MailHistory, 'messages' | 'unread'>
+
+/** Tells `useHandle` how to open a history, when to render again, and what its status is. */
+const historyKind: HandleKind<
+  Waypost,
+  string,
+  MailHistoryOptions<unknown>,
+  MailHistory,
+  HistoryDetails
+> = {
+  async open(waypost, name, options) {
+    const { openMailHistory } = await loadDocuments()
+    return openMailHistory<unknown>(waypost, name, options)
+  },
+  watch: (history, onChange) => [history.on('change', onChange)],
+  read: ({ state, error, messages, unread }) => ({ state, error, messages, unread }),
+}
+
+/**
+ * Opens a mail channel with its history while the component is mounted, and re-renders when a
+ * message is added or changes its state. See `openMailHistory`, and `useConversation`.
+ *
+ * @example
+ * const [history, { unread }] = useMailHistory<string>(waypost, 'dm')
+ * const greet = () => history?.send('Hi', { to: { userId: 'bob' } })
+ */
+export function useMailHistory<Content = unknown, Name extends ChannelName = never>(
+  waypost: Pending<Waypost>,
+  name: NameArgument<Name> | null | undefined,
+  options?: MailHistoryOptions<DeclaredMessage<Name, Content>>,
+): [
+  MailHistory<DeclaredMessage<Name, Content>> | undefined,
+  HandleStatus & Partial<Pick<MailHistory<DeclaredMessage<Name, Content>>, 'messages' | 'unread'>>,
+] {
+  return useHandle(historyKind, waypost, name, options) as ReturnType<
+    typeof useMailHistory<Content, Name>
+  >
+}
