@@ -13,6 +13,12 @@ import { ALL_DENIED } from '../link/peer-link.ts'
 import type { Relay } from '../link/relay-path.ts'
 import type { RoomView } from '../room/room-view.ts'
 
+/**
+ * For each access that we have given to an impostor, the one that the edge had stated. This cannot
+ * be a field, because a malicious edge can put any field into an access, even `isImpostor`.
+ */
+const statedAccessOfImpostor = new WeakMap<MemberAccess, MemberAccess>()
+
 export function verifyAllMembers(client: WaypostClient): void {
   for (const { members, connection } of client.rooms.all) {
     for (const member of members) {
@@ -29,9 +35,9 @@ export function verifyMember(client: WaypostClient, connection: Relay, member: K
   }
 
   // An earlier check may have replaced the access, so we go by what the edge has stated.
-  const stated = access.stated ?? access
+  const stated = statedAccessOfImpostor.get(access) ?? access
   const isImpostor = stated.userId !== undefined && !mayBeUser(client, member, stated.userId)
-  const wasImpostor = access.isImpostor === true
+  const wasImpostor = statedAccessOfImpostor.has(access)
   if (isImpostor === wasImpostor) {
     return
   }
@@ -58,9 +64,14 @@ function mayBeUser(client: WaypostClient, member: KnownMember, userId: string): 
   return !hasWrongKey
 }
 
-/** `user` is the edge's JSON text with the user's id and claims, which we leave empty. */
+/**
+ * `user`, the edge's JSON text with the user's id and claims, stays empty. `statedUserId` is only
+ * for showing to the application.
+ */
 function toImpostorAccess(stated: MemberAccess): MemberAccess {
-  return { denied: ALL_DENIED, user: '', isImpostor: true, stated }
+  const access = { denied: ALL_DENIED, user: '', isImpostor: true, statedUserId: stated.userId }
+  statedAccessOfImpostor.set(access, stated)
+  return access
 }
 
 /**
@@ -87,7 +98,7 @@ const getUpdater = /* @__PURE__ */ oncePer((view: RoomView) =>
   oncePerMicrotask(() => {
     const unapproved = view.active.members
       .filter(({ access }) => access?.isImpostor)
-      .map(({ id, connectionId, access }) => ({ id, connectionId, userId: access?.stated?.userId }))
+      .map(({ id, connectionId, access }) => ({ id, connectionId, userId: access?.statedUserId }))
 
     if (JSON.stringify(unapproved) !== JSON.stringify(view.unapproved)) {
       view.unapproved = unapproved

@@ -25,8 +25,8 @@ export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
   readonly userId?: string | undefined
   /** True if the member's key contradicts the user that the edge has named. It has no rights. */
   readonly isImpostor?: boolean
-  /** For an impostor, the access that the edge had stated. */
-  readonly stated?: MemberAccess
+  /** The user that the edge has named for an impostor. */
+  readonly statedUserId?: string | undefined
   readonly claims?: Record<string, unknown>
 }
 
