@@ -80,7 +80,7 @@ export class WaypostClient implements ActiveRoomOwner, LinksListener {
   /** The rooms count this up, to number our presence updates and unreliable frames across joins. */
   updateCounter = 0
 
-  // The code for the next four parts loads on demand, and then installs itself here.
+  // The code for the next four parts loads on demand, so they start as undefined.
   /** Set when either side opens the first stream. */
   streams: ClientStreams | undefined
   /** Set when the first feature opens. */
