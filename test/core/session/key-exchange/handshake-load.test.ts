@@ -7,7 +7,7 @@ import { MachineDriver } from './machine-driver.ts'
 
 function inRoom(present: number) {
   const driver = new MachineDriver()
-  const load = new HandshakeLoad({ present })
+  const load = new HandshakeLoad({ presentCount: present })
   driver.dispatch({ kind: 'pathUp', path: 1, via: 'relay', load })
   const dial = () => {
     driver.requestKeys()
