@@ -1,8 +1,9 @@
 // Starts the rounds of the background sync when protocol/documents/background-sync.ts asks for
 // them. The code of a round (closed-documents.ts) is loaded on demand.
 //
-// A *round* uploads the unsent edits of closed documents, and updates this device's copies. The
-// *catalogue* is the private document that lists all of the user's other documents.
+// A *round* uploads the unsent edits of closed documents. If it is a *refresh*, it also downloads
+// some that other members may have changed. The *catalogue* is the private document that lists all
+// of the user's other documents.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import {
@@ -11,13 +12,16 @@ import {
   type RoundOutcome,
 } from '../../protocol/documents/background-sync.ts'
 import { loadCode, oncePer } from '../core/index.ts'
-import { extendCore, getEdges, leaseClockMs } from '../core/internals.ts'
+import { extendCore, getEdges, leaseClockMs as clockIncludingSleepMs } from '../core/internals.ts'
 import type { OpenDocuments } from './open-documents.ts'
 
 /** Timers stand still while the device sleeps, so we look at the clock at least this often. */
 const TIMER_MAX_MS = 300_000
 
-/** Starts the background sync of a persistent identity, unless it is already running. */
+/**
+ * Call this whenever the application uses documents. It starts the background sync of a persistent
+ * identity, unless that is already running.
+ */
 export function syncInBackground(documents: OpenDocuments): void {
   if (documents.host.self.isPersistent) {
     backgroundSyncFor(documents).dispatch({ kind: 'used' })
@@ -35,7 +39,7 @@ class BackgroundSync {
     const { host } = documents
     this.#documents = documents
 
-    // A note is a change of the catalogue that this device has stored, but not yet merged into it.
+    // This device stores its changes to the catalogue as `notes`, which the next round applies.
     documents.notes.onStored(() => this.dispatch({ kind: 'catalogueChanged' }))
     documents.setUnsentEditsListener(() => this.dispatch({ kind: 'closedWithUnsentEdits' }))
     getEdges(host).on('online', (isOnline, hadFailed) => {
@@ -46,7 +50,9 @@ class BackgroundSync {
 
     host.signal.addEventListener('abort', () => clearTimeout(this.#timer))
 
-    // Signing out calls `flush`, to send the edits of both open and closed documents first.
+    // Signing out calls `flush`, to send the edits of both open and closed documents first. This
+    // round is outside the schedule, but a lock makes it wait for a running one. Its outcome does
+    // not matter, because signing out then checks the storage for unsent edits.
     extendCore(host, {
       flush: () => Promise.all([documents.sendNow(), this.#runRound({ isRefresh: false })]),
     })
@@ -60,7 +66,7 @@ class BackgroundSync {
       return
     }
 
-    const nowMs = leaseClockMs() // This clock also counts the time that the device has slept.
+    const nowMs = clockIncludingSleepMs()
     for (const round of this.#schedule.receive(input, nowMs)) {
       void this.#runRound(round).then((outcome) => this.dispatch({ kind: 'roundEnded', outcome }))
     }

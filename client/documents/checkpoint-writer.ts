@@ -1,23 +1,26 @@
-// Builds and uploads a *checkpoint*, the snapshot that replaces the beginning of a document's log,
-// when the edge asks for one. Only one checkpoint is written at a time.
+// Uploads a *checkpoint*, the snapshot that replaces the beginning of a document's log, when the
+// edge asks for one. The request names its *base*: the sequence number of the checkpoint to
+// replace, or 0. Only one checkpoint is uploaded at a time.
 //
-// A log's *base* is the sequence number of its current checkpoint, or 0. The edge's request names
-// the base of its log, and `device.base` is that of this device's copy.
+// A page builds the checkpoint at once, from its stored copy. The application's server does not
+// merge content here, so the request is deferred. The server picks it up with `takeDeferredRequest`
+// when it next reads the document, and passes the merged content to `startUpload`.
 
-import type { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { CheckpointSchedule } from '../../protocol/documents/checkpoint-schedule.ts'
 import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
+import type { ConnectionManager } from './connection-manager.ts'
+import type { ContentUploader, MergedLog } from './content-uploader.ts'
 import type { LogConnection, RunStep } from './log-connection.ts'
-import type { LogContent, MergedLog } from './log-content.ts'
 import type { LogSyncOptions } from './sync-types.ts'
 
-interface Options extends Pick<LogSyncOptions, 'device' | 'time'> {
-  readonly content: LogContent
-  /** The queue of all work on the connection. */
-  readonly tasks: SerialQueue
+/** An edit up to this size surely fits into one frame, whatever its encryption adds. */
+const SINGLE_FRAME_EDIT_BYTES = CHUNK_BYTES / 2
+
+interface Options extends Pick<LogSyncOptions, 'storedCopy' | 'time'> {
+  readonly uploader: ContentUploader
+  readonly connections: Pick<ConnectionManager, 'tasks' | 'handleFailure'>
   /** True while this client has read the whole log, and may send its content to others. */
-  mayWrite(): boolean
-  onFailure(error: unknown, connection: LogConnection): void
+  mayUpload(): boolean
   /** Called after each attempt, whatever its outcome. */
   onFinished(): void
 }
@@ -34,60 +37,61 @@ export class CheckpointWriter {
     this.#options = options
   }
 
-  /** Set while a checkpoint is being written. It resolves when that ends, and never rejects. */
+  /** Set while a checkpoint is being uploaded. It resolves when that ends, and never rejects. */
   get upload(): Promise<void> | undefined {
     return this.#upload
   }
 
-  /**
-   * Handles the edge's request. The application's server stores the edits, but keeps no merged
-   * document to take a snapshot of. There, the request waits for `takeRequest`.
-   */
   handleRequest(connection: LogConnection, base: number): void {
-    if (this.#options.device.isServerCopy) {
+    if (this.#options.storedCopy.isServerCopy) {
       this.#schedule.defer(base)
     } else {
-      this.start(connection, base)
+      this.startUpload(connection, base)
     }
   }
 
   /** Returns true, once per request, if the application's server should build a checkpoint. */
-  takeRequest(): boolean {
-    const { device, time } = this.#options
-    return this.#schedule.takeDeferred(device.base, time.nowMs()) && this.#upload === undefined
+  takeDeferredRequest(): boolean {
+    const { storedCopy, time } = this.#options
+    const isWanted = this.#schedule.takeDeferred(storedCopy.checkpointSeq, time.nowMs())
+
+    // A request during an upload is dropped. If that upload fails, the edge asks again.
+    return isWanted && this.#upload === undefined
   }
 
-  /** Starts writing a checkpoint. Without `merged`, it is built from this device's copy. */
-  start(connection: LogConnection, base: number, merged?: MergedLog): void {
-    this.#upload ??= this.#write(connection, base, merged).finally(() => {
+  /** Without `merged`, the checkpoint is built from this device's copy. */
+  startUpload(connection: LogConnection, base: number, merged?: MergedLog): void {
+    this.#upload ??= this.#runUpload(connection, base, merged).finally(() => {
       this.#upload = undefined
       this.#options.onFinished()
     })
   }
 
   /**
-   * The edge keeps only one unfinished upload for each client. An edit that may be too large for a
+   * The edge keeps only one unfinished upload for each client. An edit that is too large for a
    * single frame would need an upload, and so would discard the checkpoint that we are uploading.
    */
   wouldBeDisplacedBy(edit: Uint8Array): boolean {
-    return this.#upload !== undefined && edit.length > CHUNK_BYTES / 2
+    return this.#upload !== undefined && edit.length > SINGLE_FRAME_EDIT_BYTES
   }
 
   /**
-   * Each step is a separate task in the queue, so that edits never wait for more than one part of
-   * the upload. It stops once the checkpoint is no longer needed.
+   * Each step is a separate task in the connection's queue, so that edits never wait for more than
+   * one part of the upload. It stops once the checkpoint is no longer needed.
    */
-  async #write(connection: LogConnection, base: number, merged?: MergedLog): Promise<void> {
-    const { device, time, content, tasks, mayWrite } = this.#options
-    if (!this.#schedule.mayBuild(time.nowMs())) {
+  async #runUpload(connection: LogConnection, base: number, merged?: MergedLog): Promise<void> {
+    const { storedCopy, time, uploader, connections, mayUpload } = this.#options
+
+    const isBackingOff = !this.#schedule.mayBuild(time.nowMs())
+    if (isBackingOff) {
       return
     }
 
     const runStep: RunStep = (step) =>
-      tasks.run(() => {
-        const hasSameBase = device.base === base
-        const hasEditsSinceBase = device.position.seq > base
-        if (!hasSameBase || !hasEditsSinceBase || !mayWrite()) {
+      connections.tasks.run(() => {
+        const hasSameBase = storedCopy.checkpointSeq === base
+        const hasEditsSinceBase = storedCopy.position.seq > base
+        if (!hasSameBase || !hasEditsSinceBase || !mayUpload()) {
           throw new UnwantedCheckpoint()
         }
 
@@ -95,11 +99,11 @@ export class CheckpointWriter {
       })
 
     try {
-      const result = await content.appendCheckpoint(connection, runStep, merged)
+      const result = await uploader.appendCheckpoint(connection, runStep, merged)
       this.#schedule.recordResult(result, time.nowMs())
     } catch (error) {
       if (!(error instanceof UnwantedCheckpoint)) {
-        this.#options.onFailure(error, connection)
+        connections.handleFailure(connection, error)
       }
     }
   }

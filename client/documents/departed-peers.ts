@@ -1,9 +1,12 @@
-// The peers that have left a document's hidden room (member-room.ts), but still count as members.
+// The peers that have left a document's hidden room (member-room.ts), but still count as present.
 //
-// A peer that leaves the room may only have lost its connection to the edge, so it still counts as
-// a member while our link to it is up. On a closed edge (one with access control), a peer may also
-// leave because its access was revoked. There, a departed peer counts as a member only while we are
-// disconnected from the room ourselves, and so cannot know why the peer left.
+// A peer that leaves the room may merely have lost its connection to the edge, so it goes on
+// counting if we can still reach it over a link. But on an edge with access control, it may also
+// have left because its access was revoked. There, it counts only while we are disconnected from
+// the room ourselves, and so cannot know why it left.
+//
+// We check this whenever a peer leaves, or our own connection changes. Links need no watching in
+// between, because nothing is synced with a peer whose link is down.
 
 import type { Endpoint, FeatureHost } from '../core/index.ts'
 import { getLinks } from '../core/internals.ts'
@@ -26,32 +29,35 @@ export class DepartedPeers {
 
   add(endpoint: Endpoint): void {
     this.#endpoints.set(endpoint.connectionId, endpoint)
-    this.#dropUnlessOffline()
+    this.#dropThoseThatNoLongerCount()
   }
 
+  /** Call this when a peer is back in the room. It does not call `onDropped`. */
   delete(connectionId: string): void {
     this.#endpoints.delete(connectionId)
   }
 
   setInterrupted(isInterrupted: boolean): void {
     this.#isInterrupted = isInterrupted
-    this.#dropUnlessOffline()
+    this.#dropThoseThatNoLongerCount()
   }
 
-  /** Stops counting departed peers as members, unless they are linked and may only be offline. */
-  #dropUnlessOffline(): void {
+  #dropThoseThatNoLongerCount(): void {
     for (const endpoint of this.#endpoints.values()) {
-      const link = getLinks(this.#host).find(endpoint)
-
-      // Only a closed edge states a peer's access, and only such an edge can revoke it.
-      const canBeRevoked = endpoint.access !== undefined
-      const mayOnlyHaveLostEdge = this.#isInterrupted || !canBeRevoked
-      if (link?.isReachable && mayOnlyHaveLostEdge) {
-        continue
+      if (!this.#stillCounts(endpoint)) {
+        this.#endpoints.delete(endpoint.connectionId)
+        this.#onDropped(endpoint)
       }
-
-      this.#endpoints.delete(endpoint.connectionId)
-      this.#onDropped(endpoint)
     }
+  }
+
+  #stillCounts(endpoint: Endpoint): boolean {
+    const isReachable = getLinks(this.#host).find(endpoint)?.isReachable === true
+
+    // Only an edge with access control states a peer's access.
+    const hasAccessControl = endpoint.access !== undefined
+    const isPresumedRevoked = hasAccessControl && !this.#isInterrupted
+
+    return isReachable && !isPresumedRevoked
   }
 }

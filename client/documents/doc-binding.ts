@@ -1,21 +1,22 @@
 // Applies remote updates to a Y.Doc, and tells them apart from the application's own edits, on
 // behalf of replica.ts. It also notices when the Y.Doc can no longer be saved.
 //
-// A Y.Doc has *diverged* if it has edits that must never be saved, such as a reader's. It is
-// *damaged* if a transaction has failed to finish, which a malicious update can cause.
+// A Y.Doc has *diverged* if it has edits that must never be saved, such as a reader's. That is
+// recorded in a global set, because the application can reopen the same Y.Doc with a new binding.
+// It is *damaged* if a transaction has failed to finish, which a *harmful* update can cause.
 
-import type * as Y from 'yjs'
+import * as Y from 'yjs'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { oncePerMicrotask } from '../core/index.ts'
 import type { DeviceLog } from './device-log.ts'
 import { diverged } from './divergence.ts'
 import type { Membership } from './membership.ts'
-import type { UpdateSource } from './peer-sync.ts'
-import { applyUpdates, isFormatCleanup } from './updates.ts'
+import type { UpdateSource } from './sync-peer.ts'
+import { applyUpdates, classifyChange } from './updates.ts'
 
 export interface DocBindingOptions {
   readonly doc: Y.Doc
   readonly membership: Membership
-  /** This device's stored copy of the document. */
   readonly device: DeviceLog
   /** The Yjs origin of the transactions that we start. Any other transaction is a local edit. */
   readonly origin: object
@@ -23,7 +24,7 @@ export interface DocBindingOptions {
   isClosed(): boolean
   onLocalEdit(update: Uint8Array): void
   /** Called with what `apply` has changed in the Y.Doc. */
-  onRemoteUpdate(update: Uint8Array, source: UpdateSource | undefined): void
+  onRemoteUpdate(update: Uint8Array, source: UpdateSource): void
   /** Called when the Y.Doc has diverged or has been damaged. */
   onProblem(): void
   /** Called if applying an update throws, for example in one of the application's observers. */
@@ -42,6 +43,25 @@ export class DocBinding {
 
   get isDamaged(): boolean {
     return this.#isDamaged
+  }
+
+  /** A damaged Y.Doc never finishes its transactions, so later edits pile up inside Yjs. */
+  get hasEditsSinceDamage(): boolean {
+    return this.#isDamaged && this.#options.doc._transactionCleanups.some(({ local }) => local)
+  }
+
+  /**
+   * Returns what the Y.Doc has beyond the edge's log, as one update. This is only a more compact
+   * form of the stored edits, so the caller uses those if we cannot supply it.
+   */
+  encodeUnloggedContent(): Uint8Array | undefined {
+    const { doc, storedCopy } = this.#options
+    if (this.#isDamaged || diverged.has(doc)) {
+      return undefined
+    }
+
+    // A malicious writer's content can make Yjs throw here.
+    return unlessThrown(() => Y.encodeStateAsUpdate(doc, storedCopy.coverage.stateVector))
   }
 
   /** Starts watching for divergence and damage. Edits are reported only after `load`. */
@@ -83,7 +103,10 @@ export class DocBinding {
     }
   }
 
-  /** An update may be new if it has changed the Y.Doc, or waits for updates that it depends on. */
+  /**
+   * Like `apply`, but also tells whether the update may be worth storing. Yjs holds back updates
+   * whose dependencies are missing, so while it holds any, we cannot rule that out.
+   */
   applyOne(update: Uint8Array, source: UpdateSource): { mayBeNew: boolean } {
     const { doc } = this.#options
     let hasChanged = false
@@ -128,12 +151,13 @@ export class DocBinding {
     }
 
     if (transactionOrigin === origin) {
-      onRemoteUpdate(update, this.#applyingFrom)
+      // Outside of `apply`, only the application can have started a transaction with our origin.
+      onRemoteUpdate(update, this.#applyingFrom ?? 'local')
       return
     }
 
-    // Yjs cleans up formatting after remote edits. Such a cleanup is not a user's edit, so we
-    // ignore it if this client is not allowed to write.
+    // Yjs cleans up formatting after a remote update. That is not the user's edit, so we report it
+    // only if we know that this client may write. A client that has no role yet does not.
     const followsRemoteUpdate = this.#applyingFrom !== undefined
     if (followsRemoteUpdate && !membership.isWriter) {
       return
@@ -143,8 +167,8 @@ export class DocBinding {
   }
 
   /**
-   * Marks the Y.Doc as diverged if a reader edits it. Yjs calls this before it reports the
-   * transaction's update.
+   * Marks the Y.Doc as diverged if a reader edits it. A client that has no role yet may turn out to
+   * be a writer, so its edits are kept. Yjs calls this before it reports the transaction's update.
    */
   readonly #detectReaderEdit = (transaction: Y.Transaction): void => {
     const { doc, membership, origin, onProblem } = this.#options
@@ -152,11 +176,9 @@ export class DocBinding {
       return
     }
 
-    // Yjs tidies up formatting by itself after a remote edit, and such a transaction is no edit.
-    // Nor is one that has changed nothing, which `isFormatCleanup` accepts too.
-    const followsRemoteUpdate = this.#applyingFrom !== undefined
-    const hasDeletedNothing = transaction.deleteSet.clients.size === 0
-    if (isFormatCleanup(transaction) && (followsRemoteUpdate || hasDeletedNothing)) {
+    const change = classifyChange(transaction)
+    const isCleanupByYjs = change === 'deleted-formatting' && this.#applyingFrom !== undefined
+    if (change === 'nothing' || isCleanupByYjs) {
       return
     }
 

@@ -1,113 +1,190 @@
 // Appends this client's *pending* edits, those that it has not yet seen in the document's log at
-// the edge. protocol/documents/append-schedule.ts decides when they are due, and which edits of
-// other writers go with them. log-sync.ts calls this class from its queue, one task at a time.
+// the edge. Several edits are merged into one entry of the log. `appendSchedule` decides when the
+// next entry is due, and this class sets the alarm for it.
+//
+// If another writer's snapshot of the log leaves out content, that content becomes pending again.
+// Appending it is called a *repair*, and has a daily allowance.
 
+import { earliestAppendAtMs } from '../../protocol/documents/append-schedule.ts'
 import type { RequestResult } from '../../protocol/documents/frames.ts'
-import type { SyncState } from '../../protocol/documents/sync-state.ts'
+import {
+  PROBLEM_BY_RESULT,
+  type SyncProblem,
+  type SyncState,
+} from '../../protocol/documents/sync-state.ts'
 import { isInNextEntry } from '../../protocol/documents/waiting-edit.ts'
+import type { Alarm } from '../core/index.ts'
 import type { CheckpointWriter } from './checkpoint-writer.ts'
+import type { ContentUploader } from './content-uploader.ts'
 import type { LogConnection } from './log-connection.ts'
-import type { LogContent } from './log-content.ts'
-import { mergeOldest } from './pending-updates.ts'
+import { mergeOldest, type PendingUpdate } from './pending-updates.ts'
 import type { RosterWriter } from './roster-writer.ts'
+import type { SchemaGuard } from './schema-guard.ts'
 import type { SyncCalls } from './sync-calls.ts'
 import type { LogSyncOptions } from './sync-types.ts'
 
 interface Options
   extends Pick<
     LogSyncOptions,
-    'membership' | 'device' | 'appends' | 'time' | 'schema' | 'findUnloggedContent'
+    'membership' | 'storedCopy' | 'appendSchedule' | 'time' | 'findUnloggedContent'
   > {
-  readonly state: SyncState
-  readonly content: LogContent
-  readonly syncCalls: SyncCalls
-  readonly checkpoints: Pick<CheckpointWriter, 'wouldBeDisplacedBy'>
+  /** Remembers why the edge has refused our last entry. */
+  readonly state: Pick<SyncState, 'writeProblem' | 'recordAppendResult' | 'clearWriteProblem'>
+  readonly uploader: Pick<ContentUploader, 'appendEdit'>
+  /** Compares our version of the application's data model with those in the log. */
+  readonly schemaGuard: Pick<SchemaGuard, 'isOutdated' | 'isNewerThanLog'>
+  /** The application's calls of `sync()` that are waiting. */
+  readonly syncCalls: Pick<SyncCalls, 'isWaitingForEdits' | 'beginRoundTrip'>
+  readonly checkpointWriter: Pick<CheckpointWriter, 'wouldBeDisplacedBy'>
   readonly rosterWriter: Pick<RosterWriter, 'rotationResult'>
+  /** Called when the alarm rings. The owner then calls `appendIfDue` from its task queue. */
+  onDue(): void
 }
 
 export class EditWriter {
   readonly #options: Options
+  #alarm: Alarm | undefined
 
   constructor(options: Options) {
     this.#options = options
   }
 
-  /** When the next entry is due, unless something makes it urgent. */
-  get dueAtMs(): number {
-    const { appends, time, schema, content } = this.#options
+  get mayAppend(): boolean {
+    const { membership, storedCopy, schemaGuard } = this.#options
 
-    // Members learn of a newer data model only from the `schema` of a log entry. If ours is newer
-    // than any in the log, we must append an entry ourselves, instead of leaving our edits to
-    // another writer, so that outdated members stop writing.
-    const needsOwnEntry = schema > 0 && schema > content.schema
-    return appends.nextAppendAtMs(time.nowMs(), { needsOwnEntry })
+    // A copy that only follows the list of members has no content to edit.
+    return membership.isWriter && !storedCopy.isRosterOnly && !schemaGuard.isOutdated
   }
 
-  /**
-   * True if a call of `sync()` is waiting for edits, so that we should append them at once. It is
-   * false if the edge has refused them. It is also false until we have read our last entry back
-   * from the log, because until then its edits look unsent and would be appended twice.
-   */
-  isSyncWaiting(connection: LogConnection): boolean {
+  /** Why this client cannot append its edits. */
+  get problem(): SyncProblem | undefined {
+    const { membership, storedCopy, appendSchedule, time, schemaGuard, state } = this.#options
+    if (schemaGuard.isOutdated) {
+      return 'version-mismatch'
+    }
+
+    // The remaining problems only matter while we have edits to append.
+    if (storedCopy.pending.size === 0) {
+      return undefined
+    }
+
+    if (!membership.isWriter) {
+      return 'read-only'
+    }
+
+    return appendSchedule.isRepairPaused(time.nowMs()) ? 'quota' : state.writeProblem
+  }
+
+  /** Call this when the log has grown, as another writer may have stored what the edge refused. */
+  clearObsoleteProblem(): void {
+    if (this.#editsOfNextEntry.length === 0) {
+      this.#options.state.clearWriteProblem()
+    }
+  }
+
+  /** Sets the alarm for the next entry, unless it is already set for an earlier time. */
+  setAlarm(): void {
+    const { time, onDue } = this.#options
+    if (!this.#hasWork) {
+      return
+    }
+
+    const atMs = Math.max(this.#dueAtMs, earliestAppendAtMs(time.nowMs()))
+    if (atMs < (this.#alarm?.atMs ?? Number.POSITIVE_INFINITY)) {
+      this.cancelAlarm()
+      this.#alarm = time.setAlarm(atMs, () => {
+        this.#alarm = undefined
+        onDue()
+      })
+    }
+  }
+
+  cancelAlarm(): void {
+    this.#alarm?.cancel()
+    this.#alarm = undefined
+  }
+
+  /** Appends one entry if it is due, or if the caller or a call of `sync()` makes it urgent. */
+  async appendIfDue(connection: LogConnection, options: { isUrgent: boolean }): Promise<void> {
+    const isUrgent = options.isUrgent || this.#isSyncCallWaiting(connection)
+    const isDue = isUrgent || this.#dueAtMs <= this.#options.time.nowMs()
+
+    if (isDue && this.#hasWork) {
+      await this.#appendEntry(connection, { isUrgent })
+    }
+  }
+
+  get #hasWork(): boolean {
+    return this.#options.storedCopy.pending.size > 0 && this.mayAppend
+  }
+
+  get #dueAtMs(): number {
+    const { appendSchedule, time, schemaGuard } = this.#options
+
+    // Writers may leave their edits for another one to append. But outdated members learn of a
+    // newer data model, and stop writing, only from an entry that its user has signed.
+    const needsOwnEntry = schemaGuard.isNewerThanLog
+    return appendSchedule.nextAppendAtMs(time.nowMs(), { needsOwnEntry })
+  }
+
+  /** Our own edits, and those of other writers that we have taken over. */
+  get #editsOfNextEntry(): PendingUpdate[] {
+    return [...this.#options.storedCopy.pending.values()].filter(isInNextEntry)
+  }
+
+  #isSyncCallWaiting(connection: LogConnection): boolean {
     const { state, syncCalls } = this.#options
-    return (
-      connection.hasReadEarlierPages &&
-      state.writeProblem === undefined &&
-      syncCalls.isWaitingForEdits
-    )
+
+    // Until we have read our last entry back, its edits look unsent and would be appended twice.
+    const hasReadOwnEntry = connection.pages.isReadUpToLastResponse
+    const wasRefused = state.writeProblem !== undefined
+
+    return hasReadOwnEntry && !wasRefused && syncCalls.isWaitingForEdits
   }
 
-  /** Appends one entry. An urgent one includes all edits of other writers that are pending. */
-  async append(connection: LogConnection, { isUrgent }: { isUrgent: boolean }): Promise<void> {
-    const { time, appends, state, checkpoints, syncCalls } = this.#options
+  async #appendEntry(connection: LogConnection, urgency: { isUrgent: boolean }): Promise<void> {
+    const { time, appendSchedule, checkpointWriter, syncCalls, membership } = this.#options
 
-    // If a checkpoint (a snapshot of the log) omits content, writers append that content again.
-    // Such repairs have a daily allowance. Once it is used up we append nothing, because the next
-    // entry would contain the repair too.
-    if (appends.isRepairPaused(time.nowMs())) {
+    // Any entry would contain the repair too, so we append nothing while repairs are paused.
+    if (appendSchedule.isRepairPaused(time.nowMs())) {
       return
     }
 
-    appends.fillEntry(time.nowMs(), { isUrgent })
-
-    const edit = this.#mergeNextEntry()
-    if (edit === undefined) {
+    // The schedule marks the other writers' edits that we take over now, and we merge all of them.
+    appendSchedule.fillEntry(time.nowMs(), urgency)
+    const update = mergeOldest(this.#editsOfNextEntry, this.#options.findUnloggedContent())
+    if (update === undefined) {
       return
     }
 
-    // The edge keeps one unfinished upload per client, so a large edit waits for our checkpoint.
-    if (checkpoints.wouldBeDisplacedBy(edit)) {
-      appends.postpone(time.nowMs())
+    // The edge keeps one unfinished upload per client, so a large edit waits for our snapshot.
+    if (checkpointWriter.wouldBeDisplacedBy(update)) {
+      appendSchedule.postpone(time.nowMs())
       return
     }
 
-    const finishRoundTrip = syncCalls.beginRoundTrip()
-    const result = await this.#send(connection, edit)
-    state.recordAppendResult(result)
-    appends.recordAppend(time.nowMs(), { isRefused: state.writeProblem !== undefined })
+    // An admin who has replaced a stolen identity must rotate the document's keys before it sends
+    // edits. If the edge has refused that rotation, we report the same reason for the edits.
+    if (membership.mustRotate) {
+      this.#recordResult(this.#options.rosterWriter.rotationResult)
+      return
+    }
+
+    // Waiting calls of `sync()` can use this request as their round trip, if it succeeds.
+    const confirmRoundTrip = syncCalls.beginRoundTrip()
+    const result = await this.#options.uploader.appendEdit(connection, update)
+    this.#recordResult(result)
 
     if (result === 'ok') {
-      finishRoundTrip()
+      confirmRoundTrip()
     }
   }
 
-  #mergeNextEntry(): Uint8Array | undefined {
-    const { device, findUnloggedContent } = this.#options
-    const edits = [...device.pending.values()].filter(isInNextEntry)
+  #recordResult(result: RequestResult | undefined): void {
+    const { state, appendSchedule, time } = this.#options
+    const isRefused = result !== undefined && result in PROBLEM_BY_RESULT
 
-    return mergeOldest(edits, findUnloggedContent())
-  }
-
-  /**
-   * An admin who has replaced a stolen identity must first replace the document's keys, which the
-   * thief knows. Until then, its edits fail for the same reason as that replacement has.
-   */
-  #send(connection: LogConnection, edit: Uint8Array): Promise<RequestResult | undefined> {
-    const { membership, rosterWriter, content, schema } = this.#options
-    if (membership.mustRotate) {
-      return Promise.resolve(rosterWriter.rotationResult)
-    }
-
-    return content.append(connection, edit, schema)
+    state.recordAppendResult(result)
+    appendSchedule.recordAppend(time.nowMs(), { isRefused })
   }
 }

@@ -5,13 +5,16 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { Membership } from './membership.ts'
-import { ACCESS_PROBLEMS } from './problems.ts'
+import type { DocumentProblem } from './problems.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
 /**
- * True if the list of members that this device has stored includes us. The users of a room's
- * document share a key instead of being listed. For them any stored copy is enough, because that
- * key may merely have been replaced.
+ * True if the document can open without the edge, because the list of members that this device has
+ * stored includes us.
+ *
+ * In a room's document, that list has a shared key instead of each user. The key changes from time
+ * to time, and the users then fetch the next one. So an unlisted key does not mean that we have
+ * lost access there, and any stored copy is enough.
  */
 export function canOpenOffline({ group, roster, slot }: Membership): boolean {
   const usesRoomKey = group !== undefined
@@ -21,24 +24,32 @@ export function canOpenOffline({ group, roster, slot }: Membership): boolean {
   return usesRoomKey ? hasStoredCopy : isListedMember
 }
 
+/** For these problems, the document's own error says more than "not a member" would. */
+const SPECIFIC_PROBLEMS: readonly (DocumentProblem | undefined)[] = ['deleted', 'refused', 'quota']
+
+/** After these, waiting longer is pointless. */
+const FINAL_PROBLEMS: readonly (DocumentProblem | undefined)[] = [
+  'deleted',
+  'refused',
+  'removed',
+  'unverified',
+]
+
 /** Waits for the edge to admit a client that is new to the document, and rejects if it does not. */
 export async function waitForAdmission(
   document: SyncedDocument,
   { invitation }: DocumentAccess,
-  limits?: CallOptions,
+  options?: CallOptions,
 ): Promise<void> {
-  // `unverified` means that the edge has sent something that we cannot verify or decrypt.
-  const isRefused = () =>
-    ACCESS_PROBLEMS.includes(document.problem) || document.problem === 'unverified'
-  await document.until('openDocument', () => document.synced || isRefused(), limits)
+  const hasAnswer = () => document.synced || FINAL_PROBLEMS.includes(document.problem)
+  await document.until('openDocument', hasAnswer, options)
 
-  // For these problems the document's own error says more than "not a member" would.
-  const { problem } = document
-  const hasSpecificCause = problem === 'deleted' || problem === 'refused' || problem === 'quota'
-  if (hasSpecificCause && document.error) {
+  if (SPECIFIC_PROBLEMS.includes(document.problem) && document.error) {
     throw document.error
   }
 
+  // We have a role once the verified list of members includes us. The document then opens, even if
+  // some of its edits are `unverified`, and shows that problem in its status.
   if (document.role === undefined) {
     const message = invitation
       ? 'this invitation is not valid. It may have been used or cancelled, or may have expired'

@@ -1,8 +1,10 @@
 // Sends and receives a document's *live* frames, which the edge relays between the connected
 // clients without storing them: edits, presence, and the news that a client has joined or left.
-// Each replica (replica.ts) has one `LiveFrames`. The edge numbers each socket with an *address*.
+// The edge numbers each socket with an *address*.
 //
 // Losing a live frame loses no edit, because every edit is also appended to the document's *log*.
+//
+// The owner (replica.ts) calls `receive` and `handleEdgeLoss` from one queue, so they never overlap.
 
 import { decode } from '../../protocol/core/base/codec.ts'
 import type { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
@@ -14,31 +16,28 @@ import {
   RELAYED_PRESENCE,
 } from '../../protocol/documents/frames.ts'
 import { LIVE_BYTES_MAX, LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
-import type { Alarm } from '../core/index.ts'
 import type { Time } from '../core/internals.ts'
 import type { DeviceLog } from './device-log.ts'
 import type { LogSync } from './log-sync.ts'
 import type { Membership } from './membership.ts'
 import type { PeerSync } from './peer-sync.ts'
 import { mergeOldest } from './pending-updates.ts'
-import type { OutgoingState, PresenceSync } from './presence-sync.ts'
+import type { OutgoingPresence, PresenceSync } from './presence-sync.ts'
+import { SocketSweeper } from './socket-sweeper.ts'
 import { throttle } from './throttle.ts'
 import { mergeInHalves } from './updates.ts'
 
-/**
- * The average interval at which some client of a document asks the edge to *sweep*, which means
- * closing dead sockets (see `#sweepLater`).
- */
-const SWEEP_INTERVAL_MS = 15_000
+/** We send frames without an address, and the edge fills in ours. */
+const NO_ADDRESS = 0
 
 interface Options {
   readonly time: Time
   readonly membership: Membership
   /** This device's copy of the log, with the local edits that are not in the log yet. */
   readonly device: DeviceLog
-  readonly appends: Pick<AppendSchedule, 'setOtherClientCount'>
+  readonly appendSchedule: Pick<AppendSchedule, 'setOtherClientCount'>
   /** Owns the socket. Its `idle` resolves once its queued work, such as reading, has finished. */
-  readonly log: Pick<LogSync, 'send' | 'maySend' | 'idle'>
+  readonly logSync: Pick<LogSync, 'send' | 'mayShareEdits' | 'idle'>
   readonly presenceSync: PresenceSync
   readonly peers: Pick<PeerSync, 'setOffline'>
   random(): number
@@ -46,6 +45,7 @@ interface Options {
   /** Runs the tasks that encrypt and send, one at a time. */
   enqueueOutgoing(task: () => Promise<void>): void
   applyEdit(update: Uint8Array): void
+  /** Once this is true, the document's list of peers has been emptied, and must stay so. */
   isClosing(): boolean
   onChange(): void
 }
@@ -54,20 +54,23 @@ export class LiveFrames {
   readonly #options: Options
   readonly #unsentEdits: Uint8Array[] = []
   readonly #sendEditsSoon: () => void
-  #sweepAlarm: Alarm | undefined
+  readonly #sweeper: SocketSweeper
   #otherClientCount = 0
-  #isClosed = false
 
   constructor(options: Options) {
     this.#options = options
     this.#sendEditsSoon = throttle(options.time, LIVE_PERIOD_MS.edit, () =>
       this.#sendEdits(this.#unsentEdits.splice(0)),
     )
+    this.#sweeper = new SocketSweeper({
+      ...options,
+      countOtherClients: () => this.#otherClientCount,
+      requestSweep: () => options.logSync.send(documentFrame('sweep')),
+    })
   }
 
   close(): void {
-    this.#isClosed = true
-    this.#sweepAlarm?.cancel()
+    this.#sweeper.close()
   }
 
   // ---- sending ----------------------------------------------------------------------------------
@@ -78,18 +81,27 @@ export class LiveFrames {
     this.#sendEditsSoon()
   }
 
-  sendPresence({ senderId, state }: OutgoingState): void {
-    this.#send('presence', async (keys) => keys.seal(presenceUse(senderId), state))
+  /** Every member may send a presence, so it needs only the key that all of them have. */
+  sendPresence({ senderId, encoded }: OutgoingPresence): void {
+    this.#send('presence', async (keys) => keys.seal(presenceUse(senderId), encoded))
   }
 
   #sendEdits(updates: Uint8Array[]): void {
+    const { logSync, membership } = this.#options
+
     this.#send('edit', async (keys) => {
       const update = mergeInHalves(updates)
-      const maySend = update.length <= LIVE_BYTES_MAX && this.#options.log.maySend
-      return maySend ? keys.sealLive(update, this.#options.membership.hasReaders) : undefined
+      if (update.length > LIVE_BYTES_MAX || !logSync.mayShareEdits) {
+        return undefined
+      }
+
+      // An edit must prove that a writer has sent it. Writers check a MAC, but readers lack its key.
+      const needsSignature = membership.hasReaders
+      return keys.sealLive(update, needsSignature)
     })
   }
 
+  /** Sends nothing if we are alone, or if `seal` resolves to undefined. */
   #send(
     kind: 'edit' | 'presence',
     seal: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
@@ -102,7 +114,7 @@ export class LiveFrames {
       const { keys } = this.#options.membership
       const sealed = keys && (await seal(keys))
       if (sealed !== undefined) {
-        this.#options.log.send(documentFrame(kind, 0, sealed))
+        this.#options.logSync.send(documentFrame(kind, NO_ADDRESS, sealed))
       }
     })
   }
@@ -153,26 +165,26 @@ export class LiveFrames {
       return this.#options.onDropped('malformed')
     }
 
-    const state = await this.#decrypt((keys) => keys.open(presenceUse(sender.id), relayed.sealed))
-    if (state === undefined) {
+    const encoded = await this.#decrypt((keys) => keys.open(presenceUse(sender.id), relayed.sealed))
+    if (encoded === undefined) {
       this.#options.onDropped('malformed')
     } else if (!this.#options.isClosing()) {
-      this.#options.presenceSync.receive(address, sender, state)
+      this.#options.presenceSync.receive(address, sender, encoded)
     }
   }
 
   /**
-   * Decrypts a live frame with the current keys. The sender may already use newer keys, from a page
-   * of the log that is still in our queue, so after a failure we wait for that queue and try again.
+   * Decrypts a live frame with the current keys. The sender may already use newer keys, from a part
+   * of the log that we are still reading, so after a failure we wait for that and try again.
    */
   async #decrypt(
     open: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
   ): Promise<Uint8Array | undefined> {
-    const { membership, log } = this.#options
+    const { membership, logSync } = this.#options
     const attempt = () => membership.keys && open(membership.keys)
 
     const plaintext = await attempt()
-    return plaintext ?? log.idle.then(attempt)
+    return plaintext ?? logSync.idle.then(attempt)
   }
 
   // ---- who is connected -------------------------------------------------------------------------
@@ -184,18 +196,18 @@ export class LiveFrames {
 
   #setOtherClientCount(count: number): void {
     this.#otherClientCount = count
-    this.#options.appends.setOtherClientCount(count)
+    this.#options.appendSchedule.setOtherClientCount(count)
   }
 
   #handleLeave(address: number): void {
     this.#setOtherClientCount(Math.max(0, this.#otherClientCount - 1))
-    this.#options.presenceSync.closeRoute(address)
+    this.#options.presenceSync.forgetRoute(address)
   }
 
   async #handleJoin(otherClientCount: number, payload: Uint8Array): Promise<void> {
-    // We need the keys to send anything below, and they may be in a page that is still being read.
+    // We need the keys to send anything below, and we may still be reading them from the log.
     if (this.#options.membership.keys === undefined) {
-      await this.#options.log.idle
+      await this.#options.logSync.idle
     }
 
     this.#setOtherClientCount(otherClientCount)
@@ -218,33 +230,13 @@ export class LiveFrames {
       this.#sendEdits([pending])
     }
 
-    this.#sweepLater()
+    this.#sweeper.restart()
     this.#options.onChange()
   }
 
   handleEdgeLoss(): void {
     this.#setOtherClientCount(0)
-    this.#options.presenceSync.closeEdgeRoutes()
+    this.#options.presenceSync.forgetAllSockets()
     this.#options.peers.setOffline(true)
-  }
-
-  /**
-   * Schedules a request for the edge to close dead sockets. A socket can die without closing, and a
-   * hibernating object looks for dead sockets only when a client requests it.
-   */
-  #sweepLater(): void {
-    const { time, random } = this.#options
-    this.#sweepAlarm?.cancel()
-
-    if (this.#otherClientCount === 0 || this.#isClosed) {
-      return
-    }
-
-    // Every client does this, so the delay grows with their number to keep the total rate constant.
-    const delayMs = SWEEP_INTERVAL_MS * this.#otherClientCount * (0.5 + random())
-    this.#sweepAlarm = time.setAlarm(time.nowMs() + delayMs, () => {
-      this.#options.log.send(documentFrame('sweep'))
-      this.#sweepLater()
-    })
   }
 }

@@ -1,42 +1,50 @@
-// Gets this client into a document at the edge. It builds the `read` frame, which presents an
-// access key, and makes the requests that turn an invitation, a replaced identity or a room's token
-// into a membership. protocol/documents/admission.ts decides which of them is next.
+// Gets this client into a document at the edge:
 //
-// The *roster* is the document's signed list of members, and its *version* is its number of
-// entries. A *group* is the one member that all users with the same role in a room share. A
-// *former identity* is one that this user has replaced.
+// 1. The client sends a `read` frame, which presents an access key (`beginConnection`).
+// 2. If the edge denies that key, the client tries its next one (`handleDenial`). It may have an
+//    invitation's key, and those of the *former* identities that its user has replaced.
+// 3. The edge sends the *roster*, the signed list of members, whose *version* is its number of
+//    entries. If we got in with another key than our own, we now become a member (`ensureKeys`).
+//
+// Each step either sends another `read` frame, or throws a `SyncFailure` to end the connection.
 
-import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { Admission } from '../../protocol/documents/admission.ts'
-import type { LogEntry } from '../../protocol/documents/entry.ts'
 import {
   DENIALS,
   type Denial,
   type DocumentFrame,
+  type LogPage,
   readFrame,
 } from '../../protocol/documents/frames.ts'
-import {
-  type Interruption,
-  PROBLEM_BY_RESULT,
-  type SyncState,
-} from '../../protocol/documents/sync-state.ts'
+import { PROBLEM_BY_RESULT, type SyncState } from '../../protocol/documents/sync-state.ts'
 import type { GroupAccess } from './access-types.ts'
-import { type LogConnection, SyncFailure } from './log-connection.ts'
+import type { LogConnection } from './log-connection.ts'
 import { problemError } from './problems.ts'
+import { renewRoomKey } from './room-key-renewal.ts'
 import type { RosterWriter } from './roster-writer.ts'
-import { deniedKeyRefusal, replacedRefusal } from './sync-errors.ts'
+import { missingKeysRefusal, replacedRefusal } from './sync-errors.ts'
+import { SyncFailure } from './sync-failure.ts'
 import type { LogSyncOptions } from './sync-types.ts'
 
 interface Options
-  extends Pick<LogSyncOptions, 'membership' | 'device' | 'onEdgeLost' | 'onChange'> {
+  extends Pick<LogSyncOptions, 'membership' | 'storedCopy' | 'onEdgeLost' | 'onChange'> {
   readonly state: SyncState
-  readonly rosterWriter: RosterWriter
-  /** Ends the connection. */
-  interrupt(interruption: Interruption): void
+  readonly rosterWriter: Pick<RosterWriter, 'upload'>
+}
+
+interface KeyRejection {
+  readonly edgeVersion: number
+  /** The edge's reason, if it has given one that we know. */
+  readonly denial?: Denial | undefined
+}
+
+/** A frame without a reason counts as the first one, `unknown`. */
+function toRejection({ number, payload: [denialCode = 0] }: DocumentFrame): KeyRejection {
+  return { edgeVersion: number, denial: DENIALS[denialCode] }
 }
 
 export class LogAdmission {
+  /** Remembers which keys we have tried, and decides what follows each answer of the edge. */
   readonly #machine = new Admission()
   readonly #options: Options
 
@@ -44,37 +52,107 @@ export class LogAdmission {
     this.#options = options
   }
 
-  get usesInvitation(): boolean {
-    return this.#machine.usesInvitation
-  }
-
-  startConnection(): void {
+  /** Starts over with our first key, and returns the new connection's first frame. */
+  beginConnection(): Uint8Array {
     this.#machine.startConnection()
-  }
-
-  recordAdmission(): void {
-    this.#machine.recordAdmission()
+    return this.buildReadFrame()
   }
 
   /** Builds the frame that requests the roster from this version on, and the edits that we lack. */
   buildReadFrame(version = this.#options.membership.roster.version): Uint8Array {
-    const { membership, device } = this.#options
+    const { membership, storedCopy } = this.#options
     const { accessKey } = this.#machine.chooseKey(membership)
 
-    return readFrame({ ...device.position, accessKey, version, base: device.base })
+    return readFrame({ ...storedCopy.position, accessKey, version, base: storedCopy.checkpointSeq })
   }
 
   /** Handles the edge's `denied` frame, by trying the next key if there is one. */
   async handleDenial(connection: LogConnection, frame: DocumentFrame): Promise<void> {
-    const { membership, state, rosterWriter, interrupt } = this.#options
-    const edgeVersion = frame.number
-    const denial = DENIALS[frame.payload[0] ?? 0]
+    const { membership, state } = this.#options
+    const rejection = toRejection(frame)
     state.markBehind()
 
+    // In a room's document, all users with the same role share the key of one `group`.
     if (membership.group !== undefined) {
-      return this.renewGroup(connection, membership.group, { edgeVersion, denial })
+      await this.#renewGroupKey(connection, membership.group, rejection)
+    } else {
+      await this.#prepareNextKey(connection, rejection)
     }
 
+    connection.send(this.buildReadFrame())
+  }
+
+  /**
+   * Call this once the page's roster has been read. It resolves to `ready` if we are a member with
+   * the current keys. Otherwise it takes one step towards that, and requests another page.
+   */
+  async ensureKeys(connection: LogConnection, page: LogPage): Promise<'ready' | 'requested'> {
+    const { membership } = this.#options
+    const { roster } = membership
+
+    // The roster holds the document's keys in one encrypted envelope for each member, but an entry
+    // can travel without its envelopes. If the edge has some that we lack, we read those again.
+    if (page.version === roster.version && page.completeVersion > roster.completeVersion) {
+      connection.send(this.buildReadFrame(roster.completeVersion))
+      return 'requested'
+    }
+
+    if (membership.lacksEnvelope) {
+      throw new SyncFailure('refused', { refusal: missingKeysRefusal() })
+    }
+
+    if (this.#machine.usesInvitation) {
+      await this.#joinByInvitation(connection, page.version)
+      connection.send(this.buildReadFrame())
+      return 'requested'
+    }
+
+    await this.#takeOverFormerMembership(connection, page.version)
+
+    if (membership.keys !== undefined) {
+      this.#machine.recordAdmission()
+      return 'ready'
+    }
+
+    // Only a room's users can get newer keys. Anybody else who lacks them has been removed.
+    if (membership.group === undefined) {
+      throw new SyncFailure('removed')
+    }
+
+    await this.#renewGroupKey(connection, membership.group, { edgeVersion: page.version })
+    connection.send(this.buildReadFrame())
+    return 'requested'
+  }
+
+  /** Undeletes a deleted document if the application has asked for that, or else stops syncing. */
+  async handleDeletion(connection: LogConnection, edgeVersion: number): Promise<void> {
+    const { membership } = this.#options
+
+    // We still take a former identity's place, so that this one can undelete the document later.
+    if (!membership.lacksEnvelope) {
+      await this.#takeOverFormerMembership(connection, edgeVersion)
+    }
+
+    // There is no entry unless this client wants to undelete the document.
+    const undeletionEntry = await membership.changes.undelete()
+    const result = undeletionEntry && (await connection.append(undeletionEntry))
+
+    // After `stale`, somebody else has changed the roster, so that is worth reading too.
+    if (result === 'ok' || result === 'stale') {
+      return connection.send(this.buildReadFrame())
+    }
+
+    if (result === 'quota') {
+      throw new SyncFailure('quota')
+    }
+
+    const refusal = { error: problemError('deleted'), isPermanent: true }
+    throw new SyncFailure('deleted', { refusal })
+  }
+
+  /** Throws if no key is left. */
+  async #prepareNextKey(connection: LogConnection, { edgeVersion, denial }: KeyRejection) {
+    const { membership, rosterWriter } = this.#options
     const versions = { edge: edgeVersion, own: membership.roster.version }
     const next = this.#machine.handleDenial(denial, versions, membership)
 
@@ -85,28 +163,24 @@ export class LogAdmission {
       case 'replaced':
         // The user is still a member, under a newer identity than ours. Unlike `removed`, this
         // leaves the document in the user's list.
-        return interrupt({ problem: 'refused', refusal: replacedRefusal() })
+        throw new SyncFailure('refused', { refusal: replacedRefusal() })
       case 'upload-roster':
         // The edge cannot know our key yet, because the document is new or the edge has lost data.
-        await rosterWriter.upload(connection, edgeVersion)
-        break
+        return rosterWriter.upload(connection, edgeVersion)
       case 'discard-invitation':
-        membership.discardInvitation()
-        break
+        return membership.discardInvitation()
       case 'try-next-key':
-        break
+        return
     }
-
-    connection.send(this.buildReadFrame())
   }
 
-  /** Uses the invitation with which we have read the roster, and then reads as a member. */
-  async join(connection: LogConnection, edgeVersion: number): Promise<void> {
+  async #joinByInvitation(connection: LogConnection, edgeVersion: number): Promise<void> {
     const { membership, rosterWriter } = this.#options
     await rosterWriter.upload(connection, edgeVersion)
 
-    const entry = await membership.changes.join()
-    const result = entry && (await connection.append(entry))
+    // There is no entry if the roster no longer offers the invitation.
+    const joinEntry = await membership.changes.join()
+    const result = joinEntry && (await connection.append(joinEntry))
 
     const next = this.#machine.handleJoinResult(result)
     if (next === 'quota') {
@@ -116,98 +190,41 @@ export class LogAdmission {
     if (next === 'discard-invitation') {
       membership.discardInvitation()
     }
-
-    connection.send(this.buildReadFrame())
   }
 
   /**
-   * Appends the entry that moves a former identity's membership to this one. It always throws to
-   * end the connection, because the edge admitted that connection with the former identity's key.
+   * If a former identity is still a member, this moves its membership to ours. It then always ends
+   * the connection, because the edge has admitted that with the former identity's key.
    */
-  async takeOver(connection: LogConnection, edgeVersion: number, entry: LogEntry): Promise<never> {
-    await this.#options.rosterWriter.upload(connection, edgeVersion)
-
-    const result = await connection.append(entry)
-    if (result === 'not-allowed') {
-      throw new SyncFailure('refused')
+  async #takeOverFormerMembership(connection: LogConnection, edgeVersion: number): Promise<void> {
+    const { membership, rosterWriter } = this.#options
+    const takeOverEntry = await membership.changes.takeOver()
+    if (takeOverEntry === undefined) {
+      return
     }
 
-    throw new SyncFailure(result && PROBLEM_BY_RESULT[result])
+    await rosterWriter.upload(connection, edgeVersion)
+
+    const result = await connection.append(takeOverEntry)
+    const problem = result === 'not-allowed' ? 'refused' : result && PROBLEM_BY_RESULT[result]
+    throw problem ? new SyncFailure(problem) : SyncFailure.reconnect('our key has changed')
   }
 
-  /**
-   * Handles a deleted document. If a former identity of this user is a member, we still take its
-   * place, so that the new identity can undelete the document later. Then we undelete it if that
-   * was requested, and otherwise stop syncing.
-   */
-  async handleDeletion(connection: LogConnection, edgeVersion: number): Promise<void> {
-    const { membership, interrupt } = this.#options
+  async #renewGroupKey(connection: LogConnection, group: GroupAccess, rejection: KeyRejection) {
+    const { membership, state, rosterWriter } = this.#options
+    const { edgeVersion, denial } = rejection
 
-    // Taking over needs the *envelope* that holds the document's keys, which may not have arrived.
-    const takeOverEntry = membership.lacksEnvelope ? undefined : await membership.changes.takeOver()
-    if (takeOverEntry !== undefined) {
-      return this.takeOver(connection, edgeVersion, takeOverEntry)
-    }
-
-    const undeletion = await membership.changes.undelete()
-    const result = undeletion && (await connection.append(undeletion))
-    if (result === 'ok' || result === 'stale') {
-      return connection.send(this.buildReadFrame())
-    }
-
-    if (result === 'quota') {
-      throw new SyncFailure(result)
-    }
-
-    const refusal = { error: problemError('deleted'), isPermanent: true }
-    interrupt({ problem: 'deleted', refusal })
-  }
-
-  /**
-   * Called when our key for a room's document is denied or outdated. Fetches the current key from
-   * the application's server, and continues reading on the same socket.
-   */
-  async renewGroup(
-    connection: LogConnection,
-    group: GroupAccess,
-    { edgeVersion, denial }: { edgeVersion: number; denial?: Denial | undefined },
-  ): Promise<void> {
-    const { membership, state, rosterWriter, interrupt } = this.#options
+    // The socket stays open, but without a valid key we are as good as disconnected.
     state.markUnsynced()
     this.#options.onEdgeLost()
     this.#options.onChange()
 
     const versions = { edge: edgeVersion, own: membership.roster.version }
-    const next = this.#machine.handleOutdatedRoomKey(versions, {
-      isWriter: membership.isWriter,
-      denial,
-    })
-    if (next === 'upload-roster') {
+    const { isWriter } = membership
+    if (this.#machine.handleOutdatedRoomKey(versions, { isWriter, denial }) === 'upload-roster') {
       await rosterWriter.upload(connection, edgeVersion)
-      return connection.send(this.buildReadFrame())
+    } else {
+      await renewRoomKey(connection, this.#machine, membership, group)
     }
-
-    const deniedId = membership.self.id
-
-    try {
-      await membership.renewGroup(group)
-    } catch (error) {
-      if (!(error instanceof WaypostError)) {
-        throw error
-      }
-
-      connection.throwIfClosed()
-      const { isPermanent, waitMs } = this.#machine.handleRoomKeyFailure(error)
-      return interrupt({ problem: 'refused', refusal: { error, isPermanent }, waitMs })
-    }
-
-    connection.throwIfClosed()
-
-    const isNew = !equalBytes(membership.self.id, deniedId)
-    if (this.#machine.handleRoomKey({ isNew }) === 'pause') {
-      return interrupt({ problem: 'refused', refusal: deniedKeyRefusal() })
-    }
-
-    connection.send(this.buildReadFrame())
   }
 }

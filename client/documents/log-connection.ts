@@ -1,14 +1,13 @@
-// One connection to a document's *log*, the sequence of encrypted edits that the edge stores.
-// log-sync.ts creates one for each attempt to connect. It turns the socket's frames into requests
-// with responses, and transfers large blobs in parts.
+// One connection to a document's *log*, the sequence of encrypted edits that the edge stores. It
+// turns the socket's frames into requests with responses. A *seq* is the number of a log entry. A
+// *blob* is an edit or a snapshot that is too large for an entry, and travels in parts.
 //
-// The edge sends the log in *pages*, and a *seq* numbers its entries. A *blob* is an edit or a
-// snapshot that is too large for an entry. At most one request is in flight at a time.
+// Responses carry no id, so a caller must await each request before it makes the next. The task
+// queue in connection-manager.ts ensures that.
 
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { encodeLogEntry, type LogEntry, readBlobName } from '../../protocol/documents/entry.ts'
 import {
   type DocumentFrame,
@@ -20,61 +19,44 @@ import {
   type VersionPage,
 } from '../../protocol/documents/frames.ts'
 import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
-import type { SyncProblem } from '../../protocol/documents/sync-state.ts'
+import { PageCounter } from './page-counter.ts'
+import { SyncFailure } from './sync-failure.ts'
 
-/**
- * Thrown to end the current connection. If `problem` is undefined, the client reconnects after a
- * short delay.
- */
-export class SyncFailure extends Error {
-  readonly problem: SyncProblem | undefined
-
-  constructor(problem?: SyncProblem) {
-    super(problem)
-    this.problem = problem
-  }
-}
-
-/** Runs one step of a longer exchange, once the connection is free for it. */
+/** Runs one request of a longer exchange, once the connection is free for it. */
 export type RunStep = <Result>(step: () => Promise<Result>) => Promise<Result>
 
-/** The requests whose response can be as large as a part of a blob. */
-const DOWNLOADS: readonly DocumentFrame['kind'][] = [
-  'download',
-  'downloadCheckpoint',
-  'readVersion',
-]
-
-/** `responseBytes` is how large the response may be, if it is a page or a download. */
+/**
+ * The socket treats a long silence after a frame as a sign that it is dead. `responseBytes` makes
+ * it allow time for a response of that size.
+ */
 type SendFrame = (frame: Uint8Array, responseBytes?: number) => void
+
+/** Undefined if the edge has answered with a code that this version does not know. */
+type Result = RequestResult | undefined
+
+interface EdgeResponse {
+  readonly result: Result
+  readonly payload: Uint8Array
+}
 
 interface AppendOptions {
   readonly blob?: Uint8Array | undefined
-  /** The first seq that we have not read. The edge refuses a removal if its log has that entry. */
+  /**
+   * The first seq that we have not read. The edge removes a member only for a client that has read
+   * the whole log. Other entries can leave this out.
+   */
   readonly unreadSeq?: number
-  /** Lets other requests run between the steps of an upload. */
+  /** Pass this to let other requests run between the parts of a long upload. */
   readonly runStep?: RunStep
 }
 
-/** Matches requests to responses on one socket. A request rejects if the socket is lost. */
 export class LogConnection {
+  /** Counts the pages in which the edge sends the log. */
+  readonly pages = new PageCounter()
+  readonly #send: SendFrame
   #isOpen = true
   #downloadedPartCount = 0
-  /**
-   * A response is handled as soon as it arrives, but pages wait in a queue until log-reader.ts
-   * reads them. These counts tell whether it has read all pages that arrived before a response. The
-   * response `stale` means that a request was based on an outdated state of the document.
-   */
-  readonly #pages = {
-    received: 0,
-    read: 0,
-    /** How many had been received when the edge last answered `stale`. */
-    beforeStale: 0,
-    /** How many had been received when the edge last answered any request. */
-    beforeResult: 0,
-  }
-  readonly #send: SendFrame
-  #response: PromiseWithResolvers<DocumentFrame> | undefined
+  #response: PromiseWithResolvers<EdgeResponse> | undefined
 
   constructor(send: SendFrame) {
     this.#send = send
@@ -86,91 +68,66 @@ export class LogConnection {
 
   /** How many pages and parts of blobs have arrived. */
   get progress(): number {
-    return this.#pages.received + this.#downloadedPartCount
+    return this.pages.receivedCount + this.#downloadedPartCount
   }
 
-  /**
-   * True if the edge rejected a request as stale, and the client has not yet read the log pages
-   * that arrived before that rejection.
-   */
-  get isBehind(): boolean {
-    return this.#pages.read < this.#pages.beforeStale
-  }
-
-  /** True once the client has read the pages that arrived before the edge's latest response. */
-  get hasReadEarlierPages(): boolean {
-    return this.#pages.read >= this.#pages.beforeResult
-  }
-
-  /**
-   * Throws if the socket has been lost, which stops this connection's tasks from making further
-   * changes.
-   */
+  /** Stops a task from making further changes once its connection has been lost. */
   throwIfClosed(): void {
     if (!this.isOpen) {
-      throw new SyncFailure()
+      throw SyncFailure.reconnect('connection lost')
     }
   }
 
+  /** Rejects the request in flight, and all later ones. */
+  close(): void {
+    this.#isOpen = false
+    this.#response?.reject(SyncFailure.reconnect('connection lost'))
+  }
+
+  /** Sends a frame without waiting for a response. */
   send(frame: Uint8Array): void {
     if (this.isOpen) {
       this.#send(frame)
     }
   }
 
+  /** Like `send`, but expects a large page in return. */
   requestPage(readFrame: Uint8Array): void {
     if (this.isOpen) {
       this.#send(readFrame, CHUNK_BYTES)
     }
   }
 
-  countReceivedPage(): void {
-    this.#pages.received++
+  /** Handles the response to the request in flight. */
+  receiveResult({ number: resultCode, payload }: DocumentFrame): void {
+    const result = RESULTS[resultCode]
+    this.pages.recordResponse(result)
+    this.#response?.resolve({ result, payload })
   }
 
-  countReadPage(): void {
-    this.#pages.read++
-  }
-
-  /** Handles the response to the request in flight. Its `number` is an index into `RESULTS`. */
-  receiveResult(frame: DocumentFrame): void {
-    if (RESULTS[frame.number] === 'stale') {
-      this.#pages.beforeStale = this.#pages.received
-    }
-
-    this.#pages.beforeResult = this.#pages.received
-    this.#response?.resolve(frame)
-  }
-
-  close(): void {
-    this.#isOpen = false
-    this.#response?.reject(new SyncFailure())
-  }
+  // ---- requests ---------------------------------------------------------------------------------
 
   /** Resolves once everything that the edge had sent before this call has arrived. */
   async roundTrip(): Promise<void> {
-    await this.#request('barrier', 0, NO_BYTES)
+    await this.#request(documentFrame('barrier'))
   }
 
   /** Appends an entry to the edge's log. Its blob is only uploaded if the edge requests it. */
   async append(
     entry: LogEntry,
-    { blob, unreadSeq = 0, runStep = (step) => step() }: AppendOptions = {},
-  ): Promise<RequestResult | undefined> {
-    const request = async (kind: DocumentFrame['kind'], number: number, payload: Uint8Array) => {
-      const response = await runStep(() => this.#request(kind, number, payload))
-      return RESULTS[response.number]
-    }
-    const appendEntry = () => request('append', unreadSeq, encodeLogEntry(entry))
+    { blob, unreadSeq, runStep = (step) => step() }: AppendOptions = {},
+  ): Promise<Result> {
+    const request = async (frame: Uint8Array) => (await runStep(() => this.#request(frame))).result
+    const appendEntry = () => request(documentFrame('append', unreadSeq, encodeLogEntry(entry)))
 
     const result = await appendEntry()
     if (result !== 'needs-blob' || blob === undefined) {
       return result
     }
 
-    for (let index = 0; index * CHUNK_BYTES < blob.length; index++) {
-      const part = blob.subarray(index * CHUNK_BYTES, (index + 1) * CHUNK_BYTES)
-      const partResult = await request('upload', index, part)
+    for (let partIndex = 0; partIndex * CHUNK_BYTES < blob.length; partIndex++) {
+      const part = blob.subarray(partIndex * CHUNK_BYTES, (partIndex + 1) * CHUNK_BYTES)
+      const partResult = await request(documentFrame('upload', partIndex, part))
       if (partResult !== 'ok') {
         return partResult
       }
@@ -180,15 +137,19 @@ export class LogConnection {
   }
 
   /** Appends a series of membership entries, of which only the last needs a signature. */
-  async appendRun(run: readonly LogEntry[]): Promise<RequestResult | undefined> {
+  async appendRun(run: readonly LogEntry[]): Promise<Result> {
     const payload = encode(ENTRY_LIST, run.map(encodeLogEntry))
-    const { number } = await this.#request('appendRun', 0, payload)
-    return RESULTS[number]
+    const { result } = await this.#request(documentFrame('appendRun', undefined, payload))
+    return result
   }
 
+  /** Downloads the next page of the document as it was at this date. */
   async readVersion(dateMs: number, afterSeq: number): Promise<VersionPage> {
-    const { number, payload } = await this.#request('readVersion', afterSeq, encode(u64, dateMs))
-    if (RESULTS[number] !== 'ok') {
+    const frame = documentFrame('readVersion', afterSeq, encode(u64, dateMs))
+    const { result, payload } = await this.#request(frame, CHUNK_BYTES)
+
+    // The edge has no other reason to refuse this request.
+    if (result !== 'ok') {
       throw new WaypostError('not-allowed', 'only an admin can read earlier versions')
     }
 
@@ -200,19 +161,18 @@ export class LogConnection {
     return decode(VERSION_PAGE, payload)
   }
 
-  /** Downloads the blob of a large edit or a checkpoint. The caller must check the hash. */
+  /** Downloads the blob of a large edit or a snapshot. The caller must check the hash. */
   async download(seq: number, entry: LogEntry): Promise<Uint8Array> {
     const { length } = readBlobName(entry)
     const kind = entry.kind === 'checkpoint' ? 'downloadCheckpoint' : 'download'
     const parts: Uint8Array[] = []
 
     while (parts.length * CHUNK_BYTES < Math.min(length, BLOB_BYTES_MAX)) {
-      const index = new Writer().u32(parts.length).done()
-      const { number, payload } = await this.#request(kind, seq, index)
-
-      // A new checkpoint has replaced the blob.
-      if (RESULTS[number] !== 'ok') {
-        throw new SyncFailure()
+      const partIndex = new Writer().u32(parts.length).done()
+      const frame = documentFrame(kind, seq, partIndex)
+      const { result, payload } = await this.#request(frame, CHUNK_BYTES)
+      if (result !== 'ok') {
+        throw SyncFailure.reconnect('a snapshot has replaced the blob')
       }
 
       parts.push(payload)
@@ -222,17 +182,10 @@ export class LogConnection {
     return concat(parts)
   }
 
-  /** Depending on the kind, `number` is a seq or the index of a part. It is 0 if unused. */
-  #request(
-    kind: DocumentFrame['kind'],
-    number: number,
-    payload: Uint8Array,
-  ): Promise<DocumentFrame> {
+  #request(frame: Uint8Array, responseBytes?: number): Promise<EdgeResponse> {
     this.throwIfClosed()
     this.#response = Promise.withResolvers()
-
-    const responseBytes = DOWNLOADS.includes(kind) ? CHUNK_BYTES : 0
-    this.#send(documentFrame(kind, number, payload), responseBytes)
+    this.#send(frame, responseBytes)
 
     return this.#response.promise
   }

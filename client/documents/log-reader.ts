@@ -1,35 +1,35 @@
-// Reads a document's log of encrypted edits, which the edge sends in pages. log-sync.ts passes each
-// page here from its queue, one at a time.
+// Reads the pages in which the edge sends a document's log, one at a time. Each page is read in
+// three steps: the *roster* (the signed list of members), then our keys, and then the edits. If a
+// step needs more from the edge, it sends a request and returns, and the next page starts over.
 //
-// A page is read in three steps: the signed roster of members, then our keys, which an *envelope*
-// in the roster holds, and then the edits. A roster's *version* is its number of entries. An entry
-// can travel without its envelopes, so `completeVersion` says up to which version a copy has all
-// envelopes of the current keys.
+// A roster's *version* is its number of entries. An edit is *pending* until we see it in the log.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
-import type { LogEntry } from '../../protocol/documents/entry.ts'
 import type { LogPage } from '../../protocol/documents/frames.ts'
-import type { Interruption, SyncState } from '../../protocol/documents/sync-state.ts'
-import { isInNextEntry } from '../../protocol/documents/waiting-edit.ts'
+import type { SyncState } from '../../protocol/documents/sync-state.ts'
+import type { EditWriter } from './edit-writer.ts'
 import type { LogAdmission } from './log-admission.ts'
-import { type LogConnection, SyncFailure } from './log-connection.ts'
+import type { LogConnection } from './log-connection.ts'
 import type { LogContent } from './log-content.ts'
 import type { RosterWriter } from './roster-writer.ts'
 import type { SchemaGuard } from './schema-guard.ts'
 import type { SyncCalls } from './sync-calls.ts'
-import { missingKeysRefusal } from './sync-errors.ts'
+import { SyncFailure } from './sync-failure.ts'
 import type { LogSyncOptions } from './sync-types.ts'
 
-interface Options
-  extends Pick<LogSyncOptions, 'membership' | 'device' | 'appends' | 'time' | 'apply'> {
+interface Options extends Pick<LogSyncOptions, 'membership' | 'appendSchedule' | 'time' | 'apply'> {
+  /** Tracks whether we have read everything, and what keeps us from doing so. */
   readonly state: SyncState
-  readonly content: LogContent
+  /** Gets us the document's keys, and builds the request for the next page. */
   readonly admission: LogAdmission
+  /** Decrypts a page's edits, and adds them to this device's copy. */
+  readonly content: LogContent
+  /** Settles the differences between our roster and the edge's. */
   readonly rosterWriter: RosterWriter
-  readonly schemaGuard: SchemaGuard
-  readonly syncCalls: SyncCalls
-  /** Ends the connection. */
-  interrupt(interruption: Interruption): void
+  readonly editWriter: Pick<EditWriter, 'clearObsoleteProblem'>
+  readonly schemaGuard: Pick<SchemaGuard, 'noteSchemasInRoomLog'>
+  /** The application's calls of `sync()` that are waiting. */
+  readonly syncCalls: Pick<SyncCalls, 'alsoWaitForPendingEdits'>
   /** Called whenever the log has been read to its end, so that the client can write. */
   onCaughtUp(connection: LogConnection): Promise<void>
 }
@@ -41,146 +41,119 @@ export class LogReader {
     this.#options = options
   }
 
+  /** Throws a `SyncFailure` if the connection has to end. */
   async read(connection: LogConnection, page: LogPage): Promise<void> {
-    const { membership, appends, state, admission, rosterWriter } = this.#options
-    const { roster } = membership
-    connection.countReadPage()
+    const { membership, state, admission } = this.#options
+    connection.pages.countRead()
 
     if (!page.isLast) {
       state.markBehind()
     }
 
-    // First catch up with the edge's roster, asking for more pages if necessary. Then check that
-    // both have the same hash at that version, which proves that they have the same entries.
-    if (!(await membership.add(page.roster))) {
-      rosterWriter.failOnConflict('unverified')
-    }
-
-    if (page.version > roster.version) {
+    if ((await this.#readRoster(page)) === 'incomplete') {
       return connection.requestPage(admission.buildReadFrame())
     }
 
-    if (!equalBytes(roster.hashAt(page.version), page.rosterHash)) {
-      rosterWriter.failOnConflict('unverified')
-    }
-
-    membership.confirm(page.version)
-    appends.setEpoch(roster.epoch)
-
-    if (roster.isDeleted) {
+    if (membership.roster.isDeleted) {
       state.recordDeletion({ isFinal: page.isFinal === true })
       return admission.handleDeletion(connection, page.version)
     }
 
-    await this.#readWithKeys(connection, page)
-  }
-
-  /** Goes on to the edits if we have the current keys, and otherwise tries to get them. */
-  async #readWithKeys(connection: LogConnection, page: LogPage): Promise<void> {
-    const { membership, admission, interrupt } = this.#options
-    const { roster } = membership
-
-    // If the edge has envelopes that we lack, we read their entries again.
-    const hasEdgeMoreEnvelopes =
-      page.version === roster.version && page.completeVersion > roster.completeVersion
-    if (hasEdgeMoreEnvelopes) {
-      return connection.send(admission.buildReadFrame(roster.completeVersion))
+    if ((await admission.ensureKeys(connection, page)) === 'requested') {
+      return
     }
 
-    if (membership.lacksEnvelope) {
-      return interrupt({ problem: 'refused', refusal: missingKeysRefusal() })
-    }
-
-    if (admission.usesInvitation) {
-      return admission.join(connection, page.version)
-    }
-
-    // If a former identity of this user is still a member, we take its place first.
-    const takeOverEntry = await membership.changes.takeOver()
-    if (takeOverEntry !== undefined) {
-      return admission.takeOver(connection, page.version, takeOverEntry)
-    }
-
-    // In a room's document, our key is that of a `group`, and the application's server can supply
-    // the current one. Anybody else who lacks the current keys has been removed.
-    if (membership.keys === undefined && membership.group !== undefined) {
-      return admission.renewGroup(connection, membership.group, { edgeVersion: page.version })
-    }
-
-    if (membership.keys === undefined) {
-      throw new SyncFailure('removed')
-    }
-
-    admission.recordAdmission()
     await this.#readEdits(connection, page)
+
+    if (page.isLast) {
+      await this.#finishReading(connection, page)
+    } else {
+      connection.requestPage(admission.buildReadFrame())
+    }
   }
 
-  /** Applies a page's edits. After the last page, the client is synced and starts to write. */
-  async #readEdits(connection: LogConnection, page: LogPage): Promise<void> {
-    const { membership, device, state, content, admission, rosterWriter } = this.#options
+  /** Catches up with the edge's roster. Throws if ours conflicts with it. */
+  async #readRoster(page: LogPage): Promise<'complete' | 'incomplete'> {
+    const { membership, rosterWriter, appendSchedule } = this.#options
     const { roster } = membership
 
-    // The removal of a member has invalidated edits that we had accepted. We reconnect, and read
-    // the log from its beginning.
-    if (content.hasVoidRows) {
-      device.dropHarmful()
-      device.restart()
-      this.#options.syncCalls.includePendingEdits()
-      throw new SyncFailure()
+    const areEntriesValid = await membership.add(page.roster)
+    if (!areEntriesValid) {
+      return rosterWriter.failOnConflict('unverified')
     }
 
-    const { updates, omittedBytes } = await content.read(connection, page)
+    if (page.version > roster.version) {
+      return 'incomplete'
+    }
+
+    // The same hash at the edge's version proves that both rosters have the same entries.
+    if (!equalBytes(roster.hashAt(page.version), page.rosterHash)) {
+      return rosterWriter.failOnConflict('unverified')
+    }
+
+    membership.confirm(page.version)
+    appendSchedule.setEpoch(roster.epoch)
+    return 'complete'
+  }
+
+  async #readEdits(connection: LogConnection, page: LogPage): Promise<void> {
+    const { state, content, syncCalls, appendSchedule, editWriter, time } = this.#options
+
+    // The removal of a member has invalidated edits that we had accepted, so we start over.
+    if (content.hasVoidedContent) {
+      content.deleteRows()
+      syncCalls.alsoWaitForPendingEdits()
+      throw SyncFailure.reconnect('the log must be read again')
+    }
+
+    const { updates, omittedBytes } = await content.addPage(connection, page)
     state.clearReadProblem()
-    this.#reviewPendingEdits(page, omittedBytes)
+
+    // A snapshot of the log may have freed the space for an entry that the edge had refused.
+    const hasSnapshot = page.checkpoint.length > 0
+    if (hasSnapshot) {
+      appendSchedule.endPause()
+    }
+
+    // We append again whatever the snapshot has left out, but only so much per day.
+    if (omittedBytes > 0) {
+      appendSchedule.recordOmission(omittedBytes, time.nowMs())
+    }
+
+    // Part of our copy has been replaced, and what the new part lacks has become pending again.
+    if (page.isRestart || hasSnapshot) {
+      syncCalls.alsoWaitForPendingEdits()
+    }
+
+    editWriter.clearObsoleteProblem()
     this.#options.apply(updates)
+  }
 
-    if (!page.isLast) {
-      return connection.requestPage(admission.buildReadFrame())
+  /** Gives the edge what it lacks of our roster. After that, the client may write. */
+  async #finishReading(connection: LogConnection, page: LogPage): Promise<void> {
+    const { membership, state, rosterWriter, schemaGuard } = this.#options
+    const { roster } = membership
+
+    const isRoomDocument = membership.group !== undefined
+    if (isRoomDocument) {
+      schemaGuard.noteSchemasInRoomLog()
     }
 
-    if (membership.group !== undefined) {
-      this.#options.schemaGuard.checkRoomLog()
-    }
-
-    // The edge may lack roster entries or envelopes that we have.
+    // The edge answers new entries with another page, which brings us back here.
     if (page.version < roster.version) {
       return rosterWriter.upload(connection, page.version)
     }
 
-    if (page.completeVersion < roster.completeVersion) {
-      await connection.append(roster.entries[page.completeVersion] as LogEntry)
+    // A roster entry can travel without the members' encrypted keys, and `completeVersion` counts
+    // the entries before the first such gap. If we can fill the edge's gap, we send that entry.
+    const entryWithGap = roster.entries[page.completeVersion]
+    if (entryWithGap !== undefined && page.completeVersion < roster.completeVersion) {
+      await connection.append(entryWithGap)
     }
 
     connection.throwIfClosed()
     state.markCaughtUp()
     rosterWriter.endConflict()
     await this.#options.onCaughtUp(connection)
-  }
-
-  /** An edit is *pending* until we see it in the log, so each page can change which ones are. */
-  #reviewPendingEdits(page: LogPage, omittedBytes: number): void {
-    const { device, appends, time, state, syncCalls } = this.#options
-
-    // A checkpoint is a snapshot that replaces the beginning of the log. It may have freed the
-    // space for an entry that the edge had refused.
-    const hasCheckpoint = page.checkpoint.length > 0
-    if (hasCheckpoint) {
-      appends.endPause()
-    }
-
-    if (omittedBytes > 0) {
-      appends.recordOmission(omittedBytes, time.nowMs())
-    }
-
-    // The log has been replaced, and whatever the new one lacks has become pending again.
-    if (page.isRestart || hasCheckpoint) {
-      syncCalls.includePendingEdits()
-    }
-
-    // A failure to write no longer matters once we have nothing left to write.
-    const hasEditsToAppend = [...device.pending.values()].some(isInNextEntry)
-    if (!hasEditsToAppend) {
-      state.clearWriteProblem()
-    }
   }
 }

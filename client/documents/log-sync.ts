@@ -1,17 +1,11 @@
-// Keeps this device's copy of a document's log of encrypted edits in sync with the edge's. Each
-// replica (replica.ts) has one `LogSync`, which owns the socket and the timer.
+// Keeps this device's copy of a document in sync with the edge's *log* of encrypted edits. This
+// class assembles the parts that do so, and is their interface to the rest of the client.
 //
-// After connecting, the client reads the log page by page (log-reader.ts). From then on it writes
-// changes to the roster of members (roster-writer.ts), its own edits (edit-writer.ts), and the
-// snapshots, or *checkpoints*, that the edge asks for (checkpoint-writer.ts). An edit is *pending*
-// until we have read it back from the log.
-//
-// Cryptography is asynchronous, so all of this runs as tasks in a single queue. A task that fails
-// ends the connection, and the next connection resumes from what the device has stored.
+// After connecting, the client reads the log page by page. Once it has read everything, it writes
+// changes to the *roster* (the signed list of members), its own edits, and the *checkpoints*
+// (snapshots of the log) that the edge asks for.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { SerialQueue } from '../../protocol/core/base/promises.ts'
-import { earliestAppendAtMs } from '../../protocol/documents/append-schedule.ts'
 import type { LogEntry } from '../../protocol/documents/entry.ts'
 import {
   type DocumentFrame,
@@ -19,101 +13,126 @@ import {
   type RequestResult,
 } from '../../protocol/documents/frames.ts'
 import {
-  type Interruption,
-  PROBLEM_BY_RESULT,
   type SyncProblem,
   type SyncRefusal,
   SyncState,
 } from '../../protocol/documents/sync-state.ts'
-import type { Alarm } from '../core/index.ts'
 import { CheckpointWriter } from './checkpoint-writer.ts'
+import { ConnectionManager } from './connection-manager.ts'
+import { ContentUploader } from './content-uploader.ts'
 import { EditWriter } from './edit-writer.ts'
+import { EntryOpener } from './entry-opener.ts'
 import { LogAdmission } from './log-admission.ts'
-import { LogConnection } from './log-connection.ts'
-import { LogContent, type MergedLog, type StoredVersion } from './log-content.ts'
+import type { LogConnection } from './log-connection.ts'
+import { LogContent } from './log-content.ts'
 import { LogReader } from './log-reader.ts'
-import { problemError } from './problems.ts'
 import { RosterWriter } from './roster-writer.ts'
 import { SchemaGuard } from './schema-guard.ts'
+import { ServerWriter } from './server-writer.ts'
 import { SyncCalls } from './sync-calls.ts'
-import { toProblem } from './sync-errors.ts'
-import type { LogSocket, LogSyncOptions, RosterTask } from './sync-types.ts'
+import type { LogSyncOptions, RosterTask } from './sync-types.ts'
+import { readVersion, type StoredVersion } from './version-reader.ts'
 
 export class LogSync {
+  /** How the application's server writes, since it has no Y.Doc to edit. */
+  readonly serverWriter: ServerWriter
   readonly #options: LogSyncOptions
   readonly #state = new SyncState()
-  readonly #tasks = new SerialQueue()
-  readonly #content: LogContent
-  readonly #schemaGuard: SchemaGuard
-  readonly #syncCalls: SyncCalls
-  readonly #rosterWriter: RosterWriter
+  readonly #connections: ConnectionManager
+  readonly #opener: EntryOpener
   readonly #admission: LogAdmission
   readonly #reader: LogReader
-  readonly #checkpoints: CheckpointWriter
+  readonly #rosterWriter: RosterWriter
   readonly #editWriter: EditWriter
-  #socket: LogSocket | undefined
-  #connection: LogConnection | undefined
-  /** Wakes us for the next append while we are connected, and for the next connection otherwise. */
-  #alarm: Alarm | undefined
-  #isClosed = false
+  readonly #checkpointWriter: CheckpointWriter
+  readonly #syncCalls: SyncCalls
 
   constructor(options: LogSyncOptions) {
+    const { membership, storedCopy, suite } = options
     const state = this.#state
-    const content = new LogContent(options.suite.hash, options.membership, options.device)
-    const syncCalls = new SyncCalls(options.device)
-    const rosterWriter = new RosterWriter(options)
-    const interrupt = (interruption: Interruption) => this.#interrupt(interruption)
-    const shared = { ...options, state, content, syncCalls, rosterWriter, interrupt }
+    const schemaGuard = new SchemaGuard(options)
 
     this.#options = options
-    this.#content = content
-    this.#syncCalls = syncCalls
-    this.#rosterWriter = rosterWriter
-    this.#schemaGuard = new SchemaGuard(options, content)
-    this.#admission = new LogAdmission(shared)
-    this.#reader = new LogReader({
-      ...shared,
-      admission: this.#admission,
-      schemaGuard: this.#schemaGuard,
-      onCaughtUp: (connection) => this.#sendDueChanges(connection),
+    this.#syncCalls = new SyncCalls(storedCopy)
+    this.#rosterWriter = new RosterWriter(options)
+    this.#opener = new EntryOpener(suite.hash, membership, storedCopy)
+    this.#admission = new LogAdmission({ ...options, state, rosterWriter: this.#rosterWriter })
+    this.#connections = new ConnectionManager({
+      ...options,
+      state,
+      beginAttempt: () => this.#admission.beginConnection(),
+      onFrame: (connection, frame) => this.#receive(connection, frame),
+      onDisconnect: () => this.#editWriter.cancelAlarm(),
+      onPermanentRefusal: (error) => this.#rosterWriter.rejectTasks(error),
     })
-    this.#checkpoints = new CheckpointWriter({
-      ...shared,
-      tasks: this.#tasks,
-      mayWrite: () => state.isCurrent && this.maySend,
-      onFailure: (error, connection) => this.#handleTaskFailure(error, connection),
+
+    const uploader = new ContentUploader({ ...options, schemaGuard, opener: this.#opener })
+    this.#checkpointWriter = new CheckpointWriter({
+      ...options,
+      uploader,
+      connections: this.#connections,
+      mayUpload: () => state.isCurrent && this.mayShareEdits,
       onFinished: () => void this.sendDue(),
     })
-    this.#editWriter = new EditWriter({ ...shared, checkpoints: this.#checkpoints })
+    this.#editWriter = new EditWriter({
+      ...options,
+      state,
+      uploader,
+      schemaGuard,
+      syncCalls: this.#syncCalls,
+      checkpointWriter: this.#checkpointWriter,
+      rosterWriter: this.#rosterWriter,
+      onDue: () => void this.sendDue(),
+    })
+    this.serverWriter = new ServerWriter({
+      state,
+      uploader,
+      connections: this.#connections,
+      checkpointWriter: this.#checkpointWriter,
+    })
 
-    this.#tasks.run(() => options.membership.openKeys()).catch(options.onError)
+    this.#reader = new LogReader({
+      ...options,
+      state,
+      schemaGuard,
+      content: new LogContent(membership, storedCopy, this.#opener),
+      admission: this.#admission,
+      rosterWriter: this.#rosterWriter,
+      editWriter: this.#editWriter,
+      syncCalls: this.#syncCalls,
+      onCaughtUp: (connection) => this.#sendDueChanges(connection),
+    })
+
+    this.enqueue(() => membership.openKeys()).catch(options.onError)
   }
 
   // ---- connecting and reading -------------------------------------------------------------------
 
   connect(): void {
-    this.#socket = this.#options.connect({
-      beginAttempt: () => {
-        this.#admission.startConnection()
-        this.#connection = new LogConnection((frame, responseBytes) =>
-          this.#socket?.send(frame, responseBytes),
-        )
-
-        return this.#admission.buildReadFrame()
-      },
-      onFrame: (frame) => this.#receive(frame),
-      onLost: (refusal) =>
-        refusal ? this.#interrupt({ problem: 'refused', refusal }) : this.#handleConnectionLoss(),
-    })
+    this.#connections.connect()
   }
 
-  #receive(frame: DocumentFrame): void {
-    const connection = this.#connection
+  close(): void {
+    this.#connections.close()
+    this.#rosterWriter.rejectTasks(new WaypostError('closed', 'this document is closed'))
+  }
 
-    if (!connection?.isOpen) {
-      return
-    }
+  /** Runs a task between our own, so that it never sees a page half read. */
+  enqueue<Result>(task: () => Promise<Result>): Promise<Result> {
+    return this.#connections.tasks.run(task)
+  }
 
+  /**
+   * Downloads the newest version that the edge had stored by this date. Resolves to undefined if we
+   * are not connected, or lose the connection meanwhile.
+   */
+  readVersion(dateMs: number): Promise<StoredVersion | undefined> {
+    return this.enqueue(async () =>
+      this.isSynced ? readVersion(this.#connections, this.#opener, dateMs) : undefined,
+    )
+  }
+
+  #receive(connection: LogConnection, frame: DocumentFrame): void {
     switch (frame.kind) {
       case 'result':
         connection.receiveResult(frame)
@@ -122,10 +141,12 @@ export class LogSync {
         this.#receivePage(connection, frame.payload)
         break
       case 'denied':
-        void this.enqueue(() => this.#admission.handleDenial(connection, frame), connection)
+        void this.#connections.enqueue(connection, () =>
+          this.#admission.handleDenial(connection, frame),
+        )
         break
       case 'checkpointWanted':
-        this.#checkpoints.handleRequest(connection, frame.number)
+        this.#checkpointWriter.handleRequest(connection, frame.number)
         break
       default:
         this.#options.onLiveFrame(frame)
@@ -133,111 +154,68 @@ export class LogSync {
   }
 
   #receivePage(connection: LogConnection, payload: Uint8Array): void {
-    const { appends, time } = this.#options
-    connection.countReceivedPage()
+    const { appendSchedule, time } = this.#options
+    connection.pages.countReceived()
 
+    // Once we have read everything, a further page means that somebody has just appended an entry.
     if (this.#state.isCurrent) {
-      appends.recordNewEntry(time.nowMs())
+      appendSchedule.recordNewEntry(time.nowMs())
     }
 
-    void this.enqueue(() => this.#reader.read(connection, parsePage(payload)), connection)
-  }
-
-  /**
-   * Downloads the newest version that the edge had stored by this date. Resolves to undefined if
-   * the connection is lost first.
-   */
-  readVersion(dateMs: number): Promise<StoredVersion | undefined> {
-    return this.#tasks.run(async () => {
-      const connection = this.#connection
-      if (connection === undefined || !this.isSynced) {
-        return undefined
-      }
-
-      try {
-        return await this.#content.readVersion(connection, dateMs)
-      } catch (error) {
-        const problem = toProblem(error)
-        if (problem === 'unverified') {
-          throw problemError(problem)
-        }
-
-        if (problem !== undefined) {
-          throw error
-        }
-
-        if (connection.isOpen) {
-          this.#interrupt({})
-        }
-
-        return undefined
-      }
-    })
+    void this.#connections.enqueue(connection, () =>
+      this.#reader.read(connection, parsePage(payload)),
+    )
   }
 
   // ---- writing ----------------------------------------------------------------------------------
 
   /** Sends a frame that has no response, such as a live edit. It is dropped while disconnected. */
   send(frame: Uint8Array): void {
-    this.#connection?.send(frame)
+    this.#connections.latest?.send(frame)
   }
 
-  /**
-   * Sends the roster changes and edits that are due. With `isUrgent`, pending updates are appended
-   * immediately.
-   */
+  /** Sends the roster changes and edits that are due. With `isUrgent`, all edits are due. */
   sendDue({ isUrgent = false } = {}): Promise<void> {
-    const connection = this.#connection
+    const connection = this.#connections.latest
     if (connection === undefined) {
-      return this.#tasks.settled()
+      return this.idle
     }
 
-    return this.enqueue(() => this.#sendDueChanges(connection, { isUrgent }), connection)
+    return this.#connections.enqueue(connection, () =>
+      this.#sendDueChanges(connection, { isUrgent }),
+    )
   }
 
-  /** Sends the next roster change if there is one, and otherwise the edits that are due. */
   async #sendDueChanges(connection: LogConnection, { isUrgent = false } = {}): Promise<void> {
-    const { device, time } = this.#options
-    if (!this.#state.isCurrent || connection.isBehind) {
+    // We write only while nothing is left to read. Reading the last page brings us back here.
+    if (!this.#state.isCurrent || !connection.pages.isReadUpToLastStale) {
       return
     }
 
-    // After a change of the roster, the edge sends a page, and reading that brings us back here.
+    // A change of the roster causes a page too, which we have to read first.
     if ((await this.#rosterWriter.appendNextChange(connection)) === 'changed') {
       return
     }
 
-    const mustNotWait = this.#editWriter.isSyncWaiting(connection) || isUrgent
-    const isDue = mustNotWait || this.#editWriter.dueAtMs <= time.nowMs()
-    if (isDue && device.pending.size > 0 && this.mayAppend) {
-      await this.#editWriter.append(connection, { isUrgent: mustNotWait })
-    }
-
+    await this.#editWriter.appendIfDue(connection, { isUrgent })
     this.scheduleAppend()
-    await this.#syncCalls.resolveFinished(connection)
+    await this.#syncCalls.confirmAndResolve(connection)
   }
 
-  /** Sets the alarm for the next append. */
+  /** Call this after adding an edit to the stored copy. */
   scheduleAppend(): void {
-    const { device, time } = this.#options
-    if (!this.#state.isCurrent || !this.mayAppend) {
-      return
-    }
-
-    const atMs = Math.max(this.#editWriter.dueAtMs, earliestAppendAtMs(time.nowMs()))
-    const alarmAtMs = this.#alarm?.atMs ?? Number.POSITIVE_INFINITY
-    if (device.pending.size > 0 && atMs < alarmAtMs) {
-      this.#setAlarm(atMs, () => void this.sendDue())
+    if (this.#state.isCurrent && !this.isClosed) {
+      this.#editWriter.setAlarm()
     }
   }
 
   /**
-   * Resolves once this client has read what the edge has now, and has found the edits that are
-   * pending now in the log. It keeps trying, across connections, until the signal aborts.
+   * Resolves once this client has read what the edge has now, and has found its own edits so far in
+   * the log. It keeps trying, across connections, until the signal aborts.
    */
   async sync(signal: AbortSignal): Promise<void> {
     // The caller may be a Yjs observer, which runs before Yjs reports the edit to us. Waiting for a
-    // microtask makes sure that this edit is pending, and so is covered by the call.
+    // microtask makes sure that the call covers this edit.
     await Promise.resolve()
 
     const finished = this.#syncCalls.wait(signal)
@@ -254,67 +232,29 @@ export class LogSync {
   }
 
   /**
-   * Accepts roster entries from a peer and uploads them immediately. The edge would reject our
-   * edits if they referred to a roster version that it does not have.
+   * Accepts roster entries from a peer, and rejects if one is malformed. We upload them at once,
+   * because the edge would refuse edits that refer to a roster version that it does not have.
    */
   addRoster(
     entries: readonly Uint8Array[],
     isAllowed: (entry: LogEntry) => boolean,
   ): Promise<void> {
-    const { membership } = this.#options
+    const { membership, onChange } = this.#options
+
     return this.enqueue(async () => {
       if (this.#rosterWriter.hasConflict) {
         return
       }
 
-      const { version } = membership.roster
-      await membership.add(entries, isAllowed)
+      const versionBefore = membership.roster.version
+      await membership.add(entries, isAllowed).finally(onChange)
 
-      const connection = this.#connection
-      if (!connection || !this.#state.isCurrent || membership.roster.version === version) {
-        return
+      const connection = this.#connections.latest
+      if (connection && this.#state.isCurrent && membership.roster.version !== versionBefore) {
+        const upload = () => this.#rosterWriter.upload(connection, versionBefore)
+        void this.#connections.enqueue(connection, upload)
       }
-
-      void this.enqueue(() => this.#rosterWriter.upload(connection, version), connection)
     })
-  }
-
-  // ---- writing for the application's server, which never applies the content --------------------
-
-  /**
-   * Makes one attempt to append an edit. Resolves to true if the edge has stored it, and to false
-   * if a later attempt may succeed.
-   */
-  async tryAppend(update: Uint8Array): Promise<boolean> {
-    const connection = this.#connection
-    let result: RequestResult | undefined
-    await this.enqueue(async () => {
-      const isReady = connection !== undefined && this.#state.isCurrent && !connection.isBehind
-      if (isReady && !this.#checkpoints.wouldBeDisplacedBy(update)) {
-        result = await this.#content.append(connection, update, this.#options.schema)
-      }
-    }, connection)
-
-    const problem = result && PROBLEM_BY_RESULT[result]
-    if (problem !== undefined) {
-      throw problemError(problem)
-    }
-
-    return result === 'ok'
-  }
-
-  /** Returns true, once per request, if the edge has asked for a new checkpoint. */
-  takeCheckpointRequest(): boolean {
-    return this.#checkpoints.takeRequest()
-  }
-
-  /** Makes one attempt to replace the checkpoint `base`. If that fails, the edge asks again. */
-  async offerCheckpoint(base: number, merged: MergedLog): Promise<void> {
-    if (this.#connection !== undefined) {
-      this.#checkpoints.start(this.#connection, base, merged)
-    }
-
-    await this.checkpointUpload
   }
 
   // ---- status -----------------------------------------------------------------------------------
@@ -324,27 +264,9 @@ export class LogSync {
     return this.#state.isSynced
   }
 
+  /** The code of what keeps us from reading the log, or else from appending our edits. */
   get problem(): SyncProblem | undefined {
-    if (this.#state.readProblem !== undefined) {
-      return this.#state.readProblem
-    }
-
-    if (this.#schemaGuard.hasNewerSchema) {
-      return 'version-mismatch'
-    }
-
-    // The remaining problems only matter while we have edits to upload.
-    const { device, membership, appends, time } = this.#options
-    if (device.pending.size === 0) {
-      return undefined
-    }
-
-    if (!membership.isWriter) {
-      return 'read-only'
-    }
-
-    // We upload again whatever another writer's snapshot has left out, but only so much per day.
-    return appends.isRepairPaused(time.nowMs()) ? 'quota' : this.#state.writeProblem
+    return this.#state.readProblem ?? this.#editWriter.problem
   }
 
   /**
@@ -355,24 +277,24 @@ export class LogSync {
     return this.isSynced ? this.problem : this.#state.readProblem
   }
 
-  /** Why the document is not connected, if that is known. */
-  get cause(): unknown {
-    return this.#socket?.cause ?? this.refusal?.error
+  /** Set from when a connection is refused until a later one works. */
+  get refusal(): SyncRefusal | undefined {
+    return this.#state.refusal
   }
 
-  /** How many pages and parts of blobs have arrived on the current connection. */
+  /** Why we are not connected, if that is known: a failure of the network, or the refusal. */
+  get connectionError(): unknown {
+    return this.#connections.socketError ?? this.refusal?.error
+  }
+
+  /** A number that grows while content arrives on the current connection. */
   get progress(): number {
-    return this.#connection?.progress ?? 0
+    return this.#connections.latest?.progress ?? 0
   }
 
   /** Resolves when all currently queued tasks have finished. */
   get idle(): Promise<void> {
-    return this.#tasks.settled()
-  }
-
-  /** The error with which the last connection was refused, until a later one works. */
-  get refusal(): SyncRefusal | undefined {
-    return this.#state.refusal
+    return this.#connections.tasks.settled()
   }
 
   get isDeletedForGood(): boolean {
@@ -380,7 +302,7 @@ export class LogSync {
   }
 
   get isClosed(): boolean {
-    return this.#isClosed
+    return this.#connections.isClosed
   }
 
   /** True while the application waits for a change of the members. */
@@ -393,98 +315,18 @@ export class LogSync {
     return this.#rosterWriter.rotationResult
   }
 
-  /** Set while this client writes a checkpoint. It resolves when that ends, and never rejects. */
+  /** Set while this client uploads a checkpoint. It resolves when that ends, and never rejects. */
   get checkpointUpload(): Promise<void> | undefined {
-    return this.#checkpoints.upload
+    return this.#checkpointWriter.upload
   }
 
+  /** True if this client may append edits to the log. */
   get mayAppend(): boolean {
-    const { membership, device } = this.#options
-    return membership.isWriter && !device.isRosterOnly && !this.#schemaGuard.hasNewerSchema
+    return this.#editWriter.mayAppend
   }
 
-  /** True if this client's edits may go to other clients, live or over links. */
-  get maySend(): boolean {
+  /** True if our edits may go to others. They may not while a thief could know the current keys. */
+  get mayShareEdits(): boolean {
     return this.mayAppend && !this.#options.membership.mustRotate
-  }
-
-  // ---- failing and disconnecting ----------------------------------------------------------------
-
-  /**
-   * Queues a task. It is skipped if its connection has closed in the meantime. If the task fails,
-   * its connection is closed and reopened.
-   */
-  enqueue(task: () => Promise<unknown>, connection?: LogConnection): Promise<void> {
-    return this.#tasks.run(async () => {
-      try {
-        const isObsolete = connection !== undefined && !connection.isOpen
-        if (!isObsolete) {
-          await task()
-        }
-      } catch (error) {
-        this.#handleTaskFailure(error, connection)
-      }
-
-      this.#options.onChange()
-    })
-  }
-
-  #handleTaskFailure(error: unknown, connection: LogConnection | undefined): void {
-    const problem = toProblem(error)
-    if (problem === 'internal') {
-      this.#options.onError(error)
-    }
-
-    if (connection?.isOpen) {
-      this.#interrupt({ problem })
-    }
-  }
-
-  /** Disconnects, and connects again later unless the problem is permanent. */
-  #interrupt(interruption: Interruption): void {
-    const { refusal } = interruption
-    const next = this.#state.recordInterruption(interruption)
-    this.#disconnect()
-
-    if (refusal?.isPermanent) {
-      this.#rosterWriter.rejectTasks(refusal.error)
-    }
-
-    if (next.kind === 'reconnect') {
-      this.#setAlarm(this.#options.time.nowMs() + next.waitMs, () => this.connect())
-    }
-  }
-
-  close(): void {
-    this.#isClosed = true
-    this.#disconnect()
-    this.#rosterWriter.rejectTasks(new WaypostError('closed', 'this document is closed'))
-  }
-
-  #disconnect(): void {
-    this.#alarm?.cancel()
-    this.#alarm = undefined
-    this.#socket?.close()
-    this.#socket = undefined
-    this.#handleConnectionLoss()
-  }
-
-  #handleConnectionLoss(): void {
-    this.#state.markUnsynced()
-    this.#connection?.close()
-    this.#options.onEdgeLost()
-    this.#options.onChange()
-  }
-
-  #setAlarm(atMs: number, run: () => void): void {
-    if (this.#isClosed) {
-      return
-    }
-
-    this.#alarm?.cancel()
-    this.#alarm = this.#options.time.setAlarm(atMs, () => {
-      this.#alarm = undefined
-      run()
-    })
   }
 }

@@ -2,11 +2,12 @@
 // links that survive an edge outage, and lets each member see the others' rights.
 //
 // The core runs the room, which it calls a `Meeting`. This file decides whom we accept there, and
-// to whom we keep a link. A `Replica` is this device's copy of the document.
+// to whom we keep a link. A `Replica` is this device's copy of the document. Here, a *peer* is
+// anybody in the room, and a *member* is a peer that belongs to the document.
 
 import { DOCUMENT_SCOPE } from '../../protocol/core/access/access.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
-import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
+import type { KnownMember as RoomPeer } from '../../protocol/core/room/client/roster.ts'
 import { openHolder } from '../connections/index.ts'
 import {
   type Endpoint,
@@ -38,18 +39,19 @@ export async function joinMemberRoom(
   name: string,
   onPeerChange: PeerListener,
 ): Promise<() => void> {
-  // `changed` may use `room` before its declaration, because the holder has no links yet.
+  let room: MemberRoom | undefined
+
   const holder = await openHolder(host.waypost, {
     changed: (endpoint, state) => {
       if (state === 'failed') {
-        room.reconnectSoon(endpoint)
+        room?.reconnectSoon(endpoint)
       }
     },
     // If the client has too many links, this is the one that we give up.
     leastUseful: ([oldest]) => oldest,
   })
 
-  const room: MemberRoom = new MemberRoom(host, { replica, name, holder, onPeerChange })
+  room = new MemberRoom(host, { replica, name, holder, onPeerChange })
   return () => room.leave()
 }
 
@@ -63,8 +65,11 @@ interface MemberRoomOptions {
 class MemberRoom {
   readonly #options: MemberRoomOptions
   readonly #meeting: Meeting
-  /** The peers in the room that are members of the document, by connection id. */
+  /** Everybody in the room, by connection id. */
+  readonly #peers = new Map<string, Endpoint>()
+  /** Those of `#peers` that are members of the document. We keep links only to them. */
   readonly #members = new Map<string, Endpoint>()
+  /** A peer that has left may merely have lost the edge, and then still counts as present. */
   readonly #departed: DepartedPeers
 
   constructor(host: FeatureHost, options: MemberRoomOptions) {
@@ -74,12 +79,9 @@ class MemberRoom {
 
     this.#meeting = meet(host, `${DOCUMENT_SCOPE}${replica.id}/${name}`, {
       joinTimeoutMs: Number.POSITIVE_INFINITY,
-      accept: (peer) => this.#accept(peer),
+      accept: (peer) => this.#handleArrival(peer),
       joined: () => this.#linkToNewestMembers(),
-      memberLeft: (endpoint) => {
-        this.#members.delete(endpoint.connectionId)
-        this.#departed.add(endpoint)
-      },
+      memberLeft: (peer) => this.#handleDeparture(peer),
       interrupted: (isInterrupted) => this.#departed.setInterrupted(isInterrupted),
       closed: () => this.#reportAllGone(),
     })
@@ -99,13 +101,13 @@ class MemberRoom {
     this.#options.holder.close()
   }
 
-  /** Resolves to true if the peer is a member of the document. */
-  async #accept(peer: KnownMember): Promise<boolean> {
-    const { replica, onPeerChange } = this.#options
-    const { membership, log } = replica
-
+  /**
+   * Reports a peer that has arrived, or whose rights have changed. Resolves to true if it is a
+   * member. Otherwise the meeting ignores its requests for a link.
+   */
+  async #handleArrival(peer: RoomPeer): Promise<boolean> {
     // Log entries that are still being processed may change the list of members.
-    await log.idle
+    await this.#options.replica.logSync.idle
 
     // The peer may have left while we waited.
     if (!this.#meeting.has(peer)) {
@@ -115,16 +117,28 @@ class MemberRoom {
     // Report a peer even if it is not in the list of members, because a new member can arrive
     // before the entry that adds it. That list is checked for each message anyway.
     const { id, connectionId } = peer
+    this.#peers.set(connectionId, peer)
     this.#departed.delete(connectionId)
-    onPeerChange(peer, true)
+    this.#options.onPeerChange(peer, true)
 
-    // The users of a password-protected document are not listed individually.
-    const isMember = membership.hasPassword || membership.roster.find(parsePeerId(id)) !== undefined
+    const isMember = this.#isMember(peer)
     if (isMember) {
       this.#members.set(connectionId, { id, connectionId })
     }
 
     return isMember
+  }
+
+  #handleDeparture(peer: Endpoint): void {
+    this.#peers.delete(peer.connectionId)
+    this.#members.delete(peer.connectionId)
+    this.#departed.add(peer)
+  }
+
+  /** The users of a password-protected document are not listed individually. */
+  #isMember({ id }: Endpoint): boolean {
+    const { hasPassword, roster } = this.#options.replica.membership
+    return hasPassword || roster.find(parsePeerId(id)) !== undefined
   }
 
   #linkToNewestMembers(): void {
@@ -142,7 +156,7 @@ class MemberRoom {
    * we stop counting any peer as present. Our updates still reach the others through the edge.
    */
   #reportAllGone(): void {
-    for (const endpoint of [...this.#members.values(), ...this.#departed.values()]) {
+    for (const endpoint of [...this.#peers.values(), ...this.#departed.values()]) {
       this.#options.onPeerChange(endpoint, false)
     }
   }

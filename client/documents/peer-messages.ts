@@ -29,7 +29,7 @@ export interface SealedMessage {
 export type SyncMessage = Greeting | SealedMessage
 
 export function isGreeting(message: SyncMessage): message is Greeting {
-  return 'stateVector' in message
+  return message.kind === 'hello' || message.kind === 'answer'
 }
 
 export function encodeSyncMessage(message: SyncMessage): Uint8Array {
@@ -50,12 +50,13 @@ export function decodeSyncMessage(bytes: Uint8Array): SyncMessage {
 function isWellFormed(message: SyncMessage): boolean {
   if (isGreeting(message)) {
     Y.decodeStateVector(message.stateVector)
-    return Number.isInteger(message.version)
+    return Number.isInteger(message.version) && typeof message.isOffline === 'boolean'
   }
 
-  const { epoch, roster, sealed } = message
+  const { kind, epoch, roster, sealed } = message
   const isBytes = (value: unknown) => value instanceof Uint8Array
-  return (
-    Number.isInteger(epoch) && isBytes(sealed) && Array.isArray(roster) && roster.every(isBytes)
-  )
+  const isKnownKind = kind === 'update' || kind === 'presence'
+  const hasValidRoster = Array.isArray(roster) && roster.every(isBytes)
+
+  return isKnownKind && Number.isInteger(epoch) && isBytes(sealed) && hasValidRoster
 }

@@ -1,17 +1,18 @@
-// Sends this client's presence in a document, and works out who has sent each *state* (an encoded
-// presence) that arrives. replica.ts does the encryption and the transport, and presence.ts keeps
-// the list of peers that the application sees.
+// Sends this client's presence in a document, and works out who has sent each presence that
+// arrives. The caller does the encryption and the transport, and presence.ts keeps the list of
+// peers that the application sees.
 //
 // The edge names the peer, the tab and the user behind each socket, as it does in a room. A link
-// proves its peer's id by itself. The sender's id is also part of a state's encryption, so the edge
-// cannot pass off one member's state as another's.
+// proves its peer's id by itself. The sender's id is also part of the encryption, so the edge
+// cannot pass off one member's presence as another's.
 //
-// A *route* is the way by which a state arrives: another socket at the edge, which a numeric
+// A *route* is the way by which a presence arrives: another socket at the edge, which a numeric
 // *address* names, or a link to a peer, which its connection id names.
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Sender } from '../../protocol/documents/frames.ts'
 import {
   DOCUMENT_MEMBERS_MAX,
@@ -35,74 +36,86 @@ export interface PresencePorts {
 }
 
 /** A presence before its encryption. */
-export interface OutgoingState {
+export interface OutgoingPresence {
   readonly senderId: string
-  readonly state: Uint8Array
+  /** Empty if the sender has left. */
+  readonly encoded: Uint8Array
 }
 
 export class PresenceSync {
-  /** Sends our state soon. Call it whenever somebody may lack it. */
+  /** Sends our presence soon. Call it whenever somebody may lack it. */
   readonly announce: () => void
-  readonly #presence: DocumentPresence
+  readonly #peerList: DocumentPresence
   readonly #ports: PresencePorts
-  readonly #send: (state: OutgoingState) => void
+  readonly #send: (presence: OutgoingPresence) => void
   readonly #stopListening: () => void
   /** Who is behind each socket at the edge, by its address. */
   readonly #senders = new Map<number, Sender>()
   /** Includes the hidden peers, so that one that is unblocked can be shown at once. */
   readonly #received = new Map<Route, ReceivedPresence>()
   /** What the edge last said about each peer id. It names a linked peer's user during an outage. */
-  readonly #lastContacts = new BoundedMap<string, Contact>(DOCUMENT_MEMBERS_MAX)
+  readonly #lastSenders = new BoundedMap<string, Sender>(DOCUMENT_MEMBERS_MAX)
 
   constructor(
-    presence: DocumentPresence,
+    peerList: DocumentPresence,
     ports: PresencePorts,
-    send: (state: OutgoingState) => void,
+    send: (presence: OutgoingPresence) => void,
   ) {
-    this.#presence = presence
+    this.#peerList = peerList
     this.#ports = ports
     this.#send = send
-    this.announce = throttle(ports.time, LIVE_PERIOD_MS.presence, () => this.#sendState())
-    this.#stopListening = presence.events.add('presence', this.announce)
+    this.announce = throttle(ports.time, LIVE_PERIOD_MS.presence, () => this.#sendOwnPresence())
+    this.#stopListening = peerList.events.add('presence', this.announce)
   }
 
   /** Adopts the user and the claims with which the edge introduces this client to the others. */
   identifySelf({ id, userId, claims }: Sender): void {
-    const { self } = this.#presence
-    if (self?.id === id) {
-      // This announces our presence too.
-      this.#presence.identify({ ...self, userId: userId ?? self.userId, claims })
-    } else {
+    const { self } = this.#peerList
+
+    // We have no `self` if only the background sync has the document open. And we do not believe an
+    // edge that names another id than ours.
+    if (self?.id !== id) {
       this.announce()
+      return
     }
+
+    // This announces our presence too.
+    this.#peerList.identify({ ...self, userId: userId ?? self.userId, claims })
   }
 
   /** Records who, according to the edge, is behind another socket. */
   setSender(address: number, sender: Sender): void {
     this.#senders.set(address, sender)
-    this.#lastContacts.set(sender.id, sender)
+    this.#lastSenders.set(sender.id, sender)
   }
 
   senderAt(address: number): Sender | undefined {
     return this.#senders.get(address)
   }
 
-  /** Throws a WireError if the state is malformed. */
-  receive(route: Route, from: Sender, state: Uint8Array): void {
-    const hasLeft = state.length === 0
+  /** Throws a WireError if the presence is malformed. */
+  receive(route: Route, from: Sender, encoded: Uint8Array): void {
+    const hasLeft = encoded.length === 0
     if (hasLeft) {
-      this.#forget(route)
+      this.#removePresence(route)
       return
     }
 
-    // A link may not know its peer's user, so we fill in what the edge last said about that peer.
-    const isLinkWithoutUser = !isEdgeRoute(route) && from.userId === undefined
-    const contact = isLinkWithoutUser ? this.#lastContacts.get(from.id) : undefined
-    const sender = { ...from, ...contact, connectionId: from.connectionId }
-
-    const received = { sender, state, presence: parsePresence(state) }
+    const sender = isEdgeRoute(route) ? from : this.#addUserFromEdge(from)
+    const received = { sender, encoded, presence: parsePresence(encoded) }
     this.#received.set(route, received)
     this.#showOrHide(route, received)
+  }
+
+  /** A link may not know its peer's user, so we fall back on what the edge last said about it. */
+  #addUserFromEdge(linked: Sender): Sender {
+    const fromEdge = this.#lastSenders.get(linked.id)
+    if (linked.userId !== undefined || fromEdge === undefined) {
+      return linked
+    }
+
+    // The edge may have been describing another tab of the same peer.
+    return { ...fromEdge, connectionId: linked.connectionId }
   }
 
   /** Call this when the answers of `isHidden` may have changed. */
@@ -114,61 +127,61 @@ export class PresenceSync {
 
   #showOrHide(route: Route, received: ReceivedPresence): void {
     if (this.#ports.isHidden(received.sender)) {
-      this.#presence.removeRoute(route)
+      this.#peerList.removeRoute(route)
     } else {
-      this.#presence.receive(route, received)
+      this.#peerList.receive(route, received)
     }
   }
 
-  closeRoute(route: Route): void {
+  forgetRoute(route: Route): void {
     if (isEdgeRoute(route)) {
       this.#senders.delete(route)
     }
 
-    this.#forget(route)
+    this.#removePresence(route)
   }
 
-  #forget(route: Route): void {
+  #removePresence(route: Route): void {
     this.#received.delete(route)
-    this.#presence.removeRoute(route)
+    this.#peerList.removeRoute(route)
   }
 
-  closeEdgeRoutes(): void {
+  forgetAllSockets(): void {
     for (const address of this.#senders.keys()) {
-      this.closeRoute(address)
+      this.forgetRoute(address)
     }
   }
 
   /**
-   * Sends an empty state, which tells the others that we have left. A link stays open after the
+   * Sends an empty presence, which tells the others that we have left. A link stays open after the
    * document closes, so linked peers would not notice otherwise.
    */
   close(): void {
-    const { self } = this.#presence
+    const { self } = this.#peerList
     this.#stopListening()
     this.#received.clear()
-    this.#presence.close()
+    this.#peerList.close()
 
     if (self !== undefined) {
-      this.#send({ senderId: self.id, state: this.#presence.state })
+      this.#send({ senderId: self.id, encoded: NO_BYTES })
     }
   }
 
-  #sendState(): void {
-    const { self, state } = this.#presence
+  #sendOwnPresence(): void {
+    const { self } = this.#peerList
     if (self !== undefined) {
-      this.#send({ senderId: self.id, state })
+      this.#send({ senderId: self.id, encoded: this.#peerList.encoded })
     }
   }
 }
 
-function parsePresence(state: Uint8Array): ReceivedPresence['presence'] {
+function parsePresence(encoded: Uint8Array): ReceivedPresence['presence'] {
   // The edge enforces this limit too, but a link would carry far more.
-  if (state.length > LIVE_BYTES_MAX) {
+  if (encoded.length > LIVE_BYTES_MAX) {
     throw new WireError('bad-value')
   }
 
-  const [presence] = decodeCbor(state)
+  const [presence] = decodeCbor(encoded)
   const isPlainObject = presence != null && Object.getPrototypeOf(presence) === Object.prototype
   if (!isPlainObject) {
     throw new WireError('bad-value')

@@ -1,14 +1,13 @@
 // Keeps this client's presence in a document, and the list of peers who have the document open.
 // presence-sync.ts feeds it. The application sees the same peers and events as in a room, but each
-// *state* (an encoded presence) is encrypted with the document's key, so only members can see it.
+// presence is encrypted with the document's key, so only members can see it.
 //
-// A state reaches us by a route: a socket at the edge, or a link to a peer. The route proves who
+// A presence reaches us by a *route*: a socket at the edge, or a link. The route proves who has
 // sent it, so a member can change no presence but its own. There are no timers: a peer is listed
 // until its last route closes.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
-import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { Sender } from '../../protocol/documents/frames.ts'
 import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import {
@@ -34,8 +33,7 @@ type Presence = Partial<DeclaredPresence>
 export interface ReceivedPresence {
   readonly sender: Sender
   readonly presence: Presence
-  /** The presence as it was encoded. */
-  readonly state: Uint8Array
+  readonly encoded: Uint8Array
 }
 
 interface ListedPeer {
@@ -43,9 +41,10 @@ interface ListedPeer {
   readonly key: string
   /** A peer has two routes while it or this client is losing or regaining the edge. */
   readonly routes: Set<Route>
-  /** The snapshot that the application sees, and what it was made from. */
-  peer: Peer<Presence>
-  state: Uint8Array
+  /** What the application sees. It is replaced at each change. */
+  snapshot: Peer<Presence>
+  /** The encoded form of the snapshot's presence, which is cheap to compare. */
+  encoded: Uint8Array
 }
 
 export class DocumentPresence {
@@ -67,13 +66,13 @@ export class DocumentPresence {
   }
 
   get peers(): readonly Peer<Presence>[] {
-    this.#peers ??= Array.from(this.#byKey.values(), ({ peer }) => peer)
+    this.#peers ??= Array.from(this.#byKey.values(), ({ snapshot }) => snapshot)
     return this.#peers
   }
 
-  /** Our state, as we send it to the others. An empty state means that its sender has left. */
-  get state(): Uint8Array {
-    return this.#self ? encodeCbor([this.#ownPresence], 'presence') : NO_BYTES
+  /** Our presence, as we send it to the others. */
+  get encoded(): Uint8Array {
+    return encodeCbor([this.#ownPresence], 'presence')
   }
 
   /** Says who this client is, which makes it visible to the others. */
@@ -88,7 +87,7 @@ export class DocumentPresence {
     this.events.emit('presence', this.#ownPresence)
   }
 
-  receive(route: Route, { sender, state, presence }: ReceivedPresence): void {
+  receive(route: Route, { sender, encoded, presence }: ReceivedPresence): void {
     const key = `${sender.id} ${sender.connectionId}`
 
     // A route carries only one peer. If it now names a different sender, the previous one loses it.
@@ -96,20 +95,25 @@ export class DocumentPresence {
       this.removeRoute(route)
     }
 
-    const via = isEdgeRoute(route) ? 'relay' : 'direct'
-    const peer: Peer<Presence> = { ...sender, state: 'connected', via, presence }
-    const known = this.#byKey.get(key)
-    const listed = known ?? { key, routes: new Set(), peer, state }
+    const via = viaOf(route)
+    const snapshot: Peer<Presence> = { ...sender, state: 'connected', via, presence }
+
+    const listed = this.#byKey.get(key)
+    if (listed === undefined) {
+      const added = { key, routes: new Set([route]), snapshot, encoded }
+      this.#byKey.set(key, added)
+      this.#byRoute.set(route, added)
+      this.#emit('join', snapshot)
+      return
+    }
+
     listed.routes.add(route)
     this.#byRoute.set(route, listed)
 
-    if (known === undefined) {
-      this.#byKey.set(key, listed)
-      this.#emit('join', peer)
-    } else if (!equalBytes(known.state, state) || !hasSameDetails(known.peer, peer)) {
-      known.peer = peer
-      known.state = state
-      this.#emit('update', peer)
+    if (!equalBytes(listed.encoded, encoded) || !hasSameDetails(listed.snapshot, snapshot)) {
+      listed.snapshot = snapshot
+      listed.encoded = encoded
+      this.#emit('update', snapshot)
     }
   }
 
@@ -122,23 +126,37 @@ export class DocumentPresence {
     this.#byRoute.delete(route)
     listed.routes.delete(route)
 
-    if (listed.routes.size === 0) {
-      this.#byKey.delete(listed.key)
-      this.#emit('leave', listed.peer)
+    const [remainingRoute] = listed.routes
+    if (remainingRoute === undefined) {
+      this.#unlist(listed)
+    } else if (viaOf(remainingRoute) !== listed.snapshot.via) {
+      listed.snapshot = { ...listed.snapshot, via: viaOf(remainingRoute) }
+      this.#emit('update', listed.snapshot)
     }
   }
 
   close(): void {
     this.#self = undefined
-    for (const route of this.#byRoute.keys()) {
-      this.removeRoute(route)
+    this.#byRoute.clear()
+
+    for (const listed of this.#byKey.values()) {
+      this.#unlist(listed)
     }
+  }
+
+  #unlist({ key, snapshot }: ListedPeer): void {
+    this.#byKey.delete(key)
+    this.#emit('leave', snapshot)
   }
 
   #emit(event: 'join' | 'update' | 'leave', peer: Peer<Presence>): void {
     this.#peers = undefined
     this.events.emit(event, peer)
   }
+}
+
+function viaOf(route: Route): 'relay' | 'direct' {
+  return isEdgeRoute(route) ? 'relay' : 'direct'
 }
 
 function hasSameDetails(one: Peer<Presence>, other: Peer<Presence>): boolean {

@@ -1,5 +1,5 @@
-// Works out why an open document cannot sync or save, for synced-document.ts. A *replica* connects
-// the document's Y.Doc to this device's storage and to the edge, and each of those can fail.
+// Works out why an open document cannot sync or save. A *replica* connects the document's Y.Doc to
+// this device's storage (`storedCopy`) and to the edge (`logSync`), and each of those can fail.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type DocumentProblem, problemError } from './problems.ts'
@@ -7,10 +7,10 @@ import type { Replica } from './replica.ts'
 
 /** Returns the most serious problem, if there are several. */
 export function findProblem(replica: Replica): DocumentProblem | undefined {
-  const { log, device } = replica
+  const { logSync, device } = replica
   const storageProblem = device.hasFailed ? 'storage-failed' : undefined
 
-  return findContentProblem(replica) ?? storageProblem ?? log.problem ?? findReaderProblem(replica)
+  return findPermanentProblem(replica) ?? storageProblem ?? logSync.problem ?? findReaderProblem(replica)
 }
 
 /**
@@ -18,26 +18,27 @@ export function findProblem(replica: Replica): DocumentProblem | undefined {
  * not count, because edits can still reach the edge then.
  */
 export function findSyncError(replica: Replica): WaypostError | undefined {
-  const { log } = replica
+  const { logSync } = replica
 
-  // While we are not synced, `confirmedProblem` leaves out what stored data merely suggests.
-  const problem = findContentProblem(replica) ?? log.confirmedProblem ?? findReaderProblem(replica)
+  // `logSync.problem` may rest on stored data, such as a role that has changed since. That must not
+  // fail a call, so we use only what a connection to the edge has confirmed.
+  const problem = findPermanentProblem(replica) ?? logSync.confirmedProblem ?? findReaderProblem(replica)
   if (problem === undefined) {
     return undefined
   }
 
-  // If the error that ended the connection describes this problem, we pass it on as it is.
-  const connectionError = log.refusal?.error
-  if (problem === 'refused' || problem === connectionError?.code) {
-    return connectionError ?? new WaypostError('not-allowed', 'the edge refused this client')
+  const refusalError = logSync.refusal?.error
+  if (problem === 'refused') {
+    return refusalError ?? new WaypostError('not-allowed', 'the edge refused this client')
   }
 
-  return problemError(problem)
+  // If the edge has refused the connection because of this problem, that error has the details.
+  return refusalError?.code === problem ? refusalError : problemError(problem)
 }
 
-/** Returns a problem of the Y.Doc itself, which reconnecting cannot solve. */
-function findContentProblem({ log, isDamaged, isDiscarded }: Replica): DocumentProblem | undefined {
-  if (log.problem === 'deleted') {
+/** Returns a problem that reconnecting cannot solve. */
+function findPermanentProblem({ logSync, isDamaged, isDiscarded }: Replica): DocumentProblem | undefined {
+  if (logSync.problem === 'deleted') {
     return 'deleted'
   }
 

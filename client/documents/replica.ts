@@ -1,205 +1,97 @@
-// Connects a Y.Doc to this device's storage (`device`), to the edge's log of encrypted edits
-// (`log`), and to other tabs and peers (`peers`). open-documents.ts creates replicas, and supplies
-// all platform APIs as `ports`, so this class also runs in the simulator.
+// A *replica* connects a Y.Doc to this device's storage (`storedCopy`), to the edge's log of
+// encrypted edits (`logSync`), and to other tabs and peers (`peers`). It gets all platform APIs as
+// `ports`, so it also runs in the simulator.
 //
-// A local edit takes two paths. It goes to the other connected clients at once as a live frame
-// (live-frames.ts), which is not stored. It also becomes a pending update, which log-sync.ts
-// appends to the log a little later.
-//
-// A writer also records other clients' live edits as pending, because its own edits may depend on
-// them. If their author fails to append them, the writer *adopts* them, and appends them itself.
-//
-// A Y.Doc has *diverged* if it has edits that must never be saved, such as a reader's. It is
-// *damaged* if a malicious update has broken it. doc-binding.ts detects both.
+// A local edit takes two paths. It goes to the other connected clients at once, as a *live* frame
+// that is not stored. It also becomes *pending*, until we have appended it to the log. A writer
+// records other clients' live edits as pending too, because its own edits may depend on them. If
+// their author fails to append them, it does so itself.
 
-import * as Y from 'yjs'
+import type * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
-import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
-import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { DOCUMENT_RETRY_MS, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
-import { type Alarm, BOOKKEEPING_MARK } from '../core/index.ts'
+import type { Alarm } from '../core/index.ts'
 import type { DocumentAccess } from './access-types.ts'
-import { Coverage } from './coverage.ts'
-import { DeviceLog, TAB_ID_BYTES } from './device-log.ts'
 import { diverged } from './divergence.ts'
 import { DocBinding } from './doc-binding.ts'
 import { LiveFrames } from './live-frames.ts'
 import { LogSync } from './log-sync.ts'
-import { Membership } from './membership.ts'
-import { OTHER_TABS, PeerSync, type SyncPeer, type UpdateSource } from './peer-sync.ts'
-import { DocumentPresence } from './presence.ts'
-import { type OutgoingState, PresenceSync } from './presence-sync.ts'
-import { problemError } from './problems.ts'
+import type { Membership } from './membership.ts'
+import { PeerSync } from './peer-sync.ts'
+import type { DocumentPresence } from './presence.ts'
+import { type OutgoingPresence, PresenceSync } from './presence-sync.ts'
+import { type LoadedDocument, loadFromEarlyDocument, loadFromStorage } from './replica-loading.ts'
 import type { ReplicaOptions, ReplicaPorts } from './replica-options.ts'
-
-/** What `Replica.open` has loaded from this device's storage. */
-interface StoredDocument {
-  readonly id: string
-  readonly membership: Membership
-  readonly device: DeviceLog
-  /** The updates that the Y.Doc does not have yet. */
-  readonly updates: Uint8Array[]
-}
-
-/** Yjs keeps one list of operations for each client that has edited the document. */
-function hasContent(doc: Y.Doc): boolean {
-  return doc.store.clients.size > 0
-}
+import type { StoredCopy } from './stored-copy.ts'
+import { isOtherTabs, type SyncPeer, type UpdateSource } from './sync-peer.ts'
+import { decodeUpdate, hasContent } from './updates.ts'
 
 export class Replica {
   /** The document's id as text. */
   readonly id: string
   readonly doc: Y.Doc
-  readonly device: DeviceLog
+  readonly storedCopy: StoredCopy
   readonly membership: Membership
-  readonly log: LogSync
+  readonly logSync: LogSync
   readonly presence: DocumentPresence
   readonly presenceSync: PresenceSync
   readonly peers: PeerSync
   readonly #ports: ReplicaPorts
-  readonly #appends: AppendSchedule
+  readonly #appendSchedule: AppendSchedule
   readonly #live: LiveFrames
-  /** Live frames have their own queues, so that they never wait behind a request to the log. */
-  readonly #queues = { in: new SerialQueue(), out: new SerialQueue(), peers: new SerialQueue() }
   readonly #binding: DocBinding
+  // These queues are apart from the log's, so that their work never waits behind a request.
+  readonly #incomingLive = new SerialQueue()
+  readonly #incomingFromPeers = new SerialQueue()
+  readonly #outgoing = new SerialQueue()
   #commitAlarm: Alarm | undefined
   /** While `closing`, the replica still sends what is in its outgoing queue. */
   #state: 'open' | 'closing' | 'closed' = 'open'
   #onChange = () => {}
-  #isDiscarded = false
+  #hasFinishedDiscarding = false
 
-  /**
-   * Opens the replica with the content stored on this device. Call `log.connect()` to start
-   * syncing. `options.early` is set if the page has shown the stored content before the client
-   * started. Its Y.Doc is then loaded already, and the replica takes it over.
-   */
+  /** Opens the replica with this device's content. Call `logSync.connect()` to start syncing. */
   static async open(
     ports: ReplicaPorts,
     access: DocumentAccess,
     options: ReplicaOptions,
   ): Promise<Replica> {
-    const { doc, early } = options
-    if (early === undefined && diverged.has(doc)) {
-      throw problemError('discarded')
-    }
+    const loaded = options.early
+      ? await loadFromEarlyDocument(ports, access, options.early)
+      : await loadFromStorage(ports, access, options)
 
-    if (early !== undefined) {
-      await early.moveTo(ports)
-    }
-
-    const device = early?.device ?? newDeviceLog(ports, access, options)
-    const [{ roster, updates }, confirmedHash] = await Promise.all([
-      early === undefined ? device.load() : { roster: early.roster, updates: [] },
-      device.loadConfirmedHash(),
-    ])
-    const membership = new Membership(ports.suite, access, device)
-    await membership.load(roster, access.creation, confirmedHash)
-
-    if (early?.state === 'ended') {
-      throw early.error
-    }
-
-    const isEmpty = early === undefined && updates.length === 0
-    if (isEmpty && options.initial && !membership.isReader) {
-      Y.applyUpdate(doc, await options.initial())
-    }
-
-    return new Replica(ports, options, { id: toBase64url(access.id), membership, device, updates })
+    loaded.claimDoc()
+    return new Replica(toBase64url(access.id), ports, options, loaded)
   }
 
   private constructor(
+    id: string,
     ports: ReplicaPorts,
-    { doc, schema, early }: ReplicaOptions,
-    { id, membership, device, updates }: StoredDocument,
+    { doc, schema }: ReplicaOptions,
+    { storedCopy, membership, presence, updates }: LoadedDocument,
   ) {
     this.id = id
     this.doc = doc
-    this.device = device
+    this.storedCopy = storedCopy
     this.membership = membership
+    this.presence = presence
     this.#ports = ports
+
     this.#binding = this.#createBinding()
-    this.#appends = new AppendSchedule(device.pending, ports.random())
-
-    this.presence = early?.presence ?? new DocumentPresence()
-    this.presenceSync = new PresenceSync(this.presence, ports, (state) => this.#sendPresence(state))
-    this.log = new LogSync({
-      ...ports,
-      schema,
-      membership,
-      device,
-      appends: this.#appends,
-      findUnloggedContent: () => this.#findUnloggedContent(),
-      apply: (logged) => this.#applyLogged(logged),
-      onLiveFrame: (frame) => this.#enqueue('in', () => this.#live.receive(frame)),
-      onEdgeLost: () => this.#enqueue('in', async () => this.#live.handleEdgeLoss()),
-      onConflictChange: (hasConflict) => this.peers.setSuspended(hasConflict),
-      onChange: () => this.#onChange(),
-    })
-
-    this.peers = new PeerSync({
-      doc,
-      membership,
-      presence: this.presenceSync,
-      mayShare: () => !this.hasDiverged && (this.log.maySend || device.pending.size === 0),
-      dateMs: ports.dateMs,
-      addRoster: (entries, isAllowed) => this.log.addRoster(entries, isAllowed),
-      apply: (update, from) => this.#applyUnlogged(update, from),
-    })
-
+    this.#appendSchedule = new AppendSchedule(storedCopy.pending, ports.random())
+    this.presenceSync = new PresenceSync(presence, ports, (own) => this.#sendPresence(own))
+    this.logSync = this.#createLogSync(schema)
+    this.peers = this.#createPeerSync()
     this.#live = this.#createLiveFrames()
 
-    device.setCommitListener(() => this.#handleCommit())
-    membership.setRosterListener(() => {
-      this.peers.hideFormerMembers()
-
-      // The keys may have changed, and others drop a presence that is encrypted with an old one.
-      this.presenceSync.announce()
-    })
-
-    if (early !== undefined) {
-      early.handOver()
-      void device.commit() // Starts the retries if the last commit has failed.
-    } else if (hasContent(doc)) {
-      this.#addOwnContent(Y.encodeStateAsUpdate(doc))
-    }
+    storedCopy.setCommitListener(() => this.#handleCommit())
+    membership.setRosterListener(() => this.#handleMembersChange())
 
     this.#binding.attach()
     this.#binding.load(updates)
-  }
-
-  #createBinding(): DocBinding {
-    const { doc, membership, device } = this
-    return new DocBinding({
-      doc,
-      membership,
-      device,
-      origin: this,
-      isClosed: () => this.#state === 'closed',
-      onLocalEdit: (update) => this.#handleLocalEdit(update),
-      onRemoteUpdate: (update, source) => this.#forwardRemoteUpdate(update, source),
-      onProblem: () => this.#onChange(),
-      onError: (error) => this.#ports.onError(error),
-    })
-  }
-
-  #createLiveFrames(): LiveFrames {
-    const { membership, device, log, presenceSync, peers } = this
-    return new LiveFrames({
-      ...this.#ports,
-      membership,
-      device,
-      log,
-      presenceSync,
-      peers,
-      appends: this.#appends,
-      enqueueOutgoing: (task) => this.#enqueue('out', task),
-      applyEdit: (update) => this.#applyUnlogged(update, 'live'),
-      isClosing: () => this.#state !== 'open',
-      onChange: () => this.#onChange(),
-    })
   }
 
   // ---- state ------------------------------------------------------------------------------------
@@ -221,35 +113,35 @@ export class Replica {
 
   /** True if the edge lacks edits that were made on this device. */
   get hasUnsentEdits(): boolean {
-    return [...this.device.pending.values()].some(({ isOwn }) => isOwn)
+    return [...this.storedCopy.pending.values()].some(({ isOwn }) => isOwn)
   }
 
-  /** True if the Y.Doc has edits that can never be saved, because it is damaged or a reader's. */
-  get hasUnsavableEdits(): boolean {
-    // A damaged Y.Doc never finishes its transactions, so later edits pile up in this list of Yjs.
-    const unfinishedTransactions = this.isDamaged ? this.doc._transactionCleanups : []
-    return this.hasDiverged || unfinishedTransactions.some(({ local }) => local)
-  }
-
-  /** A damaged Y.Doc stops reporting edits, and its content is no longer sent to peers. */
+  /** True if a malicious update has broken the Y.Doc, which then stops reporting edits. */
   get isDamaged(): boolean {
     return this.#binding.isDamaged
   }
 
+  /** True if the Y.Doc has edits that must never be saved: a reader's, or discarded ones. */
   get hasDiverged(): boolean {
     return diverged.has(this.doc)
   }
 
-  /**
-   * True if the application needs a new Y.Doc. A reader can go on using a diverged one until it
-   * becomes a writer.
-   */
-  get isDiscarded(): boolean {
-    const isDivergedWriter = this.hasDiverged && this.membership.isWriter && !this.log.isClosed
-    return this.#isDiscarded || isDivergedWriter
+  get hasUnsavableEdits(): boolean {
+    return this.hasDiverged || this.#binding.hasEditsSinceDamage
   }
 
-  // ---- discarding, receiving and closing --------------------------------------------------------
+  /** True if the application needs a new Y.Doc. */
+  get isDiscarded(): boolean {
+    // `discard()` closes `logSync` first, but must not be reported before it has finished.
+    if (this.logSync.isClosed) {
+      return this.#hasFinishedDiscarding
+    }
+
+    // A reader can go on using a diverged Y.Doc until it becomes a writer.
+    return this.hasDiverged && this.membership.isWriter
+  }
+
+  // ---- discarding and closing -------------------------------------------------------------------
 
   /**
    * Gives up the unsent edits. `deleteStored` removes them from storage. The application is told
@@ -257,34 +149,18 @@ export class Replica {
    */
   async discard(deleteStored?: () => Promise<void>): Promise<void> {
     diverged.add(this.doc)
-    this.log.close()
+    this.logSync.close()
 
     try {
-      await this.device.freeze()
+      await this.storedCopy.freeze()
       await deleteStored?.()
     } finally {
-      this.#isDiscarded = true
+      this.#hasFinishedDiscarding = true
       this.#onChange()
     }
   }
 
-  receiveFromPeer(peer: SyncPeer, message: Uint8Array): void {
-    this.#enqueue('peers', async () => {
-      // We cannot decrypt the message yet, but the log may be about to deliver the keys.
-      if (this.membership.keys === undefined) {
-        await this.log.idle
-      }
-
-      if (!this.isDamaged) {
-        await this.peers.receive(peer, message)
-      }
-    })
-  }
-
-  /**
-   * Tells linked peers that this client is leaving, and waits until the device has stored
-   * everything.
-   */
+  /** Tells the others that this client is leaving, and waits until everything is stored. */
   async close(): Promise<void> {
     if (this.#state === 'open') {
       this.#state = 'closing'
@@ -292,29 +168,73 @@ export class Replica {
 
     this.#binding.detach()
     this.presenceSync.close()
-    await this.#queues.out.settled()
+    await this.#outgoing.settled()
 
     this.#state = 'closed'
-    this.log.close()
+    this.logSync.close()
     this.#live.close()
     this.#commitAlarm?.cancel()
-    await this.device.commit()
+    await this.storedCopy.commit()
   }
 
-  /** Nothing tells us when a full disk has space again, so a failed commit is repeated. */
-  #handleCommit(): void {
-    const { time } = this.#ports
-    this.#commitAlarm?.cancel()
+  // ---- sending ----------------------------------------------------------------------------------
 
-    if (this.device.hasFailed && this.#state !== 'closed') {
-      const retryAtMs = time.nowMs() + DOCUMENT_RETRY_MS
-      this.#commitAlarm = time.setAlarm(retryAtMs, () => void this.device.commit())
+  #handleLocalEdit(update: Uint8Array): void {
+    if (this.otherClientCount > 0) {
+      this.#live.sendEdit(update)
     }
 
+    if (this.peers.isActive && this.logSync.mayShareEdits) {
+      this.#forwardToPeers(update, 'local')
+    }
+
+    this.#addPending(update)
+  }
+
+  #forwardToPeers(update: Uint8Array, source: UpdateSource): void {
+    if (this.peers.isActive) {
+      this.#enqueue(this.#outgoing, () => this.peers.forwardUpdate(update, source))
+    }
+  }
+
+  /** For another client's edit, `adoptAtMs` is when we stop waiting for its author to append it. */
+  #addPending(update: Uint8Array, adoptAtMs?: number): void {
+    const wasSeenLive = this.otherClientCount > 0 && update.length <= LIVE_BYTES_MAX
+    const sharedAtMs = wasSeenLive ? this.#ports.time.nowMs() : undefined
+
+    this.storedCopy.addPending(update, { adoptAtMs, sharedAtMs })
+    this.logSync.scheduleAppend()
     this.#onChange()
   }
 
-  // ---- local and remote updates -----------------------------------------------------------------
+  /** Peers may get the whole Y.Doc, unless it has edits that this client must keep to itself. */
+  #mayShareDoc(): boolean {
+    const hasOnlyLoggedEdits = this.storedCopy.pending.size === 0
+    return !this.hasDiverged && (hasOnlyLoggedEdits || this.logSync.mayShareEdits)
+  }
+
+  #sendPresence(presence: OutgoingPresence): void {
+    this.#live.sendPresence(presence)
+
+    if (this.peers.isActive) {
+      this.#enqueue(this.#outgoing, () => this.peers.forwardPresence(presence))
+    }
+  }
+
+  // ---- receiving --------------------------------------------------------------------------------
+
+  receiveFromPeer(peer: SyncPeer, message: Uint8Array): void {
+    this.#enqueue(this.#incomingFromPeers, async () => {
+      // We cannot decrypt the message yet, but the log may be about to deliver the keys.
+      if (this.membership.keys === undefined) {
+        await this.logSync.idle
+      }
+
+      if (!this.isDamaged) {
+        await this.peers.receive(peer, message)
+      }
+    })
+  }
 
   /**
    * Applies updates from the edge's log. If the Y.Doc is still empty, they may be the whole
@@ -329,106 +249,65 @@ export class Replica {
     }
   }
 
-  /** Returns what the Y.Doc has beyond the log, as one update. */
-  #findUnloggedContent(): Uint8Array | undefined {
-    if (this.isDamaged || this.hasDiverged) {
-      return undefined
-    }
-
-    return unlessThrown(() => Y.encodeStateAsUpdate(this.doc, this.device.coverage.stateVector))
-  }
-
-  /** Takes over the content that the application's own Y.Doc had before we opened it. */
-  #addOwnContent(update: Uint8Array): void {
-    if (!this.membership.isReader) {
-      this.device.addPending(update)
-      return
-    }
-
-    // A reader cannot save that content, so it diverges unless the log already has all of it. A
-    // `Coverage` is the set of Yjs operations that an update, or the log, contains.
-    const content = Coverage.fromUpdate(update) ?? new Coverage()
-    if (!this.device.coverage.contains(content)) {
-      diverged.add(this.doc)
-    }
-  }
-
-  #handleLocalEdit(update: Uint8Array): void {
-    if (this.otherClientCount > 0) {
-      this.#live.sendEdit(update)
-    }
-
-    if (this.peers.isActive && this.log.maySend) {
-      this.#enqueue('out', () => this.peers.forwardUpdate(update))
-    }
-
-    this.#addPending(update)
-  }
-
-  #forwardRemoteUpdate(update: Uint8Array, source: UpdateSource | undefined): void {
-    if (this.peers.isActive) {
-      this.#enqueue('out', () => this.peers.forwardUpdate(update, source))
-    }
-  }
-
-  /** Pass `adoptAtMs` for another client's edit. */
-  #addPending(update: Uint8Array, adoptAtMs?: number): void {
-    const wasSeenLive = this.otherClientCount > 0 && update.length <= LIVE_BYTES_MAX
-    const sharedAtMs = wasSeenLive ? this.#ports.time.nowMs() : undefined
-
-    this.device.addPending(update, { adoptAtMs, sharedAtMs })
-    this.log.scheduleAppend()
-    this.#onChange()
-  }
-
-  /**
-   * Applies a live edit or an update from a peer, which may not be in the log yet. A writer also
-   * records it as pending, in case it has to adopt it.
-   */
+  /** Applies a live edit or an update from a peer, which may not be in the log yet. */
   #applyUnlogged(update: Uint8Array, source: 'live' | SyncPeer): void {
     if (this.isDamaged) {
       return
     }
 
-    if (Coverage.fromUpdate(update) === undefined) {
+    if (decodeUpdate(update) === undefined) {
       return this.#ports.onDropped('malformed')
     }
 
-    // A daily allowance limits how many edits others can make us adopt, and we drop the rest. It
-    // does not apply to our own tabs, or to peers while we are cut off from the edge.
+    // Appending others' edits uses up our storage budget, so we do only so much of it in a day, and
+    // drop what goes beyond. Our own tabs are exempt, and so are peers while the edge is away.
     const nowMs = this.#ports.time.nowMs()
-    const isFromOwnTab = source !== 'live' && source.name === OTHER_TABS
-    const isFromPeerWhileOffline = source !== 'live' && !this.log.isSynced
+    const isFromOwnTab = source !== 'live' && isOtherTabs(source)
+    const isFromPeerWhileOffline = source !== 'live' && !this.logSync.isSynced
 
     if (isFromPeerWhileOffline) {
-      this.#appends.adoptOverdue(nowMs) // This keeps them from being charged to the allowance.
-    } else if (!isFromOwnTab && !this.#appends.canAfford(update, nowMs)) {
+      // Take over the peers' earlier edits that are overdue now. If that happened only when we next
+      // append, they would count towards the day's limit.
+      this.#appendSchedule.adoptOverdue(nowMs)
+    } else if (!isFromOwnTab && !this.#appendSchedule.canAfford(update, nowMs)) {
       return this.#ports.onDropped('over-window')
     }
 
     // Yjs repeats all earlier deletions in a peer's reply, so many updates bring nothing new.
     const { mayBeNew } = this.#binding.applyOne(update, source)
     if (mayBeNew && this.membership.isWriter && !this.isDamaged) {
-      this.#addPending(update, this.#appends.adoptAtMs(nowMs))
+      this.#addPending(update, this.#appendSchedule.adoptAtMs(nowMs))
     }
   }
 
-  // ---- sending and receiving --------------------------------------------------------------------
+  #handleMembersChange(): void {
+    this.peers.hideExcludedPeers()
 
-  #sendPresence(state: OutgoingState): void {
-    this.#live.sendPresence(state)
-
-    if (this.peers.isActive) {
-      this.#enqueue('out', () => this.peers.forwardPresence(state))
-    }
+    // The keys may have changed, and others drop a presence that is encrypted with an old one.
+    this.presenceSync.announce()
   }
 
-  #enqueue(queue: 'in' | 'out' | 'peers', task: () => Promise<void>): void {
+  /** Nothing tells us when a full disk has space again, so a failed commit is repeated. */
+  #handleCommit(): void {
+    const { time } = this.#ports
+    this.#commitAlarm?.cancel()
+
+    if (this.storedCopy.hasFailed && this.#state !== 'closed') {
+      const retryAtMs = time.nowMs() + DOCUMENT_RETRY_MS
+      this.#commitAlarm = time.setAlarm(retryAtMs, () => void this.storedCopy.commit())
+    }
+
+    this.#onChange()
+  }
+
+  // ---- wiring -----------------------------------------------------------------------------------
+
+  #enqueue(queue: SerialQueue, task: () => Promise<void>): void {
     if (this.#state === 'closed') {
       return
     }
 
-    this.#queues[queue].run(task).catch((error) => {
+    queue.run(task).catch((error) => {
       if (error instanceof WireError) {
         this.#ports.onDropped('malformed')
       } else {
@@ -436,23 +315,65 @@ export class Replica {
       }
     })
   }
-}
 
-/** Creates this device's stored copy of the document's updates. */
-function newDeviceLog(ports: ReplicaPorts, access: DocumentAccess, options: ReplicaOptions) {
-  // The catalogue is the document that only lists the user's other documents, so `signOut()` need
-  // not wait for its edits. The tab's id is part of the storage key of each pending edit.
-  const isCatalogue = access.creation?.salt === CATALOGUE_SALT
-  const tabPrefix = isCatalogue ? BOOKKEEPING_MARK : ''
+  #createBinding(): DocBinding {
+    const { doc, membership, storedCopy } = this
+    return new DocBinding({
+      doc,
+      membership,
+      storedCopy,
+      origin: this,
+      isClosed: () => this.#state === 'closed',
+      onLocalEdit: (update) => this.#handleLocalEdit(update),
+      onRemoteUpdate: (update, source) => this.#forwardToPeers(update, source),
+      onProblem: () => this.#onChange(),
+      onError: (error) => this.#ports.onError(error),
+    })
+  }
 
-  return new DeviceLog({
-    ...ports,
-    name: toBase64url(access.id),
-    tab: tabPrefix + toBase64url(ports.suite.random(TAB_ID_BYTES)),
-    // The application's server neither applies nor stores the content. A valid update can take
-    // minutes to apply, which would block the thread that all rooms share. The server is also never
-    // offline, and a stored copy would not count against any storage budget.
-    isServerCopy: access.isServer ?? false,
-    isRosterOnly: options.isRosterOnly ?? false,
-  })
+  #createLogSync(schema: number): LogSync {
+    const { membership, storedCopy } = this
+    return new LogSync({
+      ...this.#ports,
+      schema,
+      membership,
+      storedCopy,
+      appendSchedule: this.#appendSchedule,
+      findUnloggedContent: () => this.#binding.encodeUnloggedContent(),
+      apply: (updates) => this.#applyLogged(updates),
+      onLiveFrame: (frame) => this.#enqueue(this.#incomingLive, () => this.#live.receive(frame)),
+      onEdgeLost: () => this.#enqueue(this.#incomingLive, async () => this.#live.handleEdgeLoss()),
+      onConflictChange: (hasConflict) => this.peers.setRosterConflict(hasConflict),
+      onChange: () => this.#onChange(),
+    })
+  }
+
+  #createPeerSync(): PeerSync {
+    return new PeerSync({
+      doc: this.doc,
+      membership: this.membership,
+      presence: this.presenceSync,
+      dateMs: this.#ports.dateMs,
+      mayShareDoc: () => this.#mayShareDoc(),
+      addRoster: (entries, isAllowed) => this.logSync.addRoster(entries, isAllowed),
+      apply: (update, from) => this.#applyUnlogged(update, from),
+    })
+  }
+
+  #createLiveFrames(): LiveFrames {
+    const { membership, storedCopy, logSync, presenceSync, peers } = this
+    return new LiveFrames({
+      ...this.#ports,
+      membership,
+      storedCopy,
+      logSync,
+      presenceSync,
+      peers,
+      appendSchedule: this.#appendSchedule,
+      enqueueOutgoing: (task) => this.#enqueue(this.#outgoing, task),
+      applyEdit: (update) => this.#applyUnlogged(update, 'live'),
+      isClosing: () => this.#state !== 'open',
+      onChange: () => this.#onChange(),
+    })
+  }
 }

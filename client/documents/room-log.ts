@@ -6,6 +6,9 @@
 // A *checkpoint* is a snapshot that replaces the beginning of the log. The edge asks for one when
 // the log grows long. `read` passes that request on to its caller, which builds the checkpoint and
 // returns it through `compact`.
+//
+// The `document` gives us `sync()`, `delete()` and `close()`. Its `replica` holds our copy of the
+// log (`storedCopy`), and the connection to the edge (`logSync`).
 
 import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
@@ -22,9 +25,12 @@ const RETRY_MS = 100
 /** Concurrent edits share an entry up to this size, or a burst would exceed the socket's rate. */
 const BATCH_BYTES = CHUNK_BYTES / 2
 
+/** The result of an attempt that has to be repeated, usually because the connection was lost. */
+const RETRY = Symbol('retry')
+
+/** Edits that are appended as one entry. */
 interface Batch {
   readonly updates: Uint8Array[]
-  readonly stored: Promise<void>
   bytes: number
 }
 
@@ -34,8 +40,8 @@ export class RoomLog {
   readonly #document: SyncedDocument
   readonly #isSuccessor: boolean
   readonly #appendQueue = new SerialQueue()
-  /** The edits that wait for an earlier append. Further edits can still join them. */
-  #openBatch: Batch | undefined
+  /** The batch that waits for an earlier append. Further edits can still join it. */
+  #waiting: { readonly batch: Batch; readonly stored: Promise<void> } | undefined
 
   constructor(
     host: FeatureHost,
@@ -69,45 +75,42 @@ export class RoomLog {
 
   /** Resolves to everything that the edge has stored. */
   read(): Promise<DocumentLog> {
-    const { log } = this.#replica
-    return this.#retry('readDocument', async (signal) => {
+    const { logSync } = this.#replica
+    return this.#retry<DocumentLog>('readDocument', async (signal) => {
       await this.#document.sync({ signal })
 
-      // Our copy of the log can be incomplete while a sync task is running, so we take the snapshot
-      // as a task in the same queue. If the connection was lost meanwhile, `#retry` tries again.
-      let result: DocumentLog | undefined
-      await log.enqueue(async () => {
-        result = log.isSynced ? this.#snapshot() : undefined
-      })
-
-      return result
+      // Our copy of the log can be incomplete while a sync task is running, so we read it as a task
+      // in the same queue.
+      return logSync.enqueue(async () => (logSync.isSynced ? this.#readStoredLog() : RETRY))
     })
   }
 
-  /** Resolves to the newest version that the edge had stored by this date. */
+  /** Resolves to the newest version that the edge had stored by this date. Rejects if it has none. */
   readAt(date: Date): Promise<DocumentLog> {
-    return this.#retry('readDocument', async (signal) => {
+    return this.#retry<DocumentLog>('readDocument', async (signal) => {
       await this.#document.sync({ signal })
-      const version = await this.#replica.log.readVersion(date.getTime())
-      return version && { updates: version.updates }
+
+      const version = await this.#replica.logSync.readVersion(date.getTime())
+      const wasConnectionLost = version === undefined
+      return wasConnectionLost ? RETRY : { updates: version.updates }
     })
   }
 
   /** Resolves once the edge has stored the update, which must be the server's own. */
   append(update: Uint8Array): Promise<void> {
-    const batch = this.#openBatch
-    if (batch !== undefined && batch.bytes + update.length <= BATCH_BYTES) {
-      batch.updates.push(update)
-      batch.bytes += update.length
-      return batch.stored
+    const waiting = this.#waiting
+    if (waiting !== undefined && waiting.batch.bytes + update.length <= BATCH_BYTES) {
+      waiting.batch.updates.push(update)
+      waiting.batch.bytes += update.length
+      return waiting.stored
     }
 
-    const updates = [update]
-    const stored = this.#retry('editDocument', (signal) =>
-      this.#appendQueue.run(() => this.#tryAppend(updates, signal)),
-    ).then(() => {})
-    this.#openBatch = { updates, stored, bytes: update.length }
+    const batch = { updates: [update], bytes: update.length }
+    const stored = this.#retry<undefined>('editDocument', (signal) =>
+      this.#appendQueue.run(() => this.#tryAppend(batch, signal)),
+    )
 
+    this.#waiting = { batch, stored }
     return stored
   }
 
@@ -116,11 +119,12 @@ export class RoomLog {
    * the request, because a removal may have invalidated some of the edits in it.
    */
   async compact(request: CheckpointRequest, update: Uint8Array): Promise<void> {
-    const { log, membership } = this.#replica
+    const { logSync, membership } = this.#replica
     await this.#document.sync()
 
     if (membership.roster.version === request.rosterVersion) {
-      await log.offerCheckpoint(request.base, { update, position: request.position })
+      const { base, position } = request
+      await logSync.serverWriter.offerCheckpoint(base, { update, position })
     }
   }
 
@@ -136,50 +140,54 @@ export class RoomLog {
     return this.#document.close()
   }
 
-  /** Returns the log's updates, with the edge's request for a checkpoint if there is one. */
-  #snapshot(): DocumentLog {
-    const { device, log, membership } = this.#replica
-    const updates = device.rows.map(({ update }) => update)
+  /** Returns the log's updates. Each of the edge's requests for a checkpoint is included once. */
+  #readStoredLog(): DocumentLog {
+    const { storedCopy, logSync, membership } = this.#replica
+    const updates = storedCopy.rows.map(({ update }) => update)
 
-    if (!log.takeCheckpointRequest()) {
+    if (!logSync.serverWriter.takeCheckpointRequest()) {
       return { updates }
     }
 
-    const { seq, digest } = device.position
-    const rosterVersion = membership.roster.version
-    return {
-      updates,
-      checkpointRequest: { base: device.base, position: { seq, digest }, rosterVersion },
+    const { seq, digest } = storedCopy.position
+    const checkpointRequest = {
+      base: storedCopy.checkpointSeq,
+      position: { seq, digest },
+      rosterVersion: membership.roster.version,
     }
+
+    return { updates, checkpointRequest }
   }
 
-  /** Makes one attempt for `#retry`, so it resolves to undefined if another one is needed. */
-  async #tryAppend(updates: Uint8Array[], signal: AbortSignal): Promise<'stored' | undefined> {
+  async #tryAppend(batch: Batch, signal: AbortSignal): Promise<typeof RETRY | undefined> {
     // From now on, further edits start a new batch.
-    if (this.#openBatch?.updates === updates) {
-      this.#openBatch = undefined
+    if (this.#waiting?.batch === batch) {
+      this.#waiting = undefined
     }
 
     signal.throwIfAborted()
 
-    if (await this.#replica.log.tryAppend(mergeInHalves(updates))) {
-      return 'stored'
+    const isStored = await this.#replica.logSync.serverWriter.tryAppend(mergeInHalves(batch.updates))
+    if (isStored) {
+      return undefined
     }
 
     // This waits for the connection, or rejects with the reason why there will be none.
     await this.#document.sync({ signal })
-    return undefined
+    return RETRY
   }
 
-  /** Repeats an attempt until it has a result, or the call's time is up. */
+  /** Repeats an attempt until it has a result, or the default timeout of a call has passed. */
   #retry<Result>(
     what: string,
-    attempt: (signal: AbortSignal) => Promise<Result | undefined>,
+    attempt: (signal: AbortSignal) => Promise<Result | typeof RETRY>,
   ): Promise<Result> {
-    return within(what, callLimits(what, {}, this.#host, this.#replica), async (signal) => {
+    const defaultLimits = callLimits(what, {}, this.#host, this.#replica)
+
+    return within(what, defaultLimits, async (signal) => {
       for (;;) {
         const result = await attempt(signal)
-        if (result !== undefined) {
+        if (result !== RETRY) {
           return result
         }
 

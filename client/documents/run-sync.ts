@@ -1,6 +1,7 @@
 // Syncs a document that the application does not have open, for the list of documents and for the
 // background sync. A *replica* connects a Y.Doc to this device's storage, to the edge and to peers.
 
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { DocumentAccess } from './access-types.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import type { Replica } from './replica.ts'
@@ -16,15 +17,18 @@ export interface SyncLimits {
 }
 
 /**
- * Keeps a replica connected until it is fully synced or cannot sync. Then calls `finish`, which
- * gets no document if the replica could not be connected, and closes the replica.
+ * Keeps a replica connected until it is fully synced, cannot sync, or the time is up. It then calls
+ * `inspect`, which can read the outcome from the document's status, and closes the document along
+ * with its replica.
+ *
+ * If connecting fails, `documents.connect` closes the replica itself, and `inspect` gets nothing.
  */
 export async function runSync<Result>(
   documents: OpenDocuments,
   access: DocumentAccess,
   replica: Replica,
   limits: SyncLimits,
-  finish: (document?: SyncedDocument) => Promise<Result>,
+  inspect: (document?: SyncedDocument) => Promise<Result>,
 ): Promise<Result> {
   let document: SyncedDocument | undefined
 
@@ -36,28 +40,34 @@ export async function runSync<Result>(
     documents.host.report.failure('syncing in the background')(error)
   }
 
-  return finish(document).finally(() => document?.close())
+  return inspect(document).finally(() => document?.close())
 }
 
+/** Rejects after the timeout, unless `waitsForDownload` renews it. */
 async function waitUntilDone(
   document: SyncedDocument,
-  { log }: Replica,
+  { logSync }: Replica,
   { timeoutMs, waitsForDownload = false }: SyncLimits,
 ): Promise<void> {
-  const isDone = () =>
-    document.syncError !== undefined || (document.synced && document.saved === 'edge')
-
-  do {
-    const progressBefore = log.progress
+  for (;;) {
+    const progressBefore = logSync.progress
 
     try {
-      await document.until('sync', isDone, { timeoutMs })
+      return await document.until('sync', () => isDone(document), { timeoutMs })
     } catch (error) {
-      const isDownloading = !document.synced && log.progress > progressBefore
-      const keepsWaiting = waitsForDownload && isDownloading
-      if (!keepsWaiting) {
+      const isTimeout = error instanceof WaypostError && error.code === 'timeout'
+      const isDownloading = !document.synced && logSync.progress > progressBefore
+      if (!(isTimeout && waitsForDownload && isDownloading)) {
         throw error
       }
     }
-  } while (!isDone())
+  }
+}
+
+function isDone(document: SyncedDocument): boolean {
+  const hasDownloadedAll = document.synced
+  const hasUploadedAll = document.saved === 'edge'
+  const cannotSync = document.syncError !== undefined
+
+  return cannotSync || (hasDownloadedAll && hasUploadedAll)
 }

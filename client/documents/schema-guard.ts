@@ -1,52 +1,70 @@
-// Keeps a page that runs an old version of the application from writing to a document. Each stored
-// edit carries a *schema*, which is the version of the application's data model that its author
-// uses. A page stops writing once a current member has written with a higher one. Former members do
-// not count, so removing a malicious writer makes the document writable again.
+// Keeps a page that runs an old version of the application from writing to a document. Each entry
+// of the document's log carries a *schema*, the version of the data model that its author uses. A
+// page is *outdated* once a current member has written with a higher one. Former members do not
+// count, so removing a malicious writer makes the document writable again.
 //
-// A room's document needs one more rule. All its writers share one membership, which ends whenever
-// the key is rotated, so every earlier edit then counts as a former member's. That must not let an
-// outdated page write again. So once an open page has seen a newer schema, it stays outdated.
+// A document that belongs to a room needs one more rule. All its writers share one membership,
+// which ends whenever the room's document gets new keys, so every earlier entry then counts as a
+// former member's. A page that has seen a newer schema arrive therefore stays outdated. Only the
+// former members' entries that it finds when it opens the document are ignored, or a malicious
+// writer could block the document forever.
 
-import type { LogContent } from './log-content.ts'
+import type { LogRow } from './log-rows.ts'
 import type { LogSyncOptions } from './sync-types.ts'
 
-type GuardOptions = Pick<LogSyncOptions, 'schema' | 'membership' | 'device'>
+type Options = Pick<LogSyncOptions, 'schema' | 'membership' | 'storedCopy'>
+
+function highestSchema(rows: readonly LogRow[]): number {
+  return rows.reduce((highest, { source }) => Math.max(highest, source.schema), 0)
+}
 
 export class SchemaGuard {
-  readonly #options: GuardOptions
-  readonly #content: LogContent
+  readonly #options: Options
+  readonly #ownSchema: number
   /** The highest schema that a room's document may contain without making this page outdated. */
   #toleratedSchema: number | undefined
-  /** True once a room's document has had an entry with a schema above the tolerated one. */
-  #isOutdated = false
+  #hasSeenNewerSchema = false
 
-  constructor(options: GuardOptions, content: LogContent) {
+  constructor(options: Options) {
     this.#options = options
-    this.#content = content
+    this.#ownSchema = options.schema
+  }
+
+  /** The highest schema with which a current member has written to the log. */
+  get highestMemberSchema(): number {
+    const { storedCopy, membership } = this.#options
+    const isByMember = ({ source }: LogRow) => membership.roster.isActive(source.signer)
+
+    return highestSchema(storedCopy.rows.filter(isByMember))
   }
 
   /** True if this client must not write. The application's server is never older than its pages. */
-  get hasNewerSchema(): boolean {
-    const { membership, schema } = this.#options
-    if (membership.isServer) {
+  get isOutdated(): boolean {
+    if (this.#options.membership.isServer) {
       return false
     }
 
-    return this.#isOutdated || this.#content.schema > schema
+    return this.#hasSeenNewerSchema || this.highestMemberSchema > this.#ownSchema
   }
 
-  /** Call this whenever a room's document has been read to its end. */
-  checkRoomLog(): void {
-    const { device, schema: ownSchema } = this.#options
+  /** True if no member has written with our schema yet. The default of 0 needs no search. */
+  get isNewerThanLog(): boolean {
+    return this.#ownSchema > 0 && this.#ownSchema > this.highestMemberSchema
+  }
 
-    // Unlike `#content.schema`, this includes the edits of former members.
-    const highest = device.rows.reduce((max, { source }) => Math.max(max, source.schema), ownSchema)
+  /** Applies the rule for a room's document. Call it whenever that has been read to its end. */
+  noteSchemasInRoomLog(): void {
+    const { rows } = this.#options.storedCopy
+    const highestOfAnyAuthor = Math.max(this.#ownSchema, highestSchema(rows))
 
-    // At the first read, we tolerate newer schemas if only former members have used them.
-    this.#toleratedSchema ??= this.hasNewerSchema ? ownSchema : highest
+    // This is the first read. If no current member is newer than we are, any newer schema is a
+    // former member's, and we tolerate it. Otherwise we tolerate none.
+    if (this.#toleratedSchema === undefined) {
+      this.#toleratedSchema = this.isOutdated ? this.#ownSchema : highestOfAnyAuthor
+    }
 
-    if (highest > this.#toleratedSchema) {
-      this.#isOutdated = true
+    if (highestOfAnyAuthor > this.#toleratedSchema) {
+      this.#hasSeenNewerSchema = true
     }
   }
 }

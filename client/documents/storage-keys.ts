@@ -2,9 +2,10 @@
 //
 // The *roster* is the document's signed list of members and invitations.
 // The *catalogue* is the private document that lists all of the user's other documents.
+// A *seed* is the secret that a password yields, and from which a document's keys are derived.
 
-/** Key prefixes. Unless noted otherwise, each is followed by the document's id. */
-export const FOLDERS = {
+/** Key prefixes that are followed by a document's id. */
+const BY_DOCUMENT_ID = {
   roster: 'roster/',
   /** The hash of the newest roster entry that the edge has confirmed. */
   confirmed: 'confirmed/',
@@ -13,8 +14,6 @@ export const FOLDERS = {
    * cryptography that it needs to find its role in the roster.
    */
   role: 'role/',
-  /** The id of a document. This prefix is followed by a hash of how it was opened. */
-  shortcut: 'shortcut/',
   /** The edits and snapshots that the edge has stored. */
   log: 'log/',
   /** The edits that the edge has not stored yet. */
@@ -23,15 +22,6 @@ export const FOLDERS = {
    * The seed of a password-protected document, so that its URL alone can open it on this device.
    */
   seed: 'seed/',
-  /** The same seed, after a hash of its password, if nobody could guess that password. */
-  password: 'passwords/',
-  /** The id and the key of a room's document. This prefix is followed by the room's name. */
-  roomKey: 'roomKey/',
-  /**
-   * How many of a room's documents have been deleted for good. Only the application's server stores
-   * this. The prefix is followed by the room's name.
-   */
-  successor: 'roomSuccessor/',
   /**
    * Notes waiting to be merged into the catalogue, one for each day on which the document was
    * opened.
@@ -46,6 +36,28 @@ export const FOLDERS = {
    * describe it as a document that the user has edited.
    */
   history: 'history/',
+} as const
+
+/** All key prefixes of documents. */
+export const FOLDERS = {
+  ...BY_DOCUMENT_ID,
+  /**
+   * Followed by a hash of the arguments of `openDocument()`. It holds the id of the document that
+   * they have led to, so that a page can find its copy before it has loaded any cryptography.
+   */
+  shortcut: 'shortcut/',
+  /**
+   * Followed by a hash of a password. It holds that password's seed, which is slow to derive. Weak
+   * passwords are not stored here, because the hash would make them quick to guess.
+   */
+  password: 'passwords/',
+  /** Followed by a room's name. It holds the id and the key of that room's document. */
+  roomKey: 'roomKey/',
+  /**
+   * Followed by a room's name. It holds how many of that room's documents have been deleted for
+   * good. Only the application's server stores this.
+   */
+  deletedRoomDocumentCount: 'roomSuccessor/',
 } as const
 
 /** Key prefixes for an identity that has replaced another. Each is followed by its peer id. */
@@ -64,7 +76,7 @@ export const SHARES_KEY = 'shares'
 /** The value of a key that matters only because it exists. */
 export const MARK = Uint8Array.of(1)
 
-/** Returns the id of the document that a key in one of the `FOLDERS` belongs to. */
+/** Returns the id of the document that a key in one of the `BY_DOCUMENT_ID` folders belongs to. */
 export function documentIdOf(key: string): string {
   const [_folder, id = ''] = key.split('/')
   return id

@@ -11,8 +11,8 @@ import type { DeviceLog } from './device-log.ts'
 import type { LogConnection } from './log-connection.ts'
 
 interface SyncCall {
-  /** The ids of the edits that the call waits for. */
-  readonly edits: Coverage
+  /** The edits that the call waits for. A `Coverage` is a set of the ids of Yjs edits. */
+  readonly editIds: Coverage
   /** True once the edge has answered a request that we sent after the call. */
   hasRoundTrip: boolean
   resolve(): void
@@ -34,7 +34,7 @@ export class SyncCalls {
   /** Adds a call, and resolves when it is finished. */
   async wait(signal: AbortSignal): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
-    const call = { edits: new Coverage(), hasRoundTrip: false, resolve }
+    const call = { editIds: new Coverage(), hasRoundTrip: false, resolve }
     this.#addPendingEdits(call)
     this.#calls.add(call)
 
@@ -60,14 +60,17 @@ export class SyncCalls {
   }
 
   /** Call this when the log may have lost edits, so that all calls wait for those too. */
-  includePendingEdits(): void {
+  alsoWaitForPendingEdits(): void {
     for (const call of this.#calls) {
       this.#addPendingEdits(call)
     }
   }
 
-  /** Resolves the calls that are finished. Call it whenever the log has been read to its end. */
-  async resolveFinished(connection: LogConnection): Promise<void> {
+  /**
+   * Resolves the calls whose edits are in the log, after a round trip if one of them still needs it.
+   * Call it whenever the log has been read to its end.
+   */
+  async confirmAndResolve(connection: LogConnection): Promise<void> {
     const calls = [...this.#calls].filter((call) => this.#areEditsLogged(call))
     if (calls.some(({ hasRoundTrip }) => !hasRoundTrip)) {
       await connection.roundTrip()
@@ -75,26 +78,31 @@ export class SyncCalls {
 
     for (const call of calls) {
       call.hasRoundTrip = true
+    }
 
-      // What the edge sent before its answer has arrived, but may still be waiting to be read.
-      if (connection.hasReadEarlierPages) {
-        call.resolve()
-      }
+    // What the edge sent before its answer has arrived, but may still be waiting to be decrypted.
+    // We are then called again once that is done.
+    if (!connection.pages.isReadUpToLastResponse) {
+      return
+    }
+
+    for (const call of calls) {
+      call.resolve()
     }
   }
 
-  #addPendingEdits({ edits }: SyncCall): void {
+  #addPendingEdits({ editIds }: SyncCall): void {
     for (const { coverage } of this.#device.pending.values()) {
-      edits.add(coverage)
+      editIds.add(coverage)
     }
   }
 
-  #areEditsLogged({ edits }: SyncCall): boolean {
-    const device = this.#device
+  #areEditsLogged({ editIds }: SyncCall): boolean {
+    const storedCopy = this.#storedCopy
 
-    // Searching the log is expensive, so we skip that if nothing is pending. But deleting or
-    // discarding a document freezes its stored copy, which drops the pending edits unsent.
-    const isEverythingLogged = device.pending.size === 0 && !device.isFrozen
-    return isEverythingLogged || device.coverage.contains(edits)
+    // Searching the log is expensive, and needless if nothing is pending. The exception is a copy
+    // that a deletion or a discard has frozen, because that drops its pending edits unsent.
+    const isEverythingLogged = storedCopy.pending.size === 0 && !storedCopy.isFrozen
+    return isEverythingLogged || storedCopy.coverage.contains(editIds)
   }
 }

@@ -3,20 +3,20 @@
 
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import type { SyncProblem, SyncRefusal, WriteProblem } from '../../protocol/documents/sync-state.ts'
-import { SyncFailure } from './log-connection.ts'
+import type { Interruption, SyncRefusal, WriteProblem } from '../../protocol/documents/sync-state.ts'
+import { SyncFailure } from './sync-failure.ts'
 
-/** Returns the problem behind a failed sync task, or undefined if reconnecting is enough. */
-export function toProblem(error: unknown): SyncProblem | undefined {
+/** Describes how a failed sync task ends its connection. With no `problem`, we just reconnect. */
+export function toInterruption(error: unknown): Interruption {
   if (error instanceof SyncFailure) {
-    return error.problem
+    return error.interruption
   }
 
   if (!(error instanceof WireError)) {
-    return 'internal'
+    return { problem: 'internal' }
   }
 
-  return error.problem === 'unknown-type' ? 'version-mismatch' : 'unverified'
+  return { problem: error.problem === 'unknown-type' ? 'version-mismatch' : 'unverified' }
 }
 
 /** The document's list of members, its *roster*, should include the keys that let us read it. */

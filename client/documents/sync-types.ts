@@ -48,7 +48,7 @@ export interface LogSyncOptions extends SyncPorts {
   /** This device's copy of the log. */
   readonly device: DeviceLog
   /** Decides when our edits are appended to the log. */
-  readonly appends: AppendSchedule
+  readonly appendSchedule: AppendSchedule
   /** Returns the content of the Y.Doc that is not in the log yet. */
   findUnloggedContent(): Uint8Array | undefined
   /** Applies updates from the log to the Y.Doc. */

@@ -1,10 +1,9 @@
 // An open document. The application reaches it through handles (document-handle.ts), while the
 // background sync uses it directly.
 //
-// It turns the state of its *replica*, which does the syncing, into a status, errors and events.
-// The replica's `log` talks to the edge, and its `device` stores the document locally. A *problem*
-// is the code of the reason why it cannot sync or save (problems.ts). The *roster* is the
-// document's signed list of members.
+// Its *replica* does the syncing, and `DocumentStatus` derives the status from that. This class
+// adds the events, and the calls that wait for the edge. The *roster* is the document's signed list
+// of members.
 
 import type { Doc } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -18,25 +17,17 @@ import {
   type On,
   within,
 } from '../core/index.ts'
-import { REAL_TIME } from '../core/internals.ts'
-import type { DocumentMember, DocumentVersion, Role, SharedDocument } from './api.ts'
+import type { DocumentMember, DocumentVersion } from './api.ts'
 import { callLimits } from './call-limits.ts'
+import { DocumentStatus } from './document-status.ts'
 import { formatUrl } from './document-url.ts'
 import { MemberList } from './member-list.ts'
 import type { DocumentPresence } from './presence.ts'
-import { type DocumentProblem, problemError, unsavedEditsError } from './problems.ts'
 import type { Replica } from './replica.ts'
-import { findProblem, findSyncError } from './replica-problems.ts'
+import { saveBeforeClosing } from './save-before-closing.ts'
 import type { RosterTask } from './sync-types.ts'
 import { downloadVersion, restoreVersion } from './versions.ts'
 
-/** How long `close()` waits for the edge to store edits that are safe on this device. */
-const CLOSE_FLUSH_MS = 1_000
-/**
- * How much longer `close()` waits for edits that exist only in memory, or for the upload of a
- * checkpoint (a snapshot of the document).
- */
-const CLOSE_UPLOADS_MS = 9_000
 /** How long `close()` waits for the device's storage. */
 const CLOSE_STORAGE_MS = 9_000
 /**
@@ -47,7 +38,7 @@ const WITHDRAW_WAIT_MS = 5_000
 
 type SyncedDocumentEvents = { status(): void; members(members: DocumentMember[]): void }
 
-export class SyncedDocument {
+export class SyncedDocument extends DocumentStatus {
   readonly id: string
   readonly doc: Doc
   readonly presence: DocumentPresence
@@ -64,13 +55,10 @@ export class SyncedDocument {
   readonly #onClosed: () => void
   #reportedFingerprints: Record<'status' | 'members' | 'roster', string>
   #closing: Promise<void> | undefined
-  #error: WaypostError | undefined
-  /** True if the Y.Doc was edited after `close()`. Such edits are not saved. */
-  #hasLateEdit = false
   #isDeleting = false
-  #hasHandles = false
 
   constructor(host: FeatureHost, id: Uint8Array, replica: Replica, onClosed: () => void) {
+    super(host, replica)
     this.id = replica.id
     this.doc = replica.doc
     this.presence = replica.presence
@@ -82,17 +70,6 @@ export class SyncedDocument {
     this.#reportedFingerprints = this.#fingerprints
   }
 
-  markOpenedByApplication(): void {
-    this.#hasHandles = true
-  }
-
-  // ---- status and errors ------------------------------------------------------------------------
-
-  /** False if only the background sync uses the document, so the user cannot have edited it. */
-  get hasHandles(): boolean {
-    return this.#hasHandles
-  }
-
   /** True while `delete()` waits for the edge. */
   get isDeleting(): boolean {
     return this.#isDeleting
@@ -100,10 +77,6 @@ export class SyncedDocument {
 
   get isClosing(): boolean {
     return this.#closing !== undefined
-  }
-
-  get role(): Role | undefined {
-    return this.hasLostAccess ? undefined : this.#replica.membership.role
   }
 
   /** The room that this document belongs to, if any. */
@@ -116,116 +89,14 @@ export class SyncedDocument {
     return this.#replica.membership.self.accessKey
   }
 
-  get hasLostAccess(): boolean {
-    return this.problem === 'removed' || this.problem === 'deleted'
-  }
-
-  /** True if the document is deleted, and this device has stopped storing it. */
-  get isErased(): boolean {
-    return this.problem === 'deleted' && this.#replica.device.isFrozen
-  }
-
-  get synced(): boolean {
-    return this.#replica.log.isSynced
-  }
-
-  get saved(): SharedDocument['saved'] {
-    const { device, isDamaged, hasDiverged } = this.#replica
-    if (this.#hasLateEdit || isDamaged || hasDiverged || this.isErased) {
-      return 'memory'
-    }
-
-    if (this.#evictionError !== undefined) {
-      return 'memory'
-    }
-
-    if (device.pending.size === 0) {
-      return 'edge'
-    }
-
-    return this.#host.self.isPersistent && device.isStored ? 'device' : 'memory'
-  }
-
-  /** The most serious problem, if there are several. */
-  get problem(): DocumentProblem | undefined {
-    return findProblem(this.#replica)
-  }
-
-  get error(): WaypostError | undefined {
-    const { problem } = this
-    const refusal = this.#replica.log.refusal?.error
-    const isExplainedByRefusal = problem === 'refused' || problem === refusal?.code
-    if (problem === undefined || isExplainedByRefusal) {
-      return refusal
-    }
-
-    // The error stays the same object for as long as the problem lasts.
-    if (this.#error?.code !== problem) {
-      const cause = problem === 'storage-failed' ? this.#replica.device.failure : undefined
-      this.#error = problemError(problem, cause)
-    }
-
-    return this.#error
-  }
-
-  /** The error for edits that closing the document has lost, or would lose now. */
-  get lossError(): WaypostError | undefined {
-    if (!this.#hasOnlyCopy) {
-      return undefined
-    }
-
-    return unsavedEditsError(this.#evictionError ?? this.error ?? this.#replica.log.cause)
-  }
-
-  /**
-   * Set if the browser has deleted this site's storage. Even the edge's copy may then be out of
-   * reach, because its keys were here.
-   */
-  get #evictionError(): WaypostError | undefined {
-    // That closes the client, whose signal then has the error as the cause of its reason.
-    const cause = this.#host.signal.reason?.cause
-    return cause?.reason === 'storage-evicted' ? cause : undefined
-  }
-
-  /** True if the user has edits that exist only in memory, and has not given them up. */
-  get #hasOnlyCopy(): boolean {
-    const { device, isDiscarded, hasUnsentEdits, hasUnsavableEdits } = this.#replica
-
-    // A frozen device stores nothing more, as after a deletion or `discardUnsent()`.
-    const isGivenUp = isDiscarded || device.isFrozen
-    if (!this.#hasHandles || isGivenUp) {
-      return false
-    }
-
-    const isOnDevice = this.#host.self.isPersistent && device.isStored && !this.#evictionError
-    return hasUnsavableEdits || (hasUnsentEdits && !isOnDevice)
-  }
-
-  /**
-   * Why the document cannot sync. Unlike `error`, this ignores a failure of the device's storage,
-   * because edits can still reach the edge then.
-   */
-  get syncError(): WaypostError | undefined {
-    return findSyncError(this.#replica)
-  }
-
-  /** True if the document will not sync again unless it is reopened. */
-  get hasEnded(): boolean {
-    return (
-      this.problem === 'removed' ||
-      this.problem === 'damaged' ||
-      this.#replica.log.refusal?.isPermanent === true
-    )
+  acceptInvitation(invitation: MemberKeys): void {
+    this.#replica.membership.acceptInvitation(invitation)
+    void this.#replica.logSync.sendDue()
   }
 
   // ---- events and waiting -----------------------------------------------------------------------
 
   readonly on: On<SyncedDocumentEvents> = (event, listener) => this.#listeners.add(event, listener)
-
-  acceptInvitation(invitation: MemberKeys): void {
-    this.#replica.membership.acceptInvitation(invitation)
-    void this.#replica.log.sendDue()
-  }
 
   /** Emits `members` and `status` events if anything has changed since the last call. */
   reportChanges(): void {
@@ -259,7 +130,7 @@ export class SyncedDocument {
   }
 
   /** Resolves as soon as the condition holds. It is checked now and after every status change. */
-  async until(what: string, condition: () => boolean, limits?: CallOptions): Promise<void> {
+  async until(what: string, condition: () => boolean, options?: CallOptions): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
     const check = () => {
       if (condition()) {
@@ -270,21 +141,21 @@ export class SyncedDocument {
     const stopChecking = this.on('status', check)
     check()
 
-    const allLimits = callLimits(what, limits, this.#host, this.#replica)
-    await within(what, allLimits, () => promise).finally(stopChecking)
+    const limits = callLimits(what, options, this.#host, this.#replica)
+    await within(what, limits, () => promise).finally(stopChecking)
   }
 
   async sync(options: CallOptions = {}): Promise<void> {
     checkOptions('sync', options, ['timeoutMs', 'signal'])
-    await this.#whileSyncable(options, (signal) => this.#replica.log.sync(signal))
+    await this.whileSyncable(options, (signal) => this.#replica.log.sync(signal))
 
-    if (this.#evictionError !== undefined) {
-      throw this.#evictionError
+    if (this.evictionError !== undefined) {
+      throw this.evictionError
     }
   }
 
-  /** Runs the work under the call's limits, and rejects as soon as the document cannot sync. */
-  async #whileSyncable(
+  /** Runs the work like `runCall`, but also rejects as soon as the document cannot sync. */
+  async whileSyncable(
     options: CallOptions,
     work: (signal: AbortSignal) => Promise<void>,
   ): Promise<void> {
@@ -315,8 +186,8 @@ export class SyncedDocument {
   }
 
   async delete(options?: CallOptions): Promise<void> {
-    // A room's document, or one with a password, has no admins among its users. This call throws an
-    // error that says so.
+    // A room's document, or one with a password, has no admins among its users, and this throws an
+    // error that says so. Any other client that is not an admin is refused by `changeRoster` below.
     if (this.role !== 'admin') {
       this.members.requireMemberList('delete')
     }
@@ -324,15 +195,18 @@ export class SyncedDocument {
     const { membership } = this.#replica
     this.#isDeleting = true
 
-    // The edge does not confirm a deletion separately. It tells all members that the document is
-    // deleted, including us, which rejects every pending change with `deleted`. So that error means
-    // success here.
-    await this.changeRoster('delete', () => membership.changes.delete(), options).catch((error) => {
-      this.#isDeleting = false
-      if (error.code !== 'deleted') {
+    try {
+      await this.changeRoster('delete', () => membership.changes.delete(), options)
+    } catch (error) {
+      // The edge does not confirm a deletion separately. It tells all members that the document is
+      // deleted, including us, which rejects every pending change. So that error means success.
+      const isDeleted = error instanceof WaypostError && error.code === 'deleted'
+      if (!isDeleted) {
         throw error
       }
-    })
+    } finally {
+      this.#isDeleting = false
+    }
 
     const withdrawAll = async () => {
       for (const slot of membership.roster.members) {
@@ -355,25 +229,10 @@ export class SyncedDocument {
   }
 
   async #close(onDetached?: () => unknown): Promise<void> {
-    const { log, device } = this.#replica
-
-    // We wait for the edge only if it is connected, or if the user has the document open and no
-    // attempt to connect has failed.
-    const hasConnectionFailed = log.cause !== undefined
-    const mayBeReachable = log.isSynced || (this.#hasHandles && !hasConnectionFailed)
-    await Promise.all([
-      mayBeReachable ? this.#flush(CLOSE_FLUSH_MS) : undefined,
-      withDeadline(device.commit(), CLOSE_FLUSH_MS, () => {}),
-    ])
-
-    // A client that was closed by an error, such as a sign-out, has lost its access to the edge.
-    const hasClientFailed = this.#host.signal.reason?.cause !== undefined
-    if (!hasClientFailed) {
-      await this.#finishUploads()
-    }
+    await saveBeforeClosing(this, this.#replica)
 
     this.doc.once('update', () => {
-      this.#hasLateEdit = true
+      this.wasEditedAfterClosing = true
     })
     onDetached?.()
 
@@ -383,68 +242,33 @@ export class SyncedDocument {
     this.#onClosed()
   }
 
-  /**
-   * Waits for a checkpoint that is being uploaded, and for edits that would otherwise be lost. If
-   * closing cancelled that upload, a document whose writers only open it briefly would never be
-   * compacted.
-   */
-  async #finishUploads(): Promise<void> {
-    const { checkpointUpload } = this.#replica.log
-    const deadlineMs = REAL_TIME.nowMs() + CLOSE_UPLOADS_MS
-
-    if (checkpointUpload !== undefined) {
-      await withDeadline(checkpointUpload, CLOSE_UPLOADS_MS, () => {})
-    }
-
-    if (this.#hasOnlyCopy) {
-      await this.#flush(Math.max(1, deadlineMs - REAL_TIME.nowMs()))
-    }
-  }
-
-  /** Tries to send what is pending, including the edits that the user makes in the meantime. */
-  async #flush(timeoutMs: number): Promise<void> {
-    const replica = this.#replica
-    if (replica.device.pending.size === 0 && !replica.log.isChangingRoster) {
-      return
-    }
-
-    const sendAll = async (signal: AbortSignal) => {
-      do {
-        await replica.log.sync(signal)
-      } while (replica.hasUnsentEdits)
-    }
-
-    // After a failure, the edits either wait on the device or are reported by `lossError`.
-    await this.#whileSyncable({ timeoutMs }, sendAll).catch(() => {})
-  }
-
   // ---- running calls ----------------------------------------------------------------------------
 
   /** Appends the entries that `build` returns, until it has none left and the edge has them all. */
   async changeRoster(what: string, build: RosterTask['build'], options?: CallOptions) {
-    const { log } = this.#replica
+    const { logSync } = this.#replica
     if (this.role === undefined) {
       throw new WaypostError('not-allowed', `${what}: this client is not a member`, {
         hint: 'Ask an admin for a new invitation.',
       })
     }
 
-    if (log.refusal?.isPermanent) {
-      throw log.refusal.error
+    if (logSync.refusal?.isPermanent) {
+      throw logSync.refusal.error
     }
 
     const { promise, resolve, reject } = Promise.withResolvers<void>()
-    const cancel = log.changeRoster({ build, resolve, reject })
-    await this.within(what, () => promise, options).finally(cancel)
+    const cancel = logSync.changeRoster({ build, resolve, reject })
+    await this.runCall(what, () => promise, options).finally(cancel)
   }
 
   /**
-   * Runs the work under the call's limits. The work passes the limits that it is given on to its
-   * own steps.
+   * Runs the work under the timeout and the signal of `options`. The work is given the options to
+   * pass on to its own steps.
    */
-  async within<Result>(
+  async runCall<Result>(
     what: string,
-    work: (limits: CallOptions) => Promise<Result>,
+    work: (stepOptions: CallOptions) => Promise<Result>,
     options: CallOptions = {},
   ): Promise<Result> {
     checkOptions(what, options, ['timeoutMs', 'signal'])

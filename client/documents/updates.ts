@@ -1,17 +1,24 @@
 // Applies and merges Yjs updates. A malicious writer can make an update that decodes, but that
-// damages the Y.Doc to which it is applied. We call such an update *harmful*.
+// damages the Y.Doc to which it is applied. We call such an update *harmful*. It either keeps its
+// transaction from finishing, or deletes types that are nested too deeply. An update that Yjs
+// merely rejects does no harm, and is skipped.
 
 import * as Y from 'yjs'
 import { firstIndex } from '../../protocol/core/base/binary-search.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 
 /**
- * An entry that deletes types nested deeper than this is treated as empty. Yjs deletes recursively,
- * and JavaScript engines overflow their stack at about 5,000 levels.
+ * An update that deletes types nested deeper than this is harmful. Yjs deletes recursively, and
+ * JavaScript engines overflow their stack at about 5,000 levels.
  */
 const DELETED_DEPTH_MAX = 1_000
 /** The most updates that go into one call of `Y.mergeUpdates`. */
 const MERGED_AT_ONCE_MAX = 32
+
+/** Yjs keeps one list of operations for each client that has edited the document. */
+export function hasContent(doc: Y.Doc): boolean {
+  return doc.store.clients.size > 0
+}
 
 /**
  * Applies updates in one transaction, skipping those that Yjs rejects. Throws if an observer throws
@@ -24,33 +31,39 @@ export function applyUpdates(doc: Y.Doc, updates: readonly Uint8Array[], origin?
     }
   }
 
-  Y.transact(doc, apply, origin, false)
+  const isLocalEdit = false
+  Y.transact(doc, apply, origin, isLocalEdit)
 }
 
 /**
- * Merges a log into one update with the same content, or returns undefined if the updates would
- * damage a Y.Doc.
+ * Merges a log into one update with the same content, by way of a scratch Y.Doc. Returns undefined
+ * if one of the updates is harmful.
  */
 export function mergeLog(updates: readonly Uint8Array[]): Uint8Array | undefined {
   const doc = new Y.Doc({ guid: '' })
   return tryUpdates(doc, updates) ? unlessThrown(() => Y.encodeStateAsUpdate(doc)) : undefined
 }
 
-/** Applies updates to a new Y.Doc. Returns false if one is harmful, which spoils that Y.Doc. */
-export function tryUpdates(doc: Y.Doc, updates: readonly Uint8Array[]): boolean {
+/** Returns false if an update is harmful. The caller must then throw `scratchDoc` away. */
+export function tryUpdates(scratchDoc: Y.Doc, updates: readonly Uint8Array[]): boolean {
   let isTooDeep = false
+
+  // Yjs collects the deleted items right after this event, and their depth is then lost.
   const checkDepth = () => {
-    isTooDeep = [...doc.store.clients.values()].some((structs) => structs.some(isDeepDeletion))
+    const structLists = [...scratchDoc.store.clients.values()]
+    isTooDeep ||= structLists.some((structs) => structs.some(isDeepDeletion))
   }
 
-  doc.on('afterTransaction', checkDepth)
-  const isHarmless = unlessThrown(() => {
-    applyUpdates(doc, updates)
-    return !isTooDeep
-  })
-  doc.off('afterTransaction', checkDepth)
+  scratchDoc.on('afterTransaction', checkDepth)
 
-  return isHarmless ?? false
+  try {
+    applyUpdates(scratchDoc, updates)
+    return !isTooDeep
+  } catch {
+    return false // The transaction could not finish.
+  } finally {
+    scratchDoc.off('afterTransaction', checkDepth)
+  }
 }
 
 /** True for a deleted item that is nested so deeply that deleting it could overflow the stack. */
@@ -69,22 +82,31 @@ function isDeepDeletion(struct: Y.Item | Y.GC): boolean {
   return depth > DELETED_DEPTH_MAX
 }
 
-/**
- * Returns true if a transaction has done nothing but delete formatting marks. Call it before Yjs
- * collects the deleted content.
- */
-export function isFormatCleanup(transaction: Y.Transaction): boolean {
+/** Tells what a transaction has changed. Call it before Yjs collects the deleted content. */
+export function classifyChange(
+  transaction: Y.Transaction,
+): 'nothing' | 'deleted-formatting' | 'content' {
   const { beforeState, afterState, deleteSet } = transaction
-  const hasNoInsertions = [...afterState].every(
-    ([client, clock]) => beforeState.get(client) === clock,
-  )
+  const hasInsertions = [...afterState].some(([client, clock]) => beforeState.get(client) !== clock)
+  if (hasInsertions) {
+    return 'content'
+  }
 
-  let isCleanup = hasNoInsertions
+  if (deleteSet.clients.size === 0) {
+    return 'nothing'
+  }
+
+  let hasDeletedContent = false
   Y.iterateDeletedStructs(transaction, deleteSet, (struct) => {
-    isCleanup &&= struct instanceof Y.Item && !struct.countable
+    hasDeletedContent ||= !isFormatMark(struct)
   })
 
-  return isCleanup
+  return hasDeletedContent ? 'content' : 'deleted-formatting'
+}
+
+/** A mark such as "bold starts here" does not count towards the length of its text. */
+function isFormatMark(struct: Y.Item | Y.GC): boolean {
+  return struct instanceof Y.Item && !struct.countable
 }
 
 /** Finds the updates that damage a Y.Doc when applied after the harmless updates before them. */
@@ -95,7 +117,9 @@ export function findHarmfulUpdates(updates: readonly Uint8Array[]): Uint8Array[]
 
   // A binary search finds the first update at which merging fails. We drop it, and try again.
   while (remaining.length > 0 && !mergeLog(remaining)) {
-    const index = firstIndex(remaining.length - 1, failsUpTo)
+    // We know that it fails at the last index, which is the result if no earlier one does.
+    const lastIndex = remaining.length - 1
+    const index = firstIndex(lastIndex, failsUpTo)
     harmful.push(...remaining.splice(index, 1))
   }
 
@@ -108,7 +132,8 @@ export function withoutHarmful(updates: readonly Uint8Array[]): Uint8Array[] {
 }
 
 /**
- * Merges recursively, because a single `Y.mergeUpdates` call is quadratic in the number of updates.
+ * Merges updates without checking whether they are harmful. It works recursively, because a single
+ * `Y.mergeUpdates` call is quadratic in the number of updates.
  */
 export function mergeInHalves(updates: Uint8Array[]): Uint8Array {
   if (updates.length <= MERGED_AT_ONCE_MAX) {

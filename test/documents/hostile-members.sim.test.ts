@@ -279,3 +279,21 @@ it('a member cannot fake the success of its removal with a `leave` that the edge
   await document.pass(30_000)
   expect([admin.log.isChangingRoster, edge.server.log.roster.members.length]).toEqual([false, 1])
 })
+
+it("does not pass over a peer's malformed roster entry in silence", async () => {
+  const { ada } = await create('read')
+
+  await expect(replicaOf(ada).log.addRoster([NO_BYTES], () => true)).rejects.toThrow()
+})
+
+it('does not report an edit as too large while the current keys are missing', async () => {
+  const { document, ada } = await create('read')
+  const { membership, log } = replicaOf(ada)
+
+  // This happens if another tab passes on a rotation before the edge does.
+  Object.defineProperty(membership, 'keys', { value: undefined })
+  bodyOf(ada).insert(0, 'a')
+  await document.pass(10_000)
+
+  expect(log.problem).toBeUndefined()
+})

@@ -1,0 +1,129 @@
+// Encrypts and signs a document's content, and appends it to the edge's log. The content is an
+// edit, or a *checkpoint*: a snapshot that replaces the beginning of the log. If it is too large
+// for an entry, it is uploaded as a *blob*, which the entry names by its hash.
+//
+// Both calls resolve to the edge's answer, which is undefined if we do not know its code.
+
+import {
+  checkpointBody,
+  type LogPosition,
+  largeEditBody,
+} from '../../protocol/documents/entry.ts'
+import type { RequestResult } from '../../protocol/documents/frames.ts'
+import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
+import type { EntryOpener } from './entry-opener.ts'
+import type { LogConnection, RunStep } from './log-connection.ts'
+import type { SchemaGuard } from './schema-guard.ts'
+import type { LogSyncOptions } from './sync-types.ts'
+import { mergeLog } from './updates.ts'
+
+/** The content of a checkpoint, and the last entry that it covers. */
+export interface MergedLog {
+  readonly update: Uint8Array
+  readonly position: LogPosition
+}
+
+interface Options extends Pick<LogSyncOptions, 'suite' | 'membership' | 'storedCopy' | 'schema'> {
+  readonly schemaGuard: Pick<SchemaGuard, 'highestMemberSchema'>
+  readonly opener: Pick<EntryOpener, 'rememberUpload'>
+}
+
+export class ContentUploader {
+  readonly #options: Options
+
+  constructor(options: Options) {
+    this.#options = options
+  }
+
+  async appendEdit(
+    connection: LogConnection,
+    update: Uint8Array,
+  ): Promise<RequestResult | undefined> {
+    const { suite, membership, schema, opener } = this.#options
+
+    // A peer can tell us that the keys have changed before the edge sends us the new ones. The edge
+    // would answer `stale` to an edit under the old keys, so we do the same.
+    if (membership.keys === undefined) {
+      return 'stale'
+    }
+
+    const sealed = await membership.keys.seal('edit', update)
+    if (sealed.length > BLOB_BYTES_MAX) {
+      return 'too-large'
+    }
+
+    if (sealed.length <= CHUNK_BYTES) {
+      const entry = await membership.sign('edit', sealed, { schema })
+      return connection.append(entry)
+    }
+
+    const hash = await suite.hash.sha256(sealed)
+    const body = largeEditBody({ hash, length: sealed.length })
+    const entry = await membership.sign('largeEdit', body, { schema })
+    opener.rememberUpload(entry, update)
+
+    return connection.append(entry, { blob: sealed })
+  }
+
+  /**
+   * Without `merged`, the checkpoint is built from this device's copy. The upload can take long, so
+   * `runStep` gives other requests a turn between its parts. There is no answer if no checkpoint
+   * can be built.
+   */
+  async appendCheckpoint(
+    connection: LogConnection,
+    runStep: RunStep,
+    merged?: MergedLog,
+  ): Promise<RequestResult | undefined> {
+    const checkpoint = await runStep(() => this.#buildCheckpoint(merged ?? this.#mergeStoredLog()))
+    if (checkpoint === undefined) {
+      return undefined
+    }
+
+    const { entry, sealed, update } = checkpoint
+    const result = await connection.append(entry, { blob: sealed, runStep })
+    if (result === 'ok') {
+      this.#options.opener.rememberUpload(entry, update)
+    }
+
+    return result
+  }
+
+  /**
+   * The open Y.Doc is not used for this, because it may hold edits that are not in the log, and
+   * deleted content that is kept for undo.
+   */
+  #mergeStoredLog(): MergedLog | undefined {
+    const { storedCopy } = this.#options
+    const merge = () => mergeLog(storedCopy.rows.map((row) => row.update))
+
+    // Merging fails if an update would damage a Y.Doc, so we try once more without such updates.
+    let update = merge()
+    if (update === undefined) {
+      storedCopy.dropHarmful()
+      update = merge()
+    }
+
+    return update && { update, position: storedCopy.position }
+  }
+
+  async #buildCheckpoint(merged: MergedLog | undefined) {
+    const { suite, membership, schemaGuard } = this.#options
+    if (merged === undefined || membership.keys === undefined) {
+      return undefined
+    }
+
+    const { update, position } = merged
+    const sealed = await membership.keys.seal('checkpoint', update)
+    const hash = await suite.hash.sha256(sealed)
+    const body = checkpointBody({ hash, length: sealed.length }, position)
+
+    // Each entry states its `schema`, the version of the application's data model, and a checkpoint
+    // normally carries on the log's highest. Removing a malicious writer must undo its schema. The
+    // application's server is never removed, so it signs with 0, or it would make that permanent.
+    const schema = membership.isServer ? 0 : schemaGuard.highestMemberSchema
+    const entry = await membership.sign('checkpoint', body, { schema })
+
+    return { entry, sealed, update }
+  }
+}

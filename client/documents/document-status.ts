@@ -1,0 +1,150 @@
+// Derives an open document's status from its *replica*, which connects the Y.Doc to this device's
+// storage and to the edge. A *problem* is the code of a reason why the document cannot sync or save.
+// Each of the three errors answers a different question:
+//
+// - `error`: what is wrong now?
+// - `syncError`: why would `sync()` fail?
+// - `lossError`: would closing the document lose edits?
+
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { FeatureHost } from '../core/index.ts'
+import type { Role, SharedDocument } from './api.ts'
+import { type DocumentProblem, problemError, unsavedEditsError } from './problems.ts'
+import type { Replica } from './replica.ts'
+import { findProblem, findSyncError } from './replica-problems.ts'
+
+export class DocumentStatus {
+  /** False if only the background sync has used the document, so the user cannot have edited it. */
+  wasOpenedByApplication = false
+  /** True if the Y.Doc was edited after the document had closed. Such edits are not saved. */
+  protected wasEditedAfterClosing = false
+  readonly #host: FeatureHost
+  readonly #replica: Replica
+  #cachedError: WaypostError | undefined
+
+  constructor(host: FeatureHost, replica: Replica) {
+    this.#host = host
+    this.#replica = replica
+  }
+
+  // ---- access and syncing -----------------------------------------------------------------------
+
+  get role(): Role | undefined {
+    return this.hasLostAccess ? undefined : this.#replica.membership.role
+  }
+
+  get synced(): boolean {
+    return this.#replica.logSync.isSynced
+  }
+
+  /** The most serious problem, if there are several. */
+  get problem(): DocumentProblem | undefined {
+    return findProblem(this.#replica)
+  }
+
+  get hasLostAccess(): boolean {
+    return this.problem === 'removed' || this.problem === 'deleted'
+  }
+
+  /** True if the document is deleted, and this device has stopped storing it. */
+  get isErased(): boolean {
+    return this.problem === 'deleted' && this.#replica.storedCopy.isFrozen
+  }
+
+  /** True if the document will not sync again unless it is reopened. */
+  get hasEnded(): boolean {
+    const isRefusedForGood = this.#replica.logSync.refusal?.isPermanent === true
+    return this.problem === 'removed' || this.problem === 'damaged' || isRefusedForGood
+  }
+
+  /** The error for `problem`. It stays the same object for as long as the problem lasts. */
+  get error(): WaypostError | undefined {
+    const { problem } = this
+    const { logSync, storedCopy } = this.#replica
+    if (problem === undefined) {
+      return undefined
+    }
+
+    // If the problem has made the edge refuse our connection, that error has the details.
+    const refusalError = logSync.refusal?.error
+    if (problem === 'refused' || problem === refusalError?.code) {
+      return refusalError
+    }
+
+    if (this.#cachedError?.code !== problem) {
+      const cause = problem === 'storage-failed' ? storedCopy.failure : undefined
+      this.#cachedError = problemError(problem, cause)
+    }
+
+    return this.#cachedError
+  }
+
+  /** Unlike `error`, this ignores failed storage, because edits can still reach the edge then. */
+  get syncError(): WaypostError | undefined {
+    return findSyncError(this.#replica)
+  }
+
+  // ---- how safe the edits are -------------------------------------------------------------------
+
+  /** The safest place that everything in the Y.Doc has reached. */
+  get saved(): SharedDocument['saved'] {
+    const { storedCopy, isDamaged, hasDiverged } = this.#replica
+    const hasUnsavableContent = isDamaged || hasDiverged || this.wasEditedAfterClosing
+    const hasLostStorage = this.isErased || this.evictionError !== undefined
+    if (hasUnsavableContent || hasLostStorage) {
+      return 'memory'
+    }
+
+    if (storedCopy.pending.size === 0) {
+      return 'edge'
+    }
+
+    return this.#isOnDisk ? 'device' : 'memory'
+  }
+
+  /**
+   * True if closing would lose the user's work. This is narrower than `saved === 'memory'`, which
+   * also covers other people's edits, edits after closing, and those that the user has given up.
+   */
+  get hasEditsAtRisk(): boolean {
+    const { storedCopy, isDiscarded, hasUnsentEdits, hasUnsavableEdits } = this.#replica
+
+    // The stored copy is frozen by a deletion, or by `discardUnsent()`.
+    const areEditsGivenUp = isDiscarded || storedCopy.isFrozen
+    if (!this.wasOpenedByApplication || areEditsGivenUp) {
+      return false
+    }
+
+    return hasUnsavableEdits || (hasUnsentEdits && !this.#isOnDisk)
+  }
+
+  /** The error for edits that closing the document has lost, or would lose now. */
+  get lossError(): WaypostError | undefined {
+    if (!this.hasEditsAtRisk) {
+      return undefined
+    }
+
+    const cause = this.evictionError ?? this.error ?? this.#replica.logSync.connectionError
+    return unsavedEditsError(cause)
+  }
+
+  /** The error that has closed the client, such as a sign-out. A plain `close()` leaves none. */
+  get clientError(): WaypostError | undefined {
+    const closedError: WaypostError | undefined = this.#host.signal.reason
+    return closedError?.cause as WaypostError | undefined
+  }
+
+  /**
+   * Set if the browser has deleted this site's storage. Even the edge's copy may then be out of
+   * reach, because its keys were here.
+   */
+  protected get evictionError(): WaypostError | undefined {
+    return this.clientError?.reason === 'storage-evicted' ? this.clientError : undefined
+  }
+
+  /** A temporary identity's storage lives only in memory. */
+  get #isOnDisk(): boolean {
+    const { isPersistent } = this.#host.self
+    return isPersistent && this.#replica.storedCopy.isStored && this.evictionError === undefined
+  }
+}

@@ -1,0 +1,121 @@
+// Derives a document's *access*, its id together with the keys that open it, from what the
+// application has passed to `openDocument()`.
+//
+// The result also has the document's *origin*: how the user has found it. That is recorded in the
+// user's list of documents. A *seed* is the secret that a password yields, and the keys come from.
+
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { type FeatureHost, loadCode } from '../core/index.ts'
+import { getExtensions, getReplacement } from '../core/internals.ts'
+import type { DocumentAccess } from './access-types.ts'
+import type { DocumentTarget } from './arguments.ts'
+import { derivePasswordSeed, privateAccess, sharedAccess, urlAccess } from './document-access.ts'
+import type { DocumentUrl } from './document-url.ts'
+import { OpenDocuments } from './open-documents.ts'
+import type { FoundDocument } from './opening.ts'
+import { FOLDERS, SUCCESSOR_MARKS } from './storage-keys.ts'
+
+/** A target has a room, a URL or a name. A URL never comes with a password. */
+export async function findAccess(
+  host: FeatureHost,
+  { name = '', url, room }: DocumentTarget,
+  password?: string,
+): Promise<FoundDocument> {
+  // This device may still be erasing its copy of a deleted document, which could be this one.
+  await OpenDocuments.of(host).waitForErasures()
+
+  if (room !== undefined) {
+    return findInRoom(host, room, { url, password })
+  }
+
+  if (url !== undefined) {
+    return findByUrl(host, url)
+  }
+
+  if (password !== undefined) {
+    const seed = await derivePasswordSeed(host, name, password)
+    return { access: await sharedAccess(host, seed), origin: { name, seed } }
+  }
+
+  return findPrivate(host, name)
+}
+
+/** A room's document is opened by the room's name, perhaps with its password, or by its URL. */
+async function findInRoom(
+  host: FeatureHost,
+  room: string,
+  { url, password }: { url: DocumentUrl | undefined; password: string | undefined },
+): Promise<FoundDocument> {
+  const seed =
+    password === undefined
+      ? url && (await readStoredSeed(host, url))
+      : await derivePasswordSeed(host, { room }, password)
+
+  const { roomAccess } = await loadCode(() => import('./room-document.ts'))
+  const documents = OpenDocuments.of(host)
+  const access = await roomAccess(documents, { name: room, password }, { id: url?.id, seed })
+
+  return { access, origin: seed ? { room, seed } : { room } }
+}
+
+async function findByUrl(host: FeatureHost, url: DocumentUrl): Promise<FoundDocument> {
+  // `invitedTo` is the name that the URL's author has given the document, or empty if it has none.
+  const origin = { invitedTo: url.name ?? '' }
+
+  const seed = await readStoredSeed(host, url)
+  if (seed !== undefined) {
+    return { access: await sharedAccess(host, seed), origin: { ...origin, seed } }
+  }
+
+  return { access: await urlAccess(host, url), origin }
+}
+
+/** Resolves to the seed if this device has opened the URL's document by its password before. */
+async function readStoredSeed(host: FeatureHost, url: DocumentUrl) {
+  const isInvitation = url.seed !== undefined
+  return isInvitation ? undefined : host.storage.get(FOLDERS.seed + toBase64url(url.id))
+}
+
+/** Finds the user's own document of this name. */
+async function findPrivate(host: FeatureHost, name: string): Promise<FoundDocument> {
+  const access = await findPrivateAccess(host, name)
+  const origin = { name }
+
+  // `creation` lets a device create the document when its name is first opened. That must not bring
+  // back a deleted one. Without it, opening waits for the edge, which knows of any undeletion.
+  if (await OpenDocuments.of(host).hasErased(toBase64url(access.id))) {
+    const { creation: _creation, ...withoutCreation } = access
+    return { access: withoutCreation, origin, wasDeleted: true }
+  }
+
+  return { access, origin }
+}
+
+/**
+ * The id is normally derived from the identity and the name. But if this identity has replaced an
+ * earlier one, a document that it has inherited keeps its old id, which has to be looked up.
+ */
+async function findPrivateAccess(host: FeatureHost, name: string): Promise<DocumentAccess> {
+  const [derived, mayHaveInherited] = await Promise.all([
+    privateAccess(host, `name ${name}`),
+    hasReplacedIdentity(host),
+  ])
+
+  if (!mayHaveInherited) {
+    return derived
+  }
+
+  const { inheritedAccess } = await loadCode(() => import('./replacement.ts'))
+  return inheritedAccess(OpenDocuments.of(host), name, derived)
+}
+
+async function hasReplacedIdentity(host: FeatureHost): Promise<boolean> {
+  const hasOldKeys = getReplacement(host).former.length > 0
+  const isReportedByEdge = getExtensions(host).hasPredecessor?.()
+  if (hasOldKeys || isReportedByEdge) {
+    return true
+  }
+
+  const markFromEarlierVisit = await host.storage.get(SUCCESSOR_MARKS.isSuccessor + host.self.id)
+  return markFromEarlierVisit !== undefined
+}

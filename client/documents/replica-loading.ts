@@ -1,0 +1,121 @@
+// Loads what a *replica* (replica.ts) starts from: this device's copy of the document, and this
+// client's membership in it. Normally that comes from storage. But a page may have shown the
+// document before the client started. The replica then takes over from that *early document*.
+
+import * as Y from 'yjs'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
+import { BOOKKEEPING_MARK } from '../core/index.ts'
+import type { DocumentAccess } from './access-types.ts'
+import { Coverage } from './coverage.ts'
+import { diverged } from './divergence.ts'
+import type { EarlyDocument } from './early-document.ts'
+import { Membership } from './membership.ts'
+import { DocumentPresence } from './presence.ts'
+import { problemError } from './problems.ts'
+import type { ReplicaOptions, ReplicaPorts } from './replica-options.ts'
+import { StoredCopy, TAB_ID_BYTES } from './stored-copy.ts'
+import { hasContent } from './updates.ts'
+
+export interface LoadedDocument {
+  readonly storedCopy: StoredCopy
+  readonly membership: Membership
+  readonly presence: DocumentPresence
+  /** The stored updates that the Y.Doc does not have yet. */
+  readonly updates: Uint8Array[]
+  /**
+   * Makes the caller responsible for saving the Y.Doc's edits. It must start listening for them
+   * synchronously afterwards, or some would be lost.
+   */
+  claimDoc(): void
+}
+
+export async function loadFromStorage(
+  ports: ReplicaPorts,
+  access: DocumentAccess,
+  options: ReplicaOptions,
+): Promise<LoadedDocument> {
+  const { doc } = options
+
+  // The application has passed a Y.Doc with edits that must never be saved.
+  if (diverged.has(doc)) {
+    throw problemError('discarded')
+  }
+
+  const storedCopy = createStoredCopy(ports, access, options)
+  const [{ roster, updates }, confirmedHash] = await Promise.all([
+    storedCopy.load(),
+    storedCopy.loadConfirmedHash(),
+  ])
+
+  const membership = new Membership(ports.suite, access, storedCopy)
+  await membership.load(roster, access.creation, confirmedHash)
+
+  if (updates.length === 0 && options.initial && !membership.isReader) {
+    Y.applyUpdate(doc, await options.initial())
+  }
+
+  const claimDoc = () => saveExistingContent(doc, storedCopy, membership)
+  return { storedCopy, membership, presence: new DocumentPresence(), updates, claimDoc }
+}
+
+/** The early document has loaded its Y.Doc already, and saves its edits until `claimDoc`. */
+export async function loadFromEarlyDocument(
+  ports: ReplicaPorts,
+  access: DocumentAccess,
+  early: EarlyDocument,
+): Promise<LoadedDocument> {
+  const { storedCopy, presence, roster } = early
+  await early.moveTo(ports)
+
+  const membership = new Membership(ports.suite, access, storedCopy)
+  await membership.load(roster, access.creation, await storedCopy.loadConfirmedHash())
+
+  const claimDoc = () => {
+    if (early.state === 'ended') {
+      throw early.error
+    }
+
+    early.handOver()
+    void storedCopy.commit() // Starts the replica's retries if the last commit has failed.
+  }
+
+  return { storedCopy, membership, presence, updates: [], claimDoc }
+}
+
+/** Saves the content that the Y.Doc had before we opened it, as if it were a new edit. */
+function saveExistingContent(doc: Y.Doc, storedCopy: StoredCopy, membership: Membership): void {
+  if (!hasContent(doc)) {
+    return
+  }
+
+  const update = Y.encodeStateAsUpdate(doc)
+  if (!membership.isReader) {
+    storedCopy.addPending(update)
+    return
+  }
+
+  // A reader cannot save that content. Unless the log has all of it, the Y.Doc must not be shared.
+  const editIds = Coverage.fromUpdate(update) ?? new Coverage()
+  if (!storedCopy.coverage.contains(editIds)) {
+    diverged.add(doc)
+  }
+}
+
+function createStoredCopy(ports: ReplicaPorts, access: DocumentAccess, options: ReplicaOptions) {
+  // The catalogue is the document that only lists the user's other documents, so `signOut()` need
+  // not wait for its edits. The tab's id is part of the storage key of each unsent edit.
+  const isCatalogue = access.creation?.salt === CATALOGUE_SALT
+  const tabPrefix = isCatalogue ? BOOKKEEPING_MARK : ''
+
+  return new StoredCopy({
+    ...ports,
+    name: toBase64url(access.id),
+    tab: tabPrefix + toBase64url(ports.suite.random(TAB_ID_BYTES)),
+    // The application's server neither applies nor stores the content. A valid update can take
+    // minutes to apply, which would block the thread that all rooms share. The server is also never
+    // offline, and a stored copy would not count against any storage budget.
+    isServerCopy: access.isServer ?? false,
+    isRosterOnly: options.isRosterOnly ?? false,
+  })
+}

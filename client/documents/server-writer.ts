@@ -1,0 +1,70 @@
+// Writes to a document's log for the application's server. A page records edits in its Y.Doc, and
+// they are appended later. The server has no such Y.Doc, so its caller (room-log.ts) supplies each
+// update and each *checkpoint* (a snapshot of the log), and repeats the attempts that fail.
+
+import type { RequestResult } from '../../protocol/documents/frames.ts'
+import { PROBLEM_BY_RESULT, type SyncState } from '../../protocol/documents/sync-state.ts'
+import type { CheckpointWriter } from './checkpoint-writer.ts'
+import type { ConnectionManager } from './connection-manager.ts'
+import type { ContentUploader, MergedLog } from './content-uploader.ts'
+import { problemError } from './problems.ts'
+
+interface Options {
+  readonly state: SyncState
+  readonly connections: ConnectionManager
+  readonly uploader: ContentUploader
+  readonly checkpointWriter: CheckpointWriter
+}
+
+export class ServerWriter {
+  readonly #options: Options
+
+  constructor(options: Options) {
+    this.#options = options
+  }
+
+  /**
+   * Makes one attempt to append an edit. Resolves to true if the edge has stored it, and to false
+   * if a later attempt may succeed. Rejects if the edge refuses the edit.
+   */
+  async tryAppend(update: Uint8Array): Promise<boolean> {
+    const { state, connections, uploader, checkpointWriter } = this.#options
+    const connection = connections.latest
+    if (connection === undefined) {
+      return false
+    }
+
+    let result: RequestResult | undefined
+    await connections.enqueue(connection, async () => {
+      const hasReadEverything = state.isCurrent && connection.pages.isReadUpToLastStale
+      if (hasReadEverything && !checkpointWriter.wouldBeDisplacedBy(update)) {
+        result = await uploader.appendEdit(connection, update)
+      }
+    })
+
+    const problem = result && PROBLEM_BY_RESULT[result]
+    if (problem !== undefined) {
+      throw problemError(problem)
+    }
+
+    return result === 'ok'
+  }
+
+  /** Returns true, once per request, if the edge has asked for a new checkpoint. */
+  takeCheckpointRequest(): boolean {
+    return this.#options.checkpointWriter.takeDeferredRequest()
+  }
+
+  /**
+   * Makes one attempt to replace the checkpoint whose sequence number is `base`. If that fails, the
+   * edge asks again.
+   */
+  async offerCheckpoint(base: number, merged: MergedLog): Promise<void> {
+    const { connections, checkpointWriter } = this.#options
+    if (connections.latest !== undefined) {
+      checkpointWriter.startUpload(connections.latest, base, merged)
+    }
+
+    await checkpointWriter.upload
+  }
+}

@@ -1,0 +1,290 @@
+// This device's copy of a document. It has a *row* for each entry of the edge's log of edits, the
+// *pending* updates that are not in that log yet, and a few small records. The first row may be a
+// *checkpoint*, a snapshot that replaces the beginning of the log.
+//
+// Every change is made in memory at once, and committed to the encrypted storage shortly after.
+// Tabs share the stored rows without a lock. That is safe because a tab only deletes a row after it
+// has written the same content elsewhere.
+
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { LOG_START, type LogPosition } from '../../protocol/documents/entry.ts'
+import type { WaitingEdit } from '../../protocol/documents/waiting-edit.ts'
+import type { Role } from './api.ts'
+import { Coverage } from './coverage.ts'
+import { followChain, isCheckpoint, type LogRow, rowName } from './log-rows.ts'
+import { PendingSet } from './pending-set.ts'
+import type { PendingUpdate } from './pending-updates.ts'
+import { FOLDERS } from './storage-keys.ts'
+import { findHarmfulUpdates } from './updates.ts'
+import { WriteBuffer, type WriteTarget } from './write-buffer.ts'
+
+export interface StoredCopyOptions extends WriteTarget {
+  /** The document's id as text. */
+  readonly name: string
+  /** A random id for this tab, which makes the storage keys of its pending updates unique. */
+  readonly tab: string
+  /**
+   * True at the application's server, which never applies a document's content. The rows are then
+   * kept only in memory, Yjs never parses them, and no update is ever pending.
+   */
+  readonly isServerCopy: boolean
+  /** True if the server only changes the list of members, and so leaves every row empty. */
+  readonly isRosterOnly: boolean
+}
+
+export const TAB_ID_BYTES = 9
+
+export class StoredCopy {
+  readonly isServerCopy: boolean
+  readonly isRosterOnly: boolean
+  readonly #name: string
+  readonly #writes: WriteBuffer
+  readonly #pending: PendingSet
+  #rows: LogRow[] = []
+  #coverage: Coverage | undefined
+  #role: Role | undefined
+
+  constructor(options: StoredCopyOptions) {
+    const { name, tab } = options
+    this.isServerCopy = options.isServerCopy
+    this.isRosterOnly = options.isRosterOnly
+    this.#name = name
+    this.#writes = new WriteBuffer(options)
+    this.#pending = new PendingSet(this.#writes, `${FOLDERS.pending}${name}/${tab}/`, (coverage) =>
+      this.coverage.contains(coverage),
+    )
+  }
+
+  /** Resolves to the stored entries of the *roster* (the list of members), and to all updates. */
+  async load(): Promise<{ roster: Uint8Array[]; updates: Uint8Array[] }> {
+    const { storage } = this.#writes
+    const list = (folder: string) => storage.list(`${folder}${this.#name}/`)
+
+    if (this.isServerCopy) {
+      const roster = await list(FOLDERS.roster)
+      return { roster: roster.map(([, bytes]) => bytes), updates: [] }
+    }
+
+    // Read the pending updates first, because another tab may move them to the log between our
+    // two reads.
+    const pending = await list(FOLDERS.pending)
+    const [roster, storedRows, role] = await Promise.all([
+      list(FOLDERS.roster),
+      list(FOLDERS.log),
+      storage.get(FOLDERS.role + this.#name),
+    ])
+
+    const rows = storedRows.map(([, bytes]) => decodeCbor(bytes)[0] as LogRow)
+    this.#rows = followChain(rows)
+    this.#role = role && (new TextDecoder().decode(role) as Role)
+
+    for (const [key, update] of pending) {
+      this.#pending.restore(key, update)
+    }
+
+    // Rows outside the chain either follow a damaged row or belong to a log that the edge has lost.
+    const chain = new Set(this.#rows)
+    this.#moveToPending(rows.filter((row) => !chain.has(row)))
+
+    const updates = [...rows.map(({ update }) => update), ...pending.map(([, update]) => update)]
+    return { roster: roster.map(([, bytes]) => bytes), updates }
+  }
+
+  // ---- the content ------------------------------------------------------------------------------
+
+  get rows(): readonly LogRow[] {
+    return this.#rows
+  }
+
+  /** The pending updates, by their storage key. */
+  get pending(): ReadonlyMap<string, PendingUpdate> {
+    return this.#pending.byKey
+  }
+
+  /** How far we have read the log. */
+  get position(): LogPosition {
+    return this.#rows.at(-1) ?? LOG_START
+  }
+
+  /** The sequence number of the checkpoint, or 0 if there is none. */
+  get checkpointSeq(): number {
+    const [first] = this.#rows
+    return first !== undefined && isCheckpoint(first) ? first.seq : 0
+  }
+
+  /** The ids of the rows' insertions and deletions. Lazy, as opening a document needs none. */
+  get coverage(): Coverage {
+    if (this.isServerCopy) {
+      return new Coverage()
+    }
+
+    this.#coverage ??= this.#rows.reduce(
+      (all, { update }) => all.add(Coverage.fromUpdate(update)),
+      new Coverage(),
+    )
+
+    return this.#coverage
+  }
+
+  /** Records an update as pending, unless the log already contains it. */
+  addPending(update: Uint8Array, times: Omit<WaitingEdit, 'update'> = {}): void {
+    if (!this.isServerCopy) {
+      this.#pending.add(update, times)
+    }
+  }
+
+  /** Adds rows to the log, and drops the pending updates that it now contains. */
+  addRows(rows: readonly LogRow[]): void {
+    for (const row of rows) {
+      this.#rows.push(row)
+      this.#coverage?.add(Coverage.fromUpdate(row.update))
+      this.#saveRow(row)
+    }
+
+    this.#pending.deleteLogged()
+  }
+
+  /** Replaces the rows up to a checkpoint. Returns the size of the content that it has left out. */
+  compact(checkpoint: LogRow): number {
+    const laterRows = this.#rows.filter(({ seq }) => seq > checkpoint.seq)
+    return this.#replaceRows(checkpoint, laterRows)
+  }
+
+  /** Replaces all rows with a checkpoint, or with nothing. Returns the size of what is left out. */
+  reset(checkpoint?: LogRow): number {
+    return this.#replaceRows(checkpoint, [])
+  }
+
+  /** Removes the updates that would damage a Y.Doc, so that it is intact when next opened. */
+  dropHarmful(): void {
+    if (this.isServerCopy) {
+      return
+    }
+
+    const allUpdates = [...this.#rows, ...this.pending.values()].map(({ update }) => update)
+    const harmful = findHarmfulUpdates(allUpdates)
+    this.#pending.deleteWhere(({ update }) => harmful.includes(update))
+
+    // A row is only emptied, because the hash chain needs it.
+    this.#rows = this.#rows.map((row) =>
+      harmful.includes(row.update) ? this.#saveRow({ ...row, update: NO_BYTES }) : row,
+    )
+    this.#coverage = undefined
+  }
+
+  #replaceRows(checkpoint: LogRow | undefined, keptRows: LogRow[]): number {
+    const kept = new Set(keptRows)
+    const replacedRows = this.#rows.filter((row) => !kept.has(row))
+    this.#rows = checkpoint ? [checkpoint, ...keptRows] : keptRows
+    this.#coverage = undefined
+
+    const omittedBytes = this.#moveToPending(replacedRows)
+    if (checkpoint) {
+      this.#saveRow(checkpoint)
+    }
+
+    this.#pending.deleteLogged()
+    return omittedBytes
+  }
+
+  /** Deletes rows, and makes pending what the log lacks without them. Returns the size of that. */
+  #moveToPending(rows: readonly LogRow[]): number {
+    const bytesBefore = this.#pending.bytes
+
+    for (const row of rows) {
+      this.#writeRow(row, undefined)
+      this.addPending(row.update)
+    }
+
+    return this.#pending.bytes - bytesBefore
+  }
+
+  #saveRow(row: LogRow): LogRow {
+    this.#writeRow(row, encodeCbor([row], 'row'))
+    return row
+  }
+
+  #writeRow(row: LogRow, value: Uint8Array | undefined): void {
+    if (!this.isServerCopy) {
+      this.#writes.set(`${FOLDERS.log}${this.#name}/${rowName(row)}`, value)
+    }
+  }
+
+  // ---- small records ----------------------------------------------------------------------------
+
+  /** This client's last known role. */
+  get role(): Role | undefined {
+    return this.#role
+  }
+
+  saveRole(role: Role | undefined): void {
+    if (role !== this.#role && !this.isServerCopy) {
+      this.#role = role
+      this.#writes.set(FOLDERS.role + this.#name, role && utf8(role))
+    }
+  }
+
+  saveRosterEntry(index: number, bytes: Uint8Array): void {
+    this.#writes.set(`${FOLDERS.roster}${this.#name}/${index}`, bytes)
+  }
+
+  /** Loads the hash of the newest roster entry that we know the edge to have too. */
+  loadConfirmedHash(): Promise<Uint8Array | undefined> {
+    return this.#writes.storage.get(FOLDERS.confirmed + this.#name)
+  }
+
+  saveConfirmedHash(hash: Uint8Array): void {
+    this.#writes.set(FOLDERS.confirmed + this.#name, hash.slice())
+  }
+
+  /** Records that the edge has answered, so that the background sync can skip the document. */
+  saveCheckedDate(dateMs: number): void {
+    this.#writes.set(FOLDERS.checked + this.#name, encodeCbor([dateMs], 'date'))
+  }
+
+  // ---- committing -------------------------------------------------------------------------------
+
+  /** True if every change has been committed. */
+  get isStored(): boolean {
+    return this.#writes.isEmpty
+  }
+
+  /** Why the last commit has failed, if it has. */
+  get failure(): Error | undefined {
+    return this.#writes.failure
+  }
+
+  get hasFailed(): boolean {
+    return this.failure !== undefined
+  }
+
+  get isFrozen(): boolean {
+    return this.#writes.isFrozen
+  }
+
+  /** Sets the one listener that is called after each attempt to commit, even a failed one. */
+  setCommitListener(listener: () => void): void {
+    this.#writes.setCommitListener(listener)
+  }
+
+  /** Writes the changes now. It never rejects: failed changes go with the next commit. */
+  commit(): Promise<void> {
+    return this.#writes.commit()
+  }
+
+  /** Switches to the client's storage, if the document was opened before the client started. */
+  moveTo(target: WriteTarget): Promise<void> {
+    return this.#writes.moveTo(target)
+  }
+
+  /**
+   * Forgets the pending updates and stores no further changes. Once this resolves, the caller can
+   * safely delete the copy from storage.
+   */
+  freeze(): Promise<void> {
+    this.#pending.forgetAll()
+    return this.#writes.freeze(FOLDERS.pending)
+  }
+}
